@@ -9,6 +9,20 @@ import { PgBoss } from 'pg-boss'
 import { PAYLOAD } from './measure.ts'
 import type { Scheduler } from './throughput.ts'
 
+interface JobQueue {
+  readonly name: string
+  /** The database that it stands on, of DATABASES. */
+  readonly store: string
+  readonly open: (url: string, ran: () => void) => Promise<Scheduler>
+  /** Of the tasks that the others are given. Default: all. */
+  readonly share?: number
+}
+
+export const JOB_QUEUES: readonly JobQueue[] = [
+  { name: 'graphile-worker', store: 'postgres', open: graphileWorker },
+  { name: 'pg-boss', store: 'postgres', open: pgBoss },
+]
+
 /** https://worker.graphile.org/docs/performance: the settings of its own benchmark. */
 export async function graphileWorker(connectionString: string, ran: () => void): Promise<Scheduler> {
   const preset = {

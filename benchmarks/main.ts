@@ -1,5 +1,5 @@
 /**
- * `npm run bench -- NAME [--quick] [--repeat N] [--json FILE] [--against COMMIT]`: runs one benchmark in real time, and prints the median
+ * `npm run bench -- NAME [--quick] [--repeat N] [--json FILE] [--against COMMIT] [--stores A,B]`: runs one benchmark in real time, and prints the median
  * and the spread. Machines are shared and noisy: compare rows of one run, not runs.
  */
 
@@ -39,6 +39,7 @@ const { values, positionals } = parseArgs({
     quick: { type: 'boolean', default: false },
     repeat: { type: 'string' },
     against: { type: 'string' },
+    stores: { type: 'string' },
     json: { type: 'string' },
   },
 })

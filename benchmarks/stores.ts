@@ -1,59 +1,94 @@
 /**
- * The same load over each store of one machine: a data directory, and servers of PostgreSQL and Redis that sync each commit.
- * Beside them two job queues over the same server of PostgreSQL, each with a database of its own; and what a million pending
- * tasks take there.
+ * The same load over each store of one machine: a data directory, and a server of each database that syncs each commit. Beside
+ * them the job queues of that database, over the same server, each with a database of its own; and what a million pending tasks
+ * take in PostgreSQL. `--stores mongodb,agenda` chooses; one server runs at a time.
  */
 
+import { DATABASES, type Database } from '../test/support/databases.ts'
 import { PostgresServer } from '../test/support/postgres-server.ts'
-import { RedisServer } from '../test/support/redis-server.ts'
-import type { Benchmark, BenchmarkResult } from './benchmark.ts'
-import { graphileWorker, pgBoss } from './job-queues.ts'
+import type { Benchmark, BenchmarkOptions, BenchmarkResult } from './benchmark.ts'
+import { JOB_QUEUES } from './job-queues.ts'
 import { freshDir, removeDir } from './measure.ts'
 import { pendingIn } from './pending.ts'
 import { carillon, load } from './throughput.ts'
 
+const ALL = ['level', ...Object.keys(DATABASES), ...JOB_QUEUES.map(({ name }) => name), 'pending']
+
 export const stores: Benchmark = {
   name: 'stores',
-  about: 'schedule and run to completion, over each store and in two job queues, every commit synced',
-  async run({ quick, say }) {
+  about: 'schedule and run to completion, over each store and in job queues, every commit synced',
+  async run(options) {
+    const chosen = options.stores?.split(',') ?? ALL
+    const unknown = chosen.find(name => !ALL.includes(name))
+    if (unknown !== undefined) throw new Error(`--stores ${unknown}: allowed are ${ALL.join(', ')}`)
     const results: BenchmarkResult[] = []
-    const measure = async (name: string, open: Parameters<typeof load>[0]): Promise<BenchmarkResult[]> => {
-      const rows = await load(open, { quick, say: line => say(`${name}: ${line}`) })
-      results.push(...rows.map(row => ({ ...row, name: `${name}: ${row.name}` })))
-      return rows
+    if (chosen.includes('level')) {
+      const dir = freshDir()
+      results.push(...(await measure('LevelDB', ran => carillon({ dataDir: dir }, ran), options)))
+      removeDir(dir)
     }
-    const dir = freshDir()
-    await measure('LevelDB', ran => carillon({ dataDir: dir }, ran))
-    removeDir(dir)
-    const server = await PostgresServer.start({ fsync: true })
-    const redis = await RedisServer.start()
-    try {
-      await measure('Redis', ran => carillon({ store: redis.url }, ran))
-      const ours = await measure('PostgreSQL', ran => carillon({ store: server.database() }, ran))
-      const theirs = [
-        await measure('graphile-worker', ran => graphileWorker(server.database(), ran)),
-        await measure('pg-boss', ran => pgBoss(server.database(), ran)),
-      ]
-      results.push(lead(ours, theirs))
-
-      const n = quick ? 100_000 : 1_000_000
-      say(`PostgreSQL: ${n} pending tasks`)
-      const url = server.database()
-      const database = new URL(url).pathname.slice(1)
-      const size = (): number =>
-        Number(server.sql(`select pg_total_relation_size('carillon.entries')`, database))
-      const pending = pendingIn(url, n, size)
-      return [...results, { ...pending, name: `PostgreSQL: ${pending.name}` }]
-    } finally {
-      await Promise.all([server.stop(), redis.stop()])
-    }
+    for (const [store, database] of Object.entries(DATABASES))
+      results.push(...(await over(store, database, chosen, options)))
+    if (chosen.includes('pending')) results.push(await pendingInPostgres(options))
+    return results
   },
 }
 
+/** Of Carillon and the job queues over that database, those that are chosen. */
+async function over(
+  store: string,
+  { name, one }: Database,
+  chosen: readonly string[],
+  options: BenchmarkOptions,
+): Promise<BenchmarkResult[]> {
+  const queues = JOB_QUEUES.filter(queue => queue.store === store && chosen.includes(queue.name))
+  if (!chosen.includes(store) && queues.length === 0) return []
+  const server = await one('measured')
+  try {
+    const ours = chosen.includes(store)
+      ? await measure(name, async ran => carillon({ store: await server.database() }, ran), options)
+      : []
+    const theirs: BenchmarkResult[][] = []
+    for (const { name, open, share } of queues)
+      theirs.push(await measure(name, async ran => open(await server.database(), ran), options, share))
+    const both = ours.length > 0 && theirs.length > 0
+    const whom = queues.length === 1 ? queues[0]?.name : 'the better job queue'
+    return [...ours, ...theirs.flat(), ...(both ? [lead(`${name} over ${whom}`, ours, theirs)] : [])]
+  } finally {
+    await server.stop()
+  }
+}
+
+async function measure(
+  name: string,
+  open: Parameters<typeof load>[0],
+  { quick, say }: BenchmarkOptions,
+  share?: number,
+): Promise<BenchmarkResult[]> {
+  const rows = await load(open, { quick, say: line => say(`${name}: ${line}`) }, share)
+  return rows.map(row => ({ ...row, name: `${name}: ${row.name}` }))
+}
+
 /** Ours over the better of theirs, in tasks a second. */
-function lead(ours: BenchmarkResult[], theirs: BenchmarkResult[][]): BenchmarkResult {
+function lead(name: string, ours: BenchmarkResult[], theirs: BenchmarkResult[][]): BenchmarkResult {
   const [bulk = Number.NaN, callers = Number.NaN] = [0, 1].map(
     row => (ours[row]?.perSec ?? 0) / Math.max(...theirs.map(rows => rows[row]?.perSec ?? 0)),
   )
-  return { name: 'PostgreSQL over the better job queue', bulk, callers }
+  return { name, bulk, callers }
+}
+
+async function pendingInPostgres({ quick, say }: BenchmarkOptions): Promise<BenchmarkResult> {
+  const n = quick ? 100_000 : 1_000_000
+  say(`PostgreSQL: ${n} pending tasks`)
+  const server = await PostgresServer.start({ fsync: true })
+  try {
+    const url = server.database()
+    const database = new URL(url).pathname.slice(1)
+    const size = (): number =>
+      Number(server.sql(`select pg_total_relation_size('carillon.entries')`, database))
+    const pending = pendingIn(url, n, size)
+    return { ...pending, name: `PostgreSQL: ${pending.name}` }
+  } finally {
+    await server.stop()
+  }
 }

@@ -51,12 +51,15 @@ export async function carillon(
   }
 }
 
-/** Bulks, many callers, and one. */
+/** Bulks, many callers, and one. `share`: of the tasks, for what would take many minutes for all. */
 export async function load(
   open: (ran: () => void) => Promise<Scheduler>,
   { quick, say }: BenchmarkOptions,
+  share = 1,
 ): Promise<BenchmarkResult[]> {
-  const n = quick ? 40_000 : 400_000
+  const [warm, n] = [50_000, quick ? 40_000 : 400_000].map(
+    count => Math.ceil((count * share) / BULK) * BULK,
+  ) as [number, number]
   let ran = 0
   const scheduler = await open(() => {
     ran++
@@ -66,14 +69,14 @@ export async function load(
     while (!(await scheduler.hasCompleted(count))) await sleep(1)
   }
   say('warm-up')
-  await bulk(scheduler, 50_000)
-  await ended(50_000)
+  await bulk(scheduler, warm)
+  await ended(warm)
   const results: BenchmarkResult[] = []
 
   say(`${n} in bulks of ${BULK}`)
   const bulkWatch = stopwatch()
   await bulk(scheduler, n)
-  await ended(50_000 + n)
+  await ended(warm + n)
   const inBulk = bulkWatch()
   results.push({
     name: 'bulk of 1,000, end to end',
@@ -94,7 +97,7 @@ export async function load(
       }
     }),
   )
-  await ended(50_000 + n + m)
+  await ended(warm + n + m)
   const ones = oneWatch()
   results.push({
     name: '64 callers, run included',
@@ -111,7 +114,7 @@ export async function load(
     await scheduler.schedule()
     times.push(performance.now() - from)
   }
-  await ended(50_000 + n + m + k)
+  await ended(warm + n + m + k)
   results.push({ name: 'one awaited call', n: k, ...percentiles(times) })
   results.push({ name: 'process', rssBytes: process.memoryUsage().rss })
   await scheduler.close()

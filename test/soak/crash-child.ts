@@ -1,15 +1,18 @@
 /** The process that is killed: schedules all kinds of tasks, runs them, and writes down what it was told and what it saw. */
 
 import { openSync, writeSync } from 'node:fs'
+import { createInterface } from 'node:readline'
 import { SeededRandom } from '../../sim/seeded-random.ts'
 import { createNode, isCarillonError, type Run, type TaskOptions } from '../../src/index.ts'
-import { sumOf } from './crash.ts'
+import { instant, sumOf } from './crash.ts'
 import { driveSetAside } from './set-aside.ts'
 
 interface Payload {
   readonly kind: string
   readonly text: string
   readonly sum: string
+  /** By which process, and when. */
+  readonly made: string
 }
 
 const [data, story, name, mode] = process.argv.slice(2) as [string, string, string, 'load' | 'drain']
@@ -21,7 +24,7 @@ const sleep = (ms: number): Promise<void> => new Promise(resolve => setTimeout(r
 async function work(run: Run<Payload>): Promise<{ sum: string }> {
   const { kind, text, sum } = run.payload
   if (sumOf(text) !== sum) note(`X ${kind} ${run.idempotencyKey}`)
-  note(`S ${kind} ${run.idempotencyKey} ${run.attempt}`)
+  note(`S ${kind} ${run.idempotencyKey} ${run.payload.made} ${name}`)
   if (kind === 'slow') await sleep(20 + random.float() * 100)
   if (kind === 'flaky' && run.attempt < 3) throw new Error('not yet')
   if (kind === 'parent') run.schedule({ name: 'work', payload: payloadOf('child') })
@@ -34,11 +37,11 @@ function payloadOf(kind: string): Payload {
     .float()
     .toString(36)
     .repeat(1 + Math.floor(random.float() * 20))
-  return { kind, text, sum: sumOf(text) }
+  return { kind, text, sum: sumOf(text), made: `${name} ${instant()}` }
 }
 
 let made = 0
-function task(): TaskOptions & { kind: string } {
+function task(): TaskOptions & { kind: string; payload: Payload } {
   const kind = KINDS[Math.floor(random.float() * KINDS.length)] as string
   const base = { name: 'work', payload: payloadOf(kind), kind }
   const id = `${name}-${made++}`
@@ -58,13 +61,18 @@ const KINDS = [
   'resting',
 ]
 
-const place = /^(?:postgres|redis):/.test(data) ? { store: data } : { dataDir: data }
+const place = data.includes('://') ? { store: data } : { dataDir: data }
 const node = await createNode({ ...place, concurrency: 200, handlers: { work }, log: false })
+node.closed.catch(error => {
+  if (!/was taken by/.test(error.message)) throw error
+  writeSync(1, 'replaced\n')
+  process.exit(0)
+})
 if (mode === 'load') {
   await node.schedule({ id: 'every-second', name: 'work', payload: payloadOf('tick'), cron: '* * * * * *' })
   note('A tick every-second')
   console.log('ready')
-  await Promise.all([singles(), singles(), singles(), bulks()])
+  await Promise.all([singles(), singles(), singles(), bulks(), answers()])
 } else {
   console.log('ready')
   await node.cancel('every-second')
@@ -76,7 +84,8 @@ if (mode === 'load') {
       if (name !== 'rest' && (state === 'scheduled' || state === 'running')) left++
     quiet = left === 0 ? quiet + 1 : 0
   }
-  for await (const { id } of node.tasks({ name: 'rest' })) note(`R resting ${id}`)
+  for await (const { id, payload } of node.tasks({ name: 'rest' }))
+    note(`R resting ${id} ${(payload as Payload).made}`)
   await node.close()
   console.log('drained')
 }
@@ -86,17 +95,37 @@ async function taken<T>(call: () => Promise<T>): Promise<T | undefined> {
   try {
     return await call()
   } catch (error) {
-    if (!isCarillonError(error, 'STORE_UNREACHABLE') && !isCarillonError(error, 'STORE_FULL')) throw error
+    if (!isCarillonError(error, 'STORE_UNREACHABLE') && !isCarillonError(error, 'STORE_FULL')) {
+      // A node that has lost its place refuses calls before it has closed.
+      await Promise.race([node.closed.catch(() => undefined), sleep(30_000)])
+      throw error
+    }
     await sleep(50)
     return undefined
   }
 }
 
+/** Whether it was acknowledged. */
+async function single(): Promise<boolean> {
+  const { kind, ...options } = task()
+  const scheduled = await taken(() => node.schedule(options))
+  if (scheduled !== undefined) note(`A ${kind} ${scheduled.id} ${options.payload.made}`)
+  return scheduled !== undefined
+}
+
+/** Each line of the input asks whether the node goes on. */
+async function answers(): Promise<void> {
+  for await (const _ of createInterface(process.stdin)) {
+    while (!(await single()));
+    console.log('goes on')
+  }
+  // The soak is gone.
+  process.exit(1)
+}
+
 async function singles(): Promise<never> {
   for (;;) {
-    const { kind, ...options } = task()
-    const scheduled = await taken(() => node.schedule(options))
-    if (scheduled !== undefined) note(`A ${kind} ${scheduled.id}`)
+    await single()
     await sleep(random.float() * 3)
   }
 }
@@ -105,7 +134,8 @@ async function bulks(): Promise<never> {
   for (;;) {
     const list = Array.from({ length: 1 + Math.floor(random.float() * 300) }, task)
     const tasks = await taken(() => node.schedule(list.map(({ kind: _, ...options }) => options)))
-    if (tasks !== undefined) note(tasks.map(({ id }, i) => `A ${list[i]?.kind} ${id}`).join('\n'))
+    if (tasks !== undefined)
+      note(tasks.map(({ id }, i) => `A ${list[i]?.kind} ${id} ${list[i]?.payload.made}`).join('\n'))
     await sleep(random.float() * 100)
   }
 }

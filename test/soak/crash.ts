@@ -1,69 +1,95 @@
 /**
  * kill -9 in a loop: a real process with a real disk, under load, killed at random moments and started again on the
  * same data directory. What it acknowledged, and what its handlers saw, it writes to a file of its own as it happens
- * (a write() survives the process). The judge reads only that file. Over a database, two of three times it is the server that is
- * killed, or the connection that is cut, and the process has to live.
+ * (a write() survives the process). The judge reads only that file.
+ *
+ * Over a database the faults of its servers come in turn (failing-database.ts), and the process has to live. Or it stands still
+ * past its lease with a write under way, and goes on when another has its place: nothing that it was given since may count.
  */
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { appendFileSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { SeededRandom } from '../../sim/seeded-random.ts'
-import { FailingDatabase } from './failing-database.ts'
+import { DATABASES } from '../support/databases.ts'
+import { failingDatabase, type Way } from './failing-database.ts'
 
 export interface CrashOptions {
   readonly kills: number
   readonly seed: number
-  /** Default: level, a data directory. */
-  readonly store?: 'level' | 'postgres' | 'redis'
+  /** One of DATABASES. Default: level, a data directory. */
+  readonly store?: string
+  /** Of the database. Default: 1. */
+  readonly servers?: 1 | 3
+}
+
+interface Holder {
+  readonly name: string
+  readonly process: ChildProcess
+  readonly way: Way
 }
 
 const CHILD = fileURLToPath(new URL('./crash-child.ts', import.meta.url))
 const READY_MS = 60_000
 const DRAIN_MS = 120_000
+const KILLED = 'the node'
+const STALLED = 'a node that stood still'
 
 /** Resolves with what went wrong; prints figures. */
-export async function crash({ kills, seed, store = 'level' }: CrashOptions): Promise<string[]> {
-  console.log(`crash: ${kills} kills over ${store}, seed ${seed}`)
+export async function crash({ kills, seed, store = 'level', servers = 1 }: CrashOptions): Promise<string[]> {
+  console.log(
+    `crash: ${kills} kills over ${store}${servers === 1 ? '' : `, ${servers} servers`}, seed ${seed}`,
+  )
   const random = new SeededRandom(seed)
   const dir = mkdtempSync(join(tmpdir(), 'carillon-crash-'))
   const story = join(dir, 'story')
-  const database = store === 'level' ? undefined : await FailingDatabase.start(store)
-  const data = database?.url ?? join(dir, 'data')
+  const kind = DATABASES[store]
+  const database = kind === undefined ? undefined : await failingDatabase(kind, servers)
+  const turns = database === undefined ? [KILLED] : [...Object.keys(database.faults), KILLED, STALLED]
   const startMs: number[] = []
   const from = performance.now()
-  let child: ChildProcess | undefined
+  const processes: ChildProcess[] = []
+  const start = async (mode: 'load' | 'drain'): Promise<Holder> => {
+    const way = (await database?.way()) ?? { url: join(dir, 'data'), proxy: undefined }
+    const name = `${seed}-${processes.length}`
+    const began = performance.now()
+    const child = spawn(process.execPath, [CHILD, way.url, story, name, mode], {
+      stdio: ['pipe', 'pipe', 'inherit'],
+    })
+    processes.push(child)
+    await (mode === 'load' ? said(child, 'ready', READY_MS) : said(child, 'drained', READY_MS + DRAIN_MS))
+    if (mode === 'load') startMs.push(performance.now() - began)
+    return { name, process: child, way }
+  }
   try {
+    let holder: Holder | undefined
     for (let kill = 0; kill < kills; kill++) {
-      if (child === undefined) {
-        const began = performance.now()
-        child = start(data, story, `${seed}-${kill}`, 'load')
-        await said(child, 'ready', READY_MS)
-        startMs.push(performance.now() - began)
-      }
-      await new Promise(resolve => setTimeout(resolve, random.float() ** 2 * 1500))
+      holder ??= await start('load')
+      const { process: child, way } = holder
+      await sleep(random.float() ** 2 * 1500)
       if (child.exitCode !== null) return [`the process ended by itself, with exit code ${child.exitCode}`]
-      if (database !== undefined && kill % 3 !== 2 && kill < kills - 1) await database.fail(kill % 3)
-      else {
+      const turn = kill === kills - 1 ? KILLED : (turns[kill % turns.length] as string)
+      if (turn === KILLED) {
         const gone = ended(child)
         child.kill('SIGKILL')
         await gone
-        child = undefined
-      }
+        holder = undefined
+      } else if (turn === STALLED) holder = await stall(holder, story, () => start('load'))
+      else await database?.faults[turn]?.(way, () => goesOn(child))
       if ((kill + 1) % 20 === 0) console.log(`  ${kill + 1} kills`)
     }
-    const last = start(data, story, `${seed}-end`, 'drain')
-    await said(last, 'drained', READY_MS + DRAIN_MS)
-    const code = await ended(last)
+    const code = await ended((await start('drain')).process)
     const found = judge(readFileSync(story, 'utf8'))
     if (code !== 0) found.failures.push(`the last process ended with exit code ${code}`)
     startMs.sort((a, b) => a - b)
     const start50 = Math.round(startMs[startMs.length >> 1] ?? 0)
     const seconds = Math.round((performance.now() - from) / 1000)
+    if (database !== undefined) console.log(`  in turn: ${turns.slice(0, kills - 1).join('; ')}`)
     console.log(
       `crash: seed ${seed}, ${kills} kills in ${seconds} s: ${found.acknowledged} acknowledged, ${found.completed} completed, ` +
         `${found.duplicates} completed more than once, ${found.corrupt} corrupt, ${found.failures.length} failures; ` +
@@ -71,10 +97,46 @@ export async function crash({ kills, seed, store = 'level' }: CrashOptions): Pro
     )
     return found.failures
   } finally {
-    child?.kill('SIGKILL')
+    for (const child of processes) child.kill('SIGKILL')
     await database?.stop()
     rmSync(dir, { recursive: true, force: true })
   }
+}
+
+/** Stops the holder until another has its place and has written, and lets it go on. Resolves to the other one. */
+async function stall(
+  { name, process: child, way: { proxy } }: Holder,
+  story: string,
+  start: () => Promise<Holder>,
+): Promise<Holder> {
+  const cutOff = (): void => appendFileSync(story, `H ${name} ${instant()}\n`)
+  await goesOn(child)
+  // A write that is held back reaches the server after the other's.
+  const release = proxy?.hold()
+  if (release !== undefined) {
+    cutOff()
+    await sleep(200)
+  }
+  child.kill('SIGSTOP')
+  const next = await start()
+  if (release === undefined) cutOff()
+  release?.()
+  await goesOn(next.process)
+  const replaced = said(child, 'replaced', READY_MS)
+  child.kill('SIGCONT')
+  await replaced
+  return next
+}
+
+function goesOn(child: ChildProcess): Promise<void> {
+  const answer = said(child, 'goes on', READY_MS)
+  child.stdin?.write('\n')
+  return answer
+}
+
+/** Microseconds by a clock that all processes of a machine share. */
+export function instant(): number {
+  return Number(process.hrtime.bigint() / 1000n)
 }
 
 interface Found {
@@ -85,18 +147,27 @@ interface Found {
   readonly corrupt: number
 }
 
-/** Lines of the story: `A kind id` acknowledged, `S kind runId attempt` entered, `E kind runId` left, `R kind id` still there at the end, `D runId` set aside after two kills, `X ...` a broken payload. */
+/**
+ * Lines of the story: `A kind id made` acknowledged, `S kind runId made process` entered, `E kind runId` left, `R kind id made` still there at the end,
+ * `D runId` set aside after two kills, `X ...` a broken payload, `H process instant` from then on that process reached the database only after
+ * another had its place. `made` is the process that was given the task, and the instant.
+ */
 export function judge(text: string): Found {
   const acknowledged = new Map<string, string>()
   const entered = new Map<string, number>()
   const left = new Map<string, number>()
   const resting = new Set<string>()
   const failures: string[] = []
+  const cutOffAt = new Map<string, number>()
   let corrupt = 0
   let setAside = 0
   for (const line of text.split('\n')) {
-    const [what, kind, id] = line.split(' ') as [string, string, string]
-    if (what === 'A') acknowledged.set(id, kind)
+    const [what, kind, id, by = '', at, runner] = line.split(' ') as [string, string, string, ...string[]]
+    // A task that is due at once may start where it was given, before it is written.
+    if (runner !== by && Number(at) > (cutOffAt.get(by) ?? Number.POSITIVE_INFINITY))
+      failures.push(`written by an earlier holder: ${line}`)
+    if (what === 'H') cutOffAt.set(kind, Number(id))
+    else if (what === 'A') acknowledged.set(id, kind)
     else if (what === 'S') entered.set(id, (entered.get(id) ?? 0) + 1)
     else if (what === 'E') left.set(id, (left.get(id) ?? 0) + 1)
     else if (what === 'R') resting.add(id)
@@ -129,28 +200,24 @@ export function judge(text: string): Found {
   return { failures, acknowledged: acknowledged.size, completed: left.size, duplicates, corrupt }
 }
 
-function start(data: string, story: string, name: string, mode: 'load' | 'drain'): ChildProcess {
-  return spawn(process.execPath, [CHILD, data, story, name, mode], { stdio: ['ignore', 'pipe', 'inherit'] })
-}
-
 /** Rejects if the process ends first, or is too slow. */
 function said(child: ChildProcess, word: string, ms: number): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const timer = setTimeout(() => reject(new Error(`no "${word}" within ${ms} ms`)), ms)
-    const lines = createInterface({ input: child.stdout as NodeJS.ReadableStream })
-    lines.on('line', line => {
-      if (line !== word) return
-      clearTimeout(timer)
-      resolve()
-    })
-    child.once('exit', code => {
-      clearTimeout(timer)
-      reject(new Error(`the process ended with exit code ${code} before it said "${word}"`))
-    })
+  const { promise, resolve, reject } = Promise.withResolvers<void>()
+  const timer = setTimeout(() => reject(new Error(`no "${word}" within ${ms} ms`)), ms)
+  const lines = createInterface({ input: child.stdout as NodeJS.ReadableStream })
+  const closed = (code: number | null): void =>
+    reject(new Error(`the process ended with exit code ${code} before it said "${word}"`))
+  lines.on('line', line => line === word && resolve())
+  child.once('close', closed)
+  return promise.finally(() => {
+    clearTimeout(timer)
+    child.off('close', closed)
+    lines.close()
   })
 }
 
 function ended(child: ChildProcess): Promise<number | null> {
+  if (child.exitCode !== null) return Promise.resolve(child.exitCode)
   return new Promise(resolve => child.once('exit', code => resolve(code)))
 }
 

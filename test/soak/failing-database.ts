@@ -1,41 +1,83 @@
-/** A server of a database for a node under load, which crashes, and loses its connections, while the node lives on. */
+/** The servers of a database for a node under load, which crash, and lose their connections, while the node lives on. */
 
-import { PostgresServer } from '../support/postgres-server.ts'
-import { RedisServer } from '../support/redis-server.ts'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Cluster, Database, Member, Server } from '../support/databases.ts'
 import { TcpProxy } from '../support/tcp-proxy.ts'
 
-export class FailingDatabase {
-  readonly #server: PostgresServer | RedisServer
-  readonly #proxy: TcpProxy
+/** Of one process to the database. */
+export interface Way {
   readonly url: string
+  /** Undefined: the servers of a cluster tell their own addresses. */
+  readonly proxy: TcpProxy | undefined
+}
 
-  private constructor(server: PostgresServer | RedisServer, proxy: TcpProxy) {
-    this.#server = server
-    this.#proxy = proxy
-    const url = server instanceof PostgresServer ? server.database() : server.url
-    this.url = url.replace(`:${server.port}`, `:${proxy.port}`)
+/** `goesOn` resolves once the node has acknowledged a task that it was given after the call. */
+export type Fault = (way: Way, goesOn: () => Promise<void>) => Promise<void>
+
+export interface FailingDatabase {
+  /** By what they are called in the figures. */
+  readonly faults: Readonly<Record<string, Fault>>
+  way(): Promise<Way>
+  stop(): Promise<void>
+}
+
+export async function failingDatabase(database: Database, servers: 1 | 3): Promise<FailingDatabase> {
+  if (servers === 1) return ofServer(await database.one('crashed'))
+  if (database.three === undefined) throw new Error(`there is no cluster of ${database.name}`)
+  return ofCluster(await database.three())
+}
+
+async function ofServer(server: Server): Promise<FailingDatabase> {
+  const url = await server.database()
+  const proxies: TcpProxy[] = []
+  return {
+    faults: {
+      'the server': async () => {
+        await server.crash()
+        await server.up()
+      },
+      'answers and connections': async ({ proxy }) => {
+        if (proxy === undefined) return
+        proxy.isMute = true
+        await sleep(50)
+        proxy.isMute = false
+        proxy.cut()
+      },
+    },
+    way: async () => {
+      const proxy = await TcpProxy.to(server.port)
+      proxies.push(proxy)
+      return { url: url.replace(`:${server.port}`, `:${proxy.port}`), proxy }
+    },
+    stop: async () => {
+      await Promise.all(proxies.map(proxy => proxy.stop()))
+      await server.stop()
+    },
   }
+}
 
-  static async start(kind: 'postgres' | 'redis'): Promise<FailingDatabase> {
-    const server =
-      kind === 'postgres' ? await PostgresServer.start({ syncsLate: true }) : await RedisServer.start()
-    return new FailingDatabase(server, await TcpProxy.to(server.port))
+async function ofCluster(cluster: Cluster): Promise<FailingDatabase> {
+  const url = await cluster.database()
+  let turn = 0
+  const without = async (member: Member, goesOn: () => Promise<void>): Promise<void> => {
+    await member.crash()
+    await goesOn()
+    await member.up()
   }
-
-  /** In turn: the server crashes and starts again; answers get lost, and with them the connections. */
-  async fail(turn: number): Promise<void> {
-    if (turn % 2 === 0) {
-      await this.#server.crash()
-      return this.#server.up()
-    }
-    this.#proxy.isMute = true
-    await new Promise(resolve => setTimeout(resolve, 50))
-    this.#proxy.isMute = false
-    this.#proxy.cut()
-  }
-
-  async stop(): Promise<void> {
-    await this.#proxy.stop()
-    await this.#server.stop()
+  return {
+    faults: {
+      'the leader': async (_, goesOn) => without(await cluster.leader(), goesOn),
+      'another replica': async (_, goesOn) => {
+        const leader = await cluster.leader()
+        const others = cluster.members.filter(member => member !== leader)
+        await without(others[turn++ % others.length] as Member, goesOn)
+      },
+      'all servers': async () => {
+        await Promise.all(cluster.members.map(member => member.crash()))
+        await Promise.all(cluster.members.map(member => member.up()))
+      },
+    },
+    way: async () => ({ url, proxy: undefined }),
+    stop: () => cluster.stop(),
   }
 }

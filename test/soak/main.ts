@@ -1,6 +1,7 @@
 /** `npm run soak -- NAME`: what takes too long for `npm run test:all`. The latest totals are in docs/simulator.md. */
 
 import { parseArgs } from 'node:util'
+import { DATABASES } from '../support/databases.ts'
 import { crash } from './crash.ts'
 import { deploy } from './deploy.ts'
 import { hours } from './hours.ts'
@@ -12,11 +13,15 @@ import { replication } from './replication.ts'
 import { simulation } from './simulation.ts'
 import { zones } from './zones.ts'
 
+const STORES = Object.keys(DATABASES)
+const CLUSTERS = STORES.filter(store => DATABASES[store]?.three !== undefined)
+
 const USAGE = `npm run soak -- NAME [options]
   crash       a real process under load, killed with kill -9: --kills N (default 200);
-              --store postgres, or redis: its database crashes as well, and loses its connections
+              --store ${STORES.join(', ')}: its database crashes as well and loses its connections,
+              and the process stands still past its lease; --servers 3 (${CLUSTERS.join(', ')}): the leader crashes, another one, and all
   mesh-kills  three real processes, one killed with kill -9 at a time, each third with its disk: --kills N (default 200);
-              --store postgres, or redis: all keep their tasks there, each task once
+              --store, as above: all keep their tasks there, each task once
   deploy      three instances of an app over one database: idle, deploys, kill -9, a server that restarts or fails over, an upgrade;
               --store postgres (default) or redis, --scenario NAME (default all), --busy N loops beside them,
               --listen ADDRESS (default database), --one-machine: they see each other's processes end
@@ -34,11 +39,14 @@ const { values, positionals } = read()
 const [name] = positionals
 const seed = number('seed', values.seed, name === 'crash' ? Math.floor(Math.random() * 2 ** 31) : 1, 0)
 const { store = 'level' } = values
-if (store !== 'level' && store !== 'postgres' && store !== 'redis')
-  refuse(`--store ${store}: allowed are level, postgres and redis`)
+const stores = ['level', ...(name === 'deploy' ? ['postgres', 'redis'] : STORES)]
+if (!stores.includes(store)) refuse(`--store ${store}: allowed are ${stores.join(', ')}`)
+const servers = number('servers', values.servers, 1, 1)
+if (servers !== 1 && (servers !== 3 || !CLUSTERS.includes(store)))
+  refuse(`--servers ${servers}: allowed is 1, and 3 with --store ${CLUSTERS.join(', ')}`)
 let failures: string[]
 if (name === 'crash') {
-  failures = await crash({ kills: number('kills', values.kills, 200, 1), seed, store })
+  failures = await crash({ kills: number('kills', values.kills, 200, 1), seed, store, servers })
 } else if (name === 'mesh-kills') {
   failures = await meshKills({ kills: number('kills', values.kills, 200, 1), seed, store })
 } else if (name === 'deploy') {
@@ -75,6 +83,7 @@ function read() {
         seed: { type: 'string' },
         scenario: { type: 'string' },
         store: { type: 'string' },
+        servers: { type: 'string' },
         listen: { type: 'string' },
         busy: { type: 'string' },
         'one-machine': { type: 'boolean' },

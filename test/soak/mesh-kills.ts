@@ -10,14 +10,14 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { SeededRandom } from '../../sim/seeded-random.ts'
+import { DATABASES } from '../support/databases.ts'
 import { freePort } from '../support/free-port.ts'
-import { PostgresServer } from '../support/postgres-server.ts'
-import { RedisServer } from '../support/redis-server.ts'
 
 export interface MeshKillsOptions {
   readonly kills: number
   readonly seed: number
-  readonly store: 'level' | 'postgres' | 'redis'
+  /** One of DATABASES, or level. */
+  readonly store: string
 }
 
 interface Kill {
@@ -42,9 +42,8 @@ const SLOW_MS = 2000
 /** Resolves with what went wrong; prints figures. */
 export async function meshKills({ kills, seed, store }: MeshKillsOptions): Promise<string[]> {
   console.log(`mesh-kills: ${kills} kills, seed ${seed}, ${store}`)
-  const server =
-    store === 'level' ? undefined : await (store === 'redis' ? RedisServer : PostgresServer).start()
-  const database = server?.database()
+  const server = await DATABASES[store]?.one('crashed')
+  const database = await server?.database()
   const random = new SeededRandom(seed)
   const dir = mkdtempSync(join(tmpdir(), 'carillon-mesh-'))
   const story = join(dir, 'story')

@@ -1,4 +1,4 @@
-/** The way to a server on this machine, which can be cut, swallow what the server answers, or forget its connections. */
+/** The way to a server on this machine, which can be cut, swallow what the server answers, hold back what it is sent, or forget its connections. */
 
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
@@ -16,6 +16,8 @@ export class TcpProxy {
   /** Those that are open at the near end. */
   readonly #near = new Set<Socket>()
   connectionsMax = 0
+  /** What is held back, to be passed on in this order; undefined: nothing is. */
+  #held: Array<() => void> | undefined
 
   private constructor(target: number) {
     this.target = target
@@ -40,7 +42,9 @@ export class TcpProxy {
         })
       }
       near.on('data', data => {
-        if (!this.#forgotten.has(near)) far.write(data)
+        if (this.#forgotten.has(near)) return
+        if (this.#held === undefined) far.write(data)
+        else this.#held.push(() => far.write(data))
       })
       far.on('data', data => {
         if (!this.isMute && !this.#forgotten.has(near)) near.write(data)
@@ -66,6 +70,16 @@ export class TcpProxy {
   /** The connections of now stay open at both ends, and nothing gets through: as when a router has dropped them from its table. */
   forget(): void {
     for (const socket of this.#sockets) this.#forgotten.add(socket)
+  }
+
+  /** What is sent from now on reaches the server only when the returned function is called. */
+  hold(): () => void {
+    const held: Array<() => void> = []
+    this.#held = held
+    return () => {
+      this.#held = undefined
+      for (const pass of held) pass()
+    }
   }
 
   /** Ends all connections, without a word. */

@@ -1,0 +1,45 @@
+/** The databases that `store` takes, as the soak and the benchmark start them: a new one is one entry. */
+
+import { PostgresServer } from './postgres-server.ts'
+import { RedisServer } from './redis-server.ts'
+
+export interface Member {
+  /** As kill -9. */
+  crash(): Promise<void>
+  /** Starts it again; resolves when it serves. */
+  up(): Promise<void>
+}
+
+export interface Servers {
+  /** The URL of an empty database. */
+  database(): string | Promise<string>
+  stop(): Promise<void>
+}
+
+/** Its URLs name `:port` once, and a client stays with the address that it was given: a proxy may stand in between. */
+export interface Server extends Servers, Member {
+  readonly port: number
+}
+
+/** Three servers, of which two are enough. */
+export interface Cluster extends Servers {
+  readonly members: readonly Member[]
+  /** The primary; where all are equal, any. Waits until there is one. */
+  leader(): Promise<Member>
+}
+
+export interface Database {
+  readonly name: string
+  /** `measured`: it syncs each commit. `crashed`: a crash takes from it all that it may. */
+  readonly one: (use: 'measured' | 'crashed') => Promise<Server>
+  readonly three?: () => Promise<Cluster>
+}
+
+/** By what `--store` takes. */
+export const DATABASES: Readonly<Record<string, Database>> = {
+  postgres: {
+    name: 'PostgreSQL',
+    one: use => PostgresServer.start(use === 'measured' ? { fsync: true } : { syncsLate: true }),
+  },
+  redis: { name: 'Redis', one: () => RedisServer.start() },
+}
