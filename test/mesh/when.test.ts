@@ -99,3 +99,25 @@ test('a completion that is delivered again, long after its run, does not count t
   await complete('load')
   expect(reports()).toBe(2)
 })
+
+test('a completion that comes late does not count for a task that was cancelled and made anew meanwhile', async () => {
+  await founded(3)
+  const report = { id: 'report', name: 'work', when: { all: ['load', 'rates'] } }
+  await bed.call(node => node.schedule(report))
+  const { acceptFollowUp } = ScheduleCalls.prototype
+  const accept = vi.spyOn(ScheduleCalls.prototype, 'acceptFollowUp')
+  onTestFinished(() => accept.mockRestore())
+  accept.mockImplementation(async function (this: ScheduleCalls, mark) {
+    return Buffer.from(mark).includes('"completed"') ? undefined : acceptFollowUp.call(this, mark)
+  })
+  await complete('load')
+  const [[mark], owner] = [accept.mock.calls[0] as [Uint8Array], accept.mock.contexts[0] as ScheduleCalls]
+  await bed.call(node => node.cancel('report'))
+  await bed.call(node => node.schedule(report))
+  accept.mockRestore()
+  await bed.done(owner.acceptFollowUp(mark))
+  await complete('rates')
+  expect(reports()).toBe(0)
+  await complete('load')
+  expect(reports()).toBe(1)
+})

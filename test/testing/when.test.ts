@@ -134,6 +134,26 @@ describe.each([1, 3])('of %i nodes', nodes => {
   })
 })
 
+test('a deploy at a node that has not heard of the task takes no completion away', async () => {
+  const mesh = await meshOf({ nodes: 3, handlers: { work } })
+  mesh.partition([2])
+  await mesh.advance('30s')
+  await mesh.node.schedule(REPORT)
+  const { createdAt } = (await mesh.node.task('report')) ?? {}
+  expect(await complete(mesh, 'load')).toBe(0)
+  await expect(mesh.nodes[2]?.schedule(REPORT)).rejects.toMatchObject({ code: 'NOT_DURABLE' })
+  mesh.heal()
+  await mesh.advance('1m')
+  // What that node has made is the later life.
+  expect(await mesh.node.task('report')).toMatchObject({
+    createdAt: expect.toSatisfy(at => at > (createdAt as number)),
+    waitsFor: ['rates'],
+  })
+  expect(await complete(mesh, 'rates')).toBe(1)
+  expect(await complete(mesh, 'rates')).toBe(1)
+  expect(await complete(mesh, 'load')).toBe(2)
+})
+
 test('completions count in a pause, and its end brings one run that is not late', async () => {
   const mesh = await meshOf({ handlers: { work } })
   await mesh.node.schedule(REPORT)

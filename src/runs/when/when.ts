@@ -27,6 +27,7 @@ import {
   type Mark,
   Marks,
   markIn,
+  type Stamp,
   stampOf,
   writeMark,
 } from './marks.ts'
@@ -231,7 +232,8 @@ export class When {
       record === undefined ? ([store.lastLifeOf(id) ?? 0, NEVER, NEVER] as const) : stampOf(record)
     const ends = this.#marks.of(id).filter(mark => !isWish(mark))
     ends.sort((a, b) => b.at - a.at)
-    const isOfLife = ({ stamp }: Mark): boolean => stamp[0] === record?.life && all.length > 0
+    const isOfLife = ({ stamp }: Mark): boolean =>
+      record !== undefined && all.length > 0 && goesOnFrom(record, stamp)
     const counted = ends.find(mark => mark.kind === 'counted' && isOfLife(mark))
     const completed = new Map<string, KeptMark>()
     for (const mark of ends) {
@@ -279,6 +281,14 @@ export class When {
     })
     lifecycle.settle(record)
   }
+}
+
+/**
+ * What was collected under that stamp is the record's. An owner that lacks the record of a task begins a new life when it is scheduled again, which
+ * to its user is the same task: that life knows of none before it. One that follows a cancel or an end does, and begins anew.
+ */
+function goesOnFrom({ life, firstLife }: LiveRecord, [collectedIn]: Stamp): boolean {
+  return collectedIn === life || (collectedIn < life && firstLife)
 }
 
 function isWish({ kind }: Mark): boolean {
