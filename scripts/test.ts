@@ -149,7 +149,7 @@ const longSteps: readonly Step[] = [
     name: 'simulation of freezes, backfills and when',
     script: [
       'sim/main.ts',
-      ...['--mesh', '--mix', 'timing-storm', '--seed', '1', '--seeds', '5'],
+      ...['--mesh', '--mix', 'timing-storm', '--seed', '1', '--seeds', '10'],
       ...['--minutes', '1', '--nodes', '4', '--jobs', '2'],
     ],
     limitMinutes: 3,

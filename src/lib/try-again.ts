@@ -38,11 +38,11 @@ interface Patience {
 export async function waitUntil(
   clock: Timers,
   isDone: () => boolean | Promise<boolean>,
-  { pauseMs, forMs = Number.POSITIVE_INFINITY }: Patience,
+  { pauseMs, forMs = Number.POSITIVE_INFINITY, signal }: Patience & { readonly signal?: AbortSignal },
 ): Promise<void> {
   const until = clock.monotonic() + forMs
-  while (!(await isDone()) && clock.monotonic() < until)
-    await sleep(clock, Math.min(pauseMs, until - clock.monotonic()))
+  while (!(await isDone()) && clock.monotonic() < until && signal?.aborted !== true)
+    await sleep(clock, Math.min(pauseMs, until - clock.monotonic()), signal)
 }
 
 interface Tries extends Patience {

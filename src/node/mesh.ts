@@ -483,6 +483,7 @@ export class Mesh implements MeshCalls {
 
   async stop(): Promise<void> {
     this.#isStopping = true
+    this.#readiness.stop()
     this.#forgetting?.stop()
     this.clockSkews.stop()
     this.#historySync?.stop()

@@ -87,6 +87,9 @@ export class Readiness {
   #mostSince: number | undefined
   /** All had, or that took too long. */
   #hasBegun = false
+  /** One for each call that waits: Node warns of a signal with many listeners. */
+  readonly #waits = new Set<AbortController>()
+  #isStopped = false
 
   constructor(parts: ReadinessParts, options: ReadinessOptions) {
     this.#parts = parts
@@ -169,9 +172,19 @@ export class Readiness {
   /** Answers as soon as the mesh takes work, or nobody lets this node in; at the latest after `waitMs`. */
   async when(waitMs: number): Promise<CallAnswers['ready']> {
     const isOver = (): boolean => this.#missingToBegin === undefined || this.#isRefusedForGood
-    await waitUntil(this.#parts.clock, isOver, { pauseMs: LOOK_MS, forMs: waitMs })
+    const wait = new AbortController()
+    this.#waits.add(wait)
+    const forMs = this.#isStopped ? 0 : waitMs
+    await waitUntil(this.#parts.clock, isOver, { pauseMs: LOOK_MS, forMs, signal: wait.signal })
+    this.#waits.delete(wait)
     const missing = this.#missingToBegin ?? null
     return { ready: missing === null, missing, isShutOut: this.#isRefusedForGood }
+  }
+
+  /** Nobody waits any longer. */
+  stop(): void {
+    this.#isStopped = true
+    for (const wait of this.#waits) wait.abort()
   }
 
   /** Everywhere somebody is who does not let this node in, and has said why: that does not pass by itself. */

@@ -59,6 +59,17 @@ test.each([
   expect(made({ isAdmitted: true, meshId: 'm', quorum, view: { stores } }).readiness.missing).toBe(missing)
 })
 
+test('a stop answers those who wait, and leaves no timer', async () => {
+  const { clock, readiness } = made({})
+  const answers = [readiness.when(10_000), readiness.when(10_000)]
+  await clock.advanceBy(110)
+  readiness.stop()
+  // No time passes.
+  for (const answer of [...answers, readiness.when(10_000)])
+    expect(await answer).toMatchObject({ ready: false })
+  expect(clock.pending).toBe(0)
+})
+
 test('most ranges need somebody who can be asked', () => {
   const member = { isAdmitted: true, meshId: 'm', quorum: 1, view: { stores: [store('n0', 'live')] } }
   expect(made(member, range => range < 9).readiness.missing).toBeUndefined()
