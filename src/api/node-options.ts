@@ -1,6 +1,7 @@
 /** The options of a node, and those that a client shares with it, checked. */
 
 import { isIP } from 'node:net'
+import { DATABASE_KINDS, kindOf } from '../adapters/databases/kinds.ts'
 import { LoopDelay } from '../adapters/monitor/loop-delay.ts'
 import type { MonitorSettings } from '../adapters/monitor/monitor.ts'
 import { dialable, type Endpoint } from '../adapters/network/addresses.ts'
@@ -45,8 +46,7 @@ function isPlain(value: object): boolean {
   return prototype === null || Object.getPrototypeOf(prototype) === null
 }
 
-const STORES_ALLOWED =
-  "the URL of a PostgreSQL database or a Redis server, like 'postgres://user@host:5432/name' or 'redis://host:6379'"
+const STORES_ALLOWED = `the URL of a database, like 'postgres://user@host:5432/name' (${DATABASE_KINDS.map(({ schemes }) => `${schemes[0]}://`).join(', ')})`
 
 /**
  * The option `store`: undefined if tasks are kept in the data directory, or in memory. The URL may hold a password: no
@@ -65,8 +65,7 @@ export function storeUrl(options: CreateNodeOptions<Handlers>): string | undefin
   const url = store.trim()
   const [, scheme] = /^([a-z][a-z\d+.-]*):\/\//i.exec(url) ?? []
   if (scheme === undefined) throw refused(`no URL (it is not shown): allowed is ${STORES_ALLOWED}`)
-  if (!/^(?:postgres(?:ql)?|rediss?)$/i.test(scheme))
-    throw refused(`a URL of ${scheme}: allowed is ${STORES_ALLOWED}`)
+  if (kindOf(url) === undefined) throw refused(`a URL of ${scheme}: allowed is ${STORES_ALLOWED}`)
   if (dataDir !== undefined)
     throw refused('given beside dataDir: tasks are kept in one of them, so leave the other out')
   return url

@@ -1,8 +1,9 @@
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, beforeAll, describe } from 'vitest'
-import { PostgresStore } from '../../src/adapters/databases/postgres/postgres-store.ts'
-import { RedisStore } from '../../src/adapters/databases/redis/redis-store.ts'
+import { DatabaseStore } from '../../src/adapters/databases/database-store.ts'
+import { postgresDatabase } from '../../src/adapters/databases/postgres/entries.ts'
+import { redisDatabase } from '../../src/adapters/databases/redis/entries.ts'
 import { DatabaseNetwork } from '../../src/adapters/network/database/network.ts'
 import { SystemRandom } from '../../src/adapters/system/system-random.ts'
 import { hasPgBouncer, type PgBouncer, startPgBouncer } from '../support/pgbouncer.ts'
@@ -13,9 +14,9 @@ import { type TopicsBed, topicsConformance } from './topics.ts'
 
 const SUPPORTS = { kill: true, strangers: false, frameLimits: true }
 
-function bedOn(open: (slots: number) => PostgresStore | RedisStore) {
+function bedOn(open: (slots: number) => DatabaseStore) {
   return async ({ count, small }: BedOptions): Promise<TopicsBed> => {
-    const stores: Array<PostgresStore | RedisStore> = []
+    const stores: Array<DatabaseStore> = []
     const nodes: DatabaseNetwork[] = []
     for (let at = 0; at < count; at++) {
       const store = open(count)
@@ -72,7 +73,9 @@ const unused: string[] = []
 async function onPostgres(options: BedOptions, port = postgres.port): Promise<TopicsBed> {
   const url = unused.pop() ?? postgres.database()
   const own = url.replace(`:${postgres.port}`, `:${port}`)
-  const bed = await bedOn(slots => new PostgresStore(own, { slots, waitMs: 0, renewMs: 500 }))(options)
+  const bed = await bedOn(
+    slots => new DatabaseStore(postgresDatabase(own), { slots, waitMs: 0, renewMs: 500 }),
+  )(options)
   return { ...bed, dispose: () => bed.dispose().then(() => void unused.push(url)) }
 }
 
@@ -88,7 +91,8 @@ describe.concurrent('in real time', () => {
   })
 
   describe.runIf(hasRedis)('over Redis', () => {
-    const onRedis = (url: string) => bedOn(slots => new RedisStore(url, { slots, waitMs: 0, renewMs: 500 }))
+    const onRedis = (url: string) =>
+      bedOn(slots => new DatabaseStore(redisDatabase(url), { slots, waitMs: 0, renewMs: 500 }))
     networkConformance('DatabaseNetwork', options => onRedis(redis.database())(options), SUPPORTS)
   })
 })

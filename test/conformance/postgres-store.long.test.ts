@@ -1,6 +1,7 @@
 import pg from 'pg'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { PostgresStore } from '../../src/adapters/databases/postgres/postgres-store.ts'
+import { DatabaseStore } from '../../src/adapters/databases/database-store.ts'
+import { postgresDatabase } from '../../src/adapters/databases/postgres/entries.ts'
 import { hasPgBouncer, type PgBouncer, startPgBouncer } from '../support/pgbouncer.ts'
 import { hasPostgres, PostgresServer } from '../support/postgres-server.ts'
 import { storeConformance } from './store.ts'
@@ -22,8 +23,8 @@ describe.runIf(hasPostgres)('on a server', () => {
     const inOneStep = async (statements: readonly string[]): Promise<void> =>
       void (await client.query(['begin', ...statements, 'commit'].join('; ')))
     return {
-      store: new PostgresStore(url),
-      again: () => new PostgresStore(url),
+      store: new DatabaseStore(postgresDatabase(url)),
+      again: () => new DatabaseStore(postgresDatabase(url)),
       server: {
         save: () =>
           inOneStep(
@@ -50,14 +51,14 @@ describe.runIf(hasPostgres)('on a server', () => {
   }
 
   storeConformance(
-    'PostgresStore',
+    'a store on PostgreSQL',
     under(() => server.database()),
     { runs: 30 },
   )
 
   test('what was written outlives kill -9 of the server, synced or not, while the store is open', async () => {
     const lazy = await PostgresServer.start({ syncsLate: true })
-    const store = new PostgresStore(lazy.database())
+    const store = new DatabaseStore(postgresDatabase(lazy.database()))
     await store.open()
     const keys = Array.from({ length: 20 }, (_, n) => Buffer.from(`key ${n}`))
     for (const [n, key] of keys.entries())
@@ -90,6 +91,6 @@ describe.runIf(hasPostgres)('on a server', () => {
     afterAll(() => pooler.stop())
 
     const url = (): string => server.database().replace(`:${server.port}`, `:${pooler.port}`)
-    storeConformance('PostgresStore', under(url), { runs: 30 })
+    storeConformance('a store on PostgreSQL', under(url), { runs: 30 })
   })
 })

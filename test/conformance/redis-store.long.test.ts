@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { RedisStore } from '../../src/adapters/databases/redis/redis-store.ts'
+import { DatabaseStore } from '../../src/adapters/databases/database-store.ts'
+import { redisDatabase } from '../../src/adapters/databases/redis/entries.ts'
 import { hasRedis, RedisServer } from '../support/redis-server.ts'
 import { storeConformance } from './store.ts'
 
@@ -13,7 +14,7 @@ describe.runIf(hasRedis)('on a server', () => {
   afterAll(() => server.stop())
 
   storeConformance(
-    'RedisStore',
+    'a store on Redis',
     async () => {
       const url = server.empty()
       const keys = ['holder', 'values', 'keys'].map(name => `{carillon:1}:${name}`)
@@ -29,8 +30,8 @@ describe.runIf(hasRedis)('on a server', () => {
         )
       let isSaved = false
       return {
-        store: new RedisStore(url),
-        again: () => new RedisStore(url),
+        store: new DatabaseStore(redisDatabase(url)),
+        again: () => new DatabaseStore(redisDatabase(url)),
         server: {
           save: async () => {
             copy('', 'saved')
@@ -48,7 +49,7 @@ describe.runIf(hasRedis)('on a server', () => {
   )
 
   test('what is written outlives kill -9 of the server, and the store goes on with it', async () => {
-    const store = new RedisStore(server.empty())
+    const store = new DatabaseStore(redisDatabase(server.empty()))
     await store.open()
     const key = (n: number): Uint8Array => Buffer.from(`key ${n}`)
     await store.write([{ type: 'put', key: key(1), value: key(1) }], { sync: true })
@@ -78,11 +79,11 @@ describe.runIf(hasRedis)('on a server', () => {
   })
 
   test('a holder that lost its place writes nothing more', async () => {
-    const first = new RedisStore(server.empty())
+    const first = new DatabaseStore(redisDatabase(server.empty()))
     await first.open()
     // As if it had slept for longer than its lease.
     server.cli('hset', '{carillon:1}:holder', 'token', '')
-    const second = new RedisStore(server.url)
+    const second = new DatabaseStore(redisDatabase(server.url))
     await second.open()
     const entry = { type: 'put', key: Buffer.from('a'), value: Buffer.from('first') } as const
     await expect(first.write([entry], { sync: true })).rejects.toMatchObject({ code: 'STORE_LOCKED' })
@@ -94,7 +95,7 @@ describe.runIf(hasRedis)('on a server', () => {
   })
 
   test('a store that is opened again beside writes keeps its place', async () => {
-    const store = new RedisStore(server.empty())
+    const store = new DatabaseStore(redisDatabase(server.empty()))
     await store.open()
     const put = (n: number): Promise<void> =>
       store.write([{ type: 'put', key: Buffer.from(String(n)), value: new Uint8Array(100_000) }], {
@@ -112,11 +113,11 @@ describe.runIf(hasRedis)('on a server', () => {
   })
 
   test('a place that a living node holds is refused, and says who has it', async () => {
-    const first = new RedisStore(server.empty())
+    const first = new DatabaseStore(redisDatabase(server.empty()))
     await first.open()
-    const second = new RedisStore(server.url, { waitMs: 1200 })
+    const second = new DatabaseStore(redisDatabase(server.url), { waitMs: 1200 })
     await expect(second.open()).rejects.toThrow(new RegExp(`in use by process ${process.pid} on host`))
-    const third = new RedisStore(server.url, { slots: 2, waitMs: 1200 })
+    const third = new DatabaseStore(redisDatabase(server.url), { slots: 2, waitMs: 1200 })
     await third.open()
     expect(third.slot).toBe(2)
     await Promise.all([first.close(), third.close()])
@@ -131,9 +132,9 @@ describe.runIf(hasRedis)('a server that would lose tasks is refused', () => {
     [{ maxmemory: '100mb', 'maxmemory-policy': 'allkeys-lru' }, /noeviction/],
   ])('%j', async (settings, why) => {
     const server = await RedisServer.start(settings)
-    await expect(new RedisStore(server.url).open()).rejects.toThrow(why)
+    await expect(new DatabaseStore(redisDatabase(server.url)).open()).rejects.toThrow(why)
     if ('appendfsync' in settings) {
-      const store = new RedisStore(server.url, { isLax: true })
+      const store = new DatabaseStore(redisDatabase(server.url), { isLax: true })
       await store.open()
       await store.close()
     }
@@ -142,7 +143,7 @@ describe.runIf(hasRedis)('a server that would lose tasks is refused', () => {
 
   test('a full one takes nothing more, and goes on once there is memory', async () => {
     const server = await RedisServer.start({ maxmemory: '8mb' })
-    const store = new RedisStore(server.url)
+    const store = new DatabaseStore(redisDatabase(server.url))
     await store.open()
     const put = (n: number) =>
       store.write([{ type: 'put', key: Buffer.from(String(n)), value: new Uint8Array(500_000) }], {

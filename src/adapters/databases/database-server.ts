@@ -1,5 +1,5 @@
 /**
- * The servers of PostgreSQL and Redis alike: when a silent one is given up, and which of its refusals end a node.
+ * The servers of all databases alike: when a silent one is given up, and which of its refusals end a node.
  *
  * A statement is given up only for a reason that a busy server does not give. The server is silent, as when its machine
  * halts, or it has forgotten a connection that still stands here, as a router does after a quiet hour. So when a
@@ -20,9 +20,13 @@ import { CarillonError, isCarillonError } from '../../errors.ts'
 
 /** `postgres://user@host:port/database`: a URL as messages show it, without password and parameters. */
 export function databaseName(url: string): string {
-  const parsed = URL.parse(url)
+  // A list of servers is no host to the parser.
+  const [, before, hosts, after] =
+    /^([^/]+\/\/(?:[^/?#]*@)?)((?:[\w.:[\]-]+,)+[\w.:[\]-]+)((?:[/?][^@]*)?)$/.exec(url) ?? []
+  const parsed = URL.parse(hosts === undefined ? url : `${before}host${after}`)
   if (parsed === null) return 'the database'
-  const { protocol, username, host, pathname } = parsed
+  const { protocol, username, pathname } = parsed
+  const host = hosts ?? parsed.host
   const scheme = protocol === 'postgresql:' ? 'postgres:' : protocol
   return `${scheme}//${username === '' ? '' : `${username}@`}${host}${pathname}`
 }

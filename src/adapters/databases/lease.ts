@@ -185,9 +185,11 @@ interface LeasedWritesParts<S extends Statement, Answer> {
   readonly recent: RecentWrites<S>
   /** The mark of the last write that the server has. */
   readonly mark: () => Promise<string>
+  /** The same after the epoch was raised, where that alone does not turn earlier statements away. */
+  readonly fence?: (() => Promise<string>) | undefined
   /** Undefined: the write before is missing, or the epoch is another one, and nothing was done. */
   readonly write: (step: Step<S>) => Promise<Answer | undefined>
-  /** All of them or none, synced. False: none, for the same reasons. */
+  /** In their order, synced. False: not all of them, for the same reasons. */
   readonly writeAll: (steps: readonly Step<S>[]) => Promise<boolean>
   readonly tell: (line: string) => void
 }
@@ -285,10 +287,10 @@ export class LeasedWrites<S extends Statement, Answer> {
 
   /** From here on the server has all writes, and none of before comes late. */
   async #restore(how?: 'without the one that failed'): Promise<void> {
-    const { name, lease, recent, mark, writeAll, tell } = this.#parts
+    const { name, lease, recent, mark, fence = mark, writeAll, tell } = this.#parts
     for (let tries = 0; tries < TRIES; tries++) {
       await lease.raiseEpoch()
-      const there = await mark()
+      const there = await fence()
       if (how !== undefined && recent.pending?.mark !== there) recent.withdrawPending()
       const missing = recent.after(there)
       if (missing === undefined) throw rolledBack(name)

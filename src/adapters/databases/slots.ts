@@ -47,8 +47,8 @@ export interface KnownSlot {
 
 /** What a holder learns as it renews its lease, so that an idle node needs no other statement. */
 export interface Renewal {
-  /** Of the last write in its slot (recent-writes.ts). */
-  readonly mark: string
+  /** Of the last write in its slot (recent-writes.ts); undefined: that takes a statement of its own. */
+  readonly mark: string | undefined
   /** As `all` returns them; undefined: they were not asked for. */
   readonly slots: readonly KnownSlot[] | undefined
 }
@@ -101,4 +101,18 @@ export function isOfEnded({ holder, silentMs }: HeldSlot): boolean {
 /** `access`: the secret of the mesh, with a mark if this database is a copy, set by an operator or by a node (postgres/slots.ts). */
 export function isOfCopy(access: string): boolean {
   return (JSON.parse(access) as { readonly isCopy?: boolean }).isCopy === true
+}
+
+/** The secret of the mesh as the database keeps it, and where that was. */
+interface KeptAccess {
+  /** Missing from what an earlier version kept. */
+  readonly home?: string
+  readonly isCopy?: boolean
+}
+
+/** The text of KeptAccess as it has to be in a database at `home`; undefined: it is. */
+export function keptAtHome(text: string, home: string): string | undefined {
+  const kept = JSON.parse(text) as KeptAccess
+  if (kept.home === home) return undefined
+  return JSON.stringify({ ...kept, home, ...(kept.home === undefined ? {} : { isCopy: true }) })
 }

@@ -95,7 +95,7 @@ export function localEndpoint(address: string): Endpoint | undefined {
   return endpoint?.host === LOCAL ? { host: LOOPBACK, port: endpoint.port } : undefined
 }
 
-const URL_OF_DATABASE = /^(postgres(ql)?|rediss?):\/\//i
+const URL_OF_DATABASE = /^(postgres(ql)?|rediss?|mongodb(\+srv)?|cassandra|etcds?):\/\//i
 /** Without the URL, which may have a password. */
 const WITHOUT_ADDRESS =
   "the URL of a database: allowed is the address of a node. Nodes with listen: 'database' have none: use their HTTP API " +

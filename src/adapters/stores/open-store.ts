@@ -5,8 +5,8 @@ import type { Clock } from '../../ports/clock.ts'
 import type { Store } from '../../ports/store.ts'
 import { META_KEY } from '../../store/keys.ts'
 import { noKeys } from '../../store/meta.ts'
-import type { PostgresStore } from '../databases/postgres/postgres-store.ts'
-import type { RedisStore } from '../databases/redis/redis-store.ts'
+import type { DatabaseStore } from '../databases/database-store.ts'
+import { databaseStore } from '../databases/kinds.ts'
 import { type SharedDatabase, SLOTS_MAX } from '../databases/shared-database.ts'
 import type { KnownSlot } from '../databases/slots.ts'
 import { DATABASE } from '../network/addresses.ts'
@@ -89,16 +89,15 @@ async function openDatabase(
     tell: (line: string) => parentPort?.postMessage(line),
     ...(mesh?.replicas === 1 ? { renewMs: ADOPTABLE_RENEW_MS } : {}),
   }
-  const isLax = durability === 'interval'
-  const { RedisStore, PostgresStore } = await loadDatabase(url, mesh)
-  const store =
-    RedisStore === undefined ? new PostgresStore(url, options) : new RedisStore(url, { ...options, isLax })
+  // Before a slot is taken: while code is loaded, which takes seconds on a busy machine, no lease is renewed, and calls about the slot's tasks wait.
+  if (mesh !== undefined) await loadMesh(mesh.listen)
+  const store = await databaseStore(url, { ...options, isLax: durability === 'interval' })
   await store.open()
   const open = mesh === undefined ? { store, close: () => store.close() } : ofMesh(store)
   return slots === undefined ? open : { ...open, slot: store.slot }
 }
 
-function ofMesh(store: PostgresStore | RedisStore): OpenDatabase {
+function ofMesh(store: DatabaseStore): OpenDatabase {
   return {
     store,
     shared: store.shared,
@@ -111,22 +110,9 @@ function ofMesh(store: PostgresStore | RedisStore): OpenDatabase {
   }
 }
 
-/** Before a slot is taken: while code is loaded, which takes seconds on a busy machine, no lease is renewed, and calls about the slot's tasks wait. */
-async function loadDatabase(
-  url: string,
-  mesh: DatabaseData['mesh'],
-): Promise<
-  | { readonly RedisStore: typeof RedisStore; readonly PostgresStore?: undefined }
-  | { readonly PostgresStore: typeof PostgresStore; readonly RedisStore?: undefined }
-> {
-  if (mesh !== undefined)
-    await Promise.all([
-      mesh.listen === DATABASE
-        ? import('../network/database/network.ts')
-        : import('../network/libp2p-network.ts'),
-      import('../../node/mesh.ts'),
-    ])
-  return /^redis/i.test(url)
-    ? import('../databases/redis/redis-store.ts')
-    : import('../databases/postgres/postgres-store.ts')
+async function loadMesh(listen: unknown): Promise<void> {
+  await Promise.all([
+    listen === DATABASE ? import('../network/database/network.ts') : import('../network/libp2p-network.ts'),
+    import('../../node/mesh.ts'),
+  ])
 }

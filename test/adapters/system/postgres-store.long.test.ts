@@ -1,14 +1,15 @@
 import { spawnSync } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
+import { DatabaseStore } from '../../../src/adapters/databases/database-store.ts'
 import { Database } from '../../../src/adapters/databases/postgres/database.ts'
-import { PostgresStore } from '../../../src/adapters/databases/postgres/postgres-store.ts'
+import { postgresDatabase } from '../../../src/adapters/databases/postgres/entries.ts'
 import { thisProcess } from '../../../src/adapters/system/process-identity.ts'
 import type { Store } from '../../../src/ports/store.ts'
 import { hasPostgres, PostgresServer } from '../../support/postgres-server.ts'
 import { TcpProxy } from '../../support/tcp-proxy.ts'
 
-describe.runIf(hasPostgres)('PostgresStore', () => {
+describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
   let server: PostgresServer
 
   beforeAll(async () => {
@@ -20,8 +21,8 @@ describe.runIf(hasPostgres)('PostgresStore', () => {
   const nameIn = (url: string): string => new URL(url).pathname.slice(1)
   const statement = (url: string, text: string): string => server.sql(text, nameIn(url))
 
-  async function opened(url: string, slots = 1): Promise<PostgresStore> {
-    const store = new PostgresStore(url, { slots, waitMs: 0 })
+  async function opened(url: string, slots = 1): Promise<DatabaseStore> {
+    const store = new DatabaseStore(postgresDatabase(url), { slots, waitMs: 0 })
     await store.open()
     return store
   }

@@ -17,6 +17,7 @@ import {
   type HeldSlot,
   isOfCopy,
   type KnownSlot,
+  keptAtHome,
   LEASE_MS,
   type Renewal,
   type Taker,
@@ -232,18 +233,4 @@ const OIDS = `(select oid::text from pg_database where datname = current_databas
 async function homeOf(database: Database): Promise<string> {
   const [[oids] = []] = await database.query(`select ${OIDS}`, [])
   return String(oids)
-}
-
-/** The secret of the mesh as the database keeps it, and where that was. */
-interface KeptAccess {
-  /** Missing from what an earlier version kept. */
-  readonly home?: string
-  readonly isCopy?: boolean
-}
-
-/** The text of KeptAccess as it has to be in a database at `home`; undefined: it is. */
-function keptAtHome(text: string, home: string): string | undefined {
-  const kept = JSON.parse(text) as KeptAccess
-  if (kept.home === home) return undefined
-  return JSON.stringify({ ...kept, home, ...(kept.home === undefined ? {} : { isCopy: true }) })
 }

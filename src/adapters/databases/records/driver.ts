@@ -1,17 +1,19 @@
 /**
- * What a database without scripts has to offer to be a store: records that are compared and set one at a time, and ordered entries. Slots, leases,
- * atomic batches, large values and messages are made of these by the other files here.
+ * What a database without scripts has to offer to be a store: records that are compared and set one at a time, and ordered entries, of which some
+ * can be changed in the same step. Slots, leases, batches and values of any size, and messages are made of these by the other files here.
  *
  * Contract, checked by test/conformance/record-driver.ts:
- * - A change that has resolved is on the disks of a majority, and each later read shows it, from any process.
- * - A call that rejects may have been carried out, in whole or (`apply`) in part, or may yet be, however late. A driver may repeat a call by itself.
+ * - A `swap` that has resolved is on the disks of a majority, and each later read shows it, from any process.
+ * - A call that rejects may have been carried out, or may yet be, however late. A driver may repeat a call by itself.
  * - Each call settles within some seconds. Errors are CarillonErrors (../database-server.ts): STORE_FULL, a StartRefusal, else STORE_UNREACHABLE, which
  *   is a SilentServer if time has run out.
  * - Bytes that are passed are not changed by either side. Those that are returned are the caller's.
  */
 
 import type { CursorOptions, KeyRange, Space } from '../../../ports/store.ts'
-import type { MessageBox } from '../../network/database/messages.ts'
+import type { Entry } from '../database-store.ts'
+
+export type { Entry }
 
 /**
  * `lease`: who holds a slot, set once or twice a second. `head`: the last write of a slot, set by each write. `mesh`: what all nodes share, seldom set.
@@ -28,13 +30,29 @@ export interface RecordName {
 export interface Versioned {
   /** ASCII, short, and never the same again for this record. */
   readonly version: string
-  /** May be empty; `limits.valueBytes` at most. */
+  /** Small, and may be empty. */
   readonly body: Uint8Array
+}
+
+/** All that slots and their leases need (slots.ts). */
+export interface Records {
+  /** Of the database, as errors show it: `databaseName(url)`. */
+  readonly name: string
+  record(name: RecordName): Promise<Versioned | undefined>
+  /** All leases by their slots, in any order. It may miss a `swap` that has not resolved. */
+  leases(): Promise<ReadonlyMap<number, Versioned>>
+  /**
+   * Sets the record if it has the version `before` (undefined: if there is none), as one step among all processes. False: it has another one, which may
+   * be `next` if the driver has repeated the call.
+   */
+  swap(name: RecordName, before: string | undefined, next: Versioned): Promise<boolean>
+  /** Changes where a dump is restored, so that nodes of a copy don't join those of the original. */
+  home?(): Promise<string>
 }
 
 /**
  * Each slot has these ordered maps. `data` has the keys of the store as they are (store/keys.ts), `pieces` the rest of large values, `intent` a batch
- * that is too large for the head, and `messages` what waits for the slot's holder.
+ * that is too large for one step, and `messages` what waits for the slot's holder.
  */
 export type Area = 'data' | 'pieces' | 'intent' | 'messages'
 
@@ -44,53 +62,29 @@ export type Part =
   | { readonly type: 'del'; readonly area: Area; readonly key: Uint8Array }
   | ({ readonly type: 'clear'; readonly area: Area } & KeyRange)
 
-export type Entry = [key: Uint8Array, value: Uint8Array]
-
 export interface Limits {
-  /** Of one value, or the body of a record. */
+  /** Of one value. */
   readonly valueBytes: number
   /** Of the parts of one call, and of the keys of one `get`. */
   readonly parts: number
-  /** Of the keys and values of one call together, with the body. At least twice `valueBytes`. */
+  /** Of the keys and values of one call together. More than `valueBytes`, by the longest key. */
   readonly bytes: number
 }
 
-export interface RecordDriver {
-  /** Of the database, as errors show it: `databaseName(url)`. */
-  readonly name: string
+export interface RecordDriver extends Records {
   readonly limits: Limits
-  /**
-   * Why a part that comes late changes nothing. `transaction`: `swap` carries parts out together with its record, or not at all. `stamp`: of all
-   * parts that name a key, deletions and cleared ranges too, the one with the highest stamp counts, in whatever order they come.
-   */
-  readonly fence: 'transaction' | 'stamp'
-  /** False: it gets no part of the type `clear`, but the keys one by one. With `stamp` it has to be true. */
+  /** False: it gets no part of the type `clear`, but the keys one by one. */
   readonly clearsRanges: boolean
 
-  /**
-   * A `swap` that has rejected may show or not, and may show later. Once it has shown, no earlier version shows again, and no `swap` from an
-   * earlier one succeeds.
-   */
-  record(name: RecordName): Promise<Versioned | undefined>
-  /** That of `record` alone, with each read of the store. It may miss a `swap` that has not resolved. */
-  version(name: RecordName): Promise<string | undefined>
-  /** All leases by their slots, in any order. It may miss a `swap` that has not resolved. */
-  leases(): Promise<ReadonlyMap<number, Versioned>>
-  /**
-   * Sets the record if it has the version `before` (undefined: if there is none), as one step among all processes. False: it has another one, which may
-   * be `next` if the driver has repeated the call. `parts` are of the slot `name.id`, and come only with a head and the fence `transaction`.
-   */
+  /** `parts` come with a head alone, and are of its slot. They are carried out in the same step, or not at all. */
   swap(
     name: RecordName,
     before: string | undefined,
     next: Versioned,
-    parts: readonly Part[],
+    parts?: readonly Part[],
   ): Promise<boolean>
-  /**
-   * Without a condition, and not atomic. With the fence `transaction` it gets messages alone, and ignores the stamp. Messages need not be durable.
-   * `stamp`: a safe integer, about the µs since 1970; parts with the same key and stamp are the same.
-   */
-  apply(slot: number, parts: readonly Part[], stamp: number): Promise<void>
+  /** Of the area `messages`: without a condition, and neither atomic nor durable. */
+  apply(slot: number, parts: readonly Part[]): Promise<void>
   /** In the order of the keys, among which one may be twice. */
   get(slot: number, area: Area, keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>>
   /**
@@ -101,8 +95,6 @@ export interface RecordDriver {
 
   /** Calls `wake` when a message may have come for the slot, until the returned function is called. Without it the area is polled more often. */
   watchMessages?(slot: number, wake: () => void): () => void
-  /** In place of the area `messages`, where a queue in an ordered map is dear. */
-  messages?(box: string): MessageBox
   /** Where the database has a bound. */
   space?(): Promise<Space>
   /** Calls under way may reject. */

@@ -1,0 +1,26 @@
+/** A database without scripts (driver.ts) as a store needs it. */
+
+import type { Connect } from '../database-store.ts'
+import type { RecordDriver } from './driver.ts'
+import { RecordEntries, wholeValue } from './entries.ts'
+import { RecordMessages } from './messages.ts'
+import { RecordSlots } from './slots.ts'
+
+export function recordDatabase(connect: () => Promise<RecordDriver>): Connect {
+  return async () => {
+    const driver = await connect()
+    const ask = driver.space?.bind(driver)
+    return {
+      slots: new RecordSlots(driver, {
+        value: async (slot, key) => {
+          const [stored] = await driver.get(slot, 'data', [key])
+          return stored && (wholeValue(stored) ?? stored)
+        },
+        messages: (box, boxes) => RecordMessages.open(driver, box, boxes),
+      }),
+      entries: holding => RecordEntries.open(driver, holding),
+      space: ask && { full: 'no space left', ask },
+      close: () => driver.close(),
+    }
+  }
+}

@@ -1,0 +1,113 @@
+/** What any database of stores has to do (src/adapters/databases/database-store.ts): the contract of Store, and slots with one holder each. */
+
+import { afterEach, describe, expect, test } from 'vitest'
+import {
+  type Connect,
+  DatabaseStore,
+  type DatabaseStoreOptions,
+} from '../../src/adapters/databases/database-store.ts'
+import type { StoreOp } from '../../src/ports/store.ts'
+import { type StoreUnderTest, storeConformance } from './store.ts'
+
+export interface DatabaseUnderTest {
+  /** Each call is as if from another process. */
+  readonly connect: Connect
+  readonly server?: StoreUnderTest['server']
+}
+
+/** Its holder stands still, as far as its lease shows. */
+export const NEVER_MS = 2 ** 30
+
+/** `make` gives an empty database. */
+export function databaseConformance(
+  name: string,
+  make: () => Promise<Connect | DatabaseUnderTest>,
+  options = { runs: 10 },
+): void {
+  const made = async (): Promise<DatabaseUnderTest> => {
+    const database = await make()
+    return typeof database === 'function' ? { connect: database } : database
+  }
+
+  storeConformance(
+    name,
+    async () => {
+      const { connect, server } = await made()
+      const again = () => new DatabaseStore(connect)
+      return { store: again(), again, server, settle: promise => promise, dispose: async () => {} }
+    },
+    options,
+  )
+
+  describe(`${name} has slots`, () => {
+    const stores: DatabaseStore[] = []
+    afterEach(() => Promise.all(stores.splice(0).map(store => store.close())))
+
+    async function opened(
+      connect: Connect,
+      given: Partial<DatabaseStoreOptions> = {},
+    ): Promise<DatabaseStore> {
+      const store = new DatabaseStore(connect, given)
+      stores.push(store)
+      await store.open()
+      return store
+    }
+
+    test('refuses a slot that a living node holds, and keeps the next one apart', async () => {
+      const { connect } = await made()
+      const first = await opened(connect, { renewMs: 50 })
+      await first.write([put('a', 'first')], { sync: true })
+      await expect(opened(connect, { waitMs: 0 })).rejects.toThrow(`in use by process ${process.pid} on host`)
+      const second = await opened(connect, { slots: 2, waitMs: 0 })
+      expect(second.slot).toBe(2)
+      expect(await second.get(Buffer.from('a'))).toBeUndefined()
+      await first.close()
+      const third = await opened(connect, { slots: 2, waitMs: 0 })
+      expect(await textAt(third, 'a')).toBe('first')
+    })
+
+    test('lets a holder that has lost its slot neither write nor read', async () => {
+      const { connect } = await made()
+      const first = await opened(connect, { renewMs: NEVER_MS })
+      await first.write([put('a', 'first'), put('b', 'first')], { sync: true })
+      const [deadSlot] = await first.shared.slots()
+      const second = await opened(connect, { deadSlot })
+      await second.write([put('b', 'second')], { sync: true })
+      await expect(first.write([put('a', 'late')], { sync: true })).rejects.toMatchObject({
+        code: 'STORE_LOCKED',
+      })
+      await expect(first.get(Buffer.from('b'))).rejects.toMatchObject({ code: 'STORE_LOCKED' })
+      await expect(first.reopen()).rejects.toMatchObject({ code: 'STORE_LOCKED' })
+      await first.close()
+      await second.write([put('c', 'second')], { sync: true })
+      expect([await textAt(second, 'a'), await textAt(second, 'b')]).toEqual(['first', 'second'])
+    })
+
+    test('shares the secret that was kept first, and the addresses of the holders', async () => {
+      const { connect } = await made()
+      const options = { slots: 2, waitMs: 0, renewMs: 50 }
+      const [first, second] = [
+        (await opened(connect, options)).shared,
+        (await opened(connect, options)).shared,
+      ]
+      expect(await first.access()).toBeUndefined()
+      const kept = await Promise.all([
+        first.keep({ name: 'one', secrets: ['a'.repeat(32)] }),
+        second.keep({ name: 'two', secrets: ['b'.repeat(32)] }),
+      ])
+      expect(kept[0]).toEqual(kept[1])
+      expect(await second.isCopy()).toBe(false)
+      await first.announce(['10.0.0.1:7400'])
+      expect([await first.addresses(), await second.addresses()]).toEqual([[], ['10.0.0.1:7400']])
+    })
+  })
+}
+
+export function put(key: string, value: string): StoreOp {
+  return { type: 'put', key: Buffer.from(key), value: Buffer.from(value) }
+}
+
+export async function textAt(store: DatabaseStore, key: string): Promise<string | undefined> {
+  const value = await store.get(Buffer.from(key))
+  return value && Buffer.from(value).toString()
+}

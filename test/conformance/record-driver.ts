@@ -1,0 +1,133 @@
+/** The contract of a RecordDriver (src/adapters/databases/records/driver.ts), and all that is made of one. */
+
+import { randomBytes } from 'node:crypto'
+import { afterEach, beforeEach, describe, expect, test } from 'vitest'
+import { DatabaseStore } from '../../src/adapters/databases/database-store.ts'
+import { recordDatabase } from '../../src/adapters/databases/records/database.ts'
+import type { Part, RecordDriver, Versioned } from '../../src/adapters/databases/records/driver.ts'
+import type { Message } from '../../src/adapters/network/database/messages.ts'
+import { type DatabaseUnderTest, databaseConformance } from './database.ts'
+
+interface DriverUnderTest extends Pick<DatabaseUnderTest, 'server'> {
+  readonly connect: () => Promise<RecordDriver>
+}
+
+const HEAD = { kind: 'head', id: 1 } as const
+const ALL = { gte: new Uint8Array(0), lt: Uint8Array.of(255, 255), reverse: false, values: true }
+
+/** `make` gives an empty database. */
+export function recordDriverConformance(
+  name: string,
+  make: () => Promise<DriverUnderTest>,
+  options = { runs: 10 },
+): void {
+  databaseConformance(
+    name,
+    async () => {
+      const { connect, server } = await make()
+      return { connect: recordDatabase(connect), server }
+    },
+    options,
+  )
+
+  describe(`${name} keeps the contract of RecordDriver`, () => {
+    let connect: DriverUnderTest['connect']
+    let driver: RecordDriver
+    const stores: DatabaseStore[] = []
+
+    beforeEach(async () => {
+      ;({ connect } = await make())
+      driver = await connect()
+    })
+
+    afterEach(async () => {
+      await Promise.all(stores.splice(0).map(store => store.close()))
+      await driver.close()
+    })
+
+    async function opened(): Promise<DatabaseStore> {
+      const store = new DatabaseStore(recordDatabase(connect), { slots: 2, waitMs: 0, renewMs: 100 })
+      stores.push(store)
+      await store.open()
+      return store
+    }
+
+    test('lets one of several set a record, with its parts alone', async () => {
+      let before: string | undefined
+      for (const round of ['first', 'second']) {
+        const names = ['a', 'b', 'c', 'd'].map(name => `${round} ${name}`)
+        const set = await Promise.all(
+          names.map(name => driver.swap(HEAD, before, recordOf(name), [putOf(name)])),
+        )
+        expect(set.filter(Boolean)).toHaveLength(1)
+        before = names[set.indexOf(true)]
+        expect((await driver.record(HEAD))?.version).toBe(before)
+        const values = await driver.get(
+          1,
+          'data',
+          names.map(name => Buffer.from(name)),
+        )
+        expect(values.map(value => value !== undefined)).toEqual(set)
+      }
+    })
+
+    test('sets no record from a version that it never had', async () => {
+      expect(await driver.swap(HEAD, 'never', recordOf('a'), [putOf('a')])).toBe(false)
+      expect(await driver.swap(HEAD, 'never', recordOf('a'))).toBe(false)
+      expect(await driver.record(HEAD)).toBeUndefined()
+      expect(await driver.page(1, 'data', ALL, 10)).toEqual([])
+    })
+
+    test('keeps kinds, slots and areas apart', async () => {
+      for (const id of [1, 2, 10, 256]) {
+        await driver.swap({ kind: 'lease', id }, undefined, recordOf(`lease ${id}`))
+        await driver.swap({ kind: 'mesh', id }, undefined, recordOf('mesh'))
+        const parts = [putOf(`data ${id}`), { ...putOf('piece'), area: 'pieces' } as const]
+        await driver.swap({ kind: 'head', id }, undefined, recordOf('head'), parts)
+      }
+      const leases = [...(await driver.leases())].map(([id, { body }]) => `${id}: ${Buffer.from(body)}`)
+      expect(leases.sort()).toEqual(['10: lease 10', '1: lease 1', '256: lease 256', '2: lease 2'])
+      for (const reverse of [false, true]) {
+        const page = await driver.page(1, 'data', { ...ALL, reverse }, 10)
+        expect(page.map(([key]) => String(Buffer.from(key)))).toEqual(['data 1'])
+      }
+    })
+
+    test('holds a value that is larger than any call, and nothing of it afterwards', async () => {
+      const store = await opened()
+      const key = Buffer.from('large')
+      for (const size of [driver.limits.bytes + driver.limits.valueBytes, driver.limits.valueBytes, 1]) {
+        const value = randomBytes(size)
+        await store.write([{ type: 'put', key, value }], { sync: true })
+        expect(value.equals((await store.get(key)) as Uint8Array)).toBe(true)
+      }
+      for (const area of ['pieces', 'intent'] as const)
+        expect(await driver.page(1, area, ALL, 1)).toHaveLength(0)
+    })
+
+    test('passes messages of any size in their order', async () => {
+      const [from, to] = [await (await opened()).shared.messages(), await (await opened()).shared.messages()]
+      const sent = [10, 2 * driver.limits.valueBytes, 1, 300, 20].map(size => randomBytes(size))
+      const received: Message[] = []
+      const receiving = (async () => {
+        while (received.length < sent.length) received.push(...(await to.receive()))
+      })()
+      for (const some of [sent.slice(0, 3), sent.slice(3, 4), sent.slice(4)])
+        await from.send(some.map(bytes => ({ to: to.box, bytes })))
+      await receiving
+      expect(received.map((each, at) => each.from === from.box && sent[at]?.equals(each.bytes))).toEqual(
+        sent.map(() => true),
+      )
+      await Promise.all([from.close(), to.close()])
+      expect(await driver.page(2, 'messages', ALL, 1)).toHaveLength(0)
+    })
+  })
+}
+
+function recordOf(text: string): Versioned {
+  return { version: text, body: Buffer.from(text) }
+}
+
+function putOf(text: string): Part {
+  return { type: 'put', area: 'data', key: Buffer.from(text), value: Buffer.from(text) }
+}
