@@ -18,6 +18,8 @@ export class TcpProxy {
   connectionsMax = 0
   /** What is held back, to be passed on in this order; undefined: nothing is. */
   #held: Array<() => void> | undefined
+  /** What `hold` begins with. */
+  #heldFrom: { readonly text: string; readonly held: Array<() => void> } | undefined
 
   private constructor(target: number) {
     this.target = target
@@ -43,6 +45,8 @@ export class TcpProxy {
       }
       near.on('data', data => {
         if (this.#forgotten.has(near)) return
+        if (this.#heldFrom !== undefined && data.includes(this.#heldFrom.text))
+          this.#held = this.#heldFrom.held
         if (this.#held === undefined) far.write(data)
         else this.#held.push(() => far.write(data))
       })
@@ -74,10 +78,18 @@ export class TcpProxy {
 
   /** What is sent from now on reaches the server only when the returned function is called. */
   hold(): () => void {
+    const pass = this.holdFrom('')
+    this.#held = this.#heldFrom?.held
+    return pass
+  }
+
+  /** The same, from the first piece on that has this text. */
+  holdFrom(text: string): () => void {
     const held: Array<() => void> = []
-    this.#held = held
+    this.#heldFrom = { text, held }
     return () => {
       this.#held = undefined
+      this.#heldFrom = undefined
       for (const pass of held) pass()
     }
   }

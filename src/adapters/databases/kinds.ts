@@ -22,6 +22,11 @@ export const DATABASE_KINDS: readonly DatabaseKind[] = [
     schemes: ['redis', 'rediss'],
     load: async () => (await import('./redis/entries.ts')).redisDatabase,
   },
+  {
+    name: 'MongoDB',
+    schemes: ['mongodb', 'mongodb+srv'],
+    load: () => overRecords(import('./mongodb/driver.ts')),
+  },
 ]
 
 /** Undefined: it is no URL of a database. */
@@ -41,7 +46,7 @@ export async function databaseStore(
   return new DatabaseStore(database(url), options)
 }
 
-export async function overRecords(
+async function overRecords(
   driver: Promise<{ connect(url: string): Promise<RecordDriver> }>,
 ): Promise<(url: string) => Connect> {
   const [{ connect }, { recordDatabase }] = await Promise.all([driver, import('./records/database.ts')])

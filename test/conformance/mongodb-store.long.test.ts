@@ -1,0 +1,172 @@
+import { randomBytes } from 'node:crypto'
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
+import type { DatabaseStore, DatabaseStoreOptions } from '../../src/adapters/databases/database-store.ts'
+import { databaseStore } from '../../src/adapters/databases/kinds.ts'
+import { connect } from '../../src/adapters/databases/mongodb/driver.ts'
+import { isPassing } from '../../src/errors.ts'
+import type { StoreOp } from '../../src/ports/store.ts'
+import { eventually } from '../support/loopback-nodes.ts'
+import { hasMongo, MongoServer } from '../support/mongo-server.ts'
+import { TcpProxy } from '../support/tcp-proxy.ts'
+import { NEVER_MS, put, textAt } from './database.ts'
+import { recordDriverConformance } from './record-driver.ts'
+
+async function opened(url: string, options: Partial<DatabaseStoreOptions> = {}): Promise<DatabaseStore> {
+  const store = await databaseStore(url, options)
+  await store.open()
+  onTestFinished(() => store.close())
+  return store
+}
+
+/** As a node does it: again after each error that passes. */
+async function written(store: DatabaseStore, ops: readonly StoreOp[]): Promise<void> {
+  for (let isFirst = true; ; isFirst = false) {
+    try {
+      if (!isFirst) await store.reopen()
+      return await store.write(ops, { sync: true })
+    } catch (error) {
+      if (!isPassing(error)) throw error
+    }
+  }
+}
+
+/**
+ * A holder whose write has begun its transaction, and whose commit does not reach the server until `arrive` is called. The next holder has
+ * waited for its lease, and has the slot.
+ */
+async function takenInMidWrite(server: MongoServer, url: string, user = '') {
+  const proxy = await TcpProxy.to(server.port)
+  onTestFinished(() => proxy.stop())
+  const first = await opened(url.replace(`:${server.port}`, `:${proxy.port}`), { renewMs: NEVER_MS })
+  await first.write([put('a', 'first'), put('b', 'first')], { sync: true })
+  const arrive = proxy.holdFrom('commitTransaction')
+  const late = first
+    .write([put('a', 'late'), put('b', 'late')], { sync: true })
+    .catch((error: unknown) => error)
+  const transactions = async () => (await server.command({ serverStatus: 1 }, { user })).transactions
+  await expect.poll(async () => (await transactions()).currentInactive).toBe(1)
+  let next: DatabaseStore | undefined
+  const isOpen = async (): Promise<boolean> => {
+    next = await opened(url).catch(error => (isPassing(error) ? undefined : Promise.reject(error)))
+    return next !== undefined
+  }
+  await eventually(isOpen, 'the next one has the slot', 120_000)
+  return { first, next: next as DatabaseStore, late, arrive }
+}
+
+/** The server would end a transaction by itself after a minute. */
+const PATIENT = { setParameter: 1, transactionLifetimeLimitSeconds: 3600 }
+
+describe.runIf(hasMongo)('on a replica set of one', () => {
+  let server: MongoServer
+
+  beforeAll(async () => {
+    server = await MongoServer.start()
+    await server.command(PATIENT)
+  }, 180_000)
+
+  afterAll(() => server?.stop())
+
+  recordDriverConformance('MongoDB', async () => {
+    const url = server.database()
+    return { connect: () => connect(url) }
+  })
+
+  test('a write that was under way as the lease ran out neither holds the next one up, nor happens', async () => {
+    const { first, next, late, arrive } = await takenInMidWrite(server, server.database())
+    await next.write([put('b', 'next')], { sync: true })
+    arrive()
+    expect(await late).toMatchObject({ code: expect.stringMatching(/^STORE_(LOCKED|UNREACHABLE)$/) })
+    await expect(written(first, [put('a', 'later')])).rejects.toMatchObject({ code: 'STORE_LOCKED' })
+    expect([await textAt(next, 'a'), await textAt(next, 'b')]).toEqual(['first', 'next'])
+  })
+
+  test('a value may be larger than a document', async () => {
+    const url = server.database()
+    const [key, value] = [Buffer.from('large'), randomBytes(17 * 1024 * 1024)]
+    const store = await opened(url)
+    await store.write([{ type: 'put', key, value }], { sync: true })
+    await store.close()
+    expect(value.equals((await (await opened(url)).get(key)) as Uint8Array)).toBe(true)
+  })
+
+  test('a dump that is restored elsewhere is known for a copy', async () => {
+    const original = await opened(server.urlOf('original'))
+    await original.shared.keep({ name: 'mesh', secrets: ['a'.repeat(32)] })
+    expect(await original.shared.isCopy()).toBe(false)
+    await original.close()
+    const pipeline = [{ $out: { db: 'copy', coll: 'carillon' } }]
+    await server.command({ aggregate: 'carillon', pipeline, cursor: {} }, { database: 'original' })
+    expect(await (await opened(server.urlOf('copy'))).shared.isCopy()).toBe(true)
+  })
+})
+
+describe.runIf(hasMongo)('on a server of its own', () => {
+  test('nothing that was acknowledged is lost as the primary of three is killed, and then the next one', async () => {
+    const server = await MongoServer.start({ members: 3 })
+    onTestFinished(() => server.stop())
+    // What the URL asks for does not weaken it.
+    const url = `${server.database()}&w=1&readPreference=secondary`
+    const store = await opened(url)
+    let count = 0
+    let isOver = false
+    const writing = (async () => {
+      for (; !isOver; count++)
+        await written(store, [put(`key ${count}`, 'x'), put('count', String(count + 1))])
+    })()
+    const goesOn = (from = count) => eventually(() => count > from + 20, 'it writes', 120_000)
+    await goesOn()
+    const first = await server.primary()
+    await server.crash(first)
+    await goesOn()
+    await server.up(first)
+    await server.crash(await server.primary())
+    await goesOn()
+    isOver = true
+    await writing
+    await store.close()
+    const next = await opened(url)
+    expect(await textAt(next, 'count')).toBe(String(count))
+    const values = await next.getMany(Array.from({ length: count }, (_, at) => Buffer.from(`key ${at}`)))
+    expect(values).not.toContain(undefined)
+  })
+
+  test('the role readWrite is enough, and a wrong password or a missing right is said at once', async () => {
+    const server = await MongoServer.start({ hasUsers: true })
+    onTestFinished(() => server.stop())
+    await server.command({ createUser: 'root', pwd: 'root', roles: ['root'] })
+    const user = 'root:root@'
+    await server.command(PATIENT, { user })
+    await server.command(
+      { createUser: 'ann', pwd: 'hidden', roles: ['readWrite'] },
+      { database: 'app', user },
+    )
+    const urlOf = (database: string, who: string): string => server.urlOf(database).replace('//', `//${who}`)
+    for (const [url, why] of [
+      [urlOf('app', 'ann:hidden2@'), /mongodb:\/\/ann@127.0.0.1:\d+\/app: Authentication failed/],
+      [urlOf('app', ''), /requires authentication/],
+      [`${urlOf('other', 'ann:hidden@')}&authSource=app`, /not authorized on other/],
+    ] as const) {
+      const refusal = await opened(url).catch(error => error)
+      expect([refusal.constructor.name, refusal.message]).toEqual([
+        'StartRefusal',
+        expect.stringMatching(why),
+      ])
+      expect(refusal.message).not.toContain('hidden')
+    }
+    const { next, late, arrive } = await takenInMidWrite(server, urlOf('app', 'ann:hidden@'), user)
+    arrive()
+    await late
+    expect(await textAt(next, 'a')).toBe('first')
+    expect(await next.shared.isCopy()).toBe(false)
+  })
+
+  test('a server without a replica set is refused, with what to do', async () => {
+    const server = await MongoServer.start({ standsAlone: true })
+    onTestFinished(() => server.stop())
+    await expect(opened(server.database())).rejects.toMatchObject({
+      code: 'UNSUPPORTED',
+      message: expect.stringContaining('--replSet rs0'),
+    })
+  })
+})

@@ -1,0 +1,159 @@
+/**
+ * A MongoDB replica set of the test's own, of one member or three: its data in a temporary directory, on free ports of loopback, and gone with the
+ * test. It needs `mongod` on the PATH. Where that is missing its tests are left out; in CI it has to be there.
+ */
+
+import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { delimiter, join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Document } from 'mongodb'
+import { freePort } from './free-port.ts'
+
+const isInstalled = (process.env.PATH ?? '')
+  .split(delimiter)
+  .some(folder => existsSync(join(folder, 'mongod')))
+
+/** False: its tests are left out. */
+export const hasMongo = isInstalled || process.env.CI === 'true'
+
+const SET = 'tests'
+const WAIT_MS = 120_000
+
+interface MongoOptions {
+  /** Default: 1. */
+  readonly members?: 1 | 3
+  /** Of no replica set. */
+  readonly standsAlone?: boolean
+  /** It lets nobody in but the first user, who is made with `command`. */
+  readonly hasUsers?: boolean
+}
+
+export class MongoServer {
+  readonly ports: readonly number[]
+  readonly #options: MongoOptions
+  readonly #directory = mkdtempSync(join(tmpdir(), 'carillon-mongo-'))
+  readonly #processes = new Map<number, ChildProcess>()
+  readonly #kill = (): void => {
+    for (const child of this.#processes.values()) child.kill('SIGKILL')
+  }
+  #isInitiated = false
+  #databases = 0
+
+  private constructor(ports: readonly number[], options: MongoOptions) {
+    this.ports = ports
+    this.#options = options
+    writeFileSync(join(this.#directory, 'key'), 'ofthemembers', { mode: 0o600 })
+    process.once('exit', this.#kill)
+  }
+
+  static async start(options: MongoOptions = {}): Promise<MongoServer> {
+    if (!isInstalled) throw new Error('MongoDB is not installed: micromamba install -c conda-forge mongodb')
+    const ports: number[] = []
+    while (ports.length < (options.members ?? 1)) ports.push(await freePort())
+    const server = new MongoServer(ports, options)
+    await Promise.all(ports.map((_, member) => server.up(member)))
+    if (options.standsAlone === true) return server
+    const members = ports.map((port, _id) => ({ _id, host: `127.0.0.1:${port}` }))
+    const settings = { electionTimeoutMillis: 3000, heartbeatIntervalMillis: 500 }
+    await server.command({ replSetInitiate: { _id: SET, members, settings } })
+    server.#isInitiated = true
+    await server.primary()
+    return server
+  }
+
+  get port(): number {
+    return this.ports[0] as number
+  }
+
+  get url(): string {
+    return this.urlOf('carillon')
+  }
+
+  /** A client of a set of one stays with the address that it is given: a proxy may stand in between. */
+  urlOf(database: string): string {
+    const hosts = this.ports.map(port => `127.0.0.1:${port}`).join()
+    return `mongodb://${hosts}/${database}?${this.ports.length === 1 ? 'directConnection=true' : `replicaSet=${SET}`}`
+  }
+
+  /** The URL of an empty database of its own. */
+  database(): string {
+    return this.urlOf(`test${++this.#databases}`)
+  }
+
+  /** Starts a member, or starts it again. */
+  async up(member = 0): Promise<void> {
+    const { standsAlone = false, hasUsers = false } = this.#options
+    const path = join(this.#directory, String(member))
+    mkdirSync(path, { recursive: true })
+    const child = spawn(
+      'mongod',
+      [
+        ...[
+          '--port',
+          String(this.ports[member]),
+          '--bind_ip',
+          '127.0.0.1',
+          '--nounixsocket',
+          '--dbpath',
+          path,
+          '--quiet',
+        ],
+        ...['--wiredTigerCacheSizeGB', '0.5', '--setParameter', 'diagnosticDataCollectionEnabled=false'],
+        ...(standsAlone ? [] : ['--replSet', SET, '--oplogSize', '1000']),
+        ...(hasUsers ? ['--keyFile', join(this.#directory, 'key')] : []),
+      ],
+      { stdio: ['ignore', 'pipe', 'inherit'] },
+    )
+    this.#processes.set(member, child)
+    const said: string[] = []
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    createInterface(child.stdout).on('line', line => {
+      if (said.push(line) > 20) said.shift()
+      if (line.includes('Waiting for connections')) resolve()
+    })
+    child.once('exit', () => reject(new Error(`MongoDB did not start:\n${said.join('\n')}`)))
+    await promise
+    if (this.#isInitiated && this.ports.length === 1) await this.primary()
+  }
+
+  /** As a crash: kill -9. */
+  async crash(member = 0): Promise<void> {
+    const child = this.#processes.get(member)
+    this.#processes.delete(member)
+    if (child === undefined || child.exitCode !== null || child.signalCode !== null) return
+    const exited = once(child, 'exit')
+    child.kill('SIGKILL')
+    await exited
+  }
+
+  /** Which member it is, once there is one. */
+  async primary(): Promise<number> {
+    for (const until = performance.now() + WAIT_MS; performance.now() < until; await sleep(100))
+      for (const member of this.#processes.keys()) {
+        const hello = await this.command({ hello: 1 }, { member }).catch(() => undefined)
+        if (hello?.isWritablePrimary === true) return member
+      }
+    throw new Error('MongoDB has elected no primary')
+  }
+
+  /** `user`: 'name:password@'. */
+  async command(command: Document, { member = 0, database = 'admin', user = '' } = {}): Promise<Document> {
+    const { MongoClient } = await import('mongodb')
+    const client = new MongoClient(`mongodb://${user}127.0.0.1:${this.ports[member]}/?directConnection=true`)
+    try {
+      return await client.db(database).command(command)
+    } finally {
+      await client.close()
+    }
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all(this.ports.map((_, member) => this.crash(member)))
+    process.off('exit', this.#kill)
+    rmSync(this.#directory, { recursive: true, force: true })
+  }
+}
