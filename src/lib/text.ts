@@ -199,3 +199,8 @@ export function printable(text: string): string {
     .toWellFormed()
     .replace(UNPRINTABLE, char => SHORT[char] ?? `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`)
 }
+
+/** An instant in the messages of an engine, to the millisecond. */
+export function iso(at: number): string {
+  return new Date(Math.round(at)).toISOString()
+}

@@ -1,5 +1,6 @@
 /** What calendars and skips have to do with an instant, for explain.ts: by the calendars as they are now. */
 
+import { iso } from '../lib/text.ts'
 import { doneUpTo, type TaskExceptions } from '../runs/exceptions.ts'
 import type { LiveRecord } from '../runs/live-run.ts'
 import type { Definition } from '../task/definition.ts'
@@ -83,8 +84,4 @@ export function exceptionReasons(
       text: `it was missed, and now ${closed.text}: misfire decides once that is over`,
     })
   return reasons
-}
-
-function iso(at: number): string {
-  return new Date(at).toISOString()
 }

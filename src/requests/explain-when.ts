@@ -1,6 +1,7 @@
 /** Explains what a task with `when` waits for. Its owner knows which completions it has; how the other tasks stand it asks their owners. */
 
 import { isCarillonError } from '../errors.ts'
+import { iso } from '../lib/text.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Reason, RunView, TaskView } from '../task/views.ts'
 import { awaitedOf, circleOf, circleText, idsText } from '../task/when.ts'
@@ -56,19 +57,19 @@ async function reasonOf(id: string, others: OtherTasks): Promise<Reason> {
   if (open !== undefined)
     return told(
       open.state === 'retrying'
-        ? `has failed, and is tried again at ${iso(open.retryAt)}`
+        ? `has failed, and is tried again at ${iso(open.retryAt ?? 0)}`
         : `is ${open.state}`,
     )
   const next = task === null ? '' : nextText(task)
   if (last?.state === 'failed' || last?.state === 'unknown') {
-    const failure = `failed for good at ${iso(last.endedAt)}: ${last.error?.message ?? 'no error was kept'}`
+    const failure = `failed for good at ${iso(last.endedAt ?? 0)}: ${last.error?.message ?? 'no error was kept'}`
     return told(
       `${failure}; \`carillon retry ${id}\` tries it again${next && `, else it ${next}`}`,
       'awaited-failed',
     )
   }
   if (next !== '') return told(next)
-  const text = last === undefined ? 'is no task' : `has ended at ${iso(last.endedAt)}`
+  const text = last === undefined ? 'is no task' : `has ended at ${iso(last.endedAt ?? 0)}`
   return told(`${text}: the wait goes on until one of that id is made, and completes`, 'awaited-missing')
 }
 
@@ -85,8 +86,4 @@ function inTime<T>({ clock }: OtherTasks, answer: Promise<T>): Promise<T | undef
     const timer = clock.setTimer(PATIENCE_MS, () => resolve(undefined))
     answer.then(resolve, () => resolve(undefined)).finally(() => timer.cancel())
   })
-}
-
-function iso(at: number | null): string {
-  return new Date(Math.round(at ?? 0)).toISOString()
 }

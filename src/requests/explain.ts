@@ -5,7 +5,7 @@
 
 import type { RecordedEvent } from '../events/event-types.ts'
 import type { Events } from '../events/events.ts'
-import { type NodeNamer, nodeNamer } from '../lib/text.ts'
+import { iso, type NodeNamer, nodeNamer } from '../lib/text.ts'
 import { CLOCKS_APART_MS } from '../ports/clock.ts'
 import type { TaskExceptions } from '../runs/exceptions.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
@@ -646,10 +646,6 @@ function jsonOf(body: Uint8Array): {
 
 function found(verdict: Verdict, code: string, text: string): Finding {
   return { verdict, reasons: [{ code, text }] }
-}
-
-function iso(at: number): string {
-  return new Date(Math.round(at)).toISOString()
 }
 
 // --- The night in which the clocks change, where an instant is near it: local times are left out then, or come twice.

@@ -3,6 +3,7 @@
  * are carried out once, and of those only the ones that are kept get notes: a busy handler costs nothing here.
  */
 
+import { iso } from '../lib/text.ts'
 import type { Clock } from '../ports/clock.ts'
 import {
   ATTEMPTS_MAX,
@@ -127,10 +128,6 @@ function notesOf(run: LiveRun): OpenNotes {
 
 function placeOf({ record, instant }: LiveRun): { range: number; id: string; instant: number } {
   return { range: record.range, id: record.id, instant }
-}
-
-function iso(at: number): string {
-  return new Date(at).toISOString()
 }
 
 /** The body of a run that never began. `from`: it stands for all instants from that one on, which have no runs. */
