@@ -39,6 +39,8 @@ export type BackupLine =
 
 /** Of the last line. */
 export interface BackupSummary {
+  /** Before the first task was read, by the clock of the node. Missing from early backups. */
+  readonly began?: number
   /** When the last task had been read, epoch ms. */
   readonly at: number
   readonly tasks: number
@@ -46,6 +48,10 @@ export interface BackupSummary {
   readonly runs: number
   /** Tasks that wait for a child task which the backup lacks. */
   readonly torn: readonly string[]
+  /** Handlers whose chains of follow-ups moved faster than the backup. Like the next one, it is missing from early backups. */
+  readonly chains?: readonly string[]
+  /** The nodes that were up may not have known all that was acknowledged. */
+  readonly isUnsure?: boolean
   /** The names of what is not in a backup. */
   readonly alerts: readonly string[]
   readonly keys: readonly string[]
@@ -131,7 +137,7 @@ export async function openBackup(context: CommandContext, path: string): Promise
     last = line
   }
   const [, end, sum] = /^\{"end":(.*),"sha256":"([0-9a-f]{64})"\}\n$/s.exec(last?.toString() ?? '') ?? []
-  if (end === undefined) throw broken(`${name} is not whole: it was cut short, and lacks its last line`)
+  if (end === undefined) throw broken(`${name} is not whole: ${faultOfEnd(last?.toString() ?? '')}`)
   if (hash.update(end).digest('hex') !== sum) throw broken(`${name} does not match its checksum`)
   return {
     summary: JSON.parse(end) as BackupSummary,
@@ -159,6 +165,12 @@ function checkHead(line: Buffer, path: string): void {
       'STORE_FORMAT',
       `the backup has format ${format}, this Carillon knows ${FORMAT}: use the version that wrote it`,
     )
+}
+
+function faultOfEnd(last: string): string {
+  if (last.endsWith('\r\n'))
+    return 'its line ends were changed to those of Windows, which `tr -d "\\r"` undoes'
+  return last === '\n' ? 'an empty line was added to it' : 'it was cut short, and lacks its last line'
 }
 
 function broken(why: string): CliError {

@@ -6,7 +6,7 @@
  */
 
 import { printable } from '../../lib/text.ts'
-import type { TaskState } from '../../task/states.ts'
+import { TASK_ENDS, type TaskState } from '../../task/states.ts'
 import { counted, EXIT } from '../arguments.ts'
 import { warnIfFrozen } from '../commands/freeze.ts'
 import { addCalendars, type CalendarLine } from '../commands/schedule.ts'
@@ -16,13 +16,15 @@ import { ProgressBar } from '../progress.ts'
 import { type RemoteNode, scheduleAll } from '../remote.ts'
 import { tableLines } from '../table.ts'
 import { instantText, relativeText } from '../texts.ts'
-import { contentText, namesOf, warnIfTorn } from './backup.ts'
+import { contentText, firstOf, namesOf, warnOfGaps } from './backup.ts'
 import { type Backup, openBackup, type TaskLine } from './backup-file.ts'
 
 interface Plan {
   readonly calendars: readonly CalendarLine[]
   /** Ids of tasks that are left out: they are there, or have run here since the backup. */
   readonly known: ReadonlySet<string>
+  /** Those of them that were paused, and are to run here: a program has scheduled them anew, or somebody has resumed them. */
+  readonly unpaused: readonly string[]
   /** Of the others. */
   readonly states: Partial<Record<TaskState, number>>
   /** The longest overdue first. */
@@ -50,10 +52,14 @@ export async function restore(context: CommandContext, [path = '']: readonly str
   const { summary } = backup
   const node = await findNode(context)
   const plan = await planOf(backup, node, context.now)
-  const { known, states, atOnce } = plan
-  const told = { backup: summary, known: [...known], states, atOnce }
+  const { known, unpaused, states, atOnce } = plan
+  const told = { backup: summary, known: [...known], unpaused, states, atOnce }
   await tellPlan(context, backup, plan)
-  warnIfTorn(context, summary)
+  warnOfGaps(context, summary)
+  if (unpaused.length > 0)
+    context.warn(
+      `carillon: paused in the backup, but here already and not paused: ${firstOf(unpaused)}; \`carillon pause\` holds them`,
+    )
   const isDry = flags.has('--dry-run')
   if (isDry || (atOnce.length > 0 && !flags.has('--yes'))) {
     if (context.json) await context.data({ ...told, restored: null })
@@ -81,14 +87,16 @@ export async function restore(context: CommandContext, [path = '']: readonly str
 }
 
 async function planOf({ summary, lines }: Backup, node: RemoteNode, now: number): Promise<Plan> {
-  const there = new Set<string>()
-  for await (const { id } of node.tasks({ whole: true })) there.add(id)
+  const there = new Map<string, TaskState>()
+  for await (const { id, state } of node.tasks({ whole: true })) there.set(id, state)
   // After the tasks, so that one which ends meanwhile is among either.
   const ran = new Set<string>()
-  for await (const { task, scheduledAt } of node.runs({ since: Math.ceil(summary.at), state: 'completed' }))
+  const since = Math.floor(summary.began ?? summary.at)
+  for await (const { task, scheduledAt } of node.runs({ since, state: 'completed' }))
     ran.add(`${task} ${scheduledAt}`)
   const calendars: CalendarLine[] = []
   const known = new Set<string>()
+  const unpaused: string[] = []
   const states: Plan['states'] = {}
   const atOnce: Array<Plan['atOnce'][number]> = []
   for await (const line of lines()) {
@@ -97,6 +105,8 @@ async function planOf({ summary, lines }: Backup, node: RemoteNode, now: number)
     const { id, name } = line.task
     if (there.has(id) || ran.has(`${id} ${line.instant}`)) {
       known.add(id)
+      const state = there.get(id) ?? 'paused'
+      if (line.state === 'paused' && state !== 'paused' && !TASK_ENDS.includes(state)) unpaused.push(id)
       continue
     }
     states[line.state] = (states[line.state] ?? 0) + 1
@@ -105,7 +115,7 @@ async function planOf({ summary, lines }: Backup, node: RemoteNode, now: number)
     )
     if (start !== undefined) atOnce.push({ id, name, why: start.why, at: start.at })
   }
-  return { calendars, known, states, atOnce: atOnce.sort((a, b) => a.at - b.at) }
+  return { calendars, known, unpaused, states, atOnce: atOnce.sort((a, b) => a.at - b.at) }
 }
 
 async function tellPlan(context: CommandContext, { summary }: Backup, plan: Plan): Promise<void> {

@@ -82,6 +82,22 @@ test('tasks and past runs go from a mesh of two to one with a single range, and 
   await expect.poll(() => contentOf(other as Node<Handlers>), PATIENT).toEqual(content)
 })
 
+test('the last node of three gives a backup, which says that it may lack tasks', async () => {
+  const [last, ...others] = await meshOf(3)
+  const file = fileOf('')
+  await last.schedule({ id: 'later', name: 'echo', after: '1h' })
+  await expect.poll(async () => (await last.status()).mesh?.ranges.belowReplicas, PATIENT).toBe(0)
+  for (const node of others) await node.close({ graceMs: 0 })
+  const backup = () => carillon(['backup', file], { env: envOf(last), nodes: SYSTEM_NODES, now: Date.now })
+  const told = {
+    code: 0,
+    out: expect.stringContaining('1 task,'),
+    err: expect.stringContaining('may lack tasks'),
+  }
+  await expect.poll(backup, PATIENT).toMatchObject(told)
+  expect(await (await realNode(handlers)).cli('restore', file)).toMatchObject(told)
+})
+
 test.skipIf(process.platform === 'win32')(
   'a backup that is killed, or finds no room, leaves the earlier one, and nothing that passes for a whole one',
   async () => {

@@ -32,6 +32,10 @@ async function noted() {
       const large = await run.step('large', () => did.push('large') && LARGE)
       return [String(large).length, await run.waitFor('paid')]
     },
+    link: run => {
+      const left = run.payload as number
+      run.schedule(left > 0 ? { name: 'link', payload: left - 1 } : { name: 'echo', after: '1h' })
+    },
     parent: run => run.all([{ name: 'child' }]),
     child: run => run.waitFor('go'),
     hang: run => new Promise(resolve => run.signal.addEventListener('abort', resolve)),
@@ -202,6 +206,69 @@ test('a backup says so if a child task has ended between the reading of its pare
   )
 })
 
+describe('a task that ends before the backup has read it', () => {
+  /** The first round lists the range of the follow-up before the task runs, and that of the task afterwards. */
+  async function backedUp(links: number) {
+    const [here, there, file] = [await noted(), await noted(), fileOf('')]
+    const { node } = here
+    await node.schedule({ id: 'first', name: 'link', payload: links, after: '1h' })
+    const slipping = (remote: RemoteNode): void => {
+      const all = remote.tasks.bind(remote)
+      remote.tasks = vi.fn(all).mockImplementationOnce(async function* () {
+        await node.schedule({ id: 'first', name: 'link', payload: links })
+        await expect
+          .poll(async () => (await tasksOf(node)).map(({ name }) => name), PATIENT)
+          .toEqual(['echo'])
+        yield* []
+      } as never)
+    }
+    const made = await through(node, slipping, ['backup', file])
+    const restored = await there.cli('restore', file)
+    expect(await tasksOf(there.node)).toEqual(await tasksOf(node))
+    return [made.err, restored.err]
+  }
+
+  test('has its follow-up in the backup', async () => {
+    expect(await backedUp(0)).toEqual(['', ''])
+  })
+
+  test('is told of, if follow-ups have made follow-ups meanwhile', async () => {
+    const warning = expect.stringContaining('faster than the backup was read (link)')
+    expect(await backedUp(2)).toEqual([warning, warning])
+  })
+})
+
+test('a task that completes once it is read: its follow-up is left to it, and it does not run again where it has run', async () => {
+  const [{ node, cli }, there, file] = [await noted(), await noted(), fileOf('')]
+  await node.freeze({ for: '1h' })
+  const task = await node.schedule({ id: 'once', name: 'link', payload: 0 })
+  const runsOnceRead = (remote: RemoteNode): void => {
+    const all = remote.tasks.bind(remote)
+    remote.tasks = vi.fn(all).mockImplementationOnce(async function* (filter: object) {
+      yield* all(filter)
+      await node.thaw()
+      await task.result()
+    } as never)
+  }
+  expect((await through(node, runsOnceRead, ['backup', file])).out).toContain('has 1 task,')
+  expect((await cli('restore', file, '--yes')).out).toContain('restored 0 tasks')
+  await there.cli('restore', file, '--yes')
+  const idsOf = async (each: Node<Handlers>) => (await tasksOf(each)).map(({ id }) => id)
+  await expect.poll(() => idsOf(there.node), PATIENT).toEqual(await idsOf(node))
+})
+
+test('a restore names the tasks that were paused, and that a program has scheduled anew', async () => {
+  const [here, there, file] = [await noted(), await noted(), fileOf('')]
+  const tasks = ['held', 'also-here', 'going'].map(id => ({ id, name: 'echo', cron: '0 0 1 1 *' }))
+  for (const { node } of [here, there]) {
+    await node.schedule(tasks)
+    await node.pause('also-here')
+  }
+  await here.node.pause('held')
+  await here.cli('backup', file)
+  expect((await there.cli('restore', file)).err).toContain('here already and not paused: held;')
+})
+
 describe('a backup that is not whole', () => {
   test('replaces no earlier one', async () => {
     const [{ node }, file] = [await noted(), fileOf('earlier')]
@@ -228,6 +295,8 @@ describe('a backup that is not whole', () => {
       expect(err, text).toMatch(/not whole|checksum|not what `carillon backup` writes/)
     }
     expect((await restore(whole.replace('"format":1', '"format":2'))).err).toContain('has format 2')
+    expect((await restore(whole.replaceAll('\n', '\r\n'))).err).toContain('line ends were changed')
+    expect((await restore(`${whole}\n`)).err).toContain('an empty line was added')
     const file = fileOf(whole)
     expect((await cli('restore', file)).code).toBe(0)
     writeFileSync(file, (await cli('export')).out)
