@@ -42,6 +42,7 @@ export type ErrorCode =
   | 'OTHER_MESH' // a node was not let in: it belongs to a mesh of another name
   | 'OTHER_VERSION' // a node was not let in: it speaks another version of the mesh's protocol
   | 'TOKEN_REFUSED' // a node was not let in: its join token is used, expired or unknown
+  | 'REMOVED' // the mesh has forgotten the store of a node with `forgetAfter`: its next start joins as a new one
   | 'NOT_CONNECTED' // a client has no connection to any node; the message says which addresses were tried, and why each failed
   | 'STUCK' // carillon/testing: a handler hangs in real time, or what until() waits for does not come
   | 'UNREACHABLE' // no node answers there (the HTTP client, the CLI, a question to the owner), or can be found that way

@@ -158,7 +158,7 @@ export interface MeshOptions {
   readonly weight?: number | undefined
   /**
    * For nodes whose disks end with them: a store that has been gone for so long, like '10m', is forgotten, as soon as each task has all its
-   * copies without it. Default: only `forget()` does that.
+   * copies without it. A node that hears that its own store was forgotten ends with REMOVED. Default: only `forget()` forgets.
    */
   readonly forgetAfter?: Duration | undefined
 }

@@ -558,8 +558,13 @@ export class Mesh implements MeshCalls {
 
   /** It was forgotten while it was away: its data dir begins anew, with what it holds. */
   #removed(line: string): string {
-    renewAtNextStart(this.#store.shared).catch(this.#host.failed)
-    return `${line}: start this node again, and it joins as a new store, with all that it holds`
+    const told = `${line}: start this node again, and it joins as a new store, with all that it holds`
+    const { failed } = this.#host
+    renewAtNextStart(this.#store.shared).then(() => {
+      // Where no operator forgets stores, none starts this one again; its supervisor does, if it ends.
+      if (this.#forgetting !== undefined) failed(new CarillonError('REMOVED', told))
+    }, failed)
+    return told
   }
 
   /** The disk has an older copy of this store, which does not know what it said since: it goes on as a new store. */

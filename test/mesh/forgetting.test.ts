@@ -113,6 +113,26 @@ test('the halves of a cut do not forget each other', async () => {
   expect(rosters(mesh)).toEqual([6, 6, 6, 6, 6, 6])
 })
 
+test('a node that was only cut off ends when it hears that it is forgotten, and its next start joins', async () => {
+  const mesh = await found(4)
+  const [cut, ...others] = mesh.nodes as [BedNode, ...BedNode[]]
+  mesh.switch.partition(
+    [cut.host],
+    others.map(({ host }) => host),
+  )
+  await mesh.advance(ALL_MS)
+  expect(rosters(mesh)).toEqual([4, 3, 3, 3])
+  mesh.switch.heal()
+  await mesh.clock.runUntil(() => mesh.failures.length > 0, ALL_MS)
+  expect(mesh.failures.splice(0)).toMatchObject([{ code: 'REMOVED' }])
+  cut.crash()
+  await mesh.restart(cut)
+  await mesh.advance(30_000)
+  expect(rosters(mesh)).toEqual([4, 4, 4, 4])
+  expect(cut.engine.mesh?.status().ready).toBe(true)
+  await mesh.expectConverged()
+})
+
 test('each condition holds it up by itself', () => {
   const viewOf = (...states: string[]) =>
     ({ id: 'v', replicas: 3, ranges: 3, stores: states.map(state => ({ state })) }) as unknown as MemberView
