@@ -117,6 +117,12 @@ export function nodeEnvironment(own: Variables = {}): CommandEnvironment {
   return { env: { ...env, ...own }, cwd: undefined }
 }
 
+/** Commands get CARILLON_STORE, as for `pg_dump "$CARILLON_STORE"`. What they print is kept, for all who may read runs: its password is not for these. */
+export function withoutStoreUrl(output: string): string {
+  const url = process.env.CARILLON_STORE?.trim() ?? ''
+  return /:\/\/[^/]*:.*@|password=/.test(url) ? output.replaceAll(url, '[CARILLON_STORE]') : output
+}
+
 export function cronEnvironment(shell: string, own: Variables = {}): CommandEnvironment {
   const name = accountName()
   const home = own.HOME || accountHome()

@@ -7,7 +7,7 @@
  */
 
 import { ProcessGroup } from './process-group.ts'
-import { cronEnvironment, nodeEnvironment, startShell } from './shell-process.ts'
+import { cronEnvironment, nodeEnvironment, startShell, withoutStoreUrl } from './shell-process.ts'
 
 export interface ShellCommand {
   readonly command: string
@@ -99,8 +99,8 @@ export async function runCommand(spec: ShellCommand, signal: AbortSignal): Promi
         exitCode,
         signal: ended,
         durationMs: Math.round(performance.now() - startedAt),
-        stdout: stdout.text(),
-        stderr: stderr.text(),
+        stdout: withoutStoreUrl(stdout.text()),
+        stderr: withoutStoreUrl(stderr.text()),
         stdoutTruncated: stdout.truncated,
         stderrTruncated: stderr.truncated,
       })

@@ -1,7 +1,7 @@
 import { mkdtempSync, realpathSync, rmSync } from 'node:fs'
 import { homedir, tmpdir, userInfo } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { runCommand } from '../../../src/adapters/shell/shell.ts'
 
 const never = new AbortController().signal
@@ -33,6 +33,18 @@ describe('a command of a program', () => {
     expect(cwd).toBe(realpathSync('.'))
     expect(env).toMatchObject({ OF_THE_NODE: 'yes', OWN: 'too' })
     expect(Object.keys(env).filter(name => name.startsWith('CARILLON_'))).toEqual([])
+  })
+
+  test("can use the URL of the node's database, which is not kept with what it prints", async () => {
+    const url = 'postgres://app:hush@db/app'
+    vi.stubEnv('CARILLON_STORE', url)
+    onTestFinished(() => void vi.stubEnv('CARILLON_STORE', undefined))
+    const command = `test "$CARILLON_STORE" = ${url} && env | grep STORE= && echo "no $CARILLON_STORE" >&2`
+    expect(await runCommand({ command }, never)).toMatchObject({
+      exitCode: 0,
+      stdout: expect.stringContaining('CARILLON_STORE=[CARILLON_STORE]\n'),
+      stderr: 'no [CARILLON_STORE]\n',
+    })
   })
 
   test('gets a token that it is given itself', async () => {
