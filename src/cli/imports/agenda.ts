@@ -24,7 +24,9 @@ export const readAgenda: Importer = async (context, files, reading) => {
   let ended = 0
   for (const from of files) {
     const text = await context.read(from, 'the export')
-    for (const document of reading.attempt({ from, name: '' }, () => jsonValues(text).flat()) ?? []) {
+    for (const document of reading.attempt({ from, name: '' }, () =>
+      jsonValues(text, withAllDigits).flat(),
+    ) ?? []) {
       const fields = new Fields(plainJson(document))
       const [id, name = ''] = [fields.text('_id'), fields.text('name')]
       const isRepeated = fields.has('repeatInterval') || fields.has('repeatAt')
@@ -117,6 +119,15 @@ function dailyAt(text: string): string {
   const [, hour, minute = '0', half] = /^\s*(?:at\s+)?(\d\d?)(?::(\d\d))?\s*(am|pm)?\s*$/.exec(plain) ?? []
   if (hour === undefined) throw new NotTaken(`repeatAt is '${text}': only a time of the day is understood`)
   return `${minute} ${half === undefined ? hour : (Number(hour) % 12) + (half === 'pm' ? 12 : 0)} * * *`
+}
+
+/** mongoexport writes a number of 64 bits as it is, unless it is told otherwise. */
+function withAllDigits(
+  _name: string,
+  value: unknown,
+  { source = '' }: { readonly source?: string } = {},
+): unknown {
+  return /^-?\d+$/.test(source) && !Number.isSafeInteger(value) ? source : value
 }
 
 /** MongoDB's extended JSON as plain values: a date is its ISO text, an ObjectId its digits, and so is a number that JSON can't hold. */

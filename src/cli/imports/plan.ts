@@ -115,7 +115,7 @@ function planned(
     remarks.push(...differences.map(reason => ({ field: 'schedule', reason })))
     sameTimes = differences.length === 0
   }
-  if (!isJob && known === undefined && storedNextAt !== undefined && storedNextAt <= now) {
+  if (!isJob && !draft.isPaused && known === undefined && storedNextAt !== undefined && storedNextAt <= now) {
     const reason = `its run of ${utcText(storedNextAt)} is still owed at the source: \`carillon trigger ${id}\` makes up for it`
     remarks.push({ field: 'schedule', reason })
   }

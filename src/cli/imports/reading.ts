@@ -220,7 +220,7 @@ export function quoted(text: string): string {
 }
 
 /** The values of a text that has several in a row, as tools print them: on a line each, or indented. */
-export function jsonValues(text: string): unknown[] {
+export function jsonValues(text: string, reviver?: Parameters<typeof JSON.parse>[1]): unknown[] {
   const values: unknown[] = []
   let [start, depth] = [0, 0]
   try {
@@ -228,7 +228,7 @@ export function jsonValues(text: string): unknown[] {
       if (token.startsWith('"')) continue
       depth += '{['.includes(token) ? 1 : -1
       if (depth > 0) continue
-      values.push(JSON.parse(text.slice(start, index + 1)))
+      values.push(JSON.parse(text.slice(start, index + 1), reviver))
       start = index + 1
     }
     if (text.slice(start).trim() !== '') JSON.parse(text.slice(start))

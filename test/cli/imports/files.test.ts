@@ -371,6 +371,20 @@ test('import graphile-worker reads options and payloads of its crontab', async (
   expect(notTaken).toHaveLength(1)
 })
 
+test('import agenda keeps all digits of a long number, and asks for no run of a job that is disabled', async () => {
+  const job =
+    '"_id":{"$oid":"01"},"name":"sync","repeatInterval":"1 day","nextRunAt":{"$date":"2020-01-01T00:00:00Z"}'
+  const data = '"data":{"account":9007199254740993,"size":1.099511627776E+12,"far":1E+300}'
+  const { tasks } = await dryRun('agenda', {
+    'jobs.json': `{${job},${data},"disabled":true,"skipDays":null}`,
+  })
+  expect(tasks[0]?.options).toMatchObject({
+    paused: true,
+    payload: { account: '9007199254740993', size: 2 ** 40, far: 1e300 },
+  })
+  expect(remarked(tasks[0])).toEqual([])
+})
+
 test('import agenda reads patterns, intervals and single jobs of an export', async () => {
   const soon = { $date: new Date(NOW + 600_000).toISOString() }
   const documents = [
