@@ -22,6 +22,8 @@ export interface BenchmarkOptions {
   readonly say: (line: string) => void
   /** The commit that `kept` compares with. */
   readonly against?: string | undefined
+  /** `throughput` measures an encrypted store too. */
+  readonly encrypted?: boolean | undefined
   /** Those that `stores` measures, with commas between them. */
   readonly stores?: string | undefined
 }

@@ -39,6 +39,7 @@ const { values, positionals } = parseArgs({
     quick: { type: 'boolean', default: false },
     repeat: { type: 'string' },
     against: { type: 'string' },
+    encrypted: { type: 'boolean' },
     stores: { type: 'string' },
     json: { type: 'string' },
   },
