@@ -180,7 +180,7 @@ export function storeIn(meta: Uint8Array): { readonly store: string; readonly ke
 export function noKeys(what: string): CarillonError {
   return new CarillonError(
     'STORE_ENCRYPTED',
-    `${what} encrypted, and no key is given: start the node with \`encryption: { keys }\` (CARILLON_ENCRYPTION_KEYS). Nothing was changed`,
+    `${what} encrypted, and no key is given: start the node with \`encryption: { keys }\` (--encryption-keys, CARILLON_ENCRYPTION_KEYS). Nothing was changed`,
   )
 }
 

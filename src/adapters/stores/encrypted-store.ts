@@ -75,7 +75,7 @@ function lacking(what: string, id: string, ciphers: readonly Cipher[]): Carillon
   return new CarillonError(
     'STORE_ENCRYPTED',
     `${what} encrypted by a key (${id}) that is none of those given (${ciphers.map(each => each.id).join(', ')}): ` +
-      'add it to `encryption.keys` (CARILLON_ENCRYPTION_KEYS). Nothing was changed',
+      'add it to `encryption.keys` (--encryption-keys, CARILLON_ENCRYPTION_KEYS). Nothing was changed',
   )
 }
 

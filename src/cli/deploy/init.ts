@@ -12,7 +12,7 @@ import { basename, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { VERSION } from '../../package-version.ts'
 import { CliError, EXIT, wrongUse } from '../arguments.ts'
-import { type CommandContext, shellWord } from '../context.ts'
+import { type CommandContext, shellWord, unreadable } from '../context.ts'
 
 const PACKAGE = fileURLToPath(new URL('../../../', import.meta.url))
 const TARBALL = `carillon-${VERSION}.tgz`
@@ -24,16 +24,17 @@ export async function init(context: CommandContext, [folder = '.']: readonly str
   const spec = flags.text('--package')
   await checkEmpty(folder)
   // First what may fail, so that no half of a project is left.
-  const tarball = spec === undefined ? await packed() : undefined
+  const tarball = await tarballOf(spec)
   await mkdir(join(folder, 'vendor'), { recursive: true }).catch((error: Error) =>
     Promise.reject(wrongUse(`${folder} can't be written: ${error.message}`)),
   )
-  await writeFile(join(folder, 'vendor', tarball === undefined ? '.gitkeep' : TARBALL), tarball ?? '')
+  await writeFile(join(folder, 'vendor', tarball?.name ?? '.gitkeep'), tarball?.bytes ?? '')
   const templates = join(PACKAGE, 'templates')
   for (const name of await readdir(join(templates, 'project')))
     await cp(join(templates, 'project', name), join(folder, DOTTED.includes(name) ? `.${name}` : name))
   if (flags.has('--helm')) await cp(join(templates, 'chart'), join(folder, 'chart'), { recursive: true })
-  await writeJson(join(folder, 'package.json'), manifestOf(folder, spec ?? `file:vendor/${TARBALL}`))
+  const carillon = tarball === undefined ? (spec as string) : `file:vendor/${tarball.name}`
+  await writeJson(join(folder, 'package.json'), manifestOf(folder, carillon))
   const secret = randomBytes(24).toString('base64url')
   await writeFile(join(folder, '.env'), `CARILLON_SECRET=${secret}\n`, { mode: 0o600 })
 
@@ -80,6 +81,17 @@ function manifestOf(folder: string, carillon: string): object {
     dependencies: { carillon },
     devDependencies: { '@types/node': '^24.0.0', typescript: '^7.0.0' },
   }
+}
+
+/** Undefined: npm fetches it. A path would mean another file from within the project, and none in the build of an image. */
+async function tarballOf(
+  spec: string | undefined,
+): Promise<{ readonly name: string; readonly bytes: Buffer } | undefined> {
+  if (spec === undefined) return { name: TARBALL, bytes: await packed() }
+  if (spec.includes('://') || !/\.(?:tgz|tar\.gz)$/.test(spec)) return undefined
+  const path = spec.replace(/^file:/, '')
+  const bytes = await readFile(path).catch(error => Promise.reject(unreadable(error, path, 'the tarball')))
+  return { name: basename(path), bytes }
 }
 
 /** This package as npm packs it; of a copy without scripts, as those would build it from a source that is not there. */

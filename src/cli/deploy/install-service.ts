@@ -3,7 +3,7 @@
  * nothing. Everybody on the machine can read a unit, so secrets go into a file of variables beside it.
  */
 
-import { realpathSync, statSync } from 'node:fs'
+import { existsSync, realpathSync, statSync } from 'node:fs'
 import { readFile, stat, writeFile } from 'node:fs/promises'
 import { dirname, extname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -11,10 +11,11 @@ import { TOKEN_PREFIX } from '../../api/mesh-options.ts'
 import { CliError, EXIT, wrongUse } from '../arguments.ts'
 import { type CommandContext, unreadable } from '../context.ts'
 import type { Flag, Flags } from '../flags.ts'
-import { meshOptions } from '../up/mesh-options.ts'
+import { checkUpFlags } from '../up/up-settings.ts'
 
 const UNITS = '/etc/systemd/system'
 const OWN: readonly Flag[] = ['--name', '--user', '--writable', '--to', '--print', '--force']
+const KEYS = 'encryption-keys'
 const GRACE_MS = 10_000
 /** For what follows the grace: commands get 5 s to end, and a mesh as much to take what was written. */
 const CLOSE_S = 20
@@ -50,8 +51,8 @@ export async function installService(context: CommandContext): Promise<number> {
     throw wrongUse(`--name is '${name}': allowed are up to 31 letters, digits, _ and -, a letter first`)
   const user = flags.text('--user')
   if (user !== undefined && !/^\w[\w.-]*$/.test(user)) throw wrongUse(`--user is '${user}': name an account`)
-  // For its errors: a unit with flags that contradict each other would fail at each start.
-  meshOptions(flags, {})
+  // A unit with such flags would fail at each start.
+  checkUpFlags(flags)
   if (flags.list('--join')?.some(each => each.trim().startsWith(TOKEN_PREFIX)))
     throw wrongUse(
       `a join token serves one start, and everybody can read a unit: give the address of a node, and CARILLON_SECRET in ${variablesOf(name)}`,
@@ -65,6 +66,14 @@ export async function installService(context: CommandContext): Promise<number> {
     context.warn(
       `carillon: not everybody may read ${closed}, and the service has an account of its own: give --user; or, if that is no secret, move it to a place like /opt`,
     )
+  const hidden = [process.cwd(), ...files].find(path => /^(?:\/var)?\/tmp(?:\/|$)/.test(resolve(path)))
+  if (hidden !== undefined)
+    context.warn(
+      `carillon: the service has a /tmp of its own, and can't see ${hidden}: move it to a place like /opt`,
+    )
+  for (const path of flags.list('--writable') ?? [])
+    if (!existsSync(path))
+      context.warn(`carillon: --writable ${path} is not there: the service starts once it is`)
   if (flags.has('--print')) {
     await context.say(unit.trimEnd())
     return EXIT.done
@@ -83,6 +92,9 @@ export async function installService(context: CommandContext): Promise<number> {
 function unitOf(flags: Flags, name: string, program: readonly string[]): string {
   const user = flags.text('--user')
   const command = [...program, 'up', ...upWords(flags)].map(word => quoted(word).replaceAll('$', '$$$$'))
+  // Only root need read the keys: systemd hands the service a copy.
+  const keys = flags.text('--encryption-keys')
+  if (keys !== undefined) command.push(`--encryption-keys=\${CREDENTIALS_DIRECTORY}/${KEYS}`)
   const stopS = Math.ceil((flags.duration('--grace') ?? GRACE_MS) / 1000) + CLOSE_S
   const service = [
     'Type=notify',
@@ -95,6 +107,7 @@ function unitOf(flags: Flags, name: string, program: readonly string[]): string 
     'StateDirectoryMode=0700',
     `Environment=CARILLON_DATA=%S/${name}`,
     `EnvironmentFile=-${variablesOf(name)}`,
+    ...(keys === undefined ? [] : [`LoadCredential=${KEYS}:${plain(resolve(keys))}`]),
     '# A node of a mesh is ready when it has met the others.',
     'TimeoutStartSec=5min',
     '# SIGTERM goes to the node alone, which gives its runs time to end.',
@@ -127,17 +140,17 @@ WantedBy=multi-user.target
 /** `--flag=value` is one word, whatever the value begins with. */
 function upWords({ given }: Flags): string[] {
   return [...given]
-    .filter(([flag]) => !OWN.includes(flag))
+    .filter(([flag]) => !OWN.includes(flag) && flag !== '--encryption-keys')
     .flatMap(([flag, value]) => [value ?? []].flat().map(each => (each === true ? flag : `${flag}=${each}`)))
 }
 
-/** The files that the node reads at its start; rejects if one is not there. */
+/** The files that the node itself reads at its start; rejects if one is not there. */
 async function filesOf(flags: Flags): Promise<string[]> {
   const files: string[] = []
   for (const flag of ['--handlers', '--crontab', '--http-cert', '--http-key', '--encryption-keys'] as const)
     for (const path of [flags.value(flag) ?? []].flat().map(String)) {
       await stat(path).catch(error => Promise.reject(unreadable(error, path, `the file of ${flag}`)))
-      files.push(path)
+      if (flag !== '--encryption-keys') files.push(path)
     }
   return files
 }

@@ -17,7 +17,10 @@ their secret in .env, and this Carillon in vendor/. npm installs its packages; t
     words: [{ name: 'folder', text: 'where (default: here)', optional: true, completion: 'directory' }],
     options: [
       { flags: '--helm', text: 'with a Helm chart, in chart/' },
-      { flags: '--package <spec>', text: 'take Carillon from there: a URL, or a version in your registry' },
+      {
+        flags: '--package <spec>',
+        text: 'take Carillon from there: a tarball, a URL, or a version in your registry',
+      },
       { flags: '--skip-install', text: 'only write the files' },
     ],
     examples: ['carillon init jobs', 'carillon init jobs --helm --skip-install'],

@@ -6,6 +6,7 @@ import { given, wrongUse } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { type CrontabChoices, labelsOf, machineOf } from '../crontab/read-crontab.ts'
 import { dataDirOf } from '../find-node.ts'
+import type { Flags } from '../flags.ts'
 import { type CrontabSettings, crontabsAtStart, type StartCrontab } from './crontabs.ts'
 import { loadHandlers } from './handlers-file.ts'
 import { isLocalOnly, meshOptions } from './mesh-options.ts'
@@ -43,11 +44,8 @@ export async function settingsOf(context: CommandContext): Promise<Settings> {
   if (forMs !== undefined && forMs > 2_147_483_647)
     throw wrongUse(`--for is '${flags.text('--for')}': at most 24d`)
   const options = flags.options<CreateNodeOptions<Handlers>>()
-  const usual = isLocalOnly(options.join) ? LOCAL_HTTP : HTTP
-  const listen = listenOf('--http', flags.text('--http') ?? usual, HTTP)
-  if (listen !== undefined && flags.has('--http-cert') !== flags.has('--http-key'))
-    throw wrongUse('one of --http-cert and --http-key is given: give both, or neither')
-  const monitor = monitorOf(context)
+  const listen = httpOf(flags, isLocalOnly(options.join) ? LOCAL_HTTP : HTTP)
+  const monitor = monitorOf(flags, context.world.env)
   const token = dataDir !== undefined ? undefined : context.world.env.CARILLON_TOKEN?.trim() || undefined
 
   const handlers: Record<string, (run: never) => unknown> = {}
@@ -119,7 +117,9 @@ async function encryptionOf(context: CommandContext): Promise<CreateNodeOptions<
   const text =
     path === undefined ? context.world.env.CARILLON_ENCRYPTION_KEYS : await context.read(path, 'the key file')
   if (text === undefined) return undefined
-  const keys = text.split(/[,\r\n]/).filter(key => key.trim() !== '')
+  // A long comment would pass for a key, and a weak one. Random texts have no blanks.
+  const lines = path === undefined ? text : text.replace(/^\s*#.*[ \t]\S.*$/gm, '')
+  const keys = lines.split(/[,\r\n]/).filter(key => key.trim() !== '')
   if (keys.length > 0) return { keys }
   throw wrongUse(
     `${path ?? 'CARILLON_ENCRYPTION_KEYS'} is empty: it holds the keys, the newest first, with commas or line breaks between them`,
@@ -134,7 +134,10 @@ async function logOf({ world, json, flags }: CommandContext): Promise<UpLog | un
   return new UpLog({ quiet: flags.has('--quiet'), write: line => void world.stdout.write(line) })
 }
 
-function monitorOf({ world, flags }: CommandContext): CreateNodeOptions<Handlers>['monitor'] {
+function monitorOf(
+  flags: Flags,
+  env: CommandContext['world']['env'],
+): CreateNodeOptions<Handlers>['monitor'] {
   const monitor = flags.text('--monitor')
   if (monitor === undefined) {
     if (flags.has('--public-metrics'))
@@ -143,8 +146,24 @@ function monitorOf({ world, flags }: CommandContext): CreateNodeOptions<Handlers
   }
   const listen = listenOf('--monitor', monitor, MONITOR)
   if (listen === undefined) return undefined
-  const token = flags.has('--public-metrics') ? false : world.env.CARILLON_METRICS_TOKEN?.trim() || undefined
+  const token = flags.has('--public-metrics') ? false : env.CARILLON_METRICS_TOKEN?.trim() || undefined
   return { listen, token }
+}
+
+/** Throws for what `up` would refuse, as far as that needs neither files nor variables. */
+export function checkUpFlags(flags: Flags): void {
+  meshOptions(flags, {})
+  limitsOf(flags.list('--limit') ?? [])
+  httpOf(flags, HTTP)
+  monitorOf(flags, {})
+}
+
+/** Undefined: `off`. */
+function httpOf(flags: Flags, usual: string): string | undefined {
+  const listen = listenOf('--http', flags.text('--http') ?? usual, HTTP)
+  if (listen !== undefined && flags.has('--http-cert') !== flags.has('--http-key'))
+    throw wrongUse('one of --http-cert and --http-key is given: give both, or neither')
+  return listen
 }
 
 /** Undefined: `off`. */

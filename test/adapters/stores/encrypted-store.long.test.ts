@@ -97,8 +97,9 @@ test('`carillon up` takes keys from a file or a variable; doctor and version 0.1
   expect(run(up)).toEqual([1, says('no key is given')])
   expect(run(up, { CARILLON_ENCRYPTION_KEYS: '' })).toEqual([2, says('is empty')])
   expect(run(up, { CARILLON_ENCRYPTION_KEYS: `${B},${A}` })).toEqual([0, says('no longer')])
-  writeFileSync(join(folder, 'keys'), `${B}\n`)
-  expect(run([...up, '--encryption-keys', join(folder, 'keys')])[0]).toBe(0)
+  writeFileSync(join(folder, 'keys'), `# the key of the store, since the first of May\r\n${B}\r\n# old\r\n`)
+  const fromFile = run([...up, '--encryption-keys', join(folder, 'keys')])
+  expect(fromFile).toEqual([0, expect.not.stringContaining('no longer')])
   expect(run([main, 'doctor', '--data', dataDir, '--http', '127.0.0.1:0'])[1]).toEqual(says('is encrypted'))
 
   execFileSync('tar', ['-xzf', join(ROOT, 'test/released/data/package-0.1.0.tgz'), '-C', folder])

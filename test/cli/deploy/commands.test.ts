@@ -11,7 +11,7 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { join, relative } from 'node:path'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { carillon } from '../fake-node.ts'
 
@@ -41,11 +41,24 @@ describe('init', () => {
       dependencies: { carillon: '0.1.0' },
     })
     expect(statSync(join(folder, 'My Jobs', '.env')).mode & 0o777).toBe(0o600)
-    for (const file of ['.gitignore', '.dockerignore']) expect(read('My Jobs', file)).toMatch(/^\.env$/m)
+    for (const file of ['.gitignore', '.dockerignore'])
+      expect(read('My Jobs', file).split('\n')).toEqual(
+        expect.arrayContaining(['.env', '*.keys', '*.carillon']),
+      )
     await init('other', '--helm')
     expect(read('other', '.env')).toMatch(/^CARILLON_SECRET=[\w-]{32}\n$/)
     expect(read('other', '.env')).not.toBe(read('My Jobs', '.env'))
     expect(read('other', 'chart', 'Chart.yaml')).toContain('name: carillon')
+  })
+
+  test('a tarball that --package names goes into the project, where the build of an image finds it', async () => {
+    const tarball = join(folder, 'mine.tgz')
+    writeFileSync(tarball, 'packed')
+    const from = (path: string) => carillon(['init', join(folder, 'a'), '--skip-install', '--package', path])
+    expect(await from('none.tgz')).toMatchObject({ code: 2, err: expect.stringContaining('is not there') })
+    expect((await from(relative('.', tarball))).code).toBe(0)
+    expect(JSON.parse(read('a', 'package.json')).dependencies).toEqual({ carillon: 'file:vendor/mine.tgz' })
+    expect(read('a', 'vendor', 'mine.tgz')).toBe('packed')
   })
 
   test('takes a new repository, and writes over nothing', async () => {
@@ -98,7 +111,18 @@ describe('install-service', () => {
     const { err, out } = await install('--crontab', crontab, '--print')
     expect(err).toMatch(/not everybody may read .* give --user/)
     expect(out).toMatch(/^ExecReload=/m)
-    expect((await install('--crontab', crontab, '--print', '--user', 'jobs')).err).toBe('')
+    expect((await install('--crontab', crontab, '--print', '--user', 'jobs')).err).not.toContain('may read')
+  })
+
+  test("leaves the file of keys to root, and tells of folders that the service won't find", async () => {
+    const keys = join(folder, 'store.keys')
+    writeFileSync(keys, '', { mode: 0o600 })
+    const { err, out } = await install('--encryption-keys', keys, '--writable', '/no/such/folder', '--print')
+    expect(out).toMatch(/^ExecStart=.* up --encryption-keys=\$\{CREDENTIALS_DIRECTORY\}\/encryption-keys$/m)
+    expect(out).toContain(`LoadCredential=encryption-keys:${keys}\n`)
+    expect(err).not.toContain(keys)
+    expect(err).toContain('/no/such/folder is not there')
+    expect((await install('--crontab', '/tmp', '--print')).err).toContain('a /tmp of its own')
   })
 
   test.each([
@@ -107,6 +131,9 @@ describe('install-service', () => {
     [['--join', 'crl1.abc'], 'everybody can read a unit'],
     [['--store', 'postgres://a:b@c/d'], 'unknown option'],
     [['--expect', '3'], 'without --listen'],
+    [['--http', 'nonsense'], 'allowed is HOST:PORT'],
+    [['--public-metrics'], 'without --monitor'],
+    [['--limit', 'mail'], 'write HANDLER=5'],
     [['--handlers', 'none.ts'], 'is not there'],
     [['--label', 'a\nUser=root'], 'control character'],
   ])('refuses %j, and writes nothing', async (flags, why) => {

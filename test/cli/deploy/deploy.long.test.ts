@@ -293,6 +293,7 @@ describe.runIf(has('helm'))('the chart', () => {
   test.each([
     ['secret=jobs', 'image:'],
     ['image=jobs:1', 'secret:'],
+    ['image=jobs:1,secret=jobs,replicaCount=5', 'replicaCount'],
     ['image=jobs:1,secret=jobs,storage=none', 'storage'],
     ['image=jobs:1,secret=jobs,storage=ephemeral,replicas=2', '3 replicas or more'],
   ])('refuses %s', async (values, why) => {
