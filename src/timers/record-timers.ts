@@ -122,6 +122,8 @@ export class RecordTimers<R extends Run> {
   }
 
   #wake(): void {
+    // A record that was armed earlier in this turn, or in the slice before, has set another one, which would go on waking beside the next.
+    this.#timer?.cancel()
     this.#timer = undefined
     this.wakeUps++
     this.#readClock()
