@@ -146,7 +146,7 @@ const longSteps: readonly Step[] = [
     limitMinutes: 3,
   },
   {
-    name: 'simulation of freezes, backfills and when',
+    name: 'simulation of freezes, skips, backfills and when',
     script: [
       'sim/main.ts',
       ...['--mesh', '--mix', 'timing-storm', '--seed', '1', '--seeds', '10'],

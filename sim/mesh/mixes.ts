@@ -150,7 +150,7 @@ const FLOW_MIXES: Readonly<Record<string, Mix>> = Object.fromEntries(
   ]),
 )
 
-/** With freezes, backfills and `when`: `timing-crash` and so on. */
+/** With freezes, skips, backfills and `when`: `timing-crash` and so on. */
 const TIMING_MIXES: Readonly<Record<string, Mix>> = Object.fromEntries(
   Object.entries(TASK_MIXES)
     .filter(([, { isNight, isRush }]) => isNight !== true && isRush !== true)

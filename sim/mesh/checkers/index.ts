@@ -1,6 +1,6 @@
 /** All checkers of a mesh, the most telling ones first. */
 
-import { backfill, freeze, when } from '../timing/timing-checkers.ts'
+import { backfill, freeze, skip, when } from '../timing/timing-checkers.ts'
 import { boots } from './boots.ts'
 import { cancel } from './cancel.ts'
 import type { MeshChecker } from './checker.ts'
@@ -37,6 +37,7 @@ export const TASK_CHECKERS: readonly MeshChecker[] = [
   sagas,
   flow,
   freeze,
+  skip,
   backfill,
   when,
   limits,

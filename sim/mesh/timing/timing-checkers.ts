@@ -1,4 +1,4 @@
-/** What docs/operations.md promises of a freeze, and docs/schedules.md of a backfill and of `when`, by what handlers saw. */
+/** What docs/operations.md promises of a freeze, and docs/schedules.md of a skip, a backfill and `when`, by what handlers saw. */
 
 import { type MeshChecker, seconds } from '../checkers/checker.ts'
 import { keptBy, reasonForTwo } from '../checkers/repetition.ts'
@@ -38,6 +38,32 @@ export const freeze: MeshChecker = {
     const last = seen.entries.at(-1)
     if (last !== undefined && last.at < history.endedAt - TAIL_MS)
       fail(`nothing has begun since ${told(last)}`)
+  },
+}
+
+/**
+ * From the answer to a skip on its instant does not begin, whoever owns the task by then and whatever is deployed; and the task goes on.
+ *
+ * Exception, but not for a strict task: an owner could not know of the skip, and has run the instant or written a definition without it.
+ */
+export const skip: MeshChecker = {
+  name: 'skip',
+  check(history, _plan, fail) {
+    const seen = history.tasks?.timing
+    const nodes = [...new Set(history.starts.map(({ node }) => node))]
+    for (const [task, skips] of Map.groupBy(seen?.skips ?? [], each => each.task)) {
+      const entries = (seen as TimingHistory).of(task)
+      history.count('instants skipped', skips.length)
+      for (const { instant, isStrict, askedAt, answeredAt } of skips) {
+        const entry = entries.find(each => each.instant === instant && each.at > answeredAt)
+        if (entry === undefined) continue
+        const reason = isStrict ? undefined : reasonForTwo(history, nodes, askedAt, entry.at)
+        history.count(`begun though skipped: ${reason ?? 'no reason'}`)
+        if (reason === undefined) fail(`${told(entry)}, though it was skipped at ${seconds(answeredAt)}`)
+      }
+      if (!entries.some(({ at }) => at > history.endedAt - TAIL_MS))
+        fail(`${task} has not gone on after its skips`)
+    }
   },
 }
 

@@ -1,4 +1,4 @@
-/** What the users of freezes, backfills and `when` were told, and what their handlers did: the judges of these know no more. */
+/** What the users of freezes, skips, backfills and `when` were told, and what their handlers did: the judges of these know no more. */
 
 import type { Run } from '../../../src/api/handlers/run.ts'
 import type { Application } from '../tasks/front-worker.ts'
@@ -40,6 +40,16 @@ export interface AskedBackfill {
   made?: { readonly at: number; readonly all: readonly number[]; readonly fresh: readonly number[] }
 }
 
+/** An instant of which a user was told that it is skipped. */
+export interface AnsweredSkip {
+  readonly task: string
+  readonly isStrict: boolean
+  /** Epoch ms. */
+  readonly instant: number
+  readonly askedAt: number
+  readonly answeredAt: number
+}
+
 /** A task with `when`, from the answer to its schedule until its cancel was asked for. */
 export interface Waiter {
   readonly id: string
@@ -54,6 +64,7 @@ export class TimingHistory {
   readonly stillnesses: Stillness[] = []
   /** Thaws without an answer: they may be carried out yet. */
   readonly lostThaws = new Set<{ readonly at: number }>()
+  readonly skips: AnsweredSkip[] = []
   readonly backfills: AskedBackfill[] = []
   readonly waiters: Waiter[] = []
 

@@ -1,9 +1,11 @@
-/** Known bugs of freezes, backfills and `when`: each of their judges finds some. */
+/** Known bugs of freezes, skips, backfills and `when`: each of their judges finds some. */
 
 import { Freeze } from '../../../src/node/freeze.ts'
 import { Lifecycle } from '../../../src/runs/lifecycle.ts'
 import type { LiveRecord } from '../../../src/runs/live-run.ts'
 import { type KeptMark, Marks } from '../../../src/runs/when/marks.ts'
+import { TaskStore } from '../../../src/store/task-store.ts'
+import { withSchedule } from '../../../src/task/definition.ts'
 import type { FreezeProgress } from '../../../src/task/freeze.ts'
 import type { Mutant } from '../../mutants/mutant.ts'
 import { patched } from '../../mutants/patched.ts'
@@ -16,6 +18,28 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
     Freeze.prototype,
     'start',
     () => () => Promise.resolve(),
+    // Most of its faults are restarts.
+    'timing-lone',
+  ),
+  patched(
+    'skip-in-memory',
+    'the owner has a skip in its memory, and writes the definition without it',
+    TaskStore.prototype,
+    'created',
+    created => {
+      return function (this: unknown, ...args) {
+        const [record] = args as [LiveRecord]
+        const { definition } = record
+        const { schedule } = definition
+        if (schedule.kind === 'at' || schedule.skips === undefined) return created.apply(this, args)
+        record.definition = withSchedule(definition, { ...schedule, skips: undefined })
+        try {
+          return created.apply(this, args)
+        } finally {
+          record.definition = definition
+        }
+      }
+    },
     'timing-crash',
   ),
   patched(

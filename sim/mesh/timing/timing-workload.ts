@@ -1,5 +1,5 @@
 /**
- * TimingWorkload: users who freeze the mesh, backfill, and let tasks wait for others, all at the same time. Each call is a process of its own with
+ * TimingWorkload: users who freeze the mesh, skip, backfill, and let tasks wait for others, all at the same time. Each call is a process of its own with
  * the shipped library, at any node, as a command is; one without an answer is repeated at another node.
  */
 
@@ -25,6 +25,7 @@ interface WorkloadPorts {
 }
 
 const HOUR_MS = 3_600_000
+const SKIPPED_EVERY_MS = 2000
 const PATIENCE_MS = 20_000
 const RETRY = { kind: 'fixed', base: 200, max: 1000 } as const
 const GUARANTEES = ['at-least-once', 'exactly-once'] as const
@@ -49,6 +50,7 @@ export class TimingWorkload {
     const users = [
       this.#freezes(),
       ...GUARANTEES.map((guarantee, i) => this.#backfills(`past-${i}`, guarantee, 1 + 2 * i)),
+      ...GUARANTEES.map((guarantee, i) => this.#skips(`skipping-${i}`, guarantee)),
       ...Array.from({ length: WAITERS }, (_, i) => this.#waiters(i)),
     ]
     for (const user of users)
@@ -94,6 +96,24 @@ export class TimingWorkload {
     for (;;) {
       if ((await this.#until(client => client.frozen())).freeze !== null) await thaw()
       await this.#pause(3000, 3000)
+    }
+  }
+
+  /** Skips lie so far ahead that owners change before they come, and what an owner finds missed it makes up for. */
+  async #skips(task: string, guarantee: TaskOptions['guarantee']): Promise<void> {
+    const { clock, random, seen } = this.#ports
+    const deploy = (client: BaseClient) =>
+      client.schedule({ ...this.#task(task, guarantee), every: SKIPPED_EVERY_MS, misfire: 'all' })
+    await this.#until(deploy)
+    while (!this.#isCalm) {
+      const instant = (Math.ceil(clock.now() / SKIPPED_EVERY_MS) + below(random, 12)) * SKIPPED_EVERY_MS
+      const askedAt = clock.monotonic()
+      const told = await this.#call(client => client.skip(task, instant).catch(isPast))
+      const isStrict = guarantee === 'exactly-once'
+      if (told !== undefined)
+        seen.skips.push({ task, isStrict, instant, askedAt, answeredAt: clock.monotonic() })
+      if (random.float() < 0.2) await this.#call(deploy)
+      await this.#pause(1000, 6000)
     }
   }
 
@@ -212,5 +232,11 @@ export class TimingWorkload {
 
 function notFound(error: unknown): false {
   if (isCarillonError(error, 'NOT_FOUND')) return false
+  throw error
+}
+
+/** The instant has come while the call was under way, or by the clock of the owner. */
+function isPast(error: unknown): undefined {
+  if (isCarillonError(error, 'INVALID') && error.message.includes('that is past')) return undefined
   throw error
 }

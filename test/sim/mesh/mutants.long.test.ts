@@ -18,6 +18,7 @@ describe('a known bug that one node shows is found within a few seeds', () => {
     ['late-step-dropped', /^sagas: .* has not undone/],
     ['failed-child-anew', /^sagas: .* has done item \d again/],
     ['freeze-forgotten', /^freeze: .* though the mesh was still/],
+    ['skip-in-memory', /^skip: .* though it was skipped/],
     ['backfill-forgotten', /^backfill: .* after /],
     ['completion-reused', /^when: .* as run \d, after/],
     ['completion-told-later', /^when: .* has not run/],
