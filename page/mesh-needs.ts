@@ -1,5 +1,6 @@
 /** What is wrong with the mesh itself, each trouble once: a node that is away has copies missing, which is no second one. */
 
+import { UNHEARD } from '../src/task/freeze.ts'
 import type { MeshView, RingView, StatusView } from '../src/task/views.ts'
 import type { Need } from './needs.ts'
 import { counted, lengthText, nodeText, numberText, sentence } from './words.ts'
@@ -47,8 +48,8 @@ function stops({ ready, missing, ranges, refusals }: MeshView): Need[] {
   for (const { code, line } of refusals)
     needs.push({
       key: line,
-      isBad: false,
-      title: `A node was not let in: ${code}`,
+      isBad: code === UNHEARD,
+      title: `${code === UNHEARD ? 'A node starts nothing' : 'A node was not let in'}: ${code}`,
       reason: `${sentence(line)}. What to do is under that code in docs/errors.md.`,
       see,
     })

@@ -5,10 +5,10 @@
  *
  * Invariant: once `progress` has said that the mesh is still, no run is handed out before the freeze ends. So
  * - a node confirms a freeze only after it has synced it, and reads it before it starts;
- * - a store that joins starts nothing until a member has told it how things are;
+ * - a store that joins starts nothing until a member has told it how things are, or, where none of those lives, an operator has thawed;
  * - all nodes are asked twice: a store that the second round does not name was admitted when each member knew of the freeze.
  *
- * Noticed by: test/testing/freeze.test.ts, and the judge `freeze` of the simulator.
+ * Noticed by: test/testing/freeze.test.ts, test/mesh/freeze.test.ts, and the judge `freeze` of the simulator.
  */
 
 import { CarillonError, isPassing } from '../errors.ts'
@@ -32,7 +32,7 @@ import { type CallAnswers, type FreezeCalls, type MeshCalls, olderNodes } from '
 type Told = CallAnswers['freeze-state']
 
 interface FreezeParts {
-  readonly clock: Pick<Clock, 'now' | 'setTimer'>
+  readonly clock: Pick<Clock, 'now' | 'monotonic' | 'setTimer'>
   readonly store: () => SharedStore
   /** Undefined: the node is alone. */
   readonly mesh: () => Pick<MeshCalls, 'nodes' | 'others'> | undefined
@@ -53,6 +53,8 @@ interface Round {
 export const RUNS_NAMED_MAX = 10
 /** Less than other nodes wait for the answer (peers/fan-out.ts), ms. */
 const SYNC_MS = 1500
+/** Each store that joins is unheard for a moment: only a longer wait is told of, ms. */
+const UNHEARD_MS = 5000
 
 export class Freeze implements FreezeCalls {
   readonly #parts: FreezeParts
@@ -61,6 +63,8 @@ export class Freeze implements FreezeCalls {
   #written = Promise.resolve(true)
   /** This store has joined a mesh, and no member has told it yet. */
   #isUnheard = false
+  /** Monotonic ms. */
+  #joinedAt = 0
   #isOn = false
   #isShut = false
 
@@ -103,11 +107,16 @@ export class Freeze implements FreezeCalls {
   /** This store was admitted to a mesh that others have founded. */
   joined(): void {
     this.#isUnheard = true
+    this.#joinedAt = this.#parts.clock.monotonic()
     this.look()
   }
 
   get isUnheard(): boolean {
     return this.#isUnheard
+  }
+
+  get waitsForWord(): boolean {
+    return this.#isUnheard && this.#parts.clock.monotonic() - this.#joinedAt >= UNHEARD_MS
   }
 
   /** What it has may be of another mesh, or of its time alone: nobody is to take that. */
@@ -169,7 +178,7 @@ export class Freeze implements FreezeCalls {
   /** It is written also where nothing is frozen: a node that is silent may be. */
   async thaw(): Promise<Thawed> {
     await this.#round()
-    const thawed = this.#isOn
+    const thawed = this.#isOn || this.#isUnheard
     const { since = 0, until = 0, why } = this.#state ?? {}
     this.#change({ since, until: Math.min(until, Math.floor(this.#parts.clock.now())), why, isThawed: true })
     return { thawed, silent: (await this.#round()).silent }

@@ -36,6 +36,7 @@ import type { LiveRun } from '../runs/live-run.ts'
 import type { Takeover } from '../runs/takeover.ts'
 import { renewAtNextStart } from '../store/meta.ts'
 import type { OpenedStore, TaskStore } from '../store/task-store.ts'
+import { UNHEARD, unheardText } from '../task/freeze.ts'
 import type { DrainView, MeshView } from '../task/views.ts'
 import type { CallAnswers, KnownVoters, MeshCalls, MeshRequest } from '../wire/calls.ts'
 import { Drain, storesToForget } from './drain.ts'
@@ -71,7 +72,7 @@ interface MeshHost {
   readonly forwardedRuns: ForwardedRuns
   /** What people call this node. */
   readonly name: string | undefined
-  readonly freeze: Pick<Freeze, 'joined' | 'heard' | 'isUnheard'>
+  readonly freeze: Pick<Freeze, 'joined' | 'heard' | 'isUnheard' | 'waitsForWord'>
   /** The findings of the store at this start. */
   readonly started: OpenedStore
   /** Its store keeps what is synced. */
@@ -537,12 +538,16 @@ export class Mesh implements MeshCalls {
     const { membership, ranges } = this
     const refusals = [...this.#refusals].map(([code, line]) => ({ code, line }))
     const wrongClock = this.#wrongClock === undefined ? [] : [{ code: WRONG_CLOCK, line: this.#wrongClock }]
+    const self = this.named({ node: this.#ports.network.self })
+    const unheard = this.#host.freeze.waitsForWord
+      ? [{ code: UNHEARD, line: unheardText(`node ${nodeText(self)}`) }]
+      : []
     return meshView(this.#ringParts, {
       ...{ membership, ranges, readiness: this.#readiness },
       self: this.#store.identity.meta.store,
       skewOf: node => this.clockSkews.of(node),
       draining: this.#drain?.view ?? null,
-      refusals: [...refusals, ...this.#readiness.refusals, ...wrongClock],
+      refusals: [...refusals, ...this.#readiness.refusals, ...wrongClock, ...unheard],
     })
   }
 

@@ -16,7 +16,7 @@ import type { PastRun } from '../store/history/past-run.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { Definition } from '../task/definition.ts'
 import { BACKFILLED_ID_MAX, backfillIdOf } from '../task/derived-ids.ts'
-import { frozenText, wasFrozenText, wasHeldBy } from '../task/freeze.ts'
+import { frozenText, unheardText, wasFrozenText, wasHeldBy } from '../task/freeze.ts'
 import { type HangingRun, hangingAdvice, hangingReason, hangingTitle } from '../task/hanging.ts'
 import { heldAdvice } from '../task/held.ts'
 import { parseRunId, runIdOf } from '../task/ids.ts'
@@ -48,7 +48,7 @@ interface ExplainerParts {
   /** What a limit holds such runs back for. */
   readonly waitsFor: (name: string, tenant: string | undefined) => string | undefined
   readonly before: (record: LiveRecord) => string | undefined
-  readonly freeze: Pick<FreezeCalls, 'view' | 'latest'>
+  readonly freeze: Pick<FreezeCalls, 'view' | 'latest' | 'waitsForWord'>
   readonly hanging: () => Promise<readonly HangingRun[]>
   /** Of a task with `when`. */
   readonly waitReasons: (id: string, all: readonly string[]) => Promise<readonly Reason[]>
@@ -123,7 +123,8 @@ export class Explainer {
     const nextAt =
       record?.definition.isVeiled === true ? exceptions.nextRunAt(record) : (record?.nextAt ?? NEVER)
     // In a freeze the question is about what waits.
-    const isHeld = this.#parts.freeze.view !== undefined && record?.hasOpenRun === false
+    const { freeze } = this.#parts
+    const isHeld = (freeze.view !== undefined || freeze.waitsForWord) && record?.hasOpenRun === false
     const heldAt = !isHeld ? NEVER : record.definition.isVeiled && !record.paused ? nextAt : record.dueAt
     const at =
       given ?? named?.instant ?? (heldAt <= now() ? heldAt : defaultInstant(record, definition, past, nextAt))
@@ -223,8 +224,13 @@ export class Explainer {
     { at, definition }: Known,
     run: RunView | null,
   ): readonly Reason[] {
-    const { view, latest } = this.#parts.freeze
+    const { view, latest, waitsForWord } = this.#parts.freeze
     const without = (...codes: string[]): Reason[] => reasons.filter(({ code }) => !codes.includes(code))
+    if (waitsForWord && (verdict === 'waiting' || verdict === 'will-run'))
+      return [
+        { code: 'frozen', text: unheardText('the owner of the task') },
+        ...without('busy', 'not-reached'),
+      ]
     if (view !== undefined && (verdict === 'waiting' || (verdict === 'will-run' && at < view.until))) {
       const then = run === null ? `, and misfire "${definition.policy.misfire.kind}" decides then` : ''
       const text = `the mesh is ${frozenText(view, iso)}: nothing starts before that, or \`carillon thaw\`${then}`

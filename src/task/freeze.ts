@@ -73,6 +73,14 @@ export function frozenText({ until, why }: FreezeView, clock: (at: number) => st
   return `frozen until ${clock(until)}${why === undefined ? '' : ` (${why})`}`
 }
 
+/** The code under which a node says that it waits to hear of a freeze. */
+export const UNHEARD = 'FREEZE_UNHEARD'
+
+/** `node`: 'node n1', 'the owner of the task'. */
+export function unheardText(node: string): string {
+  return `${node} starts nothing, as no member has told it since it joined whether the mesh is frozen: start one of the nodes that were there before it, or, if nothing is to be frozen, run \`carillon thaw\``
+}
+
 /** As the reason why something did not run then. */
 export function wasFrozenText({ why }: FreezeView): string {
   return `the mesh was frozen${why === undefined ? '' : ` (${why})`}`

@@ -511,6 +511,8 @@ interface NodeFreeze {
 export interface FreezeCalls {
   readonly view: FreezeView | undefined
   readonly latest: FreezeView | undefined
+  /** This node starts nothing, as for some time now no member has told it whether the mesh is frozen. */
+  readonly waitsForWord: boolean
   readonly word: Pick<CallAnswers['clock'], 'freeze'>
   freeze(forMs: number, why: string | undefined): Promise<FreezeView>
   thaw(): Promise<Thawed>
