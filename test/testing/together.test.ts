@@ -1,7 +1,7 @@
 /** Rules, calendars and skips together with backfills, freezes, `jitter: 'auto'` and `when`. Time begins on Thursday, 1 January 2026. */
 
 import { describe, expect, test } from 'vitest'
-import type { TaskOptions } from '../../src/index.ts'
+import type { Run, TaskOptions } from '../../src/index.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 
@@ -133,6 +133,20 @@ describe("jitter: 'auto'", () => {
       }
     },
   )
+
+  test('what a run schedules stays within its hours, too', async () => {
+    const task = { name: 'job', cron: '59 16 * * *', jitter: 'auto', only: 'office' } as const
+    const parent = (run: Run): void => {
+      for (let i = 0; i < 10; i++) run.schedule(task)
+    }
+    const mesh = await meshOf({ handlers: { ...handlers, parent } })
+    await mesh.node.calendars.set('office', { hours: 'mon-fri 09:00-17:00' })
+    await mesh.node.schedule({ name: 'parent' })
+    await mesh.advance('1d')
+    const instants = mesh.runs.slice(1).map(({ scheduledAt }) => scheduledAt)
+    expect(instants.map(short)).toEqual(Array(10).fill('01-01T16:59'))
+    expect(new Set(instants).size).toBeGreaterThan(5)
+  })
 
   test('it looks at the first day on which it runs, and at what calendars let others run then', async () => {
     const mesh = await meshOf({ handlers })

@@ -9,6 +9,7 @@ import type { TaskOptions } from '../../task/options/options.ts'
 import { invalid } from '../../task/options/schema.ts'
 import { defineTask, type TaskDefaults } from '../../task/options/validate.ts'
 import { PROFILES, type Profile, policyText } from '../../task/policy.ts'
+import { withinItsMinute } from '../../task/schedule/auto-jitter.ts'
 import type { EngineCalls } from '../calls.ts'
 import type { HandlerRun, RunHost, StepsOfRuns } from './run.ts'
 import { tracing } from './tracing.ts'
@@ -75,7 +76,8 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
     const { inOrder, tenant = '' } = task
     const id =
       inOrder === true ? idAt(placeOf(defined.name, tenant), n => (n === 0 ? made : `${made}.${n}`)) : made
-    const input: DefinitionInput = { ...defined, id, isGenerated: false, ifAbsent: true, trace }
+    const schedule = withinItsMinute(defined.schedule, defined.madeAt)
+    const input: DefinitionInput = { ...defined, schedule, id, isGenerated: false, ifAbsent: true, trace }
     return { id, bytes: definitionOf(input, `${run.idempotencyKey}${by}`, index + 1) }
   }
 

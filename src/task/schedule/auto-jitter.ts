@@ -16,6 +16,7 @@ import { calendarsOf, type Recurring, type RecurringSchedule, type Schedule } fr
 
 /** No task is later than this, ms. */
 export const WINDOW_MS_MAX = 3_600_000
+const MINUTE_MS = 60_000
 /** Among so many instants the two nearest are looked for. */
 const INSTANTS = 50
 /** So many instants are held against its calendars: a week of each ten minutes. */
@@ -52,6 +53,18 @@ export function windowWithin(schedule: RecurringSchedule, calendars: CalendarsBy
   for (let i = 0; at !== undefined && i < JUDGED; i++, at = own.next(at))
     windowMs = Math.min(windowMs, exceptions.sameUntil(at) - at)
   return windowMs
+}
+
+/** For who has to choose without seeing the calendars: they open and close at whole minutes, so no delay leaves the minute of its instant. */
+export function withinItsMinute(schedule: Schedule, now: number): Schedule {
+  if (schedule.kind === 'at' || schedule.autoJitter === undefined || calendarsOf(schedule).length === 0)
+    return schedule
+  const own = recurrenceOf({ ...schedule, jitterMs: undefined }, '')
+  let { jitterMs = 0 } = schedule
+  let at = own.next(now)
+  for (let i = 0; at !== undefined && i < INSTANTS; i++, at = own.next(at))
+    jitterMs = Math.min(jitterMs, MINUTE_MS - (at % MINUTE_MS))
+  return { ...schedule, jitterMs }
 }
 
 /** The task of that id is later by `byMs`; by nothing if its share is none. */
