@@ -15,6 +15,10 @@ export interface OptionSpec {
   readonly text: string
   /** May be given several times. */
   readonly many?: boolean
+  /** With `many`: one value may name several, with commas. */
+  readonly commas?: boolean
+  /** A second one is refused with this advice, where it would look as if both counted. */
+  readonly once?: string
   readonly choices?: readonly string[]
   /** Other words for the choices: each with its choice. */
   readonly also?: Readonly<Record<string, string>>

@@ -9,7 +9,7 @@ import { optionHint } from '../task/options/hints.ts'
 import { EXIT, wrongUse } from './arguments.ts'
 import { instead, plainLine } from './command-names.ts'
 import { CommandContext, hasColour, type World } from './context.ts'
-import { Flags, flagOf, type OptionSpec, type Values } from './flags.ts'
+import { Flags, flagOf, longFlag, type OptionSpec, type Values } from './flags.ts'
 import type { CommandSpec } from './specs/command.ts'
 import { COMMANDS } from './specs/commands.ts'
 
@@ -158,7 +158,16 @@ function optionOf(spec: OptionSpec): Option {
       )
     })
   }
-  if (spec.many === true) option.argParser<readonly string[]>((value, before) => [...(before ?? []), value])
+  if (spec.many === true)
+    option.argParser<readonly string[]>((value, before) => [
+      ...(before ?? []),
+      ...(spec.commas === true ? value.trim().split(/\s*,\s*/) : [value]),
+    ])
+  if (spec.once !== undefined)
+    option.argParser<string>((value, before) => {
+      if (before !== undefined) throw wrongUse(`${longFlag(spec)} is given twice: ${spec.once}`)
+      return value
+    })
   return option
 }
 

@@ -73,8 +73,7 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
     if (span === undefined && next === NEVER)
       throw new CarillonError('CONFLICT', `task "${id}" has no instant ahead that could be skipped`)
     span ??= { from: next, to: next }
-    if (within(instants, span, done).length === 0)
-      throw noInstant(at, span, instants.next(Math.max(span.to, done)), done)
+    if (within(instants, span, done).length === 0) throw noInstant(at, span, instants, done)
     changed = [span]
     skips = [...without(before, span), span].sort((a, b) => a.from - b.from)
   }
@@ -143,8 +142,14 @@ function without(skips: readonly Skip[], gone: Skip): Skip[] {
     .filter(({ from, to }) => from <= to)
 }
 
-function noInstant(at: unknown, { to }: Skip, next: number | undefined, done: number): CarillonError {
-  const why = to <= done ? 'that is past' : 'it has none then'
+function noInstant(at: unknown, { from, to }: Skip, instants: Recurrence, done: number): CarillonError {
+  const next = instants.next(Math.max(to, done))
+  // A time that is a little late means the instant before it.
+  const earlier = from === to ? within(instants, { from: from - DAY_MS / 2, to }, done) : []
+  const before = earlier.length < TOLD_MAX ? earlier.at(-1) : undefined
+  const none =
+    before === undefined ? 'it has none then' : `it has none then, but at ${new Date(before).toISOString()}`
+  const why = to <= done ? 'that is past' : none
   const after =
     next === undefined ? 'and none is known after it' : `the next one is ${new Date(next).toISOString()}`
   return invalid(

@@ -15,6 +15,7 @@ import { relativeText, wallText, withWallTimes } from '../texts.ts'
 
 /** Instants and dates that an answer names. */
 const NAMED_MAX = 3
+const URL_START = /^\w+:\/\//
 
 export async function skip(context: CommandContext, [id = '', ...words]: readonly string[]): Promise<number> {
   const { flags, now } = context
@@ -67,11 +68,13 @@ export async function setCalendar(
   const { flags, now } = context
   const path = flags.text('--file')
   const hours = flags.list('--hours') ?? []
-  const file = dates.find(word => /\.(?:ics|csv|txt|json)$|^\w+:\/\//i.test(word))
+  const file = URL_START.test(path ?? '')
+    ? path
+    : dates.find(word => /\.(?:ics|csv|txt|json)$/i.test(word) || URL_START.test(word))
   if (file !== undefined)
     throw wrongUse(
       file.includes('://')
-        ? `a calendar is not fetched: curl -fsSL '${file}' | carillon calendar set ${name} --file -`
+        ? `a calendar is not fetched: curl -fsSL '${file.replace(/^webcals?:/i, 'https:')}' | carillon calendar set ${name} --file -`
         : `write --file ${file}`,
     )
   if (path === undefined && dates.length + hours.length === 0)
@@ -113,6 +116,9 @@ export async function setCalendar(
 
 /** Only titles have letters beyond ASCII: a file of Windows, or one whose lines are folded within a letter, says the same days. */
 function textOfCalendar(bytes: Uint8Array, what: string): string {
+  // So Google exports a calendar, and Excel saves a sheet.
+  if (Buffer.from(bytes.subarray(0, 4)).toString('latin1') === 'PK\x03\x04')
+    throw wrongUse(`${what} is a zip archive: unpack the .ics file in it, or save a spreadsheet as CSV`)
   const unfolded = Buffer.from(
     Buffer.from(bytes)
       .toString('latin1')

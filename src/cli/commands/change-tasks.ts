@@ -10,6 +10,7 @@ import { findNode } from '../find-node.ts'
 import { waitForEnd, waitMaxOf } from '../progress.ts'
 import type { RemoteNode } from '../remote.ts'
 import { instantText } from '../texts.ts'
+import { freezeOf, warnIfFrozen } from './freeze.ts'
 import { taskOf } from './show.ts'
 import { awaitedMessages } from './steps.ts'
 
@@ -256,12 +257,15 @@ async function runNow(
 ): Promise<number> {
   const maxMs = waitMaxOf(context.flags)
   const node = await findNode(context)
+  const frozen = freezeOf(node)
   const started: string[] = []
   const exit = await each(context, ids, async id => {
     const run = await call(node, id)
     started.push(run)
     return { ok: true, text: `${did} ${id}: run ${run}`, data: { run } }
   })
+  const status = await frozen
+  if (started.length > 0) warnIfFrozen(context, status)
   if (!context.flags.has('--wait')) return exit
   const ends = await Promise.all(started.map(run => waitForEnd(context, node, run, maxMs)))
   return Math.max(exit, ...ends)

@@ -4,6 +4,8 @@
  */
 
 import type { TasksFilter } from '../../http/common-calls.ts'
+import { printable } from '../../lib/text.ts'
+import { frozenText } from '../../task/freeze.ts'
 import { type ExportedTask, exportedTask } from '../../task/options/export.ts'
 import type { CalendarView } from '../../task/schedule/calendars/calendar.ts'
 import { calendarsOf } from '../../task/schedule/schedule.ts'
@@ -13,6 +15,8 @@ import { EXIT } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { RemoteNode } from '../remote.ts'
+import { timeText } from '../texts.ts'
+import { freezeOf } from './freeze.ts'
 
 const PIECES_AT_ONCE = 16
 
@@ -20,6 +24,7 @@ const PIECES_AT_ONCE = 16
 export async function exportTasks(context: CommandContext): Promise<number> {
   const node = await findNode(context)
   const filter = context.flags.texts<TasksFilter>('--state', '--name', '--tag')
+  const frozen = freezeOf(node)
   const written = new Set<string>()
   let calendars: readonly CalendarView[] | undefined
   for await (const task of node.tasks({ ...filter, whole: true })) {
@@ -35,6 +40,11 @@ export async function exportTasks(context: CommandContext): Promise<number> {
     }
     for await (const line of withPieces(node, task)) await context.data(line)
   }
+  const { freeze } = await frozen
+  if (freeze !== undefined)
+    context.warn(
+      `carillon: the mesh is ${printable(frozenText(freeze, at => timeText(at, context.now, context.zone)))}, and an export does not take that along: where it is scheduled its tasks start, unless \`carillon freeze\` comes first there`,
+    )
   return EXIT.done
 }
 

@@ -8,6 +8,7 @@ import type { StatusView } from '../../task/views.ts'
 import { counted, EXIT, wrongUse } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
+import type { RemoteNode } from '../remote.ts'
 import { timeText } from '../texts.ts'
 
 const NAMED_MAX = 3
@@ -53,6 +54,11 @@ export function warnIfFrozen(context: CommandContext, { freeze }: Pick<StatusVie
   context.warn(
     context.aimed(`carillon: the mesh is ${text}: nothing starts before that, or \`carillon thaw\``),
   )
+}
+
+/** The status is asked for while the command does its work, whose outcome does not depend on it. */
+export function freezeOf(node: Pick<RemoteNode, 'status'>): Promise<Pick<StatusView, 'freeze'>> {
+  return node.status().catch(() => ({}))
 }
 
 export async function thaw(context: CommandContext): Promise<number> {

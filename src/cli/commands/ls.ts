@@ -9,6 +9,7 @@ import { paintState } from '../progress.ts'
 import { type ShownFilter, stateOf, tasksShown } from '../states.ts'
 import { tableLines } from '../table.ts'
 import { commandOfTask, instantText, lengthText, relativeText, scheduleText } from '../texts.ts'
+import { freezeOf, warnIfFrozen } from './freeze.ts'
 import { nextWait } from './steps.ts'
 
 /** From this width on there is room for absolute times. */
@@ -27,9 +28,14 @@ export async function ls(context: CommandContext): Promise<number> {
   const limit = context.flags.number('--limit', 1, 10_000_000) ?? Infinity
   const node = await findNode(context)
   const filter = context.flags.texts<ShownFilter>('--state', '--name', '--tag', '--tenant', '--key')
-  if (!context.json) return lsTable(context, tasksShown(node, filter), limit, Object.keys(filter).length > 0)
-  await sayJsonArray(context, taken(tasksShown(node, filter), limit))
-  return EXIT.done
+  if (context.json) {
+    await sayJsonArray(context, taken(tasksShown(node, filter), limit))
+    return EXIT.done
+  }
+  const frozen = freezeOf(node)
+  const exit = await lsTable(context, tasksShown(node, filter), limit, Object.keys(filter).length > 0)
+  warnIfFrozen(context, await frozen)
+  return exit
 }
 
 async function lsTable(

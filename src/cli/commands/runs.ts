@@ -133,7 +133,10 @@ function endedLines(
     run.latenessMs === undefined ? '' : lengthText(run.latenessMs),
     run.startedAt === null || run.endedAt === null ? '' : lengthText(run.endedAt - run.startedAt),
     run.worker ?? '',
-    outcomeText(run),
+    // Its id does not tell people which instant it is.
+    run.backfillOf === undefined
+      ? outcomeText(run)
+      : `for ${wallText(run.scheduledAt, context.zone)} ${outcomeText(run)}`.trim(),
   ])
   return tableLines(columns, rows, context.width, (text, column, row) =>
     row < 0 ? context.paint('bold', text) : column === 1 ? paintState(context, rows[row]![1]!, text) : text,

@@ -93,6 +93,10 @@ async function tellTask(
   const did = { created: 'scheduled', replaced: 'replaced', exists: same }[answer.status]
   const isBegun = first !== undefined && answer.status === 'created' && (task?.occurrences ?? 1) > 0
   await context.say(`${did} ${answer.id}${isBegun ? ', first now' : ''}${when}${copies}`)
+  if (answer.ended === true && task === null && hasEnd(context.flags))
+    context.warn(
+      `carillon: the schedule of ${answer.id} has no instant that is still to come: its end is past`,
+    )
   const { tz = 'UTC', except, only } = (task?.schedule ?? {}) as Partial<RecurringSchedule>
   const hasCalendars = (except ?? only) !== undefined
   if (
@@ -117,6 +121,11 @@ async function tellTask(
       )
   if (usesLocalZone(context.flags) && !context.flags.has('--tz'))
     await context.say(context.paint('dim', `times without an offset are in ${zone}, this machine's zone`))
+}
+
+/** It ends at a time, and not by how often it has run. */
+function hasEnd(flags: Flags): boolean {
+  return !flags.has('--max') && (flags.has('--end') || /UNTIL|COUNT/i.test(flags.text('--rrule') ?? ''))
 }
 
 /** A command has no name. */
@@ -163,7 +172,7 @@ function whenOf(flags: Flags): TaskOptions['when'] {
     throw wrongUse(
       `--when is '${time}', and takes ids of other tasks: for a time write ${/[*@]/.test(time) ? '--cron' : '--at'}`,
     )
-  return { all: given.flatMap(text => text.trim().split(/\s*,\s*/)) }
+  return { all: given }
 }
 
 function jitterOf(text: string, flag: string): TaskOptions['jitter'] {

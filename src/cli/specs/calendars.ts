@@ -54,7 +54,12 @@ An alert tells of a calendar whose last date is less than 60 days away.`,
       },
     ],
     options: [
-      { flags: '--file <file>', text: 'an .ics file, or a list of dates; - is stdin', completion: 'file' },
+      {
+        flags: '--file <file>',
+        text: 'an .ics file, or a list of dates; - is stdin',
+        completion: 'file',
+        once: 'make a calendar of each file; a task may have --except for several',
+      },
       {
         flags: '--hours <hours>',
         text: "of each week: 'mon-fri 09:00-17:00', or sat,sun; may be given again",

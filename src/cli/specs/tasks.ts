@@ -7,8 +7,15 @@ import { DST, FORM, LIMIT, NODE, TASK, TASK_OR_RUN, TASKS, TZ, taskFlag, WAIT } 
 
 const RRULE = taskFlag('--rrule <rule>', "by a rule of iCalendar: 'FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9'")
 const CALENDARS: readonly OptionSpec[] = [
-  { ...taskFlag('--except <calendar>', 'not within this calendar; may be given again'), many: true },
-  taskFlag('--only <calendar>', 'only within this calendar'),
+  {
+    ...taskFlag('--except <calendar>', 'not within this calendar; may be given again'),
+    many: true,
+    commas: true,
+  },
+  {
+    ...taskFlag('--only <calendar>', 'only within this calendar'),
+    once: 'a task is within one calendar, and out of any that --except names',
+  },
   taskFlag('--otherwise <what>', 'a time that a calendar forbids: skip it (default), or move it'),
 ]
 const FILTERS: readonly OptionSpec[] = [
@@ -59,6 +66,7 @@ zone. It may have DTSTART, RDATE and EXDATE: 'FREQ=DAILY;BYHOUR=9 EXDATE:2030122
         flags: '--when <ids>',
         text: 'each time these tasks have all completed anew: load,rates',
         many: true,
+        commas: true,
       },
       { ...TZ, text: 'zone of --cron and --rrule (default: UTC) and of instants without offset' },
       taskFlag(
@@ -194,7 +202,8 @@ go along, and are set where they are missing.`,
     details: `They run oldest first, beside the schedule, also if they ran in their time: each once, however
 often the command is repeated. The mesh goes on with them when the command has ended. A handler
 finds its instant in run.scheduledAt, a shell command in $CARILLON_SCHEDULED_AT. What the task's
-calendars forbid, or what was skipped, is left out or moved as it would have been.`,
+calendars forbid is left out or moved as it would have been. What was skipped is left out,
+unless the task was changed since: --dry-run shows it.`,
     words: [TASK],
     options: [
       {

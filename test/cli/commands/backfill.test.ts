@@ -87,3 +87,10 @@ test('what calendars forbid is told in its place, also of a first run', async ()
     /^2020-12-01 .*would run\n2020-12-02 .*no run then: .*\(Feast\)\n2020-12-03 .*would run\n/,
   )
 })
+
+test('the list of all runs tells for which instant each was', async () => {
+  const { node, cli } = await realNode({ work: () => undefined })
+  await node.schedule({ id: 'yearly', name: 'work', cron: '0 12 1 6 *' })
+  await cli('backfill', 'yearly', '--since', '2020-01-01', '--until', '2020-12-31', '--wait')
+  expect((await cli('runs', '--tag', 'backfill:yearly')).out).toMatch(/completed .* for 2020-06-01 /)
+})

@@ -140,3 +140,34 @@ test('a rule is previewed without a node, with the nights on which the clocks ch
   )
   expect(out).toContain('02:30 does not exist: it runs at 03:30')
 })
+
+test.each([
+  ['calendar set x --file a.ics --file b.ics', /^2 .*--file is given twice: make a calendar of each/],
+  ['calendar set x --file webcal://example.com/a.ics', /^2 .*curl -fsSL 'https:\/\/example.com\/a.ics' \| /],
+  ['preview @daily --only a --only b', /^2 .*--only is given twice/],
+])('`%s` is refused, with what to do', async (line, text) => {
+  expect(await said(line)).toMatch(text)
+})
+
+test('an archive is named as one', async () => {
+  const path = fileOf('export.zip', Buffer.from('PK\x03\x04\x14\x00\x08\x00\xf5', 'latin1'))
+  expect(await said(['calendar', 'set', 'x', '--file', path])).toMatch(/^2 .*is a zip archive: unpack/)
+})
+
+test('--except takes a list, and a skip at a time that is a little late names the instant before it', async () => {
+  await said('calendar set one 2050-03-01')
+  await said('calendar set two 2050-03-02')
+  await said(
+    'schedule listed --anyway --id listed --cron @daily --start 2050-03-01 --tz UTC --except one,two',
+  )
+  expect(await said('preview listed --count 1')).toMatch(/"one".*"two".*2050-03-03T00:00:00Z/s)
+  expect(await said('skip listed 2050-03-04T01:00')).toMatch(
+    /^2 .*none then, but at 2050-03-04 00:00:00, the next one is 2050-03-05 00:00:00/,
+  )
+})
+
+test('a rule that has ended says why its task is not made', async () => {
+  expect(await said('schedule over --anyway --id over --rrule FREQ=DAILY;BYHOUR=9;UNTIL=20200101')).toMatch(
+    /does not begin again: over\n.*no instant that is still to come/,
+  )
+})

@@ -45,12 +45,15 @@ test('the HTTP client has the same calls', async () => {
   expect(await client.thaw()).toEqual({ thawed: true, silent: [] })
 })
 
-test('commands after which a run is expected tell of a freeze', async () => {
+test('commands after which a run is expected, lists and exports tell of a freeze', async () => {
   const { node, cli } = await realNode({ work: () => 7 })
   await node.freeze({ for: '1h', why: 'the database moves' })
   for (const command of [
     'schedule work --id t --cron @yearly',
     'backfill t --since 2020-01-01 --until 2020-01-01',
+    'trigger t',
+    'ls',
+    'export',
   ])
     expect(await cli(...command.split(' '))).toMatchObject({
       code: 0,
