@@ -1,6 +1,6 @@
 /**
- * `npm run bench -- NAME [--quick] [--repeat N] [--json FILE] [--against COMMIT] [--stores A,B]`: runs one benchmark in real time, and prints the median
- * and the spread. Machines are shared and noisy: compare rows of one run, not runs.
+ * `npm run bench -- NAME [--quick] [--repeat N] [--json FILE] [--against COMMIT] [--stores A,B] [--encrypted]`: runs one benchmark in real time,
+ * and prints the median and the spread. Machines are shared and noisy: compare rows of one run, not runs.
  */
 
 import { writeFileSync } from 'node:fs'

@@ -1,8 +1,11 @@
 /**
  * How many tasks a second one node takes, runs and completes, synced to the disk: in bulk, from 64 callers, and one
  * awaited call at a time. Beside it what the disk can do: synced appends of 100 KB.
+ *
+ * With `--encrypted` each run has a plain store and an encrypted one, which take turns in being the first.
  */
 
+import { randomBytes } from 'node:crypto'
 import { closeSync, fdatasyncSync, openSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { type CreateNodeOptions, createNode } from '../src/index.ts'
@@ -16,15 +19,32 @@ const CALLERS = 64
 /** After this time the callers stop: a slow scheduler is measured by fewer tasks. */
 const CALLERS_MS_MAX = 10_000
 
+let turn = 0
+
 export const throughput: Benchmark = {
   name: 'throughput',
   about: 'schedule and run to completion, one node, every commit synced',
   async run(run) {
     const dir = freshDir()
-    const results = [disk(dir), ...(await load(ran => carillon({ dataDir: join(dir, 'data') }, ran), run))]
+    const floor = disk(dir)
     removeDir(dir)
-    return results
+    if (run.encrypted !== true) return [floor, ...(await onDisk(run))]
+    const encryption = { keys: [randomBytes(32).toString('base64')] }
+    const first = turn++ % 2 === 0 ? await onDisk(run) : undefined
+    const encrypted = await onDisk(run, encryption)
+    const plain = first ?? (await onDisk(run))
+    return [floor, ...plain, ...encrypted.map(result => ({ ...result, name: `encrypted: ${result.name}` }))]
   },
+}
+
+async function onDisk(
+  run: BenchmarkOptions,
+  encryption?: CreateNodeOptions<object>['encryption'],
+): Promise<BenchmarkResult[]> {
+  const dir = freshDir()
+  const results = await load(ran => carillon({ dataDir: join(dir, 'data'), encryption }, ran), run)
+  removeDir(dir)
+  return results
 }
 
 /** What is measured: it takes tasks, and runs them. */
@@ -38,7 +58,7 @@ export interface Scheduler {
 
 /** One node over that store. */
 export async function carillon(
-  place: Pick<CreateNodeOptions<object>, 'dataDir' | 'store'>,
+  place: Pick<CreateNodeOptions<object>, 'dataDir' | 'store' | 'encryption'>,
   ran: () => void,
 ): Promise<Scheduler> {
   const node = await createNode({ ...place, concurrency: 2000, handlers: { work: async () => ran() } })
