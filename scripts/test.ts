@@ -168,6 +168,30 @@ const longSteps: readonly Step[] = [
     needs: ['redis-server'],
   },
   {
+    name: 'kill -9 of a node and of its MongoDB',
+    script: ['test/soak/main.ts', 'crash', '--kills', '5', '--store', 'mongodb'],
+    limitMinutes: 3,
+    needs: ['mongod'],
+  },
+  {
+    name: 'kill -9 of a node and of the members of its MongoDB',
+    script: ['test/soak/main.ts', 'crash', '--kills', '6', '--store', 'mongodb', '--servers', '3'],
+    limitMinutes: 5,
+    needs: ['mongod'],
+  },
+  {
+    name: 'kill -9 of a node and of its etcd',
+    script: ['test/soak/main.ts', 'crash', '--kills', '5', '--store', 'etcd'],
+    limitMinutes: 2.5,
+    needs: ['etcd'],
+  },
+  {
+    name: 'kill -9 of a node and of the members of its etcd',
+    script: ['test/soak/main.ts', 'crash', '--kills', '6', '--store', 'etcd', '--servers', '3'],
+    limitMinutes: 3,
+    needs: ['etcd'],
+  },
+  {
     name: 'a mesh cut into parts',
     script: ['test/soak/main.ts', 'mesh-partitions', '--scenario', 'short'],
     limitMinutes: 4,

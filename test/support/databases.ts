@@ -1,5 +1,7 @@
 /** The databases that `store` takes, as the soak and the benchmark start them: a new one is one entry. */
 
+import { EtcdServer } from './etcd-server.ts'
+import { MongoServer } from './mongo-server.ts'
 import { PostgresServer } from './postgres-server.ts'
 import { RedisServer } from './redis-server.ts'
 
@@ -35,6 +37,9 @@ export interface Database {
   readonly three?: () => Promise<Cluster>
 }
 
+/** As docs/stores.md advises: each write stays in its history until then. */
+const COMPACTED = { 'auto-compaction-retention': '1m' }
+
 /** By what `--store` takes. */
 export const DATABASES: Readonly<Record<string, Database>> = {
   postgres: {
@@ -42,4 +47,21 @@ export const DATABASES: Readonly<Record<string, Database>> = {
     one: use => PostgresServer.start(use === 'measured' ? { fsync: true } : { syncsLate: true }),
   },
   redis: { name: 'Redis', one: () => RedisServer.start() },
+  mongodb: { name: 'MongoDB', one: () => MongoServer.start(), three: mongoSet },
+  etcd: {
+    name: 'etcd',
+    one: () => EtcdServer.start({ flags: COMPACTED }),
+    three: () => EtcdServer.start({ members: 3, flags: COMPACTED }),
+  },
+}
+
+async function mongoSet(): Promise<Cluster> {
+  const set = await MongoServer.start({ members: 3 })
+  const members = set.ports.map((_, i) => ({ crash: () => set.crash(i), up: () => set.up(i) }))
+  return {
+    members,
+    leader: async () => members[await set.primary()] as Member,
+    database: () => set.database(),
+    stop: () => set.stop(),
+  }
 }

@@ -27,6 +27,7 @@ export const DATABASE_KINDS: readonly DatabaseKind[] = [
     schemes: ['mongodb', 'mongodb+srv'],
     load: () => overRecords(import('./mongodb/driver.ts')),
   },
+  { name: 'etcd', schemes: ['etcd', 'etcds'], load: () => overRecords(import('./etcd/driver.ts')) },
 ]
 
 /** Undefined: it is no URL of a database. */

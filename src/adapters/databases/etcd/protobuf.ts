@@ -1,0 +1,115 @@
+/** As much of Protocol Buffers as etcd's calls need: whole numbers, bytes, and messages in messages. */
+
+/** By its number. A list is a message. */
+export type Field = readonly [number: number, value: number | string | Uint8Array | readonly Field[]]
+
+const VARINT = 0
+const FIXED_64 = 1
+const BYTES = 2
+const FIXED_32 = 5
+
+/** Leaves so many bytes free before it. */
+export function encode(fields: readonly Field[], before = 0): Buffer {
+  const out = Buffer.alloc(before + sizeOf(fields))
+  let at = before
+  const varint = (value: number): void => {
+    let rest = value
+    for (; rest >= 128; rest = Math.floor(rest / 128)) out[at++] = (rest % 128) | 128
+    out[at++] = rest
+  }
+  const write = (all: readonly Field[]): void => {
+    for (const [number, value] of all) {
+      varint(number * 8 + (typeof value === 'number' ? VARINT : BYTES))
+      varint(typeof value === 'number' ? value : lengthOf(value))
+      if (typeof value === 'string') at += out.write(value, at)
+      else if (value instanceof Uint8Array) {
+        out.set(value, at)
+        at += value.length
+      } else if (typeof value === 'object') write(value)
+    }
+  }
+  write(fields)
+  return out
+}
+
+function sizeOf(fields: readonly Field[]): number {
+  let size = 0
+  for (const [number, value] of fields) {
+    size += varintSize(number * 8)
+    if (typeof value === 'number') size += varintSize(value)
+    else {
+      const length = lengthOf(value)
+      size += varintSize(length) + length
+    }
+  }
+  return size
+}
+
+function lengthOf(value: string | Uint8Array | readonly Field[]): number {
+  if (typeof value === 'string') return Buffer.byteLength(value)
+  return value instanceof Uint8Array ? value.length : sizeOf(value)
+}
+
+function varintSize(value: number): number {
+  let size = 1
+  for (let rest = value; rest >= 128; rest = Math.floor(rest / 128)) size++
+  return size
+}
+
+const NOTHING = new Uint8Array(0)
+
+/** A message that was received. A field that is missing is zero, or empty. */
+export class Message {
+  readonly #fields: Array<readonly [number, number | Uint8Array]> = []
+
+  /** Throws a RangeError if it is none. What it returns are views of the bytes. */
+  constructor(bytes: Uint8Array) {
+    let at = 0
+    const varint = (): number => {
+      for (let value = 0, unit = 1; at < bytes.length; unit *= 128) {
+        const byte = bytes[at++] as number
+        value += (byte & 127) * unit
+        if (byte < 128) return value
+      }
+      throw new RangeError('a message ends within a number')
+    }
+    const take = (length: number): Uint8Array => {
+      if (length > bytes.length - at) throw new RangeError('a message ends within a field')
+      at += length
+      return bytes.subarray(at - length, at)
+    }
+    while (at < bytes.length) {
+      const tag = varint()
+      const [number, type] = [Math.floor(tag / 8), tag % 8]
+      if (type === VARINT) this.#fields.push([number, varint()])
+      else if (type === BYTES) this.#fields.push([number, take(varint())])
+      else if (type === FIXED_64 || type === FIXED_32) take(type === FIXED_64 ? 8 : 4)
+      else throw new RangeError(`a message has a field of the type ${type}`)
+    }
+  }
+
+  number(field: number): number {
+    const value = this.#last(field)
+    return typeof value === 'number' ? value : 0
+  }
+
+  bytes(field: number): Uint8Array {
+    const value = this.#last(field)
+    return typeof value === 'object' ? value : NOTHING
+  }
+
+  message(field: number): Message {
+    return new Message(this.bytes(field))
+  }
+
+  /** Of a field that is repeated. */
+  messages(field: number): Message[] {
+    return this.#fields.flatMap(([number, value]) =>
+      number === field && typeof value === 'object' ? [new Message(value)] : [],
+    )
+  }
+
+  #last(field: number): number | Uint8Array | undefined {
+    return this.#fields.findLast(([number]) => number === field)?.[1]
+  }
+}
