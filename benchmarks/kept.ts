@@ -54,15 +54,13 @@ async function alone(entry: string | undefined, share: number): Promise<Figure[]
       await rate(bench, 'in bulk, a second', { do: 'bulk', count: 200_000 * share }),
       await rate(bench, '64 callers, a second', { do: 'callers', count: 60_000 * share, parallel: 64 }),
     ]
-    const before = await bench.completed()
-    const count = 3000 * share
-    const { times = [] } = await bench.first.ask({ do: 'callers', count, parallel: 1 })
-    const { p50Ms, p99Ms } = percentiles([...times])
+    // During the first ones V8 compiles for this way of calling, and LevelDB digests the load before.
+    const [first, later] = [await oneByOne(bench, 3000 * share), await oneByOne(bench, 3000 * share)]
     figures.push(
-      { name: 'one awaited call, p50 ms', value: p50Ms },
-      { name: 'one awaited call, p99 ms', value: p99Ms },
+      { name: 'one awaited call, p50 ms', value: first.p50Ms },
+      { name: 'one awaited call, p99 ms', value: first.p99Ms },
+      { name: 'the same of the next 3,000', value: later.p99Ms },
     )
-    while ((await bench.completed()) < before + count) await sleep(2)
     if ((await bench.first.ask({ do: 'has-steps' })).hasSteps !== true) return figures
     const steps = { do: 'bulk', name: 'three' } as const
     await rate(bench, '', { ...steps, count: 10_000 })
@@ -73,6 +71,13 @@ async function alone(entry: string | undefined, share: number): Promise<Figure[]
   } finally {
     await bench.stop()
   }
+}
+
+async function oneByOne(bench: BenchMesh, count: number): Promise<ReturnType<typeof percentiles>> {
+  const goal = (await bench.completed()) + count
+  const { times = [] } = await bench.first.ask({ do: 'callers', count, parallel: 1 })
+  while ((await bench.completed()) < goal) await sleep(2)
+  return percentiles([...times])
 }
 
 function meshOf(size: number): typeof alone {

@@ -6,6 +6,7 @@
 
 import { Session } from 'node:inspector'
 import { Deque } from '../../src/lib/deque.ts'
+import { ChurnMap } from '../../src/lib/fast-maps.ts'
 import { Run, TaskRecord } from '../../src/task/record.ts'
 
 /** Entries by `Class.#field`, of all instances of the class together. */
@@ -24,7 +25,7 @@ export function collectionsOf(engine: object, isBeyond: (each: object) => boolea
     seen.add(value)
     if (value instanceof TaskRecord || value instanceof Run || ArrayBuffer.isView(value) || isBeyond(value))
       return
-    if (value instanceof Map || value instanceof Set || Array.isArray(value)) {
+    if (value instanceof Map || value instanceof ChurnMap || value instanceof Set || Array.isArray(value)) {
       // Free places of a list are no entries.
       const entries = [...value.values()].filter(entry => entry !== undefined)
       found.set(name, (found.get(name) ?? 0) + entries.length)

@@ -57,9 +57,9 @@ interface ScheduleWaiter {
 }
 
 interface Batch {
-  readonly firstN: number
+  firstN: number
   /** Its requests are those of a user's requestId, of which no other is known. */
-  readonly isNamed?: boolean
+  isNamed: boolean
   count: number
   readonly waiting: ScheduleWaiter[]
   /** Tasks with an id from the user: these calls may be repeated. */
@@ -75,6 +75,8 @@ interface PendingCall {
 /** Limits of one message of tasks: at most about so many, and none is added beyond so many bytes. */
 const BATCH_ITEMS = 10_000
 const BATCH_BYTES = 512 * 1024
+/** So many tasks do not wait for the end of the turn: the engine works on them while the next are made. Fewer: more wake-ups and syncs. */
+const AT_ONCE_ITEMS = 500
 
 export class EngineCalls implements LinkUser {
   readonly #link: EngineLink
@@ -128,7 +130,8 @@ export class EngineCalls implements LinkUser {
     if (refusal !== undefined) return Promise.reject(refusal)
     this.#outstanding += inputs.length
     const promise = inputs.length === 1 ? this.#part(inputs) : this.#parts(inputs)
-    this.#link.flushSoon()
+    if (this.#batch.count >= AT_ONCE_ITEMS) this.#link.flush()
+    else this.#link.flushSoon()
     if (signal === undefined) return promise
     return abortable(promise, signal, () => {
       for (const { id, isGenerated } of inputs) if (!isGenerated) this.#repeats.givenUp(id)
@@ -154,11 +157,13 @@ export class EngineCalls implements LinkUser {
   }
 
   #part(inputs: readonly DefinitionInput[]): Promise<ScheduleAnswers> {
-    return new Promise((resolve, reject) => {
-      for (const input of inputs) this.#append(input)
-      this.#batch.waiting.push({ count: inputs.length, resolve, reject })
-      if (this.#batch.count >= BATCH_ITEMS || this.#items.position >= BATCH_BYTES) this.#seal()
-    })
+    for (const input of inputs) this.#append(input)
+    const { waiting, count } = this.#batch
+    const answers = new Promise<ScheduleAnswers>((resolve, reject) =>
+      waiting.push({ count: inputs.length, resolve, reject }),
+    )
+    if (count >= BATCH_ITEMS || this.#items.position >= BATCH_BYTES) this.#seal()
+    return answers
   }
 
   /** Schedules the tasks as requests of their own, which are known wherever and by whomever they are made again. */
@@ -174,7 +179,8 @@ export class EngineCalls implements LinkUser {
     const parts: Array<{ count: number; answers: Promise<ScheduleAnswers> }> = []
     for (let n = 0; n < inputs.length; ) {
       const from = n
-      this.#batch = { ...newBatch(this.#n), isNamed: true }
+      this.#batch = newBatch(this.#n)
+      this.#batch.isNamed = true
       while (n < inputs.length && n - from < BATCH_ITEMS && this.#items.position < BATCH_BYTES) {
         this.#write(inputs[n] as DefinitionInput, request, n)
         n++
@@ -309,8 +315,8 @@ export class EngineCalls implements LinkUser {
 
   #append(input: DefinitionInput): void {
     const batch = this.#batch
-    if (batch.count === 0) this.#batch = { ...newBatch(this.#n), waiting: batch.waiting }
-    const index = this.#batch.count++
+    if (batch.count === 0) batch.firstN = this.#n
+    const index = batch.count++
     if (input.isGenerated) this.#write(input, this.#caller, this.#n++)
     else this.#appendNamed(input, index)
   }
@@ -340,7 +346,7 @@ export class EngineCalls implements LinkUser {
     const out = this.#messages
     out.u8(MESSAGE.schedule)
     out.varuint(call)
-    out.varuint(batch.isNamed === true ? 0 : this.#acknowledgedBelow())
+    out.varuint(batch.isNamed ? 0 : this.#acknowledgedBelow())
     out.varuint(batch.count)
     out.bytes(this.#items.view())
     this.#items.reset()
@@ -422,7 +428,7 @@ export class EngineCalls implements LinkUser {
 }
 
 function newBatch(firstN: number): Batch {
-  return { firstN, count: 0, waiting: [], named: undefined }
+  return { firstN, isNamed: false, count: 0, waiting: [], named: undefined }
 }
 
 async function joined(

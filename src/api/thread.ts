@@ -118,10 +118,10 @@ export function abortError(signal: AbortSignal): CarillonError {
 }
 
 /**
- * The limit for new objects in the thread's heap, MB. More: fewer collections under load, but the memory is kept when the
- * engine is idle.
+ * The limit for new objects in the thread's heap, MB. It grows to that only under load, and then has to hold the tasks that are under way many
+ * times over: else they survive its collections, which costs a third of the CPU.
  */
-const YOUNG_MB = 16
+const YOUNG_MB = 96
 /** Of a node that talks through its database: its messages bound its speed, and such instances are small. It saves 16 MB. */
 const YOUNG_MB_BY_DATABASE = 3
 

@@ -13,6 +13,7 @@
 import { invariant } from '../errors.ts'
 import type { ByteWriter } from '../lib/bytes.ts'
 import { Deque } from '../lib/deque.ts'
+import { RecentMap } from '../lib/fast-maps.ts'
 import type { Limits, Permit } from '../limits/limits.ts'
 import type { Clock, Timer } from '../ports/clock.ts'
 import type { StoredSeat } from '../store/meta.ts'
@@ -71,7 +72,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   readonly #options: DispatcherOptions
   readonly #parts: DispatcherParts<R>
   /** By handler. */
-  readonly #queues = new Map<string, RunQueue<R>>()
+  readonly #queues = new RecentMap<string, RunQueue<R>>()
   /** Queues in which runs wait and whose handler a worker has, in the order of their turns. */
   readonly #turns = new Deque<RunQueue<R>>()
   readonly workers: Workers<R>

@@ -42,11 +42,15 @@ export class Histogram {
   }
 }
 
+const bits = new DataView(new ArrayBuffer(8))
+
 function bucketOf(value: number): number {
   if (!(value >= 2 ** EXPONENT_MIN)) return 0
-  const exponent = Math.min(EXPONENTS - 1, Math.floor(Math.log2(value)) - EXPONENT_MIN)
-  const share = value / 2 ** (exponent + EXPONENT_MIN) - 1
-  return exponent * SUB + Math.min(SUB - 1, Math.max(0, Math.floor(share * SUB)))
+  // The first bits of a number are its exponent, and where it lies between two powers.
+  bits.setFloat64(0, value)
+  const high = bits.getUint32(0)
+  const exponent = (high >>> 20) - 1023 - EXPONENT_MIN
+  return Math.min(EXPONENTS * SUB - 1, exponent * SUB + (((high & 0xfffff) * SUB) >>> 20))
 }
 
 function upperOf(bucket: number): number {

@@ -103,6 +103,9 @@ export class Engine {
   #stopping: Promise<void> | undefined
   #turning = false
   #turnAt = 0
+  /** The clock's own times in this turn, once they are asked for. */
+  #turnDate: number | undefined
+  #turnMonotonic: number | undefined
   #hlc = 0
   #startedAt = 0
   #lack: Lack | undefined
@@ -200,6 +203,7 @@ export class Engine {
       random: ports.random,
       events,
       now,
+      monotonic: () => this.#monotonic(),
       hlc: () => this.#nextHlc(),
       zones: ports.zones,
       calendars: this.calendars,
@@ -562,9 +566,17 @@ export class Engine {
     return this.#turnAt
   }
 
+  #monotonic(): number {
+    this.requestTurnEnd()
+    this.#turnMonotonic ??= this.#clock.monotonic()
+    return this.#turnMonotonic
+  }
+
   #endTurn(): void {
     this.#turning = false
     this.#turnAt = 0
+    this.#turnDate = undefined
+    this.#turnMonotonic = undefined
     if (this.#state === 'stopped') return
     const from = this.#clock.monotonic()
     try {
@@ -675,7 +687,9 @@ export class Engine {
   }
 
   #nextHlc(): number {
-    this.#hlc = Math.max(this.#hlc + 1, this.#clock.now() * 1000)
+    this.requestTurnEnd()
+    this.#turnDate ??= this.#clock.now()
+    this.#hlc = Math.max(this.#hlc + 1, this.#turnDate * 1000)
     return this.#hlc
   }
 

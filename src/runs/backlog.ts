@@ -67,7 +67,7 @@ export class Backlog {
 
   /** The record waits no longer. */
   remove(record: LiveRecord): void {
-    const place = this.#places.get(record)
+    const place = this.#places.size === 0 ? undefined : this.#places.get(record)
     if (place === undefined) return
     this.#places.delete(record)
     const { waiting, line } = place

@@ -4,6 +4,7 @@
  * attempts take longer, and to write each of them would add to it.
  */
 
+import { Deque } from '../lib/deque.ts'
 import type { Clock, Timer } from '../ports/clock.ts'
 import type { LiveRun } from './live-run.ts'
 
@@ -13,11 +14,7 @@ export interface LazyStartsOptions {
   readonly lazyStartMsMax: number
 }
 
-interface Started {
-  readonly run: LiveRun
-  /** When the run was handed out: it may be given back, and handed out again. */
-  readonly at: number
-}
+type StartsClock = Pick<Clock, 'monotonic' | 'setTimer'>
 
 /** An attempt is long if it takes this many times as long as others. */
 const TIMES = 4
@@ -26,15 +23,17 @@ const SHARE = 1 / 16
 
 export class LazyStarts {
   readonly #options: LazyStartsOptions
-  readonly #clock: Clock
+  readonly #clock: StartsClock
   readonly #write: (runs: readonly LiveRun[]) => void
   /** In the order in which they were handed out. */
-  #started: Started[] = []
+  readonly #runs = new Deque<LiveRun>()
+  /** When each was handed out: it may be given back, and handed out again. */
+  readonly #times = new Deque<number>()
   #timer: Timer | undefined
   /** How long attempts take, without the long ones, ms. */
   #tookMs = 0
 
-  constructor(options: LazyStartsOptions, clock: Clock, write: (runs: readonly LiveRun[]) => void) {
+  constructor(options: LazyStartsOptions, clock: StartsClock, write: (runs: readonly LiveRun[]) => void) {
     this.#options = options
     this.#clock = clock
     this.#write = write
@@ -47,7 +46,8 @@ export class LazyStarts {
 
   add(run: LiveRun): void {
     run.handedAt = this.#clock.monotonic()
-    this.#started.push({ run, at: run.handedAt })
+    this.#runs.push(run)
+    this.#times.push(run.handedAt)
     this.#arm()
   }
 
@@ -55,6 +55,10 @@ export class LazyStarts {
   ended(run: LiveRun): void {
     const tookMs = this.#clock.monotonic() - run.handedAt
     if (tookMs <= this.#options.lazyStartMsMax) this.#tookMs += (tookMs - this.#tookMs) * SHARE
+    // Most end in the order in which they began: what is let go now dies young.
+    if (this.#runs.peek() !== run) return
+    this.#runs.shift()
+    this.#times.shift()
   }
 
   stop(): void {
@@ -62,29 +66,35 @@ export class LazyStarts {
   }
 
   #arm(): void {
-    const [oldest] = this.#started
+    const oldest = this.#times.peek()
     if (this.#timer !== undefined || oldest === undefined) return
-    const inMs = oldest.at + this.#waitMs - this.#clock.monotonic()
+    const inMs = oldest + this.#waitMs - this.#clock.monotonic()
     this.#timer = this.#clock.setTimer(Math.max(1, inMs), () => this.#due())
   }
 
   #due(): void {
     this.#timer = undefined
-    const before = this.#clock.monotonic() - this.#waitMs
-    let due = 0
-    while (due < this.#started.length && !isYounger(this.#started[due] as Started, before)) due++
-    const runs = this.#started.slice(0, due).filter(isOpen)
-    this.#started = this.#started.slice(due)
-    if (runs.length > 0) this.#write(runs.map(({ run }) => run))
+    const runs = this.#takeUntil(this.#clock.monotonic() - this.#waitMs)
+    if (runs.length > 0) this.#write(runs)
     this.#arm()
+  }
+
+  /** Takes all out up to the first that runs and was handed out later than that; returns those that run. */
+  #takeUntil(monotonic: number): LiveRun[] {
+    const runs: LiveRun[] = []
+    for (let run = this.#runs.peek(); run !== undefined; run = this.#runs.peek()) {
+      const at = this.#times.peek() as number
+      if (isOpen(run, at)) {
+        if (at > monotonic) break
+        runs.push(run)
+      }
+      this.#runs.shift()
+      this.#times.shift()
+    }
+    return runs
   }
 }
 
-/** An attempt that was handed out later than that, and runs. */
-function isYounger(started: Started, monotonic: number): boolean {
-  return isOpen(started) && started.at > monotonic
-}
-
-function isOpen({ run, at }: Started): boolean {
+function isOpen(run: LiveRun, at: number): boolean {
   return run.state === 'running' && run.handedAt === at && !run.record.gone
 }

@@ -29,6 +29,8 @@ export interface LifecycleParts {
   readonly events: Events
   /** Epoch ms with a fraction. */
   readonly now: () => number
+  /** Monotonic ms, the same for all of a turn. */
+  readonly monotonic: () => number
   /** A fresh version stamp. */
   readonly hlc: () => number
   readonly zones: Zones | undefined

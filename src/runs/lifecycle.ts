@@ -83,7 +83,8 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
     this.#parts = parts
     this.#events = new RunEvents(parts.events, parts.freeze)
     this.#attemptLog = new AttemptLog(parts.store.history.past, parts.clock)
-    this.#starts = new LazyStarts(options, parts.clock, runs => {
+    const clock = { monotonic: parts.monotonic, setTimer: parts.clock.setTimer.bind(parts.clock) }
+    this.#starts = new LazyStarts(options, clock, runs => {
       this.writeRunning(runs)
       parts.store.flush()
     })

@@ -17,7 +17,7 @@ export class LiveRun extends Run implements DueRun {
   /** Attempts that the journal knows of; behind `attempt` until the next lazy write. */
   journaledAttempts = 0
   /** The fence of the attempt that was handed to a worker last. */
-  handedFence = 0
+  handedFence: number
   /** Attempts that had begun by then, with it. */
   handedBegun = 0
   /** When its attempt was handed to a worker, monotonic ms. */
@@ -36,6 +36,7 @@ export class LiveRun extends Run implements DueRun {
   constructor(record: LiveRecord, instant: number, manual: boolean) {
     super(instant, manual)
     this.record = record
+    this.handedFence = 0
   }
 
   /** Under which workers get it. */

@@ -85,7 +85,7 @@ export class Occurrences {
     const recurrence = isVeiled ? exceptions.recurrence(record) : this.recurrence(record)
     // A run waited for its handler: it is one of those that were missed.
     const heldAt = this.#held.get(record)
-    this.#held.delete(record)
+    if (heldAt !== undefined) this.#held.delete(record)
     if (recurrence !== undefined && heldAt !== undefined && this.#unseenOf(record).length > 0)
       return this.#catchUp(record, recurrence, now, heldAt)
     if (recurrence === undefined) {

@@ -58,7 +58,7 @@ export class IndexReader<R extends Run> {
     const { memory, clearing, newest } = this.#parts
     const record = memory.live.get(id)
     if (record !== undefined) return record
-    if (memory.tombstones.has(id)) return 'absent'
+    if (memory.tombstones.size > 0 && memory.tombstones.has(id)) return 'absent'
     if (!memory.replicated) return undefined
     const range = memory.rangeOf(id)
     return memory.endedOf(id) !== undefined || clearing.has(range) || newest.isAbove(range, id)

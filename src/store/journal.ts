@@ -82,7 +82,8 @@ export class Journal {
   readonly #options: JournalOptions
   readonly #host: JournalHost
   readonly actor: Actor
-  readonly #n: Float64Array
+  /** No typed array: what is read from one would be a fraction to V8, and boxed in each record. */
+  readonly #n: number[]
   /** In a mesh: called when a segment is closed. */
   readonly #states: (() => StateChanges) | undefined
   #out = new ByteWriter(64 * 1024)
@@ -132,7 +133,7 @@ export class Journal {
     this.#states = start.states
     this.#seq = start.seq
     this.#syncedSeq = start.seq - 1
-    this.#n = new Float64Array(start.ranges)
+    this.#n = new Array<number>(start.ranges).fill(0)
     this.#segment = newSegment(ADOPTED_SEGMENT + 1, start.seq)
     beginBlob(this.#out)
   }
@@ -357,7 +358,7 @@ export class Journal {
   }
 
   #rotate(): void {
-    this.#segment.vector = this.#n.slice()
+    this.#segment.vector = Float64Array.from(this.#n)
     this.#segment.states = this.#states?.()
     this.#segment.closedAt = this.#clock.monotonic()
     this.#closed.push(this.#segment)

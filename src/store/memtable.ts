@@ -10,6 +10,7 @@
  */
 
 import { invariant } from '../errors.ts'
+import { ChurnMap } from '../lib/fast-maps.ts'
 import { rangeOf } from '../lib/hash.ts'
 import { hasEnded } from '../task/merge.ts'
 import { NEVER, NOT_YET, type Run, type TaskRecord } from '../task/record.ts'
@@ -40,7 +41,7 @@ interface MemtableOptions {
 
 export class Memtable<R extends Run> {
   readonly options: MemtableOptions
-  readonly live = new Map<string, TaskRecord<R>>()
+  readonly live = new ChurnMap<string, TaskRecord<R>>()
   readonly tombstones = new Map<string, TaskRecord<R>>()
   readonly #ranges = new Map<number, RangeRecords<R>>()
   /** In the order in which they ended here. */

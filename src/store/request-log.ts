@@ -9,6 +9,7 @@
 
 import { CarillonError } from '../errors.ts'
 import { openJson, sealJson } from '../lib/checksum.ts'
+import { RecentMap } from '../lib/fast-maps.ts'
 
 /** The change that a request made. */
 export interface RequestDot {
@@ -76,7 +77,7 @@ const KNOWN_PLAIN: KnownRequest = { answer: undefined }
 
 export class RequestLog implements Requests {
   readonly #windowMs: number
-  readonly #callers = new Map<string, ClientSession>()
+  readonly #callers = new RecentMap<string, ClientSession>()
   #sweptAt = 0
 
   constructor(windowMs: number) {

@@ -419,7 +419,7 @@ export class TaskStore<R extends Run> {
     if (this.#mesh !== undefined) this.#mesh.place(record)
     else {
       const { live, tombstones } = this.#memory
-      const before = live.get(record.id) ?? tombstones.get(record.id)
+      const before = live.get(record.id) ?? (tombstones.size === 0 ? undefined : tombstones.get(record.id))
       if (before !== record) {
         if (before !== undefined) this.#succeed(before, record)
         live.set(record.id, record)

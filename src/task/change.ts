@@ -64,7 +64,7 @@ const RETURNED = 32
 const EARLIER = 64
 const MANUAL = 128
 const RUNS_MAX = 1_000_000
-const NO_RUNS: readonly never[] = Object.freeze([])
+const NO_RUNS: readonly never[] = []
 const BODY_BYTES_MAX = 512 * 1024
 const ANSWER_BYTES_MAX = 4096
 

@@ -183,7 +183,7 @@ export class Definition {
       this.name = unveiledName(lastName)
     }
     const policyText = (this.flags & POLICY) === 0 ? '' : reader.utf8(TEXT_MAX)
-    const tenant = tenantIn(policyText)
+    const tenant = policyText === '' ? undefined : tenantIn(policyText)
     if (tenant !== undefined && tenant !== lastTenant) lastTenant = tenant
     this.tenant = tenant === undefined ? undefined : lastTenant
     if (policyText === '') this.policy = DEFAULT_POLICY

@@ -13,6 +13,9 @@
  * - `next` is stored, never recomputed from now, as tzdata differ and clocks jump. It only grows within a version; a `next`
  *   at or below `lastAt` was reached, and the following one is known when its run ends (every, after completion).
  * - `dots`: actor -> n of the last change included, so that replay skips changes that the record already has.
+ *
+ * Numbers that may be large get their first value in a constructor. One that has it in its declaration V8 keeps in a box of its own in each
+ * object, and the first large one in such a field throws away all code that was compiled for the class.
  */
 
 import type { Definition } from './definition.ts'
@@ -41,11 +44,11 @@ export class Run {
   /** Attempts that a worker gave back without starting them, after they were journaled; they don't count. */
   returned = 0
   /** While `retrying` or `waiting`: when it goes on. */
-  retryAt = 0
-  startedAt = 0
-  endedAt = 0
+  retryAt: number
+  startedAt: number
+  endedAt: number
   /** Strict tasks: the position of the claim in its range's log; grows with every attempt. */
-  fence = 0
+  fence: number
   /** JSON: the result of a completed run, otherwise the latest error. */
   body: Uint8Array = NO_BYTES
   /** What its handler has done and waits for; undefined: it has no steps. */
@@ -59,6 +62,10 @@ export class Run {
   constructor(instant: number, manual: boolean) {
     this.instant = instant
     this.manual = manual
+    this.retryAt = 0
+    this.startedAt = 0
+    this.endedAt = 0
+    this.fence = 0
   }
 
   /** Attempts of the current retry round. */
@@ -89,8 +96,8 @@ export class TaskRecord<R extends Run = Run> {
   /** Scheduled occurrences opened so far; a schedule's `max` counts these. */
   fired = 0
   /** The latest scheduled instant that was reached. */
-  lastAt = NOT_YET
-  closed = NOT_YET
+  lastAt: number
+  closed: number
   /** The task has ended in this version. */
   ended = false
   /** The version of next, fired, lastAt, closed and ended, if its definition has not arrived yet. */
@@ -102,7 +109,7 @@ export class TaskRecord<R extends Run = Run> {
   /** Recurring tasks: instants of ended runs that are still kept, oldest first. */
   kept: number[] = NO_INSTANTS
   /** Until when the record of an ended task is kept (keyed, or dead). NEVER: not ended, or not kept. */
-  expiresAt = NEVER
+  expiresAt: number
   /** The dot of the latest actor; those of earlier ones, for a record from before this boot, are in pastDots. */
   dotActor = -1
   dotN = 0
@@ -115,9 +122,9 @@ export class TaskRecord<R extends Run = Run> {
   unspilledPrev: TaskRecord<R> | undefined = undefined
   unspilledNext: TaskRecord<R> | undefined = undefined
   /** The due instant of its index entry (NEVER: without a due key); NaN: it is not in the index. */
-  indexedDue = Number.NaN
+  indexedDue: number
   /** Handle in the timing wheel; -1: not armed (timers/record-timers.ts). */
-  timer = -1
+  timer: number
   /** Calls that work on it: it stays in memory. */
   pins = 0
   /** Ended, or gone from the store: holders have to release it. */
@@ -132,6 +139,11 @@ export class TaskRecord<R extends Run = Run> {
     this.firstLife = firstLife
     this.definition = definition
     this.next = definition.at
+    this.timer = -1
+    this.lastAt = NOT_YET
+    this.closed = NOT_YET
+    this.expiresAt = NEVER
+    this.indexedDue = Number.NaN
   }
 
   findRun(instant: number): R | undefined {
@@ -143,7 +155,8 @@ export class TaskRecord<R extends Run = Run> {
     const { runs } = this
     let at = runs.length
     while (at > 0 && (runs[at - 1] as R).instant > run.instant) at--
-    if (at === runs.length) runs.push(run)
+    // A push would make room for 17, and most records have one; a literal V8 would soon make in the old generation.
+    if (runs.length === 0) this.runs = runs.toSpliced(0, 0, run)
     else runs.splice(at, 0, run)
   }
 
@@ -235,6 +248,8 @@ export class TaskRecord<R extends Run = Run> {
   /** True if this record includes the change n of the actor. */
   includes(actor: number, n: number): boolean {
     if (actor === this.dotActor) return this.dotN >= n
+    // A loop over a frozen array makes garbage.
+    if (this.pastDots.length === 0) return false
     for (const dot of this.pastDots) if (dot.actor === actor) return dot.n >= n
     return false
   }

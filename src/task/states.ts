@@ -76,7 +76,8 @@ function canFollow(from: RunState, to: RunState): boolean {
 
 /** Checks a transition by the engine itself: an illegal one is a bug. */
 export function checkMove(from: RunState, to: RunState): void {
-  invariant(canFollow(from, to), `a run may not go from ${from} to ${to}`)
+  // The text is made only when it is needed.
+  if (!canFollow(from, to)) invariant(false, `a run may not go from ${from} to ${to}`)
 }
 
 /** Checks a transition that a user asked for: an illegal one is an error that says so. */

@@ -237,9 +237,9 @@ export function expiryOf(record: TaskRecord, deadMs: number): number {
 
 /** The task has had all the runs that its `max` allows. */
 export function isExhausted(record: TaskRecord): boolean {
-  const { recurring, isGenerated, keyTtlMs, schedule } = record.definition
-  if (!recurring || isGenerated || keyTtlMs > 0) return false
-  return record.fired >= maxOf(schedule) && !record.cancelled
+  const { definition } = record
+  if (!definition.recurring || definition.isGenerated || definition.keyTtlMs > 0) return false
+  return record.fired >= maxOf(definition.schedule) && !record.cancelled
 }
 
 /** Its record is there only so that this is known: for all but the program that schedules it, there is no such task. */

@@ -214,7 +214,7 @@ export interface OutcomeMessage {
   readonly followUps: readonly Uint8Array[]
 }
 
-const NO_FOLLOW_UPS: readonly Uint8Array[] = Object.freeze([])
+const NO_FOLLOW_UPS: readonly Uint8Array[] = []
 
 export function writeOutcome(
   out: ByteWriter,

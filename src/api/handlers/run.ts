@@ -89,7 +89,7 @@ const LINES_MAX = 1000
 /** What a handler awaits that has ended, or was left. */
 const NEVER_SETTLED = new Promise<never>(() => undefined)
 const NOT_READ = Symbol('not read')
-const NO_FOLLOW_UPS: readonly Uint8Array[] = Object.freeze([])
+const NO_FOLLOW_UPS: readonly Uint8Array[] = []
 
 /** A handler as it was added; one that replaces it is another. */
 export interface AddedHandler {

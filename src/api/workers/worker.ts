@@ -506,4 +506,4 @@ const NOWHERE: Executor = {
   start: (run, host) => host.ended(run, 'unstarted', undefined, false),
   abort: () => undefined,
 }
-const NOTHING: readonly Uint8Array[] = Object.freeze([])
+const NOTHING: readonly Uint8Array[] = []

@@ -14,6 +14,7 @@
 
 import type { ByteWriter } from '../../lib/bytes.ts'
 import { Deque } from '../../lib/deque.ts'
+import { ChurnMap, RecentMap } from '../../lib/fast-maps.ts'
 import type { StoreOp } from '../../ports/store.ts'
 import type { Run, TaskRecord } from '../../task/record.ts'
 import type { RunState, TaskState } from '../../task/states.ts'
@@ -80,6 +81,11 @@ function isDead(state: RunState): boolean {
   return state === 'failed' || state === 'unknown'
 }
 
+/** The commonest end: a task with a generated id has completed without earlier runs, and is gone. */
+function isPlain({ gone, definition, kept }: TaskRecord, run: Run): boolean {
+  return gone && kept.length === 0 && definition.isGenerated && run.state === 'completed'
+}
+
 interface HandlerHistory {
   readonly dead: boolean
   entries: Deque<EndedTaskEntry>
@@ -95,10 +101,11 @@ interface KeptRuns {
 
 export class History {
   readonly #options: HistoryOptions
-  readonly #rings = new Map<string, HandlerHistory>()
+  readonly #rings = new RecentMap<string, HandlerHistory>()
   readonly #deadRings = new Map<string, HandlerHistory>()
-  /** By task id. */
-  readonly #byTask = new Map<string, EndedTaskEntry>()
+  readonly #entries = new ChurnMap<string, EndedTaskEntry>()
+  /** By handler: tasks that have completed after all that have an entry. */
+  readonly #putOffs = new RecentMap<string, { records: Deque<TaskRecord>; runs: Deque<Run> }>()
   #unstored: EndedTaskEntry[] = []
   /** Earlier runs that the next spill writes, by task. */
   #young = new Map<string, EndedRun[]>()
@@ -119,9 +126,39 @@ export class History {
    */
   add(record: TaskRecord, run: Run, last: boolean, isCopy = false): boolean {
     const isPast = this.past?.add(record, run, isCopy) === true
-    if (last) this.#addLast(record, run)
-    else this.#addRecurring(record, endedRunOf(record, run))
+    if (!last) this.#addRecurring(record, endedRunOf(record, run))
+    else if (isPlain(record, run) && !this.#entries.has(record.id)) this.#putOff(record, run)
+    else this.#addLast(record, run)
     return isPast
+  }
+
+  /** Of a busy handler most are pushed out by later ones before anybody asks: so an entry is made only when somebody does. */
+  #putOff(record: TaskRecord, run: Run): void {
+    const { name } = record.definition
+    let ends = this.#putOffs.get(name)
+    if (ends === undefined) {
+      ends = { records: new Deque(), runs: new Deque() }
+      this.#putOffs.set(name, ends)
+    }
+    ends.records.push(record)
+    ends.runs.push(run)
+    if (ends.runs.length <= this.#options.completedMax) return
+    ends.records.shift()
+    ends.runs.shift()
+  }
+
+  #takePutOffs(): void {
+    if (this.#putOffs.size === 0) return
+    const all = [...this.#putOffs.values()]
+    this.#putOffs.clear()
+    for (const { records, runs } of all)
+      for (const record of records) this.#addLast(record, runs.shift() as Run)
+  }
+
+  /** By task id. */
+  get #byTask(): ChurnMap<string, EndedTaskEntry> {
+    this.#takePutOffs()
+    return this.#entries
   }
 
   #addLast(record: TaskRecord, run: Run): void {
@@ -210,6 +247,7 @@ export class History {
 
   /** Drops old entries, and copies small definitions out of the large frames that they came in. To be called each second. */
   sweep(now: number): void {
+    this.#takePutOffs()
     for (const ring of [...this.#rings.values(), ...this.#deadRings.values()]) {
       const before = now - (ring.dead ? this.#options.deadMs : this.#options.completedMs)
       for (;;) {
@@ -229,6 +267,7 @@ export class History {
 
   /** The operations for the next synced batch of a spill; `stored` is to be called after it. */
   takeOps(out: ByteWriter): { ops: StoreOp[]; stored: () => void } {
+    this.#takePutOffs()
     const ops: StoreOp[] = this.#deletes.map(key => ({ type: 'del', key }))
     this.#deletes = []
     const entries = this.#unstored.filter(entry => !entry.gone && entry.run !== undefined)

@@ -3,6 +3,7 @@
  * where all are too much the oldest of the fullest class, failures last. Of a busy handler only so many successes are kept at all.
  */
 
+import { RecentMap } from '../../lib/fast-maps.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { StoreOp } from '../../ports/store.ts'
 import type { Policy } from '../../task/policy.ts'
@@ -70,7 +71,7 @@ export class Retention {
   readonly #store: RetryingStore
   /** By class: bytes on the disk. */
   readonly classes = new Map<number, number>()
-  readonly #allowances = new Map<string, Allowance>()
+  readonly #allowances = new RecentMap<string, Allowance>()
   /** False: the store is of an earlier version, which had last successes among its past runs only. */
   hasSuccesses = true
   #sweptAt = Number.NEGATIVE_INFINITY

@@ -5,6 +5,7 @@
  */
 
 import { openJson, sealJson } from '../../lib/checksum.ts'
+import { RecentMap } from '../../lib/fast-maps.ts'
 import type { KeyRange, StoreOp } from '../../ports/store.ts'
 import type { RunEnd } from '../../task/states.ts'
 import type { SharedStore } from '../retrying-store.ts'
@@ -27,7 +28,7 @@ const KNOWN_MAX = 2048
 export class RunCounts {
   readonly #store: Pick<SharedStore, 'getMany' | 'cursor'>
   /** By hour and range: what has come since the last spill. */
-  #fresh = new Map<number, HourCounts>()
+  #fresh = new RecentMap<number, HourCounts>()
   /** The same as on the disk. */
   readonly #known = new Map<number, HourCounts>()
 
@@ -39,7 +40,7 @@ export class RunCounts {
     const number = numberOf(hourOf(endedAt), range)
     let counts = this.#fresh.get(number)
     if (counts === undefined) {
-      counts = new Map()
+      counts = new RecentMap()
       this.#fresh.set(number, counts)
     }
     addTo(counts, name, COUNTED.indexOf(state), count)

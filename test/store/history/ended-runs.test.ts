@@ -68,6 +68,31 @@ describe('the history of ended runs', () => {
     expect([...history.dead()]).toEqual(['a'])
   })
 
+  function endGenerated(id: string, instant: number): void {
+    const gone = Object.assign(new TaskRecord(id, 1, 7, true, definition(id, { isGenerated: true })), {
+      gone: true,
+    })
+    end(gone, instant)
+  }
+
+  test('tasks with generated ids take their turns among the others, though nobody asks in between', () => {
+    for (const [at, id] of ['a', 'b', 'c', 'd'].entries()) endGenerated(id, at)
+    end(record('e'), 4)
+    endGenerated('f', 5)
+    spill()
+    restart()
+    expect(kept()).toEqual(['d', 'e', 'f'])
+    endGenerated('g', 6)
+    history.sweep(1007)
+    expect(kept()).toEqual([])
+  })
+
+  test('such a task that had failed elsewhere is dead no more, however many complete after it', () => {
+    end(record('a'), 0, 'failed')
+    for (const [at, id] of ['a', 'b', 'c', 'd'].entries()) endGenerated(id, at + 1)
+    expect([kept(), [...history.dead()]]).toEqual([['b', 'c', 'd'], []])
+  })
+
   test('says which dead tasks are kept no longer, by count and by age', () => {
     for (const [at, id] of ['a', 'b', 'c'].entries()) end(record(id), at, 'failed')
     expect(evictedDead).toEqual(['a'])

@@ -1,0 +1,100 @@
+/** Maps for what is done 100,000 times a second. */
+
+/** A Map that knows its latest answer: consecutive tasks mostly have the same handler and caller, and who asks for a key often goes on to change it. */
+export class RecentMap<K, V> extends Map<K, V> {
+  #key: K | undefined
+  #value: V | undefined
+
+  override get(key: K): V | undefined {
+    if (key !== this.#key) {
+      this.#key = key
+      this.#value = super.get(key)
+    }
+    return this.#value
+  }
+
+  override set(key: K, value: V): this {
+    this.#key = key
+    this.#value = value
+    return super.set(key, value)
+  }
+
+  override delete(key: K): boolean {
+    this.#key = key
+    this.#value = undefined
+    return super.delete(key)
+  }
+
+  override clear(): void {
+    this.#value = undefined
+    super.clear()
+  }
+}
+
+/**
+ * For values that come and go. V8 gives a Map a new table whenever its deleted entries have filled it. The table before keeps its values, and
+ * points to the next one. Once one of that chain is in the old generation, each value that any of them ever held survives the collections of the
+ * young one. So here the Map has only places, and the values lie in an array that is cleared as they go.
+ */
+export class ChurnMap<K, V> {
+  readonly #places = new RecentMap<K, number>()
+  #values: Array<V | undefined> = []
+  #free: number[] = []
+
+  get size(): number {
+    return this.#places.size
+  }
+
+  has(key: K): boolean {
+    return this.#places.get(key) !== undefined
+  }
+
+  get(key: K): V | undefined {
+    const place = this.#places.get(key)
+    return place === undefined ? undefined : this.#values[place]
+  }
+
+  set(key: K, value: V): void {
+    let place = this.#places.get(key)
+    if (place === undefined) {
+      place = this.#free.pop() ?? this.#values.length
+      this.#places.set(key, place)
+    }
+    this.#values[place] = value
+  }
+
+  delete(key: K): boolean {
+    const place = this.#places.get(key)
+    if (place === undefined) return false
+    this.#places.delete(key)
+    this.#values[place] = undefined
+    this.#free.push(place)
+    if (this.#free.length > FREE_MAX + 8 * this.#places.size) this.#shrink()
+    return true
+  }
+
+  clear(): void {
+    this.#places.clear()
+    this.#shrink()
+  }
+
+  /** In the order in which they were added. It may be changed meanwhile, as a Map may. */
+  keys(): IterableIterator<K> {
+    return this.#places.keys()
+  }
+
+  *values(): IterableIterator<V> {
+    for (const place of this.#places.values()) yield this.#values[place] as V
+  }
+
+  /** Gives back the room of a burst. */
+  #shrink(): void {
+    const values: V[] = []
+    for (const [key, place] of this.#places) this.#places.set(key, values.push(this.#values[place] as V) - 1)
+    this.#values = values
+    this.#free = []
+  }
+}
+
+/** So many free places stay, however few are taken: the ups and downs of a steady load cost nothing. */
+const FREE_MAX = 16_384
