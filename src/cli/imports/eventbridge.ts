@@ -63,7 +63,8 @@ export const readEventBridge: Importer = async (context, files, reading) => {
   for (const from of files) {
     const text = await context.read(from, 'the file')
     const isTerraform =
-      from === '-' ? /^\s*(?:resource|module)\s+"/m.test(text) : /\.(?:tf|tfvars|tofu|hcl)$/.test(from)
+      /\.(?:tf|tfvars|tofu|hcl)$/.test(from) ||
+      (!/\.(?:ya?ml|json)$/.test(from) && /^\s*(?:resource|module)\s+"/m.test(text))
     if (isTerraform) reading.attempt({ from, name: '' }, () => terraform.push(parseTerraform(from, text)))
     else
       for (const value of await documentsOf(text, from, reading))

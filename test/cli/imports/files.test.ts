@@ -270,6 +270,12 @@ functions:
   )
 })
 
+test('import eventbridge knows Terraform by its text, where the name of the file does not tell', async () => {
+  const text = 'resource "aws_cloudwatch_event_rule" "sync" {\n  schedule_expression = "rate(1 hour)"\n}\n'
+  const { tasks } = await dryRun('eventbridge', { 'main.tf.txt': text })
+  expect(tasks.map(({ options }) => options.id)).toEqual(['eventbridge:sync'])
+})
+
 describe('import systemd', () => {
   test('reads a timer with its drop-ins, and runs the words of its service as systemd would', async () => {
     const { tasks } = await dryRun(
