@@ -1,5 +1,6 @@
 /** The databases that `store` takes, as the soak and the benchmark start them: a new one is one entry. */
 
+import { CassandraServer } from './cassandra-server.ts'
 import { EtcdServer } from './etcd-server.ts'
 import { MongoServer } from './mongo-server.ts'
 import { PostgresServer } from './postgres-server.ts'
@@ -47,6 +48,20 @@ export const DATABASES: Readonly<Record<string, Database>> = {
     one: use => PostgresServer.start(use === 'measured' ? { fsync: true } : { syncsLate: true }),
   },
   redis: { name: 'Redis', one: () => RedisServer.start() },
+  cassandra: {
+    name: 'Cassandra',
+    one: use => CassandraServer.start({ isMeasured: use === 'measured' }),
+    three: async () => {
+      const server = await CassandraServer.start({ members: 3 })
+      const members = [0, 1, 2].map(at => ({ crash: () => server.crash(at), up: () => server.up(at) }))
+      return {
+        members,
+        leader: async () => members[0] as Member,
+        database: () => server.database(),
+        stop: () => server.stop(),
+      }
+    },
+  },
   mongodb: { name: 'MongoDB', one: () => MongoServer.start(), three: mongoSet },
   etcd: {
     name: 'etcd',

@@ -27,6 +27,11 @@ export const DATABASE_KINDS: readonly DatabaseKind[] = [
     schemes: ['mongodb', 'mongodb+srv'],
     load: () => overRecords(import('./mongodb/driver.ts')),
   },
+  {
+    name: 'Cassandra',
+    schemes: ['cassandra'],
+    load: async () => (await import('./cassandra/database.ts')).cassandraDatabase,
+  },
   { name: 'etcd', schemes: ['etcd', 'etcds'], load: () => overRecords(import('./etcd/driver.ts')) },
 ]
 

@@ -1,0 +1,259 @@
+/**
+ * A Cassandra cluster of the test's own, of one member or more: their data in a temporary directory, on free ports of 127.0.0.1, 127.0.0.2, …, and gone with
+ * the test. It needs Java 17, and the server's libraries in the folder that CASSANDRA_JARS names:
+ *
+ *   mvn -f test/support/cassandra-pom.xml dependency:copy-dependencies -DoutputDirectory="$CASSANDRA_JARS"
+ *
+ * Without that variable its tests are left out; in CI it has to be there.
+ */
+
+import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { setTimeout as sleep } from 'node:timers/promises'
+import cassandra from 'cassandra-driver'
+import { freePort } from './free-port.ts'
+
+const jars = process.env.CASSANDRA_JARS
+
+/** False: its tests are left out. */
+export const hasCassandra = jars !== undefined || process.env.CI === 'true'
+
+interface Options {
+  readonly members?: number
+  /** Of cassandra.yaml. */
+  readonly settings?: Readonly<Record<string, unknown>>
+  /** Compiles more: slower to start, and faster under load. */
+  readonly isMeasured?: boolean
+}
+
+const OPENED = ['java.io', 'java.lang', 'java.lang.reflect', 'java.nio', 'java.util', 'java.util.concurrent']
+  .concat('java.util.concurrent.atomic', 'jdk.internal.misc', 'jdk.internal.ref', 'sun.nio.ch')
+  .map(name => `--add-opens=java.base/${name}=ALL-UNNAMED`)
+
+/** None of them waits for other members that don't come. */
+const PROPERTIES = {
+  'cassandra-foreground': 'yes',
+  'cassandra.skip_wait_for_gossip_to_settle': 0,
+  'cassandra.ring_delay_ms': 100,
+  'cassandra.superuser_setup_delay_ms': 0,
+  'cassandra.consistent.rangemovement': false,
+  'jdk.attach.allowAttachSelf': true,
+}
+
+const LOGGING = `<configuration>
+  <appender name="out" class="ch.qos.logback.core.ConsoleAppender"><encoder><pattern>%level %msg%n</pattern></encoder></appender>
+  <root level="INFO"><appender-ref ref="out"/></root>
+</configuration>`
+
+export class CassandraServer {
+  readonly port: number
+  /** What the members have logged as warnings and errors. */
+  readonly warnings: string[] = []
+  readonly #gossipPort: number
+  readonly #options: Options
+  readonly #members: readonly number[]
+  readonly #directory = mkdtempSync(join(tmpdir(), 'carillon-cassandra-'))
+  readonly #processes = new Map<number, ChildProcess>()
+  #keyspaces = 0
+
+  private constructor(port: number, gossipPort: number, options: Options) {
+    this.port = port
+    this.#gossipPort = gossipPort
+    this.#options = options
+    this.#members = Array.from({ length: options.members ?? 1 }, (_, member) => member)
+  }
+
+  static async start(options: Options = {}): Promise<CassandraServer> {
+    if (jars === undefined)
+      throw new Error('Cassandra is not installed: see test/support/cassandra-server.ts')
+    const server = new CassandraServer(await freePort(), await freePort(), options)
+    try {
+      await server.up()
+    } catch (error) {
+      await server.stop()
+      throw error
+    }
+    return server
+  }
+
+  /** Starts one member or all that don't run, or starts them again. Resolves once each that runs sees the others. */
+  async up(member?: number): Promise<void> {
+    const members = member === undefined ? this.#members : [member]
+    await Promise.all(members.filter(each => !this.#processes.has(each)).map(each => this.#run(each)))
+    if (this.#processes.size < this.#members.length) return
+    for (const each of this.#members)
+      for (let tries = 0; !(await this.#seesAll(each)); tries++) {
+        if (tries === 600) throw new Error(`member ${each} of Cassandra does not see the others`)
+        await sleep(200)
+      }
+  }
+
+  /** As a crash: kill -9, of one member or of all. */
+  async crash(member?: number): Promise<void> {
+    const ending = [...this.#processes].filter(([each]) => member === undefined || each === member)
+    await Promise.all(
+      ending.map(async ([, child]) => {
+        const exited = once(child, 'exit')
+        child.kill('SIGKILL')
+        await exited
+      }),
+    )
+  }
+
+  /** The URL of an empty keyspace of its own, of which each member has a copy. */
+  async database(): Promise<string> {
+    const keyspace = `test${++this.#keyspaces}`
+    await this.#make(keyspace)
+    return this.urlOf(keyspace)
+  }
+
+  /** The URL of the same keyspace each time, emptied: quicker than a new one. */
+  async empty(): Promise<string> {
+    const tables = await this.cql(
+      "select table_name from system_schema.tables where keyspace_name = 'emptied'",
+    )
+    if (tables.length === 0) await this.#make('emptied')
+    await this.cql(...tables.map(({ table_name }) => `truncate emptied.${table_name}`))
+    return this.urlOf('emptied')
+  }
+
+  urlOf(keyspace: string): string {
+    const user = this.#hasPasswords ? 'cassandra:cassandra@' : ''
+    return `cassandra://${user}${this.#members.map(each => `${hostOf(each)}:${this.port}`).join()}/${keyspace}`
+  }
+
+  /** The rows of the last statement. */
+  async cql(...statements: readonly string[]): Promise<Array<Record<string, unknown>>> {
+    const [member = 0] = this.#processes.keys()
+    return this.#ask(member, statements)
+  }
+
+  async stop(): Promise<void> {
+    await this.crash()
+    rmSync(this.#directory, { recursive: true, force: true })
+  }
+
+  async #make(keyspace: string): Promise<void> {
+    const replication = `{'class': 'NetworkTopologyStrategy', 'datacenter1': ${this.#members.length}}`
+    await this.cql(`create keyspace if not exists ${keyspace} with replication = ${replication}`)
+  }
+
+  get #hasPasswords(): boolean {
+    return this.#options.settings?.authenticator !== undefined
+  }
+
+  async #ask(member: number, statements: readonly string[]): Promise<Array<Record<string, unknown>>> {
+    const { loadBalancing } = cassandra.policies
+    const address = `${hostOf(member)}:${this.port}`
+    const client = new cassandra.Client({
+      contactPoints: [address],
+      policies: {
+        loadBalancing: new loadBalancing.AllowListPolicy(new loadBalancing.RoundRobinPolicy(), [address]),
+      },
+      isMetadataSyncEnabled: false,
+      socketOptions: { readTimeout: 60_000 },
+      ...(this.#hasPasswords && { credentials: { username: 'cassandra', password: 'cassandra' } }),
+    })
+    try {
+      let rows: Array<Record<string, unknown>> = []
+      for (const statement of statements)
+        rows = (await client.execute(statement, [], { consistency: cassandra.types.consistencies.quorum }))
+          .rows
+      return rows ?? []
+    } finally {
+      await client.shutdown()
+    }
+  }
+
+  /** False as well while its first role is not made yet. */
+  async #seesAll(member: number): Promise<boolean> {
+    // Each member has a range of the roles alone, so all have to answer.
+    const asked = ['select role from system_auth.roles', 'select tokens from system.peers_v2']
+    const peers = await this.#ask(member, asked).catch(() => undefined)
+    return peers?.filter(({ tokens }) => tokens !== null).length === this.#members.length - 1
+  }
+
+  async #run(member: number): Promise<void> {
+    const home = join(this.#directory, String(member))
+    mkdirSync(join(home, 'triggers'), { recursive: true })
+    // JSON is YAML.
+    writeFileSync(join(home, 'cassandra.yaml'), JSON.stringify(this.#settingsOf(member), undefined, 1))
+    writeFileSync(join(home, 'logback.xml'), LOGGING)
+    const properties = {
+      ...PROPERTIES,
+      'cassandra.config': `file://${join(home, 'cassandra.yaml')}`,
+      'cassandra.storagedir': home,
+      'cassandra.triggers_dir': join(home, 'triggers'),
+      'logback.configurationFile': join(home, 'logback.xml'),
+      'java.io.tmpdir': home,
+    }
+    const agent = readdirSync(jars as string).find(name => name.startsWith('jamm-')) as string
+    const child = spawn(
+      'java',
+      [
+        ...(this.#options.isMeasured ? ['-Xmx2g'] : ['-Xmx768m', '-XX:TieredStopAtLevel=1']),
+        ...[
+          '-Xmn256m',
+          '-XX:+UseSerialGC',
+          '-XX:-UsePerfData',
+          `-javaagent:${join(jars as string, agent)}`,
+          ...OPENED,
+        ],
+        ...Object.entries(properties).map(([name, value]) => `-D${name}=${value}`),
+        ...['-cp', join(jars as string, '*'), 'org.apache.cassandra.service.CassandraDaemon'],
+      ],
+      { cwd: home, stdio: ['ignore', 'pipe', 'pipe'] },
+    )
+    this.#processes.set(member, child)
+    const kill = (): void => void child.kill('SIGKILL')
+    process.once('exit', kill)
+    let said: string[] = []
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    for (const output of [child.stdout, child.stderr])
+      createInterface(output).on('line', line => {
+        said = [...said.slice(-40), line.slice(0, 300)]
+        if (/^(?:WARN|ERROR) /.test(line)) this.warnings.push(line)
+        if (line.includes('Startup complete')) resolve()
+      })
+    for (const event of ['exit', 'error'])
+      child.once(event, why => {
+        this.#processes.delete(member)
+        process.off('exit', kill)
+        reject(new Error(`Cassandra did not start (${why}):\n${said.join('\n')}`))
+      })
+    await promise
+  }
+
+  #settingsOf(member: number): Record<string, unknown> {
+    const seeds = this.#members.map(each => `${hostOf(each)}:${this.#gossipPort}`).join()
+    return {
+      cluster_name: `carillon ${this.port}`,
+      partitioner: 'org.apache.cassandra.dht.Murmur3Partitioner',
+      endpoint_snitch: 'SimpleSnitch',
+      seed_provider: [
+        { class_name: 'org.apache.cassandra.locator.SimpleSeedProvider', parameters: [{ seeds }] },
+      ],
+      num_tokens: 1,
+      initial_token: String((2n ** 64n / BigInt(this.#members.length)) * BigInt(member) - 2n ** 62n),
+      auto_bootstrap: false,
+      auto_snapshot: false,
+      listen_address: hostOf(member),
+      rpc_address: hostOf(member),
+      storage_port: this.#gossipPort,
+      native_transport_port: this.port,
+      start_native_transport: true,
+      commitlog_sync: 'batch',
+      key_cache_size: '8MiB',
+      counter_cache_size: '0MiB',
+      ...this.#options.settings,
+    }
+  }
+}
+
+function hostOf(member: number): string {
+  return `127.0.0.${member + 1}`
+}
