@@ -31,7 +31,7 @@ export class FormerLists {
 
   /** The lists that activation still has to ask. */
   get open(): readonly FormerList[] {
-    return this.all.filter(isOpen)
+    return this.all.length === 0 ? this.all : this.all.filter(isOpen)
   }
 
   /** With a list that has just been replaced. */

@@ -183,6 +183,10 @@ export class Replication {
     return this.#mine(range).next()
   }
 
+  isUnshared(range: number): boolean {
+    return this.#mine(range).isUnshared
+  }
+
   /** Delivers follow-ups whose completion has its copies. */
   deliverFollowUps(followUps: readonly FollowUp[]): void {
     for (const each of followUps) {
@@ -310,7 +314,8 @@ export class Replication {
 
   #wake(replica: Replica): void {
     replica.quietUntil = Number.NEGATIVE_INFINITY
-    this.#schedule.wake(replica)
+    // The tick for one that is awake is set already.
+    if (!this.#schedule.wake(replica)) return
     const at = this.#host.clock.monotonic() + this.#parts.options.tickMs
     if (at >= this.#nextTickAt) return
     this.#nextTickAt = at

@@ -13,8 +13,10 @@ export class TickSchedule<T> {
   /** No later slot comes before this one. */
   #first = Number.POSITIVE_INFINITY
 
-  wake(each: T): void {
-    this.#awake.add(each)
+  /** False if it was awake. */
+  wake(each: T): boolean {
+    const { size } = this.#awake
+    return this.#awake.add(each).size > size
   }
 
   delete(each: T): void {

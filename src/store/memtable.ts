@@ -47,6 +47,9 @@ export class Memtable<R extends Run> {
   /** In the order in which they ended here. */
   readonly #ended = new Map<TaskRecord<R>, EndedEntry>()
   #outboxCount = 0
+  /** A mesh asks for the range of one id several times in a row. */
+  #hashedId: string | undefined
+  #hashedRange = 0
   endedBytes = 0
 
   constructor(options: MemtableOptions) {
@@ -62,7 +65,11 @@ export class Memtable<R extends Run> {
   }
 
   rangeOf(id: string): number {
-    return rangeOf(id, this.options.ranges)
+    if (id !== this.#hashedId) {
+      this.#hashedId = id
+      this.#hashedRange = rangeOf(id, this.options.ranges)
+    }
+    return this.#hashedRange
   }
 
   isOutbox(range: number, id: string): boolean {

@@ -12,7 +12,7 @@ import { encodeState } from '../replication/state-codec.ts'
 import type { VersionVector } from '../replication/version-vector.ts'
 import { type Change, changeIdOf, definesTask, readChange, readMade, type Update } from '../task/change.ts'
 import { requestNumberOf } from '../task/derived-ids.ts'
-import { takeRun } from '../task/merge.ts'
+import { hasEnded, takeRun } from '../task/merge.ts'
 import { NO_BYTES, Run, type TaskRecord } from '../task/record.ts'
 import type { Actors } from '../task/versions.ts'
 import { DeferredChanges, FinishedRuns, type FinishedTask, idsOf } from './deferred-changes.ts'
@@ -177,8 +177,20 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       history.removeRecurring(record)
       record.kept = []
     }
-    memory.put(record)
     this.updated(record, update)
+    if (!this.#isOverAtOnce(record)) return memory.put(record)
+    this.#drop(record)
+    this.#parts.host.dropped?.(range, record.life)
+  }
+
+  /**
+   * A one-shot that only this store knows needs no ended record: the drop follows the end in the journal, and a copy leaves only once
+   * both are synced.
+   */
+  #isOverAtOnce(record: TaskRecord<R>): boolean {
+    const { range, id, definition, pastDots, kept } = record
+    if (definition.recurring || kept.length > 0 || pastDots.length > 0) return false
+    return this.#parts.changes.isUnshared(range) && hasEnded(record) && !this.#hasDeferredOf(range, id)
   }
 
   closed(record: TaskRecord<R>): void {

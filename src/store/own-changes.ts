@@ -18,10 +18,12 @@ export interface ChangeSink {
   /** The dot of the next change of a range. */
   next(range: number): Dot
   /**
-   * The change was journaled under that dot; `dots` are those of its record, this one included. The bytes are valid until the
+   * The change was journaled under that dot; `dots` are those of other actors in its record. The bytes are valid until the
    * call returns.
    */
   wrote(range: number, bytes: Uint8Array, dots: readonly Dot[]): void
+  /** No other store keeps the range, or has to be heard about it. */
+  isUnshared(range: number): boolean
 }
 
 export interface OwnChanges {
@@ -85,6 +87,10 @@ export class MeshChanges implements OwnChanges {
     return this.#sink.next(range).actor
   }
 
+  isUnshared(range: number): boolean {
+    return this.#sink.isUnshared(range)
+  }
+
   /** A range's first actor in this boot is the boot's own, each later one is new. */
   mintActor(range: number): number {
     const count = this.#generated.get(range) ?? 0
@@ -117,7 +123,7 @@ export class MeshChanges implements OwnChanges {
     this.#out = undefined
     this.#journal.endEntry()
     record.include(this.#dot.actor, this.#dot.n)
-    this.#sink.wrote(record.range, bytes, record.dots)
+    this.#sink.wrote(record.range, bytes, record.pastDots)
   }
 
   get #sink(): ChangeSink {

@@ -94,6 +94,18 @@ describe('an ended record', () => {
     expect(await bed.dump('t')).toEqual([])
   })
 
+  test('is dropped with its end where no other store keeps the range, also for the next start', async () => {
+    const bed = await meshBed()
+    bed.isUnshared = true
+    const { range, life, gone } = finish(bed, 'a')
+    const kept = (): unknown[] => [...bed.tasks.rangeRecords(range), ...bed.tasks.mesh.endedIn(range)]
+    expect([gone, kept(), bed.states.all.get(range)?.vector.life]).toEqual([true, [], life])
+    await bed.settle()
+    bed.crash()
+    await bed.open()
+    expect([kept(), bed.states.all.get(range)?.vector.life]).toEqual([[], life])
+  })
+
   test('makes place for a new life of its id', async () => {
     const bed = await meshBed()
     const before = finish(bed, 'a')

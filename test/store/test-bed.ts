@@ -176,6 +176,7 @@ export class StoreBed {
     this.freshActor = range => void actors.delete(range)
     tasks.sink = {
       next,
+      isUnshared: () => this.isUnshared,
       wrote: (range, bytes, dots) => {
         const { actor, n } = next(range)
         this.states.change(range, actor, n)
@@ -183,6 +184,9 @@ export class StoreBed {
       },
     }
   }
+
+  /** Of a mesh: no other store keeps its ranges. */
+  isUnshared = false
 
   /** Of a mesh: the range is written under another actor from here on. */
   freshActor: (range: number) => void = () => undefined

@@ -107,14 +107,32 @@ export class RemoteChanges {
 const NONE: readonly Dot[] = Object.freeze([])
 
 export class RangeWriter {
-  #actor: number | undefined
+  actor: number | undefined
+  /** The dot of the next change, while the version vector lacks written ones. */
+  #next: Dot | undefined
   /** Changes of other actors applied since the last own change. */
   readonly #causes = new Map<number, number>()
 
   /** The dot of the next change. */
-  next(applied: VersionVector, mint: () => number): Dot {
-    this.#actor ??= mint()
-    return { actor: this.#actor, n: applied.of(this.#actor) + 1 }
+  next(applied: VersionVector): Dot {
+    const actor = this.actor as number
+    this.#next ??= { actor, n: applied.of(actor) + 1 }
+    return this.#next
+  }
+
+  /** The change with the dot of `next` was written. */
+  wrote(): void {
+    const { actor, n } = this.#next as Dot
+    this.#next = { actor, n: n + 1 }
+  }
+
+  /** The version vector with the changes that were written since the last call. */
+  addWritten(applied: VersionVector): VersionVector {
+    if (this.#next === undefined) return applied
+    const { actor, n } = this.#next
+    this.#next = undefined
+    const from = applied.of(actor) + 1
+    return from < n ? applied.advance(actor, from, n - 1) : applied
   }
 
   /** A change of another actor was applied. */
@@ -142,7 +160,8 @@ export class RangeWriter {
   }
 
   clear(): void {
-    this.#actor = undefined
+    this.actor = undefined
+    this.#next = undefined
     this.#causes.clear()
   }
 }

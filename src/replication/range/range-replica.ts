@@ -38,7 +38,7 @@ import { Stability } from './stability.ts'
 export class RangeReplica implements Replica {
   readonly range: number
   readonly parts: Parts
-  applied: VersionVector
+  #applied: VersionVector
   synced: VersionVector
   lists: FormerLists
   knowsAllLists = false
@@ -79,8 +79,8 @@ export class RangeReplica implements Replica {
   constructor(parts: Parts, range: number, state: RangeState | undefined, hasRecords: boolean) {
     this.parts = parts
     this.range = range
-    this.applied = state?.vector ?? VersionVector.EMPTY
-    this.synced = this.applied
+    this.#applied = state?.vector ?? VersionVector.EMPTY
+    this.synced = this.#applied
     this.lists = state?.lists ?? FormerLists.NONE
     this.ready = state?.ready ?? false
     this.list = state?.list ?? []
@@ -99,6 +99,16 @@ export class RangeReplica implements Replica {
     this.handover = new Handover(this)
     this.activation = new Activation(this)
     this.#writer.addCauses(this.applied.cleanDots(), VersionVector.EMPTY)
+  }
+
+  /** Own changes come in runs, between which nobody asks: one version vector is made for a run of them. */
+  get applied(): VersionVector {
+    this.#applied = this.#writer.addWritten(this.#applied)
+    return this.#applied
+  }
+
+  set applied(vector: VersionVector) {
+    this.#applied = vector
   }
 
   get isActing(): boolean {
@@ -125,6 +135,13 @@ export class RangeReplica implements Replica {
 
   get others(): readonly string[] {
     return this.#others.of(this.list, this.parts.view())
+  }
+
+  /** This store owns the range, and no other keeps it, or has to be heard about it. One that comes later gets a copy. */
+  get isUnshared(): boolean {
+    return (
+      this.list.length === 1 && this.role === 'owner' && this.knowsAllLists && this.lists.open.length === 0
+    )
   }
 
   get holds(): boolean {
@@ -266,7 +283,8 @@ export class RangeReplica implements Replica {
 
   /** The dot of the next change. */
   next(): Dot {
-    return this.#writer.next(this.applied, () => this.parts.host.records.mintActor(this.range))
+    this.#writer.actor ??= this.parts.host.records.mintActor(this.range)
+    return this.#writer.next(this.#applied)
   }
 
   /**
@@ -276,11 +294,14 @@ export class RangeReplica implements Replica {
   wrote(bytes: Uint8Array, dots: readonly Dot[]): Dot {
     invariant(this.role !== 'deleting', 'nothing is written to a range that is let go')
     const dot = this.next()
-    for (const { actor, n } of dots)
-      if (actor !== dot.actor && this.applied.of(actor) < n) this.#writer.addCause(actor, n)
+    for (let i = 0; i < dots.length; i++) {
+      const { actor, n } = dots[i] as Dot
+      if (actor !== dot.actor && this.#applied.of(actor) < n) this.#writer.addCause(actor, n)
+    }
     const after = this.#writer.takeCauses()
-    this.applied = this.applied.advance(dot.actor, dot.n)
-    this.log.write(dot, after, bytes)
+    this.#writer.wrote()
+    if (!this.isUnshared) this.log.write(dot, after, bytes)
+    else if (this.log.length > 0) this.log.clear()
     this.parts.touch(this)
     // The end of an attempt that ran on here: no caller waits for it, but the owner must get it.
     if (this.role !== 'owner') this.acknowledge(dot, 'majority', () => undefined)
@@ -306,13 +327,13 @@ export class RangeReplica implements Replica {
 
   /** A record of this life was dropped: an id that is created again starts above it. */
   dropped(life: number): void {
-    this.applied = this.applied.withLife(life)
+    this.#applied = this.#applied.withLife(life)
     this.parts.touch(this)
   }
 
   /** The least life for a new task of any id. */
   get lifeMin(): number {
-    return this.applied.life + 1
+    return this.#applied.life + 1
   }
 
   // --- messages
