@@ -124,6 +124,11 @@ export class EngineCalls implements LinkUser {
     return isSingle ? this.#ids.nextNear() : this.#ids.next()
   }
 
+  /** The next ids are for a list of so many tasks. */
+  beginList(length: number): void {
+    this.#ids.beginList(length)
+  }
+
   /** Schedules the tasks, in order. Resolves once they are acknowledged, with the answer for each. */
   schedule(inputs: readonly DefinitionInput[], signal?: AbortSignal): Promise<ScheduleAnswers> {
     const refusal = this.#refusal(inputs.length, signal)

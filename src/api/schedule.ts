@@ -242,6 +242,7 @@ export class Scheduling {
     at: (i: number) => string,
   ): readonly DefinitionInput[] {
     const trace = tracing()?.current()
+    this.#parts.engineCalls.beginList(list.length)
     const tasks = list.map((options, i) => defineTask(options, this.#parts.defaults, at(i)))
     if (this.#parts.handlers.checksPayloads)
       for (const [i, task] of tasks.entries()) this.#parts.handlers.checkPayload(task, at(i))

@@ -12,6 +12,8 @@
  * - Of a list the first group of a turn has one id, and each further group one more, up to 32. A node runs the tasks of its
  *   own ranges while its handlers have room, so 30 long tasks in one range would all run on one node while the others are
  *   idle.
+ * - A long list fills the handlers of any node, so that runs go on to others. It is cut into 16 groups: more would cost each
+ *   store its work for a range more often, and in a large mesh messages to more nodes.
  *
  * Stores may have ids of a former form, 18 letters and digits without a mark: for these, as for users' own ids, the whole id
  * gives the range. A user's id in the generated form is treated as a generated one, which does no harm; the leading zero
@@ -21,8 +23,11 @@
 /** The first character of every generated id, as long as nine digits hold the time: until 2059. */
 export const GENERATED_ID_FIRST = '0'
 export const GENERATED_ID_LENGTH = 22
-/** The most ids of a group. Higher: larger pieces, and a bulk is spread over fewer nodes. Lower: more and smaller pieces. */
+/** The most ids of a group, but in a long list. Higher: larger pieces, and a bulk is spread over fewer nodes. Lower: more and smaller pieces. */
 export const GROUP_IDS_MAX = 32
+/** A list is long if so many groups of it are larger than others. It has more of them where they would exceed the greatest size. */
+const LIST_GROUPS = 16
+const LIST_GROUP_IDS_MAX = 128
 
 /** How long a group in an owned range is used, ms, so that occasional tasks do not all fall into one range. */
 const NEAR_MS = 1000
@@ -70,6 +75,8 @@ export class IdGenerator {
   /** The number of ids that the group may have, and that it has. */
   #groupRoom = 1
   #groupCount = 0
+  /** The room of each group of a long list; 0: these ids are of none. */
+  #listRoom = 0
   /** Mark, group and caller. */
   #tail: string
   #isNear: ((id: string) => boolean) | undefined
@@ -92,9 +99,18 @@ export class IdGenerator {
     this.#nearUntil = 0
   }
 
+  /** The next ids are for a list of so many tasks. */
+  beginList(length: number): void {
+    const isLong = length > LIST_GROUPS * GROUP_IDS_MAX
+    if (!isLong && this.#listRoom === 0) return
+    this.#listRoom = isLong ? Math.min(Math.ceil(length / LIST_GROUPS), LIST_GROUP_IDS_MAX) : 0
+    this.#nextGroup(this.#listRoom || 1)
+  }
+
   next(): string {
     this.#tick()
-    if (this.#groupCount === this.#groupRoom) this.#nextGroup(Math.min(this.#groupRoom + 1, GROUP_IDS_MAX))
+    if (this.#groupCount === this.#groupRoom)
+      this.#nextGroup(this.#listRoom || Math.min(this.#groupRoom + 1, GROUP_IDS_MAX))
     this.#groupCount++
     return this.#head + threeOf(this.#count++) + this.#tail
   }
@@ -137,6 +153,7 @@ export class IdGenerator {
 
   /** Ids generated from now on belong to another turn. */
   endTurn(): void {
+    this.beginList(0)
     if (this.#groupCount > 0) this.#nextGroup(1)
   }
 

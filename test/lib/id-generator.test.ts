@@ -94,6 +94,19 @@ describe('the range of made ids', () => {
     expect(new Set(made.map(id => rangeOf(id, RANGES))).size).toBeGreaterThan(25)
   })
 
+  test('is one of 16 for a long list, or of more for a very long one; groups begin small after it', () => {
+    const ids = idsOf(4)
+    const sizesOf = (length: number): number[] => {
+      ids.beginList(length)
+      return [...Map.groupBy(madeOf(ids, length), id => id.slice(12)).values()].map(each => each.length)
+    }
+    expect(sizesOf(1008)).toEqual(new Array(16).fill(63))
+    expect(sizesOf(6)).toEqual([1, 2, 3])
+    expect(sizesOf(128 * 40)).toEqual(new Array(40).fill(128))
+    ids.endTurn()
+    expect(new Set(madeOf(ids, 6).map(id => id.slice(12))).size).toBe(3)
+  })
+
   test('is another one after each turn, and groups begin small again; a turn without ids uses none up', () => {
     const ids = idsOf(5)
     const groups = [4, 0, 3].flatMap(count => {
