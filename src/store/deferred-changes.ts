@@ -12,6 +12,7 @@
  */
 
 import { ByteReader, readable } from '../lib/bytes.ts'
+import { Deque } from '../lib/deque.ts'
 import { type ChangeBatch, changesOf } from '../replication/change-batch.ts'
 import type { VersionVector } from '../replication/version-vector.ts'
 import { changeIdOf, readChange, readHead } from '../task/change.ts'
@@ -215,7 +216,9 @@ export class FinishedRuns {
   readonly #actors: ActorCodec
   readonly #keptMax: number
   readonly #now: () => number
-  #waiting: UnreadRun[] = []
+  /** By handler, the oldest first. */
+  readonly #waiting = new Map<string, Deque<UnreadRun>>()
+  #count = 0
   readonly #ranges = new Set<number>()
 
   /** `keptMax`: ended runs kept for each handler. */
@@ -231,27 +234,32 @@ export class FinishedRuns {
   }
 
   add(range: number, name: string, { made, ended }: FinishedTask): void {
-    this.#waiting.push({ range, name, made, ended })
+    let waiting = this.#waiting.get(name)
+    if (waiting === undefined) {
+      waiting = new Deque()
+      this.#waiting.set(name, waiting)
+    }
+    waiting.push({ range, name, made, ended })
     this.#ranges.add(range)
-    if (this.#waiting.length >= WAITING_MAX) this.addToHistory()
+    // At once: what waited for the next look would outlive two collections, and cost the collector more than its record would have.
+    const replaced = waiting.length > this.#keptMax ? waiting.shift() : undefined
+    if (replaced !== undefined) this.#history.past?.addCount(replaced.range, name, this.#now())
+    else if (++this.#count >= WAITING_MAX) this.addToHistory()
   }
 
   /** Adds the waiting runs to the history. */
   addToHistory(): void {
-    const waiting = this.#waiting
-    if (waiting.length === 0) return
-    this.#waiting = []
+    if (this.#waiting.size === 0) return
+    const all = [...this.#waiting.values()]
+    this.#waiting.clear()
     this.#ranges.clear()
-    const counts = new Map<string, number>()
-    const now = this.#now()
-    const kept = waiting.reverse().filter(({ range, name }) => {
-      const count = counts.get(name) ?? 0
-      counts.set(name, count + 1)
-      if (count >= this.#keptMax) this.#history.past?.addCount(range, name, now)
-      return count < this.#keptMax
-    })
-    // Unreadable runs of finished tasks are left out.
-    for (const each of kept.reverse()) readable(() => this.#keep(each))
+    this.#count = 0
+    for (const waiting of all) {
+      while (waiting.length > 0) {
+        // Unreadable runs of finished tasks are left out.
+        readable(() => this.#keep(waiting.shift() as UnreadRun))
+      }
+    }
   }
 
   #keep({ range, name, made, ended }: UnreadRun): void {
