@@ -173,6 +173,7 @@ export class ForwardingLink implements LinkWorker, Origin {
       this.#hello = undefined
     }
     this.#endOutcomes()
+    if (this.#lines.position === 0) return
     out.bytes(this.#lines.view())
     this.#lines.reset()
   }

@@ -115,6 +115,8 @@ export class Mesh implements MeshCalls {
   readonly name: string | undefined
   /** By node, as each has said with its clock. */
   readonly #names = new Map<string, string>()
+  /** Made of these when they are asked for; undefined: they have changed. */
+  #distinctNames: ReadonlyMap<string, string> | undefined
   readonly #meshRejection: MeshRejection
   /** Why others own what this node would own. */
   #wrongClock: string | undefined
@@ -155,6 +157,7 @@ export class Mesh implements MeshCalls {
           for (const node of this.#names.keys())
             if (node !== network.self && !view.stores.some(each => each.node === node))
               this.#names.delete(node)
+          this.#distinctNames = undefined
           this.#seen = view
           for (const { startId, node } of view.stores)
             store.history.past?.startNodes.learn(Buffer.from(startId, 'hex'), node)
@@ -244,6 +247,7 @@ export class Mesh implements MeshCalls {
         judged: wrongByMs => this.#clockJudged(wrongByMs),
         answered: (node, { group, name, freeze }) => {
           if (typeof name === 'string' && NODE_NAME.test(name)) this.#names.set(node, name)
+          this.#distinctNames = undefined
           this.ranges.toldVoters(node, group)
           host.freeze.heard(freeze)
         },
@@ -514,13 +518,18 @@ export class Mesh implements MeshCalls {
       view: this.membership.view,
       placement,
       known: range => ranges.replica(range),
-      names: distinctNames(this.#names),
+      names: this.#shownNames,
     }
+  }
+
+  get #shownNames(): ReadonlyMap<string, string> {
+    this.#distinctNames ??= distinctNames(this.#names)
+    return this.#distinctNames
   }
 
   /** The same with the name of its node, if that has one which tells it from the others. */
   named<T extends { readonly node: string }>(of: T): T & NamedNode {
-    const name = this.#names.size === 0 ? undefined : distinctNames(this.#names).get(of.node)
+    const name = this.#shownNames.get(of.node)
     return name === undefined ? of : { ...of, name }
   }
 

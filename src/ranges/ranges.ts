@@ -81,6 +81,8 @@ export class Ranges {
   #epochs: EpochService | undefined
   #strict: StrictRanges | undefined
   #view: MemberView | undefined
+  /** By store of the view: each message asks. */
+  #nodes: ReadonlyMap<string, string> = new Map()
   /** Nodes whose version knows the group of the mesh; messages that it does not know would end the connection. */
   readonly #inGroup = new Set<string>()
   readonly #earliestTimer: EarliestTimer
@@ -94,8 +96,7 @@ export class Ranges {
     this.#started = started
     const { clock, network, store, lookAtClock, events, requestTurnEnd } = parts
     const { meta, actor } = store.identity
-    const nodeOf = (id: string): string | undefined =>
-      this.#view?.stores.find(each => each.store === id)?.node
+    const nodeOf = (id: string): string | undefined => this.#nodes.get(id)
     this.#gone = new GoneSince(parts.isRemoved)
     this.#endedStarts = new EndedStarts(Buffer.from(actor.startId).toString('hex'))
     this.owners = new Owners(
@@ -121,7 +122,7 @@ export class Ranges {
       nodeOf,
       heard: node => {
         const id = parts.heard(node)
-        return this.#view?.stores.some(each => each.store === id) ? id : undefined
+        return id !== undefined && this.#nodes.has(id) ? id : undefined
       },
       received: (from, message) => {
         if (message.type === 'group') this.#groupMessage(from, message.bytes)
@@ -146,6 +147,7 @@ export class Ranges {
   viewChanged(view: MemberView, placement: Placement, quorum: number, isFounder: boolean): void {
     const { clock, requestTurnEnd } = this.#parts
     this.#view = view
+    this.#nodes = new Map(view.stores.map(({ store, node }) => [store, node]))
     this.#endedStarts.update(view)
     this.#gone.update(view, clock.now())
     this.owners.viewChanged()
@@ -272,7 +274,7 @@ export class Ranges {
   }
 
   #nodeOf(id: string): string {
-    return this.#view?.stores.find(({ store }) => store === id)?.node ?? id
+    return this.#nodes.get(id) ?? id
   }
 
   /** Null: nobody in the mesh has had strict tasks, as far as is known here. */
