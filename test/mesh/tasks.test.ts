@@ -150,6 +150,24 @@ describe('a mesh of three', () => {
 })
 
 describe('a mesh that grows', () => {
+  test('from one node, which keeps no ended records, runs each task once while the second joins', async () => {
+    bed = new MeshBed(1)
+    bed.handle('work')
+    await bed.found()
+    const tasks = Array.from({ length: 400 }, (_, i) => ({ name: 'work', id: `t${i}`, after: 5 * i }))
+    await bed.call(node => node.schedule(tasks))
+    await bed.advance(500)
+    const ranges = bed.ownerOf('t0').engine.mesh?.ranges
+    for (let range = 0; range < RANGES; range++)
+      expect([ranges?.replica(range)?.isUnshared, ranges?.replica(range)?.log.length]).toEqual([true, 0])
+    await bed.restart(bed.add())
+    await bed.advance(30_000)
+    await bed.settled()
+    await bed.expectConverged()
+    expect(bed.entered.map(({ task }) => task).sort()).toEqual(tasks.map(({ id }) => id).sort())
+    expect(new Set(bed.entered.map(({ node }) => node)).size).toBe(2)
+  })
+
   test('copies ranges to a node that joins, which then acts for its part', async () => {
     bed = new MeshBed(3, { segmentChangesMax: 8 })
     bed.handle('work')
