@@ -27,6 +27,7 @@ const NAMES = [
   'placement',
   'membership',
   'mesh',
+  'scale',
   'failover',
   'strict',
   'idle-mesh',

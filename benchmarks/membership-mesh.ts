@@ -349,7 +349,7 @@ class SharedDisk {
 }
 
 /** Nobody compares these runs: the hash over each frame would be most of what they cost. */
-class Unhashed extends Trace {
+export class Unhashed extends Trace {
   override mark(): void {}
 
   override markBytes(): void {}

@@ -1,0 +1,129 @@
+/** The mesh that the benchmark of scale measures: shipped engines with their default options and a user's thread each, in virtual time. */
+
+import { channelPair } from '../sim/channel.ts'
+import type { SimulatedHost } from '../sim/network/host.ts'
+import { SimulatedSwitch } from '../sim/network/switch.ts'
+import { SimulatedNetwork } from '../sim/network.ts'
+import { ProcessStore, SimulatedProcess } from '../sim/process.ts'
+import { SeededRandom } from '../sim/seeded-random.ts'
+import { SimulatedDisk, SimulatedStore } from '../sim/simulated-store.ts'
+import { VirtualClock } from '../sim/virtual-clock.ts'
+import type { BaseClientParts } from '../src/api/base-client.ts'
+import { LocalNode } from '../src/api/local-node.ts'
+import type { Node } from '../src/api/types.ts'
+import { DEFAULT_OPTIONS } from '../src/node/config.ts'
+import { Engine } from '../src/node/engine.ts'
+import { Mesh } from '../src/node/mesh.ts'
+import type { StoreOp } from '../src/ports/store.ts'
+import { Unhashed } from './membership-mesh.ts'
+
+/** What a node has done since its start. */
+export interface Work {
+  runs: number
+  frames: number
+  sentBytes: number
+  writes: number
+  writtenBytes: number
+}
+
+const SYNC_MS = 0.5
+const CALL_MS = 0.05
+/** Longer than it takes until all stores are in step. */
+const QUIET_MS = 5000
+
+export class ScaleMesh {
+  readonly clock = new VirtualClock({ loopEvery: 1000 })
+  readonly random = new SeededRandom(1)
+  readonly nodes: readonly ScaleNode[]
+
+  private constructor(size: number) {
+    const network = new SimulatedSwitch({ clock: this.clock, random: this.random.fork('switch') })
+    this.nodes = Array.from({ length: size }, (_, i) => new ScaleNode(this, network.host(`node-${i}`)))
+  }
+
+  static async founded(size: number): Promise<ScaleMesh> {
+    const mesh = new ScaleMesh(size)
+    const addresses = mesh.nodes.map(({ host }) => host.address)
+    await mesh.finish(Promise.all(mesh.nodes.map(node => node.start(addresses))))
+    const owned = (): number => mesh.nodes.reduce((sum, node) => sum + node.owned, 0)
+    for (let i = 0; owned() !== DEFAULT_OPTIONS.store.ranges; i++) {
+      if (i === 60) throw new Error(`a mesh of ${size} was not founded in a minute`)
+      await mesh.clock.advanceBy(1000)
+    }
+    await mesh.clock.advanceBy(QUIET_MS)
+    return mesh
+  }
+
+  /** Moves time until the promise has settled. */
+  async finish(work: Promise<unknown>): Promise<void> {
+    let isOver = false
+    const over = (): void => {
+      isOver = true
+    }
+    work.then(over, over)
+    if (!(await this.clock.runUntil(() => isOver, 600_000))) throw new Error('the mesh has not answered')
+    await work
+  }
+}
+
+export class ScaleNode {
+  readonly host: SimulatedHost
+  readonly #mesh: ScaleMesh
+  readonly #counts = { runs: 0, writes: 0, writtenBytes: 0 }
+  #engine: Engine | undefined
+  api!: Node
+
+  constructor(mesh: ScaleMesh, host: SimulatedHost) {
+    this.#mesh = mesh
+    this.host = host
+  }
+
+  get owned(): number {
+    return this.#engine?.mesh?.ranges.status().acting ?? 0
+  }
+
+  get work(): Work {
+    const planes = Object.values(this.host.traffic.planes)
+    return {
+      ...this.#counts,
+      frames: planes.reduce((sum, { sentFrames }) => sum + sentFrames, 0),
+      sentBytes: planes.reduce((sum, { sentBytes }) => sum + sentBytes, 0),
+    }
+  }
+
+  async start(join: readonly string[]): Promise<void> {
+    const { host } = this
+    const random = this.#mesh.random.fork(host.name)
+    const ports = { clock: this.#mesh.clock, random }
+    const process = new SimulatedProcess(ports.clock, new Unhashed(ports.clock, {}))
+    const { clock } = process
+    const disk = new SimulatedDisk(ports, { latencyMs: call => (call === 'sync' ? SYNC_MS : CALL_MS) })
+    const store = new ProcessStore(new SimulatedStore(disk), process)
+    const write = store.write.bind(store)
+    store.write = (ops, options) => {
+      this.#wrote(ops)
+      return write(ops, options)
+    }
+    const network = new SimulatedNetwork(host, process, { self: host.name })
+    const mesh = { ...DEFAULT_OPTIONS.mesh, join, expect: join.length }
+    const engine = new Engine({ clock, random: random.fork('engine'), store, network, Mesh }, { mesh })
+    this.#engine = engine
+    await store.open()
+    await engine.start()
+    const [theirs, channel] = channelPair({ ...ports, latencyMs: () => CALL_MS }, process, process)
+    engine.attach(theirs)
+    const thread = { threadId: -1, once: () => undefined } as unknown as BaseClientParts['thread']
+    const handlers = { work: () => void this.#counts.runs++ }
+    this.api = new LocalNode(
+      { channel, random: random.fork('front'), clock, thread, died: new Promise<never>(() => undefined) },
+      { worker: host.name, profile: 'balanced', concurrency: 2000, handlers },
+      { isAlone: false },
+    ) as unknown as Node
+  }
+
+  #wrote(ops: readonly StoreOp[]): void {
+    this.#counts.writes++
+    for (const op of ops)
+      this.#counts.writtenBytes += op.key.length + (op.type === 'put' ? op.value.length : 0)
+  }
+}

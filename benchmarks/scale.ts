@@ -1,0 +1,91 @@
+/**
+ * Whether a task costs more in a larger mesh: 3, 10 and 30 simulated nodes, each with the same load. Frames, bytes and writes are
+ * counted in virtual time, and the same in each run. CPU time is that of the one thread which has all engines, their users and the
+ * simulator, without sockets, ciphers and disks.
+ */
+
+import type { Node } from '../src/api/types.ts'
+import type { Benchmark, BenchmarkResult } from './benchmark.ts'
+import { PAYLOAD } from './measure.ts'
+import { ScaleMesh, type Work } from './scale-mesh.ts'
+
+export interface Load {
+  readonly name: string
+  /** Of each node: so many tasks in one call, so often. */
+  readonly tasks: number
+  readonly everyMs: number
+  readonly call: (node: Node, id: string) => Promise<unknown>
+}
+
+const TASK = { name: 'work', payload: PAYLOAD }
+
+export const LOADS: readonly Load[] = [
+  {
+    name: 'in bulks of 1,000',
+    tasks: 1000,
+    everyMs: 500,
+    call: node => node.schedule(Array.from({ length: 1000 }, () => TASK)),
+  },
+  { name: 'one by one', tasks: 1, everyMs: 10, call: node => node.schedule(TASK) },
+  { name: 'one by one, with ids', tasks: 1, everyMs: 10, call: (node, id) => node.schedule({ ...TASK, id }) },
+]
+
+export const scale: Benchmark = {
+  name: 'scale',
+  about: 'work for a task in simulated meshes, each node with the same load; R = 3, 256 ranges',
+  async run({ quick, say }) {
+    const results: BenchmarkResult[] = []
+    for (const load of LOADS) {
+      // The compiler's work would count for the first size.
+      await costOf(3, load, quick ? 500 : 8000)
+      for (const size of quick ? [3, 10] : [3, 10, 30]) {
+        say(`${size} nodes, ${load.name}`)
+        results.push(await costOf(size, load, quick ? 500 : 4000))
+      }
+    }
+    return results
+  },
+}
+
+/** All figures but `busiest` are for one task. That is the most bytes that a node has written, over the mean. */
+export async function costOf(size: number, load: Load, forMs: number): Promise<BenchmarkResult> {
+  const mesh = await ScaleMesh.founded(size)
+  await carry(mesh, load, forMs / 2, 'first')
+  const before = mesh.nodes.map(({ work }) => work)
+  const from = process.threadCpuUsage()
+  const n = await carry(mesh, load, forMs, 'measured')
+  const { user, system } = process.threadCpuUsage(from)
+  const each = (what: keyof Work): number[] =>
+    mesh.nodes.map(({ work }, i) => work[what] - (before[i] as Work)[what])
+  const all = (what: keyof Work): number => each(what).reduce((sum, count) => sum + count, 0)
+  return {
+    name: `${load.name}, ${size} nodes`,
+    n,
+    frames: all('frames') / n,
+    sentBytes: all('sentBytes') / n,
+    writes: all('writes') / n,
+    writtenBytes: all('writtenBytes') / n,
+    busiest: (Math.max(...each('writtenBytes')) * size) / all('writtenBytes'),
+    cpuUs: (user + system) / n,
+  }
+}
+
+/** Each node is called at its own instants. Returns the number of tasks, once all have run. */
+async function carry(mesh: ScaleMesh, load: Load, forMs: number, prefix: string): Promise<number> {
+  const { clock, random, nodes } = mesh
+  const runs = (): number => nodes.reduce((sum, { work }) => sum + work.runs, 0)
+  const before = runs()
+  const calls: Promise<unknown>[] = []
+  for (const { api } of nodes) {
+    for (let at = 0; at < forMs; at += load.everyMs) {
+      const id = `${prefix}-${calls.length}`
+      const due = new Promise<void>(resolve => clock.setTimer(at + random.float() * load.everyMs, resolve))
+      calls.push(due.then(() => load.call(api, id)))
+    }
+  }
+  await mesh.finish(Promise.all(calls))
+  await clock.advanceBy(100)
+  const count = calls.length * load.tasks
+  if (runs() - before !== count) throw new Error(`${runs() - before} runs of ${count} tasks`)
+  return count
+}
