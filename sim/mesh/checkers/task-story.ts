@@ -78,7 +78,7 @@ export function isOver(attempts: readonly Attempt[]): boolean {
 }
 
 /** Two processes have died under a run of it: the task is paused, until a user retries that run. */
-export function wasSetAside({ tasks }: MeshHistory, { id }: MeshStory): boolean {
+export function wasSetAside({ tasks }: MeshHistory, { id }: Pick<MeshStory, 'id'>): boolean {
   return tasks?.pastRuns?.some(({ task, error }) => task === id && error?.name === 'SetAside') === true
 }
 

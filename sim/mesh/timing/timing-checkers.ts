@@ -2,6 +2,7 @@
 
 import { type MeshChecker, seconds } from '../checkers/checker.ts'
 import { keptBy, reasonForTwo } from '../checkers/repetition.ts'
+import { wasSetAside } from '../checkers/task-story.ts'
 import { reasonToRepeat, wasTroubled } from '../checkers/trouble.ts'
 import type { MeshHistory } from '../history.ts'
 import type { TimedEntry, TimingHistory, Waiter } from './timing-history.ts'
@@ -42,7 +43,7 @@ export const freeze: MeshChecker = {
 }
 
 /**
- * From the answer to a skip on its instant does not begin, whoever owns the task by then and whatever is deployed; and the task goes on.
+ * From the answer to a skip on its instant does not begin, whoever owns the task by then and whatever is deployed; and the task goes on, unless a run of it was set aside.
  *
  * Exception, but not for a strict task: an owner could not know of the skip, and has run the instant or written a definition without it.
  */
@@ -61,7 +62,7 @@ export const skip: MeshChecker = {
         history.count(`begun though skipped: ${reason ?? 'no reason'}`)
         if (reason === undefined) fail(`${told(entry)}, though it was skipped at ${seconds(answeredAt)}`)
       }
-      if (!entries.some(({ at }) => at > history.endedAt - TAIL_MS))
+      if (!entries.some(({ at }) => at > history.endedAt - TAIL_MS) && !wasSetAside(history, { id: task }))
         fail(`${task} has not gone on after its skips`)
     }
   },
