@@ -12,6 +12,7 @@ import { basename, join } from 'node:path'
 const CHECKS = [
   ...['types', 'testing', 'data', 'http', 'cli', 'api', 'upgrade'].map(name => `released/${name}`),
   ...['data', 'http', 'cli', 'api'].map(name => `released-2/${name}`),
+  'released/schedules/data',
 ]
 const project = join(import.meta.dirname, '..', '..')
 const isMeant = (check, given) => given === check || given === basename(check)
