@@ -218,6 +218,7 @@ export class LeasedWrites<S extends Statement, Answer> {
   /** Since that error no write is let through. */
   #failure: CarillonError | undefined
   #isLooking = false
+  #restores = 0
 
   constructor(parts: LeasedWritesParts<S, Answer>) {
     this.#parts = parts
@@ -259,9 +260,11 @@ export class LeasedWrites<S extends Statement, Answer> {
     const { recent } = this.#parts
     for (;;) {
       const { written } = recent
+      const restores = this.#restores
       const found = await read()
       if (recent.numberOf(found.mark) >= written) return found
-      await this.inTurn(() => this.#restore())
+      // One serves all reads that were under way.
+      await this.inTurn(async () => restores === this.#restores && this.#restore())
     }
   }
 
@@ -299,6 +302,7 @@ export class LeasedWrites<S extends Statement, Answer> {
       const last = missing.length > 0 ? { ...(missing.at(-1) as Step<S>), sync: true } : recent.pending
       if (last !== undefined) recent.carriedOut(last)
       if (lost.length > 0) tell(restoredLine(name, lost))
+      this.#restores++
       return
     }
     throw new CarillonError('STORE_UNREACHABLE', `the store in ${name}: other statements are still under way`)

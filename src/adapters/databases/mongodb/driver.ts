@@ -19,6 +19,7 @@ import { bytesOf } from '../records/parts.ts'
 import { type ClientSession, type Connected, Server, type Stored } from './server.ts'
 
 const MAJORITY = { w: 'majority', j: true } as const
+const PRIMARY_ALONE = { w: 1 } as const
 /** Whatever the URL says. */
 const TRANSACTION = {
   writeConcern: { w: 'majority', journal: true },
@@ -93,7 +94,9 @@ class MongoDriver implements RecordDriver {
     const change = { name, before, next, parts }
     const isSet = await this.#server.run(
       connected =>
-        name.kind === 'head' ? this.#swapHead(connected, change) : setAlone(connected, updateOf(change)),
+        name.kind === 'head'
+          ? this.#swapHead(connected, change)
+          : setAlone(connected, updateOf(change), next.mayBeLost === true ? PRIMARY_ALONE : MAJORITY),
       parts.reduce((sum, part) => sum + bytesOf(part) + PART_BYTES, 0),
     )
     if (isSet) this.#server.serves()
@@ -104,7 +107,7 @@ class MongoDriver implements RecordDriver {
     await this.#server.run(
       async connected => {
         for (const command of commandsOf(connected, slot, parts, []))
-          await write(connected, { ...command, writeConcern: { w: 1 } })
+          await write(connected, { ...command, writeConcern: PRIMARY_ALONE })
       },
       parts.reduce((sum, part) => sum + bytesOf(part), 0),
     )
@@ -263,7 +266,7 @@ async function nameSession(connected: Connected, change: Change, session: Client
     q: { _id: idOf(change.name), version: change.before },
     u: { $set: { session: session.id } },
   }
-  await unlocking(connected, change, setAlone(connected, update, { w: 1 }))
+  await unlocking(connected, change, setAlone(connected, update, PRIMARY_ALONE))
 }
 
 /** While `set` waits, the session of the version that it replaces is killed. Another user's can't be: that one ends by itself. */

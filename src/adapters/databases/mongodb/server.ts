@@ -24,6 +24,7 @@ const DEFAULTS = {
 }
 /** A server that is silent does not hold up the end. */
 const CLOSE_MS = 1000
+const POOLED_MS = 300
 
 export interface Stored {
   readonly _id: string
@@ -59,8 +60,7 @@ export class Server {
     this.#silence = new SilenceWatch({
       name: this.name,
       ask: async timeoutMs => {
-        const ping = this.#connect().then(({ db }) => db.command({ ping: 1 }))
-        if (!(await endsWithin(timeoutMs, ping))) throw new Error(`no answer within ${timeoutMs} ms`)
+        if (!(await endsWithin(timeoutMs, this.#ping()))) throw new Error(`no answer within ${timeoutMs} ms`)
         return new Set()
       },
       gaveUp: () => void this.#disconnect(),
@@ -105,6 +105,16 @@ export class Server {
     await endsWithin(CLOSE_MS, this.#disconnect())
   }
 
+  /** A new client is dear, and so is asked only if the connections of the pool say nothing: a router may have forgotten all of them. */
+  async #ping(): Promise<void> {
+    const pooled = this.#connect().then(({ db }) => db.command({ ping: 1 }))
+    if (await endsWithin(POOLED_MS, pooled)) return
+    const { client, db } = await this.#newClient()
+    await db
+      .command({ ping: 1 }, { timeoutMS: DEFAULTS.connectTimeoutMS })
+      .finally(() => void client.close().catch(() => undefined))
+  }
+
   #connect(): Promise<Connected> {
     if (this.#isClosed)
       return Promise.reject(new CarillonError('CLOSED', `the store in ${this.name} is closed`))
@@ -130,7 +140,10 @@ export class Server {
     } catch (error) {
       // Its other messages repeat the URL, or a part that may be of the password.
       const { message } = error as Error
-      const isShown = /^options? [\w, ]+$|^\w+ contains unescaped characters$/.test(message)
+      const isShown =
+        /^(?:options? |connection string contains )[\w,: ]+$|^\w+ contains unescaped characters$/.test(
+          message,
+        )
       const why = isShown
         ? message
         : 'it is no connection string of MongoDB, or its options do not go together'

@@ -32,6 +32,8 @@ export interface Versioned {
   readonly version: string
   /** Small, and may be empty. */
   readonly body: Uint8Array
+  /** Of a `swap`: it need not wait for a disk or a majority. */
+  readonly mayBeLost?: boolean
 }
 
 /** All that slots and their leases need (slots.ts). */

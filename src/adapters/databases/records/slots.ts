@@ -103,7 +103,10 @@ export class RecordSlots implements DatabaseSlots {
   }
 
   async renew(slot: number, token: string, withSlots: boolean): Promise<Renewal | undefined> {
-    const renewed = await this.#changeOwn(slot, token, () => ({ until: randomUUID() }))
+    const renewal = (lease: LeaseRecord | undefined): LeaseRecord | undefined =>
+      lease?.token === token ? { ...lease, until: randomUUID() } : undefined
+    // It is not synced: slow disks would hold up the next one, while others read at once that none has come.
+    const renewed = await this.#change(slot, renewal, true)
     return renewed && { mark: undefined, slots: withSlots ? await this.#all(LEASE_MS) : undefined }
   }
 
@@ -247,6 +250,7 @@ export class RecordSlots implements DatabaseSlots {
   #change(
     slot: number,
     change: (lease: LeaseRecord | undefined, askedAt: number) => LeaseRecord | undefined,
+    mayBeLost = false,
   ): Promise<LeaseRecord | undefined> {
     const name: RecordName = { kind: 'lease', id: slot }
     return this.#ask(async () => {
@@ -258,7 +262,7 @@ export class RecordSlots implements DatabaseSlots {
         const next = change(record && leaseIn(record), askedAt)
         if (next === undefined && own === undefined) return undefined
         if (next === undefined) continue
-        const set = recordOf(JSON.stringify(next))
+        const set = { ...recordOf(JSON.stringify(next)), mayBeLost }
         if (!(await this.#driver.swap(name, record?.version, set))) continue
         this.#own.set(slot, set)
         return next
