@@ -319,7 +319,7 @@ function countVitest(succeeded: boolean): Count {
   const skipped = numTotalTests - numPassedTests - numFailedTests
   if (skipped > 0)
     console.log(
-      `${skipped} tests were not run: they need another system, or what is not installed (PostgreSQL, PgBouncer, Cassandra, zsh, fish)`,
+      `${skipped} tests were not run: they need another system, or what is not installed (databases, PgBouncer, zsh, fish)`,
     )
   return { passed: numPassedTests, failed: succeeded ? numFailedTests : Math.max(1, numFailedTests), skipped }
 }

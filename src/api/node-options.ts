@@ -46,7 +46,8 @@ function isPlain(value: object): boolean {
   return prototype === null || Object.getPrototypeOf(prototype) === null
 }
 
-const STORES_ALLOWED = `the URL of a database, like 'postgres://user@host:5432/name' (${DATABASE_KINDS.map(({ schemes }) => `${schemes[0]}://`).join(', ')})`
+const KINDS = DATABASE_KINDS.map(({ name, schemes }) => `${name} (${schemes[0]}://)`).join(', ')
+const STORES_ALLOWED = `the URL of a database, like 'postgres://user@host:5432/name': ${KINDS}`
 
 /**
  * The option `store`: undefined if tasks are kept in the data directory, or in memory. The URL may hold a password: no

@@ -16,9 +16,8 @@ export interface CreateNodeOptions<H> {
   /** The folder for the tasks. Left out: in memory only, and nothing survives the process. */
   readonly dataDir?: string | undefined
   /**
-   * A PostgreSQL database or a Redis server that keeps the tasks in place of `dataDir`: 'postgres://user:password@host:5432/name',
-   * 'redis://user:password@host:6379'. It needs the
-   * package `pg`, and makes a schema `carillon` of its own.
+   * The URL of a database that keeps the tasks in place of `dataDir`: 'postgres://user:password@host:5432/name', 'redis://…',
+   * 'mongodb://…' and others (docs/stores.md). It needs the package of that database, like `pg`.
    */
   readonly store?: string | undefined
   /**

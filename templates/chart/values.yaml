@@ -8,7 +8,7 @@ secret: ''
 
 # volume:    each pod has a disk that outlives it.
 # ephemeral: its disk ends with the pod, which drains before. Tasks are lost if most pods die at once.
-# database:  PostgreSQL or Redis has the tasks, and pods have no disk.
+# database:  a database has the tasks, and pods have no disk.
 storage: volume
 replicas: 3
 

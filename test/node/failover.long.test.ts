@@ -7,6 +7,7 @@ import { once } from 'node:events'
 import { afterAll, beforeAll, describe, expect, type TestContext, test } from 'vitest'
 import { createNode } from '../../src/api/create-node.ts'
 import { eventually } from '../support/loopback-nodes.ts'
+import { hasMongo, MongoServer } from '../support/mongo-server.ts'
 import { NodeProcess } from '../support/node-process.ts'
 import { hasPostgres, PostgresServer } from '../support/postgres-server.ts'
 import { hasRedis, RedisServer } from '../support/redis-server.ts'
@@ -17,8 +18,9 @@ const TASKS = 120
 describe.concurrent.each([
   ['PostgreSQL', hasPostgres, PostgresServer],
   ['Redis', hasRedis, RedisServer],
+  ['MongoDB', hasMongo, MongoServer],
 ] as const)('nodes that keep each task once, in %s', { timeout: 400_000 }, (_, isInstalled, Server) => {
-  let server: PostgresServer | RedisServer
+  let server: PostgresServer | RedisServer | MongoServer
 
   beforeAll(async () => {
     if (isInstalled) server = await Server.start()

@@ -65,7 +65,7 @@ const LIBRARIES = {
 if (url.startsWith('redis')) {
   const client = await (await import('redis')).createClient({ url }).connect()
   await client.close()
-} else {
+} else if (url.startsWith('postgres')) {
   const client = new (await import('pg')).default.Client(url)
   await client.connect()
   await client.end()

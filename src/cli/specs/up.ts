@@ -52,7 +52,7 @@ the process at once (130, 143). A handler that blocks the thread delays signals.
       DATA,
       {
         flags: '--store <url>',
-        text: 'keep the tasks in this PostgreSQL database or Redis (CARILLON_STORE)',
+        text: 'keep the tasks in this database, like postgres://… (CARILLON_STORE)',
       },
       {
         flags: '--encryption-keys <file>',

@@ -218,7 +218,8 @@ export function nodeOptionFor(path: string, value: unknown): string | undefined 
 
 const NODE_ANSWERS: Readonly<Record<string, Suggest>> = {
   ...all(['dir', 'directory', 'path', 'folder', 'file', 'filename', 'storage'], option('dataDir')),
-  ...all(['redis', 'mongo'], instead('leave it out: there is no server, tasks are kept in dataDir')),
+  redis: instead("leave it out, and tasks are kept in dataDir; or write store: 'redis://…'"),
+  mongo: instead("leave it out, and tasks are kept in dataDir; or write store: 'mongodb://…'"),
   // Its value may hold a password.
   ...all(
     ['connection', 'connectionstring', 'db', 'database', 'databaseurl', 'postgres', 'client'],
