@@ -81,6 +81,38 @@ describe.runIf(hasMongo)('on a replica set of one', () => {
     expect([await textAt(next, 'a'), await textAt(next, 'b')]).toEqual(['first', 'next'])
   })
 
+  test('a server that is slow is waited for', async () => {
+    const store = await opened(server.database())
+    await server.command({ fsync: 1, lock: true })
+    const writing = store.write([put('a', 'slow')], { sync: true })
+    writing.catch(() => undefined)
+    // Longer than a lost connection is waited for.
+    const slow = { currentOp: 1, 'command.autocommit': false, secs_running: { $gte: 5 } }
+    try {
+      await expect.poll(async () => (await server.command(slow)).inprog, { interval: 500 }).not.toEqual([])
+    } finally {
+      await server.command({ fsyncUnlock: 1 })
+    }
+    await writing
+    expect(await textAt(store, 'a')).toBe('slow')
+  })
+
+  test('connections that a router has forgotten are replaced, and a silent server is noticed', async () => {
+    const proxy = await TcpProxy.to(server.port)
+    onTestFinished(() => proxy.stop())
+    const store = await opened(server.database().replace(`:${server.port}`, `:${proxy.port}`))
+    await written(store, [put('a', 'before')])
+    proxy.forget()
+    await written(store, [put('a', 'forgotten')])
+    proxy.isMute = true
+    await expect(store.write([put('b', 'silent')], { sync: true })).rejects.toMatchObject({
+      code: 'STORE_UNREACHABLE',
+    })
+    proxy.isMute = false
+    await written(store, [put('b', 'after')])
+    expect([await textAt(store, 'a'), await textAt(store, 'b')]).toEqual(['forgotten', 'after'])
+  })
+
   test('a value may be larger than a document', async () => {
     const url = server.database()
     const [key, value] = [Buffer.from('large'), randomBytes(17 * 1024 * 1024)]

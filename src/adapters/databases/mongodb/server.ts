@@ -24,7 +24,8 @@ const DEFAULTS = {
 }
 /** A server that is silent does not hold up the end. */
 const CLOSE_MS = 1000
-const POOLED_MS = 300
+/** After so long a command is slow, and a question on the connections of the pool is put on a new one too. */
+const SLOW_MS = 300
 
 export interface Stored {
   readonly _id: string
@@ -57,11 +58,12 @@ export class Server {
     this.name = databaseName(url)
     this.#url = url
     this.#driver = driver
-    this.#silence = new SilenceWatch({
+    this.#silence = new SilenceWatch<Server>({
       name: this.name,
       ask: async timeoutMs => {
-        if (!(await endsWithin(timeoutMs, this.#ping()))) throw new Error(`no answer within ${timeoutMs} ms`)
-        return new Set()
+        const isBusy = this.#isBusy()
+        if (!(await endsWithin(timeoutMs, isBusy))) throw new Error(`no answer within ${timeoutMs} ms`)
+        return new Set((await isBusy) ? [this] : [])
       },
       gaveUp: () => void this.#disconnect(),
     })
@@ -106,13 +108,14 @@ export class Server {
   }
 
   /** A new client is dear, and so is asked only if the connections of the pool say nothing: a router may have forgotten all of them. */
-  async #ping(): Promise<void> {
-    const pooled = this.#connect().then(({ db }) => db.command({ ping: 1 }))
-    if (await endsWithin(POOLED_MS, pooled)) return
-    const { client, db } = await this.#newClient()
-    await db
-      .command({ ping: 1 }, { timeoutMS: DEFAULTS.connectTimeoutMS })
-      .finally(() => void client.close().catch(() => undefined))
+  async #isBusy(): Promise<boolean> {
+    const pooled = this.#connect().then(({ client }) => hasSlowCommand(client))
+    if (await endsWithin(SLOW_MS, pooled)) return pooled
+    const anew = this.#newClient().then(({ client }) =>
+      hasSlowCommand(client).finally(() => void client.close().catch(() => undefined)),
+    )
+    // A pool that is slow to answer is not lost.
+    return Promise.race([pooled.then(() => true), anew])
   }
 
   #connect(): Promise<Connected> {
@@ -167,6 +170,27 @@ export class Server {
     const connected = this.#connected
     this.#connected = undefined
     await connected?.then(({ client }) => client.close()).catch(() => undefined)
+  }
+}
+
+/** Whether the primary is at work on a command of some node, and has been for a while. False too if it does not tell. */
+async function hasSlowCommand(client: MongoClient): Promise<boolean> {
+  const slow = {
+    ...{
+      currentOp: 1,
+      $ownOps: true,
+      appName: client.options.appName,
+      microsecs_running: { $gt: SLOW_MS * 1000 },
+    },
+    // Not those with which clients wait for news of the replica set.
+    'command.topologyVersion': { $exists: false },
+  }
+  try {
+    const { inprog } = await client.db('admin').command(slow, { timeoutMS: DEFAULTS.connectTimeoutMS })
+    return inprog.length > 0
+  } catch (error) {
+    if ((error as Error).name === 'MongoServerError') return false
+    throw error
   }
 }
 
