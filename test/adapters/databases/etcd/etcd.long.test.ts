@@ -186,8 +186,7 @@ describe.runIf(hasEtcd)('over etcd', () => {
     const quota = 24 * 2 ** 20
     const server = await started({ flags: { 'quota-backend-bytes': quota } })
     const store = server.database()
-    const told: string[] = []
-    const node = await nodeOver(store, { log: (line: string) => told.push(line) })
+    const node = await nodeOver(store)
     await expect.poll(() => scheduled(node, 'a')).toBe('taken')
     const { first } = server
     const other = { key: base64('/other'), value: randomBytes(2 ** 19).toString('base64') }
@@ -199,8 +198,8 @@ describe.runIf(hasEtcd)('over etcd', () => {
       for (;;) await first.ask('kv/put', other)
     }).rejects.toThrow('space exceeded')
     const cancelled = node.cancel('a').catch(() => undefined)
-    await expect.poll(() => told.join()).toContain('alarm disarm')
-    await expectRefused(server.database(), 'database space exceeded')
+    await expect.poll(async () => (await node.status()).refusal).toMatch(/space exceeded|no space left/)
+    await expectRefused(server.database(), 'after etcdctl compact, defrag and alarm disarm')
 
     const { header } = await first.ask<{ header: { revision: string } }>('maintenance/status')
     await first.ask('kv/compaction', { revision: header.revision, physical: true })
