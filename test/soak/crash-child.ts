@@ -116,7 +116,12 @@ async function single(): Promise<boolean> {
 /** Each line of the input asks whether the node goes on. */
 async function answers(): Promise<void> {
   for await (const _ of createInterface(process.stdin)) {
+    const late = setTimeout(
+      async () => console.error(`it does not go on: ${(await node.status()).refusal}`),
+      30_000,
+    )
     while (!(await single()));
+    clearTimeout(late)
     console.log('goes on')
   }
   // The soak is gone.

@@ -4,7 +4,8 @@
  * (a write() survives the process). The judge reads only that file.
  *
  * Over a database the faults of its servers come in turn (failing-database.ts), and the process has to live. Or it stands still
- * past its lease with a write under way, and goes on when another has its place: nothing that it was given since may count.
+ * past its lease with a write under way, and goes on when another has had its place: it may change nothing, and acknowledge nothing
+ * that it was given since.
  */
 
 import { type ChildProcess, spawn } from 'node:child_process'
@@ -16,6 +17,7 @@ import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { SeededRandom } from '../../sim/seeded-random.ts'
+import { databaseStore } from '../../src/adapters/databases/kinds.ts'
 import { DATABASES } from '../support/databases.ts'
 import { failingDatabase, type Way } from './failing-database.ts'
 
@@ -74,13 +76,12 @@ export async function crash({ kills, seed, store = 'level', servers = 1 }: Crash
       await sleep(random.float() ** 2 * 1500)
       if (child.exitCode !== null) return [`the process ended by itself, with exit code ${child.exitCode}`]
       const turn = kill === kills - 1 ? KILLED : (turns[kill % turns.length] as string)
-      if (turn === KILLED) {
-        const gone = ended(child)
-        child.kill('SIGKILL')
-        await gone
-        holder = undefined
-      } else if (turn === STALLED) holder = await stall(holder, story, () => start('load'))
-      else await database?.faults[turn]?.(way, () => goesOn(child))
+      const fault = database?.faults[turn]
+      if (fault !== undefined) await fault(way, () => goesOn(child))
+      else if (turn === KILLED) await killed(child)
+      else if (!(await stall(holder, story, () => start('load'))))
+        return [`process ${holder.name} has changed the store after it had lost its place`]
+      if (fault === undefined) holder = undefined
       if ((kill + 1) % 20 === 0) console.log(`  ${kill + 1} kills`)
     }
     const code = await ended((await start('drain')).process)
@@ -103,12 +104,12 @@ export async function crash({ kills, seed, store = 'level', servers = 1 }: Crash
   }
 }
 
-/** Stops the holder until another has its place and has written, and lets it go on. Resolves to the other one. */
+/** Stops the holder until another has had its place and was killed, and lets it go on. Resolves to whether the store then stays as it is. */
 async function stall(
   { name, process: child, way: { proxy } }: Holder,
   story: string,
   start: () => Promise<Holder>,
-): Promise<Holder> {
+): Promise<boolean> {
   const cutOff = (): void => appendFileSync(story, `H ${name} ${instant()}\n`)
   await goesOn(child)
   // A write that is held back reaches the server after the other's.
@@ -120,12 +121,35 @@ async function stall(
   child.kill('SIGSTOP')
   const next = await start()
   if (release === undefined) cutOff()
-  release?.()
   await goesOn(next.process)
+  await killed(next.process)
+  const before = await digestOf(next.way.url)
+  release?.()
   const replaced = said(child, 'replaced', READY_MS)
   child.kill('SIGCONT')
   await replaced
-  return next
+  return (await digestOf(next.way.url)) === before
+}
+
+/** Of all that the store has. The story alone would miss a late write of what had been given before. */
+async function digestOf(url: string): Promise<string> {
+  const store = await databaseStore(url)
+  await store.open()
+  try {
+    const hash = createHash('sha256')
+    const cursor = store.cursor({ gte: Uint8Array.of(0), lt: Uint8Array.of(255) })
+    for (let page = await cursor.next(1000); page.length > 0; page = await cursor.next(1000))
+      for (const [key, value] of page) hash.update(key).update(value)
+    return hash.digest('hex')
+  } finally {
+    await store.close()
+  }
+}
+
+async function killed(child: ChildProcess): Promise<void> {
+  const gone = ended(child)
+  child.kill('SIGKILL')
+  await gone
 }
 
 function goesOn(child: ChildProcess): Promise<void> {
