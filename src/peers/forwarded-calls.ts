@@ -40,7 +40,7 @@ export interface CallPart {
 export class ForwardedCall {
   readonly client: Client
   readonly number: number
-  readonly request: TaskBatch | TaskRequest
+  request: TaskBatch | TaskRequest
   readonly parts: readonly CallPart[]
   /** Its weight among the calls that wait for other nodes; 0: nothing yet. */
   items = 0
@@ -126,6 +126,11 @@ export class ForwardedCall {
     if (this.request.method === 'schedule')
       this.scheduled(part, new Array<CarillonError>(part.indexes.length).fill(error), 0)
     else if (this.#settle(part)) this.client.refuse(this.number, error)
+  }
+
+  /** All parts are settled. Tables that Maps have given up still hold the call, which would keep its tasks from dying young. */
+  release(): void {
+    if (this.request.method === 'schedule') this.request = { ...this.request, definitions: NONE }
   }
 
   /** Nobody waits for the answer any more. */

@@ -277,6 +277,8 @@ export class Forwarder {
       part.call.scheduled(part, own, copies)
       this.#settled(part)
     }
+    const { call } = parts[0] as CallPart
+    if (call.left === 0) call.release()
   }
 
   /** Sends parts again that the node refused, or did not answer (undefined): at once where it named another owner. */

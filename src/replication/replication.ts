@@ -6,6 +6,7 @@
 
 import { invariant } from '../errors.ts'
 import { wholeSecondWithin } from '../lib/earliest-timer.ts'
+import { RecentMap } from '../lib/fast-maps.ts'
 import type { Dot } from '../task/versions.ts'
 import { type Acknowledged, isChangeReplicated, type RequiredCopies } from './acknowledgements.ts'
 import { BatchWriter } from './change-batch.ts'
@@ -39,7 +40,7 @@ export class Replication {
   readonly #host: ReplicaHost
   readonly #start: ReplicationStart
   readonly #parts: Parts
-  readonly #replicas = new Map<number, RangeReplica>()
+  readonly #replicas = new RecentMap<number, RangeReplica>()
   readonly #touched = new Set<Replica>()
   readonly #schedule = new TickSchedule<Replica>()
   readonly #followUpDelivery: FollowUpDelivery

@@ -126,7 +126,7 @@ export class Fold<R extends Run> {
   deleteRange(range: number): TaskRecord<R>[] {
     const { memory, unspilled, history } = this.#parts
     const records = memory.range(range)
-    const live = [...(records?.live.values() ?? [])]
+    const live = records?.live.values() ?? []
     for (const record of [...live, ...(records?.ended.values() ?? [])]) {
       memory.remove(record)
       unspilled.remove(record)

@@ -221,7 +221,7 @@ export class IndexReader<R extends Run> {
     const records = memory.range(range)
     const ids: string[] = []
     for (const kept of [records?.live, records?.ended]) {
-      for (const id of kept?.keys() ?? [])
+      for (const { id } of kept?.values() ?? [])
         if ((after === undefined || id > after) && (end === undefined || id <= end)) ids.push(id)
     }
     ids.sort()

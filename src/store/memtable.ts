@@ -10,26 +10,36 @@
  */
 
 import { invariant } from '../errors.ts'
-import { ChurnMap } from '../lib/fast-maps.ts'
+import { ChurnMap, RecentMap } from '../lib/fast-maps.ts'
 import { rangeOf } from '../lib/hash.ts'
 import { hasEnded } from '../task/merge.ts'
 import { NEVER, NOT_YET, type Run, type TaskRecord } from '../task/record.ts'
 
 /** The records of one range. */
 interface RangeRecords<R extends Run> {
-  /** By id, the outbox included. */
-  readonly live: Map<string, TaskRecord<R>>
+  /** The outbox included. */
+  readonly live: RecordSlots<R>
   readonly outbox: Map<string, TaskRecord<R>>
-  readonly ended: Map<string, TaskRecord<R>>
+  readonly ended: RecordSlots<R>
   /** Live records with ended runs, or earlier versions, that may be dropped when all stores have them. */
   readonly toPrune: Set<TaskRecord<R>>
 }
 
-interface EndedEntry {
+class EndedEntry<R extends Run> {
+  readonly record: TaskRecord<R>
   readonly endAt: number
   readonly bytes: number
   /** The index has the record as it is: it may leave memory. */
   readonly isRead: boolean
+
+  constructor(record: TaskRecord<R>, isRead: boolean) {
+    const { start, end } = record.definition
+    this.record = record
+    this.endAt = endOf(record)
+    this.bytes = RECORD_BYTES + end - start
+    for (const run of record.runs) this.bytes += RUN_BYTES + run.body.length
+    this.isRead = isRead
+  }
 }
 
 interface MemtableOptions {
@@ -43,12 +53,12 @@ export class Memtable<R extends Run> {
   readonly options: MemtableOptions
   readonly live = new ChurnMap<string, TaskRecord<R>>()
   readonly tombstones = new Map<string, TaskRecord<R>>()
-  readonly #ranges = new Map<number, RangeRecords<R>>()
-  /** In the order in which they ended here. */
-  readonly #ended = new Map<TaskRecord<R>, EndedEntry>()
+  readonly #ranges = new RecentMap<number, RangeRecords<R>>()
+  /** By key, in the order in which they ended here. */
+  readonly #ended = new ChurnMap<string, EndedEntry<R>>()
   #outboxCount = 0
-  /** A mesh asks for the range of one id several times in a row. */
-  #hashedId: string | undefined
+  /** A mesh asks for the range of one id several times in a row. That of no text is 0. */
+  #hashedId = ''
   #hashedRange = 0
   endedBytes = 0
 
@@ -90,14 +100,14 @@ export class Memtable<R extends Run> {
 
   /** The ended record of an id, in the id's own range. */
   endedOf(id: string): TaskRecord<R> | undefined {
-    return this.options.replicated ? this.#ranges.get(this.rangeOf(id))?.ended.get(id) : undefined
+    return this.#ended.size === 0 ? undefined : this.#ended.get(id)?.record
   }
 
   /** The live or ended record of a range. */
   find(range: number, id: string): TaskRecord<R> | undefined {
     if (!this.options.replicated) return this.live.get(id)
-    const records = this.#ranges.get(range)
-    return records?.live.get(id) ?? records?.ended.get(id)
+    if (!this.isOutbox(range, id)) return this.live.get(id) ?? this.endedOf(id)
+    return this.#ranges.get(range)?.outbox.get(id) ?? this.#ended.get(outboxKey(range, id))?.record
   }
 
   tombstoneOf(range: number, id: string): TaskRecord<R> | undefined {
@@ -107,10 +117,11 @@ export class Memtable<R extends Run> {
   /** True if this very record is in memory, live or ended. */
   has(record: TaskRecord<R>): boolean {
     if (!this.options.replicated) return !record.gone
-    return this.find(record.range, record.id) === record
+    const records = this.#ranges.get(record.range)
+    return records !== undefined && (records.live.has(record) || records.ended.has(record))
   }
 
-  /** Puts a record where its state says; `isRead`: the index has it as it is. */
+  /** Puts a record where its state says; no other of its id is in its range. `isRead`: the index has it as it is. */
   put(record: TaskRecord<R>, isRead = false): void {
     if (!this.options.replicated) {
       this.live.set(record.id, record)
@@ -121,13 +132,13 @@ export class Memtable<R extends Run> {
     if (hasEnded(record)) {
       this.#takeOut(records, record)
       record.gone = true
-      records.ended.set(record.id, record)
+      records.ended.add(record)
       this.#noteEnded(record, isRead)
       return
     }
     if (record.gone) this.#takeOut(records, record)
     record.gone = false
-    records.live.set(record.id, record)
+    if (!records.live.has(record)) records.live.add(record)
     if (isRead) this.prunes(record)
     if (record.outbox) {
       if (records.outbox.get(record.id) === undefined) this.#outboxCount++
@@ -155,7 +166,7 @@ export class Memtable<R extends Run> {
   /** True if the record must not leave memory. */
   holds(record: TaskRecord<R>): boolean {
     if (!this.options.replicated) return false
-    if (record.gone) return this.#ended.get(record)?.isRead !== true
+    if (record.gone) return this.#ended.get(this.keyOf(record))?.isRead !== true
     return record.outbox
   }
 
@@ -167,14 +178,14 @@ export class Memtable<R extends Run> {
   }
 
   /** Ended records, those that ended here first. */
-  ended(): Iterable<readonly [TaskRecord<R>, EndedEntry]> {
-    return this.#ended
+  ended(): Iterable<EndedEntry<R>> {
+    return this.#ended.values()
   }
 
   #records(range: number): RangeRecords<R> {
     let records = this.#ranges.get(range)
     if (records === undefined) {
-      records = { live: new Map(), outbox: new Map(), ended: new Map(), toPrune: new Set() }
+      records = { live: new RecordSlots(), outbox: new Map(), ended: new RecordSlots(), toPrune: new Set() }
       this.#ranges.set(range, records)
     }
     return records
@@ -182,13 +193,12 @@ export class Memtable<R extends Run> {
 
   /** `gone` says whether the record is among the ended or the live ones. */
   #takeOut(records: RangeRecords<R>, record: TaskRecord<R>): void {
+    if (!(record.gone ? records.ended : records.live).delete(record)) return
     const { id } = record
-    const place = record.gone ? records.ended : records.live
-    if (place.get(id) !== record) return
-    place.delete(id)
     if (record.gone) {
-      this.endedBytes -= this.#ended.get(record)?.bytes ?? 0
-      this.#ended.delete(record)
+      const key = this.keyOf(record)
+      this.endedBytes -= this.#ended.get(key)?.bytes ?? 0
+      this.#ended.delete(key)
       return
     }
     if (records.toPrune.size > 0) records.toPrune.delete(record)
@@ -199,13 +209,46 @@ export class Memtable<R extends Run> {
   }
 
   #noteEnded(record: TaskRecord<R>, isRead: boolean): void {
-    const { start, end } = record.definition
-    let bytes = RECORD_BYTES + end - start
-    for (const run of record.runs) bytes += RUN_BYTES + run.body.length
-    this.#ended.set(record, { endAt: endOf(record), bytes, isRead })
-    this.endedBytes += bytes
+    const entry = new EndedEntry(record, isRead)
+    this.#ended.set(this.keyOf(record), entry)
+    this.endedBytes += entry.bytes
   }
 }
+
+/** Records in the order in which they came. Each knows its slot, so that it comes and goes without a look-up. */
+class RecordSlots<R extends Run> {
+  #slots: Array<TaskRecord<R> | undefined> = []
+  size = 0
+
+  has(record: TaskRecord<R>): boolean {
+    return record.slot >= 0 && this.#slots[record.slot] === record
+  }
+
+  add(record: TaskRecord<R>): void {
+    record.slot = this.#slots.push(record) - 1
+    this.size++
+  }
+
+  delete(record: TaskRecord<R>): boolean {
+    if (!this.has(record)) return false
+    this.#slots[record.slot] = undefined
+    record.slot = -1
+    this.size--
+    if (this.#slots.length > EMPTY_SLOTS_MAX + 2 * this.size) {
+      this.#slots = this.values()
+      for (const [slot, each] of this.#slots.entries()) (each as TaskRecord<R>).slot = slot
+    }
+    return true
+  }
+
+  /** As they are now. */
+  values(): TaskRecord<R>[] {
+    return this.#slots.filter(record => record !== undefined)
+  }
+}
+
+/** Beyond as many as are taken. */
+const EMPTY_SLOTS_MAX = 256
 
 /** About the size of a record, and of a run, besides their bytes. */
 const RECORD_BYTES = 400

@@ -470,14 +470,14 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const { memory } = this.#parts
     const { endedKeepMs, endedBytesMax } = this.#options
     if (memory.endedBytes > endedBytesMax) {
-      for (const [record] of memory.ended()) {
+      for (const { record } of memory.ended()) {
         if (memory.endedBytes <= endedBytesMax) break
         this.#dropEarly(record)
       }
     }
     if (now >= this.#sweptAt && now - this.#sweptAt < endedKeepMs * SWEEP_SHARE) return
     this.#sweptAt = now
-    for (const [record, { endAt }] of memory.ended()) if (endAt + endedKeepMs <= now) this.#dropEarly(record)
+    for (const { record, endAt } of memory.ended()) if (endAt + endedKeepMs <= now) this.#dropEarly(record)
   }
 
   #dropEarly(record: TaskRecord<R>): void {
@@ -561,7 +561,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   /** The ended records of a range in memory. */
   endedIn(range: number): TaskRecord<R>[] {
-    return [...(this.#parts.memory.range(range)?.ended.values() ?? [])]
+    return this.#parts.memory.range(range)?.ended.values() ?? []
   }
 
   /** The head of a copied record. Throws CorruptBytes. */

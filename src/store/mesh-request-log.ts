@@ -9,6 +9,7 @@
 
 import { ByteReader, ByteWriter, CorruptBytes, readCount, readHex, writeHex } from '../lib/bytes.ts'
 import { openJson, sealJson } from '../lib/checksum.ts'
+import { RecentMap } from '../lib/fast-maps.ts'
 import type { StoreOp } from '../ports/store.ts'
 import { EXTRAS_BYTES_MAX } from '../replication/messages.ts'
 import { CALLER_BYTES } from '../task/definition.ts'
@@ -70,7 +71,7 @@ const REQUESTS_BYTES_MAX = EXTRAS_BYTES_MAX - MARKS_MAX * (CALLER_BYTES + 10) - 
 
 export class MeshRequests implements Requests {
   readonly #windowMs: number
-  readonly #callers = new Map<string, MeshClientSession>()
+  readonly #callers = new RecentMap<string, MeshClientSession>()
   /** Learned since the last value was written. */
   #unstored: RememberedRequest[] = []
   #unstoredSpans: Array<{ readonly caller: MeshClientSession; readonly span: RequestSpan }> = []

@@ -121,6 +121,8 @@ export class TaskRecord<R extends Run = Run> {
   segment = 0
   unspilledPrev: TaskRecord<R> | undefined = undefined
   unspilledNext: TaskRecord<R> | undefined = undefined
+  /** In a mesh: its index among the live or the ended records of its range (store/memtable.ts). */
+  slot = -1
   /** The due instant of its index entry (NEVER: without a due key); NaN: it is not in the index. */
   indexedDue: number
   /** Handle in the timing wheel; -1: not armed (timers/record-timers.ts). */
