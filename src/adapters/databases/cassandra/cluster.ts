@@ -20,6 +20,8 @@ export interface Statement {
 
 /** Less than a lease. More than the 2 s after which Cassandra gives a write up by itself, and says why. */
 const SILENT_MS = 4500
+/** And so much more for what a write brings: else a large one would never get over a slow line. */
+const BYTES_PER_MS = 500
 /** A change of the schema waits for all members. */
 const SETUP_MS = 20_000
 /** Without an answer for so long a second member is asked. */
@@ -58,7 +60,7 @@ export class Cluster {
   }
 
   /**
-   * `datacenter`: whose members alone are spoken to. Without one it connects to no more members than it has to, and serves to ask about the cluster. Rejects
+   * `datacenter`: whose members alone are spoken to. Without one it waits for one member alone, and serves to ask about the cluster. Rejects
    * with UNSUPPORTED where the driver is not installed.
    */
   static async connect(url: CassandraUrl, datacenter?: string): Promise<Cluster> {
@@ -100,7 +102,11 @@ export class Cluster {
 
   /** Statements about one partition: all or none. `stamp`: of two writes to a cell the one with the higher counts; without one, the time. */
   async write(statements: readonly Statement[], stamp?: bigint): Promise<void> {
-    const options: QueryOptions = { ...this.#options, prepare: true, logged: false }
+    let bytes = 0
+    for (const { params } of statements)
+      for (const each of params) if (each instanceof Uint8Array) bytes += each.length
+    const readTimeout = SILENT_MS + Math.round(bytes / BYTES_PER_MS)
+    const options: QueryOptions = { ...this.#options, prepare: true, logged: false, readTimeout }
     if (stamp !== undefined) options.timestamp = this.#driver.types.Long.fromString(String(stamp))
     const batch = statements.map(({ query, params }) => ({ query, params: params.map(parameterOf) }))
     await this.#carryOut(() => this.#client.batch(batch, options))

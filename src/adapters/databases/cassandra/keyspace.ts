@@ -34,17 +34,17 @@ export interface Keyspace {
 export async function openKeyspace(url: CassandraUrl): Promise<Keyspace> {
   const asked = await Cluster.connect(url)
   let datacenter: string
-  let syncs: Keyspace['syncs']
   try {
     datacenter = datacenterOf(url, asked.datacenters)
     await checkReplication(asked, url, datacenter)
-    syncs = await checkMembers(asked, datacenter)
     await makeTables(asked, url.keyspace)
   } finally {
     await asked.close()
   }
   const cluster = await Cluster.connect(url, datacenter)
   try {
+    // Not before: only this client has a connection to each member.
+    const syncs = await checkMembers(cluster, datacenter)
     await checkQuorum(cluster, url.isLocal ? `datacenter=${datacenter}` : 'consistency=quorum')
     const [local] = await cluster.setUp<{ cluster_name: string }>('select cluster_name from system.local')
     return { cluster, home: `${local?.cluster_name}/${url.keyspace}`, syncs }
