@@ -74,6 +74,12 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
       throw new CarillonError('CONFLICT', `task "${id}" has no instant ahead that could be skipped`)
     span ??= { from: next, to: next }
     if (within(instants, span, done).length === 0) throw noInstant(at, span, instants, done)
+    // A run that is open stays, also if the rest of its day is skipped: one within a skip is taken for that of an owner who had not heard of it.
+    const { from, to } = span
+    if (
+      record.runs.some(run => !run.manual && run.instant >= from && run.instant <= done && record.isOpen(run))
+    )
+      span = { from: done + 1, to }
     changed = [span]
     skips = [...without(before, span), span].sort((a, b) => a.from - b.from)
   }

@@ -18,7 +18,7 @@ import type { Definition } from '../task/definition.ts'
 import { type Missed, passedUpTo } from '../task/misfire.ts'
 import { NEVER, NOT_YET } from '../task/record.ts'
 import type { CalendarsByName } from '../task/schedule/calendars/calendar.ts'
-import { Exceptions, MOVE_MS_MAX } from '../task/schedule/calendars/exceptions.ts'
+import { Exceptions, MOVE_MS_MAX, SKIPPED_TEXT } from '../task/schedule/calendars/exceptions.ts'
 import { missingCalendar } from '../task/schedule/calendars/names.ts'
 import type { Recurrence } from '../task/schedule/recurrence.ts'
 import { calendarsOf, type RecurringSchedule } from '../task/schedule/schedule.ts'
@@ -50,7 +50,7 @@ interface ExceptionParts {
   /** The times of the record have changed, and no run has opened. `passed`: instants that are worth a line in its history. */
   readonly looked: (record: LiveRecord, passed: Missed | undefined) => void
   /** The run never begins; `why`, for people. */
-  readonly leaveOut: (run: LiveRun, why: string) => void
+  readonly leaveOut: (run: LiveRun, why: string, code?: 'calendar' | 'skip') => void
   /** The run was made for a message, and the next instant is another one now. */
   readonly moveEarly: (run: LiveRun) => void
 }
@@ -156,6 +156,8 @@ export class TaskExceptions {
 
   /** Brings the times of a record that this node owns up to date. True: nothing more is to be done with it for now. */
   holds(record: LiveRecord, now: number): boolean {
+    this.#leaveOutSkipped(record)
+    if (record.gone) return true
     const { definition, next, lastAt, paused } = record
     const unstarted = next <= lastAt ? unstartedOf(record) : undefined
     const isLeft = next <= lastAt && (unstarted !== undefined || !isFromCompletion(scheduleOf(definition)))
@@ -164,6 +166,24 @@ export class TaskExceptions {
     if (isLeft) this.#takeBack(record, unstarted)
     if (!record.gone && !paused && record.nextAt <= now) this.isDue(record, now)
     return record.gone
+  }
+
+  /** An owner that had not heard of a skip may have opened its run: one that waits for its first attempt never begins. */
+  #leaveOutSkipped(record: LiveRecord): void {
+    const { skips } = scheduleOf(record.definition)
+    if (skips === undefined) return
+    for (const run of [...record.runs]) {
+      const { instant, version, manual, retryRound, attempt, steps, state, place } = run
+      const isFresh = !manual && retryRound + attempt === 0 && steps === undefined
+      if (version === undefined || !isFresh || state !== 'queued' || (place !== 'idle' && place !== 'queued'))
+        continue
+      if (
+        !record.gone &&
+        record.isOpen(run) &&
+        skips.some(({ from, to }) => from <= instant && instant <= to)
+      )
+        this.#parts.leaveOut(run, SKIPPED_TEXT, 'skip')
+    }
   }
 
   #wait(record: LiveRecord): true {

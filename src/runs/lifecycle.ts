@@ -101,8 +101,10 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
       own: definition => this.occurrences.recurrence({ definition })!,
       settle: record => this.settle(record),
       looked: (record, passed) => this.#looked(record, passed),
-      leaveOut: (run, why) =>
-        this.#end(run, 'skipped', parts.now(), leftOutBody('skipped', why, undefined, 'calendar')),
+      leaveOut: (run, why, code = 'calendar') => {
+        this.withdrawRun(run, 'overlap')
+        this.#end(run, 'skipped', parts.now(), leftOutBody('skipped', why, undefined, code))
+      },
       moveEarly: run => {
         const messages = this.steps.earlyMessages(run.record)
         this.cancelRun(run, 'replaced')

@@ -17,6 +17,7 @@ import { stableJitter } from '../task/schedule/recurrence.ts'
 import type { RecurringSchedule, Schedule } from '../task/schedule/schedule.ts'
 import { isRunEnd } from '../task/states.ts'
 import { firedUnder, maxOf, replaceDefinition } from '../task/transitions.ts'
+import { awaitedOf } from '../task/when.ts'
 import { bareOutcome } from '../wire/worker-protocol.ts'
 import { doneUpTo, isFromCompletion } from './exceptions.ts'
 import type { Lifecycle } from './lifecycle.ts'
@@ -73,14 +74,20 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
   return true
 }
 
-/** The definition with the skips of the record that are still to come. */
+/**
+ * A past skip is kept for so long, ms: for a backfill after the deploy that mends a task, and against an owner that was cut off, and comes back with
+ * a run of its instant. Not for ever, as nodes of earlier versions do not run a task that has one.
+ */
+const PAST_SKIPS_MS = 30 * 86_400_000
+
+/** The definition with the skips of the record. Past ones do not take the place of those that it brings, as from a backup. */
 export function withSkipsOf(record: LiveRecord, definition: Definition): Definition {
   if (!record.definition.isVeiled || !definition.recurring) return definition
-  const skips =
-    (record.definition.schedule as RecurringSchedule).skips?.filter(({ to }) => to > doneUpTo(record)) ?? []
-  return skips.length === 0
-    ? definition
-    : withSchedule(definition, { ...(definition.schedule as RecurringSchedule), skips })
+  const schedule = definition.schedule as RecurringSchedule
+  if (awaitedOf(schedule) !== undefined) return definition
+  const since = doneUpTo(record) - (schedule.skips === undefined ? PAST_SKIPS_MS : 0)
+  const skips = (record.definition.schedule as RecurringSchedule).skips?.filter(({ to }) => to > since) ?? []
+  return skips.length === 0 ? definition : withSchedule(definition, { ...schedule, skips })
 }
 
 /** The given definition, with the delay that `jitter: 'auto'` gave the task, if that stays. */

@@ -242,3 +242,47 @@ describe('when', () => {
     expect(mesh.ran({ task: 'report' }).map(({ scheduledAt }) => short(scheduledAt))).toEqual(['01-03T09:00'])
   })
 })
+
+describe('a skip', () => {
+  test('holds against a run that a node behind a cut has opened, also after a deploy', async () => {
+    const mesh = await meshOf({ nodes: 3 })
+    await mesh.node.schedule(DAILY)
+    await mesh.advance('8h')
+    mesh.partition([2])
+    await mesh.advance('1m')
+    await mesh.node.skip('daily')
+    await mesh.advance('1h')
+    await mesh.node.schedule({ ...DAILY, payload: 2 })
+    mesh.heal()
+    await mesh.advance('1m')
+    for (const node of mesh.nodes) node.handle('job', handlers.job)
+    await mesh.advance('1d')
+    expect(ran(mesh)).toBe('01-02T09:00')
+  })
+
+  test('of a day leaves the run of that day alone that is open already', async () => {
+    const mesh = await meshOf()
+    await mesh.node.schedule({ ...DAILY, cron: '0 9,15 * * *' })
+    await mesh.advance('10h')
+    expect((await mesh.node.skip('daily', '2026-01-01')).instants.map(short)).toEqual(['01-01T15:00'])
+    await mesh.node.schedule({ ...DAILY, cron: '0 9,15 * * *', payload: 2 })
+    mesh.node.handle('job', handlers.job)
+    await mesh.advance('1d')
+    expect(ran(mesh)).toBe('01-01T09:00 01-02T09:00')
+  })
+
+  test('that is past outlives other definitions for 30 days', async () => {
+    const mesh = await meshOf({ handlers })
+    const days = { since: '2026-01-01', until: '2026-01-02', dryRun: true }
+    const deployed = async (payload: number): Promise<string[]> => {
+      await mesh.node.schedule({ ...DAILY, payload })
+      return (await mesh.node.backfill('daily', days)).instants.map(({ at }) => short(at))
+    }
+    await mesh.node.schedule(DAILY)
+    await mesh.node.skip('daily')
+    await mesh.advance('3d')
+    expect(await deployed(1)).toEqual(['01-02T09:00'])
+    await mesh.advance('29d')
+    expect(await deployed(2)).toEqual(['01-01T09:00', '01-02T09:00'])
+  })
+})

@@ -202,8 +202,8 @@ go along, and are set where they are missing.`,
     details: `They run oldest first, beside the schedule, also if they ran in their time: each once, however
 often the command is repeated. The mesh goes on with them when the command has ended. A handler
 finds its instant in run.scheduledAt, a shell command in $CARILLON_SCHEDULED_AT. What the task's
-calendars forbid is left out or moved as it would have been. What was skipped is left out,
-unless the task was changed since: --dry-run shows it.`,
+calendars forbid is left out or moved as it would have been. What was skipped is left out; a
+task that is changed forgets skips of more than 30 days ago.`,
     words: [TASK],
     options: [
       {
