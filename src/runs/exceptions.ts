@@ -168,20 +168,12 @@ export class TaskExceptions {
     return record.gone
   }
 
-  /** An owner that had not heard of a skip may have opened its run: one that waits for its first attempt never begins. */
   #leaveOutSkipped(record: LiveRecord): void {
-    const { skips } = scheduleOf(record.definition)
-    if (skips === undefined) return
+    if (scheduleOf(record.definition).skips === undefined) return
     for (const run of [...record.runs]) {
-      const { instant, version, manual, retryRound, attempt, steps, state, place } = run
-      const isFresh = !manual && retryRound + attempt === 0 && steps === undefined
-      if (version === undefined || !isFresh || state !== 'queued' || (place !== 'idle' && place !== 'queued'))
-        continue
-      if (
-        !record.gone &&
-        record.isOpen(run) &&
-        skips.some(({ from, to }) => from <= instant && instant <= to)
-      )
+      const waits =
+        run.state === 'queued' && run.attempt === 0 && (run.place === 'idle' || run.place === 'queued')
+      if (waits && !record.gone && record.isOpen(run) && wasSkipped(run))
         this.#parts.leaveOut(run, SKIPPED_TEXT, 'skip')
     }
   }
@@ -298,6 +290,15 @@ export class TaskExceptions {
 
 function scheduleOf({ schedule }: Definition): RecurringSchedule {
   return schedule as RecurringSchedule
+}
+
+/** An owner that had not heard of a skip has opened its run, which is not to get a first attempt. */
+export function wasSkipped({ record, instant, version, manual, retryRound, steps }: LiveRun): boolean {
+  if (version === undefined || !record.definition.isVeiled || manual || retryRound > 0 || steps !== undefined)
+    return false
+  return (
+    scheduleOf(record.definition).skips?.some(({ from, to }) => from <= instant && instant <= to) === true
+  )
 }
 
 export function isFromCompletion(schedule: RecurringSchedule): boolean {

@@ -43,7 +43,7 @@ import { type AbortReason, errorText, type OutcomeMessage, writeRun } from '../w
 import { AttemptLog, leftOutBody, messageOf } from './attempt-log.ts'
 import { CommitBatch } from './commit-log.ts'
 import { LOST_MAX, lostError } from './crash-marks.ts'
-import { TaskExceptions } from './exceptions.ts'
+import { TaskExceptions, wasSkipped } from './exceptions.ts'
 import { HeldOutcomes } from './held-outcomes.ts'
 import { LazyStarts } from './lazy-starts.ts'
 import type { LifecycleOptions, LifecycleParts, StepLifecycle } from './lifecycle-parts.ts'
@@ -310,7 +310,8 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
     store.journal.syncNext()
     const decided = (error: CarillonError | undefined): void => {
       const isOurs = run.state === 'running' && run.fence === claimed
-      const go = error === undefined && isOurs
+      // A skip may have come with what this node had to catch up on for the claim.
+      const go = error === undefined && isOurs && !(run.attempt === 1 && wasSkipped(run))
       if (go) this.#events.started(run)
       done(go)
       // It was taken back meanwhile, and nobody has entered it.
