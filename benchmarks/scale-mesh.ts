@@ -41,12 +41,14 @@ export class ScaleMesh {
     this.nodes = Array.from({ length: size }, (_, i) => new ScaleNode(this, network.host(`node-${i}`)))
   }
 
-  static async founded(size: number): Promise<ScaleMesh> {
-    const mesh = new ScaleMesh(size)
+  /** `copies`: so many meshes of that size side by side, which know nothing of each other. */
+  static async founded(size: number, copies: number): Promise<ScaleMesh> {
+    const mesh = new ScaleMesh(size * copies)
     const addresses = mesh.nodes.map(({ host }) => host.address)
-    await mesh.finish(Promise.all(mesh.nodes.map(node => node.start(addresses))))
+    const joinOf = (i: number): string[] => addresses.slice(i - (i % size)).slice(0, size)
+    await mesh.finish(Promise.all(mesh.nodes.map((node, i) => node.start(joinOf(i)))))
     const owned = (): number => mesh.nodes.reduce((sum, node) => sum + node.owned, 0)
-    for (let i = 0; owned() !== DEFAULT_OPTIONS.store.ranges; i++) {
+    for (let i = 0; owned() !== DEFAULT_OPTIONS.store.ranges * copies; i++) {
       if (i === 60) throw new Error(`a mesh of ${size} was not founded in a minute`)
       await mesh.clock.advanceBy(1000)
     }

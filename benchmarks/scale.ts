@@ -1,7 +1,8 @@
 /**
  * Whether a task costs more in a larger mesh: 3, 10 and 30 simulated nodes, each with the same load. Frames, bytes and writes are
  * counted in virtual time, and the same in each run. CPU time is that of the one thread which has all engines, their users and the
- * simulator, without sockets, ciphers and disks.
+ * simulator, without sockets, ciphers and disks. It grows with the engines that share a heap and a cache, so the largest mesh is
+ * to be compared with as many nodes in meshes of 3.
  */
 
 import type { Node } from '../src/api/types.ts'
@@ -42,14 +43,15 @@ export const scale: Benchmark = {
         say(`${size} nodes, ${load.name}`)
         results.push(await costOf(size, load, quick ? 500 : 4000))
       }
+      if (!quick) results.push(await costOf(3, load, 4000, 10))
     }
     return results
   },
 }
 
 /** All figures but `busiest` are for one task. That is the most bytes that a node has written, over the mean. */
-export async function costOf(size: number, load: Load, forMs: number): Promise<BenchmarkResult> {
-  const mesh = await ScaleMesh.founded(size)
+export async function costOf(size: number, load: Load, forMs: number, copies = 1): Promise<BenchmarkResult> {
+  const mesh = await ScaleMesh.founded(size, copies)
   await carry(mesh, load, forMs / 2, 'first')
   const before = mesh.nodes.map(({ work }) => work)
   const from = process.threadCpuUsage()
@@ -59,13 +61,13 @@ export async function costOf(size: number, load: Load, forMs: number): Promise<B
     mesh.nodes.map(({ work }, i) => work[what] - (before[i] as Work)[what])
   const all = (what: keyof Work): number => each(what).reduce((sum, count) => sum + count, 0)
   return {
-    name: `${load.name}, ${size} nodes`,
+    name: `${load.name}, ${copies > 1 ? `${copies} times ` : ''}${size} nodes`,
     n,
     frames: all('frames') / n,
     sentBytes: all('sentBytes') / n,
     writes: all('writes') / n,
     writtenBytes: all('writtenBytes') / n,
-    busiest: (Math.max(...each('writtenBytes')) * size) / all('writtenBytes'),
+    busiest: (Math.max(...each('writtenBytes')) * mesh.nodes.length) / all('writtenBytes'),
     cpuUs: (user + system) / n,
   }
 }
