@@ -1,9 +1,12 @@
 /**
  * Job queues that stand on PostgreSQL as well, graphile-worker and pg-boss, set as their own docs advise for many short jobs:
- * both fetch them and note their ends in batches.
+ * both fetch them and note their ends in batches. And Agenda, on MongoDB, which has no batches.
  */
 
+import { MongoBackend } from '@agendajs/mongo-backend'
+import { Agenda, InMemoryNotificationChannel } from 'agenda'
 import { Logger, makeWorkerUtils, run } from 'graphile-worker'
+import { MongoClient } from 'mongodb'
 import pg from 'pg'
 import { PgBoss } from 'pg-boss'
 import { PAYLOAD } from './measure.ts'
@@ -21,6 +24,13 @@ interface JobQueue {
 export const JOB_QUEUES: readonly JobQueue[] = [
   { name: 'graphile-worker', store: 'postgres', open: graphileWorker },
   { name: 'pg-boss', store: 'postgres', open: pgBoss },
+  { name: 'agenda', store: 'mongodb', open: (url, ran) => agenda(url, ran, 'notified'), share: 1 / 80 },
+  {
+    name: 'agenda-spread',
+    store: 'mongodb',
+    open: (url, ran) => agenda(url, ran, 'spread'),
+    share: 1 / 80,
+  },
 ]
 
 /** https://worker.graphile.org/docs/performance: the settings of its own benchmark. */
@@ -85,6 +95,45 @@ export async function pgBoss(connectionString: string, ran: () => void): Promise
     close: async () => {
       await boss.stop()
       await database.end()
+    },
+  }
+}
+
+/**
+ * As the READMEs of agenda and @agendajs/mongo-backend advise: a channel that tells of new jobs, and both indexes for locks. Each write is in the
+ * journal of a majority, as Carillon's are.
+ *
+ * Each notification and each poll begins a search for the jobs of a name, and all those searches contend for the same next job: under a backlog
+ * most of the server's time goes to write conflicts. `spread` avoids them, which its docs don't advise: the jobs have many names, and are polled.
+ */
+async function agenda(url: string, ran: () => void, how: 'notified' | 'spread'): Promise<Scheduler> {
+  const client = await MongoClient.connect(url, { writeConcern: { w: 'majority', journal: true } })
+  const jobs = client.db().collection('agendaJobs')
+  await jobs.createIndex({ name: 1, disabled: 1, lockedAt: 1 })
+  const queue = new Agenda({
+    backend: new MongoBackend({ mongo: client.db() }),
+    ...(how === 'notified'
+      ? { notificationChannel: new InMemoryNotificationChannel(), processEvery: 100, lockLimit: 200 }
+      : { processEvery: 500, defaultLockLimit: 20 }),
+    maxConcurrency: 2000,
+    defaultConcurrency: 2000,
+  })
+  let isClosed = false
+  // Its searches for jobs outlive `stop`.
+  queue.on('error', error => isClosed || console.error(error))
+  const names = how === 'notified' ? 1 : 50
+  for (let i = 0; i < names; i++) queue.define(`work-${i}`, async () => ran())
+  let made = 0
+  await queue.start()
+  const schedule = (): Promise<unknown> => queue.now(`work-${made++ % names}`, PAYLOAD)
+  return {
+    schedule,
+    scheduleMany: count => Promise.all(Array.from({ length: count }, schedule)),
+    hasCompleted: async () => (await jobs.findOne({ lastFinishedAt: null })) === null,
+    close: async () => {
+      await queue.stop()
+      isClosed = true
+      await client.close()
     },
   }
 }
