@@ -3,6 +3,7 @@
  * speed of a machine drifts by a fifth within minutes, so only the ratios of neighbours count; and of these CPU time is the steadier one.
  */
 
+import { join } from 'node:path'
 import { sourceAt } from '../test/support/source-at.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 import { percentiles, sleep } from './measure.ts'
@@ -25,11 +26,13 @@ export const kept: Benchmark = {
   repeat: 3,
   async run({ quick, say, against = RELEASED }) {
     earlier ??= sourceAt(against)
+    // Each of the thirty processes would strip the same files of their types. The folder goes with that source.
+    process.env.NODE_COMPILE_CACHE ??= join(earlier, '../../compiled')
     const share = quick ? 0.1 : 1
     const results: BenchmarkResult[] = []
     const isFirst = turns++ % 2 === 0
     say(`turn ${turns}, against ${against}`)
-    for (const measure of [alone, meshOf(1), meshOf(3)]) {
+    for (const measure of [alone, meshOfOne, meshOfThree]) {
       const first = await measure(isFirst ? undefined : earlier, share)
       const second = await measure(isFirst ? earlier : undefined, share)
       const [now, before] = isFirst ? [first, second] : [second, first]
@@ -48,10 +51,8 @@ export const kept: Benchmark = {
 async function alone(entry: string | undefined, share: number): Promise<Figure[]> {
   const bench = await BenchMesh.alone(entry)
   try {
-    await rate(bench, '', { do: 'bulk', count: 50_000 })
-    await rate(bench, '', { do: 'callers', count: 40_000, parallel: 64 })
     const figures = [
-      await rate(bench, 'in bulk, a second', { do: 'bulk', count: 200_000 * share }),
+      await warmBulk(bench, 'in bulk, a second', share),
       await rate(bench, '64 callers, a second', { do: 'callers', count: 60_000 * share, parallel: 64 }),
     ]
     // During the first ones V8 compiles for this way of calling, and LevelDB digests the load before.
@@ -80,18 +81,30 @@ async function oneByOne(bench: BenchMesh, count: number): Promise<ReturnType<typ
   return percentiles([...times])
 }
 
-function meshOf(size: number): typeof alone {
-  return async (entry, share) => {
-    const bench = await BenchMesh.start(size, entry)
-    try {
-      await rate(bench, '', { do: 'bulk', count: 50_000 })
-      return [
-        await rate(bench, `a mesh of ${size} in bulk, a second`, { do: 'bulk', count: 100_000 * share }),
-      ]
-    } finally {
-      await bench.stop()
-    }
+/** With the same work as a node alone, so that their rows can be compared. */
+async function meshOfOne(entry: string | undefined, share: number): Promise<Figure[]> {
+  const bench = await BenchMesh.start(1, entry)
+  try {
+    return [await warmBulk(bench, 'a mesh of 1 in bulk, a second', share)]
+  } finally {
+    await bench.stop()
   }
+}
+
+async function meshOfThree(entry: string | undefined, share: number): Promise<Figure[]> {
+  const bench = await BenchMesh.start(3, entry)
+  try {
+    await rate(bench, '', { do: 'bulk', count: 50_000 })
+    return [await rate(bench, 'a mesh of 3 in bulk, a second', { do: 'bulk', count: 100_000 * share })]
+  } finally {
+    await bench.stop()
+  }
+}
+
+async function warmBulk(bench: BenchMesh, name: string, share: number): Promise<Figure> {
+  await rate(bench, '', { do: 'bulk', count: 50_000 })
+  await rate(bench, '', { do: 'callers', count: 40_000, parallel: 64 })
+  return rate(bench, name, { do: 'bulk', count: 200_000 * share })
 }
 
 /** Until all that the request schedules has completed. */
