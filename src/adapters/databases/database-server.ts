@@ -24,8 +24,8 @@ export function databaseName(url: string): string {
   const [, before, hosts, after] =
     /^([^/]+\/\/(?:[^/?#]*@)?)((?:[\w.:[\]-]+,)+[\w.:[\]-]+)((?:[/?][^@]*)?)$/.exec(url) ?? []
   const parsed = URL.parse(hosts === undefined ? url : `${before}host${after}`)
-  // A password with a slash looks like a port and a path.
-  if (parsed === null || (parsed.username === '' && parsed.pathname.includes('@'))) return 'the database'
+  // A password with a slash looks like a port or a host, and a path.
+  if (parsed === null || `${parsed.pathname}${parsed.hash}`.includes('@')) return 'the database'
   const { protocol, username, pathname } = parsed
   const host = hosts ?? parsed.host
   const scheme = protocol === 'postgresql:' ? 'postgres:' : protocol

@@ -35,6 +35,7 @@ export class Lease {
   /** Undefined: it is alone. */
   #addresses: readonly string[] | undefined
   #lost: CarillonError | undefined
+  #isReleased = false
   #renewedAt = performance.now()
   /** From then on whoever else lives has had the time to renew a lease. */
   #steadyFrom = this.#renewedAt + STEADY_MS_MIN
@@ -93,13 +94,13 @@ export class Lease {
     }
   }
 
-  /** False: another has come since. Rejects while the holder of before seems to be there. */
+  /** False: another has come since, or it was released. Rejects while the holder of before seems to be there. */
   async #takeAgain(): Promise<boolean> {
     const { slot, token } = this
     const known = (await this.#databaseSlots.all()).find(each => each.slot === slot)
     const other = known?.held?.holder
     if (known !== undefined && BigInt(known.epoch) > BigInt(this.#epoch)) return false
-    if (other !== undefined && other.since > this.#takenAt) return false
+    if (this.#isReleased || (other !== undefined && other.since > this.#takenAt)) return false
     const dead = other !== undefined && hasEnded(other) ? (known?.epoch ?? '0') : '0'
     const asMesh = this.#addresses !== undefined
     if ((await this.#databaseSlots.take(slot, { token, holder: thisProcess(), dead, asMesh })) !== undefined)
@@ -132,6 +133,7 @@ export class Lease {
 
   /** The next who comes need not wait. Safe to call twice. */
   async release(): Promise<void> {
+    this.#isReleased = true
     this.#renewal.stop()
     if (this.#lost !== undefined) return
     // If it fails the lease ends by itself.

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test, vi } from 'vitest'
-import { LeasedWrites } from '../../../src/adapters/databases/lease.ts'
+import { Lease, LeasedWrites } from '../../../src/adapters/databases/lease.ts'
 import { RecentWrites, type Statement, type Step } from '../../../src/adapters/databases/recent-writes.ts'
 import { CarillonError, isPassing } from '../../../src/errors.ts'
 
@@ -166,4 +166,23 @@ test('an idle node writes again what is lost, however long the fail-over took', 
   await server.renewed()
   expect([...server.now.values.keys()]).toEqual(['a', 'b'])
   clock.mockRestore()
+})
+
+test('a renewal that a release has overtaken does not take the slot again', async () => {
+  const [asked, renewal] = [Promise.withResolvers<void>(), Promise.withResolvers<undefined>()]
+  const slots = {
+    renew: () => {
+      asked.resolve()
+      return renewal.promise
+    },
+    release: async () => renewal.resolve(undefined),
+    all: async () => [],
+    held: async () => [],
+    take: vi.fn(async () => '2'),
+  }
+  const lease = new Lease(slots as never, 1, 'token', '1', 1)
+  await asked.promise
+  await lease.release()
+  await new Promise(resolve => setImmediate(resolve))
+  expect(slots.take).not.toHaveBeenCalled()
 })

@@ -271,6 +271,8 @@ test.each([
   ['mongodb+srv://ann:hid,den@cluster.example/app', 'mongodb+srv://ann@cluster.example/app'],
   ['mongodb://ann:1,hid/den@a:1,b:2/app', 'the database'],
   ['mongodb://ann:12/hidden@a/app', 'the database'],
+  ['mongodb://ann:hi@d/den@a/app', 'the database'],
+  ['mongodb://ann:hi@d#den@a/app', 'the database'],
 ])('%s is shown without its password', (url, name) => {
   expect(databaseName(url)).toBe(name)
 })

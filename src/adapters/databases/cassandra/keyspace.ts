@@ -113,11 +113,8 @@ async function checkMembers(cluster: Cluster, datacenter: string): Promise<Keysp
   for (const [address, rows] of members)
     for (const { name, value } of rows) {
       if (name === 'commitlog_sync') syncs.set(address, value)
-      if (
-        name === 'max_mutation_size' &&
-        value?.endsWith('KiB') &&
-        Number.parseInt(value, 10) < MUTATION_KIB_MIN
-      )
+      const [, count, unit] = /^(\d+)([KM])iB$/.exec(value ?? '') ?? []
+      if (name === 'max_mutation_size' && Number(count) * (unit === 'M' ? 1024 : 1) < MUTATION_KIB_MIN)
         throw refusal(
           'UNSUPPORTED',
           `${cluster.name} needs a max_mutation_size of 12MiB or more: ${address} has ${value}`,

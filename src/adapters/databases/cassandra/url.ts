@@ -68,7 +68,8 @@ function tlsOf(parameters: URLSearchParams): ConnectionOptions | undefined {
     try {
       tls[option] = readFileSync(parameters.get(name) as string, 'utf8')
     } catch (cause) {
-      throw invalid(`${name} can't be read: ${(cause as Error).message}`)
+      // Its value is not shown: it may be the key in place of its file.
+      throw invalid(`${name} can't be read: ${(cause as { code?: string }).code}`)
     }
   }
   return tls

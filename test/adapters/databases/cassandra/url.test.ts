@@ -32,6 +32,7 @@ test.each([
   ['cassandra://ann:hidden@one/tasks?consistency=one', 'local_quorum or quorum'],
   ['cassandra://ann:hidden@one/tasks?sslmode=verify-ca', 'needs sslrootcert'],
   ['cassandra://ann:hidden@one/tasks?sslrootcert=no-such-file', "sslrootcert can't be read"],
+  ['cassandra://one/tasks?sslrootcert=BEGIN-hidden-END', "sslrootcert can't be read: ENOENT"],
 ])('%s is refused without its password', (url, why) => {
   expect(() => readUrl(url)).toThrow(expect.objectContaining({ code: 'INVALID', field: 'store' }))
   expect(() => readUrl(url)).toThrow(why)
