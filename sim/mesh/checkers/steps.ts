@@ -152,8 +152,11 @@ function unfinished(
     : 0
   // After a crash it may get its turn only when the faults are over, and sleeps from then on.
   const rounds = script.actions.some(action => action.do === 'restart') ? 2 : 1
-  const sleepsMs =
-    rounds * script.actions.reduce((sum, action) => sum + (action.do === 'sleep' ? action.ms : 0), 0)
+  // A sleep that a message may cut short is whole where none comes.
+  const sleeps = script.actions.map(action =>
+    action.do === 'sleep' || action.do === 'hurry' ? action.ms : 0,
+  )
+  const sleepsMs = rounds * sleeps.reduce((sum, ms) => sum + ms, 0)
   const lateMs = aheadMs + sleepsMs
   if (!wasMade || sent.length < messages.length || Math.max(...acks) + lateMs > history.endedAt - TAIL_MS)
     return undefined
