@@ -133,6 +133,10 @@ export class ForwardedCall {
     if (this.request.method === 'schedule') this.request = { ...this.request, definitions: NONE }
   }
 
+  get isReleased(): boolean {
+    return this.request.method === 'schedule' && this.request.definitions === NONE
+  }
+
   /** Nobody waits for the answer any more. */
   drop(): void {
     for (const part of this.parts) this.#settle(part)
@@ -293,7 +297,8 @@ export class ClientCalls {
     if (call.left === 0 && this.byNumber.get(call.number) === call) this.byNumber.delete(call.number)
     // Else the calls about a task would keep each other in memory.
     part.before = []
-    if (this.#last.size === 0) return
+    // A node may answer a part that was given up, after another one's late answer has released the call.
+    if (this.#last.size === 0 || call.isReleased) return
     for (const index of part.indexes) {
       const id = call.taskId(index)
       if (this.#last.get(id) === part) this.#last.delete(id)

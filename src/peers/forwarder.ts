@@ -270,7 +270,7 @@ export class Forwarder {
       from += part.indexes.length
       const refusal = own.find(result => isSentAgain(result) || isUnsure(part, result))
       if (refusal instanceof CarillonError) refused.set(part, refusal)
-      else if (!part.isSettled) answered.push([part, own])
+      else answered.push([part, own])
     }
     this.#again(refused, node)
     for (const [part, own] of answered) {

@@ -336,22 +336,27 @@ test('calls that wait for results are asked again without an answer to the first
   expect(link.pending.size).toBe(200)
 })
 
-test('answers of two nodes to a list that was given up change nothing, also while it is repeated', async () => {
-  const bed = new ForwarderBed(2)
-  const client = new StubClient()
-  const list = [definition('0-0-0'), definition('1-0-0')]
-  bed.owners.splice(0, 2, 'a', 'b')
-  const links = ['a', 'b'].map(node => bed.open(node))
-  for (const { node } of links) bed.mute.add(node)
-  bed.forwarder.schedule(client, 0, list, 0)
-  await bed.clock.advanceBy(2 * DEADLINE_MS)
-  bed.forwarder.schedule(client, 1, list, 0)
-  for (const number of [1, 2]) for (const { pending } of links) pending.get(number)!.done([undefined])
-  expect(
-    client.answers
-      .get(0)
-      ?.flat()
-      .map(error => error?.code),
-  ).toEqual(['NOT_DURABLE', 'NOT_DURABLE'])
-  expect(client.answers.get(1)).toEqual([[undefined, undefined]])
-})
+test.each([[[undefined]], ['NOT_DURABLE']])(
+  'answers of two nodes to a list that was given up change nothing while it is repeated: %s',
+  async second => {
+    const bed = new ForwarderBed(2)
+    const client = new StubClient()
+    const list = [definition('0-0-0'), definition('1-0-0')]
+    bed.owners.splice(0, 2, 'a', 'b')
+    const links = ['a', 'b'].map(node => bed.open(node))
+    for (const { node } of links) bed.mute.add(node)
+    bed.forwarder.schedule(client, 0, list, 0)
+    await bed.clock.advanceBy(2 * DEADLINE_MS)
+    bed.forwarder.schedule(client, 1, list, 0)
+    links[0]!.pending.get(1)!.done([undefined])
+    links[1]!.pending.get(1)!.done(second)
+    for (const { pending } of links) pending.get(2)!.done([undefined])
+    expect(
+      client.answers
+        .get(0)
+        ?.flat()
+        .map(error => error?.code),
+    ).toEqual(['NOT_DURABLE', 'NOT_DURABLE'])
+    expect(client.answers.get(1)).toEqual([[undefined, undefined]])
+  },
+)
