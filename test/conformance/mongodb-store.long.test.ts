@@ -82,6 +82,9 @@ describe.runIf(hasMongo)('on a replica set of one', () => {
   })
 
   test('a server that is slow is waited for', async () => {
+    // Its own: the lock would wait for each transaction that was given up before, which the other one keeps for an hour.
+    const server = await MongoServer.start()
+    onTestFinished(() => server.stop())
     const store = await opened(server.database())
     await server.command({ fsync: 1, lock: true })
     const writing = store.write([put('a', 'slow')], { sync: true })
