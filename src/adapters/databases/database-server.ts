@@ -130,6 +130,8 @@ interface SilenceParts<Connection> {
   readonly ask: (timeoutMs: number, late: readonly Connection[]) => Promise<ReadonlySet<Connection>>
   /** Statements under way were given up: whatever connection had no answer since that instant (monotonic) may be lost as well. */
   readonly gaveUp: (since: number) => void
+  /** A statement may take so much longer, where `ask` does not see all work for it. */
+  readonly patienceMs?: number
 }
 
 /** Notices that nothing more will come. */
@@ -201,7 +203,8 @@ export class SilenceWatch<Connection> {
   }
 
   #isLate({ since, bytes, connection }: Waiting<Connection>, now: number): boolean {
-    return connection() !== undefined && now - since >= this.#lost.next(now) + bytes / BYTES_PER_MS
+    if (connection() === undefined) return false
+    return now - since >= this.#lost.next(now) + bytes / BYTES_PER_MS + (this.#parts.patienceMs ?? 0)
   }
 
   #giveUpLost(late: readonly Waiting<Connection>[]): void {

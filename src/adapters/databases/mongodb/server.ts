@@ -66,6 +66,8 @@ export class Server {
         return new Set((await isBusy) ? [this] : [])
       },
       gaveUp: () => void this.#disconnect(),
+      // A transaction is several commands: on a busy machine it may be slow though the server shows none that is.
+      patienceMs: 15_000,
     })
   }
 
