@@ -32,6 +32,12 @@ test('one node acts for all tasks, and the next one when it is gone', async () =
     const views = await Promise.all(nodes.map(node => node.status()))
     return views.every(({ mesh }) => mesh?.stores.length === 3 && mesh.ranges.belowReplicas === 0)
   }, 'three nodes, with copies')
+  // Copies are whole before the range is handed to the first of its list, and in between nobody acts.
+  await eventually(async () => {
+    const head = (await first.ring('any')).range?.list[0]?.store
+    const views = await Promise.all(nodes.map(node => node.status()))
+    return views.find(({ store }) => store === head)?.mesh?.ranges.owned === 1
+  }, 'the first of the list acts')
   const counts = await Promise.all(nodes.map(owned))
   expect(counts.toSorted()).toEqual([0, 0, 1])
 
