@@ -72,13 +72,16 @@ export class CopyBuffers {
 export class ByteWriter {
   readonly #initialBytes: number
   #bytes: Buffer
+  /** That of `#bytes`, whose getter is a call into V8. */
+  #buffer: ArrayBuffer
   #data: DataView
   #position = 0
 
   constructor(initialBytes = 1024) {
     this.#initialBytes = Math.max(64, initialBytes)
     this.#bytes = Buffer.allocUnsafeSlow(this.#initialBytes)
-    this.#data = new DataView(this.#bytes.buffer)
+    this.#buffer = this.#bytes.buffer as ArrayBuffer
+    this.#data = new DataView(this.#buffer)
   }
 
   /** How many bytes were written. */
@@ -102,12 +105,12 @@ export class ByteWriter {
 
   /** The bytes from `start` on, without a copy: valid until the next write or reset. */
   view(start = 0): Uint8Array {
-    return new Uint8Array(this.#bytes.buffer, start, this.#position - start)
+    return new Uint8Array(this.#buffer, start, this.#position - start)
   }
 
   /** A copy of all bytes, with an ArrayBuffer of its own, so that it can be transferred. */
   take(): Uint8Array<ArrayBuffer> {
-    return new Uint8Array(this.#bytes.buffer as ArrayBuffer, 0, this.#position).slice()
+    return new Uint8Array(this.#buffer, 0, this.#position).slice()
   }
 
   u8(value: number): void {
@@ -262,7 +265,8 @@ export class ByteWriter {
 
   #allocate(size: number): void {
     this.#bytes = Buffer.allocUnsafeSlow(size)
-    this.#data = new DataView(this.#bytes.buffer)
+    this.#buffer = this.#bytes.buffer as ArrayBuffer
+    this.#data = new DataView(this.#buffer)
   }
 }
 
@@ -489,7 +493,7 @@ export function toBase64(bytes: Uint8Array): string {
 }
 
 export function fromBase64(text: string): Uint8Array {
-  return Uint8Array.from(Buffer.from(text, 'base64'))
+  return new Uint8Array(Buffer.from(text, 'base64'))
 }
 
 // --- Numbers in the store's binary keys: their bytes sort as the numbers do, when compared as unsigned. `getF64` reads bytes that

@@ -42,6 +42,8 @@ export class Replication {
   readonly #parts: Parts
   readonly #replicas = new RecentMap<number, RangeReplica>()
   readonly #touched = new Set<Replica>()
+  /** It is among the touched ones, and awake: changes of a range come in runs. */
+  #lastTouched: Replica | undefined
   readonly #schedule = new TickSchedule<Replica>()
   readonly #followUpDelivery: FollowUpDelivery
   #view: ReplicationView | undefined
@@ -77,6 +79,8 @@ export class Replication {
       },
       nextNumber: () => ++this.#number,
       touch: replica => {
+        if (replica === this.#lastTouched) return
+        this.#lastTouched = replica
         this.#touched.add(replica)
         this.#wake(replica)
       },
@@ -297,6 +301,7 @@ export class Replication {
     if (this.#view === undefined) return
     this.#schedule.tick(now, replica => {
       const nextAt = replica.tick(now)
+      this.#lastTouched = undefined
       this.#forget(replica)
       return nextAt
     })
@@ -337,6 +342,7 @@ export class Replication {
     const now = this.#host.clock.monotonic()
     const done = [...this.#touched].map(replica => replica.flush(now))
     this.#touched.clear()
+    this.#lastTouched = undefined
     this.#host.records.afterSync(() => {
       for (const each of done) each()
       this.flush()

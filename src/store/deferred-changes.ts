@@ -15,7 +15,7 @@ import { ByteReader, readable } from '../lib/bytes.ts'
 import { Deque } from '../lib/deque.ts'
 import { type ChangeBatch, changesOf } from '../replication/change-batch.ts'
 import type { VersionVector } from '../replication/version-vector.ts'
-import { changeIdOf, readChange, readHead } from '../task/change.ts'
+import { changeIdOf, mayEndTask, readChange, readHead } from '../task/change.ts'
 import { isRunEnd } from '../task/states.ts'
 import type { ActorCodec, Dot } from '../task/versions.ts'
 import type { History } from './history/ended-runs.ts'
@@ -121,6 +121,7 @@ export class DeferredChanges {
   takeFinished(range: number, stable: VersionVector, isNew: (id: string) => boolean): FinishedTask[] {
     const all = this.of(range)
     const writer = all.at(-1)?.actor ?? -1
+    if (!all.some(each => each.actor === writer && hasEnd(each, stable.cleanOf(writer)))) return []
     const stories = new Map<string, DeferredTask>()
     const told = all.map(each => addTaskChanges(each, writer, stable.cleanOf(each.actor), stories, isNew))
     const passed: FinishedTask[] = []
@@ -141,6 +142,17 @@ export function idsOf(deferred: Deferred): string[] {
     readable(() => changeIdOf(new ByteReader(bytes))),
   )
   return ids.filter(id => id !== undefined)
+}
+
+/** Tasks are often stable before they end: their ids need not be read twice. */
+function hasEnd({ n, bytes }: Deferred, upTo: number): boolean {
+  const reader = new ByteReader(bytes)
+  for (let at = n; reader.remaining > 0 && at <= upTo; at++) {
+    const length = reader.varuint()
+    if (mayEndTask(bytes[reader.position] ?? 0)) return true
+    reader.skip(length)
+  }
+  return false
 }
 
 /** Adds changes to their tasks, up to the n that every store has. */

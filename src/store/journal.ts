@@ -206,13 +206,16 @@ export class Journal {
     return this.#out
   }
 
-  /** Appends an entry that is no change. */
-  append(kind: number, range: number, body: Uint8Array = NO_BODY): void {
+  /** Opens an entry that is no change. */
+  beginPlain(kind: number, range: number): ByteWriter {
     invariant(this.#entryAt < 0, 'one change is written at a time')
-    const at = beginEntry(this.#out, kind, range, 0)
-    this.#out.bytes(body)
-    endEntry(this.#out, at)
-    this.#changes++
+    this.#entryAt = beginEntry(this.#out, kind, range, 0)
+    return this.#out
+  }
+
+  append(kind: number, range: number, body: Uint8Array = NO_BODY): void {
+    this.beginPlain(kind, range).bytes(body)
+    this.endEntry()
   }
 
   /** Ends the change, and returns its n. */

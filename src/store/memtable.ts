@@ -100,14 +100,18 @@ export class Memtable<R extends Run> {
 
   /** The ended record of an id, in the id's own range. */
   endedOf(id: string): TaskRecord<R> | undefined {
-    return this.#ended.size === 0 ? undefined : this.#ended.get(id)?.record
+    // A look into so large a map mostly misses the processor's cache.
+    if (this.#ended.size === 0 || !this.#ranges.get(this.rangeOf(id))?.ended.size) return undefined
+    return this.#ended.get(id)?.record
   }
 
   /** The live or ended record of a range. */
   find(range: number, id: string): TaskRecord<R> | undefined {
     if (!this.options.replicated) return this.live.get(id)
+    const records = this.#ranges.get(range)
+    if (records === undefined) return undefined
     if (!this.isOutbox(range, id)) return this.live.get(id) ?? this.endedOf(id)
-    return this.#ranges.get(range)?.outbox.get(id) ?? this.#ended.get(outboxKey(range, id))?.record
+    return records.outbox.get(id) ?? this.#ended.get(outboxKey(range, id))?.record
   }
 
   tombstoneOf(range: number, id: string): TaskRecord<R> | undefined {

@@ -4,7 +4,7 @@
  */
 
 import { invariant, isPassing, storeFailed } from '../errors.ts'
-import { ByteReader, ByteWriter, CopyBuffers, readable } from '../lib/bytes.ts'
+import { ByteReader, CopyBuffers, readable } from '../lib/bytes.ts'
 import type { Clock } from '../ports/clock.ts'
 import { type ChangeBatch, changesOf } from '../replication/change-batch.ts'
 import type { RangeState, RecordHead, ReplicaRecords } from '../replication/replica-host.ts'
@@ -88,7 +88,6 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   readonly #fold: Fold<R>
   readonly #actors: Actors
   readonly #makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
-  readonly #out = new ByteWriter(256)
   /** Copies of definitions. Records that live long leave memory, and are read again with bytes of their own. */
   readonly #copies = new CopyBuffers(4 * 1024)
   readonly #deferred = new DeferredChanges()
@@ -166,10 +165,14 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const { memory, changes, history } = this.#parts
     const { actor, n } = changes.dot
     const { range } = record
-    const options = { actor, n, range, makeRun: this.#makeRun, compareActors: this.#actors.compare }
     for (const run of update.runs ?? []) {
-      if (record.runs.includes(run)) Object.assign(run, { actor, n })
-      else takeRun(record, run, record.version, options)
+      if (record.runs.includes(run)) {
+        run.actor = actor
+        run.n = n
+      } else {
+        const options = { actor, n, range, makeRun: this.#makeRun, compareActors: this.#actors.compare }
+        takeRun(record, run, record.version, options)
+      }
     }
     record.ended = true
     // With a last run its earlier ones stay for a while (History.add).
@@ -438,10 +441,10 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   #drop(record: TaskRecord<R>): void {
     const { journal } = this.#parts
-    this.#out.reset()
-    this.#out.ascii(record.id)
-    this.#out.f64(record.life)
-    journal.append(ENTRY.dropped, record.range, this.#out.view())
+    const out = journal.beginPlain(ENTRY.dropped, record.range)
+    out.ascii(record.id)
+    out.f64(record.life)
+    journal.endEntry()
     this.#fold.drop(record, journal.segment)
   }
 

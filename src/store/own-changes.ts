@@ -8,7 +8,7 @@ import { invariant } from '../errors.ts'
 import type { ByteWriter } from '../lib/bytes.ts'
 import type { Random } from '../ports/random.ts'
 import type { ChangeWriter } from '../task/change.ts'
-import type { TaskRecord } from '../task/record.ts'
+import { NO_BYTES, type TaskRecord } from '../task/record.ts'
 import { type Dot, START_ID_BYTES, START_PREFIX_BYTES } from '../task/versions.ts'
 import type { Journal } from './journal.ts'
 import type { Identity } from './meta.ts'
@@ -19,7 +19,7 @@ export interface ChangeSink {
   next(range: number): Dot
   /**
    * The change was journaled under that dot; `dots` are those of other actors in its record. The bytes are valid until the
-   * call returns.
+   * call returns; of an unshared range there are none.
    */
   wrote(range: number, bytes: Uint8Array, dots: readonly Dot[]): void
   /** No other store keeps the range, or has to be heard about it. */
@@ -119,7 +119,7 @@ export class MeshChanges implements OwnChanges {
   end(record: TaskRecord): void {
     const out = this.#out
     invariant(out !== undefined, 'what is ended was begun')
-    const bytes = out.view(this.#bodyAt)
+    const bytes = this.isUnshared(record.range) ? NO_BYTES : out.view(this.#bodyAt)
     this.#out = undefined
     this.#journal.endEntry()
     record.include(this.#dot.actor, this.#dot.n)

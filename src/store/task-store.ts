@@ -579,9 +579,13 @@ function isPlainEnd({ runs, times, register, request }: Update): boolean {
  * or a crash would take them for done.
  */
 function withOpenRuns<R extends Run>(record: TaskRecord<R>, update: Update<R>): Update<R> {
-  if (update.times !== true) return update
+  if (update.times !== true || !record.runs.some(isUnwritten)) return update
   const named = update.runs ?? []
-  const unnamed = record.runs.filter(run => run.n === 0 && !isRunEnd(run.state) && !named.includes(run))
+  const unnamed = record.runs.filter(run => isUnwritten(run) && !named.includes(run))
   if (unnamed.length === 0) return update
   return { ...update, runs: [...unnamed, ...named].sort((a, b) => a.instant - b.instant) }
+}
+
+function isUnwritten(run: Run): boolean {
+  return run.n === 0 && !isRunEnd(run.state)
 }

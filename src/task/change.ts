@@ -296,6 +296,11 @@ export function changeIdOf(reader: ByteReader): string {
  */
 type ChangeKind = 'made' | 'started' | 'ended' | 'other'
 
+/** By the first byte of a change. */
+export function mayEndTask(flags: number): boolean {
+  return (flags & DROPPED) !== 0
+}
+
 /** The task id of a change, and its role; the rest is not read. Throws CorruptBytes. */
 export function readHead(reader: ByteReader): { readonly id: string; readonly kind: ChangeKind } {
   const flags = reader.u8()

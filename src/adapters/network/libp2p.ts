@@ -12,8 +12,6 @@
  * - `abort` resets the socket, and may lose what was written just before: `close` does not.
  */
 
-import { Socket } from 'node:net'
-import { noise } from '@chainsafe/libp2p-noise'
 import { yamux } from '@chainsafe/libp2p-yamux'
 import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
 import { tcp } from '@libp2p/tcp'
@@ -22,6 +20,7 @@ import { createLibp2p } from 'libp2p'
 import type { Random } from '../../ports/random.ts'
 import type { Endpoint } from './addresses.ts'
 import { type StrangerLimitOptions, StrangerLimits } from './handshake-limits.ts'
+import { gatherWrites, noiseWithoutThrows, updateWindowRarely } from './libp2p-tuning.ts'
 import { GOSSIP_PROTOCOL, type GossipConnection, type GossipStream, GossipTopics } from './pubsub.ts'
 
 /** Why a link ended: by the peer or the network between, by silence, or by this side. */
@@ -141,7 +140,7 @@ export async function createWire(options: WireOptions): Promise<Wire> {
         listenOpts: listenOptions,
       }),
     ],
-    connectionEncrypters: [noise()],
+    connectionEncrypters: [noiseWithoutThrows()],
     streamMuxers: [
       yamux({
         maxInboundStreams: MAX_STREAMS,
@@ -394,30 +393,6 @@ class Libp2pStream implements ByteStream {
   }
 }
 
-/** The fields of yamux's streams that libp2p does not declare. */
-interface YamuxWindow {
-  readonly state: number
-  readonly recvWindow: number
-  readonly recvWindowCapacity: number
-  sendWindowUpdate(): void
-}
-
-const ESTABLISHED = 3
-
-/**
- * Yamux answers each frame that it reads with a window update, which costs as much encryption, writing and waking as the
- * frame itself. While half of the window is left, no sender waits for one. A yamux with other fields is left unchanged; a
- * test notices.
- */
-function updateWindowRarely(raw: object): void {
-  const window = raw as Partial<YamuxWindow>
-  const update = window.sendWindowUpdate
-  if (typeof update !== 'function' || typeof window.recvWindowCapacity !== 'number') return
-  window.sendWindowUpdate = function (this: YamuxWindow): void {
-    if (this.state !== ESTABLISHED || this.recvWindowCapacity < this.recvWindow / 2) update.call(this)
-  }
-}
-
 function textOf({ host, port }: Endpoint): string {
   return `/${host.includes(':') ? 'ip6' : 'ip4'}/${host}/tcp/${port}`
 }
@@ -494,46 +469,4 @@ function forgetful(): NonNullable<Libp2pOptions['datastore']> {
     queryKeys: none,
   }
   return store as unknown as NonNullable<Libp2pOptions['datastore']>
-}
-
-/** The part of libp2p's TCP connection that is used. */
-interface SocketConnection {
-  socket?: unknown
-  sendData(pieces: Iterable<Uint8Array> & { readonly byteLength: number }): {
-    readonly sentBytes: number
-    readonly canSendMore: boolean
-  }
-}
-
-/**
- * Joins all writes of a turn to one peer. libp2p writes each message separately, and the two bytes of its length too:
- * each write costs a system call, a packet, and a wake-up at the peer. `raw`: a connection of libp2p's before it is
- * encrypted.
- */
-export function gatherWrites(raw: object): void {
-  const connection = raw as SocketConnection
-  const { socket } = connection
-  if (!(socket instanceof Socket)) throw new TypeError('a raw connection of libp2p has a socket')
-  let isGathering = false
-  const release = (): void => {
-    isGathering = false
-    socket.uncork()
-  }
-  connection.sendData = pieces => {
-    if (!isGathering) {
-      isGathering = true
-      socket.cork()
-      process.nextTick(release)
-    }
-    for (const piece of pieces) socket.write(piece)
-    // So much data is sent before the end of the turn; mostly the system takes all of it at once.
-    if (socket.writableNeedDrain) {
-      socket.uncork()
-      socket.cork()
-    }
-    return {
-      sentBytes: pieces.byteLength,
-      canSendMore: !socket.writableNeedDrain || socket.writableLength === 0,
-    }
-  }
 }

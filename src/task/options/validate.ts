@@ -2,8 +2,8 @@
  * Turns users' options into an exact definition: absolute instants, whole milliseconds, and a policy with only the
  * differences from the default. Every error names the field, the value and what is allowed.
  *
- * The most frequent tasks, `{ name, payload }` with `after` or `at`, take a short path without the schema; anything unclear
- * takes the long one.
+ * The most frequent tasks, `{ name, payload }` with `after` or `at`, take a short path without the schema, also with the policy that the
+ * task of that name before had; anything unclear takes the long one.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -75,8 +75,42 @@ export function defineTask(
 }
 
 const QUICK_FIELDS = new Set(['name', 'payload', 'after', 'at'])
-const knownNames = new Set<string>()
+const QUICK_POLICY = ['guarantee', 'priority', 'precision', 'timeout', 'startWithin', 'label'] as const
+const QUICK_POLICY_FIELDS = new Set<string>(QUICK_POLICY)
+
+/** Options that the long path has taken, and what it made of them under these defaults. */
+interface KnownPolicy extends Pick<TaskOptions, (typeof QUICK_POLICY)[number]> {
+  readonly defaultText: string
+  readonly text: string
+}
+
+/** Valid names, each with its latest policy. */
+const knownNames = new Map<string, KnownPolicy | null>()
 const KNOWN_NAMES_MAX = 10_000
+
+function isSamePolicy(task: TaskOptions, known: KnownPolicy): boolean {
+  return (
+    task.guarantee === known.guarantee &&
+    task.priority === known.priority &&
+    task.precision === known.precision &&
+    task.timeout === known.timeout &&
+    task.startWithin === known.startWithin &&
+    task.label === known.label
+  )
+}
+
+/** To be called with a valid task. All values of QUICK_POLICY are texts or numbers, which nobody changes afterwards. */
+function remember(name: string, task: TaskOptions, defaults: TaskDefaults, text: string): void {
+  if (knownNames.size >= KNOWN_NAMES_MAX && !knownNames.has(name)) return
+  for (const field in task) {
+    if (QUICK_FIELDS.has(field) || QUICK_POLICY_FIELDS.has(field)) continue
+    if (!knownNames.has(name)) knownNames.set(name, null)
+    return
+  }
+  const { guarantee, priority, precision, timeout, startWithin, label } = task
+  const defaultText = defaults.policyText
+  knownNames.set(name, { guarantee, priority, precision, timeout, startWithin, label, defaultText, text })
+}
 
 /** The short path; undefined if the task is not one of the most frequent ones, or not certainly valid. */
 function quickly(
@@ -85,9 +119,20 @@ function quickly(
   at: string,
 ): DefinitionInput | undefined {
   if (typeof options !== 'object' || options === null) return undefined
-  for (const field in options) if (!QUICK_FIELDS.has(field)) return undefined
+  let hasPolicy = false
+  for (const field in options) {
+    if (QUICK_FIELDS.has(field)) continue
+    if (!QUICK_POLICY_FIELDS.has(field)) return undefined
+    hasPolicy = true
+  }
   const { name, payload, after, at: given } = options as TaskOptions
-  if (typeof name !== 'string' || !knownNames.has(name)) return undefined
+  const known = knownNames.get(name)
+  if (known === undefined) return undefined
+  let { policyText } = defaults
+  if (hasPolicy) {
+    if (known?.defaultText !== policyText || !isSamePolicy(options as TaskOptions, known)) return undefined
+    policyText = known.text
+  }
   const madeAt = defaults.now()
   let instant = madeAt
   if (after !== undefined) {
@@ -108,7 +153,7 @@ function quickly(
     name,
     madeAt,
     schedule: { kind: 'at', at: instant },
-    policyText: defaults.policyText,
+    policyText,
     payload: payload === undefined ? undefined : payloadText(payload, at === '' ? '' : `${at}.`),
   }
 }
@@ -131,7 +176,6 @@ function carefully(
     throw invalid(`${prefix}command`, command, 'a command alone, without a name or a payload')
   }
   if (task.name === undefined) throw invalid(`${prefix}name`, undefined, 'the name of a handler')
-  if (knownNames.size < KNOWN_NAMES_MAX && command === undefined) knownNames.add(task.name)
   const madeAt = defaults.now()
   const { id, key } = task
   if (id !== undefined && key !== undefined) {
@@ -155,6 +199,7 @@ function carefully(
       `tags that have at most ${POLICY_BYTES_MAX} bytes together, as JSON`,
     )
   }
+  if (command === undefined) remember(task.name, task, defaults, policy)
   const place = task.inOrder === true ? placeInOrder(task, prefix) : undefined
   const taskId =
     key !== undefined

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { createServer, type Socket, connect as socketTo } from 'node:net'
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
-import { gatherWrites } from '../../../src/adapters/network/libp2p.ts'
+import { gatherWrites } from '../../../src/adapters/network/libp2p-tuning.ts'
 
 interface Sender {
   readonly socket: Socket

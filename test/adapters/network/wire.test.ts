@@ -3,7 +3,7 @@
 import { once } from 'node:events'
 import { type AddressInfo, createConnection, createServer } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import {
   type ByteStream,
   createWire,
@@ -45,7 +45,7 @@ async function counting(port: number): Promise<{ port: number; back: () => numbe
   return { port: (server.address() as AddressInfo).port, back: () => back, close: () => server.close() }
 }
 
-test('a reader of small frames does not answer each with a window update', async () => {
+test('a reader of small frames answers each neither with a window update, nor with an error for itself', async () => {
   const [writer, reader] = [await wireOf(1), await wireOf(2)]
   let received = 0
   const stream = new Promise<ByteStream>(resolve => {
@@ -68,11 +68,14 @@ test('a reader of small frames does not answer each with a window update', async
     })
     while (received < 10) await sleep(1)
     const before = proxy.back()
+    const errors = vi.spyOn(globalThis, 'RangeError')
     const frames = 300
     for (let i = 1; i <= frames; i++) {
       out.send(new Uint8Array(100))
       while (received < 10 + 100 * i) await sleep(0)
     }
+    expect(errors).not.toHaveBeenCalled()
+    errors.mockRestore()
     // Each answer would have some fifty bytes.
     expect(proxy.back() - before).toBeLessThan(10 * frames)
     // More than all windows together: they are opened again in time.

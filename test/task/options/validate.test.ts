@@ -631,3 +631,38 @@ test('options are stored in the order of every earlier version, or a start would
     '"label":"gpu","inOrder":true,"startWithinMs"',
   )
 })
+
+test('a policy is what its own options say, whatever tasks of the name came before', () => {
+  const options = fc.record(
+    {
+      guarantee: fc.constantFrom('at-least-once', 'at-most-once', 'twice', undefined),
+      priority: fc.constantFrom(0, 1, 1000),
+      precision: fc.constantFrom('high', 'low'),
+      timeout: fc.constantFrom('1s', 1000, 'soon'),
+      startWithin: fc.constantFrom('1m', '2m'),
+      label: fc.constantFrom('a', 'b'),
+      retry: fc.constant(false),
+    },
+    { requiredKeys: [] },
+  )
+  const profiles = fc.constantFrom(...(Object.keys(PROFILES) as Profile[]))
+  const outcome = (task: object, profile: Profile) => {
+    try {
+      return defineTask(task as never, defaultsOf(profile)).policyText
+    } catch (error) {
+      return (error as CarillonError).field
+    }
+  }
+  let names = 0
+  fc.assert(
+    fc.property(options, options, fc.nat(6), profiles, profiles, (first, other, at, before, profile) => {
+      // Mostly it differs in one option, or in none.
+      const second = { ...first, ...Object.fromEntries(Object.entries(other).slice(at, at + 1)) }
+      outcome({ ...first, name: 'used' }, before)
+      expect(outcome({ ...second, name: 'used' }, profile)).toBe(
+        outcome({ ...second, name: `new-${names++}` }, profile),
+      )
+    }),
+    { seed: 1, numRuns: 2000 },
+  )
+})
