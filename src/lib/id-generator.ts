@@ -112,7 +112,7 @@ export class IdGenerator {
     if (this.#groupCount === this.#groupRoom)
       this.#nextGroup(this.#listRoom || Math.min(this.#groupRoom + 1, GROUP_IDS_MAX))
     this.#groupCount++
-    return this.#head + threeOf(this.#count++) + this.#tail
+    return idOf(this.#head, this.#count++, this.#tail)
   }
 
   /** An id in a range that the engine owns, if these are known. */
@@ -121,7 +121,7 @@ export class IdGenerator {
     this.#tick()
     if (this.#nearCount === GROUP_IDS_MAX || this.#ms >= this.#nearUntil) this.#nextNear(this.#isNear)
     this.#nearCount++
-    return this.#head + threeOf(this.#count++) + this.#nearTail
+    return idOf(this.#head, this.#count++, this.#nearTail)
   }
 
   /** An id at a place that `isThere` knows: all of these are in one group. */
@@ -133,7 +133,7 @@ export class IdGenerator {
       while (!isThere(`${this.#head}000${tail}`))
       this.#tails.set(place, tail)
     }
-    return this.#head + threeOf(this.#count++) + tail
+    return idOf(this.#head, this.#count++, tail)
   }
 
   #nextNear(isNear: (id: string) => boolean): void {
@@ -174,6 +174,20 @@ export class IdGenerator {
     this.#head = idHeadOf(ms)
     this.#count = 0
   }
+}
+
+/** In one piece: V8 keeps a sum of texts in its parts, and to join them for the first write costs five times as much. */
+function idOf(head: string, count: number, tail: string): string {
+  if (head.length !== TIME_LENGTH) return head + threeOf(count) + tail
+  const pair = PAIRS[Math.floor(count / 36)] as string
+  // biome-ignore format: a table
+  return String.fromCharCode(
+    head.charCodeAt(0), head.charCodeAt(1), head.charCodeAt(2), head.charCodeAt(3), head.charCodeAt(4),
+    head.charCodeAt(5), head.charCodeAt(6), head.charCodeAt(7), head.charCodeAt(8),
+    pair.charCodeAt(0), pair.charCodeAt(1), LETTERS.charCodeAt(count % 36),
+    tail.charCodeAt(0), tail.charCodeAt(1), tail.charCodeAt(2), tail.charCodeAt(3), tail.charCodeAt(4),
+    tail.charCodeAt(5), tail.charCodeAt(6), tail.charCodeAt(7), tail.charCodeAt(8), tail.charCodeAt(9),
+  )
 }
 
 function threeOf(n: number): string {

@@ -208,7 +208,7 @@ export class Replication {
 
   #mine(range: number): RangeReplica {
     const replica = this.#replicas.get(range)
-    invariant(replica !== undefined, `range ${range} is held here`)
+    if (replica === undefined) invariant(false, `range ${range} is held here`)
     return replica
   }
 

@@ -97,7 +97,7 @@ export class VersionVector {
       invariant(n === 1, `the first change of an actor has n 1, not ${n}`)
       return VersionVector.from([...this.dots(), { actor, n: last }], this.holes, this.life)
     }
-    invariant(n === (this.ns[i] as number) + 1, `change ${n} of an actor follows ${this.ns[i]}`)
+    if (n !== (this.ns[i] as number) + 1) invariant(false, `change ${n} of an actor follows ${this.ns[i]}`)
     const ns = this.ns.slice()
     ns[i] = last
     return new VersionVector(this.actors, ns, this.holes, this.life)

@@ -13,11 +13,12 @@
 
 import { ByteReader, readable } from '../lib/bytes.ts'
 import { Deque } from '../lib/deque.ts'
+import { RecentMap } from '../lib/fast-maps.ts'
 import { type ChangeBatch, changesOf } from '../replication/change-batch.ts'
 import type { VersionVector } from '../replication/version-vector.ts'
 import { changeIdOf, mayEndTask, readChange, readHead } from '../task/change.ts'
 import { isRunEnd } from '../task/states.ts'
-import type { ActorCodec, Dot } from '../task/versions.ts'
+import type { ActorCodec } from '../task/versions.ts'
 import type { History } from './history/ended-runs.ts'
 
 /** `bytes` are those of a batch. */
@@ -28,29 +29,42 @@ interface Deferred extends Pick<ChangeBatch, 'actor' | 'n' | 'count' | 'bytes'> 
   readonly at: number
 }
 
-/** One change within the bytes of its batch. */
-interface ChangeBytes extends Dot {
-  readonly source: Uint8Array
-  readonly start: number
-  readonly end: number
-}
-
-/** A task that was created, ran and ended while its changes were deferred. */
-export interface FinishedTask {
-  readonly made: ChangeBytes
-  readonly ended: ChangeBytes
-}
-
-/** The deferred changes of one task. */
-interface DeferredTask {
-  made: ChangeBytes | undefined
-  ended: ChangeBytes | undefined
+/** The deferred changes of one task. A change is known by its batch, and the position of its length there. */
+export class DeferredTask {
+  readonly id: string
+  readonly range: number
   /** The task has other changes, or may get some. */
   goesOn: boolean
+  madeIn: Deferred | undefined
+  madeAt = 0
+  madeN = 0
+  endedIn: Deferred | undefined
+  endedAt = 0
+
+  constructor(id: string, range: number, goesOn: boolean) {
+    this.id = id
+    this.range = range
+    this.goesOn = goesOn
+  }
+
+  /** It was created, ran and ended while its changes were deferred. */
+  get isFinished(): boolean {
+    return this.endedIn !== undefined && !this.goesOn
+  }
+
+  made(): ByteReader {
+    return changeAt(this.madeIn as Deferred, this.madeAt)
+  }
+
+  ended(): ByteReader {
+    return changeAt(this.endedIn as Deferred, this.endedAt)
+  }
 }
 
-interface DeferredTaskChange extends ChangeBytes {
-  readonly story: DeferredTask
+function changeAt({ bytes }: Deferred, at: number): ByteReader {
+  const reader = new ByteReader(bytes, at)
+  const length = reader.varuint()
+  return new ByteReader(bytes, reader.position, reader.position + length)
 }
 
 export class DeferredChanges {
@@ -118,21 +132,20 @@ export class DeferredChanges {
    * changes would be here, and the writer has ended it. `isNew`: no record has the id; a request repeated during a partition has
    * created its task on both sides.
    */
-  takeFinished(range: number, stable: VersionVector, isNew: (id: string) => boolean): FinishedTask[] {
+  takeFinished(range: number, stable: VersionVector, isNew: (id: string) => boolean): DeferredTask[] {
     const all = this.of(range)
     const writer = all.at(-1)?.actor ?? -1
-    if (!all.some(each => each.actor === writer && hasEnd(each, stable.cleanOf(writer)))) return []
-    const stories = new Map<string, DeferredTask>()
-    const told = all.map(each => addTaskChanges(each, writer, stable.cleanOf(each.actor), stories, isNew))
-    const passed: FinishedTask[] = []
-    for (const { made, ended, goesOn } of stories.values())
-      if (made !== undefined && ended !== undefined && !goesOn) passed.push({ made, ended })
-    if (passed.length > 0)
+    const upTo = stable.cleanOf(writer)
+    if (!all.some(each => each.actor === writer && hasEnd(each, upTo))) return []
+    const tasks = new DeferredTasks(range, isNew)
+    const told = all.map(each => (each.actor === writer ? tasks.add(each, upTo) : tasks.addOther(each)))
+    const finished = tasks.all.filter(task => task.isFinished)
+    if (finished.length > 0)
       this.#set(
         range,
-        all.flatMap((each, i) => leftOf(each, told[i] as DeferredTaskChange[])),
+        all.flatMap((each, i) => leftOf(each, told[i] as DeferredTask[])),
       )
-    return passed
+    return finished
   }
 }
 
@@ -155,52 +168,82 @@ function hasEnd({ n, bytes }: Deferred, upTo: number): boolean {
   return false
 }
 
-/** Adds changes to their tasks, up to the n that every store has. */
-function addTaskChanges(
-  { actor, n, bytes }: Deferred,
-  writer: number,
-  upTo: number,
-  stories: Map<string, DeferredTask>,
-  isNew: (id: string) => boolean,
-): DeferredTaskChange[] {
-  const told: DeferredTaskChange[] = []
-  const reader = new ByteReader(bytes)
-  const isOther = actor !== writer
-  for (let at = n; reader.remaining > 0 && (isOther || at <= upTo); at++) {
-    const length = reader.varuint()
-    const start = reader.position
-    const { id, kind } = readHead(reader)
-    reader.position = start + length
-    let story = stories.get(id)
-    if (story === undefined) {
-      story = { made: undefined, ended: undefined, goesOn: !isNew(id) }
-      stories.set(id, story)
-    }
-    const change = { actor, n: at, source: bytes, start, end: start + length, story }
-    told.push(change)
-    if (isOther || kind === 'other' || (kind === 'made') === (story.made !== undefined)) story.goesOn = true
-    else if (kind === 'made') story.made = change
-    else if (kind === 'ended') story.ended = change
+/** The tasks of a range's deferred changes. */
+class DeferredTasks {
+  /** In the order of their first changes. */
+  readonly all: DeferredTask[] = []
+  readonly #byId = new Map<string, DeferredTask>()
+  readonly #range: number
+  readonly #isNew: (id: string) => boolean
+  /** Tasks mostly end in that order: the id of the next one is only compared, neither read nor looked up. */
+  #nextToEnd = 0
+
+  constructor(range: number, isNew: (id: string) => boolean) {
+    this.#range = range
+    this.#isNew = isNew
   }
-  return told
+
+  /** Adds changes of the last writer, up to the n that every store has. Returns the task of each. */
+  add(deferred: Deferred, upTo: number): DeferredTask[] {
+    const told: DeferredTask[] = []
+    const reader = new ByteReader(deferred.bytes)
+    for (let n = deferred.n; reader.remaining > 0 && n <= upTo; n++) {
+      const at = reader.position
+      const end = reader.varuint() + reader.position
+      const likely = this.all.at(this.#nextToEnd)
+      const { id, kind } = readHead(reader, likely?.id ?? '')
+      reader.position = end
+      const task = kind !== 'made' && id === likely?.id ? likely : this.#of(id)
+      told.push(task)
+      if (kind === 'other' || (kind === 'made') === (task.madeIn !== undefined)) task.goesOn = true
+      else if (kind === 'made') {
+        task.madeIn = deferred
+        task.madeAt = at
+        task.madeN = n
+      } else if (kind === 'ended') {
+        task.endedIn = deferred
+        task.endedAt = at
+        while (this.all.at(this.#nextToEnd)?.endedIn !== undefined) this.#nextToEnd++
+      }
+    }
+    return told
+  }
+
+  /** Tasks with changes of another writer go on. */
+  addOther(deferred: Deferred): DeferredTask[] {
+    for (const { bytes } of changesOf(deferred)) this.#of(changeIdOf(new ByteReader(bytes))).goesOn = true
+    return []
+  }
+
+  #of(id: string): DeferredTask {
+    let task = this.#byId.get(id)
+    if (task === undefined) {
+      task = new DeferredTask(id, this.#range, !this.#isNew(id))
+      this.#byId.set(id, task)
+      this.all.push(task)
+    }
+    return task
+  }
 }
 
-/** Without the changes of finished tasks; the rest stays in one piece where it can. */
-function leftOf(deferred: Deferred, told: readonly DeferredTaskChange[]): Deferred[] {
+/** Without the changes of finished tasks; the rest stays in one piece where it can. `told`: the tasks of its first changes. */
+function leftOf(deferred: Deferred, told: readonly DeferredTask[]): Deferred[] {
   const { actor, n, count, bytes, segment, at } = deferred
+  if (told.length === count && told.every(task => task.isFinished)) return []
   const left: Deferred[] = []
   let [from, fromN] = [0, n]
   const add = (end: number, endN: number): void => {
     if (endN > fromN)
       left.push({ actor, n: fromN, count: endN - fromN, bytes: bytes.subarray(from, end), segment, at })
   }
-  for (const change of told) {
-    const { story, end } = change
-    if (story.made === undefined || story.ended === undefined || story.goesOn) continue
-    // The length of a change stands before it.
-    add(told[change.n - n - 1]?.end ?? 0, change.n)
-    from = end
-    fromN = change.n + 1
+  const reader = new ByteReader(bytes)
+  for (let i = 0; i < told.length; i++) {
+    const start = reader.position
+    reader.skip(reader.varuint())
+    if (!(told[i] as DeferredTask).isFinished) continue
+    add(start, n + i)
+    from = reader.position
+    fromN = n + i + 1
   }
   if (fromN === n) return [deferred]
   add(bytes.length, n + count)
@@ -213,12 +256,6 @@ const NOTHING: readonly Deferred[] = Object.freeze([])
 // and most are replaced before anybody asks for them: so the runs wait as bytes, and only those that are kept are decoded, on
 // demand or after a while.
 
-interface UnreadRun extends FinishedTask {
-  readonly range: number
-  /** The handler's name. */
-  readonly name: string
-}
-
 const NO_INSTANTS: readonly number[] = Object.freeze([])
 /** Most waiting runs. More: fewer are decoded, more memory. */
 const WAITING_MAX = 20_000
@@ -227,15 +264,13 @@ export class FinishedRuns {
   readonly #history: History
   readonly #actors: ActorCodec
   readonly #keptMax: number
-  readonly #now: () => number
   /** By handler, the oldest first. */
-  readonly #waiting = new Map<string, Deque<UnreadRun>>()
+  readonly #waiting = new RecentMap<string, Deque<DeferredTask>>()
   #count = 0
   readonly #ranges = new Set<number>()
 
   /** `keptMax`: ended runs kept for each handler. */
-  constructor(history: History, actors: ActorCodec, keptMax: number, now: () => number) {
-    this.#now = now
+  constructor(history: History, actors: ActorCodec, keptMax: number) {
     this.#history = history
     this.#actors = actors
     this.#keptMax = keptMax
@@ -245,46 +280,44 @@ export class FinishedRuns {
     return this.#ranges.has(range)
   }
 
-  add(range: number, name: string, { made, ended }: FinishedTask): void {
+  /** `name`: of its handler. */
+  add(task: DeferredTask, name: string, now: number): void {
     let waiting = this.#waiting.get(name)
     if (waiting === undefined) {
       waiting = new Deque()
       this.#waiting.set(name, waiting)
     }
-    waiting.push({ range, name, made, ended })
-    this.#ranges.add(range)
+    waiting.push(task)
+    this.#ranges.add(task.range)
     // At once: what waited for the next look would outlive two collections, and cost the collector more than its record would have.
     const replaced = waiting.length > this.#keptMax ? waiting.shift() : undefined
-    if (replaced !== undefined) this.#history.past?.addCount(replaced.range, name, this.#now())
+    if (replaced !== undefined) this.#history.past?.addCount(replaced.range, name, now)
     else if (++this.#count >= WAITING_MAX) this.addToHistory()
   }
 
   /** Adds the waiting runs to the history. */
   addToHistory(): void {
     if (this.#waiting.size === 0) return
-    const all = [...this.#waiting.values()]
+    const all = [...this.#waiting]
     this.#waiting.clear()
     this.#ranges.clear()
     this.#count = 0
-    for (const waiting of all) {
+    for (const [name, waiting] of all) {
       while (waiting.length > 0) {
         // Unreadable runs of finished tasks are left out.
-        readable(() => this.#keep(waiting.shift() as UnreadRun))
+        readable(() => this.#keep(waiting.shift() as DeferredTask, name))
       }
     }
   }
 
-  #keep({ range, name, made, ended }: UnreadRun): void {
-    const { id, life, firstLife, definition } = this.#read(made)
-    for (const run of this.#read(ended).runs) {
+  #keep(finished: DeferredTask, name: string): void {
+    const { range } = finished
+    const { id, life, firstLife, definition } = readChange(finished.made(), this.#actors)
+    for (const run of readChange(finished.ended(), this.#actors).runs) {
       if (!isRunEnd(run.state)) continue
       run.body = run.body.slice()
       const task = definition && { definition, fired: 1, lastAt: run.instant, earlier: NO_INSTANTS }
       this.#history.addFinished({ taskId: id, name, range, life, firstLife, recurring: false, run, task })
     }
-  }
-
-  #read({ source, start, end }: ChangeBytes): ReturnType<typeof readChange> {
-    return readChange(new ByteReader(source, start, end), this.#actors)
   }
 }

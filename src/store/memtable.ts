@@ -131,7 +131,7 @@ export class Memtable<R extends Run> {
       this.live.set(record.id, record)
       return
     }
-    record.outbox = this.rangeOf(record.id) !== record.range
+    if (record.slot < 0) record.outbox = this.rangeOf(record.id) !== record.range
     const records = this.#records(record.range)
     if (hasEnded(record)) {
       this.#takeOut(records, record)

@@ -4,7 +4,7 @@
  */
 
 import { invariant, isPassing, storeFailed } from '../errors.ts'
-import { ByteReader, CopyBuffers, readable } from '../lib/bytes.ts'
+import { ByteReader, CopyBuffers, CorruptBytes, readable } from '../lib/bytes.ts'
 import type { Clock } from '../ports/clock.ts'
 import { type ChangeBatch, changesOf } from '../replication/change-batch.ts'
 import type { RangeState, RecordHead, ReplicaRecords } from '../replication/replica-host.ts'
@@ -15,7 +15,7 @@ import { requestNumberOf } from '../task/derived-ids.ts'
 import { hasEnded, takeRun } from '../task/merge.ts'
 import { NO_BYTES, Run, type TaskRecord } from '../task/record.ts'
 import type { Actors } from '../task/versions.ts'
-import { DeferredChanges, FinishedRuns, type FinishedTask, idsOf } from './deferred-changes.ts'
+import { DeferredChanges, type DeferredTask, FinishedRuns, idsOf } from './deferred-changes.ts'
 import { type Applied, ENDED_RUNS_MAX, Fold, learnRequests } from './fold.ts'
 import type { History, HistoryOptions } from './history/ended-runs.ts'
 import type { IndexReader } from './index-reader.ts'
@@ -108,8 +108,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     this.#makeRun = host.makeRun.bind(host)
     const actors = this.#actors
     this.#fold = new Fold<R>({ memory, unspilled, history, requests, actors, makeRun: this.#makeRun })
-    const now = (): number => parts.clock.now()
-    this.#finishedRuns = new FinishedRuns(history, actors.learning, options.history.completedMax, now)
+    this.#finishedRuns = new FinishedRuns(history, actors.learning, options.history.completedMax)
   }
 
   /** The store is about to be closed: nothing is read any more, and reads under way call back no more. */
@@ -395,22 +394,26 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       // An unreadable change is noticed when it is applied.
       const passed = readable(() => this.#deferred.takeFinished(range, vector, isNew)) ?? []
       let lifeMax = NONE
-      for (const task of passed) lifeMax = Math.max(lifeMax, this.#finish(range, task))
+      const now = this.#parts.clock.now()
+      for (const task of passed) lifeMax = Math.max(lifeMax, this.#finish(task, now))
       if (lifeMax > NONE) host.dropped?.(range, lifeMax)
     }
     this.#dropStable(range, vector)
   }
 
   /** Notes the request and the run of a finished task. Returns its life. */
-  #finish(range: number, task: FinishedTask): number {
-    const { source, start, end, actor, n } = task.made
-    const read = readable(() => readMade(new ByteReader(source, start, end)))
-    // The task has ended on every store: unreadable details are not needed.
-    if (read === undefined) return NONE
-    const { life, request } = read
-    this.#parts.requests.learn(request.caller, request.n, request.madeAt, undefined, { range, actor, n })
-    this.#finishedRuns.add(range, request.name, task)
-    return life
+  #finish(task: DeferredTask, now: number): number {
+    try {
+      const { life, request } = readMade(task.made())
+      const dot = { range: task.range, actor: task.madeIn?.actor as number, n: task.madeN }
+      this.#parts.requests.learn(request.caller, request.n, request.madeAt, undefined, dot)
+      this.#finishedRuns.add(task, request.name, now)
+      return life
+    } catch (error) {
+      if (!(error instanceof CorruptBytes)) throw error
+      // The task has ended on every store: unreadable details are not needed.
+      return NONE
+    }
   }
 
   /** Drops all records of a range at once, but not its requests; the spiller clears the index before it writes any later record. */

@@ -302,12 +302,15 @@ export function mayEndTask(flags: number): boolean {
 }
 
 /** The task id of a change, and its role; the rest is not read. Throws CorruptBytes. */
-export function readHead(reader: ByteReader): { readonly id: string; readonly kind: ChangeKind } {
+export function readHead(
+  reader: ByteReader,
+  likelyId = '',
+): { readonly id: string; readonly kind: ChangeKind } {
   const flags = reader.u8()
   if ((flags & DEFINITION) === 0) {
     const isPlain = (flags & (REGISTER | REQUEST | VERSION | FOREIGN)) === 0
     const kind = isPlain ? ((flags & DROPPED) === 0 ? 'started' : 'ended') : 'other'
-    return { id: reader.ascii(), kind }
+    return { id: reader.asciiLike(likelyId), kind }
   }
   reader.skip(8)
   const [firstLife, rev] = [reader.u8(), reader.varuint()]

@@ -158,7 +158,7 @@ export class TaskRecord<R extends Run = Run> {
     let at = runs.length
     while (at > 0 && (runs[at - 1] as R).instant > run.instant) at--
     // A push would make room for 17, and most records have one; a literal V8 would soon make in the old generation.
-    if (runs.length === 0) this.runs = runs.toSpliced(0, 0, run)
+    if (runs.length === 0) this.runs = listOf(run)
     else runs.splice(at, 0, run)
   }
 
@@ -374,3 +374,7 @@ export interface Closed {
 const NO_DOTS: readonly Dot[] = Object.freeze([])
 export const NONE_CLOSED: readonly Closed[] = Object.freeze([])
 const NO_INSTANTS: number[] = []
+
+function listOf<T>(...items: T[]): T[] {
+  return items
+}

@@ -246,7 +246,7 @@ export class Libp2pNetwork implements Network {
 
   send(peer: string, plane: Plane, frame: Uint8Array): boolean {
     const max = this.frameBytesMax[plane]
-    invariant(frame.length >= 1 && frame.length <= max, `a frame of ${plane} has 1 to ${max} bytes`)
+    if (frame.length < 1 || frame.length > max) invariant(false, `a frame of ${plane} has 1 to ${max} bytes`)
     return this.#connections.current(peer)?.send(plane, frame) ?? false
   }
 

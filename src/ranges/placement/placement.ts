@@ -91,7 +91,7 @@ export class Placement {
   /** The preference list: distinct stores, the owner first while all are live, stand-ins last. */
   list(range: number): readonly RingStore[] {
     const list = this.#lists[range]
-    invariant(list !== undefined, `range ${range} is one of ${this.options.ranges}`)
+    if (list === undefined) invariant(false, `range ${range} is one of ${this.options.ranges}`)
     return list
   }
 
