@@ -31,8 +31,9 @@ export async function killed(
   kills: number,
   guarantee: Guarantee,
   say: (line: string) => void,
+  entry?: string,
 ): Promise<BenchmarkResult[]> {
-  const bench = await BenchMesh.start()
+  const bench = await BenchMesh.start(3, entry)
   const ticks: number[] = []
   const runs: number[] = []
   try {

@@ -1,15 +1,16 @@
 /**
- * Whether the speed is kept: this source and that of a commit (`--against`, default: the first release), in turns and in processes of their own. The
+ * Whether the speed is kept: this source and that of a commit (`--against`, default: a release), in turns and in processes of their own. The
  * speed of a machine drifts by a fifth within minutes, so only the ratios of neighbours count; and of these CPU time is the steadier one.
  */
 
 import { join } from 'node:path'
+import { PostgresServer } from '../test/support/postgres-server.ts'
 import { sourceAt } from '../test/support/source-at.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
+import { killed } from './failover.ts'
 import { percentiles, sleep } from './measure.ts'
+import { lateness } from './mesh.ts'
 import { BenchMesh, type Request } from './mesh-nodes.ts'
-
-const RELEASED = '3edda69'
 
 interface Figure {
   readonly name: string
@@ -17,39 +18,56 @@ interface Figure {
   readonly cpuUs?: number
 }
 
-let earlier: string | undefined
-let turns = 0
+/** `entry`: the file that is Carillon; undefined: this source. `share`: of the usual number of tasks. */
+type Measure = (entry: string | undefined, share: number) => Promise<Figure[]>
 
-export const kept: Benchmark = {
-  name: 'kept',
-  about: 'this source over that of a commit, in turns',
-  repeat: 3,
-  async run({ quick, say, against = RELEASED }) {
-    earlier ??= sourceAt(against)
-    // Each of the thirty processes would strip the same files of their types. The folder goes with that source.
-    process.env.NODE_COMPILE_CACHE ??= join(earlier, '../../compiled')
-    const share = quick ? 0.1 : 1
-    const results: BenchmarkResult[] = []
-    const isFirst = turns++ % 2 === 0
-    say(`turn ${turns}, against ${against}`)
-    for (const measure of [alone, meshOfOne, meshOfThree]) {
-      const first = await measure(isFirst ? undefined : earlier, share)
-      const second = await measure(isFirst ? earlier : undefined, share)
-      const [now, before] = isFirst ? [first, second] : [second, first]
-      for (const [i, { name, value, cpuUs }] of now.entries()) {
-        // An earlier one may lack steps.
-        const other = before[i]
-        const cpu = cpuUs && other?.cpuUs && { cpuUs, cpuRatio: cpuUs / other.cpuUs }
-        if (other !== undefined)
-          results.push({ name, now: value, before: other.value, ratio: value / other.value, ...cpu })
+export const kept = inTurns('kept', 'tasks a second, and an awaited call', '3edda69', [
+  alone,
+  meshOfOne,
+  meshOfThree,
+])
+export const keptTimes = inTurns('kept-times', 'lateness and fail-over', '3edda69', [late, failover])
+export const keptPostgres = inTurns('kept-postgres', 'a node over PostgreSQL', '0608b43d', [overPostgres])
+
+/** `released`: the first release that has all that is measured. */
+function inTurns(name: string, about: string, released: string, measures: readonly Measure[]): Benchmark {
+  let earlier: string | undefined
+  let turns = 0
+  return {
+    name,
+    about: `${about}: this source over that of a commit, in turns`,
+    // Each goes first once.
+    repeat: 2,
+    async run({ quick, say, against = released }) {
+      earlier ??= sourceAt(against)
+      // Each of the processes would strip the same files of their types. The folder goes with that source.
+      process.env.NODE_COMPILE_CACHE ??= join(earlier, '../../compiled')
+      const share = quick ? 0.1 : 1
+      const results: BenchmarkResult[] = []
+      const isFirst = turns++ % 2 === 0
+      say(`turn ${turns}, against ${against}`)
+      for (const measure of measures) {
+        const first = await measure(isFirst ? undefined : earlier, share)
+        const second = await measure(isFirst ? earlier : undefined, share)
+        results.push(...(isFirst ? compared(first, second) : compared(second, first)))
       }
-    }
-    return results
-  },
+      return results
+    },
+  }
 }
 
-async function alone(entry: string | undefined, share: number): Promise<Figure[]> {
-  const bench = await BenchMesh.alone(entry)
+function compared(now: readonly Figure[], before: readonly Figure[]): BenchmarkResult[] {
+  return now.flatMap(({ name, value, cpuUs }, i) => {
+    // An earlier one may lack steps.
+    const other = before[i]
+    if (other === undefined) return []
+    const cpu = cpuUs && other.cpuUs && { cpuUs, cpuRatio: cpuUs / other.cpuUs }
+    return { name, now: value, before: other.value, ratio: value / other.value, ...cpu }
+  })
+}
+
+async function alone(entry: string | undefined, share: number, store?: string): Promise<Figure[]> {
+  const bench = await BenchMesh.alone(entry, store)
   try {
     const figures = [
       await warmBulk(bench, 'in bulk, a second', share),
@@ -72,6 +90,37 @@ async function alone(entry: string | undefined, share: number): Promise<Figure[]
   } finally {
     await bench.stop()
   }
+}
+
+async function overPostgres(entry: string | undefined, share: number): Promise<Figure[]> {
+  const server = await PostgresServer.start({ fsync: true })
+  try {
+    return await alone(entry, share, server.database())
+  } finally {
+    await server.stop()
+  }
+}
+
+async function late(entry: string | undefined, share: number): Promise<Figure[]> {
+  const figures: Figure[] = []
+  for (const size of [1, 3]) {
+    const bench = await (size === 1 ? BenchMesh.alone(entry) : BenchMesh.start(size, entry))
+    try {
+      const { p99Ms } = await lateness(bench, 20_000 * share, () => undefined)
+      figures.push({
+        name: `${size === 1 ? 'alone' : 'a mesh of 3'}: late by, p99 ms`,
+        value: p99Ms as number,
+      })
+    } finally {
+      await bench.stop()
+    }
+  }
+  return figures
+}
+
+async function failover(entry: string | undefined, share: number): Promise<Figure[]> {
+  const [ticks] = await killed(Math.ceil(3 * share), 'at-least-once', () => undefined, entry)
+  return [{ name: 'from kill -9 to a start elsewhere, p50 ms', value: ticks?.p50Ms as number }]
 }
 
 async function oneByOne(bench: BenchMesh, count: number): Promise<ReturnType<typeof percentiles>> {

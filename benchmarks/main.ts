@@ -8,9 +8,12 @@ import { cpus, totalmem } from 'node:os'
 import { parseArgs } from 'node:util'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 
+/** Each is in the file of its name; those of `kept` share one. */
 const NAMES = [
   'throughput',
   'kept',
+  'kept-times',
+  'kept-postgres',
   'workers',
   'stores',
   'database-mesh',
@@ -52,7 +55,7 @@ if (name === undefined || !(NAMES as readonly string[]).includes(name)) {
   )
   process.exit(2)
 }
-const module = (await import(`./${name}.ts`)) as Record<string, Benchmark>
+const module = (await import(`./${name.replace(/^kept-.*/, 'kept')}.ts`)) as Record<string, Benchmark>
 const benchmark = module[name.replace(/-(.)/g, (_, letter: string) => letter.toUpperCase())] as Benchmark
 const repeat = Number(values.repeat ?? benchmark.repeat ?? 1)
 if (!Number.isSafeInteger(repeat) || repeat < 1) {
@@ -88,9 +91,9 @@ function summary(results: BenchmarkResult[]): Record<string, unknown> & { name: 
       .filter(value => typeof value === 'number')
       .sort((a, b) => a - b)
     if (figures.length === 0) continue
-    const [least, middle, most] = [figures[0], figures[figures.length >> 1], figures.at(-1)].map(figure =>
-      shown(figure as number),
-    )
+    const median =
+      ((figures[(figures.length - 1) >> 1] as number) + (figures[figures.length >> 1] as number)) / 2
+    const [least, middle, most] = [figures[0], median, figures.at(-1)].map(figure => shown(figure as number))
     out[field] = results.length === 1 ? middle : `${middle} (${least}-${most})`
   }
   return out

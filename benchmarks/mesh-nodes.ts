@@ -127,8 +127,8 @@ export class BenchMesh {
   }
 
   /** One node without a network. */
-  static async alone(entry?: string): Promise<BenchMesh> {
-    const mesh = new BenchMesh(dir => [new MeshNode(dir, '', [], entry)])
+  static async alone(entry?: string, store?: string): Promise<BenchMesh> {
+    const mesh = new BenchMesh(dir => [new MeshNode(store ?? dir, '', [], entry)])
     await mesh.first.start()
     return mesh
   }

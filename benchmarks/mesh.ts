@@ -87,7 +87,11 @@ async function calls(
   return { ...result, name, ...percentiles([...times]) }
 }
 
-async function lateness(bench: BenchMesh, n: number, say: (line: string) => void): Promise<BenchmarkResult> {
+export async function lateness(
+  bench: BenchMesh,
+  n: number,
+  say: (line: string) => void,
+): Promise<BenchmarkResult> {
   const overMs = n / 2
   say(`${n} one-shots over ${overMs / 1000} s`)
   await bench.first.ask({ do: 'one-shots', count: n, from: Date.now() + 4000, overMs })
