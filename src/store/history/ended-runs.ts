@@ -128,7 +128,7 @@ export class History {
     const isPast = this.past?.add(record, run, isCopy) === true
     if (!last) this.#addRecurring(record, endedRunOf(record, run))
     else if (isPlain(record, run) && !this.#entries.has(record.id)) this.#putOff(record, run)
-    else this.#addLast(record, run)
+    else this.addOneShot(lastOf(record, run))
     return isPast
   }
 
@@ -147,36 +147,20 @@ export class History {
     ends.runs.shift()
   }
 
-  #takePutOffs(): void {
+  /** Of each handler up to the first that `waits`. */
+  #takePutOffs(waits?: (run: Run) => boolean): void {
     if (this.#putOffs.size === 0) return
-    const all = [...this.#putOffs.values()]
-    this.#putOffs.clear()
-    for (const { records, runs } of all)
-      for (const record of records) this.#addLast(record, runs.shift() as Run)
+    for (const [name, { records, runs }] of this.#putOffs) {
+      while (runs.length > 0 && waits?.(runs.peek() as Run) !== true)
+        this.#addEntry(lastOf(records.shift() as TaskRecord, runs.shift() as Run))
+      if (runs.length === 0) this.#putOffs.delete(name)
+    }
   }
 
   /** By task id. */
   get #byTask(): ChurnMap<string, EndedTaskEntry> {
     this.#takePutOffs()
     return this.#entries
-  }
-
-  #addLast(record: TaskRecord, run: Run): void {
-    const { id, range, life, firstLife, definition, fired, lastAt, kept } = record
-    // While the record exists it lists its own earlier runs.
-    const earlier = record.gone ? kept : NO_INSTANTS
-    const task = { definition, fired, lastAt, earlier }
-    this.addOneShot({
-      taskId: id,
-      name: definition.name,
-      range,
-      life,
-      firstLife,
-      recurring: false,
-      run,
-      task,
-    })
-    if (earlier.length > 0) record.kept = []
   }
 
   /** Keeps an ended run of a task that goes on, maybe again. */
@@ -247,7 +231,8 @@ export class History {
 
   /** Drops old entries, and copies small definitions out of the large frames that they came in. To be called each second. */
   sweep(now: number): void {
-    this.#takePutOffs()
+    const waitMs = Math.min(PUT_OFF_MS, this.#options.completedMs)
+    this.#takePutOffs(({ endedAt }) => endedAt <= now && now - endedAt < waitMs)
     for (const ring of [...this.#rings.values(), ...this.#deadRings.values()]) {
       const before = now - (ring.dead ? this.#options.deadMs : this.#options.completedMs)
       for (;;) {
@@ -298,6 +283,7 @@ export class History {
 
   /** Adds the entries that the index has, at the start. */
   adopt(runs: readonly EndedRun[]): void {
+    this.#takePutOffs()
     const sorted = runs.toSorted((a, b) => a.run.endedAt - b.run.endedAt)
     for (const ended of sorted) {
       this.#push(ended, true)
@@ -313,6 +299,11 @@ export class History {
 
   /** The same for a run that is a past one already. */
   addOneShot(ended: EndedRun): void {
+    this.#takePutOffs()
+    this.#addEntry(ended)
+  }
+
+  #addEntry(ended: EndedRun): void {
     const entry = this.#push(ended, false)
     this.#unstored.push(entry)
     // A busy handler replaces all its entries many times between two spills.
@@ -323,7 +314,7 @@ export class History {
 
   #push(ended: EndedRun, isInIndex: boolean): EndedTaskEntry {
     const entry = new EndedTaskEntry(ended, isInIndex)
-    const before = this.#byTask.get(ended.taskId)
+    const before = this.#entries.get(ended.taskId)
     if (before !== undefined) {
       // The same end comes again: its earlier runs stay.
       if (before.life === entry.life && before.earlier.length > 0) {
@@ -335,7 +326,7 @@ export class History {
     const { dead } = entry
     const ring = this.#ringOf(ended.name, dead)
     ring.entries.push(entry)
-    this.#byTask.set(ended.taskId, entry)
+    this.#entries.set(ended.taskId, entry)
     while (ring.entries.length - ring.gone > (dead ? this.#options.deadMax : this.#options.completedMax))
       this.#evict(ring)
     return entry
@@ -373,7 +364,7 @@ export class History {
   }
 
   #forget(entry: EndedTaskEntry): void {
-    if (this.#byTask.get(entry.taskId) === entry) this.#byTask.delete(entry.taskId)
+    if (this.#entries.get(entry.taskId) === entry) this.#entries.delete(entry.taskId)
     if (entry.isInIndex) this.#deletes.push(keyOf(entry))
     if (entry.earlier.length > 0) this.#removeKept(entry.range, entry.taskId, entry.earlier)
     entry.run = undefined
@@ -428,6 +419,8 @@ export class History {
   }
 }
 
+/** An entry is put off for so long at most, ms. Shorter: a busy handler's thousand entries are made each second, while due runs wait. */
+const PUT_OFF_MS = 2000
 /** With fewer gone entries a queue is not rebuilt. */
 const GONE_MAX = 16
 
@@ -436,6 +429,15 @@ function dropGone(ring: HandlerHistory): void {
   for (const entry of ring.entries) if (!entry.gone) entries.push(entry)
   ring.entries = entries
   ring.gone = 0
+}
+
+/** The last run of a task. Its earlier ones go with it, unless the record exists, and lists them. */
+function lastOf(record: TaskRecord, run: Run): EndedRun {
+  const { id, range, life, firstLife, definition, fired, lastAt, kept } = record
+  const earlier = record.gone ? kept : NO_INSTANTS
+  if (earlier.length > 0) record.kept = []
+  const task = { definition, fired, lastAt, earlier }
+  return { taskId: id, name: definition.name, range, life, firstLife, recurring: false, run, task }
 }
 
 function endedRunOf({ id, range, life, firstLife, definition }: TaskRecord, run: Run): EndedRun {

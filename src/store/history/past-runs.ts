@@ -62,6 +62,8 @@ interface PastMeta {
 }
 
 const NOTES_MS = 1000
+/** Notes of one write. More: fewer writes, and due runs wait for longer: a thousand take 20 ms. */
+const NOTES_AT_ONCE = 64
 /** Notes of runs that go on which wait to be written: beyond it these come with the end. */
 const OPEN_NOTES_MAX = 1000
 
@@ -252,18 +254,24 @@ export class PastRuns {
 
   /** A store that failed has ended the engine already. */
   async writeNotes(): Promise<void> {
-    if (this.#notes.size === 0) return
-    const taken = [...this.#notes]
+    const names = [...this.#notes.keys()]
+    for (let at = 0; at < names.length; at += NOTES_AT_ONCE)
+      await this.#writeSome(names.slice(at, at + NOTES_AT_ONCE), at + NOTES_AT_ONCE >= names.length)
+  }
+
+  /** Notes as they are by now. The last ones are synced, as no later write need come that would do it. */
+  async #writeSome(names: readonly string[], isLast: boolean): Promise<void> {
+    const taken = names.map(name => this.#notes.get(name)).filter(fresh => fresh !== undefined)
     const written: WrittenNotes[] = []
-    for (const [, { place, notes }] of taken) {
+    for (const { place, notes } of taken) {
       const key = notesKey(place, this.startNodes.own)
       written.push({ range: place.range, key, value: encodeNotes(await this.#withEarlier(key, notes())) })
     }
     this.noted(written, [])
-    // No later write need come that would sync them.
     const rest = [...this.startNodes.takeOps(), ...this.owners.takeOps()]
-    await this.#store.write([...written.map(putOf), ...rest], true)
-    for (const [name, notes] of taken) if (this.#notes.get(name) === notes) this.#notes.delete(name)
+    await this.#store.write([...written.map(putOf), ...rest], isLast)
+    for (const name of names)
+      if (taken.includes(this.#notes.get(name) as FreshNotes)) this.#notes.delete(name)
   }
 
   /** A run may have left memory between two attempts: then its notes begin with a later one. */
