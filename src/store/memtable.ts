@@ -18,9 +18,9 @@ import { NEVER, NOT_YET, type Run, type TaskRecord } from '../task/record.ts'
 /** The records of one range. */
 interface RangeRecords<R extends Run> {
   /** The outbox included. */
-  readonly live: RecordSlots<R>
+  readonly live: RecordList<R>
   readonly outbox: Map<string, TaskRecord<R>>
-  readonly ended: RecordSlots<R>
+  readonly ended: RecordList<R>
   /** Live records with ended runs, or earlier versions, that may be dropped when all stores have them. */
   readonly toPrune: Set<TaskRecord<R>>
 }
@@ -189,7 +189,7 @@ export class Memtable<R extends Run> {
   #records(range: number): RangeRecords<R> {
     let records = this.#ranges.get(range)
     if (records === undefined) {
-      records = { live: new RecordSlots(), outbox: new Map(), ended: new RecordSlots(), toPrune: new Set() }
+      records = { live: new RecordList(), outbox: new Map(), ended: new RecordList(), toPrune: new Set() }
       this.#ranges.set(range, records)
     }
     return records
@@ -220,7 +220,7 @@ export class Memtable<R extends Run> {
 }
 
 /** Records in the order in which they came. Each knows its slot, so that it comes and goes without a look-up. */
-class RecordSlots<R extends Run> {
+class RecordList<R extends Run> {
   #slots: Array<TaskRecord<R> | undefined> = []
   size = 0
 

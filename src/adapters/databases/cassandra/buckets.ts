@@ -1,5 +1,5 @@
 /**
- * What a write does to the buckets of a slot. Cassandra keeps a tombstone for each deleted row for days, reads through all of them, and refuses a read that
+ * The changes of a slot's buckets by a write. Cassandra keeps a tombstone for each deleted row for days, reads through all of them, and refuses a read that
  * meets 100,000; journal, index and history are queues, whose keys are nearly all deleted.
  *
  * The rule: a bucket takes only so many writes and deletions in its life. Then what lives in it is copied to new ones, and it is dropped, whole, and never
@@ -130,7 +130,7 @@ export class Planner {
 
   async #finish(): Promise<Plan> {
     const plan = this.#plan
-    // What is left of a bucket joins the next one, if it is little.
+    // The rest of a bucket joins the next one, if it is little.
     const taken = new Set([...this.#copies.map(({ bucket }) => bucket), ...this.#sealed])
     const joined = this.#copies.flatMap(copy => {
       const isLittle =

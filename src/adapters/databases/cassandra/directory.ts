@@ -19,7 +19,7 @@ export interface Bucket {
   readonly deletions: number
 }
 
-/** What is left of both is stored in such steps, rounded down: so few writes change the directory. */
+/** The rest of both is stored in such steps, rounded down: so few writes change the directory. */
 const ROOM_STEP = 256
 const DELETIONS_STEP = 64
 /** So many free numbers rest: the rows of a dropped partition slow its reads until they are compacted away. */

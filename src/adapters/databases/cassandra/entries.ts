@@ -38,7 +38,7 @@ interface Intent {
   readonly parts: ReadonlyMap<number, readonly StoreOp[]>
 }
 
-/** What a read has found, with the mark of the last write. Undefined: it does not count, and the holder has to begin anew, if it still is one. */
+/** The entries that a read has found, with the mark of the last write. Undefined: it does not count, and the holder has to begin anew, if it still is one. */
 export type Found<T> = { readonly mark: string; readonly found: T } | undefined
 
 interface Term {

@@ -136,7 +136,7 @@ class EtcdDriver implements RecordDriver {
     return `${answer.message(ANSWER.header).number(1)} ${this.#prefix}`
   }
 
-  /** What is left of the quota: a node stops to take work before the cluster refuses the writes of all its users. */
+  /** The rest of the quota: a node stops to take work before the cluster refuses the writes of all its users. */
   space(): Promise<Space> {
     const now = performance.now()
     if (now - this.#spaceAt >= SPACE_MS) {

@@ -5,6 +5,7 @@
 
 import { plainBytes } from '../../../lib/bytes.ts'
 import type { Message, MessageBox, OutgoingMessage } from '../../network/database/messages.ts'
+import { MessageWait } from '../message-wait.ts'
 import { byteaArray, type Database, type Row } from './database.ts'
 
 const CHANNEL = 'carillon_'
@@ -12,10 +13,6 @@ const CHANNEL = 'carillon_'
 const READ_MAX = 200
 /** With notifications only to be sure. */
 const LISTENING_MS = 5000
-/** Without: an interval grows from the first to the last. Lower: more statements; higher: calls wait longer. */
-const POLL_MS_MIN = 10
-const POLL_MS_MAX = 200
-const POLL_GROWTH = 1.2
 /** Until one has come a node sends itself notifications, at intervals that double from the first to the last. */
 const PROOF_MS_MIN = 100
 const PROOF_MS_MAX = 60_000
@@ -25,13 +22,12 @@ export class PostgresMessages implements MessageBox {
   readonly #box: string
   /** Ids of those that were read. */
   #read: string[] = []
-  #pollMs = POLL_MS_MIN
+  readonly #poll = new MessageWait()
   #listening: Promise<void> | undefined
   #proofMs = PROOF_MS_MIN
   #proofAt = Number.NEGATIVE_INFINITY
   /** There may be messages that were not read. */
   #isNotified = true
-  #wake: () => void = () => undefined
   #isClosed = false
 
   constructor(database: Database, box: string) {
@@ -55,7 +51,7 @@ export class PostgresMessages implements MessageBox {
     const database = this.#database
     this.#listening ??= database.listen(CHANNEL + this.#box, () => {
       this.#isNotified = true
-      this.#wake()
+      this.#poll.wake()
     })
     await this.#listening
     while (!this.#isClosed) {
@@ -65,7 +61,7 @@ export class PostgresMessages implements MessageBox {
       const isUntold = !this.#isNotified
       const rows = await this.#next()
       if (rows.length === 0) continue
-      this.#pollMs = POLL_MS_MIN
+      this.#poll.shorten()
       if (wasNotifying && isUntold && !this.#isNotified) database.isNotifying = false
       return rows.map(([, from, body]) => ({ from: String(from), bytes: plainBytes(body as Buffer) }))
     }
@@ -83,7 +79,7 @@ export class PostgresMessages implements MessageBox {
   async close(): Promise<void> {
     if (this.#isClosed) return
     this.#isClosed = true
-    this.#wake()
+    this.#poll.wake()
     await Promise.all([
       this.#database.unlisten(CHANNEL + this.#box),
       this.#database
@@ -117,15 +113,7 @@ export class PostgresMessages implements MessageBox {
     const { isNotifying } = this.#database
     if (isNotifying) this.#proofMs = PROOF_MS_MIN
     else this.#prove()
-    const ms = isNotifying ? LISTENING_MS : this.#pollMs
-    this.#pollMs = Math.min(POLL_MS_MAX, this.#pollMs * POLL_GROWTH)
-    return new Promise(resolve => {
-      const timer = setTimeout(resolve, ms)
-      this.#wake = () => {
-        clearTimeout(timer)
-        resolve()
-      }
-    })
+    return this.#poll.wait(isNotifying ? LISTENING_MS : undefined)
   }
 
   #prove(): void {

@@ -1,5 +1,5 @@
 /**
- * What a database without scripts has to offer to be a store: records that are compared and set one at a time, and ordered entries, of which some
+ * The driver of a database without scripts, which makes it a store: records that are compared and set one at a time, and ordered entries, of which some
  * can be changed in the same step. Slots, leases, batches and values of any size, and messages are made of these by the other files here.
  *
  * Contract, checked by test/conformance/record-driver.ts:

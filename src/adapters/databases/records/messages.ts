@@ -9,6 +9,7 @@
 
 import { ByteReader, ByteWriter, fromLatin1, readable, toLatin1 } from '../../../lib/bytes.ts'
 import type { Message, MessageBox, OutgoingMessage } from '../../network/database/messages.ts'
+import { MessageWait } from '../message-wait.ts'
 import type { Part, RecordDriver } from './driver.ts'
 import { callsOf, keysIn, piecesOf } from './parts.ts'
 import type { Boxes } from './slots.ts'
@@ -18,10 +19,6 @@ const AREA = 'messages'
 const READ_MAX = 200
 /** Where the driver tells of messages, only to be sure. */
 const WATCHING_MS = 1000
-/** Elsewhere an interval grows from the first to the last. Lower: more statements; higher: calls wait longer. */
-const POLL_MS_MIN = 10
-const POLL_MS_MAX = 200
-const POLL_GROWTH = 1.2
 
 export class RecordMessages implements MessageBox {
   readonly #driver: RecordDriver
@@ -33,10 +30,9 @@ export class RecordMessages implements MessageBox {
   /** By sender: the parcel of which some pieces have come. */
   readonly #begun = new Map<string, { readonly parcel: string; readonly pieces: Uint8Array[] }>()
   #read: Uint8Array[] = []
-  #pollMs = POLL_MS_MIN
+  readonly #poll = new MessageWait()
   /** There may be messages that were not read. */
   #isWoken = true
-  #wake: () => void = () => undefined
   readonly #unwatch: (() => void) | undefined
   #isClosed = false
 
@@ -49,13 +45,13 @@ export class RecordMessages implements MessageBox {
     this.#slot = boxes.get(box) ?? 0
     this.#unwatch = driver.watchMessages?.(this.#slot, () => {
       this.#isWoken = true
-      this.#wake()
+      this.#poll.wake()
     })
   }
 
   static async open(driver: RecordDriver, box: string, look: () => Promise<Boxes>): Promise<RecordMessages> {
     const messages = new RecordMessages(driver, box, look, await look())
-    // What is left takes only space.
+    // Leftovers take only space.
     messages.clear().catch(() => undefined)
     return messages
   }
@@ -79,8 +75,8 @@ export class RecordMessages implements MessageBox {
     await Promise.allSettled(sent)
     await Promise.all(sent)
     // An answer may come soon.
-    this.#pollMs = POLL_MS_MIN
-    if (this.#unwatch === undefined) this.#wake()
+    this.#poll.shorten()
+    if (this.#unwatch === undefined) this.#poll.wake()
   }
 
   async receive(): Promise<readonly Message[]> {
@@ -93,14 +89,14 @@ export class RecordMessages implements MessageBox {
     while (!this.#isClosed) {
       await this.#delete(this.#read)
       this.#read = []
-      if (!this.#isWoken && !this.#isClosed) await this.#wait()
+      if (!this.#isWoken && !this.#isClosed) await this.#poll.wait(this.#unwatch && WATCHING_MS)
       if (this.#isClosed) break
       this.#isWoken = false
       const page = await this.#driver.page(this.#slot, AREA, range, READ_MAX)
       if (page.length === 0) continue
       // A page may end early.
       this.#isWoken = true
-      this.#pollMs = POLL_MS_MIN
+      this.#poll.shorten()
       this.#read = page.map(([key]) => key)
       const messages = page.flatMap(([key, value]) => this.#messagesWith(key, value))
       if (messages.length > 0) return messages
@@ -121,7 +117,7 @@ export class RecordMessages implements MessageBox {
     if (this.#isClosed) return
     this.#isClosed = true
     this.#unwatch?.()
-    this.#wake()
+    this.#poll.wake()
     await this.#delete(this.#read).catch(() => undefined)
   }
 
@@ -149,18 +145,6 @@ export class RecordMessages implements MessageBox {
   async #delete(keys: readonly Uint8Array[]): Promise<void> {
     const parts = keys.map((key): Part => ({ type: 'del', area: AREA, key }))
     for (const call of callsOf(parts, this.#driver.limits)) await this.#driver.apply(this.#slot, call)
-  }
-
-  #wait(): Promise<void> {
-    const ms = this.#unwatch === undefined ? this.#pollMs : WATCHING_MS
-    this.#pollMs = Math.min(POLL_MS_MAX, this.#pollMs * POLL_GROWTH)
-    return new Promise(resolve => {
-      const timer = setTimeout(resolve, ms)
-      this.#wake = () => {
-        clearTimeout(timer)
-        resolve()
-      }
-    })
   }
 }
 

@@ -47,7 +47,7 @@ interface LeaseRecord {
 export type Boxes = ReadonlyMap<string, number>
 
 interface SlotContents {
-  /** What the store in any slot has at a key. */
+  /** The value at a key of the store in any slot. */
   value(slot: number, key: Uint8Array): Promise<Uint8Array | undefined>
   messages(box: string, boxes: () => Promise<Boxes>): Promise<MessageBox>
 }
