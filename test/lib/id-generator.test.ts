@@ -38,6 +38,11 @@ function chiSquare(places: readonly number[]): number {
 }
 
 describe('a made id', () => {
+  test('keeps the whole time when that has more than nine digits', () => {
+    const late = Date.UTC(2100, 0, 1)
+    expect(idsOf(1, () => late).next()).toMatch(new RegExp(`^${idHeadOf(late)}000_000`))
+  })
+
   test('has time, count, mark, group and caller, in this order', () => {
     const ids = idsOf(1)
     const [first, second, third] = madeOf(ids, 3) as [string, string, string]

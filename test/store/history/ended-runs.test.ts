@@ -87,6 +87,13 @@ describe('the history of ended runs', () => {
     expect(kept()).toEqual([])
   })
 
+  test('such tasks go by their own ages, one after the other', () => {
+    for (const [at, id] of ['a', 'b', 'c'].entries()) endGenerated(id, 400 * at)
+    history.sweep(900)
+    history.sweep(1401)
+    expect(kept()).toEqual(['c'])
+  })
+
   test('such a task that had failed elsewhere is dead no more, however many complete after it', () => {
     end(record('a'), 0, 'failed')
     for (const [at, id] of ['a', 'b', 'c', 'd'].entries()) endGenerated(id, at + 1)

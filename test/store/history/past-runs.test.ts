@@ -79,6 +79,24 @@ describe('past runs', () => {
     return count
   }
 
+  test('have their notes written in slices, each as it is by then', async () => {
+    await open()
+    const { past } = bed.tasks.history
+    const note = (id: string, text: string) =>
+      past.note({ range: 0, instant: 1, id }, () => ({ attempts: [], lines: [{ at: 1, text }] }), true)
+    const slices = []
+    past.noted = notes => {
+      if (slices.length === 0) for (const id of ['t0', 't199']) note(id, 'newer')
+      slices.push(notes.map(({ value }) => openJson(value, 'notes', read => read.lines[0].text)))
+    }
+    for (let i = 0; i < 200; i++) note(`t${i}`, 'first')
+    await bed.run(past.writeNotes())
+    expect(slices.map(({ length }) => length)).toEqual([64, 64, 64, 8])
+    expect(slices.flat()).toEqual([...Array(199).fill('first'), 'newer'])
+    await bed.run(past.writeNotes())
+    expect(slices.slice(4)).toEqual([['newer']])
+  })
+
   test('keeps a run that ends while those before it are being written', async () => {
     await open()
     end('a')
