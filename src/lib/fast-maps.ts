@@ -41,6 +41,11 @@ export class ChurnMap<K, V> {
   #values: Array<V | undefined> = []
   #free: number[] = []
 
+  constructor() {
+    // V8 would take both lists for constants, and compile all users anew after the first burst.
+    this.#shrink()
+  }
+
   get size(): number {
     return this.#places.size
   }
