@@ -63,7 +63,7 @@ function row(name: string, times: number[]): BenchmarkResult {
   return { name, n: times.length, ...percentiles(times) }
 }
 
-export async function oneKill(
+async function oneKill(
   bench: BenchMesh,
   kill: number,
   guarantee: Guarantee,
@@ -89,7 +89,10 @@ export async function oneKill(
       if ((last.get(fire.task)?.at ?? 0) <= fire.at) last.set(fire.task, { ...fire, node })
   const killedAt = Date.now()
   await bench.nodes[victim]?.kill()
-  const waits = new Set([...last].filter(([, { node }]) => node === victim).map(([task]) => task))
+  const hit = [...last.values()].filter(
+    ({ node, attempt, task }) => node === victim && (attempt === 1 || task.startsWith('tick')),
+  )
+  const waits = new Set(hit.map(({ task }) => task))
   while (waits.size > 0) {
     await sleep(500)
     const told = await Promise.all(others.map(node => node.ask({ do: 'fires' })))

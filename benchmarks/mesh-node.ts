@@ -38,7 +38,8 @@ const node = await createNode({
     tick: (run: Run<unknown>) => note(run),
     long: async (run: Run<unknown>) => {
       note(run)
-      await sleep(60_000)
+      // A run that is killed twice is set aside.
+      if (run.attempt === 1) await sleep(60_000)
     },
   },
 })
