@@ -1,5 +1,5 @@
 /**
- * All uses of libp2p, behind a small interface: encrypted connections over TCP (Noise), each with a few streams (yamux).
+ * libp2p, behind a small interface: encrypted connections over TCP (Noise), each with a few streams (yamux).
  * Other files decide which peers are admitted, what is dialled and what is sent. It takes long to load: that happens with
  * the first network only.
  *
