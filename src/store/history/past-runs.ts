@@ -248,15 +248,15 @@ export class PastRuns {
     this.#notes.set(nameOf(place), { place, notes })
     this.#notesTimer ??= this.#clock.setTimer(NOTES_MS, () => {
       this.#notesTimer = undefined
-      this.writeNotes().catch(() => undefined)
+      this.writeNotes(NOTES_AT_ONCE).catch(() => undefined)
     })
   }
 
-  /** A store that failed has ended the engine already. */
-  async writeNotes(): Promise<void> {
+  /** By default in one write, as a process that ends has little time. A store that failed has ended the engine already. */
+  async writeNotes(atOnce = Number.POSITIVE_INFINITY): Promise<void> {
     const names = [...this.#notes.keys()]
-    for (let at = 0; at < names.length; at += NOTES_AT_ONCE)
-      await this.#writeSome(names.slice(at, at + NOTES_AT_ONCE), at + NOTES_AT_ONCE >= names.length)
+    for (let at = 0; at < names.length; at += atOnce)
+      await this.#writeSome(names.slice(at, at + atOnce), at + atOnce >= names.length)
   }
 
   /** Notes as they are by now. The last ones are synced, as no later write need come that would do it. */

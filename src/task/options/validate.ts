@@ -130,6 +130,8 @@ function quickly(
   if (known === undefined) return undefined
   let { policyText } = defaults
   if (hasPolicy) {
+    // The long path takes no inherited options.
+    if (Object.getPrototypeOf(options) !== Object.prototype) return undefined
     if (known?.defaultText !== policyText || !isSamePolicy(options as TaskOptions, known)) return undefined
     policyText = known.text
   }

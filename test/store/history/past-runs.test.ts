@@ -79,7 +79,7 @@ describe('past runs', () => {
     return count
   }
 
-  test('have their notes written in slices, each as it is by then', async () => {
+  test('have their notes written in slices, each as it is by then, and at the end all at once', async () => {
     await open()
     const { past } = bed.tasks.history
     const note = (id: string, text: string) =>
@@ -90,11 +90,12 @@ describe('past runs', () => {
       slices.push(notes.map(({ value }) => openJson(value, 'notes', read => read.lines[0].text)))
     }
     for (let i = 0; i < 200; i++) note(`t${i}`, 'first')
-    await bed.run(past.writeNotes())
+    await bed.run(past.writeNotes(64))
     expect(slices.map(({ length }) => length)).toEqual([64, 64, 64, 8])
     expect(slices.flat()).toEqual([...Array(199).fill('first'), 'newer'])
+    for (let i = 1; i < 200; i++) note(`t${i}`, 'last')
     await bed.run(past.writeNotes())
-    expect(slices.slice(4)).toEqual([['newer']])
+    expect(slices.slice(4)).toEqual([['newer', ...Array(199).fill('last')]])
   })
 
   test('keeps a run that ends while those before it are being written', async () => {

@@ -666,3 +666,10 @@ test('a policy is what its own options say, whatever tasks of the name came befo
     { seed: 1, numRuns: 2000 },
   )
 })
+
+test('an inherited option counts no more after a task that had it as its own', () => {
+  const inherited = Object.assign(Object.create({ guarantee: 'at-most-once' }), { name: 'heir' })
+  const before = define(inherited).policyText
+  expect(define({ name: 'heir', guarantee: 'at-most-once' }).policyText).not.toBe(before)
+  expect(define(inherited).policyText).toBe(before)
+})
