@@ -74,6 +74,8 @@ test('a node of three is drained and comes back as another store; a dead one is 
   expect(ring.nodes.reduce((sum, { owned }) => sum + owned, ring.unowned)).toBe(256)
   expect(ring.range?.list).toHaveLength(3)
   expect(ring.range?.list.every(({ state, ready }) => state === 'live' && ready === true)).toBe(true)
+  // Who has sent a copy counts it for a while longer.
+  await eventually(async () => (await third.client.status()).mesh?.ranges.copying === 0, 'no copy is counted')
   const { mesh: before } = await third.client.status()
   expect(before).toMatchObject({ quorum: 2, draining: null, ranges: { belowQuorum: 0, copying: 0 } })
 

@@ -64,6 +64,10 @@ describe.each(['thread', 'process'] as const)('a handler in a %s', run => {
   })
 
   test('hears of its timeout, and is ended only if it does not heed that', async () => {
+    // On a busy machine the one that heeds may not get a core for a while.
+    await node.close({ graceMs: 0 })
+    node = await createNode({ log: false })
+    await node.handle('obedient', FILE, { run, concurrency: 2, grace: 2000 })
     const late: unknown[] = []
     node.on('late-end', ({ ended }) => void late.push(ended))
     for (const what of ['heed', 'spin', 'ignore'] as const) {

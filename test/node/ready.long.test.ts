@@ -56,7 +56,9 @@ test('it takes calls at once, answers them when the mesh is there, and is ready 
   expect((await node.status()).mesh?.missing).toContain('secret')
   stranger.kill()
   started(second)
-  await eventually(async () => (await missing()).includes('of 3 expected nodes 2 are here'), 'who is there')
+  // That lasts only until the two have agreed: the text of ready() may be too old to show it.
+  const said = async (): Promise<string> => (await node.status()).mesh?.missing ?? ''
+  await eventually(async () => (await said()).includes('of 3 expected nodes 2 are here'), 'who is there')
   // Two of three have agreed on it by now, or soon will: the third is needed for no more.
   await node.ready()
   expect(await probe()).toBe(200)

@@ -9,11 +9,11 @@ describe('three nodes over real connections', () => {
     those.flatMap(({ ran }) => ran.filter(id => id.startsWith(prefix))).toSorted()
 
   test('divide the tasks, and each runs once, at the node that acts for it', async () => {
-    const ids = Array.from({ length: 24 }, (_, i) => `task-${i}`)
+    const ids = Array.from({ length: 60 }, (_, i) => `task-${i}`)
     // One node takes them all.
     const tasks = await mesh.nodes[0].node.schedule(ids.map(id => ({ id, name: 'work', after: 50 })))
     expect(tasks.every(({ copies }) => copies >= 2)).toBe(true)
-    await eventually(() => ranOf(mesh.nodes, 'task-').length >= 24, 'all ran')
+    await eventually(() => ranOf(mesh.nodes, 'task-').length >= 60, 'all ran')
     expect(ranOf(mesh.nodes, 'task-')).toEqual(ids.toSorted())
     for (const { ran } of mesh.nodes) expect(ran.length).toBeGreaterThan(0)
   })
