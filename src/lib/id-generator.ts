@@ -176,7 +176,7 @@ export class IdGenerator {
   }
 }
 
-/** In one piece: V8 keeps a sum of texts in its parts, and to join them for the first write costs five times as much. */
+/** In one piece: V8 keeps a sum of texts in its parts, and the first write has to join them. */
 function idOf(head: string, count: number, tail: string): string {
   if (head.length !== TIME_LENGTH) return head + threeOf(count) + tail
   const pair = PAIRS[Math.floor(count / 36)] as string

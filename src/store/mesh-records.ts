@@ -4,7 +4,7 @@
  */
 
 import { invariant, isPassing, storeFailed } from '../errors.ts'
-import { ByteReader, CopyBuffers, CorruptBytes, readable } from '../lib/bytes.ts'
+import { ByteReader, CopyBuffers, readable } from '../lib/bytes.ts'
 import type { Clock } from '../ports/clock.ts'
 import { type ChangeBatch, changesOf } from '../replication/change-batch.ts'
 import type { RangeState, RecordHead, ReplicaRecords } from '../replication/replica-host.ts'
@@ -403,17 +403,14 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   /** Notes the request and the run of a finished task. Returns its life. */
   #finish(task: DeferredTask, now: number): number {
-    try {
-      const { life, request } = readMade(task.made())
-      const dot = { range: task.range, actor: task.madeIn?.actor as number, n: task.madeN }
-      this.#parts.requests.learn(request.caller, request.n, request.madeAt, undefined, dot)
-      this.#finishedRuns.add(task, request.name, now)
-      return life
-    } catch (error) {
-      if (!(error instanceof CorruptBytes)) throw error
-      // The task has ended on every store: unreadable details are not needed.
-      return NONE
-    }
+    const read = readable(() => readMade(task.made()))
+    // The task has ended on every store: unreadable details are not needed.
+    if (read === undefined) return NONE
+    const { life, request } = read
+    const dot = { range: task.range, actor: task.madeIn?.actor as number, n: task.madeN }
+    this.#parts.requests.learn(request.caller, request.n, request.madeAt, undefined, dot)
+    this.#finishedRuns.add(task, request.name, now)
+    return life
   }
 
   /** Drops all records of a range at once, but not its requests; the spiller clears the index before it writes any later record. */

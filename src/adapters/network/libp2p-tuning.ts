@@ -51,8 +51,8 @@ export function gatherWrites(raw: object): void {
 const NATIVE_BYTES_MIN = 1200
 
 /**
- * Noise as it comes makes five errors for a long message, and catches them: their stacks cost more than its encryption. Four are Node's, which
- * asks in that way whether a key in bytes is an object; with the fifth the reader of lengths finds the end of its buffer.
+ * Noise as it comes makes errors for each long message, and catches them: their stacks cost more than its encryption. Node
+ * asks in that way whether a key in bytes is an object, and so the reader of lengths finds the end of its buffer.
  */
 export function noiseWithoutThrows(): ReturnType<typeof noise> {
   const keys = new WeakMap<Uint8Array, KeyObject>()

@@ -261,17 +261,16 @@ export class PastRuns {
 
   /** Notes as they are by now. The last ones are synced, as no later write need come that would do it. */
   async #writeSome(names: readonly string[], isLast: boolean): Promise<void> {
-    const taken = names.map(name => this.#notes.get(name)).filter(fresh => fresh !== undefined)
+    const taken = names.map(name => this.#notes.get(name))
     const written: WrittenNotes[] = []
-    for (const { place, notes } of taken) {
+    for (const { place, notes } of taken.filter(fresh => fresh !== undefined)) {
       const key = notesKey(place, this.startNodes.own)
       written.push({ range: place.range, key, value: encodeNotes(await this.#withEarlier(key, notes())) })
     }
     this.noted(written, [])
     const rest = [...this.startNodes.takeOps(), ...this.owners.takeOps()]
     await this.#store.write([...written.map(putOf), ...rest], isLast)
-    for (const name of names)
-      if (taken.includes(this.#notes.get(name) as FreshNotes)) this.#notes.delete(name)
+    for (const [i, name] of names.entries()) if (this.#notes.get(name) === taken[i]) this.#notes.delete(name)
   }
 
   /** A run may have left memory between two attempts: then its notes begin with a later one. */
