@@ -8,7 +8,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { delimiter, join } from 'node:path'
+import { delimiter, join, relative } from 'node:path'
 
 interface Step {
   readonly name: string
@@ -26,6 +26,17 @@ interface Count {
   readonly passed: number
   readonly failed: number
   readonly skipped?: number
+}
+
+/** What vitest writes, as far as it is read. */
+interface Report {
+  readonly numPassedTests?: number
+  readonly numFailedTests?: number
+  readonly numTotalTests?: number
+  readonly testResults: ReadonlyArray<{
+    readonly name: string
+    readonly assertionResults: ReadonlyArray<{ fullName: string; failureMessages: string[] | null }>
+  }>
 }
 
 const root = join(import.meta.dirname, '..')
@@ -305,9 +316,9 @@ function end(child: ChildProcess | undefined, signal: NodeJS.Signals): void {
 /** Reads vitest's report. Its exit code decides as well: an error outside of any test fails no test. */
 function countVitest(succeeded: boolean): Count {
   if (!existsSync(report)) throw new Error('vitest wrote no report')
-  const { numPassedTests, numFailedTests, numTotalTests } = JSON.parse(
+  const { numPassedTests, numFailedTests, numTotalTests, testResults } = JSON.parse(
     readFileSync(report, 'utf8'),
-  ) as Record<string, unknown>
+  ) as Report
   if (
     typeof numPassedTests !== 'number' ||
     typeof numFailedTests !== 'number' ||
@@ -316,6 +327,13 @@ function countVitest(succeeded: boolean): Count {
     throw new Error('the report of vitest has no counts')
   }
   if (succeeded && numPassedTests === 0) throw new Error('vitest ran no tests')
+  // Once more and in short: the end of the output may be all that is kept.
+  for (const file of testResults) {
+    for (const { fullName, failureMessages } of file.assertionResults) {
+      const why = failureMessages?.[0]?.split('\n', 3).join('\n').slice(0, 600)
+      if (why !== undefined) console.log(`failed: ${relative(root, file.name)}: ${fullName}\n${why}`)
+    }
+  }
   const skipped = numTotalTests - numPassedTests - numFailedTests
   if (skipped > 0)
     console.log(

@@ -28,14 +28,16 @@ describe('LevelStore on a full disk', () => {
   })
 
   afterEach(() => {
-    execFileSync('umount', [mountPoint])
+    // Lazily: a test that failed has left its store open, and a second error would hide the first.
+    execFileSync('umount', ['--lazy', mountPoint])
     rmSync(mountPoint, { recursive: true })
   })
 
   // Where LevelDB finds no space: in the log that is appended to, or in the table that a full log becomes.
   const places: Array<[where: string, ballastBytes: number, options: LevelStoreOptions]> = [
     ['the log', 6 * MB, { writeBufferSize: 16 * MB, compression: false }],
-    ['a compaction', 0, { writeBufferSize: 2 * MB, compression: false }],
+    // A table that can never fit beside its log: one that might, would free the log's space at a time of its own.
+    ['a compaction', 0, { writeBufferSize: 5 * MB, compression: false }],
   ]
 
   test.each(places)(
@@ -90,7 +92,8 @@ describe('LevelStore on a full disk', () => {
     const store = new LevelStore(join(mountPoint, 'db'), { reopenFreeBytesMin: 3 * MB })
     await store.open()
     await writeUntilFull(store)
-    expect((await store.space()).freeBytes).toBeLessThan(200 * KB)
+    // A table that LevelDB has begun in the background, of up to 400 KB, is deleted again.
+    expect((await store.space()).freeBytes).toBeLessThan(MB)
     await expect(store.reopen()).rejects.toThrow(/bytes free and needs 3145728/)
     expect(await store.get(key(1))).toEqual(blob(1, 100 * KB))
     rmSync(ballast)
