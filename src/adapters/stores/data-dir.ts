@@ -143,13 +143,14 @@ async function exists(path: string): Promise<boolean> {
 
 async function checkFormat(path: string): Promise<void> {
   const formatPath = join(path, 'FORMAT')
+  // First: another process that opens it just now makes FORMAT before all else.
+  const names = await readdir(path).catch((error: unknown) => {
+    throw storeError(error, `could not read ${path}`)
+  })
   const text = await readFormat(formatPath)
-  if (text !== undefined) {
-    assertKnown(text, formatPath)
-    return
-  }
+  if (text !== undefined) return assertKnown(text, formatPath)
   // Allowed are the leftovers of an interrupted opening, and what mkfs puts into a fresh file system.
-  const foreign = (await readdir(path)).filter(name => !/^FORMAT$|^FORMAT\..*\.tmp$|^lost\+found$/.test(name))
+  const foreign = names.filter(name => !/^FORMAT$|^FORMAT\..*\.tmp$|^lost\+found$/.test(name))
   if (foreign.length > 0) {
     const message =
       `${path} is not a data directory of Carillon: it has no FORMAT file, and it is not empty (it holds ` +
