@@ -4,8 +4,8 @@ import { clockConformance } from './clock.ts'
 
 clockConformance('SystemClock', () => ({
   clock: new SystemClock(),
-  // On a busy machine the time may have passed before the callbacks of this turn have run.
-  pass: ms => new Promise(resolve => setTimeout(() => setImmediate(resolve), ms)),
+  // On a busy machine the time may have passed before the callbacks of this turn have run, and those that they defer.
+  pass: ms => new Promise(resolve => setTimeout(() => setImmediate(() => setImmediate(resolve)), ms)),
 }))
 
 clockConformance('VirtualClock', () => {

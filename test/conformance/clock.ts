@@ -42,10 +42,10 @@ export function clockConformance(name: string, make: () => ClockUnderTest): void
     test('fires timers in the order of their instants', async () => {
       const { clock, pass } = make()
       const fired: string[] = []
-      clock.setTimer(30, () => fired.push('c'))
+      clock.setTimer(1000, () => fired.push('c'))
       clock.setTimer(10, () => fired.push('a'))
       clock.setTimer(20, () => fired.push('b'))
-      await pass(80)
+      await pass(1050)
       expect(fired).toEqual(['a', 'b', 'c'])
     })
 
@@ -75,8 +75,8 @@ export function clockConformance(name: string, make: () => ClockUnderTest): void
       const timer = clock.setTimer(10, () => fired.push('cancelled'))
       timer.cancel()
       timer.cancel()
-      const later = clock.setTimer(25, () => fired.push('cancelled by an earlier one'))
       clock.setTimer(5, () => later.cancel())
+      const later = clock.setTimer(25, () => fired.push('cancelled by an earlier one'))
       await pass(60)
       expect(fired).toEqual([])
     })

@@ -156,7 +156,7 @@ test('a far side that knows no keys is asked again only if it has surely done no
   const unsent = fetchOnce(newRun(), nobody, {
     method: 'POST',
     keyed: false,
-    repeatFor: '1500ms',
+    repeatFor: '3s',
     fetch: counted,
   })
   await expect(unsent).rejects.toThrow('fetch failed')

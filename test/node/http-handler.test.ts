@@ -41,7 +41,7 @@ beforeEach(async () => {
   await node.handle('resize', url(), {
     run: 'http',
     secret: SECRET,
-    timeout: 500,
+    timeout: 3000,
     headers: { 'x-team': 'a' },
   })
 })
@@ -125,9 +125,9 @@ test('a service that does not answer is given up, at its own time limit or at th
   answer = (_, response) => void response.once('close', () => closed++)
   const slow = await ran({ retry: false })
   expect([slow.state, slow.error?.code]).toEqual(['failed', 'TIMEOUT'])
-  expect(slow.error?.message).toBe(`${url().origin} has not answered within 500 ms`)
-  const aborted = await ran({ retry: false, timeout: 50 })
-  expect(aborted.error?.message).toBe('the handler did not end within 50 ms')
+  expect(slow.error?.message).toBe(`${url().origin} has not answered within 3000 ms`)
+  const aborted = await ran({ retry: false, timeout: 1500 })
+  expect(aborted.error?.message).toBe('the handler did not end within 1500 ms')
   await eventually(() => closed === 2, 'both requests are closed')
 })
 
@@ -148,7 +148,7 @@ test.each([
     /socket hang up/,
   ],
   ['is cut in its answer', beginOnly, 'unknown', /no answer/],
-  ['is not answered', () => undefined, 'unknown', /has not answered within 500 ms/],
+  ['is not answered', () => undefined, 'unknown', /has not answered within 3000 ms/],
   [
     'is refused for a while',
     (response: ServerResponse): void => void response.writeHead(503, { 'retry-after': '0' }).end(),
@@ -183,7 +183,7 @@ test('an at-most-once run has failed if there was no secure connection, as nothi
   const unknown = createTlsServer(options, () => undefined).listen(0, '127.0.0.1')
   await once(unknown, 'listening')
   const { port } = unknown.address() as AddressInfo
-  await node.handle('resize', new URL(`https://127.0.0.1:${port}/`), { run: 'http', timeout: 500 })
+  await node.handle('resize', new URL(`https://127.0.0.1:${port}/`), { run: 'http', timeout: 3000 })
   const run = await ran({ guarantee: 'at-most-once', retry: false })
   unknown.close()
   expect([run.state, run.error?.message]).toEqual(['failed', expect.stringContaining('certificate')])

@@ -94,15 +94,16 @@ test('lets the next one begin once the one before is cancelled, and passes over 
   })
   const of = (name: string, payload: string) => ({ name, payload, tenant: 'acme', inOrder: true })
   const [first, second, third] = await node.schedule([of('hang', 'a'), of('hang', 'b'), of('hang', 'c')])
-  await sleep(50)
   const state = async (id = ''): Promise<string | undefined> => (await node.task(id))?.state
+  await expect.poll(() => state(first?.id)).toBe('running')
+  await sleep(50)
   expect([await state(first?.id), await state(second?.id)]).toEqual(['running', 'scheduled'])
   await node.cancel(second?.id ?? '')
   await node.cancel(first?.id ?? '')
   await expect.poll(() => state(third?.id)).toBe('running')
   const [later, after] = await node.schedule([
-    { ...of('sync', 'later'), after: 300 },
-    { ...of('sync', 'last'), after: 310 },
+    { ...of('sync', 'later'), after: 2000 },
+    { ...of('sync', 'last'), after: 2010 },
   ])
   await node.pause(later?.id ?? '')
   await after?.result()

@@ -12,7 +12,7 @@ afterAll(() => {
 })
 
 /** A process whose node runs one handler that takes so long, and heeds no signal; resolves when it runs. `said` grows. */
-async function program(handlerMs: number): Promise<ChildProcess & { said: string }> {
+async function program(handlerMs: number, more = ''): Promise<ChildProcess & { said: string }> {
   const script = `import { createNode } from ${JSON.stringify(source)}
 const wait = async () => {
   console.log('running')
@@ -21,6 +21,7 @@ const wait = async () => {
 }
 const node = await createNode({ signals: true, handlers: { wait } })
 node.closed.then(() => console.log('closed'))
+${more}
 await node.schedule({ name: 'wait' })`
   const child = spawn(process.execPath, ['--input-type=module', '-e', script], {
     stdio: ['ignore', 'pipe', 'inherit'],
@@ -40,8 +41,15 @@ async function codeOf(child: ChildProcess): Promise<number | null> {
   return child.exitCode
 }
 
-function pause(ms: number): Promise<void> {
-  return new Promise(resolve => setTimeout(resolve, ms))
+/** A program with a long run, so many ms after it has heard a signal. */
+async function signalled(signal: NodeJS.Signals, ms: number): Promise<ChildProcess> {
+  const child = await program(
+    60_000,
+    `process.once('${signal}', () => setTimeout(console.log, ${ms}, 'heard'))`,
+  )
+  child.kill(signal)
+  while (!child.said.includes('heard')) await once(child.stdout!, 'data')
+  return child
 }
 
 describe.concurrent('a signal', () => {
@@ -56,9 +64,7 @@ describe.concurrent('a signal', () => {
   )
 
   test('that comes twice at once, as a terminal and npm send it, counts once', async () => {
-    const child = await program(600)
-    child.kill('SIGINT')
-    await pause(10)
+    const child = await program(600, "process.once('SIGINT', () => process.kill(process.pid, 'SIGINT'))")
     child.kill('SIGINT')
     expect(await codeOf(child)).toBe(0)
   })
@@ -67,9 +73,7 @@ describe.concurrent('a signal', () => {
     ['SIGINT', 130],
     ['SIGTERM', 143],
   ] as const)('a second %s ends the process at once, with code %i', async (signal, code) => {
-    const child = await program(60_000)
-    child.kill(signal)
-    await pause(300)
+    const child = await signalled(signal, 300)
     expect(child.exitCode).toBeNull()
     const from = performance.now()
     child.kill(signal)
@@ -79,9 +83,7 @@ describe.concurrent('a signal', () => {
   })
 
   test('of another kind is a second one as well', async () => {
-    const child = await program(60_000)
-    child.kill('SIGINT')
-    await pause(50)
+    const child = await signalled('SIGINT', 0)
     child.kill('SIGTERM')
     expect(await codeOf(child)).toBe(143)
   })

@@ -1,6 +1,6 @@
 /** Spans over real nodes and a real provider: from the call that schedules to the run on another node. */
 
-import { SpanKind, SpanStatusCode, trace } from '@opentelemetry/api'
+import { context, propagation, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api'
 import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-node'
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from 'vitest'
 import {
@@ -17,7 +17,11 @@ const provider = new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcess
 
 beforeAll(() => provider.register())
 beforeEach(() => exporter.reset())
-afterAll(() => provider.shutdown())
+afterAll(async () => {
+  await provider.shutdown()
+  // Other files share this process.
+  for (const api of [trace, context, propagation]) api.disable()
+})
 
 async function started(options: CreateNodeOptions<Handlers>): Promise<Node<Handlers>> {
   const node = await createNode<Handlers>({ log: false, ...options })

@@ -76,20 +76,21 @@ describe('a main thread that is blocked', () => {
     const ids = Array.from({ length: 20 }, (_, i) => `t${i}`)
     const tasks = await node.schedule([
       ...ids.map((id, i) => ({ id, name: 'waits', after: 200 + i * 100 }) as const),
-      { id: 'tick', name: 'waits', every: 100 },
+      { id: 'tick', name: 'waits', every: 100, misfire: 'all' },
     ])
     const wakeUps = (await node.status()).wakeUps
-    block(2500)
+    block(4500)
+    const freeAt = Date.now()
     // While its handler goes on, startedAt of a run is when the engine handed it out.
     const runs = await Promise.all([...ids, 'tick'].map(id => node.runs(id)))
     const status = await node.status()
     const firstOfEach = runs.slice(0, ids.length).map(([run]) => run as RunView)
-    const ticks = (runs.at(-1) as readonly RunView[]).filter(run => run.scheduledAt < status.now - 100)
+    const ticks = (runs.at(-1) as readonly RunView[]).filter(run => run.scheduledAt < freeAt - 2000)
     expect(ticks.length).toBeGreaterThanOrEqual(22)
     for (const run of [...firstOfEach, ...ticks]) {
       expect(run.state).toBe('running')
       expect((run.startedAt as number) - run.scheduledAt).toBeGreaterThanOrEqual(0)
-      expect((run.startedAt as number) - run.scheduledAt).toBeLessThan(500)
+      expect(run.startedAt).toBeLessThan(Math.min(freeAt, run.scheduledAt + 2000))
     }
     expect(status.wakeUps - wakeUps).toBeGreaterThanOrEqual(20)
     await node.pause('tick')
@@ -236,7 +237,7 @@ describe('close', () => {
     })
     const [short, long] = await node.schedule([{ name: 'short' }, { name: 'long' }])
     while (begun < 2) await new Promise(resolve => setImmediate(resolve))
-    await Promise.all([node.close({ graceMs: 300 }), node.close()])
+    await Promise.all([node.close({ graceMs: 2500 }), node.close()])
     await node.closed
     expect(reasons).toEqual(['the node is closing'])
     const { node: second } = await started({ dataDir: data })

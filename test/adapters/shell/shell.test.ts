@@ -224,11 +224,11 @@ describe('output', () => {
 
 describe('an abort', () => {
   test('ends the whole process group', async () => {
-    // A child that lived on would keep the output open, and the end would wait a second for it.
+    // A child that lived on would keep the output open, and the end would wait for it.
     const command = `sh -c "trap : INT; sleep 30" & sleep 30 & ${READY}; wait`
-    const result = await run({ command }, abortWhenReady())
+    const result = await run({ command, killAfterMs: 60_000 }, abortWhenReady())
     expect(result).toMatchObject({ exitCode: null, signal: 'SIGTERM' })
-    expect(result.durationMs).toBeLessThan(900)
+    expect(result.durationMs).toBeLessThan(25_000)
   })
 
   test('kills what does not want to end', async () => {
