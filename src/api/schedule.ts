@@ -44,6 +44,8 @@ interface SchedulingParts {
 const SCHEDULE = ['signal', 'requestId', 'whenFull'] as const
 /** A process may end before its task comes. */
 const BROADCAST_WITHIN = '1m'
+/** Each status waits half a second for a node that is silent. */
+const BROADCAST_ASKS_MAX = 10
 
 export class Scheduling {
   readonly #parts: SchedulingParts
@@ -88,10 +90,7 @@ export class Scheduling {
     // What is wrong with it is said also where nobody has the handler.
     this.#define([task], {}, () => '')
     await this.#parts.readyWait.ready(signal)
-    const { processes = [], handlers, mesh } = await this.#parts.status({ signal })
-    const silent = mesh?.stores.find(({ state, told }) => state === 'live' && told === undefined)
-    if (silent !== undefined)
-      throw new CarillonError('CONFLICT', `node ${nodeText(silent)} has not said what it runs: try again`)
+    const { processes = [], handlers } = await this.#statusOfAll(signal)
     const wanted = labelled(task.name, task.label)
     const there = processes.filter(each => each.handlers.includes(wanted))
     if (there.length === 0 && handlers.includes(task.name))
@@ -104,6 +103,17 @@ export class Scheduling {
     )
     // The types of results are the caller's.
     return (await Promise.all(each)) as Task<never>[]
+  }
+
+  /** A status for which each live node has answered: one that is busy is asked again. */
+  async #statusOfAll(signal: AbortSignal | undefined): Promise<StatusView> {
+    for (let asked = 1; ; asked++) {
+      const status = await this.#parts.status({ signal })
+      const silent = status.mesh?.stores.find(({ state, told }) => state === 'live' && told === undefined)
+      if (silent === undefined) return status
+      if (asked === BROADCAST_ASKS_MAX)
+        throw new CarillonError('CONFLICT', `node ${nodeText(silent)} has not said what it runs: try again`)
+    }
   }
 
   /** Schedules tasks, and resolves with one answer for each. If one is invalid, it rejects with INVALID and sends none. */

@@ -168,3 +168,16 @@ test('a mistyped option of a method is refused, with the name that it may have m
   await expect(mesh.until(5 as never)).rejects.toThrow('what is 5: allowed is a promise')
   await expect(mesh.until(() => false, { within: '1s' })).rejects.toThrow("{ within: '3 weeks' }")
 })
+
+test('a broadcast waits for a node that is silent for a second', async () => {
+  const mesh = await meshOf({ nodes: 3, handlers: {} })
+  for (const node of mesh.nodes) await node.handle('empty', () => 1, { broadcast: true })
+  await mesh.advance('5s')
+  mesh.partition([0, 1], [2])
+  const made = mesh.node.broadcast({ name: 'empty' })
+  await mesh.advance('1s')
+  mesh.heal()
+  await mesh.advance('10s')
+  expect(await made).toHaveLength(3)
+  expect(mesh.runs.map(({ node }) => node).sort()).toEqual([0, 1, 2])
+})
