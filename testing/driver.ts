@@ -37,6 +37,8 @@ const CALL_MS_MAX = 120_000
 const HINT_MS = 1000
 /** Turns of the event loop to wait for a handler before a timer is used. */
 const TURNS = 100
+/** Of one such turn at most so much counts against a handler, ms. */
+const STALL_MS = 100
 
 export class Driver {
   readonly #parts: DriverParts
@@ -183,12 +185,16 @@ export class Driver {
   /** Waits in real time until no handler holds virtual time. */
   async #untilFree(): Promise<void> {
     const { log } = this.#parts
-    const from = realNow()
+    let [last, waitedMs] = [realNow(), 0]
     for (let turns = 0; log.holder !== undefined && this.#failure === undefined; turns++) {
       if (turns < TURNS) await realTurn()
       else await realSleep(1)
       const { holder } = log
-      if (holder === undefined || realNow() - from < this.#options.handlerMs) continue
+      const now = realNow()
+      // While the process stood still, as on a busy machine, the handler could not settle.
+      waitedMs += Math.min(now - last, STALL_MS)
+      last = now
+      if (holder === undefined || waitedMs < this.#options.handlerMs) continue
       const { handler, task, node } = holder
       throw new CarillonError(
         'STUCK',
