@@ -141,6 +141,8 @@ describe('the commands and a real node', () => {
   test('the corpus of crontabs: twice without a change, then pruned to nothing', async () => {
     const files = (await readdir(CORPUS)).filter(name => name.endsWith('.crontab'))
     expect(files.length).toBeGreaterThan(5)
+    // Their commands are those of real machines: none may run. So a failure leaves the node frozen, too.
+    expect((await cli(['freeze', '--for', '1h'])).code).toBe(0)
     for (const file of files) {
       const argv = ['import', 'crontab', join(CORPUS, file), '--json']
       type Report = { lines: { verdict: string; error?: string }[]; gone: object[] }
@@ -156,6 +158,7 @@ describe('the commands and a real node', () => {
       await cli(['import', 'crontab', '-', '--name', file, '--prune', '--anyway'], undefined, '# nothing\n')
       expect((await cli(['ls', '--tag', tag, '--json'])).out).toBe('[]\n')
     }
+    expect((await cli(['thaw'])).code).toBe(0)
   })
 
   test('import keeps a paused line paused, and changes its time', async () => {
