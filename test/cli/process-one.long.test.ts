@@ -46,8 +46,9 @@ test.runIf(canUnshare)(
     const { stdout } = await run(look)
     expect(stdout).toMatch(/^1 \(sh\)/)
     expect(stdout).not.toMatch(/\) Z /)
+    const exited = once(child, 'exit')
     await client.schedule({ command: 'kill -TERM 1' })
-    expect(await once(child, 'exit')).toEqual([0, null])
+    expect(await exited).toEqual([0, null])
   },
 )
 

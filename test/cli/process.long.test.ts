@@ -1,5 +1,6 @@
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
 import { chmod, mkdir, mkdtemp, open, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -285,13 +286,15 @@ describe.concurrent('up', () => {
       'json.mjs',
       'export const ok = () => 5\nexport const tasks = [{ id: "t", name: "ok" }]\n',
     )
-    const cli = new Cli(['up', '--memory', '--http', 'off', '--handlers', path, '--json', '--for', '2s'])
+    const cli = new Cli(['up', '--memory', '--http', 'off', '--handlers', path, '--json'])
+    await cli.says('"type":"run"')
+    cli.process.kill('SIGTERM')
     expect(await cli.code()).toBe(0)
     const lines = cli.out
       .trim()
       .split('\n')
       .map(line => JSON.parse(line) as { type: string })
-    expect(lines.map(({ type }) => type)).toEqual(['started', 'run', 'stopped'])
+    expect(lines.map(({ type }) => type)).toEqual(['started', 'run', 'stopping', 'stopped'])
     expect(lines[1]).toMatchObject({ run: { task: 't', state: 'completed', result: 5 } })
   })
 
@@ -312,10 +315,14 @@ describe.concurrent('up', () => {
     await until(() => cli.err, /crontab-hup stays as it was: .* is not there/)
     cli.process.kill('SIGINT')
     expect(await cli.code()).toBe(0)
-    const without = new Cli([...argv, '--for', '1s'])
-    expect([await without.code(), without.err]).toEqual([0, expect.stringContaining('stays as it was')])
+    const without = new Cli(argv)
+    await until(() => without.err, 'stays as it was')
+    without.process.kill('SIGINT')
+    expect(await without.code()).toBe(0)
     await writeFile(crontab, `@reboot echo up >> ${mark}\n`)
-    const again = new Cli([...argv, '--quiet', '--for', '1s'])
+    const again = new Cli([...argv, '--quiet'])
+    await until(() => readFileSync(mark, 'utf8'), 'up\nup\n')
+    again.process.kill('SIGINT')
     expect(await again.code()).toBe(0)
     expect(again.out).not.toContain('completed')
     expect(again.err).toMatch(

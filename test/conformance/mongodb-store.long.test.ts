@@ -44,7 +44,9 @@ async function takenInMidWrite(server: MongoServer, url: string, user = '') {
     .write([put('a', 'late'), put('b', 'late')], { sync: true })
     .catch((error: unknown) => error)
   const transactions = async () => (await server.command({ serverStatus: 1 }, { user })).transactions
-  await expect.poll(async () => (await transactions()).currentInactive).toBe(1)
+  await expect.poll(() => proxy.isHolding).toBe(true)
+  // Earlier tests may have left some.
+  expect((await transactions()).currentInactive).toBeGreaterThanOrEqual(1)
   let next: DatabaseStore | undefined
   const isOpen = async (): Promise<boolean> => {
     next = await opened(url).catch(error => (isPassing(error) ? undefined : Promise.reject(error)))

@@ -125,7 +125,7 @@ export function networkConformance(
       for (const length of [1, 2, 1000, a.network.frameBytesMax.liveness]) {
         const frame = numbered(length, length)
         const arrived = (): boolean => b.framesFrom(a.self, 'liveness').some(each => same(each, frame))
-        for (let tries = 0; tries < 20 && !arrived(); tries++) {
+        for (let tries = 0; tries < SOON_MS / 50 && !arrived(); tries++) {
           a.send(b.self, 'liveness', frame)
           await bed.pass(50)
         }

@@ -6,6 +6,7 @@ import { DatabaseStore } from '../../src/adapters/databases/database-store.ts'
 import { recordDatabase } from '../../src/adapters/databases/records/database.ts'
 import type { Part, RecordDriver, Versioned } from '../../src/adapters/databases/records/driver.ts'
 import type { Message } from '../../src/adapters/network/database/messages.ts'
+import { isPassing } from '../../src/errors.ts'
 import { type DatabaseUnderTest, databaseConformance } from './database.ts'
 
 interface DriverUnderTest extends Pick<DatabaseUnderTest, 'server'> {
@@ -56,9 +57,13 @@ export function recordDriverConformance(
       let before: string | undefined
       for (const round of ['first', 'second']) {
         const names = ['a', 'b', 'c', 'd'].map(name => `${round} ${name}`)
-        const set = await Promise.all(
-          names.map(name => driver.swap(HEAD, before, recordOf(name), [putOf(name)])),
-        )
+        // One that has waited for long may end the transaction of another: the record says what became of that.
+        const swap = (name: string): Promise<boolean> =>
+          driver.swap(HEAD, before, recordOf(name), [putOf(name)]).catch(async (error: unknown) => {
+            if (!isPassing(error)) throw error
+            return (await driver.record(HEAD))?.version === name || swap(name)
+          })
+        const set = await Promise.all(names.map(swap))
         expect(set.filter(Boolean)).toHaveLength(1)
         before = names[set.indexOf(true)]
         expect((await driver.record(HEAD))?.version).toBe(before)

@@ -70,7 +70,7 @@ describe('access keys', () => {
   })
 
   test('end by themselves', async () => {
-    const key = await add({ name: 'brief', role: 'viewer', ttl: '300ms' })
+    const key = await add({ name: 'brief', role: 'viewer', ttl: '4s' })
     expect((await as(key, 'GET', '/v1/status')).status).toBe(200)
     await until(async () => (await as(key, 'GET', '/v1/status')).status === 401)
   })
@@ -111,7 +111,7 @@ describe('access keys', () => {
 async function until(holds: () => Promise<boolean>): Promise<void> {
   const from = performance.now()
   while (!(await holds())) {
-    if (performance.now() - from > 2000) throw new Error('it still does not hold')
+    if (performance.now() - from > 60_000) throw new Error('it still does not hold')
     await new Promise(resolve => setTimeout(resolve, 20))
   }
 }

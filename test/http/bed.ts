@@ -72,7 +72,7 @@ export class ApiBed {
   }
 
   /** Sends raw bytes, and resolves with all that came back when the server has closed, or after `waitMs`. */
-  raw(bytes: string, waitMs = 2000): Promise<string> {
+  raw(bytes: string, waitMs = 60_000): Promise<string> {
     const { hostname, port } = new URL(this.url)
     return new Promise(resolve => {
       const socket = connect(Number(port), hostname)

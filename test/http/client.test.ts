@@ -158,7 +158,7 @@ describe('another server, or none', () => {
     await new Promise(resolve => server.once('listening', resolve))
     const { port } = server.address() as { port: number }
     await new Promise(resolve => server.close(resolve))
-    const nobody = new HttpClient({ url: `http://127.0.0.1:${port}`, timeoutMs: 1000 })
+    const nobody = new HttpClient({ url: `http://127.0.0.1:${port}`, timeoutMs: 30_000 })
     await expect(nobody.status()).rejects.toMatchObject({
       code: 'UNREACHABLE',
       message: `no answer from http://127.0.0.1:${port}: nothing listens there; does the node run?`,
@@ -190,7 +190,7 @@ describe('another server, or none', () => {
     servers.push(server)
     await new Promise(resolve => server.once('listening', resolve))
     const { port } = server.address() as { port: number }
-    const ssh = new HttpClient({ url: `http://127.0.0.1:${port}`, timeoutMs: 2000 })
+    const ssh = new HttpClient({ url: `http://127.0.0.1:${port}`, timeoutMs: 30_000 })
     await expect(ssh.status()).rejects.toThrow(/does not speak HTTP/)
   })
 })

@@ -90,13 +90,13 @@ test('a client that reads nothing gets no more than its socket holds, and the ot
     )
     await sleep(60)
   }
+  const told = () =>
+    other.events.reduce((sum, { type, count }) => sum + (type === 'gap' ? (count as number) : 1), 0)
+  // Else the last one may fall into a gap.
+  await until(() => told() >= 9000)
   await bed.node.schedule({ name: 'double', id: 'last', after: '1h' })
   await until(() => other.events.some(({ task }) => task === 'last'))
-  const told = other.events.reduce(
-    (sum, { type, count }) => sum + (type === 'gap' ? (count as number) : 1),
-    0,
-  )
-  expect(told).toBe(9001)
+  expect(told()).toBe(9001)
   deaf.destroy()
   other.end()
 })

@@ -84,7 +84,7 @@ test('a recurring task has its failures among them, and only its latest one is d
   // They fail again, and each run counts once.
   await expect.poll(count).toBe(6)
   expect((await failures('?name=parse&since=1h')).failures[0]?.count).toBe(6)
-  expect((await failures(`?name=parse&since=${new Date().toISOString()}`)).failures).toEqual([])
+  expect((await failures(`?name=parse&since=${new Date(Date.now() + 1).toISOString()}`)).failures).toEqual([])
 })
 
 test('several tasks are run with changes of their payloads', async () => {

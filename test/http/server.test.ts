@@ -1,3 +1,4 @@
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { createServer } from 'node:net'
 import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
@@ -394,9 +395,13 @@ describe('opening and closing', () => {
   test('close() answers waiting requests, and ends although connections are kept alive', async () => {
     const own = await ApiBed.open()
     await own.request('POST', '/v1/tasks', { id: 'h', name: 'hold' })
-    const waiting = own.request('GET', '/v1/tasks/h/result?wait=60s')
     // The request has to be under way.
-    await new Promise(resolve => setTimeout(resolve, 50))
+    const arrived = Promise.withResolvers<unknown>()
+    subscribe('http.server.request.start', arrived.resolve)
+    const waiting = own.request('GET', '/v1/tasks/h/result?wait=60s')
+    await arrived.promise
+    unsubscribe('http.server.request.start', arrived.resolve)
+    await own.request('GET', '/v1/status')
     const from = performance.now()
     const closed = own.node.close({ graceMs: 0 })
     const { status, body } = await waiting

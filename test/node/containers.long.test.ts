@@ -235,7 +235,9 @@ esac
       () => calls().filter(line => line.startsWith('docker rm --force ')).length > 0,
       'its end',
     )
-    expect(calls()[1]).toMatch(/^docker kill --signal=TERM carillon-/)
+    expect(calls().find(line => !line.startsWith('docker run '))).toMatch(
+      /^docker kill --signal=TERM carillon-/,
+    )
   })
 
   test('are refused with options that they do not have, and where they are not installed', async () => {

@@ -120,13 +120,16 @@ describe.concurrent.each([
 
   afterAll(() => bed?.stop())
 
-  /** Each sees all of them, in one mesh. */
-  async function areOne(nodes: readonly NodeProcess[]): Promise<string> {
+  /** Each sees all of them, in one mesh; and at most `standIns` more, in the places of dead ones. */
+  async function areOne(nodes: readonly NodeProcess[], standIns = 0): Promise<string> {
+    const seesAll = ({ said: { liveStores = [] } }: NodeProcess): boolean =>
+      liveStores.length <= nodes.length + standIns &&
+      nodes.every(({ said }) => liveStores.includes(said.store ?? ''))
     await eventually(
       () => {
         for (const { said } of nodes) if (said.error !== undefined) throw new Error(said.error.message)
         const meshes = new Set(nodes.map(({ said }) => said.mesh))
-        return meshes.size === 1 && nodes.every(({ said }) => said.live === nodes.length)
+        return meshes.size === 1 && nodes.every(seesAll)
       },
       `${nodes.length} nodes are one mesh`,
       120_000,
@@ -164,7 +167,10 @@ describe.concurrent.each([
         await new Promise(resolve => setTimeout(resolve, afterMs))
         const founder = nodes.find(({ child }) => String(child.pid) === bed.founder(store))
         founder?.kill()
-        await areOne(nodes.filter(node => node !== founder))
+        await areOne(
+          nodes.filter(node => node !== founder),
+          1,
+        )
         expect(meshesIn(store), `killed after ${afterMs} ms`).toBe(1)
         for (const node of nodes) node.kill()
       }
@@ -269,9 +275,21 @@ describe.concurrent.each([
       for (const task of tasks) ran.push(await task.result())
       expect(ran).toEqual(Array.from({ length: 60 }, (_, payload) => payload))
       others[0].kill()
-      const later = await node.schedule(
-        Array.from({ length: 20 }, (_, payload) => ({ name: 'work', payload })),
-      )
+      const wanted = Array.from({ length: 20 }, (_, payload) => ({
+        id: `later-${payload}`,
+        name: 'work',
+        payload,
+      }))
+      let later: Array<{ result(): Promise<unknown> }> = []
+      // On a busy machine the place of the dead one may be taken later than a call waits.
+      const isTaken = async (): Promise<boolean> => {
+        later = await node.schedule(wanted).catch(error => {
+          if (!['NOT_OWNER', 'NOT_DURABLE'].includes(error.code)) throw error
+          return []
+        })
+        return later.length > 0
+      }
+      await eventually(isTaken, 'the tasks are taken', 120_000)
       expect(await Promise.all(later.map(task => task.result()))).toHaveLength(20)
       await expect(createNode({ store, listen: '127.0.0.1:0' })).rejects.toMatchObject({ code: 'CONFLICT' })
     },

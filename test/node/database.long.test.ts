@@ -219,7 +219,8 @@ describe.concurrent.each(SERVERS)('calls that have to read from %s', (_, isInsta
   )
 })
 
-describe.concurrent.each(SERVERS)(
+// One after the other: tests beside them would block the proxy and the stopwatch.
+describe.each(SERVERS)(
   'a server of %s that says nothing, and ends no connection',
   (_, isInstalled, serverOf) => {
     test.runIf(isInstalled)(
@@ -250,7 +251,7 @@ describe.concurrent.each(SERVERS)(
   },
 )
 
-describe.concurrent.each(SERVERS)('connections to %s', (_, isInstalled, serverOf) => {
+describe.each(SERVERS)('connections to %s', (_, isInstalled, serverOf) => {
   test.runIf(isInstalled)(
     'that a router has forgotten are replaced before a caller has waited for 5 s',
     async ({ expect, onTestFinished }) => {

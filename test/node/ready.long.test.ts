@@ -20,15 +20,15 @@ afterEach(async () => {
 })
 
 test('it takes calls at once, answers them when the mesh is there, and is ready then', async () => {
-  const addresses = await Promise.all([freePort(), freePort(), freePort()]).then(ports =>
+  const addresses = await Promise.all([freePort(), freePort(), freePort(), freePort()]).then(ports =>
     ports.map(port => `127.0.0.1:${port}`),
   )
-  const [own, second, third] = addresses as [string, string, string]
+  const [own, second, third, fourth] = addresses as [string, string, string, string]
   const optionsOf = (listen: string, secret: string) => ({
     dataDir: join(all.directory, listen.slice(-5)),
     listen,
     join: addresses,
-    mesh: { secret, expect: 3 },
+    mesh: { secret, expect: 4 },
     network: 'local' as const,
   })
   const started = (listen: string, secret = SECRET): NodeProcess => {
@@ -50,16 +50,15 @@ test('it takes calls at once, answers them when the mesh is there, and is ready 
   }
   expect(await probe()).toBe(503)
   await eventually(async () => (await missing()).includes(`${second}: nobody listens there`), 'who refuses')
-  expect(await missing()).toContain('of 3 expected nodes 1 is here')
+  expect(await missing()).toContain('of 4 expected nodes 1 is here')
   const stranger = started(third, 'another secret than the others have')
   await eventually(async () => (await missing()).includes('secret'), 'whose secret is another')
   expect((await node.status()).mesh?.missing).toContain('secret')
   stranger.kill()
   started(second)
-  // That lasts only until the two have agreed: the text of ready() may be too old to show it.
-  const said = async (): Promise<string> => (await node.status()).mesh?.missing ?? ''
-  await eventually(async () => (await said()).includes('of 3 expected nodes 2 are here'), 'who is there')
-  // Two of three have agreed on it by now, or soon will: the third is needed for no more.
+  await eventually(async () => (await missing()).includes('of 4 expected nodes 2 are here'), 'who is there')
+  // Three of four agree on it: the last is needed for no more.
+  started(fourth)
   await node.ready()
   expect(await probe()).toBe(200)
   expect(await (await early).result()).toBe('done')

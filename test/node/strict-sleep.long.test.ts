@@ -49,7 +49,7 @@ function load(name: string, lastsMs: number): StrictTask[] {
       for (const guarantee of ['exactly-once', 'at-most-once'] as const)
         some.push({ id: `${name}-${kind}-${made.length + some.length}`, guarantee, at: Date.now() + at, ms })
     }
-    for (let i = 0; i < 6; i++) add('long', 0, 3000)
+    for (let i = 0; i < 12; i++) add('long', 0, 3000)
     for (let at = 500; at < lastsMs; at += 500) add('due', at, 5)
     node.schedule(some)
     made.push(...some)
@@ -67,10 +67,13 @@ async function stoppedUntilReplaced(
   name: string,
   wakes: (ms: number) => void,
 ): Promise<void> {
+  // No long one ends before the node stands still, however late the last begins.
+  writeFileSync(`${story}.hold`, '')
   const made = load(name, 12_000)
-  await eventually(() => startedOf(made, 'long') === 36, 'all long ones have begun', 60_000)
+  await eventually(() => startedOf(made, 'long') === 72, 'all long ones have begun', 60_000)
   const from = performance.now()
   node.child.kill('SIGSTOP')
+  rmSync(`${story}.hold`)
   try {
     await eventually(() => sees(({ live }) => live === 2, node), 'it is held for dead')
     const again = (): boolean => made.some(({ id }) => told().split(`ends ${id} `).length > 1 && isAgain(id))

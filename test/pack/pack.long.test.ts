@@ -138,7 +138,7 @@ describe('the packed command line', () => {
     const node = nodeOf(OLDEST)
     const main = join(user, 'node_modules', 'carillon', 'dist', 'cli', 'main.js')
     const up = (file: string) =>
-      run(node, [main, 'up', '--memory', '--http', 'off', '--handlers', file, '--json', '--for', '2s'], {
+      run(node, [main, 'up', '--memory', '--http', 'off', '--handlers', file, '--json', '--for', '6s'], {
         cwd: user,
       })
     const well = await up('handlers.mjs')

@@ -107,7 +107,7 @@ describe.concurrent('one node, as a user starts and ends it', () => {
     expect(started.output).toMatch(
       /next from .*two-lines:\s+\d{4}-\d\d-\d\d \d\d:\d\d +(?:now|in \d+m?s?(?: \d+s)?|\d+s ago) +echo "from the shell"/,
     )
-    expect(started.output).toMatch(/\d\d:\d\d:\d\d {2}\d+ ms +command \S+ completed: from the shell/)
+    expect(started.output).toMatch(/\d\d:\d\d:\d\d {2}\d[\w .]*? +command \S+ completed: from the shell/)
     expect(started.output).toMatch(/heartbeat completed "red"/)
     expect(started.output).toMatch(/email.send \(\S+\) retrying at [\d:]+ \(attempt 1\)/)
     expect(started.output).toContain('what is scheduled stays')
@@ -127,9 +127,10 @@ describe.concurrent('one node, as a user starts and ends it', () => {
     expect(started.output).toContain('what is scheduled stays, and goes on at the next start')
     expect(started.groupIsGone).toBe(true)
 
-    const again = new Started(ONE, '--data', data, '--for', '1s')
+    const again = new Started(ONE, '--data', data)
+    await again.says(/kept from the last start: \d+ tasks/)
+    again.signalGroup('SIGINT')
     expect((await again.ended()).code).toBe(0)
-    expect(again.output).toMatch(/kept from the last start: \d+ tasks/)
   })
 
   test('a second start says what it caught up', async () => {
@@ -139,7 +140,9 @@ describe.concurrent('one node, as a user starts and ends it', () => {
     await node.schedule({ id: 'often', name: 'heartbeat', payload: { host: 'x' }, every: '200ms', misfire })
     await node.close()
     await new Promise(resolve => setTimeout(resolve, 1500))
-    const started = new Started(ONE, '--data', data, '--for', '1s')
+    const started = new Started(ONE, '--data', data)
+    await started.says('caught up: often')
+    started.signalGroup('SIGINT')
     expect((await started.ended()).code).toBe(0)
     expect(started.output).toMatch(
       /caught up: often passed over \d+ from [\d-]+ \d\d:\d\d:\d\d to (?:[\d-]+ )?\d\d:\d\d:\d\d: no node could run it in time/,

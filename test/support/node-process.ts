@@ -15,6 +15,7 @@ export interface Report {
   readonly mesh?: string | undefined
   /** Stores that it holds for live. */
   readonly live?: number | undefined
+  readonly liveStores?: readonly string[] | undefined
   readonly refused?: readonly string[]
   /** Tasks that have not ended. */
   readonly open?: number

@@ -23,8 +23,9 @@ try {
   setInterval(async () => {
     const { mesh, store } = await node.status()
     const { slot, address, http } = node
-    const live = mesh?.stores.filter(({ state }) => state === 'live').length
-    tell({ slot, address, store, url: http?.url, mesh: mesh?.id ?? undefined, live, refused })
+    const liveStores = mesh?.stores.filter(({ state }) => state === 'live').map(each => each.store)
+    const live = liveStores?.length
+    tell({ slot, address, store, url: http?.url, mesh: mesh?.id ?? undefined, live, liveStores, refused })
   }, 200)
 } catch (error) {
   fail(error)

@@ -3,7 +3,7 @@
  * schedules what it is sent, and tells five times a second how it is (node-process.ts).
  */
 
-import { openSync, writeSync } from 'node:fs'
+import { existsSync, openSync, writeSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createNode, isCarillonError, type Run } from '../../src/index.ts'
 import type { StrictTask } from './strict-story.ts'
@@ -20,6 +20,7 @@ const node = await createNode({
     work: async (run: Run<{ ms: number }>) => {
       note('starts', run.taskId, run.fence)
       await sleep(run.payload.ms)
+      while (run.taskId.includes('-long-') && existsSync(`${story}.hold`)) await sleep(20)
       note('ends', run.taskId, run.fence)
       return run.fence
     },

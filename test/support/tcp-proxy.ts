@@ -83,7 +83,11 @@ export class TcpProxy {
     return pass
   }
 
-  /** The same, from the first piece on that has this text. */
+  get isHolding(): boolean {
+    return this.#held !== undefined
+  }
+
+  /** As `hold`, from the first piece on that has this text. */
   holdFrom(text: string): () => void {
     const held: Array<() => void> = []
     this.#heldFrom = { text, held }

@@ -118,7 +118,7 @@ describe('virtual time', () => {
     await mesh.advance('1h')
     await ends[0]
     const third = mesh.node.schedule({ id: 'third', name: 'mail', after: '1h' }).then(task => task.result())
-    await realSleep(1100)
+    await expect.poll(() => told.mock.calls.length).toBeGreaterThan(0)
     expect(told.mock.calls).toEqual([
       [
         expect.stringMatching(/^the result of third \(mail\) waits.*mesh\.advance/),

@@ -89,10 +89,10 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     const { pid } = spawnSync('true')
     hold(url, { ...thisProcess(), pid }, '1 hour')
     await (await opened(url)).close()
-    hold(url, { ...thisProcess(), pid, machine: 'another' }, '1 s')
     const from = performance.now()
+    hold(url, { ...thisProcess(), pid, machine: 'another' }, '1 s')
     await (await opened(url)).close()
-    expect(performance.now() - from).toBeGreaterThan(500)
+    expect(performance.now() - from).toBeGreaterThan(990)
   })
 
   test('makes a write again whose answer was lost, and no older one comes late', async () => {

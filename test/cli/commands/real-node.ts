@@ -3,23 +3,17 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, onTestFinished } from 'vitest'
+import { onTestFinished } from 'vitest'
 import type { Handlers, Node } from '../../../src/api/types.ts'
 import { SYSTEM_NODES } from '../../../src/cli/machine.ts'
 import { createNode } from '../../../src/index.ts'
 import { carillon, type Ran } from '../fake-node.ts'
 
-const open: Node<Handlers>[] = []
-
-afterEach(async () => {
-  for (const node of open.splice(0)) await node.close({ graceMs: 0 })
-})
-
 export async function realNode(
   handlers: Handlers,
 ): Promise<{ node: Node<Handlers>; cli: (...argv: string[]) => Promise<Ran> }> {
   const node = await createNode<Handlers>({ http: '127.0.0.1:0', handlers, log: false })
-  open.push(node)
+  onTestFinished(() => node.close({ graceMs: 0 }))
   const env = { CARILLON_URL: node.http?.url ?? '', CARILLON_TOKEN: node.http?.token ?? '' }
   const sleep = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, Math.min(ms, 10)))
   return { node, cli: (...argv) => carillon(argv, { env, nodes: SYSTEM_NODES, now: Date.now, sleep }) }

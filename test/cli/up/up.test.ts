@@ -4,6 +4,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'no
 import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { createInterface } from 'node:readline'
 import { text } from 'node:stream/consumers'
 import { expect, onTestFinished, test } from 'vitest'
 import { createNode } from '../../../src/api/create-node.ts'
@@ -42,10 +43,15 @@ test('what was due before a start is told, and counted as kept, though it ends b
   const node = await createNode({ dataDir: data, log: false })
   for (const id of ['a', 'b', 'c']) await node.schedule({ id, command: 'exit 0' })
   await node.close()
-  const flags = ['--data', data, '--http', '127.0.0.1:0', '--commands', '--json', '--for', '1s']
-  const { stdout } = spawn(process.execPath, [MAIN, 'up', ...flags], { stdio: ['ignore', 'pipe', 'inherit'] })
-  const told = (await text(stdout)).trimEnd().split('\n')
-  const events = told.map(line => JSON.parse(line) as { type: string; kept?: number; run?: { task: string } })
+  const flags = ['--data', data, '--http', '127.0.0.1:0', '--commands', '--json', '--for', '60s']
+  const child = spawn(process.execPath, [MAIN, 'up', ...flags], { stdio: ['ignore', 'pipe', 'inherit'] })
+  const events: { type: string; kept?: number; run?: { task: string } }[] = []
+  for await (const line of createInterface(child.stdout)) {
+    events.push(JSON.parse(line))
+    // Its start, and three runs.
+    const told = events.filter(({ type }) => type === 'started' || type === 'run')
+    if (told.length === 4 && !child.killed) child.kill('SIGTERM')
+  }
   expect(events.find(({ type }) => type === 'started')?.kept).toBe(3)
   expect(events.flatMap(({ type, run }) => (type === 'run' ? [run?.task] : [])).sort()).toEqual([
     'a',

@@ -8,6 +8,7 @@ import {
 } from '../../../src/task/crontab/parse.ts'
 import type { CrontabForm } from '../../../src/task/crontab/user-column.ts'
 import { occurrences, recurrenceOf } from '../../../src/task/schedule/recurrence.ts'
+import { cpuMsOf } from '../../support/cpu-time.ts'
 import { runs } from '../../support/tasks.ts'
 
 const user = (...lines: string[]): Crontab => parseCrontab(lines.join('\n'), { form: 'user' })
@@ -396,8 +397,7 @@ describe('any text at all', () => {
     ['quotes', `"${'a'.repeat(60_000)}`],
     ['zeros', `${'0'.repeat(60_000)} * * * * ls`],
   ])('a long line of %s takes no long time', (_, line) => {
-    const from = performance.now()
-    for (const form of ['user', 'system', 'auto'] as const) parseCrontab(`${line}\n${line}`, { form })
-    expect(performance.now() - from).toBeLessThan(1000)
+    const forms = ['user', 'system', 'auto'] as const
+    expect(cpuMsOf(() => forms.map(form => parseCrontab(`${line}\n${line}`, { form })))).toBeLessThan(1000)
   })
 })

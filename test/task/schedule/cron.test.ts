@@ -2,6 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { CarillonError, isCarillonError } from '../../../src/errors.ts'
 import { parseCron, withShortNames } from '../../../src/task/schedule/cron.ts'
+import { cpuMsOf } from '../../support/cpu-time.ts'
 import { nextByStepping } from '../minute-stepper.ts'
 
 /** Monday. */
@@ -267,10 +268,7 @@ test('refuses what is no text, and a text that is too long', () => {
 })
 
 test('refuses a pattern that never fires at once', () => {
-  const before = performance.now()
-  refusal('0 0 31 2 *')
-  refusal('* * 30 2 */1')
-  expect(performance.now() - before).toBeLessThan(250)
+  expect(cpuMsOf(() => [refusal('0 0 31 2 *'), refusal('* * 30 2 */1')])).toBeLessThan(250)
 })
 
 test('reads or refuses any text, and quickly', () => {

@@ -9,6 +9,7 @@ import {
 } from '../../../src/task/schedule/recurrence.ts'
 import type { CronSchedule, EverySchedule } from '../../../src/task/schedule/schedule.ts'
 import { checkZone, instantOfLocal, localFields } from '../../../src/task/schedule/zone.ts'
+import { cpuMsOf } from '../../support/cpu-time.ts'
 
 const auto = { gap: 'auto', overlap: 'auto' } as const
 
@@ -279,11 +280,8 @@ test('is strictly after the instant asked from, and in order, from anywhere', ()
 })
 
 test('a pattern whose every time is skipped has no occurrence, and the search for it ends', () => {
-  const before = performance.now()
-  expect(
-    list({ cron: '30 2 * 3 0L', tz: 'Europe/Berlin', dst: { gap: 'skip' } }, '2024-01-01T00:00Z', 1),
-  ).toEqual([])
-  expect(performance.now() - before).toBeLessThan(1000)
+  const never = { cron: '30 2 * 3 0L', tz: 'Europe/Berlin', dst: { gap: 'skip' } } as const
+  expect(cpuMsOf(() => expect(list(never, '2024-01-01T00:00Z', 1)).toEqual([]))).toBeLessThan(1000)
 })
 
 test('start, end and max bound a cron schedule', () => {
