@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { createNode } from '../../src/index.ts'
+import { eventually } from '../support/loopback-nodes.ts'
 
 /** The main job as its user starts and ends it. Everything here is real, so the tests run side by side. */
 
@@ -60,7 +61,10 @@ class Started {
   }
 
   async says(text: string | RegExp): Promise<void> {
-    await expect.poll(() => this.output, { interval: 20 }).toMatch(text)
+    // Concurrent tests can't share vitest's own poll.
+    const isSaid = (): boolean =>
+      typeof text === 'string' ? this.output.includes(text) : text.test(this.output)
+    await eventually(isSaid, `it says ${text}`).catch(() => expect(this.output).toMatch(text))
   }
 
   /** What Ctrl-C in a terminal does. */
