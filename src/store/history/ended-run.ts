@@ -56,8 +56,14 @@ function keptBytes(definition: Definition): Uint8Array {
   return isWhole ? source.subarray(start, end) : withoutPayload(definition)
 }
 
-/** `hasPayload`: with the payload of the task, unless that is large. */
-export function encodeEnded(out: ByteWriter, ended: EndedRun, hasPayload = true): Uint8Array {
+/** With the payload of the task, unless that is large. */
+export function encodeEnded(out: ByteWriter, ended: EndedRun): Uint8Array {
+  writeEnded(out, ended, true)
+  return out.take()
+}
+
+/** In place of all that `out` has. */
+export function writeEnded(out: ByteWriter, ended: EndedRun, hasPayload: boolean): void {
   const { task } = ended
   out.reset()
   out.u8(FORMAT)
@@ -77,8 +83,7 @@ export function encodeEnded(out: ByteWriter, ended: EndedRun, hasPayload = true)
     for (const instant of task.earlier) out.f64(instant)
     out.lenBytes(hasPayload ? keptBytes(task.definition) : withoutPayload(task.definition))
   }
-  out.patchU32(1, crc32(out.view().subarray(5)))
-  return out.take()
+  out.patchU32(1, crc32(out.view(5)))
 }
 
 /** Throws CorruptBytes. */

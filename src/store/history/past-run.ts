@@ -21,7 +21,7 @@ import { ByteReader, ByteWriter, CorruptBytes, getF64, putF64 } from '../../lib/
 import { Run } from '../../task/record.ts'
 import type { RunState } from '../../task/states.ts'
 import { START_PREFIX_BYTES } from '../../task/versions.ts'
-import { decodeEnded, type EndedRun, encodeEnded } from './ended-run.ts'
+import { decodeEnded, type EndedRun, writeEnded } from './ended-run.ts'
 
 const H = 0x68
 const R = 0x72
@@ -77,15 +77,15 @@ export function isFailureClass(kind: number): boolean {
 }
 
 export function encodePast({ ended, start }: Pick<PastRun, 'ended' | 'start'>): Uint8Array {
-  const inner = encodeEnded(scratch, ended, false)
-  const out = new ByteWriter(inner.length + 16)
-  out.u8(FORMAT)
-  out.bytes(start)
-  out.lenBytes(inner)
-  return out.take()
+  writeEnded(inner, ended, false)
+  outer.reset()
+  outer.u8(FORMAT)
+  outer.bytes(start)
+  outer.lenBytes(inner.view())
+  return outer.take()
 }
 
-const scratch = new ByteWriter(1024)
+const [inner, outer] = [new ByteWriter(), new ByteWriter()]
 
 /** Throws CorruptBytes. */
 export function decodePast(bytes: Uint8Array, range: number): Pick<PastRun, 'ended' | 'start'> {
@@ -202,10 +202,20 @@ export function placeOfTaskKey(key: Uint8Array): PastPlace {
 }
 
 export function notesKey(place: Omit<PastPlace, 'endedAt'>, start: Uint8Array): Uint8Array {
-  const { gte } = notesOf(place)
-  const key = new Uint8Array(gte.length + START_PREFIX_BYTES)
-  key.set(gte)
-  key.set(start.subarray(0, START_PREFIX_BYTES), gte.length)
+  const key = notesHead(place, START_PREFIX_BYTES)
+  for (let i = 0; i < START_PREFIX_BYTES; i++) key[key.length - START_PREFIX_BYTES + i] = start[i] as number
+  return key
+}
+
+/** What the keys of all notes of one run begin with, and room for so many bytes more. */
+function notesHead({ range, instant, id }: Omit<PastPlace, 'endedAt'>, more: number): Uint8Array {
+  const key = new Uint8Array(13 + id.length + more)
+  key[0] = H
+  key[1] = N
+  putF64(key, 2, instant)
+  key[10] = range >> 8
+  key[11] = range & 255
+  putAscii(key, 12, id)
   return key
 }
 
@@ -214,16 +224,8 @@ export function isNotesKey(key: Uint8Array): boolean {
 }
 
 /** All notes of one run. */
-export function notesOf({ range, instant, id }: Omit<PastPlace, 'endedAt'>): {
-  gte: Uint8Array
-  lt: Uint8Array
-} {
-  const gte = new Uint8Array(13 + id.length)
-  gte.set([H, N])
-  putF64(gte, 2, instant)
-  gte[10] = range >> 8
-  gte[11] = range & 255
-  putAscii(gte, 12, id)
+export function notesOf(place: Omit<PastPlace, 'endedAt'>): { gte: Uint8Array; lt: Uint8Array } {
+  const gte = notesHead(place, 0)
   const lt = gte.slice()
   lt[lt.length - 1] = 1
   return { gte, lt }

@@ -171,9 +171,8 @@ export class PastRuns {
 
   #keep(kind: number, ended: EndedRun): void {
     const run = pastCopy(ended.run)
-    const start = this.startNodes.of(run.actor)
-    const place = placeKey(placeOfPast({ ...ended, run }))
-    const value = encodePast({ ended: { ...ended, run }, start })
+    const place = placeKey(placeOfPast(ended))
+    const value = encodePast({ ended: { ...ended, run }, start: this.startNodes.of(run.actor) })
     this.#fresh.push({ kind, place, value, runsMax: ended.task?.definition.policy.keep?.runs })
     this.version++
   }
