@@ -83,7 +83,7 @@ export class VersionVector {
     for (let i = 0; i < other.actors.length; i++) {
       if (this.of(other.actors[i] as number) < (other.ns[i] as number)) return false
     }
-    return this.holes.every(({ actor, n }) => !other.covers(actor, n))
+    return this.holes.length === 0 || this.holes.every(({ actor, n }) => !other.covers(actor, n))
   }
 
   equals(other: VersionVector): boolean {

@@ -455,11 +455,13 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     if (records === undefined) return
     const isKnownToAll = (record: TaskRecord<R>): boolean =>
       isCovered(record, vector) && !this.#hasDeferredOf(range, record.id)
+    let lifeMax = NONE
     for (const record of records.ended.values()) {
       if (!isKnownToAll(record)) continue
       this.#drop(record)
-      host.dropped?.(range, record.life)
+      lifeMax = Math.max(lifeMax, record.life)
     }
+    if (lifeMax > NONE) host.dropped?.(range, lifeMax)
     for (const record of records.toPrune) {
       if (!isKnownToAll(record)) continue
       record.prune()

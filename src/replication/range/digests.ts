@@ -40,6 +40,8 @@ export class DigestExchange {
   }
 
   isInSync(store: string): boolean {
+    // No peer has heard of a state beyond the one that was numbered last: so a busy range is hashed for digests only.
+    if (this.#vector?.contains(this.#replica.synced) === false) return false
     const peer = this.#replica.peers.get(store)
     return peer !== undefined && peer.receivedState === this.stateNumber() && peer.vectorHash === this.#hash()
   }
@@ -52,6 +54,8 @@ export class DigestExchange {
   sendDigest(to: string): void {
     const peer = this.#replica.peer(to)
     const [ready, active] = [this.#replica.isReady, this.#replica.isOpen]
+    // The peer is about to hear of this state.
+    this.stateNumber()
     const wantsAnswer = !this.isInSync(to)
     peer.digestAt = this.#parts.host.clock.monotonic()
     this.#parts.host.transport.send(to, {

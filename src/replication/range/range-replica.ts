@@ -411,15 +411,14 @@ export class RangeReplica implements Replica {
   get #nextAt(): number {
     const acts = this.role === 'owner' || this.role === 'replica'
     if (!acts || this.#orphans.isBusy || this.handover.isSealed) return Number.NEGATIVE_INFINITY
-    const parts = [
-      this.activation,
-      this.outgoing,
-      this.digestExchange,
-      this.activeCopies,
-      this.#stability,
-      this.log,
-    ]
-    return Math.min(...parts.map(({ nextAt }) => nextAt))
+    return Math.min(
+      this.activation.nextAt,
+      this.outgoing.nextAt,
+      this.digestExchange.nextAt,
+      this.activeCopies.nextAt,
+      this.#stability.nextAt,
+      this.log.nextAt,
+    )
   }
 
   // --- the end of a turn, and of a sync
