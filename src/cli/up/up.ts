@@ -258,6 +258,7 @@ async function scheduleAtStart(node: Node, path: string, tasks: readonly object[
   try {
     await node.schedule(tasks as never)
   } catch (error) {
+    if (isCarillonError(error, 'CLOSED')) throw error
     // Some of a list may be there: without ids those would come twice.
     if (mayPass(error) && tasks.every(task => 'id' in task || 'key' in task)) throw error
     const { message } = faultOf(error)
