@@ -54,6 +54,8 @@ const VIEWS: readonly {
 
 /** In place of a token, where the app has let its user in. */
 const BY_APP = ''
+/** A tab that is busy has so long to give its token, while the form is shown, ms. */
+const LATE_TAB_MS = 5000
 
 function Page({ first }: { first: string | undefined }): JSX.Element {
   const [token, setToken] = useState(first)
@@ -66,6 +68,14 @@ function Page({ first }: { first: string | undefined }): JSX.Element {
     void mesh?.watch()
     return () => mesh?.stop()
   }, [mesh])
+  useEffect(() => {
+    if (first !== undefined || SIGN_IN === 'app') return
+    void tokenOfOthers(LATE_TAB_MS).then(late => {
+      if (late === undefined || tokenOfTab() !== undefined) return
+      keepToken(late)
+      setToken(late)
+    })
+  }, [first])
   if (mesh === undefined && SIGN_IN === 'app') return <SignInElsewhere />
   if (mesh === undefined) {
     const signedIn = (given: string): void => {
