@@ -79,6 +79,9 @@ async function restartAll(
   guarantees: readonly string[],
 ): Promise<string[]> {
   const ids: string[] = []
+  // An end that meets a kill may be lost, and its run begins again without an abort.
+  const hold = join(dir, 'happened.hold')
+  writeFileSync(hold, '')
   for (const n of nodes.keys()) {
     const tasks = Array.from({ length: 24 }, (_, i) => ({
       id: `${n}-${i}`,
@@ -91,6 +94,7 @@ async function restartAll(
     await expect.poll(() => new Set(happened('began')).size).toBe(ids.length)
     await replace(n, signal)
   }
+  rmSync(hold)
   const states = async (): Promise<string[]> =>
     Promise.all(ids.map(async id => `${(await client.runs(id))[0]?.state}`))
   await expect.poll(states, { interval: 1000, timeout: 120_000 }).toEqual(ids.map(() => 'completed'))

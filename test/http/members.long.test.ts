@@ -48,6 +48,9 @@ describe('the page of a node', () => {
     const { url, token } = first.http!
     const other = second.http!
     await eventually(async () => (await membersOf(url, token)).length === 2, 'both are known')
+    await eventually(async () => (await membersOf(other.url, other.token)).length === 2, 'also to the second')
+    for (const node of [first, second])
+      await eventually(async () => (await node.status()).mesh?.ranges.belowReplicas === 0, 'both have all')
     const members = await membersOf(url, token)
     expect(members.map(({ urls, self, state }) => [urls, self, state])).toEqual(
       expect.arrayContaining([

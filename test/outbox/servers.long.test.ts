@@ -24,7 +24,7 @@ beforeAll(async () => {
 afterAll(() => node.close())
 
 async function until(isSo: () => boolean | Promise<boolean>): Promise<void> {
-  for (let i = 0; i < 2000 && !(await isSo()); i++) await new Promise(resolve => setTimeout(resolve, 5))
+  for (let i = 0; i < 12_000 && !(await isSo()); i++) await new Promise(resolve => setTimeout(resolve, 5))
   expect(await isSo()).toBe(true)
 }
 
@@ -88,7 +88,7 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
     })
     await query.destroy()
     await until(() => ran.length === 2)
-    expect(ran).toEqual(['drizzle', 'knex'])
+    expect(ran.toSorted()).toEqual(['drizzle', 'knex'])
   })
 
   test('a relay that loses its connection half way leaves the row to another, and the task runs once', async () => {

@@ -10,6 +10,7 @@ import { join } from 'node:path'
 import { buildPage } from '../../scripts/page.ts'
 import { createNode, type Handlers, type Node, type Run } from '../../src/index.ts'
 import { Chromium, chromiumPath } from '../support/chromium.ts'
+import { eventually } from '../support/loopback-nodes.ts'
 import { click, fair, holds, looksTaken, signIn, write } from '../support/page-looks.ts'
 
 const TOKEN = 'a-token-that-only-this-test-knows'
@@ -183,7 +184,9 @@ async function driving(page: Chromium, node: Node<Handlers>): Promise<void> {
   await write(page, 'dialog textarea', '{"to": "carl"}')
   await click(page, 'dialog', 'Run it')
   await holds(page, `text('.errors').includes('mail: 2 runs of 2 tasks')`)
-  assert.equal((await node.runs(String(chosen), { limit: 1 }))[0]?.state, 'completed')
+  const stateOf = async (): Promise<string | undefined> =>
+    (await node.runs(String(chosen), { limit: 1 }))[0]?.state
+  await eventually(async () => (await stateOf()) === 'completed', 'the edited run completes')
 
   // The others together: each keeps the rest of its payload.
   await click(page, '.errors', 'Edit and run')

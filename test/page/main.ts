@@ -58,6 +58,7 @@ async function failingRun(page: Chromium): Promise<void> {
   const atViolation = await spanOf(page)
   await page.press('0')
   await holds(page, `document.querySelectorAll('.event').length > 2`)
+  await page.until(`${span} > ${atViolation} * 2`)
   const whole = await spanOf(page)
   assert.ok(whole > atViolation * 2, `${whole} ms are more than ${atViolation} ms`)
   await page.mouse('mouseWheel', 500, 400, { deltaX: 0, deltaY: -600 })

@@ -110,6 +110,7 @@ async function mesh(page: Chromium): Promise<void> {
 
   // What failed, in two clicks.
   await page.evaluate(`document.querySelector('nav a[href="#/runs"]').click()`)
+  await page.until(`document.querySelector('nav a[href="#/runs?when=hour"]') !== null`)
   await page.evaluate(`document.querySelector('nav a[href="#/runs?when=hour"]').click()`)
   await holds(page, `text('h1').includes('1 failed') && text('.errors').includes('no such user')`)
   await write(page, 'input[type="search"]', 'INVOICE')

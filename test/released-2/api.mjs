@@ -484,7 +484,7 @@ group('watch: what happens, as it happens', async () => {
   await node.schedule({ id: 'seen:waits', name: 'order', payload: { items: [] } })
   await runOf('seen:waits', waiting)
   await node.send('seen:waits', 'early')
-  await runOf('seen:waits', run => run.steps?.at(-1).name === 'sleep')
+  await runOf('seen:waits', run => run.steps?.some(({ name }) => name === 'sleep'))
   await node.schedule({ id: 'seen:nobody', name: 'nobody-sees' })
   await until(
     () => seen.some(({ name, type }) => type === 'no-worker' && name === 'nobody-sees'),
@@ -523,6 +523,8 @@ group('watch: what happens, as it happens', async () => {
   )
   const steps = []
   for await (const event of some) {
+    // Another group has a run of this handler, too.
+    if (event.task !== 'seen:steps') continue
     steps.push(`${event.type} ${event.state}`)
     if (event.type === 'run') break
   }
@@ -621,7 +623,8 @@ group('limits: concurrency and rate', async () => {
     running--
     return run.tenant
   }
-  node.handle('limited', counted)
+  const looked = Promise.withResolvers()
+  node.handle('limited', run => counted(run).finally(() => looked.promise))
   const limitOf = async name => (await node.status()).limits.filter(each => each.name === name)
   await until(async () => (await limitOf('limited')).length > 0, 'it is known')
   const tasks = await node.schedule([400, 50, 50, 50].map(payload => ({ name: 'limited', payload })))
@@ -637,6 +640,7 @@ group('limits: concurrency and rate', async () => {
     held.some(({ reasons }) => reasons.some(({ code }) => code === 'limit')),
     'the limit is the reason',
   )
+  looked.resolve()
   await Promise.all(tasks.map(task => task.result()))
   same(most, 1, 'most at a time')
 

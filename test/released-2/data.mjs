@@ -116,6 +116,7 @@ async function openedBy(kind, end, when, postgres) {
     const child = spawn(process.execPath, [...clock, import.meta.filename, root, into], {
       env: {
         ...process.env,
+        LANE: ['one', 'redis'].includes(kind) ? 1 : 2,
         ...{ KIND: kind, END: end, FOLDER: folder, STORE: store, WHEN: when },
         ...{ CLOCK: now + 300_000, CLOCK_SET_AT: Date.now() },
       },

@@ -257,7 +257,7 @@ group('three nodes of the released version', async () => {
   began = Date.now()
   await ask('schedule', { id: 'in-2050', name: 'work', payload: { kept: 'ü' }, at: Date.UTC(2050, 0, 1) })
   // Not so soon that it runs before it is paused.
-  await ask('schedule', { id: 'held', name: 'work', every: '10s' })
+  await ask('schedule', { id: 'held', name: 'work', every: '10s', start: Date.now() + 10_000 })
   await ask('pause', 'held')
   work = Promise.all(Array.from({ length: USERS }, (_, i) => user(i)))
   work.catch(() => undefined)

@@ -59,6 +59,8 @@ export async function crash({ kills, seed, store = 'level', servers = 1 }: Crash
   const start = async (mode: 'load' | 'drain'): Promise<Holder> => {
     const way = (await database?.way()) ?? { url: join(dir, 'data'), proxy: undefined }
     const name = `${seed}-${processes.length}`
+    // A kill may have cut the last line.
+    appendFileSync(story, ' TORN\n')
     const began = performance.now()
     const child = spawn(process.execPath, [CHILD, way.url, story, name, mode], {
       stdio: ['pipe', 'pipe', 'inherit'],
@@ -186,6 +188,7 @@ export function judge(text: string): Found {
   let corrupt = 0
   let setAside = 0
   for (const line of text.split('\n')) {
+    if (line.endsWith(' TORN')) continue
     const [what, kind, id, by = '', at, runner] = line.split(' ') as [string, string, string, ...string[]]
     // A task that is due at once may start where it was given, before it is written.
     if (runner !== by && Number(at) > (cutOffAt.get(by) ?? Number.POSITIVE_INFINITY))

@@ -132,6 +132,7 @@ class Scene {
   /** Calls may be refused while the server is away. */
   async outage(what: string, act: () => Promise<void>): Promise<void> {
     const { app } = this
+    const began = Date.now()
     await act()
     const from = Date.now()
     const isServed = (): boolean => {
@@ -145,7 +146,7 @@ class Scene {
     this.options.say?.(`${what}: all take calls ${Date.now() - from} ms after the server is back`)
     this.check(isServed(), `${what}: not all take calls again`)
     // Runs that were under way between two instances are lost with the messages.
-    await this.nothingLost(what, ({ at }) => at > from - 10_000)
+    await this.nothingLost(what, ({ at }) => at > began - 4000)
     await this.calm(`${what}, later`, () => sleep(LEASE_MS + 1000))
     this.check(app.living.length === 3, `${what}: an instance has ended: ${app.lines.join('\n')}`)
   }
@@ -224,7 +225,14 @@ const SCENARIOS = {
       await sleep(1000)
       link.isClosed = true
       link.cut()
+      const cutAt = Date.now()
+      const hasWritten = ({ name }: { name: string }): boolean =>
+        app.notes.some(
+          ({ kind, by, isNamed, at, ms = 0 }) =>
+            kind === 'taken' && by === name && !isNamed && at - ms > cutAt,
+        )
       await sleep(1000)
+      while (!app.living.every(hasWritten) && Date.now() - cutAt < 60_000) await sleep(100)
       await server.crash()
       standby.promote()
       app.moveTo(standby.port)

@@ -94,7 +94,13 @@ async function one(name: string, seed: number, scratch: string): Promise<string[
     const acknowledged = [...whole.acknowledged, ...after.acknowledged]
     const attempts = await drained(machines, acknowledged, healedAt)
     const [view] = await viewsOf(machines)
-    const listings = await machines.listings()
+    let listings = await machines.listings()
+    // The last ends are still on their way: they have as long as changes after the heal.
+    const until = Date.now() + EQUAL_MS
+    while (view !== undefined && unequal(listings, view).length > 0 && Date.now() < until) {
+      await sleep(500)
+      listings = await machines.listings()
+    }
     failures.push(...(view === undefined ? ['node 0 does not answer'] : unequal(listings, view)))
     failures.push(...unarmed(acknowledged, listings, REPLICAS))
     failures.push(...judge(acknowledged, attempts, troubles))

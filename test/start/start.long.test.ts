@@ -133,7 +133,7 @@ describe.concurrent('one node, as a user starts and ends it', () => {
 
     const again = new Started(ONE, '--data', data)
     await again.says(/kept from the last start: \d+ tasks/)
-    again.signalGroup('SIGINT')
+    again.signalNpm('SIGTERM')
     expect((await again.ended()).code).toBe(0)
   })
 
@@ -146,7 +146,7 @@ describe.concurrent('one node, as a user starts and ends it', () => {
     await new Promise(resolve => setTimeout(resolve, 1500))
     const started = new Started(ONE, '--data', data)
     await started.says('caught up: often')
-    started.signalGroup('SIGINT')
+    started.signalNpm('SIGTERM')
     expect((await started.ended()).code).toBe(0)
     expect(started.output).toMatch(
       /caught up: often passed over \d+ from [\d-]+ \d\d:\d\d:\d\d to (?:[\d-]+ )?\d\d:\d\d:\d\d: no node could run it in time/,

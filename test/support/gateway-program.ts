@@ -1,6 +1,6 @@
 /** A node without handlers, or a client with a slow one, of the package at `from`. The client writes what its handler does to `file`. */
 
-import { appendFileSync } from 'node:fs'
+import { appendFileSync, existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type * as Carillon from '../../src/index.ts'
 
@@ -11,6 +11,7 @@ const work = async ({ taskId, payload, signal }: Carillon.Run<number>): Promise<
   appendFileSync(file, `began ${taskId}\n`)
   signal.addEventListener('abort', () => appendFileSync(file, `aborted ${taskId}\n`))
   await sleep(payload, undefined, { signal })
+  while (existsSync(`${file}.hold`)) await sleep(20, undefined, { signal })
   return taskId
 }
 

@@ -20,7 +20,7 @@ beforeEach(() => {
 })
 
 afterEach(() => {
-  execFileSync('umount', [mountPoint])
+  execFileSync('umount', ['--lazy', mountPoint])
   rmSync(mountPoint, { recursive: true })
 })
 
