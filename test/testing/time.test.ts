@@ -9,7 +9,7 @@ const HOUR = 3_600_000
 const DAY = 24 * HOUR
 const BEGAN = Date.UTC(2026, 0, 1)
 
-// Before the mesh is closed: the last that was registered goes first.
+// Before the mesh is closed.
 afterEach(() => {
   vi.useRealTimers()
 })

@@ -177,10 +177,11 @@ export class PastRuns {
     this.version++
   }
 
-  #keepFresh(isYoung: (run: FreshRun) => boolean): void {
-    if (this.#fresh.every(isYoung)) return
+  #keepFresh(isYoung: (run: FreshRun) => boolean): readonly FreshRun[] {
+    if (this.#fresh.every(isYoung)) return this.#fresh
     this.#fresh = this.#fresh.filter(isYoung)
     this.version++
+    return this.#fresh
   }
 
   /** Deletes what is old, or too much. To be called each second. */

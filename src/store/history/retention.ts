@@ -58,8 +58,8 @@ interface RetentionParts {
   readonly counts: RunCounts
   readonly owners: PastOwners
   readonly successes: LastSuccesses
-  /** Keeps of the runs that are not written yet only these. */
-  readonly keepFresh: (isYoung: (run: FreshRun) => boolean) => void
+  /** Keeps of the runs that are not written yet only these, and returns them. */
+  readonly keepFresh: (isYoung: (run: FreshRun) => boolean) => readonly FreshRun[]
   /** The operation that writes the sizes of the classes. */
   readonly metaOp: () => StoreOp
 }
@@ -197,7 +197,7 @@ export class Retention {
   async #sweep(now: number): Promise<boolean> {
     if (!this.hasSuccesses) await this.#findSuccesses()
     const isYoung = ({ kind, place }: FreshRun): boolean => placeFrom(place).endedAt >= now - keepMsOf(kind)
-    this.#parts.keepFresh(isYoung)
+    const freshKinds = new Set(this.#parts.keepFresh(isYoung).map(({ kind }) => kind))
     let isDone = true
     for (const kind of this.classes.keys())
       if (!(await this.#deleteOldest(kind, now - keepMsOf(kind)))) isDone = false
@@ -211,7 +211,7 @@ export class Retention {
     }
     const { failedMs } = this.#options
     await this.#store.clear(this.#parts.counts.forget(now - failedMs))
-    const longest = Math.max(failedMs, ...[...this.classes.keys()].map(keepMsOf))
+    const longest = Math.max(failedMs, ...[...this.classes.keys(), ...freshKinds].map(keepMsOf))
     await this.#store.clear(notesBefore(now - 2 * longest))
     await this.#parts.owners.forget(now - longest)
     return isDone

@@ -158,6 +158,20 @@ describe('past runs', () => {
     expect(await bed.run(completed())).toBe(0)
   })
 
+  test('keep their notes for as long as they last, also while they are in the journal only', async () => {
+    await open({ othersMs: 365 * DAY, failedMs: HOUR })
+    const { past } = bed.tasks.history
+    const place = { range: bed.tasks.rangeOf('done'), id: 'done', instant: bed.clock.now() }
+    end('done')
+    past.note(place, () => ({ attempts: [], lines: [{ at: 1, line: 'sent' }] }), true)
+    await bed.clock.advanceBy(3 * HOUR)
+    past.sweep(bed.clock.now())
+    await bed.clock.advanceBy(60_000)
+    expect(past.fresh).toHaveLength(1)
+    const notes = await bed.run(bed.tasks.readPast(reader => reader.allNotesOf(place), undefined))
+    expect(notes?.lines).toEqual([{ at: 1, line: 'sent' }])
+  })
+
   test('of a busy handler are whole up to a number, and the newest of each minute; all are counted', async () => {
     await open({ hourMax: 4, minuteMax: 1 })
     const at = Math.ceil(bed.clock.now() / HOUR) * HOUR
