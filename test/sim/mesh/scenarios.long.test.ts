@@ -13,16 +13,18 @@ import { judgeOf, type ShrinkPorts, shrink } from '../../../sim/mesh/shrink.ts'
 
 const FOLDER = join(import.meta.dirname, '../../../sim/scenarios')
 const NAMES = readdirSync(FOLDER).filter(name => name.endsWith('.json'))
-/** Of all of them together: a third of it here, and cores that share what they compute with take twice as long. */
-const CPU_SECONDS_MAX = 60
+/** Three times what all take together; counted, as machines differ. If seeds that miss their bugs take more: sim/reseed.ts. */
+const EVENTS_MAX = 1_800_000
 
 const SEEDS = 15
 
-let usedMs = 0
+let events = 0
 
-function run(scenario: Scenario, mutant: string | undefined, keepsCalls = false): Promise<MeshResult> {
+async function run(scenario: Scenario, mutant: string | undefined, keepsCalls = false): Promise<MeshResult> {
   const { seed, minutes } = scenario
-  return runPlan(planOf(scenario), { seed, minutes, mutant: meshBug(mutant), keepsCalls })
+  const result = await runPlan(planOf(scenario), { seed, minutes, mutant: meshBug(mutant), keepsCalls })
+  events += result.events
+  return result
 }
 
 /** Found by the checker that it names. A change of the engine's timing may spoil a seed: then one of the next ones finds it. */
@@ -38,16 +40,13 @@ test.each(NAMES)('%s passes, and fails with its bug', async name => {
   const scenario = readScenario(join(FOLDER, name))
   expect(scenario.about.length).toBeGreaterThan(40)
   expect(textOf(scenario)).toBe(textOf(JSON.parse(textOf(scenario))))
-  const before = process.cpuUsage()
   expect((await run(scenario, undefined)).faults).toEqual([])
   if (scenario.mutant !== undefined) expect(await isFound(scenario)).toBe(true)
-  const { user, system } = process.cpuUsage(before)
-  usedMs += (user + system) / 1000
 })
 
 test('they take little, all together', () => {
-  expect(usedMs).toBeGreaterThan(0)
-  expect(usedMs / 1000).toBeLessThan(CPU_SECONDS_MAX)
+  expect(events).toBeGreaterThan(0)
+  expect(events).toBeLessThan(EVENTS_MAX)
 })
 
 test('each old bug that can be put back has its scenario', () => {
