@@ -58,12 +58,12 @@ function keptBytes(definition: Definition): Uint8Array {
 
 /** With the payload of the task, unless that is large. */
 export function encodeEnded(out: ByteWriter, ended: EndedRun): Uint8Array {
-  writeEnded(out, ended, true)
+  writeEndedRun(out, ended, true)
   return out.take()
 }
 
-/** In place of all that `out` has. */
-export function writeEnded(out: ByteWriter, ended: EndedRun, hasPayload: boolean): void {
+/** Resets `out`, and writes the run there. */
+export function writeEndedRun(out: ByteWriter, ended: EndedRun, hasPayload: boolean): void {
   const { task } = ended
   out.reset()
   out.u8(FORMAT)

@@ -21,7 +21,7 @@ import { ByteReader, ByteWriter, CorruptBytes, getF64, putF64 } from '../../lib/
 import { Run } from '../../task/record.ts'
 import type { RunState } from '../../task/states.ts'
 import { START_PREFIX_BYTES } from '../../task/versions.ts'
-import { decodeEnded, type EndedRun, writeEnded } from './ended-run.ts'
+import { decodeEnded, type EndedRun, writeEndedRun } from './ended-run.ts'
 
 const H = 0x68
 const R = 0x72
@@ -77,7 +77,7 @@ export function isFailureClass(kind: number): boolean {
 }
 
 export function encodePast({ ended, start }: Pick<PastRun, 'ended' | 'start'>): Uint8Array {
-  writeEnded(inner, ended, false)
+  writeEndedRun(inner, ended, false)
   outer.reset()
   outer.u8(FORMAT)
   outer.bytes(start)
@@ -203,11 +203,11 @@ export function placeOfTaskKey(key: Uint8Array): PastPlace {
 
 export function notesKey(place: Omit<PastPlace, 'endedAt'>, start: Uint8Array): Uint8Array {
   const key = notesHead(place, START_PREFIX_BYTES)
-  for (let i = 0; i < START_PREFIX_BYTES; i++) key[key.length - START_PREFIX_BYTES + i] = start[i] as number
+  key.set(start.subarray(0, START_PREFIX_BYTES), key.length - START_PREFIX_BYTES)
   return key
 }
 
-/** What the keys of all notes of one run begin with, and room for so many bytes more. */
+/** The common beginning of the keys of one run's notes, followed by `more` free bytes. */
 function notesHead({ range, instant, id }: Omit<PastPlace, 'endedAt'>, more: number): Uint8Array {
   const key = new Uint8Array(13 + id.length + more)
   key[0] = H
