@@ -62,6 +62,8 @@ export class MongoServer {
     await server.command({ replSetInitiate: { _id: SET, members, settings } })
     server.#isInitiated = true
     await server.primary()
+    // A member whose source dies during its first sync waits a day for it, and the set has no majority meanwhile.
+    for (const member of ports.keys()) await server.#synced(member)
     return server
   }
 
@@ -138,6 +140,14 @@ export class MongoServer {
         if (hello?.isWritablePrimary === true) return member
       }
     throw new Error('MongoDB has elected no primary')
+  }
+
+  async #synced(member: number): Promise<void> {
+    for (const until = performance.now() + WAIT_MS; performance.now() < until; await sleep(100)) {
+      const { isWritablePrimary, secondary } = await this.command({ hello: 1 }, { member })
+      if (isWritablePrimary === true || secondary === true) return
+    }
+    throw new Error('a member of MongoDB has not ended its first sync')
   }
 
   /** `user`: 'name:password@'. */
