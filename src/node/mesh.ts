@@ -167,7 +167,7 @@ export class Mesh implements MeshCalls {
             this.#isOutside = false
             if (!isFounder) host.freeze.joined()
             // Clocks may have been compared before, or with nodes that had not heard yet themselves.
-            this.clockSkews.askWhile(() => host.freeze.isUnheard)
+            this.clockSkews.askWhileMissing()
           }
           const { placement } = this
           store.history.past?.owners.note(view.ranges, range => placement.owner(range)?.node)
@@ -205,6 +205,7 @@ export class Mesh implements MeshCalls {
         founders: () => this.membership.founders,
         heard: node => this.membership.heard(node),
         exchangeViews: id => this.membership.exchangeViews(id as StoreId),
+        askForVoters: () => this.clockSkews.askWhileMissing(),
         lookAtClock: () => this.clockSkews.look(),
         mayBegin: () => this.clockSkews.isCompared() && this.#meshRejection.asMember === undefined,
         isRemoved: id => this.membership.isRemoved(id as StoreId),
@@ -251,6 +252,7 @@ export class Mesh implements MeshCalls {
           this.ranges.toldVoters(node, group)
           host.freeze.heard(freeze)
         },
+        isMissing: () => host.freeze.isUnheard || this.ranges.waitsForVoters,
       },
       requests,
     )

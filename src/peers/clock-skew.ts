@@ -21,6 +21,8 @@ export interface ClockSkewsParts {
   readonly judged: (wrongByMs: number | undefined) => void
   /** The answer also says what the node knows: whoever sends it more than that loses the connection. */
   readonly answered: (node: string, answer: Partial<CallAnswers['clock']>) => void
+  /** Something that only an answer tells is waited for. */
+  readonly isMissing: () => boolean
 }
 
 interface Skew {
@@ -58,6 +60,7 @@ export class ClockSkews {
   /** A node has answered since. */
   #hasAnswer = false
   #isWrong = false
+  #isStopped = false
   /** The wall clock less the monotonic one. */
   #offset: number
   #timer: Timer | undefined
@@ -124,16 +127,19 @@ export class ClockSkews {
     wasSet()
   }
 
-  /** Asks soon, and then less and less often, for as long as something is missing that only an answer tells. */
-  askWhile(isMissing: () => boolean, afterMs = AGAIN_MS): void {
-    this.#again = this.#parts.clock.setTimer(afterMs, () => {
-      if (!isMissing()) return
-      for (const link of this.#parts.links()) this.#ask(link)
-      this.askWhile(isMissing, Math.min(2 * afterMs, AGAIN_MS_MAX))
+  /** Asks soon, and then less and less often, for as long as something is missing. */
+  askWhileMissing(afterMs = AGAIN_MS): void {
+    const { clock, isMissing, links } = this.#parts
+    if (this.#isStopped || this.#again !== undefined || !isMissing()) return
+    this.#again = clock.setTimer(afterMs, () => {
+      this.#again = undefined
+      if (isMissing()) for (const link of links()) this.#ask(link)
+      this.askWhileMissing(Math.min(2 * afterMs, AGAIN_MS_MAX))
     })
   }
 
   stop(): void {
+    this.#isStopped = true
     this.#timer?.cancel()
     this.#again?.cancel()
   }

@@ -58,6 +58,7 @@ interface RangesParts {
   readonly heard: (node: string) => string | undefined
   readonly exchangeViews: (store: string) => void
   readonly lookAtClock: () => void
+  readonly askForVoters: () => void
   /** This node's clock can be relied on, and living members do not shut it out. */
   readonly mayBegin: () => boolean
   /** The store has left the mesh, or was forgotten. */
@@ -212,6 +213,7 @@ export class Ranges {
       applied: range => replication.replica(range)?.applied ?? VersionVector.EMPTY,
       ready: ranges => takeover.served(ranges),
       missed: () => this.#missed(),
+      askForVoters: this.#parts.askForVoters,
       requestTurnEnd,
     })
     const commits = new Commits(this.#options, {
@@ -235,6 +237,10 @@ export class Ranges {
 
   get voters(): KnownVoters | undefined {
     return this.#epochs?.group.known
+  }
+
+  get waitsForVoters(): boolean {
+    return this.#strict?.waitsForVoters === true
   }
 
   /** What the node has said of the group; undefined: its version knows none. */
@@ -268,9 +274,7 @@ export class Ranges {
 
   /** Nodes of voters that are away, if the others are too few. */
   #missed(): readonly string[] {
-    const voters = this.#epochs?.group.voters ?? []
-    const lost = voters.filter(id => !this.#groupStores().some(({ store, isLive }) => store === id && isLive))
-    return lost.length * 2 < voters.length ? [] : lost.map(id => this.#nodeOf(id))
+    return this.#epochs?.group.missed?.away.map(id => this.#nodeOf(id)) ?? []
   }
 
   #nodeOf(id: string): string {
@@ -298,8 +302,8 @@ export class Ranges {
         'CONFLICT',
         'the nodes that decide about strict tasks are there: nothing is lost',
       )
-    const others = group.voters.map(id => this.#nodeOf(id)).filter(node => !missed.includes(node))
-    if (!group.isVoter && others.length > 0)
+    const others = group.missed?.left.map(id => this.#nodeOf(id)) ?? []
+    if (others.length > 0 && !others.includes(this.#parts.network.self))
       throw new CarillonError(
         'CONFLICT',
         `${others.join(' or ')} knows more of what was decided about strict tasks: ask there`,

@@ -135,13 +135,26 @@ export class Group {
 
   /** A store that is no member hears from others who votes. */
   get known(): KnownVoters {
-    const { voters } = this.#raft?.log.votersAt(this.#applied) ?? this.#firstBase().voters
-    const own = { generation: this.#generation.number, index: this.#applied, voters }
+    const log = this.#raft?.log
+    const { voters } = log?.votersAt(this.#applied) ?? this.#firstBase().voters
+    const isProposed = log !== undefined && log.changedAt > this.#applied
+    const proposed =
+      isProposed && log.voters.voters.includes(this.#parts.self) ? log.voters.voters : undefined
+    const own = { generation: this.#generation.number, index: this.#applied, voters, proposed }
     return this.#told !== undefined && isNewer(this.#told, own) ? this.#told : own
   }
 
   learn(told: KnownVoters): void {
     if (isNewer(told, this.known)) this.#told = told
+  }
+
+  /** The voters that are away, if the others are too few to elect a leader; and those others. */
+  get missed(): { readonly away: readonly string[]; readonly left: readonly string[] } | undefined {
+    const { voters, proposed = voters } = this.known
+    const live = new Set(this.#parts.stores().flatMap(({ store, isLive }) => (isLive ? store : [])))
+    return [voters, proposed]
+      .map(list => ({ away: list.filter(id => !live.has(id)), left: list.filter(id => live.has(id)) }))
+      .find(({ away, left }) => away.length >= Math.max(1, left.length))
   }
 
   get isVoter(): boolean {
@@ -440,7 +453,8 @@ export class Group {
 }
 
 function isNewer(a: KnownVoters, b: KnownVoters): boolean {
-  return a.generation === b.generation ? a.index > b.index : a.generation > b.generation
+  if (a.generation !== b.generation) return a.generation > b.generation
+  return a.index === b.index ? a.proposed !== undefined && b.proposed === undefined : a.index > b.index
 }
 
 /** Three of the founders, or the one: each store makes the same choice. */

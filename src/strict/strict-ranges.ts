@@ -31,6 +31,8 @@ interface StrictRangesParts {
   readonly ready: (ranges: readonly number[]) => void
   /** Stores whose loss keeps the group from deciding; empty: none is known. */
   readonly missed: () => readonly string[]
+  /** Others may have taken their place: a store that is no member of the group hears of that only by asking. */
+  readonly askForVoters: () => void
   readonly requestTurnEnd: () => void
 }
 
@@ -100,6 +102,10 @@ export class StrictRanges {
     if (known?.state === 'held') return true
     if (this.#parts.owns(range)) this.#want(range)
     return false
+  }
+
+  get waitsForVoters(): boolean {
+    return this.#wanted.size > 0 && this.#parts.missed().length > 0
   }
 
   /** Of a range that is held. */
@@ -220,7 +226,8 @@ export class StrictRanges {
    * ask again its view is still old for a moment, and it would begin what others are at.
    */
   #acquire(): void {
-    if (this.#wanted.size === 0 || this.#parts.missed().length > 0) return
+    if (this.#wanted.size === 0) return
+    if (this.waitsForVoters) return this.#parts.askForVoters()
     const { clock, holder, service } = this.#parts
     const now = clock.monotonic()
     const steps: EpochStep[] = []

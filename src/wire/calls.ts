@@ -490,6 +490,8 @@ export interface KnownVoters {
   readonly generation: number
   readonly index: number
   readonly voters: readonly string[]
+  /** A later change that is not known to be committed. Whoever has it elects by it: so most of these have to be there, too. */
+  readonly proposed?: readonly string[] | undefined
 }
 
 /** The freeze at one node, and what goes on there. */

@@ -164,6 +164,29 @@ test('a cancel that was answered holds on both sides of a cut', async () => {
   expect(bed.entered).toEqual([])
 })
 
+test('after a recovery strict tasks go on within seconds, also at stores that do not vote', async () => {
+  bed = new MeshBed(7, { routed: true })
+  bed.handle('work')
+  await bed.found()
+  const ids = Array.from({ length: 40 }, (_, i) => `t${i}`)
+  const tasks = ids.map(id => ({ name: 'work', id, after: 20_000, guarantee: 'exactly-once' }) as const)
+  await bed.call(node => node.schedule(tasks))
+  const voters = (await bed.call(node => node.status())).mesh?.strict?.voters ?? []
+  const [left, ...lost] = bed.nodes.filter(({ host }) => voters.includes(host.name)) as [
+    BedNode,
+    ...BedNode[],
+  ]
+  expect(lost).toHaveLength(2)
+  // Until each task has its third copy.
+  await bed.advance(2000)
+  for (const node of lost) node.crash()
+  await bed.advance(80_000)
+  expect(bed.entered).toEqual([])
+  await bed.done(left.api.recover({ acceptDuplicates: true }))
+  await bed.advance(8000)
+  expect(bed.entered.map(({ task }) => task).sort()).toEqual(ids.sort())
+})
+
 test('without most of the stores strict tasks wait, and ordinary ones go on; the refusal names who is missed', async () => {
   bed = new MeshBed(3, { routed: true })
   bed.handle('work')

@@ -22,7 +22,14 @@ test('a difference that may be the way of the answer is none', async () => {
     linkOf(clock, 'back', 2, -900),
   ]
   const clockSkews = new ClockSkews(
-    { clock, links: () => links, wasSet: () => {}, judged: () => {}, answered: () => {} },
+    {
+      clock,
+      links: () => links,
+      wasSet: () => {},
+      judged: () => {},
+      answered: () => {},
+      isMissing: () => false,
+    },
     { skewMs: 60_000 },
   )
   for (const link of links) clockSkews.opened(link)

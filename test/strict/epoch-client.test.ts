@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import type { EpochAnswer } from '../../src/strict/epochs.ts'
+import type { Group } from '../../src/strict/group.ts'
 import { GroupDisk } from '../../src/strict/group-disk.ts'
 import type { RaftOutput } from '../../src/strict/raft/raft.ts'
 import { EpochWorld, idOf, marksOf, startOf } from './world.ts'
@@ -135,6 +136,34 @@ test('without a majority nobody is answered, until the group is begun anew', asy
   ])
   expect(after).toMatchObject([{ ok: true, epoch: epoch + 1 }])
   expect(world.of(idOf(1)).service?.group.voters).toHaveLength(3)
+})
+
+test('a leader that is lost as it goes on with one other voter is missed, though two of the former three are there', async () => {
+  const world = new EpochWorld(7, 3)
+  await world.start()
+  const steps = [{ kind: 'acquire', range: 1, after: 0, holder: startOf(idOf(0), 1) }] as const
+  await asked(world, idOf(0), steps)
+  const leader = world.leader as string
+  const [kept, dropped] = [0, 1, 2].map(idOf).filter(id => id !== leader) as [string, string]
+  const groupOf = (id: string) => world.of(id).service?.group as Group
+  // The change reaches one voter, whose answer does not come back.
+  world.cuts.add(`${kept}>${leader}`).add(`${leader}>${dropped}`)
+  world.gone.add(dropped)
+  groupOf(leader).viewChanged()
+  await world.clock.advanceBy(600)
+  world.gone.delete(dropped)
+  expect(groupOf(kept).missed).toBeUndefined()
+  world.crash(leader)
+  expect(await asked(world, kept, steps)).toBeUndefined()
+  groupOf(dropped).learn(groupOf(kept).known)
+  for (const id of [kept, dropped]) expect(groupOf(id).missed).toEqual({ away: [leader], left: [kept] })
+
+  const renewed = groupOf(kept).renew()
+  await world.clock.advanceBy(100)
+  await renewed
+  expect(await asked(world, kept, [{ kind: 'look', range: 1, epoch: 1 }])).toBeDefined()
+  groupOf(dropped).learn(groupOf(kept).known)
+  for (const id of [kept, dropped]) expect(groupOf(id).missed).toBeUndefined()
 })
 
 test('a store that crashes before the state of a new group has come keeps nothing of the former one', async () => {
