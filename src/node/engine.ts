@@ -226,6 +226,7 @@ export class Engine {
       fence: (range, n) => this.#ownership.fence(range, n),
       notOwned: record => this.#takeover.notOwned(record),
       prepare: run => !this.#takeover.mayHaveBegun(run) && this.#recovery.prepare(run),
+      enteredAlone: run => this.#recovery.entered(run),
       cutOff: run => this.#recovery.cutOff(run),
       mayRunElsewhere: run => this.#takeover.mayRunElsewhere(run),
     })

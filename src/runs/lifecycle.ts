@@ -345,7 +345,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
         firstLife: (former ?? record).firstLife,
         scheduledAt: (former ?? run).instant,
         attempt: run.attempt,
-        wantsStarted: isTimed || definition.policy.timeoutMs > 0,
+        wantsStarted: isTimed || definition.policy.timeoutMs > 0 || run.precaution === 'alone',
         fence: run.isFenced ? fenceText(run.fence, this.#parts.store.identity.meta.boot) : undefined,
         priority: run.priority,
         steps: run.steps && encodeKnown(run.steps, this.#parts.now()),
@@ -361,6 +361,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
 
   started(run: LiveRun, at: number): void {
     run.startedAt = run.steps?.enteredAt || at
+    if (run.precaution === 'alone') this.#parts.enteredAlone(run)
   }
 
   /** Journals of attempts that run that they do, if that has not been done. */

@@ -37,10 +37,15 @@ interface Quarantined extends Pick<Waiting, 'run' | 'done'> {
   readonly ms: number
   /** The attempt has ended, or has run for long enough. */
   isOver: boolean
+  /** The end of its share of the time of all, monotonic ms. */
+  until: number
 }
 
 /** All that wait begin within about this time, ms. More: of more runs one that kills its process late is found. */
 const ALL_MS = 60_000
+
+/** So long a worker may take to enter the handler, before the run's time begins all the same, ms. More: one that hangs holds up the others. */
+const ENTRY_MS_MAX = 3000
 
 export class Quarantine {
   readonly #parts: QuarantineParts
@@ -66,10 +71,16 @@ export class Quarantine {
     if (this.#isPaused) return done(false)
     if (this.#one === undefined) {
       if (this.#waiting.length === 0) this.#until = this.#parts.clock.monotonic() + ALL_MS
-      return this.#begin({ run, ms, done, isOver: false })
+      return this.#begin({ run, ms, done, isOver: false, until: this.#until })
     }
     this.#waiting.push({ run, handle: run.handle, done })
     done('later')
+  }
+
+  /** Its worker has entered the handler: from now on it has its time. */
+  entered(run: LiveRun): void {
+    const one = this.#one
+    if (one?.run === run) this.#clearAfter(one, one.ms)
   }
 
   /** The attempt is over, and that is being written. */
@@ -113,18 +124,25 @@ export class Quarantine {
   }
 
   #begin(one: Quarantined): void {
-    const { clock, claim, cleared } = this.#parts
-    const { run } = one
     this.#one = one
-    claim(run, go => {
+    this.#parts.claim(one.run, go => {
       one.done(go)
       if (one.isOver || this.#isStopped) return
       if (!go) return this.#free()
-      const shareMs = Math.max(0, this.#until - clock.monotonic()) / (this.#waiting.length + 1)
-      this.#timer = clock.setTimer(Math.min(one.ms, shareMs), () => {
-        cleared(run)
-        this.over(run)
-      })
+      const { clock } = this.#parts
+      const now = clock.monotonic()
+      one.until = now + Math.max(0, this.#until - now) / (this.#waiting.length + 1)
+      this.#clearAfter(one, ENTRY_MS_MAX + one.ms)
+    })
+  }
+
+  #clearAfter(one: Quarantined, ms: number): void {
+    if (one.isOver || this.#isStopped) return
+    const { clock, cleared } = this.#parts
+    this.#timer?.cancel()
+    this.#timer = clock.setTimer(Math.max(0, Math.min(ms, one.until - clock.monotonic())), () => {
+      cleared(one.run)
+      this.over(one.run)
     })
   }
 

@@ -107,6 +107,10 @@ export class Recovery implements RunGate<LiveRun> {
     this.#cutOff.add(run)
   }
 
+  entered(run: LiveRun): void {
+    this.#quarantine.entered(run)
+  }
+
   /** That it has ended is written by the end of the turn. */
   leave(run: LiveRun): void {
     this.#quarantine.over(run)

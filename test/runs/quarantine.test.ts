@@ -63,8 +63,19 @@ describe('trials', () => {
   })
 
   test('end for one that runs on, and it is like any other then', async () => {
+    const [a] = ['a', 'b'].map(name => enter(run(name)))
+    // Its thread is busy for longer than it is kept apart.
+    await clock.advanceBy(2000)
+    quarantine.entered(a as LiveRun)
+    await clock.advanceBy(999)
+    expect(told).toEqual(['a begins'])
+    await clock.advanceBy(KEPT_MS * 2 + 2)
+    expect(told).toEqual(['a begins', 'a cleared', 'b begins'])
+  })
+
+  test('wait three seconds at most for a worker that enters no handler', async () => {
     for (const name of ['a', 'b']) enter(run(name))
-    await clock.advanceBy(1000 + KEPT_MS * 3 + 1)
+    await clock.advanceBy(3000 + 1000 + KEPT_MS * 3 + 1)
     expect(told).toEqual(['a begins', 'a cleared', 'b begins'])
   })
 
