@@ -151,7 +151,8 @@ async function spreading(page: Chromium, node: Node<Handlers>): Promise<void> {
   const ids = Array.from({ length: 80 }, (_, i) => `digest.${i}`)
   await node.schedule(ids.map(id => ({ id, name: 'report', cron: '0 7 * * *' })))
   await page.evaluate(`location.hash = '#/forecast'`)
-  await holds(page, `text('h1').includes('81 runs begin') && text('.need').includes('80 runs begin at')`)
+  // With the nightly task, which a day around a change of clocks may have twice, or not at all.
+  await holds(page, `/8[0-2] runs begin/.test(text('h1')) && text('.need').includes('80 runs begin at')`)
   await fair(page, 'the forecast')
   await click(page, '.need', 'Spread them')
   await holds(page, `text('dialog').includes('A program defines them')`)
