@@ -90,6 +90,8 @@ export class AccessKeys implements AccessKeyCalls {
       wasThere = stored !== undefined
       return null
     })
+    // Other nodes hear of it within a second.
+    this.#known = new Map([...this.#known].filter(([, each]) => each.name !== name))
     return wasThere
   }
 

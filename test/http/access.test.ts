@@ -55,8 +55,8 @@ describe('access keys', () => {
     })
     expect((await as(key, 'GET', '/v1/status')).status).toBe(200)
     expect((await bed.request('DELETE', '/v1/keys/short')).body).toEqual({ name: 'short', revoked: true })
+    expect((await as(key, 'GET', '/v1/status')).status).toBe(401)
     expect((await bed.request('DELETE', '/v1/keys/short')).body).toEqual({ name: 'short', revoked: false })
-    await until(async () => (await as(key, 'GET', '/v1/status')).status === 401)
   })
 
   test('a stream of events ends with its key', async () => {
@@ -72,7 +72,7 @@ describe('access keys', () => {
   test('end by themselves', async () => {
     const key = await add({ name: 'brief', role: 'viewer', ttl: '4s' })
     expect((await as(key, 'GET', '/v1/status')).status).toBe(200)
-    await until(async () => (await as(key, 'GET', '/v1/status')).status === 401)
+    await expect.poll(async () => (await as(key, 'GET', '/v1/status')).status).toBe(401)
   })
 
   test.each([
@@ -107,11 +107,3 @@ describe('access keys', () => {
     ])
   })
 })
-
-async function until(holds: () => Promise<boolean>): Promise<void> {
-  const from = performance.now()
-  while (!(await holds())) {
-    if (performance.now() - from > 60_000) throw new Error('it still does not hold')
-    await new Promise(resolve => setTimeout(resolve, 20))
-  }
-}
