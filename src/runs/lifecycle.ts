@@ -360,8 +360,9 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   }
 
   started(run: LiveRun, at: number): void {
-    run.startedAt = run.steps?.enteredAt || at
+    // Its start is written, by the clock by which its steps tell whether it has got further.
     if (run.precaution === 'alone') this.#parts.enteredAlone(run)
+    else run.startedAt = run.steps?.enteredAt || at
   }
 
   /** Journals of attempts that run that they do, if that has not been done. */

@@ -135,24 +135,27 @@ export class Group {
 
   /** A store that is no member hears from others who votes. */
   get known(): KnownVoters {
-    const log = this.#raft?.log
-    const { voters } = log?.votersAt(this.#applied) ?? this.#firstBase().voters
-    const isProposed = log !== undefined && log.changedAt > this.#applied
-    const proposed =
-      isProposed && log.voters.voters.includes(this.#parts.self) ? log.voters.voters : undefined
-    const own = { generation: this.#generation.number, index: this.#applied, voters, proposed }
-    return this.#told !== undefined && isNewer(this.#told, own) ? this.#told : own
+    const log = this.#raft?.log ?? new RaftLog(this.#firstBase())
+    const entryAt = (index: number) => ({
+      index,
+      term: log.termAt(index) ?? 0,
+      voters: log.votersAt(index).voters,
+    })
+    const isProposed = log.changedAt > this.#applied && log.voters.voters.includes(this.#parts.self)
+    const proposed = isProposed ? entryAt(log.changedAt) : undefined
+    const own = { generation: this.#generation.number, ...entryAt(this.#applied), proposed }
+    return this.#told === undefined ? own : merged(own, this.#told)
   }
 
   learn(told: KnownVoters): void {
-    if (isNewer(told, this.known)) this.#told = told
+    this.#told = this.#told === undefined ? told : merged(this.#told, told)
   }
 
   /** The voters that are away, if the others are too few to elect a leader; and those others. */
   get missed(): { readonly away: readonly string[]; readonly left: readonly string[] } | undefined {
-    const { voters, proposed = voters } = this.known
+    const { voters, proposed } = this.known
     const live = new Set(this.#parts.stores().flatMap(({ store, isLive }) => (isLive ? store : [])))
-    return [voters, proposed]
+    return [voters, proposed?.voters ?? voters]
       .map(list => ({ away: list.filter(id => !live.has(id)), left: list.filter(id => live.has(id)) }))
       .find(({ away, left }) => away.length >= Math.max(1, left.length))
   }
@@ -452,9 +455,15 @@ export class Group {
   }
 }
 
-function isNewer(a: KnownVoters, b: KnownVoters): boolean {
-  if (a.generation !== b.generation) return a.generation > b.generation
-  return a.index === b.index ? a.proposed !== undefined && b.proposed === undefined : a.index > b.index
+/** A proposed change is over once its place in the log is passed, or a leader of a later term has committed something. */
+function merged(a: KnownVoters, b: KnownVoters): KnownVoters {
+  if (a.generation !== b.generation) return a.generation > b.generation ? a : b
+  const newer = b.index > a.index ? b : a
+  const [proposed] = [a, b]
+    .flatMap(({ proposed }) => proposed ?? [])
+    .filter(({ index, term }) => index > newer.index && term >= (newer.term ?? Number.POSITIVE_INFINITY))
+    .sort((x, y) => y.term - x.term || y.index - x.index)
+  return { ...newer, proposed }
 }
 
 /** Three of the founders, or the one: each store makes the same choice. */

@@ -490,8 +490,12 @@ export interface KnownVoters {
   readonly generation: number
   readonly index: number
   readonly voters: readonly string[]
+  /** Of that entry; missing from earlier versions. */
+  readonly term?: number | undefined
   /** A later change that is not known to be committed. Whoever has it elects by it: so most of these have to be there, too. */
-  readonly proposed?: readonly string[] | undefined
+  readonly proposed?:
+    | { readonly index: number; readonly term: number; readonly voters: readonly string[] }
+    | undefined
 }
 
 /** The freeze at one node, and what goes on there. */

@@ -154,6 +154,12 @@ test('a leader that is lost as it goes on with one other voter is missed, though
   world.gone.delete(dropped)
   expect(groupOf(kept).missed).toBeUndefined()
   world.crash(leader)
+  // After a start it knows of less that is committed than the other one.
+  world.crash(kept)
+  const booting = world.boot(kept)
+  await world.clock.advanceBy(200)
+  await booting
+  groupOf(kept).learn(groupOf(dropped).known)
   expect(await asked(world, kept, steps)).toBeUndefined()
   groupOf(dropped).learn(groupOf(kept).known)
   for (const id of [kept, dropped]) expect(groupOf(id).missed).toEqual({ away: [leader], left: [kept] })
@@ -164,6 +170,19 @@ test('a leader that is lost as it goes on with one other voter is missed, though
   expect(await asked(world, kept, [{ kind: 'look', range: 1, epoch: 1 }])).toBeDefined()
   groupOf(dropped).learn(groupOf(kept).known)
   for (const id of [kept, dropped]) expect(groupOf(id).missed).toBeUndefined()
+})
+
+test('a change of voters that a later leader has dropped is forgotten, though its place in the log is not reached', async () => {
+  const world = new EpochWorld(8, 3)
+  await world.start()
+  await asked(world, idOf(0), [{ kind: 'look', range: 1, epoch: 0 }])
+  const group = world.of(world.leader as string).service?.group as Group
+  const { term = 0, ...known } = group.known
+  const proposedIn = (term: number) => ({ index: 100, term, voters: [idOf(0), idOf(7)] })
+  group.learn({ ...known, term, proposed: proposedIn(term - 1) })
+  expect(group.missed).toBeUndefined()
+  group.learn({ ...known, term, proposed: proposedIn(term) })
+  expect(group.missed?.away).toEqual([idOf(7)])
 })
 
 test('a store that crashes before the state of a new group has come keeps nothing of the former one', async () => {
