@@ -6,9 +6,9 @@
  */
 
 import { type ChildProcess, spawn } from 'node:child_process'
-import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { existsSync, globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { delimiter, join, relative } from 'node:path'
+import { delimiter, join, relative, sep } from 'node:path'
 
 interface Step {
   readonly name: string
@@ -49,6 +49,11 @@ const groups = process.platform !== 'win32'
 
 /** Test files with this in their names belong to the long steps. */
 const LONG = '.long.test.ts'
+const longFiles = globSync(`{test,examples}/**/*${LONG}`, { cwd: root, exclude: ['**/node_modules'] }).map(
+  file => file.replaceAll(sep, '/'),
+)
+/** These take a whole core for minutes, in virtual time or in compilers. Beside them real nodes would miss their leases. */
+const COMPUTING = /^test\/(?:sim|testing|mesh|membership|limits|task|house|pack)\/|^test\/client\/worlds/
 
 const quickSteps: readonly Step[] = [
   { name: 'types', script: ['node_modules/typescript/bin/tsc', '--noEmit'], limitMinutes: 4 },
@@ -104,8 +109,19 @@ const quickSteps: readonly Step[] = [
 ]
 
 const longSteps: readonly Step[] = [
-  // More at a time than there are cores: most of them wait for other processes, leases and silence.
-  { name: 'long tests', script: vitest(LONG, '--maxWorkers', '4'), limitMinutes: 40, count: countVitest },
+  {
+    name: 'long tests that compute',
+    script: vitest(...longFiles.filter(file => COMPUTING.test(file)), '--maxWorkers', '2'),
+    limitMinutes: 25,
+    count: countVitest,
+  },
+  {
+    // More at a time than there are cores: most of them wait for other processes, leases and silence.
+    name: 'long tests in real time',
+    script: vitest(...longFiles.filter(file => !COMPUTING.test(file)), '--maxWorkers', '3'),
+    limitMinutes: 35,
+    count: countVitest,
+  },
   {
     name: 'what is released keeps working',
     script: ['test/released/main.mjs', 'testing', 'http', 'cli', 'api', 'upgrade'],
@@ -254,6 +270,8 @@ async function carryOut(step: Step): Promise<string | undefined> {
     console.log(`=== ${step.name}: left out, as ${missing} is not installed`)
     return undefined
   }
+  // That of the step before must not pass for this one's.
+  rmSync(report, { force: true })
   const from = performance.now()
   let why = await run(step)
   try {
