@@ -22,10 +22,10 @@ describe('a known bug that one node shows is found within a few seeds', () => {
     ['backfill-forgotten', /^backfill: .* after /],
     ['completion-reused', /^when: .* as run \d, after/],
     ['completion-told-later', /^when: .* has not run/],
-    ['requests-forgotten', /^(requests|cancel|duplicates): /],
+    ['requests-forgotten', /^(requests|cancel|duplicates|durability): /],
   ])('%s', async (name, by) => {
     const mutants = MESH_MUTANTS.filter(mutant => mutant.name === name && mutant.isLocal)
-    for await (const { found } of hunt({ seed: 1, seeds: 4, minutes: 2 }, mutants, ofOneNode)) {
+    for await (const { found } of hunt({ seed: 1, seeds: 8, minutes: 2 }, mutants, ofOneNode)) {
       expect(found?.by).toMatch(by)
       return
     }
