@@ -14,6 +14,7 @@ import { runView } from '../runs/views.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { Definition } from '../task/definition.ts'
 import { parsedPayload, taskLabel } from '../task/task-label.ts'
+import { epochOf } from '../task/versions.ts'
 import type { RunView } from '../task/views.ts'
 import type { MeshCalls } from '../wire/calls.ts'
 import { NO_ROUND, type Round, type TaskOrder } from './call-order.ts'
@@ -68,7 +69,10 @@ export class ResultCalls {
     const view = runView(record, run, runId)
     const commitLog = this.#parts.commitLog()
     const position = commitLog.position(record)
+    const epoch = run.isFenced ? epochOf(run.fence) : 0
     const told = (): void => {
+      // It was committed only under a later epoch, and another node had claimed the run in between: that one's end counts.
+      if (epoch > 0 && epochOf(run.fence) > epoch) return
       tell?.()
       if (wantsRuns) events.record({ type: 'run', run: view })
       if (failures > 0) events.record({ type: 'failing', run: view, count: failures })
