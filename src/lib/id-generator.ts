@@ -13,7 +13,8 @@
  *   own ranges while its handlers have room, so 30 long tasks in one range would all run on one node while the others are
  *   idle.
  * - A long list fills the handlers of any node, so that runs go on to others. It is cut into 16 groups: more would cost each
- *   store its work for a range more often, and in a large mesh messages to more nodes.
+ *   store its work for a range more often, and in a large mesh messages to more nodes. In a flood of lists groups grow further: it
+ *   spreads over all nodes by their number.
  *
  * Stores may have ids of a former form, 18 letters and digits without a mark: for these, as for users' own ids, the whole id
  * gives the range. A user's id in the generated form is treated as a generated one, which does no harm; the leading zero
@@ -28,6 +29,10 @@ export const GROUP_IDS_MAX = 32
 /** A list is long if so many groups of it are larger than others. It has more of them where they would exceed the greatest size. */
 const LIST_GROUPS = 16
 const LIST_GROUP_IDS_MAX = 128
+/** The ids of the last FLOOD_MS make so many groups, if these are larger than those of a list. */
+const FLOOD_GROUPS = 64
+const FLOOD_MS = 2000
+const FLOOD_GROUP_IDS_MAX = 1024
 
 /** How long a group in an owned range is used, ms, so that occasional tasks do not all fall into one range. */
 const NEAR_MS = 1000
@@ -77,6 +82,9 @@ export class IdGenerator {
   #groupCount = 0
   /** The room of each group of a long list; 0: these ids are of none. */
   #listRoom = 0
+  /** The ids of recent long lists, which count less as they age; and when the last list began. */
+  #flood = 0
+  #floodAt = 0
   /** Mark, group and caller. */
   #tail: string
   #isNear: ((id: string) => boolean) | undefined
@@ -103,8 +111,20 @@ export class IdGenerator {
   beginList(length: number): void {
     const isLong = length > LIST_GROUPS * GROUP_IDS_MAX
     if (!isLong && this.#listRoom === 0) return
-    this.#listRoom = isLong ? Math.min(Math.ceil(length / LIST_GROUPS), LIST_GROUP_IDS_MAX) : 0
+    this.#listRoom = isLong ? this.#roomInList(length) : 0
     this.#nextGroup(this.#listRoom || 1)
+  }
+
+  #roomInList(length: number): number {
+    const now = this.#now()
+    this.#flood = length + this.#flood * Math.exp(-Math.abs(now - this.#floodAt) / FLOOD_MS)
+    this.#floodAt = now
+    const room = Math.max(
+      Math.min(length / LIST_GROUPS, LIST_GROUP_IDS_MAX),
+      Math.min(this.#flood / FLOOD_GROUPS, FLOOD_GROUP_IDS_MAX),
+    )
+    // Groups of one size: a small rest would cost as much as a whole one.
+    return Math.ceil(length / Math.max(1, Math.round(length / room)))
   }
 
   next(): string {

@@ -112,6 +112,29 @@ describe('the range of made ids', () => {
     expect(new Set(madeOf(ids, 6).map(id => id.slice(12))).size).toBe(3)
   })
 
+  test('is one for more and more of a flood of lists, but never for much of it; a list now and then is no flood', () => {
+    let now = 1_800_000_000_000
+    const ids = new IdGenerator(new Uint8Array(6), () => now)
+    const listsOf = (count: number, everyMs: number) =>
+      Array.from({ length: count }, () => {
+        now += everyMs
+        ids.beginList(1000)
+        const made = madeOf(ids, 1000)
+        ids.endTurn()
+        return made
+      })
+    const groupsOf = (list: string[]) => new Set(list.map(id => id.slice(12))).size
+    expect(new Set(listsOf(100, 1000).map(groupsOf))).toEqual(new Set([16]))
+    const flood = listsOf(300, 20)
+    expect(flood.map(groupsOf).slice(-200)).toEqual(new Array(200).fill(1))
+    for (const lists of [10, 50, 300]) {
+      const all = flood.slice(0, lists).flat()
+      const byTenth = Map.groupBy(all, id => rangeOf(id, 10))
+      expect(Math.max(...[...byTenth.values()].map(each => each.length))).toBeLessThan(all.length / 5)
+    }
+    expect(listsOf(1, 10_000).map(groupsOf)).toEqual([16])
+  })
+
   test('is another one after each turn, and groups begin small again; a turn without ids uses none up', () => {
     const ids = idsOf(5)
     const groups = [4, 0, 3].flatMap(count => {
