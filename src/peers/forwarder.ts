@@ -184,9 +184,9 @@ export class Forwarder {
     const asker = this.#responder(parts, at)
     const round = this.#refusalEpochs.at(at.round)
     if (request.method === 'schedule') {
-      const definitions = parts.flatMap(({ indexes }) =>
-        indexes.map(index => request.definitions[index] as Definition),
-      )
+      const definitions: Definition[] = []
+      for (const { indexes } of parts)
+        for (const index of indexes) definitions.push(request.definitions[index] as Definition)
       if (peer === undefined) router.scheduleHere(definitions, request.mark, asker, round)
       else peer.schedule(definitions, request.mark, asker, at.round)
     } else if (peer === undefined) {

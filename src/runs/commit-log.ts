@@ -24,7 +24,10 @@ export class LogPosition {
   /** Adds the latest change of the record. */
   add(record: LiveRecord): void {
     const { range, dotActor, dotN } = record
-    this.addAll(range, [{ actor: dotActor, n: dotN }])
+    const known = this.dots.get(range)
+    // In a bulk each follows the one before.
+    if (known?.[0]?.actor === dotActor && known[0].n < dotN) known[0] = { actor: dotActor, n: dotN }
+    else this.addAll(range, [{ actor: dotActor, n: dotN }])
     this.addStrict(record)
   }
 

@@ -4,6 +4,7 @@
  * bound.
  */
 
+import { RecentMap } from '../lib/fast-maps.ts'
 import { GENERATED_ID_FIRST } from '../lib/id-generator.ts'
 import type { Store } from '../ports/store.ts'
 import { NEVER, NOT_YET } from '../task/record.ts'
@@ -18,7 +19,7 @@ const FUTURE_MAX = 1000
 
 export class NewestIds {
   /** By range; missing ones have no such id. */
-  readonly #bounds = new Map<number, string>()
+  readonly #bounds = new RecentMap<number, string>()
 
   /** The id is about to be in the index. */
   note(range: number, id: string): void {

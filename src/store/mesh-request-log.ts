@@ -499,7 +499,8 @@ class RequestSpans {
   /** The index of the last span that begins at `n` or before, or -1. */
   #before(n: number): number {
     const spans = this.#spans
-    let [from, to] = [0, spans.length]
+    let from = 0
+    let to = spans.length
     // Numbers are nearly in order.
     if (to > 0 && (spans[to - 1] as RequestSpan).from <= n) return to - 1
     while (from < to) {

@@ -450,7 +450,10 @@ export class TaskStore<R extends Run> {
     if (this.#mesh !== undefined) {
       // With its times: the record stays, and is the same on every store.
       record.raiseClosed()
-      const whole = withOpenRuns(record, { ...update, times: true })
+      // A spread would cost more than to write the change.
+      const { runs = [] } = update
+      const timed = isPlainEnd(update) ? { runs, times: true, dropped: true } : { ...update, times: true }
+      const whole = withOpenRuns(record, timed)
       writeUpdate(this.#changes.begin(record.range), record, whole, this.#changes.writer)
       this.#journaled(record)
       return this.#mesh.ended(record, whole)
