@@ -509,7 +509,7 @@ export interface RangeInspection {
   readonly isListed: boolean
   /** Live records by id; the texts are equal on all stores that have the same. */
   readonly records: ReadonlyMap<string, string>
-  /** Tasks with an attempt that was lost, and another that waits for its turn: the owner writes nothing of that until it begins. */
+  /** Tasks with a run that waits for its turn after a lost attempt, or in quarantine: the owner writes nothing of that until it begins. */
   readonly waiting: ReadonlySet<string>
 }
 
@@ -532,9 +532,14 @@ async function inspected(
       // Without ended runs: each store forgets them at its own time, once it knows that all have them.
       if (record === undefined) continue
       records.set(id, store.mesh.canonical(record, true))
-      if (owns && record.runs.some(({ state, attempt }) => state === 'queued' && attempt > 0)) waiting.add(id)
+      if (owns && record.runs.some(waitsForTurn)) waiting.add(id)
     }
     more = !isLast
   }
   return { owns, isListed: list.includes(store.identity.meta.store), records, waiting }
+}
+
+/** A run in quarantine may count no attempt: it was only due at a node that died, or goes on after a wait in its first one. */
+function waitsForTurn({ state, attempt, precaution }: LiveRun): boolean {
+  return state === 'queued' && (attempt > 0 || precaution === 'alone')
 }

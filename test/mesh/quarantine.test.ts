@@ -1,0 +1,48 @@
+/** Runs that wait for their turn after the death of a node, as the judge of convergence sees them. */
+
+import { expect, test } from 'vitest'
+import { unconverged } from '../../sim/mesh/checkers/convergence.ts'
+import type { Inspection } from '../../sim/mesh/tasks/task-history.ts'
+import { BEGAN_AT, type BedNode, MeshBed, RANGES } from './bed.ts'
+
+test('stores differ only in tasks that their owner names as waiting, also before a first attempt and after a sleep', async () => {
+  const bed = new MeshBed(3)
+  bed.handle('work', (run, node) => (run.payload === 'sleeps' ? run.sleep(2000) : node.sleep(1000)))
+  await bed.found()
+  const dead = bed.nodes[0] as BedNode
+  const ids = Array.from({ length: 200 }, (_, i) => `due-${i}`).filter(id => bed.ownerOf(id) === dead)
+  const at = BEGAN_AT + bed.now + 2000
+  for (const [i, id] of ids.entries())
+    await bed.done(dead.api.schedule({ name: 'work', id, at, payload: i % 4 === 0 ? 'sleeps' : 'works' }))
+  await bed.advance(1000)
+  dead.crash({ powerCut: true })
+  await bed.advance(2000)
+  await bed.settled()
+
+  const sleptAndWaited = new Set<string>()
+  let apart = new Map<number, string>()
+  for (let look = 0; look < 50; look++) {
+    await bed.advance(600)
+    const [before, inspections] = [apart, await inspect(bed)]
+    apart = unconverged(inspections)
+    // A change may be under way at one look.
+    expect([...apart].filter(([range, why]) => before.get(range) === why)).toEqual([])
+    for (const { task } of bed.entered)
+      if (inspections.some(({ waiting }) => waiting.has(task))) sleptAndWaited.add(task)
+  }
+  expect(sleptAndWaited.size).toBeGreaterThan(0)
+  expect(new Set(bed.entered.map(({ task }) => task))).toEqual(new Set(ids))
+  expect((await inspect(bed)).flatMap(({ waiting }) => [...waiting])).toEqual([])
+  await bed.expectConverged()
+})
+
+async function inspect(bed: MeshBed): Promise<Inspection[]> {
+  const looks = bed.up.flatMap(({ number, engine }) =>
+    Array.from({ length: RANGES }, async (_, range) => ({
+      ...(await engine.mesh!.ranges.inspect(range)),
+      node: number,
+      range,
+    })),
+  )
+  return bed.done(Promise.all(looks))
+}
