@@ -9,11 +9,15 @@
  * - A running node that is not healthy for lack of good links, or because all events reach it late, is **misled**: it may
  *   rightly hold others for dead, and spread that. It stays misled, also over a restart, until it was healthy for the
  *   window.
+ * - A link is **jammed** while it loses packets and a frame has waited on it for longer than the shortest suspicion: probes wait
+ *   behind all that is sent again, so a loss that an idle mesh tolerates cuts a busy one. A node that lacks its majority without
+ *   the jammed links is misled for the window, too.
  *
  * So an alarm about a member that was healthy for the window is false, unless a node was misled in that time.
  */
 
-import type { SimulatedSwitch } from '../network/switch.ts'
+import type { SimulatedHost } from '../network/host.ts'
+import { RETRANSMISSION, type SimulatedSwitch } from '../network/switch.ts'
 import type { MeshNode } from './node.ts'
 
 /** The loss that the design tolerates. */
@@ -24,6 +28,8 @@ interface Health {
   healthySince: number | undefined
   isMisled: boolean
   downSince: number | undefined
+  /** When jammed links last left it without a majority. */
+  jammedAt?: number
 }
 
 export class MeshTruth {
@@ -32,22 +38,28 @@ export class MeshTruth {
   readonly #health: Health[]
   readonly #windowMs: number
   readonly #latencyMsMax: number
+  /** By link: until when it counts as jammed. */
+  readonly #jammedUntil = new Map<string, number>()
 
   /**
    * `windowMs`: longer than the longest suspicion of a member, and the spread of its news. `latencyMsMax`: with this latency
-   * in both directions an answer still comes in time.
+   * in both directions an answer still comes in time. `heldMsMax`: a link that holds a frame up for longer is jammed.
    */
   constructor(
     theSwitch: SimulatedSwitch,
     nodes: readonly MeshNode[],
     windowMs: number,
     latencyMsMax = Number.POSITIVE_INFINITY,
+    heldMsMax = Number.POSITIVE_INFINITY,
   ) {
     this.#windowMs = windowMs
     this.#latencyMsMax = latencyMsMax
     this.#switch = theSwitch
     this.#nodes = nodes
     this.#health = nodes.map(() => ({ healthySince: undefined, isMisled: false, downSince: undefined }))
+    theSwitch.onHeldUp = (from, to, waitedMs) => {
+      if (waitedMs > heldMsMax) this.#jammed(from, to)
+    }
   }
 
   /** A node or a link has changed. */
@@ -88,8 +100,23 @@ export class MeshTruth {
       // A node that was down for so long has no messages on their way.
       const isSilent = health.downSince !== undefined && now - health.downSince > this.#windowMs
       if (health.isMisled && !isSilent) return node.name
+      if (health.jammedAt !== undefined && now - health.jammedAt < this.#windowMs) return node.name
     }
     return undefined
+  }
+
+  #jammed(from: SimulatedHost, to: SimulatedHost): void {
+    const now = this.#now()
+    // A link that stays jammed says so again by then.
+    this.#jammedUntil.set(`${from.name} ${to.name}`, now + RETRANSMISSION.mostMs)
+    const isJammed = (a: MeshNode, b: MeshNode): boolean =>
+      now <= (this.#jammedUntil.get(`${a.host.name} ${b.host.name}`) ?? Number.NEGATIVE_INFINITY)
+    const up = this.#nodes.filter(node => node.isUp)
+    for (const node of up.filter(({ host }) => host === from || host === to)) {
+      const health = this.#health[node.number] as Health
+      if (!this.#reaches(node, up, other => isJammed(node, other) || isJammed(other, node)))
+        health.jammedAt = now
+    }
   }
 
   #relieve(health: Health, now: number): void {
@@ -97,10 +124,10 @@ export class MeshTruth {
       health.isMisled = false
   }
 
-  #reaches(node: MeshNode, up: readonly MeshNode[]): boolean {
+  #reaches(node: MeshNode, up: readonly MeshNode[], isLeftOut?: (other: MeshNode) => boolean): boolean {
     let reached = 1
     for (const other of up) {
-      if (other === node || other.isPaused) continue
+      if (other === node || other.isPaused || isLeftOut?.(other) === true) continue
       if (this.#isGood(node, other) && this.#isGood(other, node)) reached++
     }
     return reached > up.length / 2

@@ -4,7 +4,7 @@
  */
 
 import { DEFAULT_MEMBERSHIP_OPTIONS } from '../../src/membership/options.ts'
-import { suspicionMsMax, TIMINGS } from '../../src/membership/timings.ts'
+import { suspicionMsMax, suspicionMsMin, TIMINGS } from '../../src/membership/timings.ts'
 import { badness, type MemberView } from '../../src/membership/view.ts'
 import type { MeshOptions } from '../../src/node/mesh.ts'
 import { SimulatedSwitch } from '../network/switch.ts'
@@ -118,7 +118,8 @@ export class MeshWorld {
       const own = { clock, trace, history, tasks, random: random.fork('tasks'), nodes: this.#nodes }
       this.#tasks = new MeshTasks(plan.tasks, own)
     }
-    this.#truth = new MeshTruth(this.#switch, this.#nodes, this.windowMs, timings.ackMs / 3)
+    const heldMsMax = suspicionMsMin(timings, plan.nodes.length)
+    this.#truth = new MeshTruth(this.#switch, this.#nodes, this.windowMs, timings.ackMs / 3, heldMsMax)
     this.#states = new NodeStates(this.#nodes, this.#truth, history)
     this.#context = {
       clock,

@@ -20,6 +20,7 @@ const copies = new CopyBuffers(16 * 1024)
 interface Frame {
   readonly plane: Plane
   readonly bytes: Uint8Array
+  readonly sentAt: number
 }
 
 class Credit {
@@ -68,7 +69,7 @@ export class Pipe {
       return true
     }
     credit.inFlightBytes += bytes.length
-    const frame = { plane, bytes: copies.of(bytes) }
+    const frame = { plane, bytes: copies.of(bytes), sentAt: host.switch.clock.monotonic() }
     if (this.#waiting.length > 0 || !this.#transmit(frame)) this.#wait(frame)
     return true
   }
@@ -128,11 +129,19 @@ export class Pipe {
     const { clock } = this.#end.host.switch
     this.#again?.cancel()
     this.#again = clock.setTimer(this.#againMs, () => {
+      this.#tellHeldUp()
       this.flush()
       const isStuck = this.#waiting.length > 0 && clock.monotonic() - this.#waitingSince >= SILENCE_MS
       if (isStuck) this.#end.timedOut()
     })
     this.#againMs = Math.min(this.#againMs * 2, RETRANSMISSION.mostMs)
+  }
+
+  #tellHeldUp(): void {
+    const { host, other, link } = this.#end
+    const oldest = this.#waiting.peek()
+    if (oldest === undefined || link.loss === 0) return
+    host.switch.onHeldUp?.(host, other.host, host.switch.clock.monotonic() - oldest.sentAt)
   }
 
   /** `link`: as it was when the frame was sent. */

@@ -27,6 +27,8 @@ interface Rule {
 export class SimulatedSwitch {
   readonly clock: VirtualClock
   readonly random: Random
+  /** Called at each retransmission over a link with loss, with how long the oldest frame of the connection has waited. */
+  onHeldUp: ((from: SimulatedHost, to: SimulatedHost, waitedMs: number) => void) | undefined
   readonly #options: SwitchOptions
   readonly #hosts = new Map<string, SimulatedHost>()
   readonly #rules = new Set<Rule>()

@@ -4,7 +4,10 @@ import { beforeEach, describe, expect, test } from 'vitest'
 import type { MeshNode } from '../../../sim/mesh/node.ts'
 import { MeshTruth } from '../../../sim/mesh/truth.ts'
 import { SimulatedSwitch } from '../../../sim/network/switch.ts'
+import { SimulatedNetwork } from '../../../sim/network.ts'
+import { SimulatedProcess } from '../../../sim/process.ts'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
+import { Trace } from '../../../sim/trace.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 
 const WINDOW_MS = 30_000
@@ -56,7 +59,7 @@ function bed(size: number): void {
     flipBit: never,
     failSync: never,
   }))
-  truth = new MeshTruth(theSwitch, nodes, WINDOW_MS, 100)
+  truth = new MeshTruth(theSwitch, nodes, WINDOW_MS, 100, 4000)
   truth.update()
 }
 
@@ -146,6 +149,51 @@ describe('of five', () => {
     theSwitch.heal()
     await disturb(() => theSwitch.disturb(hosts(0), rest, { clog: true }))
     expect(healthy()).not.toContain(0)
+  })
+})
+
+describe('where every link loses 30 %', () => {
+  /** n0 sends to these nodes for a minute, a frame each `gapMs`. */
+  async function send(to: readonly number[], gapMs: number): Promise<void> {
+    const ignore = (): void => {}
+    const events = {
+      connected: ignore,
+      disconnected: ignore,
+      dialFailed: ignore,
+      frame: ignore,
+      drained: ignore,
+    }
+    const networks = nodes.map(
+      ({ host, name }) =>
+        new SimulatedNetwork(host, new SimulatedProcess(clock, new Trace(clock, {})), { self: name }),
+    )
+    for (const network of networks) void network.start(events)
+    await clock.advanceBy(100)
+    for (const { address } of hosts(...to)) networks[0]!.connect(address)
+    await clock.advanceBy(100)
+    await disturb(() => theSwitch.disturb(theSwitch.hosts, theSwitch.hosts, { loss: 0.3 }))
+    for (let ms = 0; ms < 60_000; ms += gapMs) {
+      for (const number of to) networks[0]!.send(`n${number}`, 'replication', new Uint8Array(100))
+      await clock.advanceBy(gapMs)
+    }
+  }
+
+  test('a node is misled once its frames pile up on the links to most others, and for the window after', async () => {
+    await send([1, 2, 3], 50)
+    expect(truth.misled()).toBe('n0')
+    await disturb(() => theSwitch.heal())
+    await clock.advanceBy(WINDOW_MS / 2)
+    expect(truth.misled()).toBe('n0')
+    await clock.advanceBy(WINDOW_MS / 2)
+    expect(truth.misled()).toBeUndefined()
+  })
+
+  test.each([
+    ['they pile up on the links to a minority', [1, 2], 50],
+    ['the links keep up', [1, 2, 3, 4], 2000],
+  ])('none is misled while %s', async (_how, to, gapMs) => {
+    await send(to, gapMs)
+    expect(truth.misled()).toBeUndefined()
   })
 })
 
