@@ -164,6 +164,7 @@ export class Calls {
     this.results = new ResultCalls(options.waitersMax, {
       ...parts,
       queries: this.#queries,
+      owns: range => parts.ownership().owns(range),
       check: (id, round) => this.#check(id, round),
     })
     this.#logs = new LogBook(options.logTasksMax, options.logLinesMax)

@@ -201,7 +201,7 @@ export class CommitWait {
 
 // --- Late events: events of changes that were written, and not committed in time, as while a database is away or this node is cut off. Who
 // called has been told that it is not known; events wait, and are told once the change is committed after all. One that is given up counts
-// as dropped: who watches sees a gap.
+// as dropped: who watches sees a gap. So does that of a strict change whose range this node no longer owns: only the owner can mark it.
 
 /** Each holds the view of a run. */
 const WAITING_MAX = 10_000
@@ -211,6 +211,7 @@ const TRIES = 1000
 export interface LateEventsParts {
   readonly events: Events
   readonly commitLog: () => CommitLog
+  readonly owns: (range: number) => boolean
 }
 
 export class LateEvents {
@@ -223,8 +224,9 @@ export class LateEvents {
 
   /** Calls `tell` once the position is committed; `why`: it was not until now. `handler`: of the run that the event is about. */
   wait(handler: string, position: LogPosition, why: CarillonError, tell: () => void, tries = 1): void {
-    const { events, commitLog } = this.#parts
-    const mayPass = isPassing(why) || isCarillonError(why, 'NOT_DURABLE')
+    const { events, commitLog, owns } = this.#parts
+    const mayPass =
+      (isPassing(why) || isCarillonError(why, 'NOT_DURABLE')) && [...position.strict].every(owns)
     if (!mayPass || this.#waiting >= WAITING_MAX || tries > TRIES) return events.watcher?.lost(handler)
     this.#waiting++
     commitLog().committed(position, error => {

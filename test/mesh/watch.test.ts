@@ -98,6 +98,27 @@ test('runs that end while all stores are away are told once these are back', asy
   expect(events.map(event => 'task' in event && event.task).sort()).toEqual(tasks.map(({ id }) => id).sort())
 })
 
+test('the end of a strict run whose range has moved meanwhile is told, or is a gap', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('work', (_, node) => node.sleep(20_000))
+  await bed.found()
+  const first = bed.nodes[0] as BedNode
+  const events = watched(first, { types: ['run'] })
+  await bed.advance(1000)
+  const ids = Array.from({ length: 30 }, (_, i) => `t${i}`)
+  await bed.done(
+    first.api.schedule(ids.map(id => ({ name: 'work', id, guarantee: 'exactly-once' as const }))),
+  )
+  await bed.advance(1000)
+  await bed.restart(bed.add())
+  await bed.advance(30_000)
+  expect(bed.entered).toHaveLength(30)
+  const moved = bed.entered.filter(({ task, node }) => bed.ownerOf(task).number !== node)
+  expect(moved.length).toBeGreaterThan(0)
+  const counts = events.map(event => (event.type === 'gap' ? event.count : 1))
+  expect(counts.reduce((sum, count) => sum + count, 0)).toBe(30)
+})
+
 test('a setting that was changed is known everywhere at once', async () => {
   await meshOf(4)
   const settings = bed.nodes.map(
