@@ -3,7 +3,6 @@
  * completed run; future tasks are in all stores that should have them. Runs may be late, but not missing.
  */
 
-import { parseRunId } from '../../../src/task/ids.ts'
 import { runsOf, UNDER_WAY_MS } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
@@ -11,7 +10,16 @@ import type { MeshStory, TaskHistory } from '../tasks/task-history.ts'
 import { isLostByHand, wentWithItsDisk } from './by-hand.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { HANDED_MS, keptBy } from './repetition.ts'
-import { type Holding, hasCompleted, holdingOf, isOver, timeoutAt, told, wasSetAside } from './task-story.ts'
+import {
+  type Holding,
+  hasCompleted,
+  holdingOf,
+  isOver,
+  timeoutAt,
+  told,
+  unknownRunsOf,
+  wasSetAside,
+} from './task-story.ts'
 import { ranWithin, wasCut, wasTroubled } from './trouble.ts'
 
 /** Tasks that are due later than this before the end need not have ended: attempts fail, and wait for the next. */
@@ -36,7 +44,7 @@ export const durability: MeshChecker = {
 
 /** A sentence about the lost part of a story. */
 function lostOf(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {
-  if (isUnknown(tasks, story)) return undefined
+  if (unknownRunsOf(tasks, story).length > 0) return undefined
   if (story.parent !== undefined) return lostFollowUp(history, story)
   if (story.loose) return lostOfMany(history, story)
   const holding = holdingOf(history, story)
@@ -48,11 +56,6 @@ function lostOf(history: MeshHistory, tasks: TaskHistory, story: MeshStory): str
     return `${story.id} recurs, and ${whereIs(tasks, story.id)}`
   }
   return lostTrigger(history, story)
-}
-
-/** An at-most-once run was claimed, and lost with its node: its users were told that nobody knows. */
-function isUnknown({ accepted }: TaskHistory, { id }: MeshStory): boolean {
-  return accepted.some(({ runId, state }) => state === 'unknown' && parseRunId(runId)?.taskId === id)
 }
 
 function lostOneShot(

@@ -14,7 +14,7 @@ import { isByHand, latestWall } from './by-hand.ts'
 import { Calendars } from './calendars.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { mayBeOver, TAIL_MS } from './durability.ts'
-import { type Holding, holdingOf, told, wasSetAside } from './task-story.ts'
+import { type Holding, holdingOf, told, unknownRunsOf, wasSetAside } from './task-story.ts'
 import { LATE_MS_MAX, MOVED_MS, SETTLE_MS } from './timeliness.ts'
 import { wasTroubled } from './trouble.ts'
 
@@ -88,10 +88,7 @@ function missed(history: MeshHistory, tasks: TaskHistory, story: MeshStory): str
   for (const attempts of runsOf(story).values())
     if (mayBeOver(history, attempts)) ran.add((attempts[0] as Attempt).instant)
   // Of an at-most-once run that was claimed nobody may know.
-  for (const { runId, state } of tasks.accepted) {
-    const run = parseRunId(runId)
-    if (state === 'unknown' && run?.taskId === story.id) ran.add(run.instant)
-  }
+  for (const { instant } of unknownRunsOf(tasks, story).flatMap(id => parseRunId(id) ?? [])) ran.add(instant)
   // A clock that was set forward has as many more to catch up.
   const awayMs = AWAY_MS_MAX + Math.max(0, ...tasks.skews.map(({ ms }) => ms))
   const reached = reachedBefore(history, tasks, story, op, ackAt)

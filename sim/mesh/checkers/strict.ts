@@ -8,7 +8,7 @@ import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshStory } from '../tasks/task-history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { told } from './task-story.ts'
+import { guaranteeOf, told } from './task-story.ts'
 
 export const strict: MeshChecker = {
   name: 'strict',
@@ -32,11 +32,6 @@ function acceptedOf(history: MeshHistory): ReadonlyMap<string, readonly number[]
   for (const { runId, at, state } of history.tasks?.accepted ?? [])
     if (state === 'completed') ends.set(runId, [...(ends.get(runId) ?? []), at])
   return ends
-}
-
-export function guaranteeOf({ ops, parent }: MeshStory): string {
-  const spec = ops.find(each => each.spec !== undefined)?.spec ?? parent?.spec
-  return spec?.policy.guarantee ?? 'at-least-once'
 }
 
 function faultOf(

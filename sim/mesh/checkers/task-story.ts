@@ -1,7 +1,8 @@
+import { parseRunId } from '../../../src/task/ids.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
 import { UNSURE } from '../tasks/mesh-client.ts'
-import type { MeshOp, MeshStory } from '../tasks/task-history.ts'
+import type { MeshOp, MeshStory, TaskHistory } from '../tasks/task-history.ts'
 import { seconds } from './checker.ts'
 import { wasShaken } from './trouble.ts'
 
@@ -80,6 +81,25 @@ export function isOver(attempts: readonly Attempt[]): boolean {
 /** Two processes have died under a run of it: the task is paused, until a user retries that run. */
 export function wasSetAside({ tasks }: MeshHistory, { id }: Pick<MeshStory, 'id'>): boolean {
   return tasks?.pastRuns?.some(({ task, error }) => task === id && error?.name === 'SetAside') === true
+}
+
+/**
+ * The runs of an at-most-once task that were claimed, and of which users are told that nobody knows their end. The list of past runs
+ * counts as an event does, since events may be left out.
+ */
+export function unknownRunsOf({ accepted, pastRuns = [] }: TaskHistory, story: MeshStory): string[] {
+  if (guaranteeOf(story) !== 'at-most-once') return []
+  const isUnknown = ({ state }: { readonly state: string }): boolean => state === 'unknown'
+  const ids = [
+    ...accepted.filter(isUnknown).map(({ runId }) => runId),
+    ...pastRuns.filter(isUnknown).map(({ id }) => id),
+  ]
+  return ids.filter(id => parseRunId(id)?.taskId === story.id)
+}
+
+export function guaranteeOf({ ops, parent }: MeshStory): string {
+  const spec = ops.find(each => each.spec !== undefined)?.spec ?? parent?.spec
+  return spec?.policy.guarantee ?? 'at-least-once'
 }
 
 /** The instant of its timeout; Infinity: it has none. */

@@ -28,6 +28,7 @@ import type { StoreId } from '../../../src/membership/view.ts'
 import { runIdOf } from '../../../src/task/ids.ts'
 import { DEFAULT_POLICY, type Policy } from '../../../src/task/policy.ts'
 import type { Schedule } from '../../../src/task/schedule/schedule.ts'
+import type { RunView } from '../../../src/task/views.ts'
 
 const PLAN = planMesh({ seed: 1, mix: 'task-calm', minutes: 3, nodes: 3 })
 const ENDED_AT = 300_000
@@ -128,6 +129,13 @@ function ran(op: MeshOp, startedAt: number, changes: Partial<Attempt> = {}): Att
   }
   story.attempts.push(attempt)
   return attempt
+}
+
+const AT_MOST_ONCE: Policy = { ...DEFAULT_POLICY, guarantee: 'at-most-once' }
+
+/** The list of past runs has this one alone. */
+function listed(id: string, state: RunView['state']): void {
+  tasks.pastRuns = [{ id, state } as RunView]
 }
 
 function strike(fault: string, from: number, to: number, nodes: number[] = [0], others: number[] = []): void {
@@ -357,6 +365,19 @@ describe('durability', () => {
     expect(judged(durability)).toHaveLength(1)
     tasks.workerLosses.push({ at: 24_000, node: 1 })
     expect(judged(durability)).toEqual([])
+  })
+
+  test('an at-most-once run may be listed as unknown without an event, and no other run may', () => {
+    const at: Schedule = { kind: 'at', at: 20_000 }
+    oneShot('a', 1000, 20_000, { spec: spec(at, { policy: AT_MOST_ONCE }) })
+    oneShot('b', 1000, 20_000)
+    const lost = (): string[] => judged(durability).map(text => text.slice(0, 1))
+    listed('b@20000', 'unknown')
+    expect(lost()).toEqual(['a', 'b'])
+    listed('a@20000', 'missed')
+    expect(lost()).toEqual(['a', 'b'])
+    listed('a@20000', 'unknown')
+    expect(lost()).toEqual(['b'])
   })
 
   test('a follow-up of a completed run is carried out, and no other', () => {
@@ -918,6 +939,15 @@ describe('recurrence', () => {
     expect(judged(recurrence)[0]).toMatch(/^a was due at 100.000 s, and that was never caught up; /)
     return op
   }
+
+  test('an at-most-once occurrence may be listed as unknown without an event', () => {
+    const op = call(story(), 'schedule', 1000, { spec: spec(every, { policy: AT_MOST_ONCE }) })
+    for (const at of [50_000, 150_000, 200_000, 250_000]) ran(op, at)
+    listed('a@150000', 'unknown')
+    expect(judged(recurrence)).toHaveLength(1)
+    listed('a@100000', 'unknown')
+    expect(judged(recurrence)).toEqual([])
+  })
 
   test('the last attempt may have been lost with its worker before its start was seen', () => {
     const op = neverCaughtUp(100)
