@@ -185,6 +185,7 @@ function lostFollowUp(history: MeshHistory, story: MeshStory): string | undefine
       (ackAt ?? history.endedAt) >= last.startedAt,
   )
   if (isChanged || last.abortReason !== undefined || isOver(story.attempts)) return undefined
+  if (history.tasks !== undefined && hasEndedUnknown(history.tasks, last)) return undefined
   // A lost end does not always lead to a repetition: other nodes know the run as cancelled, or run only the latest of
   // several late ones.
   if ((isOutdated(last) || mayBePassedOver(last)) && mayBeUnknown(history, last)) return undefined
@@ -200,6 +201,12 @@ function lostFollowUp(history: MeshHistory, story: MeshStory): string | undefine
   if (history.tasks !== undefined && isLostByHand(history, history.tasks, last)) return undefined
   if (wasSetAside(history, story)) return undefined
   return `${story.id} follows ${last.runId}, which completed at ${seconds(last.endedAt as number)}, and was not carried out`
+}
+
+/** The completion of an at-most-once run never counted, and the run is not repeated: its follow-ups went with that completion. */
+function hasEndedUnknown(tasks: TaskHistory, { story, runId }: Attempt): boolean {
+  if (tasks.accepted.some(each => each.runId === runId && each.state === 'completed')) return false
+  return unknownRunsOf(tasks, story as MeshStory).includes(runId)
 }
 
 /** No other node need know how it ended: its node died with that, or its disk was lost. */

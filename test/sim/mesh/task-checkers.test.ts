@@ -399,6 +399,19 @@ describe('durability', () => {
     expect(judged(durability)).toContain('a@20000/0 was started, and no run asked for it')
   })
 
+  test('a follow-up is lost with the completion of an at-most-once run, unless that has counted', () => {
+    const at: Schedule = { kind: 'at', at: 20_000 }
+    const maker = ran(oneShot('a', 1000, 20_000, { spec: spec(at, { policy: AT_MOST_ONCE }) }), 20_001)
+    const { runId } = maker
+    tasks.story(`${runId}/0`).parent = { runId, spec: spec({ kind: 'at', at: 20_010 }), attempts: [maker] }
+    listed('a@19000', 'unknown')
+    expect(judged(durability)[0]).toMatch(/^a@20000\/0 follows a@20000, .* and was not carried out$/)
+    listed(runId, 'unknown')
+    expect(judged(durability)).toEqual([])
+    tasks.accepted.push({ at: 20_020, node: 0, runId, state: 'completed' })
+    expect(judged(durability)).toHaveLength(1)
+  })
+
   test('an unacknowledged manual run may be lost with its disk, and its follow-up too', () => {
     const op = call(tasks.story('a'), 'schedule', 1000, {
       spec: spec({ kind: 'every', everyMs: 60_000, from: 'phase', anchor: 5000 }),
