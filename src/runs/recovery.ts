@@ -248,8 +248,10 @@ export class PossibleStarts implements EventReader {
     return run.instant <= until && this.#now() - until < KEPT_MS
   }
 
+  /** It was due before the death was known: what came due while the range changed hands has killed nobody. */
   mayHaveBegun(run: LiveRun): boolean {
-    const until = Math.max(this.#uncleanAt, this.#ranges.get(run.record.range) ?? NOT_YET)
+    const acquiredAt = this.#ranges.get(run.record.range) ?? NOT_YET
+    const until = Math.max(this.#uncleanAt, Math.min(acquiredAt, this.#diedAt))
     if (until === NOT_YET || run.returned > 0) return false
     const { policy, madeAt } = run.record.definition
     return Math.max(policy.backfill === undefined ? run.instant : madeAt, run.retryAt) <= until

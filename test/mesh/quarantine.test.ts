@@ -1,8 +1,9 @@
-/** Runs that wait for their turn after the death of a node, as the judge of convergence sees them. */
+/** Runs that wait for their turn after the death of a node: which they are, and how the judge of convergence sees them. */
 
 import { expect, test } from 'vitest'
 import { unconverged } from '../../sim/mesh/checkers/convergence.ts'
 import type { Inspection } from '../../sim/mesh/tasks/task-history.ts'
+import { PossibleStarts } from '../../src/runs/recovery.ts'
 import { BEGAN_AT, type BedNode, MeshBed, RANGES } from './bed.ts'
 
 test('stores differ only in tasks that their owner names as waiting, also before a first attempt and after a sleep', async () => {
@@ -46,3 +47,22 @@ async function inspect(bed: MeshBed): Promise<Inspection[]> {
   )
   return bed.done(Promise.all(looks))
 }
+
+test('a run may have begun at a dead node if it was due before that death was known, not while its range changed hands', () => {
+  let now = 1000
+  const starts = new PossibleStarts(() => now)
+  const member = { type: 'member', node: 'n', store: 's', addresses: [] } as const
+  const mayHaveBegun = (instant: number) =>
+    starts.mayHaveBegun({
+      instant,
+      retryAt: 0,
+      returned: 0,
+      record: { range: 3, definition: { policy: {} } },
+    } as never)
+  starts.read({ ...member, state: 'live' })
+  starts.read({ ...member, state: 'away' })
+  now = 1060
+  expect(mayHaveBegun(1000)).toBe(false)
+  starts.acquired(3)
+  expect([999, 1000, 1001, 1060].map(mayHaveBegun)).toEqual([true, true, false, false])
+})
