@@ -13,7 +13,7 @@ import { type CommitLog, type Committed, LogPosition } from '../runs/commit-log.
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import { notYetWritten } from '../store/journal.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import type { StrictRanges } from '../strict/strict-ranges.ts'
+import type { StrictChanges, StrictRanges } from '../strict/strict-ranges.ts'
 import { followUpsOf } from './follow-ups.ts'
 
 export interface CommitOptions {
@@ -27,7 +27,7 @@ export interface CommitParts {
   readonly clock: Pick<Clock, 'monotonic'>
   readonly store: Pick<TaskStore<LiveRun>, 'journal' | 'afterSync' | 'writesWait' | 'rangeOf' | 'outboxOf'>
   readonly replication: Pick<Replication, 'acknowledge' | 'together' | 'deliverFollowUps'>
-  readonly strict: Pick<StrictRanges, 'commit'>
+  readonly strict: Pick<StrictRanges, 'commit' | 'tenureOf'>
   /** How many stores commit a change now: the default of the mesh's size. */
   readonly copies: () => RequiredCopies
   /** `nextAt` may be sooner than it was. */
@@ -73,7 +73,7 @@ export class Commits implements CommitLog {
   }
 
   position(record?: LiveRecord): LogPosition {
-    const position = new LogPosition()
+    const position = new LogPosition(this.#parts.strict)
     if (record !== undefined) position.add(record)
     return position
   }
@@ -97,7 +97,11 @@ export class Commits implements CommitLog {
   /** Strict changes that have their copies have to be marked as well. */
   #copied({ dots, strict }: LogPosition, copies: number, done: Committed): void {
     if (strict.size === 0) return done(undefined, copies)
-    const marked = new Map([...dots].filter(([range]) => strict.has(range)))
+    const marked = new Map<number, StrictChanges>()
+    for (const [range, tenure] of strict) {
+      const written = dots.get(range)
+      if (written !== undefined) marked.set(range, { dots: written, tenure })
+    }
     this.#parts.strict.commit(marked, this.#options.patienceMs, error => done(error, copies))
   }
 

@@ -13,8 +13,8 @@ import type { Ownership } from '../runs/ownership.ts'
 import { runView } from '../runs/views.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { Definition } from '../task/definition.ts'
+import { isStrict } from '../task/policy.ts'
 import { parsedPayload, taskLabel } from '../task/task-label.ts'
-import { epochOf } from '../task/versions.ts'
 import type { RunView } from '../task/views.ts'
 import type { MeshCalls } from '../wire/calls.ts'
 import { NO_ROUND, type Round, type TaskOrder } from './call-order.ts'
@@ -69,10 +69,7 @@ export class ResultCalls {
     const view = runView(record, run, runId)
     const commitLog = this.#parts.commitLog()
     const position = commitLog.position(record)
-    const epoch = run.isFenced ? epochOf(run.fence) : 0
     const told = (): void => {
-      // It was committed only under a later epoch, and another node had claimed the run in between: that one's end counts.
-      if (epoch > 0 && epochOf(run.fence) > epoch) return
       tell?.()
       if (wantsRuns) events.record({ type: 'run', run: view })
       if (failures > 0) events.record({ type: 'failing', run: view, count: failures })
@@ -147,7 +144,7 @@ export class ResultCalls {
       this.#parts.check(id, round)
       if (!wait && run === undefined) asker.answer(call, { run: null })
       else if (run !== undefined && (!wait || this.#waiters.remove(asker, call)))
-        this.#answerSynced(asker, call, { run })
+        this.#answerEnd(asker, call, run)
     } catch (error) {
       if (!wait || this.#waiters.remove(asker, call)) throw error
     }
@@ -168,12 +165,23 @@ export class ResultCalls {
     }
   }
 
-  #answerSynced(asker: Responder, call: number, answer: object): void {
-    this.#parts.store.afterSync(error => {
-      if (error === undefined) asker.answer(call, answer)
+  /** The end of a strict run may be one that this node has written while another one acted. Once its record has gone, all had it. */
+  #answerEnd(asker: Responder, call: number, run: RunView): void {
+    const { store, ownership, commitLog, requestTurnEnd } = this.#parts
+    const done = (error?: CarillonError): void => {
+      if (error === undefined) asker.answer(call, { run })
       else asker.refuse(call, error)
-    })
-    this.#parts.requestTurnEnd()
+    }
+    const record = ownership().isShared ? store.recordIn(store.rangeOf(run.task), run.task) : undefined
+    if (record === undefined || !isStrict(record.definition.policy)) store.afterSync(done)
+    else {
+      const refusal = ownership().refusalOf(record)
+      if (refusal !== undefined) return done(refusal)
+      const position = commitLog().position(record)
+      position.addAll(record.range, record.dots)
+      commitLog().committed(position, done)
+    }
+    requestTurnEnd()
   }
 }
 

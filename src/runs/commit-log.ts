@@ -14,12 +14,21 @@ import type { Dot } from '../task/versions.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import type { OwnedTask, Ownership } from './ownership.ts'
 
+interface Tenures {
+  tenureOf(range: number): number
+}
+
 /** Changes that a call has written, or has found written: it is answered once all of them are committed. */
 export class LogPosition {
   /** By range: the latest change of each actor. */
   readonly dots = new Map<number, Dot[]>()
-  /** Ranges with changes of strict tasks among them. */
-  readonly strict = new Set<number>()
+  /** Ranges with changes of strict tasks among them, each with this node's tenure as of the first (strict/strict-ranges.ts). */
+  readonly strict = new Map<number, number>()
+  readonly #tenures: Tenures | undefined
+
+  constructor(tenures?: Tenures) {
+    this.#tenures = tenures
+  }
 
   /** Adds the latest change of the record. */
   add(record: LiveRecord): void {
@@ -30,7 +39,8 @@ export class LogPosition {
 
   /** What was written or found is of this task. */
   addStrict({ range, definition }: OwnedTask): void {
-    if (isStrict(definition.policy)) this.strict.add(range)
+    if (isStrict(definition.policy) && !this.strict.has(range))
+      this.strict.set(range, this.#tenures?.tenureOf(range) ?? 0)
   }
 
   addAll(range: number, dots: readonly Dot[]): void {

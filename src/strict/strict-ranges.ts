@@ -3,8 +3,9 @@
  * holds its epoch, and has all that was committed under earlier ones. Until then they wait, and calls about them are refused, to be asked
  * again.
  *
- * A strict change counts once it has its copies, and a mark above it was accepted under the epoch at hand. One question marks all that has
- * its copies by then, of all ranges.
+ * A strict change counts once it has its copies, and a mark above it was accepted within the tenure in which it was written: the epochs of
+ * the range that this node has held in a row. What it wrote before another node held one may contradict what that node has committed. One
+ * question marks all that has its copies by then, of all ranges.
  *
  * Invariant: an effect that can't be taken back (a handler is entered, a caller is told) comes after the mark. Noticed by: the judge of
  * strict tasks in the simulator.
@@ -40,14 +41,22 @@ interface StrictRangesParts {
 interface StrictRange {
   state: 'none' | 'asked' | 'lacking' | 'held'
   epoch: number
+  /** The first and the last of the epochs that this node has held in a row, most lately; 0: it has held none. */
+  heldFrom: number
+  heldTo: number
   needs: Marks
   /** No sooner it is asked for again, monotonic ms. */
   againAt: number
 }
 
-interface Waiting {
-  readonly range: number
+/** Changes of one range, and what `tenureOf` said when they were written. */
+export interface StrictChanges {
   readonly dots: readonly Dot[]
+  readonly tenure: number
+}
+
+interface Waiting extends StrictChanges {
+  readonly range: number
   readonly call: WaitingCall
 }
 
@@ -113,6 +122,11 @@ export class StrictRanges {
     return this.#ranges.get(range)?.epoch ?? 0
   }
 
+  /** Names the latest tenure, also while the range is not held: it goes on if nobody else takes an epoch. */
+  tenureOf(range: number): number {
+    return this.#ranges.get(range)?.heldFrom ?? 0
+  }
+
   /** A run was claimed under this epoch. If it is a later one than this node's, that is over: its view may be the last to show it. */
   noticeEpoch(range: number, epoch: number): void {
     if (this.#ranges.get(range)?.state === 'held') this.#lost(range, epoch)
@@ -144,7 +158,8 @@ export class StrictRanges {
   #want(range: number): void {
     let known = this.#ranges.get(range)
     if (known === undefined) {
-      known = { state: 'none', epoch: 0, needs: new Map(), againAt: Number.NEGATIVE_INFINITY }
+      const againAt = Number.NEGATIVE_INFINITY
+      known = { state: 'none', epoch: 0, heldFrom: 0, heldTo: 0, needs: new Map(), againAt }
       this.#ranges.set(range, known)
     }
     if (known.state !== 'none' || this.#wanted.has(range)) return
@@ -152,9 +167,9 @@ export class StrictRanges {
     this.#parts.requestTurnEnd()
   }
 
-  /** Calls back once the changes, which have their copies, count; with an error if that takes too long, or another node acts. */
+  /** Calls back once the changes, which have their copies, count; with an error if that takes too long, or another node has acted. */
   commit(
-    changes: ReadonlyMap<number, readonly Dot[]>,
+    changes: ReadonlyMap<number, StrictChanges>,
     patienceMs: number,
     done: (error: CarillonError | undefined) => void,
   ): void {
@@ -162,9 +177,9 @@ export class StrictRanges {
     if (this.#isStopped) return
     const call = { left: changes.size, until: this.#parts.clock.monotonic() + patienceMs, done }
     this.#calls.add(call)
-    for (const [range, dots] of changes) {
+    for (const [range, { dots, tenure }] of changes) {
       this.isHeld(range)
-      this.#waiting.push({ range, dots, call })
+      this.#waiting.push({ range, dots, tenure, call })
     }
     this.#earliestTimer.by(call.until)
     this.#parts.requestTurnEnd()
@@ -203,6 +218,8 @@ export class StrictRanges {
       // The range was released meanwhile.
       if (known.state !== 'lacking') continue
       known.state = 'held'
+      if (known.heldTo === 0 || known.epoch > known.heldTo + 1) known.heldFrom = known.epoch
+      known.heldTo = known.epoch
       ready.push(range)
     }
     if (ready.length > 0) this.#parts.ready(ready)
@@ -265,10 +282,15 @@ export class StrictRanges {
     if (this.#underWay >= UNDER_WAY_MAX || this.#waiting.length === 0) return
     const now: Waiting[] = []
     const later: Waiting[] = []
+    const outdated: Waiting[] = []
     const marks = new Map<number, Map<string, number>>()
     for (const each of this.#waiting) {
       if (this.#ranges.get(each.range)?.state !== 'held') {
         later.push(each)
+        continue
+      }
+      if (each.tenure !== this.tenureOf(each.range)) {
+        outdated.push(each)
         continue
       }
       now.push(each)
@@ -280,6 +302,8 @@ export class StrictRanges {
       }
     }
     this.#waiting = later
+    for (const { call } of outdated) this.#settle(call, takenOver())
+    if (outdated.length > 0) this.#parts.requestTurnEnd()
     if (now.length === 0) return
     const steps: EpochStep[] = []
     for (const [range, each] of marks)
