@@ -67,8 +67,6 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   readonly occurrences: Occurrences
   readonly exceptions: TaskExceptions
   readonly #events: RunEvents
-  /** Strict runs that go on under the fence of an earlier owner. */
-  readonly #resumed = new WeakSet<LiveRun>()
   readonly steps: StepRecorder
   readonly when: When
   /** Strict runs wait here for their claims. */
@@ -294,7 +292,6 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   resume(run: LiveRun): void {
     if (run.state === 'running') goOnRunning(run)
     else startAttempt(run, this.#parts.now())
-    if (run.isFenced) this.#resumed.add(run)
     this.journal(run.record, { times: true, runs: [run] })
   }
 
@@ -626,10 +623,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   }
 
   #endNow(run: LiveRun, state: RunEnd, at: number, body: Uint8Array, request?: RequestMark): void {
-    // This end is not the worker's, whose own no longer counts.
-    // Or an owner in between may have claimed the run anew, of which nothing is known here: that claim must not win over this end.
-    if (run.fence > 0 && (state === 'cancelled' || state === 'unknown' || this.#resumed.has(run)))
-      this.#supersede(run)
+    if (run.fence > 0) this.#supersede(run, state)
     endRun(run, state, at, body)
     // What has failed can be retried, and needs its results then.
     if (run.steps !== undefined && state !== 'failed' && state !== 'unknown') run.steps = run.steps.summary()
@@ -638,11 +632,14 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   }
 
   /** In a mesh another node may still say something of the attempt at hand. */
-  #supersede(run: LiveRun): void {
+  #supersede(run: LiveRun, end: RunEnd): void {
     const { ownsTask, fence, store } = this.#parts
     const { record } = run
-    if (epochOf(run.fence) > 0 && ownsTask(record))
-      run.fence = fence(record.range, store.journal.nextN(record.range))
+    if (epochOf(run.fence) === 0 || !ownsTask(record)) return
+    const next = fence(record.range, store.journal.nextN(record.range))
+    // This end is not the worker's, whose own no longer counts.
+    // Or an owner in between may have claimed the run anew, of which nothing is known here: that claim must not win over this end.
+    if (end === 'cancelled' || end === 'unknown' || epochOf(next) > epochOf(run.fence)) run.fence = next
   }
 
   /** The run has ended, and `next` follows: journals it, tells of it, and goes on with the task. */

@@ -118,3 +118,17 @@ test('a claim under the lost epoch enters no handler', async () => {
   await heal()
   expect(bed.entered.map(({ task }) => task).sort()).toEqual(BESIDE.toSorted())
 })
+
+test('an attempt that outlasts its epoch completes over a claim in between that never counted', async () => {
+  const { owner, others, told } = await begun(50_000)
+  for (const node of others) serve(node, 2000)
+  await takenUnnoticed(owner)
+  // By this call the owner finds out, and takes the next epoch.
+  const later = { name: 'work', id: BESIDE[0] as string, after: '1h', guarantee: 'exactly-once' } as const
+  await bed.done(owner.api.schedule(later), 20_000)
+  await bed.advance(30_000)
+  expect(told).toEqual([1])
+  await heal()
+  await bed.advance(60_000)
+  expect(told).toEqual([1])
+})
