@@ -218,7 +218,8 @@ export class Activation {
     const replica = this.#replica
     const { self, host, options } = replica.parts
     const isGone = (store: string): boolean => this.#isGone(store)
-    const retired = replica.lists.retire(list => isExchanged(round, list, self, replica.applied, isGone))
+    // Not by what is applied: the tail that tells of it has to name all that these stores had, and it names what is synced (trace 78).
+    const retired = replica.lists.retire(list => isExchanged(round, list, self, replica.synced, isGone))
     // Retired lists are forgotten in a later step: a store that has not heard of the retirement would bring them back.
     const isNews = retired !== replica.lists
     const lists = isNews ? retired : retired.forget(host.clock.now() - 2 * options.goneRetireMs)
