@@ -295,19 +295,20 @@ export class Ranges {
 
   /** This store decides about strict tasks from now on; returns the nodes that did. */
   async recover(): Promise<readonly string[]> {
-    const missed = this.#missed()
     const group = this.#epochs?.group
-    if (group === undefined || missed.length === 0)
+    const { away = [], left = [] } = group?.missed ?? {}
+    if (group === undefined || away.length === 0)
       throw new CarillonError(
         'CONFLICT',
         'the nodes that decide about strict tasks are there: nothing is lost',
       )
-    const others = group.missed?.left.map(id => this.#nodeOf(id)) ?? []
+    const others = left.map(id => this.#nodeOf(id))
     if (others.length > 0 && !others.includes(this.#parts.network.self))
       throw new CarillonError(
         'CONFLICT',
         `${others.join(' or ')} knows more of what was decided about strict tasks: ask there`,
       )
+    const missed = away.map(id => this.#nodeOf(id))
     await group.renew()
     this.#parts.requestTurnEnd()
     return missed
@@ -539,7 +540,7 @@ async function inspected(
   return { owns, isListed: list.includes(store.identity.meta.store), records, waiting }
 }
 
-/** A run in quarantine may count no attempt: it was only due at a node that died, or goes on after a wait in its first one. */
+/** A run in quarantine may count no attempt: it was only due at a node that died. */
 function waitsForTurn({ state, attempt, precaution }: LiveRun): boolean {
   return state === 'queued' && (attempt > 0 || precaution === 'alone')
 }
