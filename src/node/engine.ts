@@ -227,6 +227,7 @@ export class Engine {
       notOwned: record => this.#takeover.notOwned(record),
       prepare: run => !this.#takeover.mayHaveBegun(run) && this.#recovery.prepare(run),
       enteredAlone: run => this.#recovery.entered(run),
+      spared: run => this.#recovery.spared(run),
       cutOff: run => this.#recovery.cutOff(run),
       mayRunElsewhere: run => this.#takeover.mayRunElsewhere(run),
     })

@@ -76,6 +76,8 @@ export interface LifecycleParts {
   readonly prepare: (run: LiveRun) => boolean
   /** The handler of a run in quarantine was entered. */
   readonly enteredAlone: (run: LiveRun) => void
+  /** The same has come to a wait, and is about to be written. */
+  readonly spared: (run: LiveRun) => void
   /** The attempt is lost, and that says nothing against the run: only the connection to its worker is gone, or it had got further. */
   readonly cutOff: (run: LiveRun) => void
   /** Another node began the run, and may still have it: it is watched. */

@@ -406,7 +406,10 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
     if (!goesOn) run.startedAt = outcome.startedAt
     if (!run.strict) this.#starts.ended(run)
     this.#events.handled(run, outcome, goesOn)
-    if (outcome.kind === 'waiting') return this.settle(this.steps.left(run))
+    if (outcome.kind === 'waiting') {
+      if (run.precaution === 'alone') this.#parts.spared(run)
+      return this.settle(this.steps.left(run))
+    }
     const body = outcome.body.length === 0 ? NO_BYTES : outcome.body.slice()
     const { followUps, kind, endedAt } = outcome
     const refusal = followUps.length === 0 ? undefined : this.#parts.followUpRefusal(followUps)

@@ -165,11 +165,15 @@ export class Recovery implements RunGate<LiveRun> {
     this.#write(run)
   }
 
-  /** The run is like any other from now on. */
-  #clear(run: LiveRun): void {
+  /** Its handler has not killed the process: the run is like any other from now on. The caller writes it. */
+  spared(run: LiveRun): void {
     run.precaution = 'none'
     run.body = NO_BYTES
     mark(run, false)
+  }
+
+  #clear(run: LiveRun): void {
+    this.spared(run)
     if (!run.record.gone && this.#owns(run.record)) this.#write(run)
   }
 

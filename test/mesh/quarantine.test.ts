@@ -6,21 +6,20 @@ import type { Inspection } from '../../sim/mesh/tasks/task-history.ts'
 import { PossibleStarts } from '../../src/runs/recovery.ts'
 import { BEGAN_AT, type BedNode, MeshBed, RANGES } from './bed.ts'
 
-test('stores differ only in tasks that their owner names as waiting, also before a first attempt and after a sleep', async () => {
+test('stores differ only in tasks that their owner names as waiting, also before a first attempt', async () => {
   const bed = new MeshBed(3)
-  bed.handle('work', (run, node) => (run.payload === 'sleeps' ? run.sleep(2000) : node.sleep(1000)))
+  bed.handle('work', (_, node) => node.sleep(1000))
   await bed.found()
   const dead = bed.nodes[0] as BedNode
   const ids = Array.from({ length: 200 }, (_, i) => `due-${i}`).filter(id => bed.ownerOf(id) === dead)
   const at = BEGAN_AT + bed.now + 2000
-  for (const [i, id] of ids.entries())
-    await bed.done(dead.api.schedule({ name: 'work', id, at, payload: i % 4 === 0 ? 'sleeps' : 'works' }))
+  for (const id of ids) await bed.done(dead.api.schedule({ name: 'work', id, at }))
   await bed.advance(1000)
   dead.crash({ powerCut: true })
   await bed.advance(2000)
   await bed.settled()
 
-  const sleptAndWaited = new Set<string>()
+  const waited = new Set<string>()
   let apart = new Map<number, string>()
   for (let look = 0; look < 50; look++) {
     await bed.advance(600)
@@ -28,10 +27,9 @@ test('stores differ only in tasks that their owner names as waiting, also before
     apart = unconverged(inspections)
     // A change may be under way at one look.
     expect([...apart].filter(([range, why]) => before.get(range) === why)).toEqual([])
-    for (const { task } of bed.entered)
-      if (inspections.some(({ waiting }) => waiting.has(task))) sleptAndWaited.add(task)
+    for (const { waiting } of inspections) for (const id of waiting) waited.add(id)
   }
-  expect(sleptAndWaited.size).toBeGreaterThan(0)
+  expect(waited.size).toBeGreaterThan(0)
   expect(new Set(bed.entered.map(({ task }) => task))).toEqual(new Set(ids))
   expect((await inspect(bed)).flatMap(({ waiting }) => [...waiting])).toEqual([])
   await bed.expectConverged()
@@ -65,4 +63,27 @@ test('a run may have begun at a dead node if it was due before that death was kn
   expect(mayHaveBegun(1000)).toBe(false)
   starts.acquired(3)
   expect([999, 1000, 1001, 1060].map(mayHaveBegun)).toEqual([true, true, false, false])
+})
+
+test('a run that began alone, and has come to a sleep, wakes like any other', async () => {
+  const bed = new MeshBed(3)
+  const lateMs = new Map<string, number>()
+  const until = BEGAN_AT + 60_000
+  bed.handle('work', async (run, node) => {
+    await run.sleep(Math.max(1, until - BEGAN_AT - bed.now))
+    lateMs.set(run.taskId, BEGAN_AT + bed.now - until)
+    await node.sleep(2000)
+  })
+  await bed.found()
+  const dead = bed.nodes[0] as BedNode
+  const ids = Array.from({ length: 20 }, (_, i) => `due-${i}`).filter(id => bed.ownerOf(id) === dead)
+  const at = BEGAN_AT + bed.now + 2000
+  for (const id of ids) await bed.done(dead.api.schedule({ name: 'work', id, at }))
+  await bed.advance(1000)
+  dead.crash({ powerCut: true })
+  await bed.advance(90_000)
+  expect(ids.length).toBeGreaterThan(4)
+  expect([...lateMs.keys()].sort()).toEqual(ids.sort())
+  expect(Math.max(...lateMs.values())).toBeLessThan(200)
+  await bed.expectConverged()
 })
