@@ -236,7 +236,7 @@ export class LateEvents {
   wait(handler: string, position: LogPosition, why: CarillonError, tell: () => void, tries = 1): void {
     const { events, commitLog, owns } = this.#parts
     const mayPass =
-      (isPassing(why) || isCarillonError(why, 'NOT_DURABLE')) && [...position.strict].every(owns)
+      (isPassing(why) || isCarillonError(why, 'NOT_DURABLE')) && [...position.strict.keys()].every(owns)
     if (!mayPass || this.#waiting >= WAITING_MAX || tries > TRIES) return events.watcher?.lost(handler)
     this.#waiting++
     commitLog().committed(position, error => {
