@@ -153,6 +153,11 @@ export class Owners implements Ownership {
     this.#parts.strict()?.noticeEpoch(range, epochOf(fence))
   }
 
+  isOutdated(range: number, fence: number): boolean {
+    const epoch = epochOf(fence)
+    return epoch > 0 && epoch + 1 < (this.#parts.strict()?.tenureOf(range) ?? 0)
+  }
+
   confirm(task: OwnedTask, done: (acts: boolean) => void): void {
     const strict = this.#parts.strict()
     if (!this.ownsTask(task) || strict === undefined || !isStrict(task.definition.policy))

@@ -6,10 +6,11 @@ import type { EventReader } from '../events/events.ts'
 import { rangePartOf } from '../lib/id-generator.ts'
 import { type TaskExceptions, withoutPastSkips } from '../runs/exceptions.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
-import { endedView, openView, taskView } from '../runs/views.ts'
+import { endedView, openView, runView, taskView } from '../runs/views.ts'
 import type { RecordKey } from '../store/index-reader.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { parseRunId } from '../task/ids.ts'
+import { parseRunId, runIdOf } from '../task/ids.ts'
+import { isStrict } from '../task/policy.ts'
 import { isRunEnd } from '../task/states.ts'
 import { isOnlyRemembered } from '../task/transitions.ts'
 import type { RunView, TaskView } from '../task/views.ts'
@@ -249,6 +250,8 @@ export class Queries {
       if (run !== undefined) return isRunEnd(run.state) ? this.#view(record, run) : undefined
       if (record.nextAt <= named.instant) return undefined
     }
+    const strict = record === undefined ? this.#strictEnd(taskId, named && id) : undefined
+    if (strict !== undefined) return strict
     const ended = await this.#store.endedRuns(taskId, record, RUNS_MAX)
     const found = named === undefined ? ended[0] : ended.find(each => each.run.instant === named.instant)
     if (found !== undefined) return endedView(found)
@@ -259,6 +262,15 @@ export class Queries {
     // An id that the library made was that of a task.
     if (record === undefined && rangePartOf(taskId) === 0) throw notFound(id)
     throw new CarillonError('NO_RESULT', `"${id}" has ended, and its result is no longer kept`)
+  }
+
+  /** From the ended record of a strict task. The caller needs that too, and it may leave memory while the history is read. */
+  #strictEnd(taskId: string, runId: string | undefined): RunView | undefined {
+    const record = this.#store.recordIn(this.#store.rangeOf(taskId), taskId)
+    if (record === undefined || !isStrict(record.definition.policy)) return undefined
+    const idOf = ({ instant }: LiveRun): string => runIdOf(taskId, record.life, record.firstLife, instant)
+    const run = runId === undefined ? record.runs.at(-1) : record.runs.find(each => idOf(each) === runId)
+    return run !== undefined && isRunEnd(run.state) ? runView(record, run, idOf(run)) : undefined
   }
 
   async #listed(

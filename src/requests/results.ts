@@ -1,6 +1,9 @@
 /**
  * The results of runs: `task.result()`. A caller waits for the end of a task or a run, by its id, and is answered once, after the
  * commit that covers the end. The same end goes to those who watch runs, and to alerts.
+ *
+ * Invariant: the end of a strict run is told only when it wins over all that any store may have of the run, heard of or not
+ * (docs/protocols.md, E7). Noticed by: test/mesh/strict-comeback.test.ts.
  */
 
 import { CarillonError, isCarillonError } from '../errors.ts'
@@ -14,6 +17,7 @@ import { runView } from '../runs/views.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { Definition } from '../task/definition.ts'
 import { isStrict } from '../task/policy.ts'
+import { isRunEnd } from '../task/states.ts'
 import { parsedPayload, taskLabel } from '../task/task-label.ts'
 import type { RunView } from '../task/views.ts'
 import type { MeshCalls } from '../wire/calls.ts'
@@ -66,6 +70,12 @@ export class ResultCalls {
     const runId = this.#parts.lifecycle.runId(run)
     const waiters = [...this.#waiters.take(runId), ...this.#waiters.take(record.id)]
     if (!isEvent && waiters.length === 0) return
+    // It was written while this node held no epoch: who asks again is answered from the record.
+    if (this.#mayBeOverruled(record, run)) {
+      for (const { owner, call } of waiters) owner.refuse(call, unsettled(runId))
+      if (tell !== undefined) watcher?.lost(record.definition.name)
+      return
+    }
     const view = runView(record, run, runId)
     const commitLog = this.#parts.commitLog()
     const position = commitLog.position(record)
@@ -94,6 +104,11 @@ export class ResultCalls {
     const runId = this.#parts.lifecycle.runId(run)
     const waiters = [...this.#waiters.take(runId), ...this.#waiters.take(record.id)]
     if (waiters.length === 0 && !counts) return
+    // Nothing is written while changes of others are applied: who asks again is answered from the record.
+    if (run.isFenced && (!counts || this.#mayBeOverruled(record, run))) {
+      for (const { owner, call } of waiters) owner.refuse(call, unsettled(runId))
+      return
+    }
     const view = runView(record, run, runId)
     const { store, commitLog } = this.#parts
     const committed = (done: (error?: CarillonError) => void): void => {
@@ -165,24 +180,45 @@ export class ResultCalls {
     }
   }
 
-  /** The end of a strict run may be one that this node has written while another one acted. Once its record has gone, all had it. */
-  #answerEnd(asker: Responder, call: number, run: RunView): void {
+  /** The end of a strict run may be one that was written while another node acted. Once its record has gone, all had it. */
+  #answerEnd(asker: Responder, call: number, view: RunView): void {
     const { store, ownership, commitLog, requestTurnEnd } = this.#parts
     const done = (error?: CarillonError): void => {
-      if (error === undefined) asker.answer(call, { run })
+      if (error === undefined) asker.answer(call, { run: view })
       else asker.refuse(call, error)
     }
-    const record = ownership().isShared ? store.recordIn(store.rangeOf(run.task), run.task) : undefined
+    const record = ownership().isShared ? store.recordIn(store.rangeOf(view.task), view.task) : undefined
     if (record === undefined || !isStrict(record.definition.policy)) store.afterSync(done)
     else {
       const refusal = ownership().refusalOf(record)
       if (refusal !== undefined) return done(refusal)
+      this.#secure(record, view.id)
       const position = commitLog().position(record)
       position.addAll(record.range, record.dots)
       commitLog().committed(position, done)
     }
     requestTurnEnd()
   }
+
+  /** Writes the end of the run under the present epoch, if it needs that to win. */
+  #secure(record: LiveRecord, runId: string): void {
+    const { store, ownership, lifecycle } = this.#parts
+    const run = record.runs.find(each => isRunEnd(each.state) && lifecycle.runId(each) === runId)
+    if (run === undefined || !this.#mayBeOverruled(record, run)) return
+    store.endedAgain(record, run, ownership().fence(record.range, store.journal.nextN(record.range)))
+  }
+
+  /** A holder in between may have claimed the run without knowing of its end. That claim has never counted, and yet its epoch wins. */
+  #mayBeOverruled(record: LiveRecord, run: LiveRun): boolean {
+    const { store, ownership } = this.#parts
+    return (
+      run.isFenced && ownership().isOutdated(record.range, run.fence) && !store.mesh.isStable(record, run)
+    )
+  }
+}
+
+function unsettled(runId: string): CarillonError {
+  return new CarillonError('NOT_OWNER', `the stores are agreeing on the end of "${runId}": ask again`)
 }
 
 function gone(key: string): CarillonError {

@@ -574,7 +574,11 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   /** Cancels the task with all its runs. */
   cancelTask(record: LiveRecord, hlc: number, request?: RequestMark): void {
     const { store, now, rearm } = this.#parts
-    for (const run of record.runs) if (!isRunEnd(run.state)) this.#takeBack(run, 'cancelled')
+    for (const run of record.runs) {
+      if (isRunEnd(run.state)) continue
+      this.#takeBack(run, 'cancelled')
+      if (run.fence > 0) this.#supersede(run, 'cancelled')
+    }
     const sweeps = isOver(record) ? this.steps.sweepsOf(record) : []
     const makeRun = (instant: number, manual: boolean): LiveRun => new LiveRun(record, instant, manual)
     // The run that is cancelled is that of an instant, not of a look.

@@ -27,6 +27,8 @@ export interface Ownership {
   fence(range: number, n: number): number
   /** Another node has claimed a run of the range under this fence. */
   noticeFence(range: number, fence: number): void
+  /** Another node has held an epoch of the range between that of the fence and this node's: it may have written what nobody has heard of. */
+  isOutdated(range: number, fence: number): boolean
   /** Whether this node still acts for the task, as the others say. */
   confirm(task: OwnedTask, done: (acts: boolean) => void): void
   /** The least life of an id of the range that is made now. */
@@ -45,6 +47,7 @@ export const ALONE: Ownership = {
   refusalOf: () => undefined,
   fence: (_, n) => n,
   noticeFence: () => undefined,
+  isOutdated: () => false,
   confirm: (_, done) => done(true),
   lifeMin: () => Number.NEGATIVE_INFINITY,
   mayRunElsewhere: () => false,

@@ -401,6 +401,12 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     this.#dropStable(range, vector)
   }
 
+  /** Every store of the range has this state of the run, and all that they had written of its task by then is in the record. */
+  isStable({ range, id }: TaskRecord<R>, { actor, n }: R): boolean {
+    const stable = this.#stable.get(range)
+    return stable !== undefined && stable.cleanOf(actor) >= n && !this.#hasDeferredOf(range, id)
+  }
+
   /** Notes the request and the run of a finished task. Returns its life. */
   #finish(task: DeferredTask, now: number): number {
     const read = readable(() => readMade(task.made()))

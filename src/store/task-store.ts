@@ -446,6 +446,15 @@ export class TaskStore<R extends Run> {
     this.#mesh?.updated(record, update)
   }
 
+  /** In a mesh: journals once more the end of a run, with a greater fence. This alone changes of an ended record, which stays ended. */
+  endedAgain(record: TaskRecord<R>, run: R, fence: number): void {
+    invariant(this.#mesh !== undefined && this.#memory.has(record), 'an end is written again to its record')
+    invariant(isRunEnd(run.state) && fence > run.fence, 'an end is written again under a greater fence')
+    run.fence = fence
+    if (record.gone) this.#ended(record, { runs: [run], dropped: true })
+    else this.updated(record, { runs: [run] })
+  }
+
   #ended(record: TaskRecord<R>, update: Update<R>): void {
     if (this.#mesh !== undefined) {
       // With its times: the record stays, and is the same on every store.

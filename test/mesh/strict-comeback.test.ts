@@ -3,11 +3,12 @@
 import { afterEach, expect, test } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
 import { rangeOf } from '../../src/lib/hash.ts'
-import { BEGAN_AT, type BedNode, MeshBed, RANGES } from './bed.ts'
+import { BEGAN_AT, type BedNode, MeshBed, type MeshBedOptions, RANGES } from './bed.ts'
 
 const RANGE = rangeOf('t', RANGES)
 /** Other ids of that range. */
 const BESIDE = Array.from({ length: 400 }, (_, i) => `t${i}`).filter(id => rangeOf(id, RANGES) === RANGE)
+const TASK = { name: 'work', id: 't', at: BEGAN_AT, guarantee: 'exactly-once' } as const
 
 let bed: MeshBed
 
@@ -20,6 +21,11 @@ const hostsBut = (node: BedNode) => bed.nodes.filter(each => each !== node).map(
 
 function cutOff(node: BedNode): void {
   bed.switch.partition([node.host], hostsBut(node))
+}
+
+function actsFor({ engine }: BedNode, id: string): boolean {
+  const task = { range: rangeOf(id, RANGES), definition: { policy: { guarantee: 'exactly-once' } } } as const
+  return engine.mesh?.ranges.owners.ownsTask(task) === true
 }
 
 async function heal(): Promise<void> {
@@ -38,14 +44,14 @@ function serve(node: BedNode, ms: number): void {
 }
 
 /** Attempt 1 of an exactly-once run is under way at its owner, which alone has the handler. `told`: the results in events. */
-async function begun(ms: number) {
-  bed = new MeshBed(3, { routed: true })
+async function begun(ms: number, options: MeshBedOptions = {}) {
+  bed = new MeshBed(3, { routed: true, ...options })
   await bed.found()
   const told: unknown[] = []
   for (const { api } of bed.nodes) api.on('run', ({ run }) => void told.push(run.result))
   const owner = bed.ownerOf('t')
   serve(owner, ms)
-  const task = await bed.done(owner.api.schedule({ name: 'work', id: 't', guarantee: 'exactly-once' }))
+  const task = await bed.done(owner.api.schedule(TASK))
   await bed.advance(1000)
   return { owner, others: bed.nodes.filter(node => node !== owner), task, told }
 }
@@ -85,11 +91,10 @@ test('an end is told late if no other node has taken the epoch', async () => {
   expect(await bed.done(result)).toBe(1)
 })
 
-/** Another node takes the epoch, and nobody hears of it after that. The owner is with the third again, and believes that it holds its own. */
-async function takenUnnoticed(owner: BedNode): Promise<void> {
+/** Another node takes the epoch, and nobody hears of it after that. The owner is with the third again, which is returned, and believes that it holds its own. */
+async function takenUnnoticed(owner: BedNode, id = 't'): Promise<BedNode> {
   const others = bed.nodes.filter(node => node !== owner)
-  const task = { range: RANGE, definition: { policy: { guarantee: 'exactly-once' } } } as const
-  const acts = ({ engine }: BedNode): boolean => engine.mesh?.ranges.owners.ownsTask(task) === true
+  const acts = (node: BedNode): boolean => actsFor(node, id)
   cutOff(owner)
   await bed.clock.runUntil(() => others.some(acts), 15_000)
   const second = others.find(acts) as BedNode
@@ -99,6 +104,7 @@ async function takenUnnoticed(owner: BedNode): Promise<void> {
   cutOff(second)
   await bed.restart(third)
   await bed.advance(15_000)
+  return third
 }
 
 test('a claim under the lost epoch enters no handler', async () => {
@@ -131,4 +137,114 @@ test('an attempt that outlasts its epoch completes over a claim in between that 
   await heal()
   await bed.advance(60_000)
   expect(told).toEqual([1])
+})
+
+/** Attempt 1 has ended under the epoch that its owner had lost. The node in between has claimed the run, and is still cut off. */
+async function endedUnnoticed() {
+  const { owner, others, task, told } = await begun(30_000)
+  for (const node of others) serve(node, 2000)
+  await takenUnnoticed(owner)
+  await bed.advance(20_000)
+  return { task, told }
+}
+
+test('an end under the lost epoch that was answered wins over a claim in between', async () => {
+  const { task, told } = await endedUnnoticed()
+  expect(await bed.done(task.result(), 20_000)).toBe(1)
+  await heal()
+  await bed.advance(60_000)
+  expect(told).toEqual([])
+  expect(await bed.done(task.result())).toBe(1)
+  expect((await bed.call(node => node.runs('t'))).map(({ result }) => result)).toEqual([1])
+  await bed.expectConverged()
+})
+
+test('an answered end of a task whose record lives on wins too, after a restart of its owner', async () => {
+  bed = new MeshBed(3, { routed: true })
+  await bed.found()
+  const given = { name: 'work', key: 'k', guarantee: 'exactly-once' } as const
+  const { id } = await bed.call(node => node.schedule(given))
+  const result = () => bed.call(async node => (await node.schedule(given)).result())
+  const owner = bed.ownerOf(id)
+  serve(owner, 30_000)
+  await bed.advance(1000)
+  for (const node of bed.nodes) if (node !== owner) serve(node, 2000)
+  await takenUnnoticed(owner, id)
+  await bed.advance(20_000)
+  owner.crash()
+  await bed.restart(owner)
+  await bed.advance(15_000)
+  const task = await bed.done(owner.api.schedule(given), 20_000)
+  expect(await bed.done(task.result(), 20_000)).toBe(1)
+  await heal()
+  await bed.advance(60_000)
+  expect(await result()).toBe(1)
+  await bed.expectConverged()
+})
+
+test('an answered end wins too where its ended record was on the disk only', async () => {
+  const { owner, others, told } = await begun(30_000, { segmentChangesMax: 4 })
+  for (const node of others) serve(node, 2000)
+  await takenUnnoticed(owner)
+  await bed.advance(20_000)
+  // More changes, so that the journal no longer has the end.
+  for (let i = 0; i < 20; i++) await bed.done(owner.api.schedule({ name: 'other', after: '1h' }), 20_000)
+  await bed.advance(15_000)
+  await owner.stop()
+  await bed.restart(owner)
+  await bed.advance(15_000)
+  // The task of before the restart can't ask any more: another one does, by that id.
+  const asking = await bed.done(owner.api.schedule({ name: 'other', after: '1h' }), 20_000)
+  const task = Object.assign(asking, { id: 't' })
+  expect(await bed.done(task.result(), 20_000)).toBe(1)
+  await heal()
+  await bed.advance(60_000)
+  expect(told).toEqual([])
+  expect(await bed.done(task.result())).toBe(1)
+})
+
+test('an end that it wrote between two of its epochs is not told over a claim before these', async () => {
+  const { owner, others, task, told } = await begun(70_000)
+  for (const node of others) serve(node, 2000)
+  const third = await takenUnnoticed(owner)
+  await bed.done(owner.api.schedule({ ...TASK, id: BESIDE[0] as string, name: 'other' }), 20_000)
+  // Alone it takes no epoch when it wakes.
+  third.crash()
+  owner.pause(true)
+  await bed.advance(10_000)
+  owner.pause(false)
+  await bed.advance(60_000)
+  await bed.restart(third)
+  await bed.advance(30_000)
+  expect(await bed.done(task.result(), 20_000)).toBe(1)
+  await heal()
+  await bed.advance(60_000)
+  expect(told).toEqual([])
+})
+
+test('a cancel that was answered wins over the end that it wrote in the cut', async () => {
+  const { owner, task } = await begun(5000)
+  // So that the next holder does not claim the run.
+  await bed.done(owner.api.freeze({ for: '1h', wait: false }))
+  cutOff(owner)
+  await bed.advance(30_000)
+  const other = bed.actingFor(RANGE).find(node => node !== owner) as BedNode
+  expect(await bed.done(other.api.cancel('t'))).toBe(true)
+  await heal()
+  await expect(bed.done(task.result())).rejects.toMatchObject({ code: 'RUN_CANCELLED' })
+})
+
+test('an end that comes to the next holder, where a caller waits, wins over a claim in between', async () => {
+  const { owner, others, task, told } = await begun(60_000)
+  for (const node of others) serve(node, 2000)
+  const third = await takenUnnoticed(owner)
+  owner.engine.mesh?.ranges.stepDown(true)
+  const result = task.result()
+  await bed.advance(20_000)
+  expect(actsFor(third, 't')).toBe(true)
+  expect(await bed.done(result, 40_000)).toBe(1)
+  await heal()
+  await bed.advance(60_000)
+  expect(told).toEqual([])
+  expect(await bed.done(task.result())).toBe(1)
 })
