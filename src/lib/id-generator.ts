@@ -29,7 +29,7 @@ export const GROUP_IDS_MAX = 32
 /** A list is long if so many groups of it are larger than others. It has more of them where they would exceed the greatest size. */
 const LIST_GROUPS = 16
 const LIST_GROUP_IDS_MAX = 128
-/** The ids of the last FLOOD_MS make so many groups, if these are larger than those of a list. */
+/** The ids of the last FLOOD_MS make so many groups, if these are larger than those of a list; up to about that size. */
 const FLOOD_GROUPS = 64
 const FLOOD_MS = 2000
 const FLOOD_GROUP_IDS_MAX = 1024
@@ -117,7 +117,7 @@ export class IdGenerator {
 
   #roomInList(length: number): number {
     const now = this.#now()
-    this.#flood = length + this.#flood * Math.exp(-Math.abs(now - this.#floodAt) / FLOOD_MS)
+    this.#flood = length + (this.#flood * Math.exp(-Math.abs(now - this.#floodAt) / FLOOD_MS) || 0)
     this.#floodAt = now
     const room = Math.max(
       Math.min(length / LIST_GROUPS, LIST_GROUP_IDS_MAX),
