@@ -167,7 +167,16 @@ function unfinished(
   // Two processes have died under it.
   if (state === 'failed' && (isFailing || error?.name === 'SetAside')) return undefined
   if (state !== 'completed' || isFailing) return `is ${state}: ${JSON.stringify(error)}`
-  const received = (result as Got).messages
+  // Refused at first, and taken when its caller sent it once more: that may have been too late, or after later ones.
+  const isTakenLate = ([name, value]: Got['messages'][number]): boolean =>
+    sent.some(
+      ({ op, ...each }) =>
+        each.name === name &&
+        each.value === value &&
+        op.outcome !== 'done' &&
+        op.answers.some(({ code }) => code === 'done'),
+    )
+  const received = (result as Got).messages.filter(each => !isTakenLate(each))
   for (const name of new Set(received.map(each => each[0]))) {
     const values = received.filter(each => each[0] === name).map(each => each[1])
     const taken = sent
