@@ -577,16 +577,14 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   /** Cancels the task with all its runs. */
   cancelTask(record: LiveRecord, hlc: number, request?: RequestMark): void {
     const { store, now, rearm } = this.#parts
-    for (const run of record.runs) {
-      if (isRunEnd(run.state)) continue
-      this.#takeBack(run, 'cancelled')
-      if (run.fence > 0) this.#supersede(run, 'cancelled')
-    }
+    for (const run of record.runs) if (!isRunEnd(run.state)) this.#takeBack(run, 'cancelled')
     const sweeps = isOver(record) ? this.steps.sweepsOf(record) : []
     const makeRun = (instant: number, manual: boolean): LiveRun => new LiveRun(record, instant, manual)
     // The run that is cancelled is that of an instant, not of a look.
     if (record.definition.isVeiled && record.nextAt !== NEVER) record.next = this.exceptions.earlyAt(record)
     const update = cancelTask(record, now(), hlc, store.actorOf(record.range), makeRun)
+    // Also those that the cancel has made: the one of a dead task has to win over its failure.
+    for (const run of update.runs) this.#supersede(run, 'cancelled')
     store.history.remove(record.id)
     const last = update.runs.at(-1)
     const notices = [
@@ -630,7 +628,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   }
 
   #endNow(run: LiveRun, state: RunEnd, at: number, body: Uint8Array, request?: RequestMark): void {
-    if (run.fence > 0) this.#supersede(run, state)
+    this.#supersede(run, state)
     endRun(run, state, at, body)
     // What has failed can be retried, and needs its results then.
     if (run.steps !== undefined && state !== 'failed' && state !== 'unknown') run.steps = run.steps.summary()
@@ -638,12 +636,15 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
     this.#ended(run, this.occurrences.nextAfterEnd(run, at), request)
   }
 
-  /** In a mesh another node may still say something of the attempt at hand. */
+  /** In a mesh another node may still say something of the attempt at hand, or have claimed a run that has had none here. */
   #supersede(run: LiveRun, end: RunEnd): void {
+    if (!run.isFenced && epochOf(run.fence) === 0) return
     const { ownsTask, fence, store } = this.#parts
     const { record } = run
-    if (epochOf(run.fence) === 0 || !ownsTask(record)) return
+    if (!ownsTask(record)) return
     const next = fence(record.range, store.journal.nextN(record.range))
+    // This node is alone.
+    if (epochOf(next) === 0) return
     // This end is not the worker's, whose own no longer counts.
     // Or an owner in between may have claimed the run anew, of which nothing is known here: that claim must not win over this end.
     if (end === 'cancelled' || end === 'unknown' || epochOf(next) > epochOf(run.fence)) run.fence = next

@@ -248,3 +248,45 @@ test('an end that comes to the next holder, where a caller waits, wins over a cl
   expect(told).toEqual([])
   expect(await bed.done(task.result())).toBe(1)
 })
+
+const CANCELLED = { code: 'RUN_CANCELLED' }
+
+async function newestRun(node: BedNode) {
+  const [run] = await bed.done(node.api.runs('t'))
+  return run as NonNullable<typeof run>
+}
+
+test('a cancel of a run that was never claimed wins over a claim in the cut', async () => {
+  bed = new MeshBed(3, { routed: true })
+  await bed.found()
+  const owner = bed.ownerOf('t')
+  const other = bed.nodes.find(node => node !== owner) as BedNode
+  await bed.done(other.api.schedule({ name: 'work', id: 't', every: '1h', guarantee: 'exactly-once' }))
+  await bed.done(other.api.trigger('t'))
+  await bed.advance(1000)
+  cutOff(owner)
+  const entered: string[] = []
+  owner.addWorker('late', { work: (run: Run) => void entered.push(run.taskId) })
+  await bed.advance(30_000)
+  const { id } = await newestRun(other)
+  expect(await bed.done(other.api.cancel(id))).toBe(true)
+  await heal()
+  expect(entered).toEqual([])
+  expect(await newestRun(other)).toMatchObject({ id, state: 'cancelled', attempt: 0 })
+  await bed.expectConverged()
+})
+
+test('a dead task that is cancelled says so at once, and later', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('work', () => Promise.reject(new Error('no')))
+  await bed.found()
+  const { api } = bed.ownerOf('t')
+  await bed.done(api.schedule({ ...TASK, retry: { max: 1 } }))
+  await bed.advance(3000)
+  const asking = Object.assign(await bed.done(api.schedule({ name: 'other', after: '1h' })), { id: 't' })
+  await expect(bed.done(asking.result())).rejects.toMatchObject({ code: 'RUN_FAILED' })
+  expect(await bed.done(api.cancel('t'))).toBe(true)
+  await expect(bed.done(asking.result())).rejects.toMatchObject(CANCELLED)
+  await bed.advance(5000)
+  await expect(bed.done(asking.result())).rejects.toMatchObject(CANCELLED)
+})
