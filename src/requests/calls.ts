@@ -18,6 +18,7 @@ import type { PastPage } from '../store/history/past-reader.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { RequestMark } from '../task/change.ts'
 import { parseRunId } from '../task/ids.ts'
+import { isStrict } from '../task/policy.ts'
 import { holdInLook } from '../task/steps/notes.ts'
 import { Steps } from '../task/steps.ts'
 import type { StatusView } from '../task/views.ts'
@@ -49,6 +50,7 @@ import { answerExchange, HistoryQueries, NotedRuns } from './history.ts'
 import { HistoryBackup } from './history-backup.ts'
 import { isOpenRemotely, mergedStatus, notReplicatedYet, runsElsewhere } from './merged-answers.ts'
 import { LogBook, notFound, Queries, RUNS_MAX } from './queries.ts'
+import { cancelAgain } from './repeated-cancel.ts'
 import { definitionOf, restore } from './restore.ts'
 import { type Responder, ResultCalls, troubledTask } from './results.ts'
 import { SettingRecords } from './setting-owner.ts'
@@ -470,7 +472,9 @@ export class Calls {
     const range = store.rangeOf(taskId)
     const ownership = this.#parts.ownership()
     const definition = request.method === 'restore' ? definitionOf(request) : undefined
-    const task = definition === undefined ? record : { range, definition }
+    // A cancel tells of an end, whatever it answers. That may have ended the record, and yet not count (docs/protocols.md, E7).
+    const strict = method === 'cancel' ? this.results.strictRecord(taskId) : undefined
+    const task = definition === undefined ? (record ?? strict) : { range, definition }
     const refused = task === undefined ? ownership.refusal(range) : ownership.refusalOf(task)
     const elsewhere = round.change(range, refused)
     if (elsewhere !== undefined) throw elsewhere
@@ -478,9 +482,16 @@ export class Calls {
     const known = requests.find(caller, n, request.madeAt, this.#parts.now())
     const position = this.#parts.commitLog().position()
     if (record !== undefined) position.addStrict(record)
-    if (known?.answer !== undefined) {
-      if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
-      return this.#answerCommitted(asker, call, JSON.parse(known.answer) as object, position, isFirm)
+    const first =
+      known?.answer === undefined ? undefined : this.#answerAgain(request, known.answer, record ?? strict)
+    if (strict !== undefined) {
+      this.results.secure(strict, id)
+      position.addStrict(strict)
+      position.addAll(range, strict.dots)
+    }
+    if (first !== undefined) {
+      if (known?.dot !== undefined) position.addAll(known.dot.range, [known.dot])
+      return this.#answerCommitted(asker, call, first, position, isFirm)
     }
     const refusal = isFirm ? undefined : this.#parts.refusal()
     if (refusal !== undefined) throw round.change(range, refusal)
@@ -492,6 +503,14 @@ export class Calls {
       return this.#committed(asker, call, request, restored.record, restored.answer, position)
     }
     this.#committed(asker, call, request, record, carryOut(parts, request, record), position)
+  }
+
+  /** A repeated command gets the first one's answer, unless that was of a strict cancel which has not counted. */
+  #answerAgain(request: CallRequest<Command>, text: string, record: LiveRecord | undefined): object {
+    const first = JSON.parse(text) as { readonly cancelled?: boolean }
+    if (first.cancelled !== true || !this.#parts.ownership().isShared) return first
+    if (record !== undefined && !isStrict(record.definition.policy)) return first
+    return { ...first, cancelled: cancelAgain(this.#parts, request, record) }
   }
 
   #committed(

@@ -187,12 +187,12 @@ export class ResultCalls {
       if (error === undefined) asker.answer(call, { run: view })
       else asker.refuse(call, error)
     }
-    const record = ownership().isShared ? store.recordIn(store.rangeOf(view.task), view.task) : undefined
-    if (record === undefined || !isStrict(record.definition.policy)) store.afterSync(done)
+    const record = this.strictRecord(view.task)
+    if (record === undefined) store.afterSync(done)
     else {
       const refusal = ownership().refusalOf(record)
       if (refusal !== undefined) return done(refusal)
-      this.#secure(record, view.id)
+      this.secure(record, view.id)
       const position = commitLog().position(record)
       position.addAll(record.range, record.dots)
       commitLog().committed(position, done)
@@ -200,12 +200,21 @@ export class ResultCalls {
     requestTurnEnd()
   }
 
-  /** Writes the end of the run under the present epoch, if it needs that to win. */
-  #secure(record: LiveRecord, runId: string): void {
+  /** In a mesh: the record of a strict task that is in memory, also if it has ended. */
+  strictRecord(taskId: string): LiveRecord | undefined {
+    const { store, ownership } = this.#parts
+    const record = ownership().isShared ? store.recordIn(store.rangeOf(taskId), taskId) : undefined
+    return record !== undefined && isStrict(record.definition.policy) ? record : undefined
+  }
+
+  /** Writes the end of the run, or all ends of the task, under the present epoch, if they need that to win. */
+  secure(record: LiveRecord, id: string): void {
     const { store, ownership, lifecycle } = this.#parts
-    const run = record.runs.find(each => isRunEnd(each.state) && lifecycle.runId(each) === runId)
-    if (run === undefined || !this.#mayBeOverruled(record, run)) return
-    store.endedAgain(record, run, ownership().fence(record.range, store.journal.nextN(record.range)))
+    for (const run of record.runs) {
+      if (!isRunEnd(run.state) || !this.#mayBeOverruled(record, run)) continue
+      if (id === record.id || id === lifecycle.runId(run))
+        store.endedAgain(record, run, ownership().fence(record.range, store.journal.nextN(record.range)))
+    }
   }
 
   /** A holder in between may have claimed the run without knowing of its end. That claim has never counted, and yet its epoch wins. */

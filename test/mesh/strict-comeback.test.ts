@@ -145,7 +145,7 @@ async function endedUnnoticed() {
   for (const node of others) serve(node, 2000)
   await takenUnnoticed(owner)
   await bed.advance(20_000)
-  return { task, told }
+  return { owner, task, told }
 }
 
 test('an end under the lost epoch that was answered wins over a claim in between', async () => {
@@ -255,6 +255,56 @@ async function newestRun(node: BedNode) {
   const [run] = await bed.done(node.api.runs('t'))
   return run as NonNullable<typeof run>
 }
+
+test('a cancel of a run under the lost epoch that was answered wins over a claim in between', async () => {
+  const { owner, others, task, told } = await begun(100_000)
+  for (const node of others) serve(node, 2000)
+  await takenUnnoticed(owner)
+  const { id } = await newestRun(owner)
+  expect(await bed.done(owner.api.cancel(id), 30_000)).toBe(true)
+  await heal()
+  expect(told).not.toContain(2)
+  await expect(bed.done(task.result())).rejects.toMatchObject(CANCELLED)
+  await bed.expectConverged()
+})
+
+test('a run is not made again after a cancel was told that it has ended', async () => {
+  const { owner, task, told } = await endedUnnoticed()
+  expect(await bed.done(owner.api.cancel('t'), 30_000)).toBe(false)
+  await heal()
+  expect(told).toEqual([])
+  expect(await bed.done(task.result())).toBe(1)
+})
+
+/** The owner writes a cancel in the cut, long after another node has begun attempt 2, which takes so long. The call is repeated after the heal. */
+async function cancelledInCut(what: 'task' | 'run', ms: number) {
+  const { owner, others, task, told } = await begun(100_000)
+  for (const node of others) serve(node, ms)
+  const { id } = what === 'task' ? task : await newestRun(owner)
+  cutOff(owner)
+  await bed.advance(30_000)
+  const answer = owner.api.cancel(id)
+  await bed.advance(200)
+  await heal()
+  await bed.advance(60_000)
+  return { answer: await bed.done(answer), task, told }
+}
+
+test.each(['task', 'run'] as const)(
+  'a cancel of a %s in the cut says that it came after the completion',
+  async what => {
+    const { answer, task } = await cancelledInCut(what, 500)
+    expect(answer).toBe(false)
+    expect(await bed.done(task.result())).toBe(2)
+  },
+)
+
+test('a cancel of a run in the cut ends the attempt of the holder in between', async () => {
+  const { answer, task, told } = await cancelledInCut('run', 60_000)
+  expect(answer).toBe(true)
+  expect(told).not.toContain(2)
+  await expect(bed.done(task.result())).rejects.toMatchObject(CANCELLED)
+})
 
 test('a cancel of a run that was never claimed wins over a claim in the cut', async () => {
   bed = new MeshBed(3, { routed: true })
