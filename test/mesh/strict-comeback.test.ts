@@ -145,7 +145,7 @@ async function endedUnnoticed() {
   for (const node of others) serve(node, 2000)
   await takenUnnoticed(owner)
   await bed.advance(20_000)
-  return { task, told }
+  return { owner, task, told }
 }
 
 test('an end under the lost epoch that was answered wins over a claim in between', async () => {
@@ -247,4 +247,96 @@ test('an end that comes to the next holder, where a caller waits, wins over a cl
   await bed.advance(60_000)
   expect(told).toEqual([])
   expect(await bed.done(task.result())).toBe(1)
+})
+
+const CANCELLED = { code: 'RUN_CANCELLED' }
+
+async function newestRun(node: BedNode) {
+  const [run] = await bed.done(node.api.runs('t'))
+  return run as NonNullable<typeof run>
+}
+
+test('a cancel of a run under the lost epoch that was answered wins over a claim in between', async () => {
+  const { owner, others, task, told } = await begun(100_000)
+  for (const node of others) serve(node, 2000)
+  await takenUnnoticed(owner)
+  const { id } = await newestRun(owner)
+  expect(await bed.done(owner.api.cancel(id), 30_000)).toBe(true)
+  await heal()
+  expect(told).not.toContain(2)
+  await expect(bed.done(task.result())).rejects.toMatchObject(CANCELLED)
+  await bed.expectConverged()
+})
+
+test('a run is not made again after a cancel was told that it has ended', async () => {
+  const { owner, task, told } = await endedUnnoticed()
+  expect(await bed.done(owner.api.cancel('t'), 30_000)).toBe(false)
+  await heal()
+  expect(told).toEqual([])
+  expect(await bed.done(task.result())).toBe(1)
+})
+
+/** The owner writes a cancel in the cut, long after another node has begun attempt 2, which takes so long. The call is repeated after the heal. */
+async function cancelledInCut(what: 'task' | 'run', ms: number) {
+  const { owner, others, task, told } = await begun(100_000)
+  for (const node of others) serve(node, ms)
+  const { id } = what === 'task' ? task : await newestRun(owner)
+  cutOff(owner)
+  await bed.advance(30_000)
+  const answer = owner.api.cancel(id)
+  await bed.advance(200)
+  await heal()
+  await bed.advance(60_000)
+  return { answer: await bed.done(answer), task, told }
+}
+
+test.each(['task', 'run'] as const)(
+  'a cancel of a %s in the cut says that it came after the completion',
+  async what => {
+    const { answer, task } = await cancelledInCut(what, 500)
+    expect(answer).toBe(false)
+    expect(await bed.done(task.result())).toBe(2)
+  },
+)
+
+test('a cancel of a run in the cut ends the attempt of the holder in between', async () => {
+  const { answer, task, told } = await cancelledInCut('run', 60_000)
+  expect(answer).toBe(true)
+  expect(told).not.toContain(2)
+  await expect(bed.done(task.result())).rejects.toMatchObject(CANCELLED)
+})
+
+test('a cancel of a run that was never claimed wins over a claim in the cut', async () => {
+  bed = new MeshBed(3, { routed: true })
+  await bed.found()
+  const owner = bed.ownerOf('t')
+  const other = bed.nodes.find(node => node !== owner) as BedNode
+  await bed.done(other.api.schedule({ name: 'work', id: 't', every: '1h', guarantee: 'exactly-once' }))
+  await bed.done(other.api.trigger('t'))
+  await bed.advance(1000)
+  cutOff(owner)
+  const entered: string[] = []
+  owner.addWorker('late', { work: (run: Run) => void entered.push(run.taskId) })
+  await bed.advance(30_000)
+  const { id } = await newestRun(other)
+  expect(await bed.done(other.api.cancel(id))).toBe(true)
+  await heal()
+  expect(entered).toEqual([])
+  expect(await newestRun(other)).toMatchObject({ id, state: 'cancelled', attempt: 0 })
+  await bed.expectConverged()
+})
+
+test('a dead task that is cancelled says so at once, and later', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('work', () => Promise.reject(new Error('no')))
+  await bed.found()
+  const { api } = bed.ownerOf('t')
+  await bed.done(api.schedule({ ...TASK, retry: { max: 1 } }))
+  await bed.advance(3000)
+  const asking = Object.assign(await bed.done(api.schedule({ name: 'other', after: '1h' })), { id: 't' })
+  await expect(bed.done(asking.result())).rejects.toMatchObject({ code: 'RUN_FAILED' })
+  expect(await bed.done(api.cancel('t'))).toBe(true)
+  await expect(bed.done(asking.result())).rejects.toMatchObject(CANCELLED)
+  await bed.advance(5000)
+  await expect(bed.done(asking.result())).rejects.toMatchObject(CANCELLED)
 })
