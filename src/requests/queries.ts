@@ -6,10 +6,10 @@ import type { EventReader } from '../events/events.ts'
 import { rangePartOf } from '../lib/id-generator.ts'
 import { type TaskExceptions, withoutPastSkips } from '../runs/exceptions.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
-import { endedView, openView, runView, taskView } from '../runs/views.ts'
+import { endedView, openView, taskView } from '../runs/views.ts'
 import type { RecordKey } from '../store/index-reader.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { parseRunId, runIdOf } from '../task/ids.ts'
+import { parseRunId } from '../task/ids.ts'
 import { isStrict } from '../task/policy.ts'
 import { isRunEnd } from '../task/states.ts'
 import { isOnlyRemembered } from '../task/transitions.ts'
@@ -250,8 +250,9 @@ export class Queries {
       if (run !== undefined) return isRunEnd(run.state) ? this.#view(record, run) : undefined
       if (record.nextAt <= named.instant) return undefined
     }
-    const strict = record === undefined ? this.#strictEnd(taskId, named && id) : undefined
-    if (strict !== undefined) return strict
+    const strict = record === undefined ? this.#strictEnd(taskId, named?.instant) : undefined
+    // A run's id names the life, too.
+    if (strict !== undefined && (named === undefined || strict.id === id)) return strict
     const ended = await this.#store.endedRuns(taskId, record, RUNS_MAX)
     const found = named === undefined ? ended[0] : ended.find(each => each.run.instant === named.instant)
     if (found !== undefined) return endedView(found)
@@ -265,12 +266,11 @@ export class Queries {
   }
 
   /** From the ended record of a strict task. The caller needs that too, and it may leave memory while the history is read. */
-  #strictEnd(taskId: string, runId: string | undefined): RunView | undefined {
+  #strictEnd(taskId: string, instant: number | undefined): RunView | undefined {
     const record = this.#store.recordIn(this.#store.rangeOf(taskId), taskId)
     if (record === undefined || !isStrict(record.definition.policy)) return undefined
-    const idOf = ({ instant }: LiveRun): string => runIdOf(taskId, record.life, record.firstLife, instant)
-    const run = runId === undefined ? record.runs.at(-1) : record.runs.find(each => idOf(each) === runId)
-    return run !== undefined && isRunEnd(run.state) ? runView(record, run, idOf(run)) : undefined
+    const run = instant === undefined ? record.runs.at(-1) : record.findRun(instant)
+    return run !== undefined && isRunEnd(run.state) ? this.#view(record, run) : undefined
   }
 
   async #listed(

@@ -32,11 +32,7 @@ export class LogPosition {
 
   /** Adds the latest change of the record. */
   add(record: LiveRecord): void {
-    const { range, dotActor, dotN } = record
-    const known = this.dots.get(range)
-    // In a bulk each follows the one before.
-    if (known?.[0]?.actor === dotActor && known[0].n < dotN) known[0] = { actor: dotActor, n: dotN }
-    else this.addAll(range, [{ actor: dotActor, n: dotN }])
+    raise(this.#dotsOf(record.range), { actor: record.dotActor, n: record.dotN })
     this.addStrict(record)
   }
 
@@ -47,17 +43,25 @@ export class LogPosition {
   }
 
   addAll(range: number, dots: readonly Dot[]): void {
-    const known = this.dots.get(range)
-    if (known === undefined) {
-      this.dots.set(range, [...dots])
-      return
-    }
-    for (const dot of dots) {
-      const at = known.findIndex(({ actor }) => actor === dot.actor)
-      if (at < 0) known.push(dot)
-      else if ((known[at] as Dot).n < dot.n) known[at] = dot
-    }
+    const known = this.#dotsOf(range)
+    for (const dot of dots) raise(known, dot)
   }
+
+  #dotsOf(range: number): Dot[] {
+    let known = this.dots.get(range)
+    if (known === undefined) {
+      known = []
+      this.dots.set(range, known)
+    }
+    return known
+  }
+}
+
+/** Keeps the later dot of that actor. It is called for each task of a bulk, and makes no garbage. */
+function raise(known: Dot[], dot: Dot): void {
+  let at = 0
+  while (at < known.length && (known[at] as Dot).actor !== dot.actor) at++
+  if (at === known.length || (known[at] as Dot).n < dot.n) known[at] = dot
 }
 
 /** `copies`: how many stores have the changes. */

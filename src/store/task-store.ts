@@ -456,18 +456,17 @@ export class TaskStore<R extends Run> {
   }
 
   #ended(record: TaskRecord<R>, update: Update<R>): void {
+    const { runs = [] } = update
     if (this.#mesh !== undefined) {
       // With its times: the record stays, and is the same on every store.
       record.raiseClosed()
       // A spread would cost more than to write the change.
-      const { runs = [] } = update
       const timed = isPlainEnd(update) ? { runs, times: true, dropped: true } : { ...update, times: true }
       const whole = withOpenRuns(record, timed)
       writeUpdate(this.#changes.begin(record.range), record, whole, this.#changes.writer)
       this.#journaled(record)
       return this.#mesh.ended(record, whole)
     }
-    const { runs = [] } = update
     const out = this.#changes.begin(record.range)
     if (isPlainEnd(update)) writeEnded(out, record, runs[0] as R, this.#changes.writer)
     else writeUpdate(out, record, update, this.#changes.writer)

@@ -6,16 +6,22 @@ import type { Inspection } from '../../sim/mesh/tasks/task-history.ts'
 import { PossibleStarts } from '../../src/runs/recovery.ts'
 import { BEGAN_AT, type BedNode, MeshBed, RANGES } from './bed.ts'
 
-test('stores differ only in tasks that their owner names as waiting, also before a first attempt', async () => {
-  const bed = new MeshBed(3)
-  bed.handle('work', (_, node) => node.sleep(1000))
+/** Founds the mesh. Of so many ids those of one node are scheduled, and it loses power a second before they are due. */
+async function dueAtTheDead(bed: MeshBed, length: number): Promise<string[]> {
   await bed.found()
   const dead = bed.nodes[0] as BedNode
-  const ids = Array.from({ length: 200 }, (_, i) => `due-${i}`).filter(id => bed.ownerOf(id) === dead)
+  const ids = Array.from({ length }, (_, i) => `due-${i}`).filter(id => bed.ownerOf(id) === dead)
   const at = BEGAN_AT + bed.now + 2000
   for (const id of ids) await bed.done(dead.api.schedule({ name: 'work', id, at }))
   await bed.advance(1000)
   dead.crash({ powerCut: true })
+  return ids
+}
+
+test('stores differ only in tasks that their owner names as waiting, also before a first attempt', async () => {
+  const bed = new MeshBed(3)
+  bed.handle('work', (_, node) => node.sleep(1000))
+  const ids = await dueAtTheDead(bed, 200)
   await bed.advance(2000)
   await bed.settled()
 
@@ -74,13 +80,7 @@ test('a run that began alone, and has come to a sleep, wakes like any other', as
     lateMs.set(run.taskId, BEGAN_AT + bed.now - until)
     await node.sleep(2000)
   })
-  await bed.found()
-  const dead = bed.nodes[0] as BedNode
-  const ids = Array.from({ length: 20 }, (_, i) => `due-${i}`).filter(id => bed.ownerOf(id) === dead)
-  const at = BEGAN_AT + bed.now + 2000
-  for (const id of ids) await bed.done(dead.api.schedule({ name: 'work', id, at }))
-  await bed.advance(1000)
-  dead.crash({ powerCut: true })
+  const ids = await dueAtTheDead(bed, 20)
   await bed.advance(90_000)
   expect(ids.length).toBeGreaterThan(4)
   expect([...lateMs.keys()].sort()).toEqual(ids.sort())
