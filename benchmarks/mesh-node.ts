@@ -10,6 +10,8 @@ import type { Answer, Fire, Request } from './mesh-nodes.ts'
 const BULK = 1000
 /** Bulks under way at a time. */
 const DEPTH = 6
+/** 2 KB of JSON. */
+const LARGE_PAYLOAD = { ...PAYLOAD, body: 'Some words of a letter. '.repeat(82) }
 
 /** After the file that is Carillon: the data directory, or the URL of a database where the nodes find each other; then in place of their addresses how often each task is kept. */
 const [entry, place, listen, ...join] = process.argv.slice(2) as [string, string, string, ...string[]]
@@ -50,11 +52,12 @@ function handles(): number {
     : process.getActiveResourcesInfo().length
 }
 
-async function bulk(count: number, guarantee: Guarantee, name: 'work' | 'three' = 'work'): Promise<void> {
+async function bulk(request: Request & { readonly do: 'bulk' }): Promise<void> {
+  const { count, guarantee = 'at-least-once', name = 'work', isLarge } = request
+  const payload = isLarge ? LARGE_PAYLOAD : PAYLOAD
   let left = count / BULK
   const one = async (): Promise<void> => {
-    while (left-- > 0)
-      await node.schedule(Array.from({ length: BULK }, () => ({ name, payload: PAYLOAD, guarantee })))
+    while (left-- > 0) await node.schedule(Array.from({ length: BULK }, () => ({ name, payload, guarantee })))
   }
   await Promise.all(Array.from({ length: DEPTH }, one))
 }
@@ -100,7 +103,7 @@ async function answer(request: Request): Promise<Answer> {
       return { status: await node.status(), cpuUs: user + system, rssBytes, handles: handles() }
     }
     case 'bulk':
-      await bulk(request.count, request.guarantee ?? 'at-least-once', request.name)
+      await bulk(request)
       return {}
     case 'callers':
       return { times: await callers(request.count, request.parallel, request.guarantee ?? 'at-least-once') }

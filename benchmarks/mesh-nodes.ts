@@ -11,7 +11,13 @@ import { freshDir, removeDir, sleep } from './measure.ts'
 
 export type Request =
   | { readonly do: 'status' | 'late' | 'fires' | 'watch' | 'heard' | 'has-steps' | 'close' }
-  | { readonly do: 'bulk'; readonly count: number; readonly guarantee?: Guarantee; readonly name?: 'three' }
+  | {
+      readonly do: 'bulk'
+      readonly count: number
+      readonly guarantee?: Guarantee
+      readonly name?: 'three'
+      readonly isLarge?: boolean
+    }
   | {
       readonly do: 'callers'
       readonly count: number
