@@ -130,7 +130,8 @@ test('trace 40: a chunk whose records were being read when its copy ended is not
   const [a, , c] = [...bed.list()] as [string, string, string]
   const spare = spareOf(bed)
   for (let i = 0; i < 6; i++) bed.world.clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
-  bed.pass(500)
+  // Until no log has the changes: only a copy brings them then.
+  bed.pass(2500)
   const { process } = bed.site(spare)
   if (process === undefined) throw new Error('it is up')
   const late: Array<() => void> = []

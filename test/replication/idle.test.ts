@@ -22,6 +22,32 @@ test('stores that are in step send each other no digests', () => {
   expect(counts.get('digest')).toBeUndefined()
 })
 
+test('a replica sends another one nothing that is on its way from the owner', () => {
+  const bed = new Bed()
+  const [a, b, c] = [...bed.list()] as [string, string, string]
+  bed.pass(3000)
+  const senders = new Set<string>()
+  bed.world.saw = (from, _to, { type }) => void (type === 'append' && senders.add(from))
+  for (let i = 0; i < 20; i++) {
+    bed.world.network.clog(a, c, bed.world.agenda.now + 150)
+    bed.world.clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
+    bed.pass(200)
+  }
+  expect([[...senders], bed.holders('t19').sort()]).toEqual([[a], [a, b, c].sort()])
+})
+
+test('but what the owner does not get there, also while it goes on writing', () => {
+  const bed = new Bed()
+  const [a, , c] = [...bed.list()] as [string, string, string]
+  bed.pass(3000)
+  bed.world.network.clog(a, c, bed.world.agenda.now + 60_000)
+  for (let i = 0; i < 12; i++) {
+    bed.world.clients.call('create', `t${i}`, a, { at: bed.inMs(60_000) })
+    bed.pass(200)
+  }
+  expect(bed.holders('t0')).toContain(c)
+})
+
 test('a change is told at once, and answered until both know', () => {
   const bed = new Bed()
   const [a, b, c] = [...bed.list()] as [string, string, string]

@@ -150,13 +150,23 @@ export class IncomingMessages implements InboxHandler {
 
   #digest(from: string, digest: Digest, now: number): void {
     this.#noteState(from, digest.ready, digest.active, now)
-    if (this.#replica.digestExchange.receive(from, digest)) return
+    const peer = this.#replica.peer(from)
+    const differedBefore = peer.differs
+    peer.differs = !this.#replica.digestExchange.receive(from, digest)
+    if (!peer.differs || this.#waitsForOwner(from, differedBefore, now)) return
     // While changes are under way a different version vector is normal. But changes that only the peer has may never be sent, such as
     // the end of a run at a former owner (trace 77).
-    const { appendedAt, resendAt, reported: said } = this.#replica.peer(from)
+    const { appendedAt, resendAt, reported: said } = peer
     const hasMore = said !== undefined && !this.#replica.applied.contains(said)
     if ((now >= resendAt || hasMore) && now - appendedAt >= this.#parts.options.digestMs)
       this.#replica.outgoing.askBack(from, now)
+  }
+
+  /** Two replicas mostly differ by changes that are on their way from the owner: an exchange would send these a second time. */
+  #waitsForOwner(from: string, differedBefore: boolean, now: number): boolean {
+    const owner = this.#replica.role === 'replica' && this.#replica.ready ? this.#replica.owner() : undefined
+    if (owner === undefined || owner === from) return false
+    return !differedBefore || now - this.#replica.peer(owner).appendedAt < this.#parts.options.digestMs
   }
 
   #noteState(from: string, ready: boolean, active: boolean, now: number): void {

@@ -29,6 +29,8 @@ export class PeerProgress {
   vectorHash = ''
   stateNumber = 0
   receivedState = 0
+  /** That digest was of another version vector than this store had. */
+  differs = false
   /** How often the same changes were sent again in vain. */
   resends = 0
   resendAt = Number.NEGATIVE_INFINITY
