@@ -13,7 +13,7 @@
  */
 
 import { type ByteReader, ByteWriter, CorruptBytes } from '../lib/bytes.ts'
-import { ChurnMap, RecentMap } from '../lib/fast-maps.ts'
+import { HandleMap, RecentMap } from '../lib/fast-maps.ts'
 import { type HandlerLimit, isHandlerLimit } from '../task/limits.ts'
 import { handlerOf } from '../task/policy-text.ts'
 import { ITEMS_MAX, MESSAGE } from '../wire/frame.ts'
@@ -135,7 +135,7 @@ export class WorkerConnection<R extends DueRun> {
   readonly isRemote: boolean
   readonly #host: ConnectionHost<R>
   #name: WorkerName
-  readonly #attempts = new ChurnMap<number, Attempt<R>>()
+  readonly #attempts = new HandleMap<Attempt<R>>()
   readonly #credits = new RecentMap<string, Credit<R>>()
   #window = 0
   #wantsEvents = false
@@ -224,7 +224,7 @@ export class WorkerConnection<R extends DueRun> {
     return this.#credits
   }
 
-  get attempts(): Pick<ChurnMap<number, Attempt<R>>, 'size' | 'has' | 'get' | 'values'> {
+  get attempts(): Pick<HandleMap<Attempt<R>>, 'size' | 'has' | 'get' | 'values'> {
     return this.#attempts
   }
 

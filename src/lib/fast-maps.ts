@@ -103,3 +103,81 @@ export class ChurnMap<K, V> {
 
 /** So many free places stay, however few are taken: the ups and downs of a steady load cost nothing. */
 const FREE_MAX = 16_384
+
+/**
+ * For whole numbers that are given out one after the other, and mostly go soon. A Map would make a new table every few of them, and at
+ * each one that leaves it empty. Here each lies at the place of its low bits, and only one that stays until a later one needs that place
+ * moves to a Map.
+ */
+export class HandleMap<V> {
+  #handles: number[] = []
+  #values: Array<V | undefined> = []
+  readonly #displaced = new Map<number, V>()
+  size = 0
+
+  constructor() {
+    this.#resize(PLACES_MIN)
+  }
+
+  has(handle: number): boolean {
+    return this.get(handle) !== undefined
+  }
+
+  get(handle: number): V | undefined {
+    const at = handle & (this.#values.length - 1)
+    return this.#handles[at] === handle ? this.#values[at] : this.#displaced.get(handle)
+  }
+
+  set(handle: number, value: V): void {
+    if (this.size === this.#values.length && this.size < PLACES_MAX) this.#resize(2 * this.size)
+    const at = handle & (this.#values.length - 1)
+    const before = this.#handles[at] as number
+    if (before !== handle && !(this.#displaced.size > 0 && this.#displaced.delete(handle))) this.size++
+    if (before !== handle && before !== NO_HANDLE) this.#displaced.set(before, this.#values[at] as V)
+    this.#handles[at] = handle
+    this.#values[at] = value
+  }
+
+  delete(handle: number): boolean {
+    const at = handle & (this.#values.length - 1)
+    if (this.#handles[at] === handle) {
+      this.#handles[at] = NO_HANDLE
+      this.#values[at] = undefined
+    } else if (!this.#displaced.delete(handle)) return false
+    this.size--
+    return true
+  }
+
+  clear(): void {
+    for (const handle of this.keys()) this.delete(handle)
+  }
+
+  /** As they are now, the least first. */
+  keys(): number[] {
+    const placed = this.#handles.filter(handle => handle !== NO_HANDLE)
+    return [...placed, ...this.#displaced.keys()].sort((a, b) => a - b)
+  }
+
+  /** Of those keys, but for the ones that go meanwhile. */
+  *values(): IterableIterator<V> {
+    if (this.size === 0) return
+    for (const handle of this.keys()) {
+      const value = this.get(handle)
+      if (value !== undefined) yield value
+    }
+  }
+
+  #resize(places: number): void {
+    const entries = this.keys().map(handle => [handle, this.get(handle) as V] as const)
+    this.#handles = new Array<number>(places).fill(NO_HANDLE)
+    this.#values = new Array<V | undefined>(places).fill(undefined)
+    this.#displaced.clear()
+    this.size = 0
+    for (const [handle, value] of entries) this.set(handle, value)
+  }
+}
+
+const NO_HANDLE = -1
+/** Powers of two. It has as many places as it ever had entries; more: fewer are displaced, more memory after a burst. */
+const PLACES_MIN = 16
+const PLACES_MAX = 16_384

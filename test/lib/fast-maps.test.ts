@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { ChurnMap, RecentMap } from '../../src/lib/fast-maps.ts'
+import { ChurnMap, HandleMap, RecentMap } from '../../src/lib/fast-maps.ts'
 
 describe.each([RecentMap, ChurnMap].map(Kind => [Kind.name, Kind] as const))('%s', (_, Kind) => {
   test('does what a Map does, in any order of calls', () => {
@@ -33,5 +33,41 @@ describe.each([RecentMap, ChurnMap].map(Kind => [Kind.name, Kind] as const))('%s
     }
     expect(seen).toBe(50_001)
     expect([...map.keys()].map(key => map.get(key))).toEqual([0, 10_000, 20_000, 30_000, 40_000, 50_000])
+  })
+})
+
+describe('HandleMap', () => {
+  test('does what a Map does, with handles that want the same place', () => {
+    const names = fc.constantFrom('get', 'has', 'set', 'set', 'set', 'set', 'delete', 'delete')
+    const handles = fc.tuple(fc.nat(20), fc.constantFrom(0, 16, 64, 2 ** 32)).map(([low, high]) => low + high)
+    fc.assert(
+      fc.property(fc.array(fc.tuple(names, handles), { maxLength: 200, size: 'max' }), calls => {
+        const map = new HandleMap()
+        const model = new Map()
+        for (const [value, [call, handle]] of calls.entries()) {
+          const [got, wanted] = [map, model].map(each => each[call](handle, value))
+          if (call !== 'set') expect(got).toBe(wanted)
+        }
+        const keys = [...model.keys()].sort((a, b) => a - b)
+        expect([map.size, map.keys(), [...map.values()]]).toEqual([
+          model.size,
+          keys,
+          keys.map(key => model.get(key)),
+        ])
+        map.clear()
+        expect([map.size, map.keys()]).toEqual([0, []])
+      }),
+    )
+  })
+
+  test('holds more than it has places, and a loop passes over what goes meanwhile', () => {
+    const map = new HandleMap<number>()
+    for (let handle = 0; handle < 50_000; handle++) map.set(handle, handle)
+    const seen = []
+    for (const value of map.values()) {
+      seen.push(value)
+      map.delete(value + 1)
+    }
+    expect([map.size, seen.length, seen.every((value, i) => value === 2 * i)]).toEqual([25_000, 25_000, true])
   })
 })

@@ -12,6 +12,7 @@
 
 import { type ByteReader, ByteWriter } from '../../lib/bytes.ts'
 import { Deque } from '../../lib/deque.ts'
+import { HandleMap } from '../../lib/fast-maps.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { HandlerLimit } from '../../task/limits.ts'
@@ -91,7 +92,7 @@ export class Worker implements LinkUser, ExecutorHost {
   /** By handle, of the runs that come next. */
   readonly #tenants = new Map<number, string>()
   /** Runs that executors have, by handle. */
-  readonly #runs = new Map<number, HandlerRun>()
+  readonly #runs = new HandleMap<HandlerRun>()
   readonly #outcomes = new ByteWriter(16 * 1024)
   #outcomeCount = 0
   readonly #other = new ByteWriter(1024)
@@ -287,7 +288,7 @@ export class Worker implements LinkUser, ExecutorHost {
 
   /** The engine is gone: handlers are told, and their outcomes go nowhere. */
   closed(): void {
-    for (const handle of [...this.#runs.keys()]) this.#abort(handle, 'closing')
+    for (const handle of this.#runs.keys()) this.#abort(handle, 'closing')
   }
 
   // --- ExecutorHost
@@ -356,7 +357,7 @@ export class Worker implements LinkUser, ExecutorHost {
         ...(added.version > 1 ? { version: added.version } : {}),
         ...(added.number > 1 ? { number: added.number } : {}),
       })),
-      running: [...this.#runs.keys()],
+      running: this.#runs.keys(),
       events: this.#events,
       ...(this.#spans.areMade ? { traces: true } : {}),
       tenants: true,
