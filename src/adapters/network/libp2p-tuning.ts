@@ -71,28 +71,39 @@ export function noiseWithoutThrows(): ReturnType<typeof noise> {
       chaCha20Poly1305Decrypt: (text, nonce, ad, key, into) =>
         text.byteLength < NATIVE_BYTES_MIN
           ? asCrypto.chaCha20Poly1305Decrypt(text, nonce, ad, key, into)
-          : nodeCrypto.chaCha20Poly1305Decrypt(text.subarray(), nonce, ad, objectOf(key)),
+          : nodeCrypto.chaCha20Poly1305Decrypt(text, nonce, ad, objectOf(key)),
     },
   })
   return components => {
     const encrypter = create(components)
     for (const side of ['secureInbound', 'secureOutbound'] as const) {
       const secure = encrypter[side].bind(encrypter)
-      encrypter[side] = (connection, options) => secure(connection, options).then(readLengthsQuietly)
+      encrypter[side] = (connection, options) => secure(connection, options).then(readLeanly)
     }
     return encrypter
   }
 }
 
-/** The field of Noise's streams that reads lengths. */
+/** The fields of Noise's streams that read. */
 interface NoiseStream {
   readonly decoder?: { lengthDecoder(bytes: { length: number; getUint16(at: number): number }): number }
+  readonly handshake?: { decrypt(message: unknown): unknown }
+  decrypt(message: { readonly byteLength: number }): unknown
 }
 
-/** Without its two bytes a length is 0, and the reader waits for these. */
-function readLengthsQuietly<T extends { readonly connection: object }>(secured: T): T {
-  const { decoder } = secured.connection as NoiseStream
-  if (decoder !== undefined) decoder.lengthDecoder = bytes => (bytes.length < 2 ? 0 : bytes.getUint16(0))
+const TAG_BYTES = 16
+
+function readLeanly<T extends { readonly connection: object }>(secured: T): T {
+  const stream = secured.connection as NoiseStream
+  const { decoder, handshake } = stream
+  if (decoder === undefined || handshake === undefined) return secured
+  // Without its two bytes a length is 0, and the reader waits for these.
+  decoder.lengthDecoder = bytes => (bytes.length < 2 ? 0 : bytes.getUint16(0))
+  // Noise would first join the pieces of a message, as room for its text, which Node's cipher does not use.
+  stream.decrypt = message => {
+    if (message.byteLength < TAG_BYTES) throw new RangeError('a message of Noise without its tag')
+    return handshake.decrypt(message)
+  }
   return secured
 }
 
