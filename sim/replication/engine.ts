@@ -274,7 +274,7 @@ export class Engine {
       return this.#create(range, definitionFrom(request.definition as Uint8Array), record)
     const mark = { caller, n, answer: 'done' }
     const draft = this.#process.made.draft(record as TaskRecord)
-    const dot = replica.next()
+    const dot = { actor: replica.actor, n: replica.nextN }
     const hlc = this.#nextHlc()
     if (op.kind === 'cancel') {
       draft.cancel(hlc, dot.actor)
@@ -296,7 +296,7 @@ export class Engine {
   #create(range: number, definition: Definition, before: TaskRecord | undefined): Dot {
     const { made: records, replication, world } = this.#process
     const replica = replication.replica(range) as RangeReplica
-    const { actor } = replica.next()
+    const { actor } = replica
     const { everyMs } = payloadOf(definition)
     const first = definition.recurring
       ? Number(definition.schedule.kind === 'every' ? definition.schedule.anchor : 0)
@@ -320,7 +320,7 @@ export class Engine {
 
   #update(range: number, draft: TaskRecord, update: Update): Dot {
     const { world, replication } = this.#process
-    const writer = { actor: replication.next(range).actor, actors: world.actors }
+    const writer = { actor: replication.writerOf(range).actor, actors: world.actors }
     let { runs } = update
     if (update.times === true) {
       draft.raiseClosed()
@@ -333,11 +333,11 @@ export class Engine {
   }
 
   #write(range: number, write: (bytes: ByteWriter) => void): Dot {
-    const dot = this.#process.replication.next(range)
+    const { actor, nextN: n } = this.#process.replication.writerOf(range)
     out.reset()
     write(out)
-    this.#process.write(range, dot.actor, dot.n, out.take())
-    return dot
+    this.#process.write(range, actor, n, out.take())
+    return { actor, n }
   }
 }
 

@@ -174,22 +174,9 @@ export class Replication {
     replica.receive(from, message, this.#host.clock.monotonic())
   }
 
-  /** Adds a change that the host has journaled under the dot that `next` gave. */
-  wrote(range: number, bytes: Uint8Array, dots: readonly Dot[]): Dot {
-    return this.#mine(range).wrote(bytes, dots)
-  }
-
   /** Changes of the range that `write` makes reach each peer all together, or not at all. */
   together(range: number, write: () => void): void {
-    this.#mine(range).log.together(write)
-  }
-
-  next(range: number): Dot {
-    return this.#mine(range).next()
-  }
-
-  isUnshared(range: number): boolean {
-    return this.#mine(range).isUnshared
+    this.writerOf(range).log.together(write)
   }
 
   /** Delivers follow-ups whose completion has its copies. */
@@ -206,7 +193,8 @@ export class Replication {
     return this.#replicas.get(range)?.acknowledge(dot, copies, done) ?? (() => undefined)
   }
 
-  #mine(range: number): RangeReplica {
+  /** Takes the changes that the host journals. */
+  writerOf(range: number): RangeReplica {
     const replica = this.#replicas.get(range)
     if (replica === undefined) invariant(false, `range ${range} is held here`)
     return replica
@@ -216,8 +204,7 @@ export class Replication {
   get isReplicated(): boolean {
     return [...this.#replicas.values()].every(replica => {
       if (!replica.takesEnds) return true
-      const { actor, n } = replica.next()
-      return isChangeReplicated(replica, replica.acks, { actor, n: n - 1 })
+      return isChangeReplicated(replica, replica.acks, { actor: replica.actor, n: replica.nextN - 1 })
     })
   }
 

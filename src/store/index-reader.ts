@@ -61,7 +61,7 @@ export class IndexReader<R extends Run> {
     if (memory.tombstones.size > 0 && memory.tombstones.has(id)) return 'absent'
     if (!memory.replicated) return undefined
     const range = memory.rangeOf(id)
-    return memory.endedOf(id) !== undefined || clearing.has(range) || newest.isAbove(range, id)
+    return newest.isAbove(range, id) || clearing.has(range) || memory.endedOf(id) !== undefined
       ? 'absent'
       : undefined
   }

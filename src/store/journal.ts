@@ -218,6 +218,12 @@ export class Journal {
     this.endEntry()
   }
 
+  /** The open entry from a position on; valid until the next one. */
+  viewFrom(position: number): Uint8Array {
+    invariant(this.#entryAt >= 0, 'what is ended was begun')
+    return this.#out.view(position)
+  }
+
   /** Ends the change, and returns its n. */
   end(range: number): number {
     this.endEntry()

@@ -13,24 +13,24 @@ import { invariant } from '../errors.ts'
 import { ChurnMap, RecentMap } from '../lib/fast-maps.ts'
 import { rangeOf } from '../lib/hash.ts'
 import { hasEnded } from '../task/merge.ts'
-import { NEVER, NOT_YET, type Run, type TaskRecord } from '../task/record.ts'
+import { type EndedEntry, NEVER, NOT_YET, type Run, type TaskRecord } from '../task/record.ts'
 
 /** The records of one range. */
 interface RangeRecords<R extends Run> {
   /** The outbox included. */
-  readonly live: RecordList<R>
+  readonly live: SlotList<TaskRecord<R>>
   readonly outbox: Map<string, TaskRecord<R>>
-  readonly ended: RecordList<R>
+  readonly ended: EndedList<R>
   /** Live records with ended runs, or earlier versions, that may be dropped when all stores have them. */
   readonly toPrune: Set<TaskRecord<R>>
 }
 
-class EndedEntry<R extends Run> {
+class Ended<R extends Run> implements EndedEntry<R> {
   readonly record: TaskRecord<R>
   readonly endAt: number
   readonly bytes: number
-  /** The index has the record as it is: it may leave memory. */
   readonly isRead: boolean
+  slot = -1
 
   constructor(record: TaskRecord<R>, isRead: boolean) {
     const { start, end } = record.definition
@@ -54,8 +54,8 @@ export class Memtable<R extends Run> {
   readonly live = new ChurnMap<string, TaskRecord<R>>()
   readonly tombstones = new Map<string, TaskRecord<R>>()
   readonly #ranges = new RecentMap<number, RangeRecords<R>>()
-  /** By key, in the order in which they ended here. */
-  readonly #ended = new ChurnMap<string, EndedEntry<R>>()
+  /** In the order in which they ended here. */
+  readonly #ended = new SlotList<EndedEntry<R>>()
   #outboxCount = 0
   /** A mesh asks for the range of one id several times in a row. That of no text is 0. */
   #hashedId = ''
@@ -100,9 +100,7 @@ export class Memtable<R extends Run> {
 
   /** The ended record of an id, in the id's own range. */
   endedOf(id: string): TaskRecord<R> | undefined {
-    // A look into so large a map mostly misses the processor's cache.
-    if (this.#ended.size === 0 || !this.#ranges.get(this.rangeOf(id))?.ended.size) return undefined
-    return this.#ended.get(id)?.record
+    return this.#ended.size === 0 ? undefined : this.#ranges.get(this.rangeOf(id))?.ended.find(id)
   }
 
   /** The live or ended record of a range. */
@@ -110,8 +108,7 @@ export class Memtable<R extends Run> {
     if (!this.options.replicated) return this.live.get(id)
     const records = this.#ranges.get(range)
     if (records === undefined) return undefined
-    if (!this.isOutbox(range, id)) return this.live.get(id) ?? this.endedOf(id)
-    return records.outbox.get(id) ?? this.#ended.get(outboxKey(range, id))?.record
+    return (this.isOutbox(range, id) ? records.outbox.get(id) : this.live.get(id)) ?? records.ended.find(id)
   }
 
   tombstoneOf(range: number, id: string): TaskRecord<R> | undefined {
@@ -170,7 +167,7 @@ export class Memtable<R extends Run> {
   /** True if the record must not leave memory. */
   holds(record: TaskRecord<R>): boolean {
     if (!this.options.replicated) return false
-    if (record.gone) return this.#ended.get(this.keyOf(record))?.isRead !== true
+    if (record.gone) return record.endedEntry?.isRead !== true
     return record.outbox
   }
 
@@ -189,7 +186,7 @@ export class Memtable<R extends Run> {
   #records(range: number): RangeRecords<R> {
     let records = this.#ranges.get(range)
     if (records === undefined) {
-      records = { live: new RecordList(), outbox: new Map(), ended: new RecordList(), toPrune: new Set() }
+      records = { live: new SlotList(), outbox: new Map(), ended: new EndedList(), toPrune: new Set() }
       this.#ranges.set(range, records)
     }
     return records
@@ -200,9 +197,10 @@ export class Memtable<R extends Run> {
     if (!(record.gone ? records.ended : records.live).delete(record)) return
     const { id } = record
     if (record.gone) {
-      const key = this.keyOf(record)
-      this.endedBytes -= this.#ended.get(key)?.bytes ?? 0
-      this.#ended.delete(key)
+      const entry = record.endedEntry as EndedEntry<R>
+      record.endedEntry = undefined
+      this.endedBytes -= entry.bytes
+      this.#ended.delete(entry)
       return
     }
     if (records.toPrune.size > 0) records.toPrune.delete(record)
@@ -213,41 +211,73 @@ export class Memtable<R extends Run> {
   }
 
   #noteEnded(record: TaskRecord<R>, isRead: boolean): void {
-    const entry = new EndedEntry(record, isRead)
-    this.#ended.set(this.keyOf(record), entry)
+    const entry = new Ended(record, isRead)
+    record.endedEntry = entry
+    this.#ended.add(entry)
     this.endedBytes += entry.bytes
   }
 }
 
-/** Records in the order in which they came. Each knows its slot, so that it comes and goes without a look-up. */
-class RecordList<R extends Run> {
-  #slots: Array<TaskRecord<R> | undefined> = []
+/** Items in the order in which they came. Each knows its slot, so that it comes and goes without a look-up. */
+class SlotList<T extends { slot: number }> {
+  #slots: Array<T | undefined> = []
   size = 0
 
-  has(record: TaskRecord<R>): boolean {
-    return record.slot >= 0 && this.#slots[record.slot] === record
+  has(item: T): boolean {
+    return item.slot >= 0 && this.#slots[item.slot] === item
   }
 
-  add(record: TaskRecord<R>): void {
-    record.slot = this.#slots.push(record) - 1
+  add(item: T): void {
+    item.slot = this.#slots.push(item) - 1
     this.size++
   }
 
-  delete(record: TaskRecord<R>): boolean {
-    if (!this.has(record)) return false
-    this.#slots[record.slot] = undefined
-    record.slot = -1
+  delete(item: T): boolean {
+    if (!this.has(item)) return false
+    this.#slots[item.slot] = undefined
+    item.slot = -1
     this.size--
     if (this.#slots.length > EMPTY_SLOTS_MAX + 2 * this.size) {
-      this.#slots = this.values()
-      for (const [slot, each] of this.#slots.entries()) (each as TaskRecord<R>).slot = slot
+      const items = this.values()
+      for (let slot = 0; slot < items.length; slot++) (items[slot] as T).slot = slot
+      this.#slots = items
     }
     return true
   }
 
   /** As they are now. */
-  values(): TaskRecord<R>[] {
-    return this.#slots.filter(record => record !== undefined)
+  values(): T[] {
+    return this.#slots.filter(item => item !== undefined)
+  }
+}
+
+/** The ended records of a range. Most go unasked for, and the id of a new task is above all of theirs: so they are indexed on demand. */
+class EndedList<R extends Run> extends SlotList<TaskRecord<R>> {
+  #byId: ChurnMap<string, TaskRecord<R>> | undefined
+  #idMax = ''
+
+  find(id: string): TaskRecord<R> | undefined {
+    if (this.size === 0 || id > this.#idMax) return undefined
+    if (this.#byId === undefined) {
+      this.#byId = new ChurnMap()
+      for (const record of this.values()) this.#byId.set(record.id, record)
+    }
+    return this.#byId.get(id)
+  }
+
+  override add(record: TaskRecord<R>): void {
+    super.add(record)
+    if (record.id > this.#idMax) this.#idMax = record.id
+    this.#byId?.set(record.id, record)
+  }
+
+  override delete(record: TaskRecord<R>): boolean {
+    if (!super.delete(record)) return false
+    this.#byId?.delete(record.id)
+    if (this.size > 0) return true
+    this.#byId = undefined
+    this.#idMax = ''
+    return true
   }
 }
 

@@ -12,7 +12,7 @@ import { encodeState } from '../replication/state-codec.ts'
 import type { VersionVector } from '../replication/version-vector.ts'
 import { type Change, changeIdOf, definesTask, readChange, readMade, type Update } from '../task/change.ts'
 import { requestNumberOf } from '../task/derived-ids.ts'
-import { hasEnded, takeRun } from '../task/merge.ts'
+import { takeRun } from '../task/merge.ts'
 import { NO_BYTES, Run, type TaskRecord } from '../task/record.ts'
 import type { Actors } from '../task/versions.ts'
 import { DeferredChanges, type DeferredTask, FinishedRuns, idsOf } from './deferred-changes.ts'
@@ -161,9 +161,8 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
    * After the end was journaled: brings the record to the state that other stores come to, and keeps it until all have its end.
    */
   ended(record: TaskRecord<R>, update: Update<R>): void {
-    const { memory, changes, history } = this.#parts
-    const { actor, n } = changes.dot
-    const { range } = record
+    const { memory, history } = this.#parts
+    const { range, dotActor: actor, dotN: n } = record
     for (const run of update.runs ?? []) {
       if (record.runs.includes(run)) {
         run.actor = actor
@@ -180,19 +179,26 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       record.kept = []
     }
     this.updated(record, update)
-    if (!this.#isOverAtOnce(record)) return memory.put(record)
-    this.#drop(record)
-    this.#parts.host.dropped?.(range, record.life)
+    memory.put(record)
   }
 
   /**
-   * A one-shot that only this store knows needs no ended record: the drop follows the end in the journal, and a copy leaves only once
-   * both are synced.
+   * A one-shot that only this store knows needs no ended record. Its end is journaled as on a store without a mesh: without times, which
+   * a replay takes for its drop.
    */
-  #isOverAtOnce(record: TaskRecord<R>): boolean {
+  isOverAtOnce(record: TaskRecord<R>): boolean {
     const { range, id, definition, pastDots, kept } = record
     if (definition.recurring || kept.length > 0 || pastDots.length > 0) return false
-    return this.#parts.changes.isUnshared(range) && hasEnded(record) && !this.#hasDeferredOf(range, id)
+    if (record.timesVersion !== undefined || record.hasAskedRun) return false
+    return this.#parts.changes.isAlone(range) && !this.#hasDeferredOf(range, id)
+  }
+
+  /** After such an end was journaled. */
+  over(record: TaskRecord<R>, run: R): void {
+    run.n = record.dotN
+    record.ended = true
+    this.#fold.drop(record, this.#parts.journal.segment)
+    this.#parts.host.dropped?.(record.range, record.life)
   }
 
   closed(record: TaskRecord<R>): void {
@@ -202,15 +208,13 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   #learn(
-    { range }: TaskRecord<R>,
+    { range, dotActor: actor, dotN: n }: TaskRecord<R>,
     caller: string,
     number: number,
     at: number,
     answer: string | undefined,
   ): void {
-    const { changes, requests } = this.#parts
-    const { actor, n } = changes.dot
-    requests.learn(caller, number, at, answer, { range, actor, n })
+    this.#parts.requests.learn(caller, number, at, answer, { range, actor, n })
   }
 
   // --- what others wrote

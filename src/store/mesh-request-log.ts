@@ -80,7 +80,7 @@ export class MeshRequests implements Requests {
   #values: Array<{ readonly seq: number; readonly newestAt: number }> = []
   /** From the time before the store joined a mesh. */
   #alone: { readonly log: RequestLog; readonly until: number } | undefined
-  #sweptAt = 0
+  #sweptAt = Number.NEGATIVE_INFINITY
 
   constructor(windowMs: number) {
     this.#windowMs = windowMs

@@ -15,15 +15,20 @@ import type { Identity } from './meta.ts'
 
 /** Replication, which numbers this store's changes and sends them to others. */
 export interface ChangeSink {
-  /** The dot of the next change of a range. */
-  next(range: number): Dot
+  writerOf(range: number): RangeSink
+}
+
+export interface RangeSink {
+  /** The dot of the next change. */
+  readonly actor: number
+  readonly nextN: number
+  /** No other store keeps the range, or has to be heard about it. */
+  readonly isUnshared: boolean
   /**
    * The change was journaled under that dot; `dots` are those of other actors in its record. The bytes are valid until the
    * call returns; of an unshared range there are none.
    */
-  wrote(range: number, bytes: Uint8Array, dots: readonly Dot[]): void
-  /** No other store keeps the range, or has to be heard about it. */
-  isUnshared(range: number): boolean
+  wrote(bytes: Uint8Array, dots: readonly Dot[]): void
 }
 
 export interface OwnChanges {
@@ -67,8 +72,6 @@ export class MeshChanges implements OwnChanges {
   readonly #generated = new Map<number, number>()
   writer: ChangeWriter
   sink: ChangeSink | undefined
-  #dot: Dot = { actor: -1, n: 0 }
-  #out: ByteWriter | undefined
   #bodyAt = 0
 
   constructor(journal: Journal, identity: Identity, random: Random) {
@@ -78,17 +81,14 @@ export class MeshChanges implements OwnChanges {
     this.writer = { actor: identity.actor.index, actors: identity.startIds }
   }
 
-  /** The dot of the last ended change. */
-  get dot(): Dot {
-    return this.#dot
-  }
-
   actorOf(range: number): number {
-    return this.#sink.next(range).actor
+    return this.#sinkOf(range).actor
   }
 
-  isUnshared(range: number): boolean {
-    return this.#sink.isUnshared(range)
+  /** The range is unshared, and its changes are journaled as those of this boot. */
+  isAlone(range: number): boolean {
+    const sink = this.#sinkOf(range)
+    return sink.isUnshared && sink.actor === this.#identity.actor.index
   }
 
   /** A range's first actor in this boot is the boot's own, each later one is new. */
@@ -104,30 +104,27 @@ export class MeshChanges implements OwnChanges {
   }
 
   begin(range: number): ByteWriter {
-    const { actor, startIds } = this.#identity
-    const dot = this.#sink.next(range)
-    if (dot.actor === actor.index) {
-      invariant(dot.n === this.#journal.nextN(range), 'a dot names one change')
-      this.#out = this.#journal.begin(range)
-    } else this.#out = this.#journal.beginOther(range, dot.n, startIds.startIdOf(dot.actor))
-    if (this.writer.actor !== dot.actor) this.writer = { actor: dot.actor, actors: startIds }
-    this.#dot = dot
-    this.#bodyAt = this.#out.position
-    return this.#out
+    const { actor: own, startIds } = this.#identity
+    const { actor, nextN: n } = this.#sinkOf(range)
+    const journal = this.#journal
+    invariant(actor !== own.index || n === journal.nextN(range), 'a dot names one change')
+    const out =
+      actor === own.index ? journal.begin(range) : journal.beginOther(range, n, startIds.startIdOf(actor))
+    if (this.writer.actor !== actor) this.writer = { actor, actors: startIds }
+    this.#bodyAt = out.position
+    return out
   }
 
   end(record: TaskRecord): void {
-    const out = this.#out
-    invariant(out !== undefined, 'what is ended was begun')
-    const bytes = this.isUnshared(record.range) ? NO_BYTES : out.view(this.#bodyAt)
-    this.#out = undefined
+    const sink = this.#sinkOf(record.range)
+    const bytes = sink.isUnshared ? NO_BYTES : this.#journal.viewFrom(this.#bodyAt)
     this.#journal.endEntry()
-    record.include(this.#dot.actor, this.#dot.n)
-    this.#sink.wrote(record.range, bytes, record.pastDots)
+    record.include(sink.actor, sink.nextN)
+    sink.wrote(bytes, record.pastDots)
   }
 
-  get #sink(): ChangeSink {
+  #sinkOf(range: number): RangeSink {
     invariant(this.sink !== undefined, 'replication is there before anything is written')
-    return this.sink
+    return this.sink.writerOf(range)
   }
 }

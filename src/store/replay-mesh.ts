@@ -1,7 +1,7 @@
 /**
  * Replay of a store of a mesh. Its journal has changes of many actors, copied records, and deletions; an ended record is dropped
- * by an entry of its own, once all stores had its end. Entries are applied in order to an index that may be newer: what a record
- * includes already is skipped.
+ * by an entry of its own, once all stores had its end; an own end without times is of a task that no other store knew, and
+ * is its drop as well. Entries are applied in order to an index that may be newer: what a record includes already is skipped.
  *
  * Only this boot's own changes are certain to have a base: other stores may change a task that was dropped here early.
  */
@@ -95,7 +95,9 @@ export class MeshReader<R extends Run> implements BlobReader {
     switch (kind) {
       case ENTRY.change: {
         const change = readChange(body, startIds.learning)
-        return { kind: 'change', range, change, actor, n, isOwn: true }
+        const step = { kind: 'change', range, change, actor, n, isOwn: true } as const
+        if (!change.dropped || change.times !== undefined) return step
+        return [step, { kind: 'dropped', range, id: change.id, life: change.life }]
       }
       case ENTRY.remoteChange: {
         const other = startIds.learn(body.bytes(START_ID_BYTES).slice())

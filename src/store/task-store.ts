@@ -457,7 +457,8 @@ export class TaskStore<R extends Run> {
 
   #ended(record: TaskRecord<R>, update: Update<R>): void {
     const { runs = [] } = update
-    if (this.#mesh !== undefined) {
+    const mesh = this.#mesh
+    if (mesh !== undefined && !(isPlainEnd(update) && mesh.isOverAtOnce(record))) {
       // With its times: the record stays, and is the same on every store.
       record.raiseClosed()
       // A spread would cost more than to write the change.
@@ -465,13 +466,14 @@ export class TaskStore<R extends Run> {
       const whole = withOpenRuns(record, timed)
       writeUpdate(this.#changes.begin(record.range), record, whole, this.#changes.writer)
       this.#journaled(record)
-      return this.#mesh.ended(record, whole)
+      return mesh.ended(record, whole)
     }
     const out = this.#changes.begin(record.range)
     if (isPlainEnd(update)) writeEnded(out, record, runs[0] as R, this.#changes.writer)
     else writeUpdate(out, record, update, this.#changes.writer)
     this.#changes.end(record)
     for (const run of runs) run.actor = record.dotActor
+    if (mesh !== undefined) return mesh.over(record, runs[0] as R)
     this.#unspilled.remove(record)
     this.#memory.live.delete(record.id)
     record.gone = true

@@ -123,6 +123,8 @@ export class TaskRecord<R extends Run = Run> {
   unspilledNext: TaskRecord<R> | undefined = undefined
   /** In a mesh: its index among the live or the ended records of its range (store/memtable.ts). */
   slot = -1
+  /** While it is among the ended ones. */
+  endedEntry: EndedEntry<R> | undefined = undefined
   /** The due instant of its index entry (NEVER: without a due key); NaN: it is not in the index. */
   indexedDue: number
   /** Handle in the timing wheel; -1: not armed (timers/record-timers.ts). */
@@ -377,4 +379,14 @@ const NO_INSTANTS: number[] = []
 
 function listOf<T>(...items: T[]): T[] {
   return items
+}
+
+/** What a store of a mesh notes of an ended record that it keeps (store/memtable.ts). */
+export interface EndedEntry<R extends Run> {
+  readonly record: TaskRecord<R>
+  readonly endAt: number
+  readonly bytes: number
+  /** The index has the record as it is: it may leave memory. */
+  readonly isRead: boolean
+  slot: number
 }

@@ -338,7 +338,7 @@ test('trace 28: a known request is acknowledged by its copies, not by being know
   // The caller repeats it, at the same store.
   const replica = bed.site(a).process?.replication.replica(0)
   let copies = 0
-  replica?.acknowledge({ actor: replica.next().actor, n: 1 }, 'majority', count => {
+  replica?.acknowledge({ actor: replica.actor, n: 1 }, 'majority', count => {
     copies = count
   })
   bed.pass(200)

@@ -11,13 +11,9 @@ import { ByteReader, ByteWriter } from '../../src/lib/bytes.ts'
 import type { Store, StoreOp } from '../../src/ports/store.ts'
 import type { Applied } from '../../src/store/fold.ts'
 import { allOf } from '../../src/store/keys.ts'
+import type { RangeSink } from '../../src/store/own-changes.ts'
 import { RangeStates } from '../../src/store/range-states.ts'
-import {
-  type ChangeSink,
-  type Started,
-  TaskStore,
-  type TaskStoreOptions,
-} from '../../src/store/task-store.ts'
+import { type Started, TaskStore, type TaskStoreOptions } from '../../src/store/task-store.ts'
 import { Definition } from '../../src/task/definition.ts'
 import { Run, type TaskRecord } from '../../src/task/record.ts'
 import type { Dot } from '../../src/task/versions.ts'
@@ -107,7 +103,7 @@ export class StoreBed {
   /** Of a mesh: what replication would have of the ranges. */
   states = new RangeStates()
   /** Of a mesh: called with each change of this store's own. */
-  wrote: (...change: [...Parameters<ChangeSink['wrote']>, dot: Dot]) => void = () => undefined
+  wrote: (...change: [range: number, ...Parameters<RangeSink['wrote']>, dot: Dot]) => void = () => undefined
   #life = 0
   #alive = false
 
@@ -175,12 +171,13 @@ export class StoreBed {
     }
     this.freshActor = range => void actors.delete(range)
     tasks.sink = {
-      next,
-      isUnshared: () => this.isUnshared,
-      wrote: (range, bytes, dots) => {
+      writerOf: range => {
         const { actor, n } = next(range)
-        this.states.change(range, actor, n)
-        this.wrote(range, bytes.slice(), dots, { actor, n })
+        const wrote: RangeSink['wrote'] = (bytes, dots) => {
+          this.states.change(range, actor, n)
+          this.wrote(range, bytes.slice(), dots, { actor, n })
+        }
+        return { actor, nextN: n, isUnshared: this.isUnshared, wrote }
       },
     }
   }

@@ -108,31 +108,27 @@ const NONE: readonly Dot[] = Object.freeze([])
 
 export class RangeWriter {
   actor: number | undefined
-  /** The dot of the next change, while the version vector lacks written ones. */
-  #next: Dot | undefined
+  /** The n of the last change, while the version vector lacks it; else 0. */
+  #written = 0
   /** Changes of other actors applied since the last own change. */
   readonly #causes = new Map<number, number>()
 
-  /** The dot of the next change. */
-  next(applied: VersionVector): Dot {
-    const actor = this.actor as number
-    this.#next ??= { actor, n: applied.of(actor) + 1 }
-    return this.#next
+  nextN(actor: number, applied: VersionVector): number {
+    return (this.#written || applied.of(actor)) + 1
   }
 
-  /** The change with the dot of `next` was written. */
-  wrote(): void {
-    const { actor, n } = this.#next as Dot
-    this.#next = { actor, n: n + 1 }
+  wrote(n: number): void {
+    this.#written = n
   }
 
   /** The version vector with the changes that were written since the last call. */
   addWritten(applied: VersionVector): VersionVector {
-    if (this.#next === undefined) return applied
-    const { actor, n } = this.#next
-    this.#next = undefined
+    const n = this.#written
+    if (n === 0) return applied
+    this.#written = 0
+    const actor = this.actor as number
     const from = applied.of(actor) + 1
-    return from < n ? applied.advance(actor, from, n - 1) : applied
+    return from <= n ? applied.advance(actor, from, n) : applied
   }
 
   /** A change of another actor was applied. */
@@ -161,7 +157,7 @@ export class RangeWriter {
 
   clear(): void {
     this.actor = undefined
-    this.#next = undefined
+    this.#written = 0
     this.#causes.clear()
   }
 }

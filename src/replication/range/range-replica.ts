@@ -281,31 +281,34 @@ export class RangeReplica implements Replica {
 
   // --- changes of this store
 
-  /** The dot of the next change. */
-  next(): Dot {
+  /** Of this store's changes. */
+  get actor(): number {
     this.#writer.actor ??= this.parts.host.records.mintActor(this.range)
-    return this.#writer.next(this.#applied)
+    return this.#writer.actor
+  }
+
+  get nextN(): number {
+    return this.#writer.nextN(this.actor, this.#applied)
   }
 
   /**
    * Adds a change of this store, which the host has applied and journaled; `dots` are those of its record. The record may include
    * changes that only a copy brought: receivers need these as well.
    */
-  wrote(bytes: Uint8Array, dots: readonly Dot[]): Dot {
+  wrote(bytes: Uint8Array, dots: readonly Dot[]): void {
     invariant(this.role !== 'deleting', 'nothing is written to a range that is let go')
-    const dot = this.next()
+    const { actor, nextN: n } = this
     for (let i = 0; i < dots.length; i++) {
-      const { actor, n } = dots[i] as Dot
-      if (actor !== dot.actor && this.#applied.of(actor) < n) this.#writer.addCause(actor, n)
+      const dot = dots[i] as Dot
+      if (dot.actor !== actor && this.#applied.of(dot.actor) < dot.n) this.#writer.addCause(dot.actor, dot.n)
     }
     const after = this.#writer.takeCauses()
-    this.#writer.wrote()
-    if (!this.isUnshared) this.log.write(dot, after, bytes)
+    this.#writer.wrote(n)
+    if (!this.isUnshared) this.log.write({ actor, n }, after, bytes)
     else if (this.log.length > 0) this.log.clear()
     this.parts.touch(this)
     // The end of an attempt that ran on here: no caller waits for it, but the owner must get it.
-    if (this.role !== 'owner') this.acknowledge(dot, 'majority', () => undefined)
-    return dot
+    if (this.role !== 'owner') this.acknowledge({ actor, n }, 'majority', () => undefined)
   }
 
   /** Calls back when a change has its copies. Returns a function that stops waiting. */
