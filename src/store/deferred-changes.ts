@@ -118,6 +118,16 @@ export class DeferredChanges {
     else this.#ranges.set(range, left)
   }
 
+  /** When the range had so many changes, monotonic ms; Infinity: it has fewer. */
+  cameAt(range: number, count: number): number {
+    let sum = 0
+    for (const each of this.of(range)) {
+      sum += each.count
+      if (sum >= count) return each.at
+    }
+    return Number.POSITIVE_INFINITY
+  }
+
   /** Ranges with a change that came before that time, or lies in that segment or an older one. */
   old(before: number, segment: number): number[] {
     const ranges: number[] = []

@@ -75,6 +75,8 @@ const SWEEP_SHARE = 1 / 1000
 const WAIT_MS = 1000
 /** A range's old changes are applied once the first has waited so long, ms. Shorter: more often; longer: more at once. */
 const WAIT_MS_MAX = 1500
+/** With those that have waited so long, younger ones up to this number. More: fewer reads of the disk, and due runs wait for longer. */
+const EARLY_MAX = 64
 /** Runs of finished tasks are read this often, ms: of a busy handler only the newest are needed. */
 const SETTLE_MS = 1000
 /** Beyond this size no more changes are deferred, and waiting ones are applied. */
@@ -325,8 +327,10 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       this.#finishedRuns.addToHistory()
     }
     const late = this.mayDefer() ? now - WAIT_MS_MAX : now
-    for (const range of this.#deferred.old(late, NONE))
-      this.#beginToApply(range, this.mayDefer() ? now - WAIT_MS : now, NONE)
+    for (const range of this.#deferred.old(late, NONE)) {
+      const early = Math.min(now - WAIT_MS, this.#deferred.cameAt(range, EARLY_MAX))
+      this.#beginToApply(range, Math.max(late, early), NONE)
+    }
   }
 
   /** True if no deferred change lies in that segment of the journal or an older one; else applying them begins. */
