@@ -104,6 +104,40 @@ export class ChurnMap<K, V> {
 /** So many free places stay, however few are taken: the ups and downs of a steady load cost nothing. */
 const FREE_MAX = 16_384
 
+/** Finds the items of a list by id. A new id is mostly above all others: so the list is indexed only once another one is asked for. */
+export class LazyIndex<T extends { readonly id: string }> {
+  readonly #items: () => Iterable<T>
+  #byId: ChurnMap<string, T> | undefined
+  #idMax = ''
+
+  constructor(items: () => Iterable<T>) {
+    this.#items = items
+  }
+
+  get(id: string): T | undefined {
+    if (id > this.#idMax) return undefined
+    if (this.#byId === undefined) {
+      this.#byId = new ChurnMap()
+      for (const item of this.#items()) this.#byId.set(item.id, item)
+    }
+    return this.#byId.get(id)
+  }
+
+  added(item: T): void {
+    if (item.id > this.#idMax) this.#idMax = item.id
+    this.#byId?.set(item.id, item)
+  }
+
+  deleted({ id }: T): void {
+    this.#byId?.delete(id)
+  }
+
+  emptied(): void {
+    this.#byId = undefined
+    this.#idMax = ''
+  }
+}
+
 /**
  * For whole numbers that are given out one after the other, and mostly go soon. A Map would make a new table every few of them, and at
  * each one that leaves it empty. Here each lies at the place of its low bits, and only one that stays until a later one needs that place

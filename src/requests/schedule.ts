@@ -281,8 +281,7 @@ export class ScheduleCalls {
   }
 
   #define(given: Definition, position: LogPosition): ScheduleResult | undefined {
-    const known = this.#parts.store.peek(given.id)
-    const record = known instanceof TaskRecord ? known : undefined
+    const record = this.#parts.store.inMemory(given.id)
     if (!given.recurring && record?.definition.recurring !== true)
       return this.#carryOut(given, record, position)
     const definition = record === undefined ? given : keepingDelay(record.definition, given)

@@ -13,7 +13,7 @@
 
 import { ByteReader, readable } from '../lib/bytes.ts'
 import { Deque } from '../lib/deque.ts'
-import { RecentMap } from '../lib/fast-maps.ts'
+import { LazyIndex, RecentMap } from '../lib/fast-maps.ts'
 import { type ChangeBatch, changesOf } from '../replication/change-batch.ts'
 import type { VersionVector } from '../replication/version-vector.ts'
 import { changeIdOf, mayEndTask, readChange, readHead } from '../task/change.ts'
@@ -182,7 +182,7 @@ function hasEnd({ n, bytes }: Deferred, upTo: number): boolean {
 class DeferredTasks {
   /** In the order of their first changes. */
   readonly all: DeferredTask[] = []
-  readonly #byId = new Map<string, DeferredTask>()
+  readonly #byId = new LazyIndex(() => this.all)
   readonly #range: number
   readonly #isNew: (id: string) => boolean
   /** Tasks mostly end in that order: the id of the next one is only compared, neither read nor looked up. */
@@ -229,7 +229,7 @@ class DeferredTasks {
     let task = this.#byId.get(id)
     if (task === undefined) {
       task = new DeferredTask(id, this.#range, !this.#isNew(id))
-      this.#byId.set(id, task)
+      this.#byId.added(task)
       this.all.push(task)
     }
     return task

@@ -10,7 +10,7 @@
  */
 
 import { invariant } from '../errors.ts'
-import { ChurnMap, RecentMap } from '../lib/fast-maps.ts'
+import { ChurnMap, LazyIndex, RecentMap } from '../lib/fast-maps.ts'
 import { rangeOf } from '../lib/hash.ts'
 import { hasEnded } from '../task/merge.ts'
 import { type EndedEntry, NEVER, NOT_YET, type Run, type TaskRecord } from '../task/record.ts'
@@ -251,32 +251,23 @@ class SlotList<T extends { slot: number }> {
   }
 }
 
-/** The ended records of a range. Most go unasked for, and the id of a new task is above all of theirs: so they are indexed on demand. */
+/** The ended records of a range: most go unasked for. */
 class EndedList<R extends Run> extends SlotList<TaskRecord<R>> {
-  #byId: ChurnMap<string, TaskRecord<R>> | undefined
-  #idMax = ''
+  readonly #index = new LazyIndex(() => this.values())
 
   find(id: string): TaskRecord<R> | undefined {
-    if (this.size === 0 || id > this.#idMax) return undefined
-    if (this.#byId === undefined) {
-      this.#byId = new ChurnMap()
-      for (const record of this.values()) this.#byId.set(record.id, record)
-    }
-    return this.#byId.get(id)
+    return this.size === 0 ? undefined : this.#index.get(id)
   }
 
   override add(record: TaskRecord<R>): void {
     super.add(record)
-    if (record.id > this.#idMax) this.#idMax = record.id
-    this.#byId?.set(record.id, record)
+    this.#index.added(record)
   }
 
   override delete(record: TaskRecord<R>): boolean {
     if (!super.delete(record)) return false
-    this.#byId?.delete(record.id)
-    if (this.size > 0) return true
-    this.#byId = undefined
-    this.#idMax = ''
+    if (this.size > 0) this.#index.deleted(record)
+    else this.#index.emptied()
     return true
   }
 }

@@ -323,6 +323,11 @@ export class TaskStore<R extends Run> {
     return this.#reader.peek(id)
   }
 
+  /** The same for who has loaded it, if it may exist. */
+  inMemory(id: string): TaskRecord<R> | undefined {
+    return this.#memory.live.get(id)
+  }
+
   /** The life of the id that ended last, as far as it is still known; undefined if the id is new. */
   lastLifeOf(id: string): number | undefined {
     const memory = this.#memory
