@@ -28,6 +28,10 @@ export const mesh: Benchmark = {
         // The same as at first: V8 has by now compiled what a busy mesh does all day.
         { ...(await bulk(bench, 2 * n, [0], say)), name: 'bulk of 1,000 at one node, once warm' },
         { name: 'three processes', rssBytes: Math.max(...(await bench.use()).rssBytes) },
+        {
+          ...(await bulk(bench, n / 2, [0], say, true)),
+          name: 'bulk of 1,000 at one node, payloads of 2 KB',
+        },
       ]
     } finally {
       await bench.stop()
@@ -62,12 +66,13 @@ async function bulk(
   n: number,
   at: readonly number[],
   say: (line: string) => void,
+  isLarge = false,
 ): Promise<BenchmarkResult> {
   const name = `bulk of 1,000, end to end, ${at.length === 1 ? 'at one node' : 'a third at each node'}`
   say(`${n} ${name}`)
   const asked = bench.nodes.filter((_, i) => at.includes(i))
   const result = await measured(bench, n, () =>
-    Promise.all(asked.map(node => node.ask({ do: 'bulk', count: n / asked.length }))),
+    Promise.all(asked.map(node => node.ask({ do: 'bulk', count: n / asked.length, isLarge }))),
   )
   return { ...result, name }
 }

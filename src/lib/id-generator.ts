@@ -84,7 +84,7 @@ export class IdGenerator {
   #listRoom = 0
   /** The ids of recent long lists, which count less as they age; and when the last list began. */
   #flood = 0
-  #floodAt = 0
+  #floodAt = Number.NEGATIVE_INFINITY
   /** Mark, group and caller. */
   #tail: string
   #isNear: ((id: string) => boolean) | undefined
@@ -92,7 +92,7 @@ export class IdGenerator {
   /** By place. */
   readonly #tails = new Map<number, string>()
   #nearCount = 0
-  #nearUntil = 0
+  #nearUntil = Number.NEGATIVE_INFINITY
 
   /** `caller`: at least 6 random bytes. */
   constructor(caller: Uint8Array, now: () => number) {
@@ -104,7 +104,7 @@ export class IdGenerator {
   /** Which ids are in ranges that the engine owns; undefined: unknown. */
   setNear(isNear: ((id: string) => boolean) | undefined): void {
     this.#isNear = isNear
-    this.#nearUntil = 0
+    this.#nearUntil = Number.NEGATIVE_INFINITY
   }
 
   /** The next ids are for a list of so many tasks. */

@@ -78,7 +78,7 @@ const KNOWN_PLAIN: KnownRequest = { answer: undefined }
 export class RequestLog implements Requests {
   readonly #windowMs: number
   readonly #callers = new RecentMap<string, ClientSession>()
-  #sweptAt = 0
+  #sweptAt = Number.NEGATIVE_INFINITY
 
   constructor(windowMs: number) {
     this.#windowMs = windowMs

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { ChurnMap, HandleMap, RecentMap } from '../../src/lib/fast-maps.ts'
+import { ChurnMap, HandleMap, LazyIndex, RecentMap } from '../../src/lib/fast-maps.ts'
 
 describe.each([RecentMap, ChurnMap].map(Kind => [Kind.name, Kind] as const))('%s', (_, Kind) => {
   test('does what a Map does, in any order of calls', () => {
@@ -70,4 +70,25 @@ describe('HandleMap', () => {
     }
     expect([map.size, seen.length, seen.every((value, i) => value === 2 * i)]).toEqual([25_000, 25_000, true])
   })
+})
+
+test('a LazyIndex finds what its list has, whenever it is first asked', () => {
+  const names = fc.constantFrom('get', 'add', 'add', 'add', 'delete', 'delete')
+  fc.assert(
+    fc.property(
+      fc.array(fc.tuple(names, fc.constantFrom(...'abcde')), { maxLength: 40, size: 'max' }),
+      calls => {
+        const list = new Map()
+        const index = new LazyIndex(() => list.values())
+        for (const [call, id] of calls) {
+          if (call === 'get') expect(index.get(id)).toBe(list.get(id))
+          else if (call === 'add' && !list.has(id)) index.added(list.set(id, { id }).get(id))
+          else if (call === 'delete' && list.delete(id)) {
+            if (list.size > 0) index.deleted({ id })
+            else index.emptied()
+          }
+        }
+      },
+    ),
+  )
 })
