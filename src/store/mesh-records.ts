@@ -185,14 +185,14 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   /**
-   * A one-shot that only this store knows needs no ended record. Its end is journaled as on a store without a mesh: without times, which
-   * a replay takes for its drop.
+   * A one-shot that only this boot has written needs no ended record after its run. That end is journaled as on a store without a mesh:
+   * without times, which a replay takes for its drop.
    */
   isOverAtOnce(record: TaskRecord<R>): boolean {
     const { range, id, definition, pastDots, kept } = record
     if (definition.recurring || kept.length > 0 || pastDots.length > 0) return false
-    if (record.timesVersion !== undefined || record.hasAskedRun) return false
-    return this.#parts.changes.isAlone(range) && !this.#hasDeferredOf(range, id)
+    if (record.gone || record.timesVersion !== undefined || record.hasAskedRun) return false
+    return this.#parts.changes.isOnlyWriter(record) && !this.#hasDeferredOf(range, id)
   }
 
   /** After such an end was journaled. */

@@ -85,10 +85,10 @@ export class MeshChanges implements OwnChanges {
     return this.#sinkOf(range).actor
   }
 
-  /** The range is unshared, and its changes are journaled as those of this boot. */
-  isAlone(range: number): boolean {
+  /** The record's range is unshared, and its last change and its next one are journaled as those of this boot. */
+  isOnlyWriter({ range, dotActor }: TaskRecord): boolean {
     const sink = this.#sinkOf(range)
-    return sink.isUnshared && sink.actor === this.#identity.actor.index
+    return sink.isUnshared && sink.actor === dotActor && dotActor === this.#identity.actor.index
   }
 
   /** A range's first actor in this boot is the boot's own, each later one is new. */

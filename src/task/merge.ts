@@ -58,7 +58,7 @@ export function applyChange<R extends Run>(
   if (definition !== undefined) takeDefinition(record, definition, version, n, compareActors)
   if (change.register !== undefined) takeRegister(record, change.register, options)
   if (change.times !== undefined || change.dropped)
-    takeTimes(record, change.times ?? NO_TIMES, change.dropped, version, compareActors)
+    takeTimes(record, change.times ?? timesOfEnd(record, change), change.dropped, version, compareActors)
   for (const run of change.runs) takeRun(record, run, version, options)
   for (const run of change.news) takeSteps(record, run)
   record.include(actor, n)
@@ -128,6 +128,12 @@ export function hasEnded(record: TaskRecord): boolean {
 }
 
 const NO_TIMES: Times = { next: NOT_YET, fired: 0, lastAt: NOT_YET, closed: NOT_YET }
+
+/** An end that no other store gets is written without times: those of a one-shot follow from its run. */
+function timesOfEnd({ definition }: TaskRecord, { runs: [run] }: Change): Times {
+  if (definition.recurring || run === undefined || run.manual) return NO_TIMES
+  return { ...NO_TIMES, fired: 1, lastAt: run.instant }
+}
 
 /** The version of the change's times, runs and end. */
 function versionOf(change: Change, record: TaskRecord, actor: number): Version {

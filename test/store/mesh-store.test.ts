@@ -104,6 +104,20 @@ describe('an ended record', () => {
     bed.crash()
     await bed.open()
     expect([kept(), bed.states.all.get(range)?.vector.life]).toEqual([[], life])
+    const [ended] = await bed.tasks.lastRuns(['a'])
+    expect(ended?.task).toMatchObject({ fired: 1, lastAt: ended?.run.instant })
+  })
+
+  test('stays there if an earlier start has written it', async () => {
+    const bed = await meshBed()
+    bed.isUnshared = true
+    new Rooms(bed).carryOut('create', 'a', false, 0)
+    await bed.settle()
+    bed.crash()
+    await bed.open()
+    const [record] = await bed.tasks.load(['a'])
+    new Rooms(bed, 1).carryOut('finish', 'a', false, 0)
+    expect(bed.tasks.mesh.endedIn(record?.range as number)).toEqual([record])
   })
 
   test('makes place for a new life of its id', async () => {

@@ -164,7 +164,10 @@ export class IncomingMessages implements InboxHandler {
 
   /** Two replicas mostly differ by changes that are on their way from the owner: an exchange would send these a second time. */
   #waitsForOwner(from: string, differedBefore: boolean, now: number): boolean {
-    const owner = this.#replica.role === 'replica' && this.#replica.ready ? this.#replica.owner() : undefined
+    const { role, ready, lists } = this.#replica
+    // While a former list is open the owner does not say what all have: only their tails let the replicas trim their logs.
+    if (role !== 'replica' || !ready || lists.open.length > 0) return false
+    const owner = this.#replica.owner()
     if (owner === undefined || owner === from) return false
     return !differedBefore || now - this.#replica.peer(owner).appendedAt < this.#parts.options.digestMs
   }

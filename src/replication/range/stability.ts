@@ -70,14 +70,12 @@ export class Stability {
     if (now < this.nextAt) return
     const { parts, range, others, synced: upTo } = this.replica
     const vector = this.#found
-    const isMuch = vector.total - this.#sent.total >= MUCH
+    // Peers that are all at the same version vector find out by themselves, but later.
+    const isNeeded = vector.total - this.#sent.total >= MUCH || !vector.contains(upTo)
     this.#sent = vector
     this.#sentAt = now
-    for (const store of others) {
-      // A peer at the same version vector finds out by itself, but later.
-      if (!isMuch && this.replica.peers.get(store)?.has(upTo)) continue
+    for (const store of isNeeded ? others : [])
       parts.host.transport.send(store, { type: 'stable', range, viewId: parts.view().id, vector, upTo })
-    }
   }
 
   /** The message counts for the view that it names, and while no former list is open here. */

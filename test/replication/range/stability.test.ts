@@ -136,11 +136,11 @@ test('who acts tells what all have, when it is new, and not too often', () => {
   site.stability.tick(1100)
   expect(site.sent).toHaveLength(2)
   site.stability.tick(1000 + REPLICATION_DEFAULTS.stableMs)
-  // B is at the same context, and knows by itself.
-  expect(site.sent.slice(2)).toEqual([[C, word(vector(6, 1), vector(7, 2))]])
+  // Also B, which has all: it hears nothing of C while that lags.
+  expect(site.sent.slice(2)).toEqual([B, C].map(to => [to, word(vector(6, 1), vector(7, 2))]))
   site.role = 'replica'
   site.says(C, vector(7, 1))
   site.check()
   site.stability.tick(9000)
-  expect(site.sent).toHaveLength(3)
+  expect(site.sent).toHaveLength(4)
 })
