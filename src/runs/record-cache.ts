@@ -118,7 +118,8 @@ export class RecordCache {
   rearm(record: LiveRecord): void {
     const { recordTimers, ownsTask } = this.#parts
     if (this.#parts.lifecycle().when.sees(record)) return
-    this.#backlog.remove(record)
+    // No timer would bring back a run that waits for room.
+    if (this.#backlog.size > 0 && !(hasUnofferedRun(record) && ownsTask(record))) this.#backlog.remove(record)
     if (record.definition.policy.inOrder === true && !isDue(record, recordTimers.wall.now()))
       this.orderedTasks.left(record)
     if (record.gone || record.outbox) return recordTimers.disarm(record)
@@ -233,6 +234,13 @@ function lateFrom(record: LiveRecord): number {
   if (startWithinMs === undefined) return NEVER
   const next = record.paused || record.nextAt === NEVER ? NEVER : record.nextAt + startWithinMs
   return Math.min(next, ...record.runs.map(startsBy))
+}
+
+function hasUnofferedRun(record: LiveRecord): boolean {
+  return (
+    !record.gone &&
+    record.runs.some(run => run.state === 'queued' && run.place === 'idle' && record.isOpen(run))
+  )
 }
 
 /** When the next attempt of the record starts, apart from those that run or are queued. */

@@ -1,5 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { NonRetryableError } from '../../src/api/handlers/run-errors.ts'
+import { DEFAULT_OPTIONS } from '../../src/node/config.ts'
 import { BEGAN_AT, Bed, listed, SHORT_SEGMENTS } from './bed.ts'
 
 let bed: Bed
@@ -381,4 +382,17 @@ describe.each([
       expect(bed.startsOf('b')).toHaveLength(1)
     })
   })
+})
+
+test('a run by hand that waits for room begins, though its task is paused meanwhile', async () => {
+  const bed = new Bed({ dispatcher: { ...DEFAULT_OPTIONS.dispatcher, queueMax: 3 } }, { concurrency: 1 })
+  bed.handle('work', () => bed.sleep(100))
+  await bed.start()
+  await bed.done(bed.node.schedule({ name: 'work', id: 'a', after: '1d' }))
+  await bed.done(bed.node.schedule(Array.from({ length: 20 }, () => ({ name: 'work' }))))
+  await bed.done(bed.node.trigger('a'))
+  await bed.done(bed.node.pause('a'))
+  await bed.clock.advanceBy(10_000)
+  expect(bed.startsOf('a')).toHaveLength(1)
+  await bed.stop()
 })
