@@ -72,7 +72,7 @@ export const skip: MeshChecker = {
  * Each instant that was answered completes, and no other one runs. It begins once, after the older ones of its call, and beside fewer others than
  * were allowed.
  *
- * Exceptions: the reasons for which any run is repeated, or has two owners.
+ * Exceptions: the reasons for which any run is repeated, has two owners, or is set aside.
  */
 export const backfill: MeshChecker = {
   name: 'backfill',
@@ -87,11 +87,11 @@ export const backfill: MeshChecker = {
           fail(`${told(all[0])}, which nobody has asked for`)
         for (const text of repeated(history, all)) fail(text)
       }
+      const isOver = (entry: TimedEntry): boolean =>
+        hasCompleted(entry) || wasSetAside(history, { id: entry.run.slice(0, entry.run.lastIndexOf('@')) })
       for (const { made, concurrency } of asked) {
         const isDue = made !== undefined && made.at < history.endedAt - TAIL_MS
-        const missing = isDue
-          ? made.all.find(at => byInstant.get(at)?.some(hasCompleted) !== true)
-          : undefined
+        const missing = isDue ? made.all.find(at => byInstant.get(at)?.some(isOver) !== true) : undefined
         if (missing !== undefined)
           fail(`instant ${missing} of ${task}, answered at ${seconds(made?.at ?? 0)}, has not completed`)
         const firsts = (made?.fresh ?? []).flatMap(at => byInstant.get(at)?.[0] ?? [])
