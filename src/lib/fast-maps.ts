@@ -188,13 +188,13 @@ export class HandleMap<V> {
 
   /** As they are now, the least first. */
   keys(): number[] {
+    if (this.size === 0) return []
     const placed = this.#handles.filter(handle => handle !== NO_HANDLE)
     return [...placed, ...this.#displaced.keys()].sort((a, b) => a - b)
   }
 
   /** Of those keys, but for the ones that go meanwhile. */
   *values(): IterableIterator<V> {
-    if (this.size === 0) return
     for (const handle of this.keys()) {
       const value = this.get(handle)
       if (value !== undefined) yield value

@@ -184,7 +184,9 @@ export class Forwarder {
     const asker = this.#responder(parts, at)
     const round = this.#refusalEpochs.at(at.round)
     if (request.method === 'schedule') {
-      const definitions = definitionsOf(parts, request)
+      const definitions: Definition[] = []
+      for (const { indexes } of parts)
+        for (const index of indexes) definitions.push(request.definitions[index] as Definition)
       if (peer === undefined) router.scheduleHere(definitions, request.mark, asker, round)
       else peer.schedule(definitions, request.mark, asker, at.round)
     } else if (peer === undefined) {
@@ -351,14 +353,6 @@ export class Forwarder {
     if (call.left === 0) this.#limits.remove(call)
     this.#proceed(part)
   }
-}
-
-function definitionsOf(parts: readonly CallPart[], batch: TaskBatch): readonly Definition[] {
-  if (parts[0]?.indexes.length === batch.definitions.length) return batch.definitions
-  const definitions: Definition[] = []
-  for (const { indexes } of parts)
-    for (const index of indexes) definitions.push(batch.definitions[index] as Definition)
-  return definitions
 }
 
 /** An earlier try has no answer, and the node that was asked now can do nothing, so it may not know of that one. */

@@ -202,7 +202,7 @@ export class ScheduleCalls {
     const { store, ownership } = this.#parts
     const definition = new Definition(new ByteReader(bytes), bytes.length)
     if (!ownership().isShared) {
-      if (!(store.peek(definition.id) instanceof TaskRecord)) this.#create(definition)
+      if (store.inMemory(definition.id) === undefined) this.#create(definition)
       return undefined
     }
     // Its requestId is that of its run: an attempt that comes twice asks for the same.
@@ -222,7 +222,7 @@ export class ScheduleCalls {
    */
   #isMade(id: string): boolean {
     const { store } = this.#parts
-    return store.peek(id) instanceof TaskRecord || (isFollowUpId(id) && store.lastLifeOf(id) !== undefined)
+    return store.inMemory(id) !== undefined || (isFollowUpId(id) && store.lastLifeOf(id) !== undefined)
   }
 
   /** A follow-up is made again rather than lost, where it is no longer known whether it was made. */
@@ -342,7 +342,7 @@ export class ScheduleCalls {
     const definition = given.policy.inOrder === true ? accepted(given, now()) : given
     if (this.#isPast(definition)) return EXISTS
     const lifeBefore = definition.isGenerated ? undefined : store.lastLifeOf(definition.id)
-    const before = definition.isGenerated ? undefined : store.peek(definition.id)
+    const before = definition.isGenerated ? undefined : store.inMemory(definition.id)
     const record = this.#make(
       definition,
       store.rangeOf(definition.id),
@@ -352,7 +352,7 @@ export class ScheduleCalls {
     )
     // Not before: one that is refused takes no result away, nor the life that the next one has to come after.
     if (lifeBefore !== undefined) store.history.remove(definition.id)
-    if (before instanceof TaskRecord) lifecycle.disarm(before)
+    if (before !== undefined) lifecycle.disarm(before)
     if (!isMark(definition)) {
       events.counters.created++
       if (events.watcher?.wants(definition.name) === true)

@@ -63,7 +63,7 @@ export class SettingRecords {
   /** How many hidden tasks are in memory, which nobody is to count. */
   get inMemory(): number {
     const { store } = this.#parts
-    return SETTING_NAMES.filter(name => store.peek(settingId(name)) instanceof TaskRecord).length
+    return SETTING_NAMES.filter(name => store.inMemory(settingId(name)) !== undefined).length
   }
 
   async read({ id, known }: ReadRequest): Promise<CallAnswers['setting']> {

@@ -220,7 +220,6 @@ export class Journal {
 
   /** The open entry from a position on; valid until the next one. */
   viewFrom(position: number): Uint8Array {
-    invariant(this.#entryAt >= 0, 'what is ended was begun')
     return this.#out.view(position)
   }
 
@@ -231,6 +230,7 @@ export class Journal {
   }
 
   endEntry(): void {
+    invariant(this.#entryAt >= 0, 'what is ended was begun')
     endEntry(this.#out, this.#entryAt)
     this.#entryAt = -1
     this.#changes++

@@ -1,7 +1,8 @@
 /**
  * Replay of a store of a mesh. Its journal has changes of many actors, copied records, and deletions; an ended record is dropped
- * by an entry of its own, once all stores had its end; an own end without times is of a task that no other store knew, as
- * all from the time before the mesh, and is its drop as well. Entries are applied in order to an index that may be newer: what a record includes already is skipped.
+ * by an entry of its own, once all stores had its end. An own end without times is its drop as well: no other store knew the task,
+ * as the range was unshared, or the store had no mesh yet. Entries are applied in order to an index that may be newer: what a record
+ * includes already is skipped.
  *
  * Only this boot's own changes are certain to have a base: other stores may change a task that was dropped here early.
  */

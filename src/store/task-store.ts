@@ -323,7 +323,7 @@ export class TaskStore<R extends Run> {
     return this.#reader.peek(id)
   }
 
-  /** The same for who has loaded it, if it may exist. */
+  /** The record if it is in memory; the index may have one all the same. */
   inMemory(id: string): TaskRecord<R> | undefined {
     return this.#memory.live.get(id)
   }

@@ -381,7 +381,7 @@ function listOf<T>(...items: T[]): T[] {
   return items
 }
 
-/** What a store of a mesh notes of an ended record that it keeps (store/memtable.ts). */
+/** The entry of an ended record that a store of a mesh keeps in memory (store/memtable.ts). */
 export interface EndedEntry<R extends Run> {
   readonly record: TaskRecord<R>
   readonly endAt: number

@@ -74,7 +74,8 @@ export class Stability {
     const isNeeded = vector.total - this.#sent.total >= MUCH || !vector.contains(upTo)
     this.#sent = vector
     this.#sentAt = now
-    for (const store of isNeeded ? others : [])
+    if (!isNeeded) return
+    for (const store of others)
       parts.host.transport.send(store, { type: 'stable', range, viewId: parts.view().id, vector, upTo })
   }
 

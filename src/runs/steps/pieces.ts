@@ -57,7 +57,7 @@ export class Pieces {
 
   #write(id: string, range: number, payload: string): void {
     const { store, now, hlc, rearm } = this.#parts
-    if (store.peek(id) instanceof TaskRecord) return
+    if (store.inMemory(id) !== undefined) return
     const before = store.lastLifeOf(id)
     const life = Math.max(Math.floor(now()), (before ?? 0) + 1)
     const piece = new TaskRecord<LiveRun>(id, range, life, before === undefined, pieceOf(id, payload, now()))
