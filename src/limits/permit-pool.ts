@@ -62,6 +62,8 @@ export class PermitPool {
   hasNews = false
   /** The strictest that a node knows. */
   #bound: Bound = {}
+  /** The latest that held: starts count on for its period while nobody states one, as when the only worker is started again. */
+  #rate: Rate | undefined
 
   /** Numbers of grants are never used again, also after a holder was forgotten. */
   constructor(key: LimitKey, nextNumber: () => number) {
@@ -77,7 +79,7 @@ export class PermitPool {
 
   /** Starts within the latest period. */
   #begun(now: number): number {
-    const { rate } = this.#bound
+    const rate = this.#rate
     if (rate === undefined) return 0
     let begun = 0
     for (const [process, window] of this.#windows) {
@@ -99,7 +101,7 @@ export class PermitPool {
 
   /** Starts count for so long, ms. */
   get periodMs(): number {
-    return this.#bound.rate?.periodMs ?? 0
+    return this.#rate?.periodMs ?? 0
   }
 
   get hasHolders(): boolean {
@@ -173,7 +175,7 @@ export class PermitPool {
 
   /** For the other nodes; undefined: there are none. */
   copy(now: number): StartsCopy | undefined {
-    const { rate } = this.#bound
+    const rate = this.#rate
     this.hasNews = false
     if (rate === undefined || this.#begun(now) === 0) return undefined
     const starts = Array.from(this.#windows, ([process, window]) => [process, window.ages(now)] as const)
@@ -194,8 +196,8 @@ export class PermitPool {
   /** Nobody will say what has become of its starts: their handlers may have begun just now. */
   #countPending(holder: Holder, now: number): void {
     const { node, life = 0 } = holder
-    if (this.#bound.rate !== undefined && pendingOf(holder) > 0) {
-      this.#windowOf(`${node}/${life}`).add(now, pendingOf(holder), this.#bound.rate)
+    if (this.#rate !== undefined && pendingOf(holder) > 0) {
+      this.#windowOf(`${node}/${life}`).add(now, pendingOf(holder), this.#rate)
       this.hasNews = true
     }
     holder.starts = 0
@@ -256,8 +258,8 @@ export class PermitPool {
   #lookAtBounds(): void {
     let strictest: Bound | undefined
     for (const { bound } of this.#holders.values()) strictest = stricterBound(strictest, bound)
-    // Starts count on after the last node has let go.
     if (strictest !== undefined) this.#bound = strictest
+    this.#rate = this.#bound.rate ?? this.#rate
   }
 
   #balancePermits(now: number, max: number): number | undefined {

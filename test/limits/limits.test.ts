@@ -117,3 +117,29 @@ test('no stretch of the period has more starts than the rate, however they come'
   // And few less than that.
   expect(starts.length).toBeGreaterThan(0.9 * 20 * rate.max)
 })
+
+test.each([
+  ['have been told to the keeper', 1000],
+  ['are not yet known to the keeper', 0],
+])('starts that %s count on while the only worker is away', (_, ms) => {
+  const { clock, limits, start } = nodeWith()
+  const limit = { all: { rate: { max: 5, periodMs: 3_600_000 } } }
+  const startAll = () => {
+    start()
+    clock.advance(1)
+    let count = 0
+    for (; count < 5 && start(); count++) limits.take().give()
+    return count
+  }
+  limits.state('work', limit)
+  expect(startAll()).toBe(5)
+  if (ms > 0) clock.advance(ms)
+  limits.state('work', undefined)
+  clock.advance(60_000)
+  limits.state('work', limit)
+  expect(startAll()).toBe(0)
+  clock.advance(3_530_000)
+  expect(startAll()).toBe(0)
+  clock.advance(11_000)
+  expect(startAll()).toBe(5)
+})
