@@ -47,6 +47,39 @@ test.each([
   expect(new Set(ends)).toEqual(new Set(['slept']))
 })
 
+test('a sleep that has lost a race does not win it when it wakes the run', async () => {
+  const ends: unknown[] = []
+  const work = async (run: Run): Promise<void> => {
+    const late = run.sleep('10m').then(() => 'slept')
+    const all = Promise.all(Array.from({ length: 20 }, () => run.waitFor('x')))
+    ends.push(await Promise.race([late, all.then(() => 'came')]))
+    await run.sleep('1h')
+  }
+  const mesh = await meshOf({ handlers: { work } })
+  const task = await mesh.node.schedule({ id: 'a', name: 'work' })
+  for (let i = 0; i < 20; i++) await mesh.node.send('a', 'x', i)
+  await mesh.until(task.result(), { within: '2h' })
+  expect(ends.length).toBeGreaterThan(2)
+  expect(new Set(ends)).toEqual(new Set(['came']))
+})
+
+test('a step that has lost a race, and is done again, does not win it then', async () => {
+  const ends: unknown[] = []
+  const work = async (run: Run): Promise<void> => {
+    const slow = run.step('slow', async () => {
+      if (run.attempt === 1) await mesh.sleep('1h')
+      return 'slow'
+    })
+    const all = Promise.all(Array.from({ length: 100 }, () => run.step('quick', () => undefined)))
+    ends.push(await Promise.race([slow, all.then(() => 'quick')]))
+    await slow
+  }
+  const mesh = await meshOf({ handlers: { work } })
+  await mesh.node.schedule({ id: 'a', name: 'work', timeout: '1m', retry: { max: 2 } })
+  await mesh.advance('2h')
+  expect(ends).toEqual(['quick', 'quick'])
+})
+
 test('a step that follows a timeout is not another one after a crash, though the message has come', async () => {
   const mesh = await meshOf({ nodes: 3 })
   const [worker, other] = [mesh.nodes[0], mesh.nodes[1]]

@@ -93,8 +93,14 @@ export class KeptSteps {
   }
 
   /** Results are about to be given, after those of earlier ones. */
-  get hasLate(): boolean {
+  get #hasLate(): boolean {
     return (this.#late?.length ?? 0) > 0
+  }
+
+  /** Calls back once those are given: what ends only now has lost every race against them. */
+  afterLate(callback: () => void): void {
+    if (this.isBehind && this.#hasLate) this.#defer(() => this.afterLate(callback))
+    else callback()
   }
 
   /**
@@ -173,7 +179,7 @@ export class KeptSteps {
     if (first === undefined) return
     this.#passed(first.entry)
     first.give()
-    if (this.hasLate) this.#defer(() => this.#giveLate())
+    if (this.#hasLate) this.#defer(() => this.#giveLate())
   }
 
   #passed(entry: StepEntry): void {

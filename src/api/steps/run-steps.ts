@@ -159,7 +159,7 @@ export class RunSteps {
       return carryOut()
     return this.#unlessHeld('step', name, asked, plan.added, () => {
       const hindrance = this.#hindrance(name, known)
-      return hindrance ?? (this.#log.isOwed ? this.#afterAll(carryOut) : carryOut())
+      return hindrance ?? (this.#log.isOwed || this.#kept.isBehind ? this.#afterAll(carryOut) : carryOut())
     })
   }
 
@@ -313,10 +313,14 @@ export class RunSteps {
     return undefined
   }
 
-  /** Begins the step once all that the handler has got is committed: else another attempt might get something else, and not come here. */
+  /**
+   * Begins the step once all that the handler has got is committed: else another attempt might get something else, and not come here.
+   * Kept results that it asks for beside the step come first.
+   */
   async #afterAll<T>(begin: () => Promise<T>): Promise<T> {
     this.#attempt.began()
-    await this.#attempt.keep()
+    await (this.#log.isOwed ? this.#attempt.keep() : undefined)
+    if (this.#kept.isBehind) await new Promise<void>(resolve => this.#kept.afterLate(resolve))
     try {
       return begin()
     } finally {

@@ -80,10 +80,12 @@ export class Waits {
         return
       }
       attempt.began()
-      host.setTimer(Math.max(0, Math.ceil(leftMs)), () => {
-        if (!attempt.hasEnded) end()
-        attempt.ended()
-      })
+      host.setTimer(Math.max(0, Math.ceil(leftMs)), () =>
+        kept.afterLate(() => {
+          if (!attempt.hasEnded) end()
+          attempt.ended()
+        }),
+      )
     })
   }
 
@@ -122,9 +124,12 @@ export class Waits {
 
   /** Something may have come. */
   look(): void {
+    this.#parts.kept.afterLate(() => this.#look())
+  }
+
+  #look(): void {
     const { host, attempt, kept } = this.#parts
     if (attempt.hasEnded) return
-    if (kept.isBehind && kept.hasLate) return host.defer(() => this.look())
     for (const wait of this.#waits) {
       if (!wait.look()) continue
       kept.wentOn()
