@@ -16,7 +16,7 @@ import { unconverged } from './checkers/convergence.ts'
 import { EngineNode, RANGES } from './engine-node.ts'
 import type { MeshContext, Strike } from './faults/fault.ts'
 import { meshFault } from './faults/index.ts'
-import { gauge } from './gauges.ts'
+import { type Gauge, gauge } from './gauges.ts'
 import type { MeshHistory } from './history.ts'
 import { runHours } from './hours.ts'
 import type { MeshNode } from './node.ts'
@@ -43,6 +43,8 @@ const CATCH_UP_MS_MAX = 15_000
 const CUSTODY_MS_MAX = 45_000
 /** Runs that are asked about at the end. */
 const EXPLAINED_MAX = 40
+/** Runs that begin one at a time after a crash have all begun within this (src/runs/quarantine.ts). */
+const BACKLOG_MS_MAX = 63_000
 /** Tasks that are due at the end are run within this. */
 const TAIL_MS = 32_000
 /** A crowd need not agree: it only gets the time to break a rule. */
@@ -264,9 +266,10 @@ export class MeshWorld {
       tasks.convergedAt = clock.monotonic()
       history.most('convergence max, ms', Math.ceil(tookMs))
     }
-    await this.#gauge(tasks)
+    tasks.gauges.push(...(await this.#gauge()))
+    await this.#workOff(tasks.gauges)
     await clock.runUntil(() => history.faults.length > 0, TAIL_MS)
-    await this.#gauge(tasks)
+    tasks.gauges.push(...(await this.#gauge()))
     this.#tasks?.end()
     const until = tasks.settledAt + CUSTODY_MS_MAX
     for (;;) {
@@ -350,18 +353,30 @@ export class MeshWorld {
     return found
   }
 
+  /** Until no run waits for its turn: what it does then may take the whole tail. */
+  async #workOff(first: readonly Gauge[]): Promise<void> {
+    const { clock, history } = this.#ports
+    const until = clock.monotonic() + BACKLOG_MS_MAX
+    for (let gauges = first; gauges.some(({ queued }) => queued > 0); gauges = await this.#gauge()) {
+      if (clock.monotonic() >= until || history.faults.length > 0) return
+      await clock.advanceBy(3000)
+    }
+  }
+
   /** Measures the open work of each node when users have no new calls. */
-  async #gauge(tasks: TaskHistory): Promise<void> {
+  async #gauge(): Promise<Gauge[]> {
     const { clock, trace, history } = this.#ports
     const asker = new SimulatedProcess(clock, trace)
+    const gauges: Gauge[] = []
     let left = 0
     for (const node of this.#nodes.filter(each => each.isUp)) {
       left++
       gauge(node, asker, text => history.fault(text))
-        .then(each => each !== undefined && tasks.gauges.push(each))
+        .then(each => each !== undefined && gauges.push(each))
         .finally(() => left--)
     }
     await this.#until('the state of all nodes', () => left === 0, REST_MS)
+    return gauges
   }
 
   async #listPastRuns(tasks: TaskHistory): Promise<void> {
