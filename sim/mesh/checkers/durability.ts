@@ -162,7 +162,8 @@ function lostOfMany(history: MeshHistory, story: MeshStory): string | undefined 
   const { tasks } = history
   if (tasks === undefined) return undefined
   const due = Math.max(tasks.atOf(made.spec.schedule.at), made.ackAt, triedUntil(tasks, story.attempts))
-  if (due > history.endedAt - TAIL_MS || isOver(story.attempts)) return undefined
+  if (due > history.endedAt - TAIL_MS || isOver(story.attempts) || wasSetAside(history, story))
+    return undefined
   return `${story.id} was made at ${seconds(made.ackAt)}, and was never carried out`
 }
 
@@ -188,7 +189,8 @@ function lostFollowUp(history: MeshHistory, story: MeshStory): string | undefine
   if (history.tasks !== undefined && hasEndedUnknown(history.tasks, last)) return undefined
   // A lost end does not always lead to a repetition: other nodes know the run as cancelled, or run only the latest of
   // several late ones.
-  if ((isOutdated(last) || mayBePassedOver(last)) && mayBeUnknown(history, last)) return undefined
+  if ((isOutdated(last) || wasCancelledSince(last) || mayBePassedOver(last)) && mayBeUnknown(history, last))
+    return undefined
   // Its instant is by the clock of the run's node, which may have been wrong.
   const schedule = story.parent?.spec.schedule
   const instant = schedule?.kind === 'at' ? (history.tasks?.atOf(schedule.at) ?? 0) : 0
@@ -225,6 +227,13 @@ function isOutdated({ story, version, startedAt }: Attempt): boolean {
       ({ method, ackAt }) =>
         (method === 'cancel' || method === 'schedule') && (ackAt ?? Infinity) < startedAt,
     )
+}
+
+/** A cancel has found its one-shot not yet ended. */
+function wasCancelledSince({ story, version, endedAt = 0 }: Attempt): boolean {
+  if (version?.spec?.schedule.kind !== 'at') return false
+  const next = story.ops.find(({ sentAt, outcome }) => sentAt > endedAt && outcome !== 'NOT_FOUND')
+  return next?.answer?.cancelled === true
 }
 
 /** No call was told of it, and of several late runs not each is started. */

@@ -47,7 +47,8 @@ export const requests: MeshChecker = {
 
 function reasonToForget(history: MeshHistory, since: number, until: number): string | undefined {
   const apart = reasonToBeApart(history, since, until)
-  return apart ?? (mostDown(history, since, until) >= SEVERAL ? 'several down' : undefined)
+  const several = Math.min(SEVERAL, everyNode(history).length)
+  return apart ?? (mostDown(history, since, until) >= several ? 'several down' : undefined)
 }
 
 /** A trigger went to more than one node: one that was cut off could not know. */

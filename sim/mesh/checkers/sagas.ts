@@ -87,7 +87,9 @@ function ofTrip(told: Told, { story }: SagaTask, { bookings }: Trip): string | u
   const cancel = story.ops.find(({ answer }) => answer?.cancelled === true)
   const cancelledAt = cancel?.ackAt ?? Number.POSITIVE_INFINITY
   // Where nobody says when the attempt has ended, the clean-up waits for a minute.
-  const tailMs = told.wasDisturbed((told.entries[0] as Entry).at, cancelledAt) ? 2 * TAIL_MS : TAIL_MS
+  const tailMs = told.wasDisturbed((told.entries[0] as Entry).at, cancelledAt + SAID_MS)
+    ? 2 * TAIL_MS
+    : TAIL_MS
   if (cancelledAt + mostAhead(history) > history.endedAt - tailMs || told.isSetAside) return undefined
   history.count('sagas, cancelled')
   const [firstUndo] = told.notes('begins', /^undo /)
