@@ -35,6 +35,8 @@ export interface FailureReader {
 
 export class Events {
   readonly #readers: EventReader[] = []
+  /** Those that may want runs: each end asks them. */
+  readonly #runReaders: EventReader[] = []
   troubles: FailureReader | undefined
   /** Since the start. */
   readonly counters = { created: 0, completed: 0, failed: 0, retried: 0, missed: 0, missedMs: 0 }
@@ -46,6 +48,7 @@ export class Events {
 
   subscribe(reader: EventReader): void {
     this.#readers.push(reader)
+    if ('wantsRuns' in reader) this.#runReaders.push(reader)
   }
 
   record(event: RecordedEvent): void {
@@ -53,7 +56,7 @@ export class Events {
   }
 
   get wantsRuns(): boolean {
-    for (const reader of this.#readers) if (reader.wantsRuns === true) return true
+    for (const reader of this.#runReaders) if (reader.wantsRuns === true) return true
     return false
   }
 }

@@ -5,6 +5,7 @@
 
 import { CarillonError } from '../errors.ts'
 import { EarliestTimer } from '../lib/earliest-timer.ts'
+import { RecentMap } from '../lib/fast-maps.ts'
 import type { Clock } from '../ports/clock.ts'
 import { idOf } from '../requests/change-tasks.ts'
 import type { Client } from '../requests/request-router.ts'
@@ -61,10 +62,11 @@ export class ForwardedCall {
     this.client = client
     this.number = number
     this.request = request
-    const byRange = new Map<number, number[]>()
+    const byRange = new RecentMap<number, number[]>()
     const count = request.method === 'schedule' ? request.definitions.length : 1
     for (let i = 0; i < count; i++) {
       const range = rangeOf(this.taskId(i))
+      if (request.method === 'schedule') (request.definitions[i] as Definition).range = range
       const indexes = byRange.get(range)
       if (indexes === undefined) byRange.set(range, [i])
       else indexes.push(i)

@@ -186,7 +186,8 @@ export class Forwarder {
     if (request.method === 'schedule') {
       const definitions: Definition[] = []
       for (const { indexes } of parts)
-        for (const index of indexes) definitions.push(request.definitions[index] as Definition)
+        for (let i = 0; i < indexes.length; i++)
+          definitions.push(request.definitions[indexes[i] as number] as Definition)
       if (peer === undefined) router.scheduleHere(definitions, request.mark, asker, round)
       else peer.schedule(definitions, request.mark, asker, at.round)
     } else if (peer === undefined) {

@@ -116,20 +116,7 @@ export class ScheduleCalls {
   #all(definitions: readonly Definition[], caller: string, at: number, round: Round): Scheduled {
     const { ownership, commitLog } = this.#parts
     const position = commitLog().position()
-    const results = ownership().isShared
-      ? definitions.map(definition => this.#one(definition, caller, round, position))
-      : this.#allAlone(definitions, caller, at, round, position)
-    return { results, position }
-  }
-
-  /** Which change a request made is of no matter, so those that follow each other are remembered as one. */
-  #allAlone(
-    definitions: readonly Definition[],
-    caller: string,
-    at: number,
-    round: Round,
-    position: LogPosition,
-  ): Results {
+    const { isShared } = ownership()
     const { requests } = this.#parts.store
     let results: Array<ScheduleResult | undefined> | undefined
     let from = -1
@@ -139,10 +126,11 @@ export class ScheduleCalls {
       const n = definition.requestNumber
       const result = this.#one(definition, caller, round, position)
       if (result !== undefined) {
-        results ??= new Array<ScheduleResult | undefined>(definitions.length)
+        results ??= new Array<ScheduleResult | undefined>(definitions.length).fill(undefined)
         results[i] = result
       }
-      if (result instanceof CarillonError) continue
+      // A mesh remembers each request with its change. Else those that follow each other are remembered as one.
+      if (isShared || result instanceof CarillonError) continue
       if (n === to + 1) to = n
       else {
         if (from >= 0) requests.add(caller, from, to, at)
@@ -151,7 +139,7 @@ export class ScheduleCalls {
       }
     }
     if (from >= 0) requests.add(caller, from, to, at)
-    return results ?? NOTHING_SPECIAL
+    return { results: results ?? NOTHING_SPECIAL, position }
   }
 
   /** Undefined: created. What was written or found goes to `position`. */
@@ -164,7 +152,7 @@ export class ScheduleCalls {
     try {
       const { store, ownership, now } = this.#parts
       if (ownership().isShared) {
-        const task = { range: store.rangeOf(definition.id), definition }
+        const task = { range: store.rangeOf(definition.id, definition.range), definition }
         const refusal = round.change(task.range, ownership().refusalOf(task))
         if (refusal !== undefined) return refusal
         position.addStrict(task)

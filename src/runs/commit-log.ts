@@ -6,6 +6,7 @@
 
 import { type CarillonError, isCarillonError, isPassing } from '../errors.ts'
 import type { Events } from '../events/events.ts'
+import { RecentMap } from '../lib/fast-maps.ts'
 import type { Clock, Timer } from '../ports/clock.ts'
 import type { AfterSync } from '../store/journal.ts'
 import type { TaskStore } from '../store/task-store.ts'
@@ -21,7 +22,7 @@ interface Tenures {
 /** Changes that a call has written, or has found written: it is answered once all of them are committed. */
 export class LogPosition {
   /** By range: the latest change of each actor. */
-  readonly dots = new Map<number, Dot[]>()
+  readonly dots = new RecentMap<number, Dot[]>()
   /** Ranges with changes of strict tasks among them, each with this node's tenure as of the first (strict/strict-ranges.ts). */
   readonly strict = new Map<number, number>()
   readonly #tenures: Tenures | undefined

@@ -144,14 +144,12 @@ export class Fold<R extends Run> {
 
   #place(base: TaskRecord<R> | undefined, record: TaskRecord<R>): TaskRecord<R> | undefined {
     const { memory, unspilled } = this.#parts
-    if (record !== base) {
+    if (base !== undefined && base !== record) {
       // The tombstone stays: after a crash a dropped record of the same life must not be the base of this one.
-      if (base !== undefined) record.indexedDue = base.indexedDue
-      if (base !== undefined) {
-        memory.remove(base)
-        unspilled.remove(base)
-        base.gone = true
-      }
+      record.indexedDue = base.indexedDue
+      memory.remove(base)
+      unspilled.remove(base)
+      base.gone = true
     }
     memory.put(record)
     return record === base ? undefined : base

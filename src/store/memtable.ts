@@ -74,8 +74,12 @@ export class Memtable<R extends Run> {
     return this.options.replicated
   }
 
-  rangeOf(id: string): number {
-    if (id !== this.#hashedId) {
+  /** `known`: the range, or -1. */
+  rangeOf(id: string, known = -1): number {
+    if (known >= 0) {
+      this.#hashedId = id
+      this.#hashedRange = known
+    } else if (id !== this.#hashedId) {
       this.#hashedId = id
       this.#hashedRange = rangeOf(id, this.options.ranges)
     }

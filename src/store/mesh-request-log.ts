@@ -111,7 +111,7 @@ export class MeshRequests implements Requests {
 
   peek(caller: string, n: number): KnownRequest | undefined {
     const known = this.#callers.get(caller)
-    return known?.entries.get(n) ?? plainOf(known, n) ?? this.#alone?.log.peek(caller, n)
+    return entryOf(known, n) ?? plainOf(known, n) ?? this.#alone?.log.peek(caller, n)
   }
 
   add(caller: string, from: number, to: number, now: number, answer?: string): void {
@@ -132,7 +132,7 @@ export class MeshRequests implements Requests {
     dot: RequestDot | undefined,
   ): void {
     const known = this.#caller(caller, at)
-    let before = known.entries.get(n)
+    let before = entryOf(known, n)
     if (before === undefined) {
       const span = known.spans.find(n)
       if (answer === undefined && (span !== undefined || dot !== undefined)) {
@@ -331,6 +331,11 @@ export class MeshRequests implements Requests {
 }
 
 const NO_DOT: [number, number, number] = [0, 0, 0]
+
+/** Most callers have none. */
+function entryOf(caller: MeshClientSession | undefined, n: number): RememberedRequest | undefined {
+  return caller === undefined || caller.entries.size === 0 ? undefined : caller.entries.get(n)
+}
 
 function plainOf(caller: MeshClientSession | undefined, n: number): KnownRequest | undefined {
   const span = caller?.spans.find(n)

@@ -72,6 +72,10 @@ export class MeshChanges implements OwnChanges {
   readonly #generated = new Map<number, number>()
   writer: ChangeWriter
   sink: ChangeSink | undefined
+  /** Of the change that is open. */
+  #open: RangeSink | undefined
+  #actor = 0
+  #n = 0
   #bodyAt = 0
 
   constructor(journal: Journal, identity: Identity, random: Random) {
@@ -105,21 +109,25 @@ export class MeshChanges implements OwnChanges {
 
   begin(range: number): ByteWriter {
     const { actor: own, startIds } = this.#identity
-    const { actor, nextN: n } = this.#sinkOf(range)
+    const sink = this.#sinkOf(range)
+    const { actor, nextN: n } = sink
     const journal = this.#journal
     invariant(actor !== own.index || n === journal.nextN(range), 'a dot names one change')
     const out =
       actor === own.index ? journal.begin(range) : journal.beginOther(range, n, startIds.startIdOf(actor))
     if (this.writer.actor !== actor) this.writer = { actor, actors: startIds }
+    this.#open = sink
+    this.#actor = actor
+    this.#n = n
     this.#bodyAt = out.position
     return out
   }
 
   end(record: TaskRecord): void {
-    const sink = this.#sinkOf(record.range)
+    const sink = this.#open as RangeSink
     const bytes = sink.isUnshared ? NO_BYTES : this.#journal.viewFrom(this.#bodyAt)
     this.#journal.endEntry()
-    record.include(sink.actor, sink.nextN)
+    record.include(this.#actor, this.#n)
     sink.wrote(bytes, record.pastDots)
   }
 

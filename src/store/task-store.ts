@@ -307,8 +307,8 @@ export class TaskStore<R extends Run> {
     return this.#journal.segmentsWaiting > this.options.segmentsWaitingMax
   }
 
-  rangeOf(id: string): number {
-    return this.#memory.rangeOf(id)
+  rangeOf(id: string, known?: number): number {
+    return this.#memory.rangeOf(id, known)
   }
 
   // --- reading: callers are told with STORE_UNREACHABLE if the database is away for long

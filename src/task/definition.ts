@@ -156,6 +156,8 @@ export class Definition {
   readonly keyTtlMs: number
   readonly extras: DefinitionExtras | undefined
   readonly payloadStart: number
+  /** That of its id, once the call that brings it has been routed; else -1. */
+  range = -1
 
   /** Reads the definition that ends at `end`; throws CorruptBytes on anything else. */
   constructor(reader: ByteReader, end: number) {
