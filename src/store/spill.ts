@@ -153,9 +153,22 @@ export class Spiller<R extends Run> {
   async #clear(): Promise<void> {
     const { clearing, store } = this.#parts
     while (clearing.isDue && !this.#stopped) {
-      await this.#drained()
-      await clearing.carryOut(store, () => this.#written())
+      const ranges = clearing.pending
+      await this.#writePastRuns()
+      await clearing.carryOut(ranges, store, () => this.#written())
     }
+  }
+
+  /** A replay makes a past run of its end and its record: so it is written before that record is cleared. Syncs the journal as well. */
+  async #writePastRuns(): Promise<void> {
+    const { store, journal, history } = this.#parts
+    const { past } = history
+    if (past === undefined || past.fresh.length === 0) return this.#drained()
+    await past.load()
+    const { ops, stored } = past.takeOps(journal.appendedSeq)
+    await this.#drained()
+    await store.write(ops, true)
+    stored()
   }
 
   /** On a full disk callers fail after a while; a spill waits on. */
@@ -289,9 +302,14 @@ export class RangeClearing {
     this.#pending.set(range, (this.#pending.get(range) ?? 0) + 1)
   }
 
-  /** Clears the pending ranges, of which the journal must be synced; calls `changed` after each. */
-  async carryOut(store: Clearable, changed: () => void): Promise<void> {
-    for (const [range, times] of [...this.#pending]) {
+  /** As they are now. */
+  get pending(): ReadonlyMap<number, number> {
+    return new Map(this.#pending)
+  }
+
+  /** Clears ranges that were pending before the journal was synced; calls `changed` after each. */
+  async carryOut(ranges: ReadonlyMap<number, number>, store: Clearable, changed: () => void): Promise<void> {
+    for (const [range, times] of ranges) {
       await clearRange(store, range)
       // The range may have come back meanwhile, and been deleted once more.
       if (this.#pending.get(range) === times) this.#pending.delete(range)

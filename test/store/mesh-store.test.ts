@@ -3,6 +3,7 @@
 import { describe, expect, test } from 'vitest'
 import { ByteWriter } from '../../src/lib/bytes.ts'
 import { VersionVector } from '../../src/replication/version-vector.ts'
+import { PAST_RUNS_DEFAULTS } from '../../src/store/history/options.ts'
 import type { TaskStoreOptions } from '../../src/store/task-store.ts'
 import { type Run, TaskRecord } from '../../src/task/record.ts'
 import { save, stateOf } from './mesh-states.ts'
@@ -333,6 +334,25 @@ describe('a range that was let go of', () => {
     await bed.open()
     expect((await bed.run(bed.tasks.mesh.pageOf(0, undefined, 10))).heads).toMatchObject([{ id: again }])
     expect((await bed.run(bed.tasks.page(undefined, 10))).records.length).toBe(others.length + 1)
+  })
+
+  test('has its past runs after a crash, for the stores that have yet to fetch them', async () => {
+    const journal = { ...OPTIONS.journal, segmentChangesMax: 4 }
+    const bed = await meshBed({ past: PAST_RUNS_DEFAULTS, journal })
+    // Runs of long ago are not kept.
+    const rooms = new Rooms(bed, bed.clock.now())
+    rooms.requests = 0
+    for (const id of ['a', 'b', 'c', 'd']) rooms.carryOut('create', id, false, 0)
+    await bed.settle()
+    const range = bed.tasks.rangeOf('a')
+    rooms.carryOut('finish', 'a', false, 0)
+    bed.tasks.mesh.deleteState(range)
+    bed.tasks.mesh.deleteRecords(range)
+    await bed.settle()
+    bed.crash()
+    await bed.open()
+    const runs = await bed.run(bed.tasks.readPast(reader => reader.ofTask(range, 'a', 10), []))
+    expect(runs.map(({ ended }) => ended.run.state)).toEqual(['completed'])
   })
 })
 
