@@ -51,11 +51,16 @@ function reasonToForget(history: MeshHistory, since: number, until: number): str
   return apart ?? (mostDown(history, since, until) >= several ? 'several down' : undefined)
 }
 
-/** A trigger went to more than one node: one that was cut off could not know. */
+const UNANSWERED: ReadonlyArray<string | undefined> = ['lost', 'silence']
+
+/** A trigger went to more than one node, or to a process that has died: the next could not know. */
 function wasRepeated(story: MeshStory): boolean {
   return story.ops.some(
     ({ method, answers, isRouted }) =>
-      method === 'trigger' && (isRouted || new Set(answers.map(({ node }) => node)).size > 1),
+      method === 'trigger' &&
+      (isRouted ||
+        UNANSWERED.includes(answers[0]?.code) ||
+        new Set(answers.map(({ node }) => node)).size > 1),
   )
 }
 

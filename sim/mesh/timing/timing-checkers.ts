@@ -167,7 +167,8 @@ function* wrongOf(
     )
     .map(entries => Math.min(...entries.map(entry => entry.completedAt)))
   const dueAt = Math.max(...completedAt)
-  if (to === Number.POSITIVE_INFINITY && dueAt < history.endedAt - TAIL_MS)
+  const isHeldUp = [id, ...all].some(each => wasSetAside(history, { id: each }))
+  if (to === Number.POSITIVE_INFINITY && dueAt < history.endedAt - TAIL_MS && !isHeldUp)
     yield `${id} has not run, though all that it waits for had completed by ${seconds(dueAt)}`
 }
 
