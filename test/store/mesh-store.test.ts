@@ -345,6 +345,7 @@ describe('a range that was let go of', () => {
     for (const id of ['a', 'b', 'c', 'd']) rooms.carryOut('create', id, false, 0)
     await bed.settle()
     const range = bed.tasks.rangeOf('a')
+    await bed.run(bed.tasks.load(['a']))
     rooms.carryOut('finish', 'a', false, 0)
     bed.tasks.mesh.deleteState(range)
     bed.tasks.mesh.deleteRecords(range)
