@@ -87,11 +87,15 @@ export const backfill: MeshChecker = {
           fail(`${told(all[0])}, which nobody has asked for`)
         for (const text of repeated(history, all)) fail(text)
       }
-      const isOver = (entry: TimedEntry): boolean =>
-        hasCompleted(entry) || wasSetAside(history, { id: entry.run.slice(0, entry.run.lastIndexOf('@')) })
+      // The handler of one that is set aside need not have been entered.
+      const isOver = (at: number): boolean =>
+        byInstant.get(at)?.some(hasCompleted) === true ||
+        history.tasks?.pastRuns?.some(
+          run => run.backfillOf === task && run.scheduledAt === at && run.error?.name === 'SetAside',
+        ) === true
       for (const { made, concurrency } of asked) {
         const isDue = made !== undefined && made.at < history.endedAt - TAIL_MS
-        const missing = isDue ? made.all.find(at => byInstant.get(at)?.some(isOver) !== true) : undefined
+        const missing = isDue ? made.all.find(at => !isOver(at)) : undefined
         if (missing !== undefined)
           fail(`instant ${missing} of ${task}, answered at ${seconds(made?.at ?? 0)}, has not completed`)
         const firsts = (made?.fresh ?? []).flatMap(at => byInstant.get(at)?.[0] ?? [])
