@@ -8,7 +8,7 @@
  * Invariant: no run starts by a permit after the lease, which counts from when this node asked: the keeper counts it from when it heard that.
  */
 
-import type { Bound } from '../task/limits.ts'
+import type { Bound, Rate } from '../task/limits.ts'
 import type { LimitKey, PermitAsk, PermitGrant } from '../wire/limits.ts'
 import { LEASE_MS } from './permit-keeper.ts'
 import { RateWindow } from './rate-window.ts'
@@ -29,7 +29,9 @@ export type Lack = 'permit' | 'start'
 
 export class Allowance {
   readonly key: LimitKey
-  bound: Bound
+  #bound: Bound
+  /** The latest that was stated: starts count on for its period, as while the only worker is started again. */
+  #rate: Rate | undefined
   /** The node that grants; undefined: none was asked. */
   keeper: string | undefined
   /** Permits that all nodes hold, by the latest grant. */
@@ -62,8 +64,20 @@ export class Allowance {
   /** `life`: names this process among all that the node has had. */
   constructor(key: LimitKey, bound: Bound, life: number) {
     this.key = key
-    this.bound = bound
+    this.#bound = bound
+    this.#rate = bound.rate
     this.#life = life
+  }
+
+  get bound(): Bound {
+    return this.#bound
+  }
+
+  set bound(bound: Bound) {
+    this.#bound = bound
+    this.#rate = bound.rate ?? this.#rate
+    if (bound.rate === undefined) this.#startsWanted = 0
+    if (bound.concurrency === undefined) this.#wants = 0
   }
 
   get used(): number {
@@ -109,7 +123,7 @@ export class Allowance {
 
   /** Its handler begins. */
   begin(now: number): void {
-    const { rate } = this.bound
+    const rate = this.#rate
     this.#handedOut--
     if (rate === undefined) return
     this.#recent.add(now, 1, rate)
@@ -174,7 +188,7 @@ export class Allowance {
     )
       this.isDue = true
     if (held + this.#used > 0 || isWaiting || this.isDue || this.lacking !== undefined) return 'busy'
-    const { rate } = this.bound
+    const rate = this.#rate
     return rate !== undefined && this.#recent.count(now, rate) > 0 ? 'quiet' : 'over'
   }
 
@@ -188,7 +202,7 @@ export class Allowance {
     const isNew = this.keeper !== keeper
     this.keeper = keeper
     if (isNew) this.#seen = 0
-    const { rate } = this.bound
+    const rate = this.#rate
     const recent =
       isNew && rate !== undefined && this.#recent.count(now, rate) > 0 ? this.#recent.ages(now) : undefined
     const begun = isNew ? [] : this.#unsaid.map(([at, count]) => [now - at, count] as const)

@@ -99,12 +99,13 @@ export class PermitKeeper {
 
   /** These limits have another keeper now, or had one until now: what is known here of them is old. */
   drop(isMoved: (key: LimitKey) => boolean): void {
-    for (const [text, pool] of this.#pools) {
-      if (!isMoved(pool.key)) continue
-      this.#pools.delete(text)
-      this.#due.delete(pool)
-      this.#news.delete(pool)
-    }
+    for (const pool of this.#pools.values()) if (isMoved(pool.key)) this.#forget(pool)
+  }
+
+  #forget(pool: PermitPool): void {
+    this.#pools.delete(keyText(pool.key))
+    this.#due.delete(pool)
+    this.#news.delete(pool)
   }
 
   /** There are starts that the other nodes have not been told. */
@@ -163,11 +164,11 @@ export class PermitKeeper {
   sweep(): void {
     const { now, isLive } = this.#parts
     this.isActive = false
-    for (const [text, pool] of this.#pools) {
+    for (const pool of this.#pools.values()) {
       if (pool.expire(now(), LEASE_MS, isLive)) this.#due.add(pool)
       this.#lookForNews(pool)
       if (pool.hasHolders) this.isActive = true
-      else if (pool.isIdle(now())) this.#pools.delete(text)
+      else if (pool.isIdle(now())) this.#forget(pool)
     }
   }
 
@@ -189,7 +190,7 @@ export class PermitKeeper {
       // Who may not be the keeper lets no lease go on. A new keeper does, with what earlier ones have granted.
       for (const { node, grant } of pool.tell(refusal ?? notYet))
         told.push({ node, grant: refusal === undefined ? grant : { ...grant, at: -LEASE_MS } })
-      if (!isOwn || pool.isIdle(now)) this.#pools.delete(keyText(pool.key))
+      if (!isOwn || pool.isIdle(now)) this.#forget(pool)
     }
     this.#due.clear()
     return told

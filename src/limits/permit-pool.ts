@@ -148,7 +148,8 @@ export class PermitPool {
     holder.isDue = true
     holder.hasEnded = false
     this.#lookAtBounds()
-    if (ask.bound.rate !== undefined) this.#hearStarts(node, ask, ask.bound.rate, now)
+    const rate = ask.bound.rate ?? this.#rate
+    if (rate !== undefined) this.#hearStarts(node, ask, rate, now)
   }
 
   /** The node is told no greater quota than this. */
@@ -185,6 +186,7 @@ export class PermitPool {
   /** What another keeper knew. A process that lives says more of itself. */
   learn({ starts, periodMs }: StartsCopy, now: number): void {
     const rate = { max: 0, periodMs }
+    this.#rate ??= rate
     for (const [process, ages] of starts) {
       const known = this.#windows.get(process)?.count(now, rate) ?? 0
       if (known >= ages.reduce((sum, [, count]) => sum + count, 0)) continue

@@ -143,3 +143,64 @@ test.each([
   clock.advance(11_000)
   expect(startAll()).toBe(5)
 })
+
+/** Of a mesh of one whose keeper can be made to hear all anew. */
+function ratedNode(max: number) {
+  const mesh: LimitsMesh = {
+    ...{ self: 'here', reunitedAt: Number.NEGATIVE_INFINITY, rangeOf: () => 0, ownerOf: () => 'here' },
+    nodes: () => [{ node: 'here', isLive: true, start }],
+    say: () => undefined,
+  }
+  let start = 'first'
+  const { clock, limits } = nodeWith(mesh)
+  const limit = { all: { rate: { max, periodMs: 3_600_000 } } }
+  const admit = (waiting: number): boolean => {
+    clock.defer(() => limits.flush())
+    return limits.admit('work', '', waiting) === 'yes'
+  }
+  /** Starts up to `most` of so many waiting runs. */
+  const run = (most: number, waiting = most): number => {
+    admit(waiting)
+    clock.advance(1)
+    let count = 0
+    for (; count < most && admit(waiting); count++) limits.take().give()
+    return count
+  }
+  const restartWorker = (): void => {
+    limits.state('work', undefined)
+    clock.advance(60_000)
+    limits.state('work', limit)
+  }
+  limits.state('work', limit)
+  const hearAnew = (): void => {
+    start = 'second'
+    clock.advance(20_000)
+  }
+  return { clock, limits, run, restartWorker, hearAnew }
+}
+
+test('starts that were granted and not used are free again when the only worker is back', () => {
+  const { run, restartWorker } = ratedNode(50)
+  expect(run(1, 100)).toBe(1)
+  restartWorker()
+  expect(run(100)).toBe(49)
+})
+
+test('a node tells a keeper anew of the starts from before its worker was away', () => {
+  const { clock, run, restartWorker, hearAnew } = ratedNode(10)
+  expect(run(5)).toBe(5)
+  clock.advance(1000)
+  restartWorker()
+  expect(run(1)).toBe(1)
+  clock.advance(1000)
+  hearAnew()
+  expect(run(10)).toBe(4)
+})
+
+test('a node sleeps once the period is over of a rate that was taken away while runs waited for it', () => {
+  const { clock, limits, run } = ratedNode(2)
+  expect(run(5)).toBe(2)
+  limits.state('work', undefined)
+  clock.advance(3_700_000)
+  expect(clock.pending).toBe(0)
+})
