@@ -80,6 +80,58 @@ test('a step that has lost a race, and is done again, does not win it then', asy
   expect(ends).toEqual(['quick', 'quick'])
 })
 
+test.each([
+  ['a sleep', (run: Run) => run.sleep(500)],
+  ['a wait', (run: Run) => run.waitFor('never', { timeout: 500 })],
+  ['a step that fails', (run: Run, late: () => Promise<void>) => run.step('fails', late)],
+])('%s does not pass a step that has ended before it, and waits for its commit', async (_, other) => {
+  const ends = new Map<string, Set<unknown>>()
+  const late = async (): Promise<void> => {
+    await mesh.sleep(500)
+    throw new Error('no')
+  }
+  const work = async (run: Run<number>): Promise<void> => {
+    const step = run.step('charge', () => mesh.sleep(run.payload)).then(() => 'step')
+    const end = await Promise.race([step, other(run, late).catch(() => undefined)])
+    ends.set(run.taskId, (ends.get(run.taskId) ?? new Set()).add(end))
+    await run.sleep('1h')
+  }
+  const mesh = await meshOf({ nodes: 3, handlers: { work } })
+  for (let ms = 494; ms <= 502; ms++) await mesh.node.schedule({ name: 'work', payload: ms })
+  await mesh.advance('2h')
+  expect([...ends.values()].map(({ size }) => size)).toEqual(Array(9).fill(1))
+  expect(new Set([...ends.values()].flatMap(each => [...each])).size).toBe(2)
+})
+
+test('a step that waits for kept results to be given does not begin once its run is cancelled', async () => {
+  const begun: string[] = []
+  const work = async (run: Run): Promise<void> => {
+    const kept = Array.from({ length: 300 }, () => run.step('quick', () => undefined))
+    if (run.attempt === 1) throw await Promise.all(kept)
+    void kept[100]?.then(() => mesh.node.cancel('a'))
+    await run.step('next', () => void begun.push(run.signal.aborted ? 'cancelled' : 'in time'))
+  }
+  const mesh = await meshOf({ handlers: { work } })
+  await mesh.node.schedule({ id: 'a', name: 'work', retry: { max: 2 } })
+  await mesh.advance('1h')
+  expect((await mesh.node.runs({ task: 'a' }).page()).runs[0]?.state).toBe('cancelled')
+  expect(begun).toEqual([])
+})
+
+test('a check lets no sleep win a race that it has lost', async () => {
+  const work = async (run: Run): Promise<void> => {
+    const first = await Promise.race([run.sleep('1h'), run.waitFor('paid').then(() => 'paid')])
+    if (first !== 'paid') throw new Error('too late')
+    await run.step('ship', () => undefined)
+    await run.waitFor('arrived')
+  }
+  const mesh = await meshOf({ handlers: { work } })
+  await mesh.node.schedule({ id: 'a', name: 'work' })
+  await mesh.node.send('a', 'paid', true)
+  await mesh.advance('1m')
+  expect(await mesh.check({ work })).toMatchObject({ runs: 1, goOn: 1, findings: [] })
+})
+
 test('a step that follows a timeout is not another one after a crash, though the message has come', async () => {
   const mesh = await meshOf({ nodes: 3 })
   const [worker, other] = [mesh.nodes[0], mesh.nodes[1]]

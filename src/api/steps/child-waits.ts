@@ -4,12 +4,13 @@ import { NO_BODY, type StepEntry } from '../../task/steps/entries.ts'
 import { type AskedChildren, ChildGroups } from './child-groups.ts'
 import type { KeptSteps } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
-import type { StepsHost } from './step-options.ts'
+import type { StepsAttempt, StepsHost } from './step-options.ts'
 import { errorBody, stepError } from './step-values.ts'
 import type { Waits } from './waits.ts'
 
 interface ChildWaitsParts {
   readonly host: Pick<StepsHost, 'id' | 'child' | 'askedBy'>
+  readonly attempt: Pick<StepsAttempt, 'give'>
   readonly log: StepLog
   readonly kept: KeptSteps
   readonly waits: Waits
@@ -38,14 +39,16 @@ export class ChildWaits {
   /** Resolves with their results. */
   wait(asked: AskedChildren): Promise<unknown[]> {
     const { groups } = this
+    const { attempt } = this.#parts
     const [first] = groups.awaited(asked)
     return new Promise((resolve, reject) => {
       const look = (): boolean => {
         if (!groups.isOver(asked)) return false
         try {
-          resolve(this.#end(asked))
+          const results = this.#end(asked)
+          attempt.give(() => resolve(results))
         } catch (error) {
-          reject(error)
+          attempt.give(() => reject(error))
         }
         return true
       }

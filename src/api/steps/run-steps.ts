@@ -171,12 +171,25 @@ export class RunSteps {
     const { key, known } = this.#ask('sleep', checkStepName(name, 'name'), within && firstKey(within.key))
     if (known !== undefined && known.state !== 'open') return this.#again(known)
     if (this.#host.isRehearsal && this.#kept.unasked().length > 0 && ++this.#passed < PASSED_MAX)
-      return Promise.resolve()
+      return this.#passOver()
     const hindrance = this.#hindrance(name, known)
     if (hindrance !== undefined) return hindrance
     const at = known?.at ?? this.#host.now() + ms
     const entry: StepEntry = { ...STEP_ENTRY, kind: 'sleep', key, state: 'open', at }
     return this.#waits.until(entry, () => this.#log.settle(entry, 'done'))
+  }
+
+  /** A sleep that a rehearsal passes over loses its races, as it did. */
+  #passOver(): Promise<void> {
+    this.#attempt.began()
+    return new Promise(resolve =>
+      this.#host.defer(() =>
+        this.#kept.afterLate(() => {
+          resolve()
+          this.#attempt.ended()
+        }),
+      ),
+    )
   }
 
   waitFor<T>(name: string, options?: WaitOptions): Promise<T> {
@@ -322,7 +335,7 @@ export class RunSteps {
     await (this.#log.isOwed ? this.#attempt.keep() : undefined)
     if (this.#kept.isBehind) await new Promise<void>(resolve => this.#kept.afterLate(resolve))
     try {
-      return begin()
+      return this.#attempt.refusal() ?? begin()
     } finally {
       // Begun: between two tries the step waits, and the handler may be left.
       this.#attempt.ended()
