@@ -163,7 +163,7 @@ export class Spiller<R extends Run> {
   async #writePastRuns(): Promise<void> {
     const { store, journal, history } = this.#parts
     const { past } = history
-    if (past === undefined || past.fresh.length === 0) return this.#drained()
+    if (past === undefined) return this.#drained()
     await past.load()
     const { ops, stored } = past.takeOps(journal.appendedSeq)
     await this.#drained()
