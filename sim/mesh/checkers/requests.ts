@@ -23,7 +23,7 @@ export const requests: MeshChecker = {
         // Carried out on both sides of a partition, or where too few nodes were left that knew of it; the one that created
         // other tasks meanwhile gives it a later life. Both are its first, so their runs have the same keys, which is
         // checked below.
-        const reason = made && reasonToForget(history, made.sentAt, made.ackAt ?? history.endedAt)
+        const reason = made && reasonToForget(history, made)
         if (reason === undefined) {
           fail(`${story.id} was created once, and has lived ${lives.size} times\n${told(history, story)}`)
           continue
@@ -35,7 +35,8 @@ export const requests: MeshChecker = {
       const triggers = story.ops.filter(({ method }) => method === 'trigger')
       if (runs.size <= 1 + triggers.length) continue
       const reason = triggers.map(op => repeated(history, op)).find(each => each !== undefined)
-      if (reason !== undefined && wasRepeated(story)) history.count(`runs by hand made twice: ${reason}`)
+      if (reason !== undefined && wasRepeated(history, story))
+        history.count(`runs by hand made twice: ${reason}`)
       else {
         fail(
           `${story.id} was created once and triggered ${triggers.length} times, and has ${runs.size} runs\n${told(history, story)}`,
@@ -45,24 +46,32 @@ export const requests: MeshChecker = {
   },
 }
 
-function reasonToForget(history: MeshHistory, since: number, until: number): string | undefined {
-  const apart = reasonToBeApart(history, since, until)
-  const several = Math.min(SEVERAL, everyNode(history).length)
-  return apart ?? (mostDown(history, since, until) >= several ? 'several down' : undefined)
+function reasonToForget(history: MeshHistory, op: MeshOp): string | undefined {
+  const { sentAt, ackAt = history.endedAt } = op
+  const isAlone = everyNode(history).length === 1
+  if (isAlone && hasDiedWith(history, op)) return 'the only node died'
+  const apart = reasonToBeApart(history, sentAt, ackAt)
+  return apart ?? (mostDown(history, sentAt, ackAt) >= SEVERAL ? 'several down' : undefined)
 }
-
-const UNANSWERED: ReadonlyArray<string | undefined> = ['lost', 'silence']
 
 /** A trigger went to more than one node, or to a process that has died: the next could not know. */
-function wasRepeated(story: MeshStory): boolean {
+function wasRepeated(history: MeshHistory, story: MeshStory): boolean {
   return story.ops.some(
-    ({ method, answers, isRouted }) =>
-      method === 'trigger' &&
-      (isRouted ||
-        UNANSWERED.includes(answers[0]?.code) ||
-        new Set(answers.map(({ node }) => node)).size > 1),
+    op =>
+      op.method === 'trigger' &&
+      (op.isRouted || hasDiedWith(history, op) || new Set(op.answers.map(({ node }) => node)).size > 1),
   )
 }
+
+/** The node that got the call first has died before the answer, and not by an orderly stop. */
+function hasDiedWith({ strikes, endedAt }: MeshHistory, { sends, sentAt, ackAt = endedAt }: MeshOp): boolean {
+  return strikes.some(
+    ({ fault, nodes, from, to }) =>
+      DEATHS.includes(fault) && nodes.includes(sends[0]?.node ?? -1) && to >= sentAt && from <= ackAt,
+  )
+}
+
+const DEATHS: readonly string[] = ['crash', 'power-cut', 'failed-sync']
 
 /** The reason why a call may have been carried out at two nodes. */
 function repeated(history: MeshHistory, op: MeshOp): string | undefined {

@@ -171,7 +171,12 @@ function* wrongOf(
     )
     .map(entries => Math.min(...entries.map(entry => entry.completedAt)))
   const dueAt = Math.max(...completedAt)
-  const isHeldUp = [id, ...all].some(each => wasSetAside(history, { id: each }))
+  const isHeldUp = history.tasks?.pastRuns?.some(
+    ({ task, error, endedAt }) =>
+      [id, ...all].includes(task) &&
+      error?.name === 'SetAside' &&
+      (history.tasks?.atOf(endedAt ?? 0) ?? 0) > since,
+  )
   if (to === Number.POSITIVE_INFINITY && dueAt < history.endedAt - TAIL_MS && !isHeldUp)
     yield `${id} has not run, though all that it waits for had completed by ${seconds(dueAt)}`
 }
