@@ -80,29 +80,6 @@ test('a step that has lost a race, and is done again, does not win it then', asy
   expect(ends).toEqual(['quick', 'quick'])
 })
 
-test.each([
-  ['a sleep', (run: Run) => run.sleep(500)],
-  ['a wait', (run: Run) => run.waitFor('never', { timeout: 500 })],
-  ['a step that fails', (run: Run, late: () => Promise<void>) => run.step('fails', late)],
-])('%s does not pass a step that has ended before it, and waits for its commit', async (_, other) => {
-  const ends = new Map<string, Set<unknown>>()
-  const late = async (): Promise<void> => {
-    await mesh.sleep(500)
-    throw new Error('no')
-  }
-  const work = async (run: Run<number>): Promise<void> => {
-    const step = run.step('charge', () => mesh.sleep(run.payload)).then(() => 'step')
-    const end = await Promise.race([step, other(run, late).catch(() => undefined)])
-    ends.set(run.taskId, (ends.get(run.taskId) ?? new Set()).add(end))
-    await run.sleep('1h')
-  }
-  const mesh = await meshOf({ nodes: 3, handlers: { work } })
-  for (let ms = 494; ms <= 502; ms++) await mesh.node.schedule({ name: 'work', payload: ms })
-  await mesh.advance('2h')
-  expect([...ends.values()].map(({ size }) => size)).toEqual(Array(9).fill(1))
-  expect(new Set([...ends.values()].flatMap(each => [...each])).size).toBe(2)
-})
-
 test('a step that waits for kept results to be given does not begin once its run is cancelled', async () => {
   const begun: string[] = []
   const work = async (run: Run): Promise<void> => {

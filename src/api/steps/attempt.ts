@@ -61,16 +61,6 @@ export class Attempt implements StepsAttempt {
     return kept
   }
 
-  give(give: () => void): void {
-    if (!this.#log.isSaving) return give()
-    this.began()
-    this.#log.afterSaved(() => {
-      if (!this.#isOver) give()
-      this.waits.gave()
-      this.ended()
-    })
-  }
-
   whenIdle(done: () => void): void {
     if (this.#active === 0) done()
     else this.#idle.push(done)

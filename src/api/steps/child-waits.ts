@@ -4,13 +4,12 @@ import { NO_BODY, type StepEntry } from '../../task/steps/entries.ts'
 import { type AskedChildren, ChildGroups } from './child-groups.ts'
 import type { KeptSteps } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
-import type { StepsAttempt, StepsHost } from './step-options.ts'
+import type { StepsHost } from './step-options.ts'
 import { errorBody, stepError } from './step-values.ts'
 import type { Waits } from './waits.ts'
 
 interface ChildWaitsParts {
   readonly host: Pick<StepsHost, 'id' | 'child' | 'askedBy'>
-  readonly attempt: Pick<StepsAttempt, 'give'>
   readonly log: StepLog
   readonly kept: KeptSteps
   readonly waits: Waits
@@ -39,16 +38,14 @@ export class ChildWaits {
   /** Resolves with their results. */
   wait(asked: AskedChildren): Promise<unknown[]> {
     const { groups } = this
-    const { attempt } = this.#parts
     const [first] = groups.awaited(asked)
     return new Promise((resolve, reject) => {
       const look = (): boolean => {
         if (!groups.isOver(asked)) return false
         try {
-          const results = this.#end(asked)
-          attempt.give(() => resolve(results))
+          resolve(this.#end(asked))
         } catch (error) {
-          attempt.give(() => reject(error))
+          reject(error)
         }
         return true
       }

@@ -110,16 +110,11 @@ export class StepCalls {
   }
 
   #failedOnce(key: string, error: unknown): Promise<never> {
-    if (this.#parts.attempt.hasEnded) return NOTHING
-    const failed = this.#fail(entryOf(key, 1, 0, false), error)
-    this.#gave()
-    return failed
-  }
-
-  #fail(entry: StepEntry, error: unknown): Promise<never> {
     const { attempt, log } = this.#parts
-    const failed = log.fail(entry, stepError(error))
-    return new Promise((_, reject) => attempt.give(() => reject(failed)))
+    if (attempt.hasEnded) return NOTHING
+    const failed = log.fail(entryOf(key, 1, 0, false), stepError(error))
+    this.#gave()
+    return Promise.reject(failed)
   }
 
   #gave(): void {
@@ -159,7 +154,7 @@ export class StepCalls {
       } catch (error) {
         if (attempt.hasEnded) return NOTHING
         const entry = entryOf(key, attemptNumber, 0, false)
-        if (attemptNumber >= retry.max || !isRetryable(error)) return this.#fail(entry, error)
+        if (attemptNumber >= retry.max || !isRetryable(error)) throw log.fail(entry, stepError(error))
         const at = host.now() + retryDelayMs(retry, attemptNumber - 1, () => host.random())
         const failed = { ...entry, at, body: errorBody(thrownError(error)) }
         log.tried(failed)

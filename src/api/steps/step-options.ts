@@ -179,8 +179,6 @@ export interface StepsAttempt {
   refusal(): Promise<never> | undefined
   /** Resolves once all that was noted is committed, and these tasks with it. */
   keep(followUps?: readonly Uint8Array[]): Promise<void>
-  /** Has the handler get what needs no commit: behind steps that have ended before it, as a later attempt gets them. */
-  give(give: () => void): void
   /** Calls back once no step is under way. */
   whenIdle(done: () => void): void
   /** Nothing more comes of the handler. */

@@ -68,7 +68,7 @@ export class Waits {
       const end = (): void => {
         kept.wentOn()
         ended?.()
-        attempt.give(resolve)
+        resolve()
         this.gave()
       }
       if (leftMs > STAY_MS) {
@@ -91,17 +91,16 @@ export class Waits {
 
   /** Resolves with the first message of these names; the last is the one that it has now. */
   forMessage<T>(names: readonly string[], entry: StepEntry): Promise<T> {
-    const { host, attempt, log } = this.#parts
+    const { host, log } = this.#parts
     return new Promise((resolve, reject) => {
       this.add(entry, () => {
         const message = log.firstMessage(names)
         if (message !== undefined) {
           log.receive(entry, message)
-          attempt.give(() => resolve(valueIn(message.body) as T))
-        } else if (host.now() >= entry.at) {
-          const error = log.fail(entry, timeoutError(`no message "${names.at(-1)}" came in time`))
-          attempt.give(() => reject(error))
-        } else return false
+          resolve(valueIn(message.body) as T)
+        } else if (host.now() >= entry.at)
+          reject(log.fail(entry, timeoutError(`no message "${names.at(-1)}" came in time`)))
+        else return false
         return true
       })
     })
