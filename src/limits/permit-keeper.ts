@@ -190,7 +190,9 @@ export class PermitKeeper {
       // Who may not be the keeper lets no lease go on. A new keeper does, with what earlier ones have granted.
       for (const { node, grant } of pool.tell(refusal ?? notYet))
         told.push({ node, grant: refusal === undefined ? grant : { ...grant, at: -LEASE_MS } })
-      if (!isOwn || pool.isIdle(now)) this.#forget(pool)
+      if (pool.isIdle(now)) this.#forget(pool)
+      // Its news stay: this node may be about to own the range, and is not told of these starts again.
+      else if (!isOwn) this.#pools.delete(keyText(pool.key))
     }
     this.#due.clear()
     return told
