@@ -120,8 +120,9 @@ export class Engine {
     this.#ports = ports
     const { events } = this
     events.subscribe(this.#subscribers)
+    const ownership = (): Ownership => this.#mesh?.ranges.owners ?? ALONE
     const clock = new GuardedClock(ports.clock, {
-      begins: () => this.#ownership().noticeSleep(),
+      begins: () => ownership().noticeSleep(),
       failed: error => this.failed(error),
       turned: () => this.requestTurnEnd(),
     })
@@ -174,13 +175,12 @@ export class Engine {
         recordTimers: this.#recordTimers,
         dispatcher: () => this.#dispatcher,
         lifecycle: () => this.#lifecycle,
-        ownsTask: task => this.#ownership().ownsTask(task),
+        ownsTask: task => ownership().ownsTask(task),
         requestTurnEnd,
         failed,
       },
     )
     this.#localLog = new LocalLog(callback => this.#store.afterSync(callback))
-    const ownership = (): Ownership => this.#ownership()
     const commitLog = (): CommitLog => this.#mesh?.ranges.commits ?? this.#localLog
     const rearm = this.#recordCache.rearm.bind(this.#recordCache)
     this.freeze = new Freeze({
@@ -209,7 +209,7 @@ export class Engine {
       calendars: this.calendars,
       rearm,
       defer: record => this.#recordCache.defer(record),
-      owns: range => this.#ownership().owns(range),
+      owns: range => ownership().owns(range),
       leavesOrder: record => this.#recordCache.orderedTasks.left(record),
       hasTurn: (record, at) => this.#recordCache.hasTurn(record, at),
       ended: (record, run) => this.calls.results.ended(record, run),
@@ -220,10 +220,10 @@ export class Engine {
       waitsFor: (handler, tenant) => this.#limits.waitsFor(handler, tenant),
       deliverFollowUps: (record, followUps) => commitLog().deliverFollowUps(record, followUps),
       followUpRefusal: definitions => this.#scheduleCalls.followUpRefusal(definitions),
-      ownsTask: task => this.#ownership().ownsTask(task),
-      isInDoubt: range => !this.#recordCache.hasStarted || this.#ownership().isInDoubt(range),
+      ownsTask: task => ownership().ownsTask(task),
+      isInDoubt: range => !this.#recordCache.hasStarted || ownership().isInDoubt(range),
       failed,
-      fence: (range, n) => this.#ownership().fence(range, n),
+      fence: (range, n) => ownership().fence(range, n),
       notOwned: record => this.#takeover.notOwned(record),
       prepare: run => !this.#takeover.mayHaveBegun(run) && this.#recovery.prepare(run),
       enteredAlone: run => this.#recovery.entered(run),
@@ -341,7 +341,7 @@ export class Engine {
     this.#remoteStepUpdates = new RemoteStepUpdates({
       clock,
       running: () => this.#ownRunning(),
-      owns: range => this.#ownership().owns(range),
+      owns: range => ownership().owns(range),
       runId: run => this.#lifecycle.runId(run),
       ask: async (id, known) => (await this.own.ask<'news'>({ method: 'news', id, known })).news,
       tell: (run, bytes) => this.#dispatcher.news(run, bytes),
@@ -414,11 +414,6 @@ export class Engine {
   get nextDueAt(): number {
     const { until = Number.POSITIVE_INFINITY } = this.freeze.view ?? {}
     return Math.min(this.#recordTimers.nextDueAt, this.#clock.now() + this.#limits.waitMs, until)
-  }
-
-  /** No getter: V8 reaches a private one through its runtime, and each task asks five times. */
-  #ownership(): Ownership {
-    return this.#mesh?.ranges.owners ?? ALONE
   }
 
   /** Why no work is taken through this node now; undefined if it is. */

@@ -74,7 +74,6 @@ export class MeshChanges implements OwnChanges {
   sink: ChangeSink | undefined
   /** Of the change that is open. */
   #open: RangeSink | undefined
-  #actor = 0
   #n = 0
   #bodyAt = 0
 
@@ -117,7 +116,6 @@ export class MeshChanges implements OwnChanges {
       actor === own.index ? journal.begin(range) : journal.beginOther(range, n, startIds.startIdOf(actor))
     if (this.writer.actor !== actor) this.writer = { actor, actors: startIds }
     this.#open = sink
-    this.#actor = actor
     this.#n = n
     this.#bodyAt = out.position
     return out
@@ -127,7 +125,7 @@ export class MeshChanges implements OwnChanges {
     const sink = this.#open as RangeSink
     const bytes = sink.isUnshared ? NO_BYTES : this.#journal.viewFrom(this.#bodyAt)
     this.#journal.endEntry()
-    record.include(this.#actor, this.#n)
+    record.include(this.writer.actor, this.#n)
     sink.wrote(bytes, record.pastDots)
   }
 

@@ -79,8 +79,12 @@ export function isOver(attempts: readonly Attempt[]): boolean {
 }
 
 /** Two processes have died under a run of it: the task is paused, until a user retries that run. */
-export function wasSetAside({ tasks }: MeshHistory, { id }: Pick<MeshStory, 'id'>): boolean {
-  return tasks?.pastRuns?.some(({ task, error }) => task === id && error?.name === 'SetAside') === true
+export function wasSetAside(history: MeshHistory, { id }: Pick<MeshStory, 'id'>): boolean {
+  return setAsideRuns(history).some(({ task }) => task === id)
+}
+
+export function setAsideRuns({ tasks }: MeshHistory): NonNullable<TaskHistory['pastRuns']> {
+  return tasks?.pastRuns?.filter(({ error }) => error?.name === 'SetAside') ?? []
 }
 
 /**

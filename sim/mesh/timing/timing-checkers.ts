@@ -2,7 +2,7 @@
 
 import { type MeshChecker, seconds } from '../checkers/checker.ts'
 import { keptBy, reasonForTwo } from '../checkers/repetition.ts'
-import { wasSetAside } from '../checkers/task-story.ts'
+import { setAsideRuns, wasSetAside } from '../checkers/task-story.ts'
 import { reasonToRepeat, wasTroubled } from '../checkers/trouble.ts'
 import type { MeshHistory } from '../history.ts'
 import type { TimedEntry, TimingHistory, Waiter } from './timing-history.ts'
@@ -90,9 +90,7 @@ export const backfill: MeshChecker = {
       // The handler of one that is set aside need not have been entered.
       const isOver = (at: number): boolean =>
         byInstant.get(at)?.some(hasCompleted) === true ||
-        history.tasks?.pastRuns?.some(
-          run => run.backfillOf === task && run.scheduledAt === at && run.error?.name === 'SetAside',
-        ) === true
+        setAsideRuns(history).some(run => run.backfillOf === task && run.scheduledAt === at)
       for (const { made, concurrency } of asked) {
         const isDue = made !== undefined && made.at < history.endedAt - TAIL_MS
         const missing = isDue ? made.all.find(at => !isOver(at)) : undefined
@@ -171,11 +169,8 @@ function* wrongOf(
     )
     .map(entries => Math.min(...entries.map(entry => entry.completedAt)))
   const dueAt = Math.max(...completedAt)
-  const isHeldUp = history.tasks?.pastRuns?.some(
-    ({ task, error, endedAt }) =>
-      [id, ...all].includes(task) &&
-      error?.name === 'SetAside' &&
-      (history.tasks?.atOf(endedAt ?? 0) ?? 0) > since,
+  const isHeldUp = setAsideRuns(history).some(
+    ({ task, endedAt }) => [id, ...all].includes(task) && (history.tasks?.atOf(endedAt ?? 0) ?? 0) > since,
   )
   if (to === Number.POSITIVE_INFINITY && dueAt < history.endedAt - TAIL_MS && !isHeldUp)
     yield `${id} has not run, though all that it waits for had completed by ${seconds(dueAt)}`
