@@ -1,5 +1,6 @@
 /** Faults that runs with steps had, by what their handlers saw. */
 
+import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
 import { meshOf } from './meshes.ts'
@@ -78,6 +79,39 @@ test('a step that has lost a race, and is done again, does not win it then', asy
   await mesh.node.schedule({ id: 'a', name: 'work', timeout: '1m', retry: { max: 2 } })
   await mesh.advance('2h')
   expect(ends).toEqual(['quick', 'quick'])
+})
+
+test('whatever ends within one commit comes in the same order at each entry', async () => {
+  const orders = new Map<string, string[]>()
+  const work = async (run: Run<Array<[number, number]>>): Promise<void> => {
+    const fails = async (ms: number): Promise<void> => {
+      await mesh.sleep(ms)
+      throw new Error('no')
+    }
+    const kinds = [
+      (name: string, ms: number) => run.step(name, () => mesh.sleep(ms)),
+      (name: string, ms: number) => run.step(name, () => mesh.sleep(ms), { timeout: '1m' }),
+      (name: string, ms: number) => run.step(name, () => fails(ms)),
+      (name: string, ms: number) => run.step(name, () => mesh.sleep('1s'), { timeout: ms }),
+      (name: string, ms: number) => run.sleep(ms, { name }),
+      (name: string, ms: number) => run.waitFor(name, { timeout: ms }),
+    ]
+    const order: number[] = []
+    const ends = run.payload.map(async ([kind, ms], i) => {
+      await kinds[kind]?.(`n${i}`, ms).catch(() => undefined)
+      order.push(i)
+    })
+    await Promise.all(ends)
+    orders.set(run.taskId, [...(orders.get(run.taskId) ?? []), order.join()])
+    await run.sleep('1h')
+  }
+  const mesh = await meshOf({ nodes: 3, handlers: { work } })
+  const part = fc.tuple(fc.nat(5), fc.integer({ min: 100, max: 108 }))
+  const payloads = fc.sample(fc.array(part, { minLength: 4, maxLength: 10 }), { seed: 1, numRuns: 60 })
+  for (const payload of payloads) await mesh.node.schedule({ name: 'work', payload })
+  await mesh.advance('2h')
+  expect(orders.size).toBe(60)
+  for (const [first, ...later] of orders.values()) expect(later).toEqual([first])
 })
 
 test('a step that waits for kept results to be given does not begin once its run is cancelled', async () => {

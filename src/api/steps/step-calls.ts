@@ -91,8 +91,14 @@ export class StepCalls {
   }
 
   #doneOnce<T>(key: string, startedAt: number, value: T, step: StepUnderWay): Promise<T> {
-    const { host, attempt, log } = this.#parts
     step.hasEnded = true
+    const turn = this.#parts.attempt.turn(true)
+    if (turn === undefined) return this.#keepOnce(key, startedAt, value, step)
+    return turn.then(() => this.#keepOnce(key, startedAt, value, step))
+  }
+
+  #keepOnce<T>(key: string, startedAt: number, value: T, step: StepUnderWay): Promise<T> {
+    const { host, attempt, log } = this.#parts
     if (attempt.hasEnded) return NOTHING
     try {
       const body = bodyOf(value)
@@ -109,12 +115,14 @@ export class StepCalls {
     }
   }
 
-  #failedOnce(key: string, error: unknown): Promise<never> {
+  async #failedOnce(key: string, error: unknown): Promise<never> {
     const { attempt, log } = this.#parts
+    const turn = attempt.turn(false)
+    if (turn !== undefined) await turn
     if (attempt.hasEnded) return NOTHING
     const failed = log.fail(entryOf(key, 1, 0, false), stepError(error))
     this.#gave()
-    return Promise.reject(failed)
+    throw failed
   }
 
   #gave(): void {
@@ -144,6 +152,8 @@ export class StepCalls {
       const step = this.#begin(key)
       try {
         const body = bodyOf(await this.call(key, fn, attemptNumber, timeoutMs, step))
+        const turn = attempt.turn(true)
+        if (turn !== undefined) await turn
         if (attempt.hasEnded) return NOTHING
         log.checkRoom(0, body.length)
         const entry = entryOf(key, attemptNumber, host.now() - startedAt, undo !== undefined)
@@ -152,9 +162,12 @@ export class StepCalls {
         await attempt.keep(step.followUps)
         return valueIn(body) as T
       } catch (error) {
+        const isLast = attemptNumber >= retry.max || !isRetryable(error)
+        const turn = isLast ? attempt.turn(false) : undefined
+        if (turn !== undefined) await turn
         if (attempt.hasEnded) return NOTHING
         const entry = entryOf(key, attemptNumber, 0, false)
-        if (attemptNumber >= retry.max || !isRetryable(error)) throw log.fail(entry, stepError(error))
+        if (isLast) throw log.fail(entry, stepError(error))
         const at = host.now() + retryDelayMs(retry, attemptNumber - 1, () => host.random())
         const failed = { ...entry, at, body: errorBody(thrownError(error)) }
         log.tried(failed)

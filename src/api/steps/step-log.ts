@@ -23,6 +23,7 @@ import type { StepsHost } from './step-options.ts'
 import { errorBody, errorIn } from './step-values.ts'
 
 const NEVER = Number.POSITIVE_INFINITY
+const DONE = Promise.resolve()
 
 type LogHost = Pick<StepsHost, 'now' | 'defer' | 'say' | 'handlerVersion' | 'source'>
 export type Writable<T> = { -readonly [Key in keyof T]: T[Key] }
@@ -49,6 +50,8 @@ export class StepLog {
   #committed = 0
   /** Called once what was said up to that number is committed. */
   readonly #saying = new Deque<{ readonly number: number; readonly done: () => void }>()
+  /** One of them was called in this turn, or the next is about to be. */
+  #isGiving = false
 
   /** `isKnown`: the steps are of earlier attempts. They may not all be committed yet. */
   constructor(host: LogHost, steps: Steps, isKnown: boolean) {
@@ -283,15 +286,27 @@ export class StepLog {
 
   committed(number: number): void {
     if (number > this.#committed) this.#committed = number
-    this.#giveCommitted()
+    if (!this.#isGiving) this.#giveCommitted()
+  }
+
+  /** Results wait for their commit, or for their turn. */
+  get isSaving(): boolean {
+    return this.#isGiving || this.#saying.length > 0
   }
 
   /** One result in a turn, as kept ones are given: else a race might end otherwise in a later attempt. */
   #giveCommitted(): void {
-    if ((this.#saying.peek()?.number ?? NEVER) > this.#committed) return
+    this.#isGiving = this.#hasCommitted()
+    if (!this.#isGiving) return
     this.#saying.shift()?.done()
-    if ((this.#saying.peek()?.number ?? NEVER) <= this.#committed)
-      this.#host.defer(() => this.#giveCommitted())
+    void DONE.then(() => {
+      this.#isGiving = this.#hasCommitted()
+      if (this.#isGiving) this.#host.defer(() => this.#giveCommitted())
+    })
+  }
+
+  #hasCommitted(): boolean {
+    return (this.#saying.peek()?.number ?? NEVER) <= this.#committed
   }
 }
 

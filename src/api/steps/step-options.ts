@@ -179,6 +179,8 @@ export interface StepsAttempt {
   refusal(): Promise<never> | undefined
   /** Resolves once all that was noted is committed, and these tasks with it. */
   keep(followUps?: readonly Uint8Array[]): Promise<void>
+  /** To be awaited before an end is noted; undefined: its turn is now. `isResult`: it is given once it is committed, not at once. */
+  turn(isResult: boolean): Promise<void> | undefined
   /** Calls back once no step is under way. */
   whenIdle(done: () => void): void
   /** Nothing more comes of the handler. */

@@ -81,7 +81,7 @@ export class Waits {
       }
       attempt.began()
       host.setTimer(Math.max(0, Math.ceil(leftMs)), () =>
-        kept.afterLate(() => {
+        this.#inTurn(() => {
           if (!attempt.hasEnded) end()
           attempt.ended()
         }),
@@ -124,7 +124,21 @@ export class Waits {
 
   /** Something may have come. */
   look(): void {
-    this.#parts.kept.afterLate(() => this.#look())
+    if (this.#waits.size > 0) this.#inTurn(() => this.#look())
+  }
+
+  /** Behind the results that have come before: those of earlier attempts, and those that are being committed. */
+  #inTurn(end: () => void): void {
+    const { attempt, kept } = this.#parts
+    kept.afterLate(() => {
+      const turn = attempt.turn(false)
+      if (turn === undefined) return end()
+      attempt.began()
+      void turn.then(() => {
+        end()
+        attempt.ended()
+      })
+    })
   }
 
   #look(): void {

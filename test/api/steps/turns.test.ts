@@ -1,0 +1,132 @@
+/** What ends while a step is being committed, with an owner that commits when the test says so. */
+
+import { setImmediate as tick } from 'node:timers/promises'
+import { expect, test } from 'vitest'
+import { RunSteps } from '../../../src/api/steps/run-steps.ts'
+import type { StepsHost } from '../../../src/api/steps/step-options.ts'
+import { jsonBody, STEP_ENTRY, type StepEntry } from '../../../src/task/steps/entries.ts'
+import { decodeSteps, encodeNews } from '../../../src/wire/steps.ts'
+
+function attempt() {
+  const said: StepEntry[] = []
+  const state = { number: 0, hasLeft: false }
+  const host = {
+    id: 'a',
+    signal: new AbortController().signal,
+    handlerVersion: 1,
+    source: '',
+    now: () => 0,
+    random: () => 0,
+    defer: callback => void setImmediate(callback),
+    // All are due at once.
+    setTimer(_, callback) {
+      const timer = setImmediate(callback)
+      return { cancel: () => clearImmediate(timer) }
+    },
+    say(bytes) {
+      const { number, entries } = decodeSteps(bytes)
+      state.number = Math.max(state.number, number)
+      said.push(...entries)
+    },
+    leave: () => void Object.assign(state, { hasLeft: true }),
+  } satisfies Partial<StepsHost>
+  const run = new RunSteps(host as StepsHost, undefined)
+  const settle = async (): Promise<void> => {
+    for (let i = 0; i < 300; i++) await tick()
+  }
+  const commit = (): Promise<void> => {
+    run.news(encodeNews({ committed: state.number, entries: [] }))
+    return settle()
+  }
+  const send = (name: string): void => {
+    const message = {
+      ...STEP_ENTRY,
+      kind: 'message',
+      key: `${name}#1`,
+      state: 'open',
+      body: jsonBody(1),
+    } as const
+    run.news(encodeNews({ committed: 0, entries: [message] }))
+  }
+  return { run, said, state, settle, commit, send }
+}
+
+const fails = (): Promise<never> => Promise.reject(new Error('no'))
+
+test.each([
+  ['a sleep', (run: RunSteps) => run.sleep(1)],
+  ['a message', (run: RunSteps) => run.waitFor('x')],
+  ['the timeout of a wait', (run: RunSteps) => run.waitFor('never', { timeout: 0 })],
+  ['an error', (run: RunSteps) => run.step('fails', fails)],
+  ['the timeout of a step', (run: RunSteps) => run.step('slow', () => new Promise(() => {}), { timeout: 1 })],
+])('%s comes behind a step that has ended before it', async (_, other) => {
+  const { run, settle, commit, send } = attempt()
+  const got: string[] = []
+  void run.step('first', async () => 1).then(() => got.push('step'))
+  const note = (): number => got.push('other')
+  void other(run).then(note, note)
+  await Promise.resolve()
+  send('x')
+  await settle()
+  expect(got).toEqual([])
+  await commit()
+  expect(got).toEqual(['step', 'other'])
+})
+
+test('a sleep ends after one commit beside steps that never pause', async () => {
+  const { run, settle, commit } = attempt()
+  let isOver = false
+  for (const name of ['a', 'b'])
+    void (async () => {
+      while (!isOver) await run.step(name, async () => 1)
+    })()
+  void run.sleep(1).then(() => {
+    isOver = true
+  })
+  await settle()
+  await commit()
+  expect(isOver).toBe(true)
+})
+
+test('errors among results do not cost a commit each', async () => {
+  const { run, settle, commit } = attempt()
+  let ended = 0
+  for (let i = 0; i < 100; i++) {
+    const step = run.step('some', i % 2 === 0 ? () => Promise.resolve() : fails)
+    void step.catch(() => undefined).then(() => ended++)
+  }
+  await settle()
+  await commit()
+  await commit()
+  expect(ended).toBe(100)
+})
+
+test('an aborted handler is left, though a sleep in a step waits for a commit that never comes', async () => {
+  const { run, state, settle } = attempt()
+  void run.step('kept', async () => 1)
+  void run.step('sleeps', () => run.sleep(1))
+  await settle()
+  run.abort()
+  await settle()
+  expect(state.hasLeft).toBe(true)
+})
+
+test('a message that waits for its turn is not used up by a restart', async () => {
+  const { run, said, settle, commit, send } = attempt()
+  void Promise.race([run.step('first', async () => 1), run.waitFor('x')]).then(() => run.restart(1))
+  await Promise.resolve()
+  send('x')
+  await settle()
+  await commit()
+  expect(said.map(({ kind }) => kind)).toEqual(['begin', 'step', 'begin'])
+})
+
+test('a step that ends while a sleep waits for its turn is noted behind that', async () => {
+  const { run, said, settle, commit } = attempt()
+  void run.step('first', async () => 1)
+  void run.step('later', settle)
+  void run.sleep(1)
+  await settle()
+  await commit()
+  expect(said.map(({ key }) => key)).toEqual(['', 'first', 'sleep', 'later'])
+})
