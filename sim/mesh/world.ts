@@ -8,45 +8,26 @@ import { suspicionMsMax, suspicionMsMin, TIMINGS } from '../../src/membership/ti
 import { badness, type MemberView } from '../../src/membership/view.ts'
 import type { MeshOptions } from '../../src/node/mesh.ts'
 import { SimulatedSwitch } from '../network/switch.ts'
-import { SimulatedProcess, type StoreHook } from '../process.ts'
+import type { StoreHook } from '../process.ts'
 import type { SeededRandom } from '../seeded-random.ts'
 import type { Trace } from '../trace.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
-import { unconverged } from './checkers/convergence.ts'
-import { EngineNode, RANGES } from './engine-node.ts'
+import { EngineNode } from './engine-node.ts'
 import type { MeshContext, Strike } from './faults/fault.ts'
 import { meshFault } from './faults/index.ts'
-import { type Gauge, gauge } from './gauges.ts'
 import type { MeshHistory } from './history.ts'
 import { runHours } from './hours.ts'
 import type { MeshNode } from './node.ts'
 import { NodeStates } from './node-states.ts'
-import { explanationsOf, pastRunsOf } from './past-runs.ts'
 import { GONE_AFTER_MS, type MeshPlan, type NodePlan, shapeOf } from './planner.ts'
 import { MeshTasks } from './tasks/mesh-tasks.ts'
 import type { PlannedCall } from './tasks/planned-calls.ts'
-import { type Inspection, TaskHistory } from './tasks/task-history.ts'
+import { TaskHistory } from './tasks/task-history.ts'
 import { MeshTruth } from './truth.ts'
+import { REST_MS, WindDown } from './wind-down.ts'
 
 const FOUNDING_MS_MAX = 120_000
-const REST_MS = 60_000
 const STOP_MS_MAX = 30_000
-/** After healing the views of a mesh with tasks settle within this: nodes that stay away are gone by then. */
-const SETTLE_MS_MAX = 120_000
-/** Without a view change for this long, ranges are in their place or on their way. */
-const QUIET_MS = 5000
-/** Then each range has one owner and equal records within this. */
-const CONVERGE_MS_MAX = 10_000
-/** A node that was cut off has caught up within this after there is one view, while users go on. */
-const CATCH_UP_MS_MAX = 15_000
-/** By then no other store has any of the records. */
-const CUSTODY_MS_MAX = 45_000
-/** Runs that are asked about at the end. */
-const EXPLAINED_MAX = 40
-/** Runs that begin one at a time after a crash have all begun within this (src/runs/quarantine.ts). */
-const BACKLOG_MS_MAX = 63_000
-/** Tasks that are due at the end are run within this. */
-const TAIL_MS = 32_000
 /** A crowd need not agree: it only gets the time to break a rule. */
 const CROWD_MS = 20_000
 
@@ -167,8 +148,7 @@ export class MeshWorld {
     if (met) history.most('agreement max, ms', Math.ceil((history.agreedAt as number) - history.healedAt))
     else history.disagreement = this.#report()
     history.restsAt = clock.monotonic() + 10_000
-    if (history.tasks === undefined) await clock.runUntil(() => history.faults.length > 0, REST_MS)
-    else await this.#settleTasks(history.tasks)
+    await this.#rest()
     history.count('nodes', this.#nodes.length)
     history.count(
       'virtual node-minutes',
@@ -238,167 +218,19 @@ export class MeshWorld {
     return met
   }
 
-  /** Calls are answered, ranges move to their places, and due tasks run. None of this is required here: the checkers do that. */
-  async #settleTasks(tasks: TaskHistory): Promise<void> {
-    const { clock, history, trace } = this.#ports
-    if (this.#plan.isRush) {
-      const { apart, tookMs } = await this.#converge(tasks, CATCH_UP_MS_MAX)
-      tasks.behind = apart
-      history.most('catching up max, ms', Math.ceil(tookMs))
-    }
-    this.#tasks?.calm()
-    const answered = (): Promise<boolean> => this.#runUntil(() => this.#tasks?.openCount === 0, REST_MS)
-    const isAnswered = (await answered()) || ((await this.#recover()) && (await answered()))
-    if (!isAnswered) history.count('calls never answered', this.#tasks?.openCount)
-    await this.#findBroken()
-    const quietFor = (): number => clock.monotonic() - (history.views.at(-1)?.at ?? 0)
-    // A member that is away stays in its lists, and stores that keep its ranges meanwhile wait, until it is gone.
-    const isAnybodyAway = (): boolean => {
-      const seen = this.#nodes.find(node => node.isUp)?.membership?.view.stores ?? []
-      return seen.some(({ state }) => state === 'away')
-    }
-    await this.#runUntil(() => quietFor() >= QUIET_MS && !isAnybodyAway(), SETTLE_MS_MAX)
-    tasks.settledAt = clock.monotonic()
-    trace.note('the views are at rest')
-    const { apart, tookMs } = await this.#converge(tasks, CONVERGE_MS_MAX)
-    tasks.apart = apart
-    if (apart.size === 0 && tasks.inspections.length > 0) {
-      tasks.convergedAt = clock.monotonic()
-      history.most('convergence max, ms', Math.ceil(tookMs))
-    }
-    tasks.gauges.push(...(await this.#gauge()))
-    await this.#workOff(tasks.gauges)
-    await clock.runUntil(() => history.faults.length > 0, TAIL_MS)
-    tasks.gauges.push(...(await this.#gauge()))
-    this.#tasks?.end()
-    const until = tasks.settledAt + CUSTODY_MS_MAX
-    for (;;) {
-      tasks.inspections = await this.#look()
-      if (unconverged(tasks.inspections, true).size === 0 || clock.monotonic() >= until) break
-      await clock.advanceBy(2000)
-    }
-    await this.#listPastRuns(tasks)
-  }
-
-  /** A disk that was wiped may have been the only one that decided about strict tasks. */
-  async #recover(): Promise<boolean> {
-    let recovered: boolean | undefined
-    const act = async (): Promise<boolean> => {
-      for (const node of this.#nodes) if (node.isUp && (await node.recover())) return true
-      return false
-    }
-    act().then(is => {
-      recovered = is
-    })
-    await this.#runUntil(() => recovered !== undefined, REST_MS)
-    if (recovered !== true) return false
-    const { history } = this.#ports
-    history.count('recovered')
-    // Strict tasks have waited for it since that disk was lost.
-    history.strikes.push({ fault: 'lost votes', nodes: [], others: [], from: 0, to: history.now })
-    return true
-  }
-
-  /** Reads every record, so that an engine with a broken one detects it now, and is back before it is judged. */
-  async #findBroken(): Promise<void> {
-    const lives = (): string => this.#nodes.map(({ life }) => life).join()
-    const isThere = (node: EngineNode): boolean => node.isRetired || node.life !== undefined
-    for (let before = ''; before !== lives(); ) {
-      before = lives()
-      await this.#look()
-      await this.#runUntil(() => this.#nodes.every(isThere), REST_MS)
-    }
-  }
-
-  /** Until each range has converged at one look. Returns the ranges that never did, with the reasons. */
-  async #converge(
-    tasks: TaskHistory,
-    limitMs: number,
-  ): Promise<{ readonly apart: Map<number, string>; readonly tookMs: number }> {
+  async #rest(): Promise<void> {
     const { clock, history } = this.#ports
-    const from = clock.monotonic()
-    const converged = new Set<number>()
-    let apart = new Map<number, string>()
-    for (;;) {
-      tasks.inspections = await this.#look()
-      const now = unconverged(tasks.inspections, false, tasks.flow?.waiting)
-      for (let range = 0; range < RANGES; range++) if (!now.has(range)) converged.add(range)
-      apart = new Map([...now].filter(([range]) => !converged.has(range)))
-      const tookMs = clock.monotonic() - from
-      const isOver = tasks.inspections.length === 0 || history.faults.length > 0 || tookMs >= limitMs
-      if (converged.size === RANGES || isOver) return { apart, tookMs }
-      await clock.advanceBy(500)
+    if (this.#tasks === undefined || history.tasks === undefined) {
+      await clock.runUntil(() => history.faults.length > 0, REST_MS)
+      return
     }
-  }
-
-  /** Each range as each running node has it. */
-  async #look(): Promise<Inspection[]> {
-    const found: Inspection[] = []
-    const open = new Set<{ readonly node: EngineNode; readonly life: number | undefined }>()
-    for (const node of this.#nodes.filter(each => each.isUp)) {
-      for (let range = 0; range < RANGES; range++) {
-        const asked = { node, life: node.life }
-        open.add(asked)
-        node
-          .inspect(range)
-          .then(each => {
-            if (each !== undefined) found.push({ node: node.number, range, ...each })
-          })
-          .finally(() => open.delete(asked))
-      }
-    }
-    // An engine that dies of what it reads answers nothing more.
-    const isOver = (): boolean => [...open].every(({ node, life }) => node.life !== life)
-    await this.#until('a look at all ranges', isOver, REST_MS)
-    return found
-  }
-
-  /** Until no run waits for its turn: what it does then may take the whole tail. */
-  async #workOff(first: readonly Gauge[]): Promise<void> {
-    const { clock, history } = this.#ports
-    const until = clock.monotonic() + BACKLOG_MS_MAX
-    for (let gauges = first; gauges.some(({ queued }) => queued > 0); gauges = await this.#gauge()) {
-      if (clock.monotonic() >= until || history.faults.length > 0) return
-      await clock.advanceBy(3000)
-    }
-  }
-
-  /** Measures the open work of each node when users have no new calls. */
-  async #gauge(): Promise<Gauge[]> {
-    const { clock, trace, history } = this.#ports
-    const asker = new SimulatedProcess(clock, trace)
-    const gauges: Gauge[] = []
-    let left = 0
-    for (const node of this.#nodes.filter(each => each.isUp)) {
-      left++
-      gauge(node, asker, text => history.fault(text))
-        .then(each => each !== undefined && gauges.push(each))
-        .finally(() => left--)
-    }
-    await this.#until('the state of all nodes', () => left === 0, REST_MS)
-    return gauges
-  }
-
-  async #listPastRuns(tasks: TaskHistory): Promise<void> {
-    const { clock, trace, history } = this.#ports
-    const node = this.#nodes.find(each => each.isUp)
-    if (node === undefined) return
-    const asker = new SimulatedProcess(clock, trace)
-    let isOver = false
-    pastRunsOf(node, asker, text => history.fault(text)).then(runs => {
-      tasks.pastRuns = runs
-      isOver = true
-    })
-    await this.#until('the past runs', () => isOver, REST_MS)
-    const runs = [...tasks.stories.values()].flatMap(({ attempts }) => attempts.map(({ runId }) => runId))
-    isOver = false
-    explanationsOf(node, asker, [...new Set(runs)].slice(0, EXPLAINED_MAX), text => history.fault(text)).then(
-      told => {
-        tasks.explanations = told
-        isOver = true
-      },
-    )
-    await this.#until('the explanations', () => isOver, REST_MS)
+    await new WindDown({
+      ...this.#ports,
+      nodes: this.#nodes,
+      users: this.#tasks,
+      runUntil: (...args) => this.#runUntil(...args),
+      until: (...args) => this.#until(...args),
+    }).run(history.tasks, this.#plan.isRush === true)
   }
 
   async #stop(): Promise<void> {

@@ -1,0 +1,214 @@
+/** The end of a run with tasks, once all is healed: the mesh comes to rest, and what the checkers need is read from each node. */
+
+import { SimulatedProcess } from '../process.ts'
+import type { Trace } from '../trace.ts'
+import type { VirtualClock } from '../virtual-clock.ts'
+import { unconverged } from './checkers/convergence.ts'
+import { type EngineNode, RANGES } from './engine-node.ts'
+import { type Gauge, gauge } from './gauges.ts'
+import type { MeshHistory } from './history.ts'
+import { explanationsOf, pastRunsOf } from './past-runs.ts'
+import type { MeshTasks } from './tasks/mesh-tasks.ts'
+import type { Inspection, TaskHistory } from './tasks/task-history.ts'
+
+export const REST_MS = 60_000
+/** After healing the views of a mesh with tasks settle within this: nodes that stay away are gone by then. */
+const SETTLE_MS_MAX = 120_000
+/** Without a view change for this long, ranges are in their place or on their way. */
+const QUIET_MS = 5000
+/** Then each range has one owner and equal records within this. */
+const CONVERGE_MS_MAX = 10_000
+/** A node that was cut off has caught up within this after there is one view, while users go on. */
+const CATCH_UP_MS_MAX = 15_000
+/** By then no other store has any of the records. */
+const CUSTODY_MS_MAX = 45_000
+/** Runs that are asked about at the end. */
+const EXPLAINED_MAX = 40
+/** Runs that begin one at a time after a crash have all begun within this (src/runs/quarantine.ts). */
+const BACKLOG_MS_MAX = 63_000
+/** Tasks that are due at the end are run within this. */
+const TAIL_MS = 32_000
+
+interface WindDownParts {
+  readonly clock: VirtualClock
+  readonly trace: Trace
+  readonly history: MeshHistory
+  readonly nodes: readonly EngineNode[]
+  readonly users: MeshTasks
+  /** False: it was not met within the limit. */
+  runUntil(predicate: () => boolean, limitMs: number): Promise<boolean>
+  /** Throws then. */
+  until(what: string, predicate: () => boolean, limitMs: number): Promise<void>
+}
+
+export class WindDown {
+  readonly #parts: WindDownParts
+
+  constructor(parts: WindDownParts) {
+    this.#parts = parts
+  }
+
+  /** Calls are answered, ranges move to their places, and due tasks run. None of this is required here: the checkers do that. */
+  async run(tasks: TaskHistory, isRush: boolean): Promise<void> {
+    const { clock, history, trace } = this.#parts
+    if (isRush) {
+      const { apart, tookMs } = await this.#converge(tasks, CATCH_UP_MS_MAX)
+      tasks.behind = apart
+      history.most('catching up max, ms', Math.ceil(tookMs))
+    }
+    this.#parts.users.calm()
+    const answered = (): Promise<boolean> =>
+      this.#parts.runUntil(() => this.#parts.users.openCount === 0, REST_MS)
+    const isAnswered = (await answered()) || ((await this.#recover()) && (await answered()))
+    if (!isAnswered) history.count('calls never answered', this.#parts.users.openCount)
+    await this.#findBroken()
+    const quietFor = (): number => clock.monotonic() - (history.views.at(-1)?.at ?? 0)
+    // A member that is away stays in its lists, and stores that keep its ranges meanwhile wait, until it is gone.
+    const isAnybodyAway = (): boolean => {
+      const seen = this.#parts.nodes.find(node => node.isUp)?.membership?.view.stores ?? []
+      return seen.some(({ state }) => state === 'away')
+    }
+    await this.#parts.runUntil(() => quietFor() >= QUIET_MS && !isAnybodyAway(), SETTLE_MS_MAX)
+    tasks.settledAt = clock.monotonic()
+    trace.note('the views are at rest')
+    const { apart, tookMs } = await this.#converge(tasks, CONVERGE_MS_MAX)
+    tasks.apart = apart
+    if (apart.size === 0 && tasks.inspections.length > 0) {
+      tasks.convergedAt = clock.monotonic()
+      history.most('convergence max, ms', Math.ceil(tookMs))
+    }
+    tasks.gauges.push(...(await this.#gauge()))
+    await this.#workOff(tasks.gauges)
+    await clock.runUntil(() => history.faults.length > 0, TAIL_MS)
+    tasks.gauges.push(...(await this.#gauge()))
+    this.#parts.users.end()
+    const until = tasks.settledAt + CUSTODY_MS_MAX
+    for (;;) {
+      tasks.inspections = await this.#look()
+      if (unconverged(tasks.inspections, true).size === 0 || clock.monotonic() >= until) break
+      await clock.advanceBy(2000)
+    }
+    await this.#listPastRuns(tasks)
+  }
+
+  /** A disk that was wiped may have been the only one that decided about strict tasks. */
+  async #recover(): Promise<boolean> {
+    let recovered: boolean | undefined
+    const act = async (): Promise<boolean> => {
+      for (const node of this.#parts.nodes) if (node.isUp && (await node.recover())) return true
+      return false
+    }
+    act().then(is => {
+      recovered = is
+    })
+    await this.#parts.runUntil(() => recovered !== undefined, REST_MS)
+    if (recovered !== true) return false
+    const { history } = this.#parts
+    history.count('recovered')
+    // Strict tasks have waited for it since that disk was lost.
+    history.strikes.push({ fault: 'lost votes', nodes: [], others: [], from: 0, to: history.now })
+    return true
+  }
+
+  /** Reads every record, so that an engine with a broken one detects it now, and is back before it is judged. */
+  async #findBroken(): Promise<void> {
+    const lives = (): string => this.#parts.nodes.map(({ life }) => life).join()
+    const isThere = (node: EngineNode): boolean => node.isRetired || node.life !== undefined
+    for (let before = ''; before !== lives(); ) {
+      before = lives()
+      await this.#look()
+      await this.#parts.runUntil(() => this.#parts.nodes.every(isThere), REST_MS)
+    }
+  }
+
+  /** Until each range has converged at one look. Returns the ranges that never did, with the reasons. */
+  async #converge(
+    tasks: TaskHistory,
+    limitMs: number,
+  ): Promise<{ readonly apart: Map<number, string>; readonly tookMs: number }> {
+    const { clock, history } = this.#parts
+    const from = clock.monotonic()
+    const converged = new Set<number>()
+    let apart = new Map<number, string>()
+    for (;;) {
+      tasks.inspections = await this.#look()
+      const now = unconverged(tasks.inspections, false, tasks.flow?.waiting)
+      for (let range = 0; range < RANGES; range++) if (!now.has(range)) converged.add(range)
+      apart = new Map([...now].filter(([range]) => !converged.has(range)))
+      const tookMs = clock.monotonic() - from
+      const isOver = tasks.inspections.length === 0 || history.faults.length > 0 || tookMs >= limitMs
+      if (converged.size === RANGES || isOver) return { apart, tookMs }
+      await clock.advanceBy(500)
+    }
+  }
+
+  /** Each range as each running node has it. */
+  async #look(): Promise<Inspection[]> {
+    const found: Inspection[] = []
+    const open = new Set<{ readonly node: EngineNode; readonly life: number | undefined }>()
+    for (const node of this.#parts.nodes.filter(each => each.isUp)) {
+      for (let range = 0; range < RANGES; range++) {
+        const asked = { node, life: node.life }
+        open.add(asked)
+        node
+          .inspect(range)
+          .then(each => {
+            if (each !== undefined) found.push({ node: node.number, range, ...each })
+          })
+          .finally(() => open.delete(asked))
+      }
+    }
+    // An engine that dies of what it reads answers nothing more.
+    const isOver = (): boolean => [...open].every(({ node, life }) => node.life !== life)
+    await this.#parts.until('a look at all ranges', isOver, REST_MS)
+    return found
+  }
+
+  /** Until no run waits for its turn: what it does then may take the whole tail. */
+  async #workOff(first: readonly Gauge[]): Promise<void> {
+    const { clock, history } = this.#parts
+    const until = clock.monotonic() + BACKLOG_MS_MAX
+    for (let gauges = first; gauges.some(({ queued }) => queued > 0); gauges = await this.#gauge()) {
+      if (clock.monotonic() >= until || history.faults.length > 0) return
+      await clock.advanceBy(3000)
+    }
+  }
+
+  /** Measures the open work of each node when users have no new calls. */
+  async #gauge(): Promise<Gauge[]> {
+    const { clock, trace, history } = this.#parts
+    const asker = new SimulatedProcess(clock, trace)
+    const gauges: Gauge[] = []
+    let left = 0
+    for (const node of this.#parts.nodes.filter(each => each.isUp)) {
+      left++
+      gauge(node, asker, text => history.fault(text))
+        .then(each => each !== undefined && gauges.push(each))
+        .finally(() => left--)
+    }
+    await this.#parts.until('the state of all nodes', () => left === 0, REST_MS)
+    return gauges
+  }
+
+  async #listPastRuns(tasks: TaskHistory): Promise<void> {
+    const { clock, trace, history } = this.#parts
+    const node = this.#parts.nodes.find(each => each.isUp)
+    if (node === undefined) return
+    const asker = new SimulatedProcess(clock, trace)
+    let isOver = false
+    pastRunsOf(node, asker, text => history.fault(text)).then(runs => {
+      tasks.pastRuns = runs
+      isOver = true
+    })
+    await this.#parts.until('the past runs', () => isOver, REST_MS)
+    const runs = [...tasks.stories.values()].flatMap(({ attempts }) => attempts.map(({ runId }) => runId))
+    isOver = false
+    explanationsOf(node, asker, [...new Set(runs)].slice(0, EXPLAINED_MAX), text => history.fault(text)).then(
+      told => {
+        tasks.explanations = told
+        isOver = true
+      },
+    )
+    await this.#parts.until('the explanations', () => isOver, REST_MS)
+  }
+}
