@@ -181,6 +181,16 @@ const longSteps: readonly Step[] = [
     ],
     limitMinutes: 3,
   },
+  {
+    // Nobody else has its handlers, or its records.
+    name: 'simulation of a mesh of one',
+    script: [
+      'sim/main.ts',
+      ...['--mesh', '--mix', 'timing-crash', '--seed', '1', '--seeds', '40'],
+      ...['--minutes', '1', '--nodes', '1', '--jobs', '2'],
+    ],
+    limitMinutes: 3,
+  },
   { name: 'kill -9', script: ['test/soak/main.ts', 'crash', '--kills', '9'], limitMinutes: 2.5 },
   {
     name: 'kill -9 of a node and of its database',

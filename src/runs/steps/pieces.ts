@@ -3,7 +3,7 @@
  *
  * Invariant: a piece is written before the entry that names it, so each store that has the entry has the piece; and it goes only when a sweep
  * finds that neither the run, as it is then, nor its clean-up names it. A sweep is a notice, written with the end or the restart of the run: no crash leaves
- * pieces behind. Noticed by: test/testing/steps-room.test.ts.
+ * pieces behind. Noticed by: test/testing/steps-room.long.test.ts.
  */
 
 import { utf8Of } from '../../lib/bytes.ts'
