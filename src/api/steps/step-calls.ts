@@ -92,7 +92,7 @@ export class StepCalls {
 
   #doneOnce<T>(key: string, startedAt: number, value: T, step: StepUnderWay): Promise<T> {
     step.hasEnded = true
-    const turn = this.#parts.attempt.turn(true)
+    const turn = this.#parts.attempt.turns.ofResult()
     if (turn === undefined) return this.#keepOnce(key, startedAt, value, step)
     return turn.then(() => this.#keepOnce(key, startedAt, value, step))
   }
@@ -117,7 +117,7 @@ export class StepCalls {
 
   async #failedOnce(key: string, error: unknown): Promise<never> {
     const { attempt, log } = this.#parts
-    const turn = attempt.turn(false)
+    const turn = attempt.turns.ofOther()
     if (turn !== undefined) await turn
     if (attempt.hasEnded) return NOTHING
     const failed = log.fail(entryOf(key, 1, 0, false), stepError(error))
@@ -152,7 +152,7 @@ export class StepCalls {
       const step = this.#begin(key)
       try {
         const body = bodyOf(await this.call(key, fn, attemptNumber, timeoutMs, step))
-        const turn = attempt.turn(true)
+        const turn = attempt.turns.ofResult()
         if (turn !== undefined) await turn
         if (attempt.hasEnded) return NOTHING
         log.checkRoom(0, body.length)
@@ -163,7 +163,7 @@ export class StepCalls {
         return valueIn(body) as T
       } catch (error) {
         const isLast = attemptNumber >= retry.max || !isRetryable(error)
-        const turn = isLast ? attempt.turn(false) : undefined
+        const turn = isLast ? attempt.turns.ofOther() : undefined
         if (turn !== undefined) await turn
         if (attempt.hasEnded) return NOTHING
         const entry = entryOf(key, attemptNumber, 0, false)

@@ -52,6 +52,7 @@ export class StepLog {
   readonly #saying = new Deque<{ readonly number: number; readonly done: () => void }>()
   /** One of them was called in this turn, or the next is about to be. */
   #isGiving = false
+  #latest: Promise<void> | undefined
 
   /** `isKnown`: the steps are of earlier attempts. They may not all be committed yet. */
   constructor(host: LogHost, steps: Steps, isKnown: boolean) {
@@ -189,9 +190,10 @@ export class StepLog {
   keep(followUps?: readonly Uint8Array[]): Promise<void> {
     const number = ++this.#said
     this.#say(number, followUps)
-    return new Promise(done => {
+    this.#latest = new Promise(done => {
       this.#saying.push({ number, done })
     })
+    return this.#latest
   }
 
   /** Asks for the bodies of these, which lie in pieces. */
@@ -289,9 +291,9 @@ export class StepLog {
     if (!this.#isGiving) this.#giveCommitted()
   }
 
-  /** Results wait for their commit, or for their turn. */
-  get isSaving(): boolean {
-    return this.#isGiving || this.#saying.length > 0
+  /** Resolves when the latest result is given; undefined: it was, in an earlier turn. */
+  get saved(): Promise<void> | undefined {
+    return this.#isGiving || this.#saying.length > 0 ? this.#latest : undefined
   }
 
   /** One result in a turn, as kept ones are given: else a race might end otherwise in a later attempt. */

@@ -12,6 +12,7 @@ import { invalid } from '../../task/options/schema.ts'
 import type { RetryPolicy } from '../../task/retry.ts'
 import { parseDuration } from '../../task/schedule/duration.ts'
 import { optionsOf } from '../call-options.ts'
+import type { Turns } from './turns.ts'
 
 export { checkStepName }
 
@@ -167,6 +168,7 @@ export interface StepsHost {
 }
 
 export interface StepsAttempt {
+  readonly turns: Turns
   /** Nothing more comes of the handler. */
   readonly hasEnded: boolean
   /** A step is under way, or a result is about to be given: the handler is not left. */
@@ -179,8 +181,6 @@ export interface StepsAttempt {
   refusal(): Promise<never> | undefined
   /** Resolves once all that was noted is committed, and these tasks with it. */
   keep(followUps?: readonly Uint8Array[]): Promise<void>
-  /** To be awaited before an end is noted; undefined: its turn is now. `isResult`: it is given once it is committed, not at once. */
-  turn(isResult: boolean): Promise<void> | undefined
   /** Calls back once no step is under way. */
   whenIdle(done: () => void): void
   /** Nothing more comes of the handler. */

@@ -49,6 +49,8 @@ export class Waits {
   #timer: Timer | undefined
   #mayLeave = false
   #willLook = false
+  /** A look waits for its turn. */
+  #isQueued = false
   /** The handler got a result, and has not asked for a wait since: it may be at work. */
   #mayWork = false
   #workTimer: Timer | undefined
@@ -80,12 +82,14 @@ export class Waits {
         return
       }
       attempt.began()
-      host.setTimer(Math.max(0, Math.ceil(leftMs)), () =>
-        this.#inTurn(() => {
-          if (!attempt.hasEnded) end()
-          attempt.ended()
-        }),
-      )
+      const due = async (): Promise<void> => {
+        const turn = attempt.turns.ofOther()
+        if (turn !== undefined) await turn
+        if (!attempt.hasEnded) end()
+        // Behind what follows: the next try of a step must not begin beside an undo.
+        queueMicrotask(() => attempt.ended())
+      }
+      host.setTimer(Math.max(0, Math.ceil(leftMs)), () => kept.afterLate(() => void due()))
     })
   }
 
@@ -124,42 +128,46 @@ export class Waits {
 
   /** Something may have come. */
   look(): void {
-    if (this.#waits.size > 0) this.#inTurn(() => this.#look())
-  }
-
-  /** Behind the results that have come before: those of earlier attempts, and those that are being committed. */
-  #inTurn(end: () => void): void {
     const { attempt, kept } = this.#parts
     kept.afterLate(() => {
-      const turn = attempt.turn(false)
-      if (turn === undefined) return end()
-      attempt.began()
-      void turn.then(() => {
-        end()
-        attempt.ended()
-      })
+      if (this.#waits.size === 0 || this.#isQueued) return
+      const turn = attempt.turns.ofOther()
+      if (turn !== undefined) void this.#lookAt(turn)
+      else if (this.#look()) this.#lookLater()
     })
   }
 
-  #look(): void {
+  async #lookAt(turn: Promise<void>): Promise<void> {
+    const { attempt } = this.#parts
+    this.#isQueued = true
+    attempt.began()
+    await turn
+    this.#isQueued = false
+    // Before the look: a handler that has ended meanwhile takes no message.
+    attempt.ended()
+    if (this.#look()) void this.#lookAt(attempt.turns.next())
+  }
+
+  /** Ends the first wait that is over. True: the others are to be looked at in a turn of their own, as kept results are given. */
+  #look(): boolean {
     const { host, attempt, kept } = this.#parts
-    if (attempt.hasEnded) return
+    if (attempt.hasEnded) return false
     for (const wait of this.#waits) {
       if (!wait.look()) continue
       kept.wentOn()
       this.gave()
       this.#waits.delete(wait)
       if (this.#waits.size === 0) break
-      // The others in a turn of their own, as kept results are given.
-      return this.#lookLater()
+      return true
     }
     this.#timer?.cancel()
     this.#timer = undefined
     let next = NEVER
     for (const { entry } of this.#waits) if (entry.at < next) next = entry.at
-    if (next === NEVER) return
+    if (next === NEVER) return false
     const ms = Math.min(TIMER_MS_MAX, Math.max(0, Math.ceil(next - host.now())))
     this.#timer = host.setTimer(ms, () => this.look())
+    return false
   }
 
   /** Once for all waits that were asked for together. */

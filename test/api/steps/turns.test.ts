@@ -130,3 +130,54 @@ test('a step that ends while a sleep waits for its turn is noted behind that', a
   await commit()
   expect(said.map(({ key }) => key)).toEqual(['', 'first', 'sleep', 'later'])
 })
+
+test('a handler that has ended takes no message that waited for its turn', async () => {
+  const { run, said, settle, commit, send } = attempt()
+  const race = Promise.race([run.step('first', async () => 1), run.waitFor('x')])
+  void race.then(() => run.whenIdle(() => run.complete()))
+  await settle()
+  send('x')
+  await commit()
+  expect([run.hasEnded, ...said.map(({ kind }) => kind)]).toEqual([true, 'begin', 'step'])
+})
+
+test('an error that comes during a round does not pass the last result of that', async () => {
+  const { run, settle, commit } = attempt()
+  const got: string[] = []
+  void run.step('first', async () => 1)
+  void run.step('later', settle).then(() => got.push('later'))
+  const slept = run.sleep(1)
+  void run.step('fails', () => slept.then(fails)).catch(() => got.push('error'))
+  await settle()
+  await commit()
+  await commit()
+  expect(got).toEqual(['later', 'error'])
+})
+
+test('waits that end together do not cost a commit each', async () => {
+  const { run, settle, commit } = attempt()
+  let done = 0
+  for (let i = 0; i < 50; i++) {
+    const waited = run.waitFor('never', { timeout: 0 }).catch(() => undefined)
+    void waited.then(() => run.step('then', async () => 1)).then(() => done++)
+  }
+  await settle()
+  for (let i = 0; i < 3; i++) await commit()
+  expect(done).toBe(50)
+})
+
+test('a step that is tried again as its handler fails has ended before anything is undone', async () => {
+  const { run, settle, commit } = attempt()
+  const told: string[] = []
+  const flaky = async ({ attempt }: { attempt: number }): Promise<void> => {
+    if (attempt === 1) throw new Error('once')
+    told.push('again')
+  }
+  void run.step('first', async () => 1).then(() => run.whenFailed(() => told.push('idle')))
+  void run.step('flaky', flaky, { retry: { max: 2, base: 1 } })
+  await settle()
+  await commit()
+  expect(told).toEqual(['again'])
+  await commit()
+  expect(told).toEqual(['again', 'idle'])
+})
