@@ -85,7 +85,9 @@ function lostOneShot(
   const isMissed = misfire !== undefined && due > tasks.atOf(instant) + misfire.afterMs
   if (misfire?.kind === 'skip' && (isMissed || wasTroubled(history, op.sentAt, history.endedAt)))
     return undefined
-  if (maySetAside(history, due) && isEverywhere(tasks, story.id)) return undefined
+  // A resume may have come when the run had ended so.
+  const since = Math.min(due, ...attempts.map(({ startedAt }) => startedAt))
+  if (maySetAside(history, since) && isEverywhere(tasks, story.id)) return undefined
   return `${story.id} was acknowledged at ${seconds(holding.ackAt)}, due at ${seconds(due)}, and was not carried out`
 }
 
