@@ -121,6 +121,7 @@ export class ScheduleCalls {
     let results: Array<ScheduleResult | undefined> | undefined
     let from = -1
     let to = -2 // request 0 follows nothing
+    let answer: string | undefined
     for (let i = 0; i < definitions.length; i++) {
       const definition = definitions[i] as Definition
       const n = definition.requestNumber
@@ -129,16 +130,17 @@ export class ScheduleCalls {
         results ??= new Array<ScheduleResult | undefined>(definitions.length).fill(undefined)
         results[i] = result
       }
-      // A mesh remembers each request with its change. Else those that follow each other are remembered as one.
+      // A mesh remembers each request with its change. Else those that follow each other with one answer are remembered as one.
       if (isShared || result instanceof CarillonError) continue
-      if (n === to + 1) to = n
+      if (n === to + 1 && result === answer) to = n
       else {
-        if (from >= 0) requests.add(caller, from, to, at)
+        if (from >= 0) requests.add(caller, from, to, at, answer)
         from = n
         to = n
+        answer = result
       }
     }
-    if (from >= 0) requests.add(caller, from, to, at)
+    if (from >= 0) requests.add(caller, from, to, at, answer)
     return { results: results ?? NOTHING_SPECIAL, position }
   }
 
@@ -161,7 +163,7 @@ export class ScheduleCalls {
       if (known === undefined) return this.#define(definition, position)
       // The request came before: its change may not be committed yet.
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
-      return known.answer === EXISTS ? EXISTS : undefined
+      return known.answer === EXISTS || known.answer === REPLACED ? known.answer : undefined
     } catch (error) {
       if (isCarillonError(error)) return error
       if (error instanceof CorruptBytes) {
@@ -307,13 +309,16 @@ export class ScheduleCalls {
     return over ? this.#createAnew(known, definition, position) : this.#replace(known, definition, position)
   }
 
-  #stays(record: LiveRecord, { caller, requestNumber: n }: Definition, position: LogPosition): typeof EXISTS {
-    const { ownership, store } = this.#parts
-    // The same request repeated at another node, after a replacement, would put back what was replaced.
-    if (ownership().isShared && !record.gone)
-      store.updated(record, { request: { caller, n, answer: EXISTS } })
+  #stays(record: LiveRecord, definition: Definition, position: LogPosition): typeof EXISTS {
+    this.#writeAnswer(record, definition, EXISTS)
     position.addAll(record.range, record.dots)
     return EXISTS
+  }
+
+  /** The same request, repeated at another node, gets it too, and does not put back what was replaced since. */
+  #writeAnswer(record: LiveRecord, { caller, requestNumber: n }: Definition, answer: string): void {
+    const { ownership, store } = this.#parts
+    if (ownership().isShared && !record.gone) store.updated(record, { request: { caller, n, answer } })
   }
 
   /** The task has ended, and its program schedules it again: `max` counts on. */
@@ -375,7 +380,7 @@ export class ScheduleCalls {
     record: LiveRecord,
     definition: Definition,
     position: LogPosition,
-  ): 'replaced' | typeof EXISTS | undefined {
+  ): typeof REPLACED | typeof EXISTS | undefined {
     if (definition.policy.guarantee !== record.definition.policy.guarantee) {
       throw new CarillonError(
         'CONFLICT',
@@ -383,8 +388,9 @@ export class ScheduleCalls {
       )
     }
     const isReplaced = replaceTask(this.#parts, record, definition)
+    if (isReplaced) this.#writeAnswer(record, definition, REPLACED)
     position.add(record)
-    return isReplaced ? 'replaced' : this.#createAnew(record, definition, position)
+    return isReplaced ? REPLACED : this.#createAnew(record, definition, position)
   }
 
   /**
@@ -431,6 +437,7 @@ export function unsynced(results: Results, count: number, error: CarillonError):
 }
 
 const EXISTS = 'exists'
+const REPLACED = 'replaced'
 
 /** All were created. */
 const NOTHING_SPECIAL: Results = Object.freeze([])

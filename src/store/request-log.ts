@@ -101,7 +101,10 @@ export class RequestLog implements Requests {
   }
 
   peek(caller: string, n: number): KnownRequest | undefined {
-    for (const span of this.#callers.get(caller)?.spans ?? []) {
+    const known = this.#callers.get(caller)
+    // A bulk with changing answers leaves many spans.
+    if (known === undefined || n > known.highest) return undefined
+    for (const span of known.spans) {
       if (n >= span.from && n <= span.to)
         return span.answer === undefined ? KNOWN_PLAIN : { answer: span.answer }
     }

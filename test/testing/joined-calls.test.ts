@@ -86,3 +86,12 @@ test('what does not go with them is refused', async () => {
   await refused({ debounce: { max: '5s' }, key: 'a' })
   await refused({ throttle: 0, key: 'a' })
 })
+
+test.each([1, 3])('a repeated schedule is answered as it was the first time (%i nodes)', async nodes => {
+  const mesh = await meshOf({ nodes, handlers: { job: () => 1 } })
+  const told: string[] = []
+  for (const [requestId, every] of Object.entries({ a: '1h', b: '1h', c: '2h' }))
+    for (const node of [mesh.node, ...mesh.nodes.slice(-1)])
+      told.push((await node.schedule({ id: 'often', name: 'job', every }, { requestId })).status)
+  expect(told).toEqual(['created', 'created', 'exists', 'exists', 'replaced', 'replaced'])
+})
