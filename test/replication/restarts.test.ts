@@ -453,3 +453,24 @@ test.each(['activate', 'activated'])(
     expect(bed.armed()).not.toContain(a)
   },
 )
+
+// The range stayed with the next store until the view changed, while all that do not keep it went on asking the first.
+test.each(['nothing', 'activate', 'activated'])(
+  'a store whose clock is right again while it hands over gets its range back, if %s is lost',
+  lost => {
+    const bed = new Bed()
+    const [a] = bed.list() as [string, string, string]
+    bed.pass(1000)
+    const send = bed.world.network.send.bind(bed.world.network)
+    bed.world.network.send = (from, to, message: ReplicationMessage) => {
+      if (message.type !== lost) send(from, to, message)
+    }
+    processOf(bed, a).replication.stepDown(true)
+    processOf(bed, a).replication.stepDown(false)
+    for (let i = 0; i < 4000; i++) {
+      bed.pass(1)
+      expect(bed.armed().length).toBeLessThan(2)
+    }
+    expect(bed.armed()).toEqual([a])
+  },
+)

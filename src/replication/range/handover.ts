@@ -119,7 +119,8 @@ export class Handover {
     const replica = this.#replica
     // The host released the range when it was sealed.
     this.#seal = undefined
-    replica.handedOver = true
+    // Its clock may be right again by now: then it activates anew.
+    replica.handedOver = replica.parts.isLeaving()
     replica.remoteChanges.ownershipReleased()
     replica.role = 'replica'
     replica.round = undefined
