@@ -29,7 +29,7 @@ export class Attempt implements StepsAttempt {
   constructor(host: StepsHost, log: StepLog, kept: KeptSteps) {
     this.#host = host
     this.#log = log
-    this.turns = new Turns(host, log)
+    this.turns = new Turns({ host, attempt: this, log })
     this.waits = new Waits({ host, attempt: this, log, kept })
   }
 
@@ -98,7 +98,6 @@ export class Attempt implements StepsAttempt {
 
   end(): void {
     this.#isOver = true
-    this.turns.stop()
     this.waits.stop()
     this.onEnd?.()
   }

@@ -13,24 +13,22 @@ import type { Clock } from '../../ports/clock.ts'
 
 type Go = () => void
 
-interface Saving {
-  readonly saved: Promise<void> | undefined
+interface TurnsParts {
+  readonly host: Pick<Clock, 'defer'>
+  readonly attempt: { readonly isAborted: boolean; readonly hasEnded: boolean }
+  readonly log: { readonly saved: Promise<void> | undefined }
 }
 
 export class Turns {
-  readonly #host: Pick<Clock, 'defer'>
-  readonly #log: Saving
-  /** Of the next round; undefined: none is under way. */
+  readonly #parts: TurnsParts
+  /** Ends that wait for the next round; undefined: no round is under way. */
   #queued: { readonly results: Go[]; readonly others: Go[] } | undefined
-  /** What is left of this round, the next one last. */
+  /** The remaining turns of this round, in reverse order. */
   #round: Go[] = []
   #onAbort: Go | undefined
-  #isAborted = false
-  #isStopped = false
 
-  constructor(host: Pick<Clock, 'defer'>, log: Saving) {
-    this.#host = host
-    this.#log = log
+  constructor(parts: TurnsParts) {
+    this.#parts = parts
   }
 
   /** To be awaited before the result of a step is noted; undefined: its turn is now. */
@@ -41,35 +39,31 @@ export class Turns {
 
   /** The same of what is given at once. */
   ofOther(): Promise<void> | undefined {
-    if (this.#queued === undefined && this.#log.saved === undefined) return undefined
+    if (this.#queued === undefined && this.#parts.log.saved === undefined) return undefined
     return new Promise(go => {
-      if (this.#queued === undefined) void this.#letThrough([], [go])
+      if (this.#queued === undefined) void this.#letThrough(go)
       else this.#queued.others.push(go)
     })
   }
 
-  /** For who has its turn just now: the next one too. */
+  /** The next turn of this round, for the caller whose turn it is now. */
   next(): Promise<void> {
     return new Promise(go => this.#round.push(go))
   }
 
   /** No commit comes any more. */
   abort(): void {
-    this.#isAborted = true
     this.#onAbort?.()
   }
 
-  /** No turn comes any more. */
-  stop(): void {
-    this.#isStopped = true
-  }
-
-  async #letThrough(results: Go[], others: Go[]): Promise<void> {
+  async #letThrough(first: Go): Promise<void> {
+    const results: Go[] = []
+    const others = [first]
     this.#queued = { results, others }
     while (results.length + others.length > 0) {
       if (others.length > 0) await this.#afterSaved()
       this.#round = [...others.splice(0), ...results.splice(0)].reverse()
-      while (this.#round.length > 0 && !this.#isStopped) {
+      while (this.#round.length > 0 && !this.#parts.attempt.hasEnded) {
         this.#round.pop()?.()
         await this.#deferred()
       }
@@ -79,8 +73,8 @@ export class Turns {
 
   /** Resolves once all has followed from the latest result that can. */
   async #afterSaved(): Promise<void> {
-    const { saved } = this.#log
-    if (saved !== undefined && !this.#isAborted)
+    const { saved } = this.#parts.log
+    if (saved !== undefined && !this.#parts.attempt.isAborted)
       await new Promise<void>(resolve => {
         this.#onAbort = resolve
         void saved.then(resolve)
@@ -89,6 +83,6 @@ export class Turns {
   }
 
   #deferred(): Promise<void> {
-    return new Promise(resolve => this.#host.defer(resolve))
+    return new Promise(resolve => this.#parts.host.defer(resolve))
   }
 }
