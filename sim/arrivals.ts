@@ -1,11 +1,11 @@
 /** Arrivals: does something at random instants, on average once in `gapMs`, until it is stopped. */
 
-import type { Random } from '../src/ports/random.ts'
+import { type Random, streamOf } from '../src/ports/random.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
 interface ArrivalsParts {
   readonly clock: Pick<VirtualClock, 'setTimer'>
-  readonly random: Pick<Random, 'float'>
+  readonly random: Random
   readonly gapMs: number
   readonly act: () => void
 }
@@ -32,7 +32,9 @@ export class Arrivals {
   }
 
   #next(): void {
-    const { clock, random, gapMs, act } = this.#parts
+    const { clock, gapMs, act } = this.#parts
+    const random = streamOf(this.#parts.random, 'arrivals')
+    // The number of draws in `act` depends on the state of the mesh, and must not shift later arrivals.
     clock.setTimer(-Math.log(1 - random.float()) * gapMs, () => {
       if (this.#isStopped) return
       act()

@@ -5,7 +5,7 @@
 
 import { invariant } from '../src/errors.ts'
 import { CopyBuffers } from '../src/lib/bytes.ts'
-import type { Random } from '../src/ports/random.ts'
+import { type Random, streamOf } from '../src/ports/random.ts'
 import type { WorkerChannel, WorkerChannelEvents } from '../src/ports/worker-channel.ts'
 import type { SimulatedProcess } from './process.ts'
 import { KIND } from './trace.ts'
@@ -52,7 +52,7 @@ export class ChannelEnd implements WorkerChannel {
 
   constructor(ports: ChannelPorts, process: SimulatedProcess, kind: number) {
     this.#clock = ports.clock
-    this.#random = ports.random
+    this.#random = streamOf(ports.random, kind)
     this.#latencyMs = ports.latencyMs ?? localLatency
     this.#process = process
     this.#kind = kind

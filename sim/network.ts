@@ -142,7 +142,9 @@ export class SimulatedNetwork implements Network, DiallerHolder {
     const [near, other] = connectionBetween(this, far, address)
     far.expect(other)
     const isOver = (): boolean => other.state !== 'opening'
-    this.host.switch.packet(this.host, far.host, isOver, () => far.process.deliver(() => far.accept(other)))
+    this.host.switch.packet('handshake', this.host, far.host, isOver, () =>
+      far.process.deliver(() => far.accept(other)),
+    )
     this.#take(near)
     return near
   }

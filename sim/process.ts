@@ -5,10 +5,13 @@
  */
 
 import type { Clock, Timer } from '../src/ports/clock.ts'
-import type { Random } from '../src/ports/random.ts'
+import { type Random, streamOf } from '../src/ports/random.ts'
 import type { CursorOptions, KeyRange, Store, StoreCursor, StoreOp } from '../src/ports/store.ts'
 import { KIND, type Trace } from './trace.ts'
 import type { VirtualClock } from './virtual-clock.ts'
+
+/** Maximum jitter streams per process. A prime, so that round delays do not share a stream. */
+const JITTER_STREAMS = 1009
 
 export class SimulatedProcess {
   readonly clock: ProcessClock
@@ -155,7 +158,7 @@ class ProcessClock implements Clock {
 
   setTimer(delayMs: number, callback: () => void): Timer {
     let isCancelled = false
-    const jitter = this.#jitter === undefined || delayMs <= 0 ? 0 : this.#jitter.float() * 3 - 1
+    const jitter = this.#jitterOf(delayMs)
     const wait = (ms: number): Timer => {
       const { sleptMs } = this.#process
       const dueAt = this.#clock.monotonic() + ms
@@ -184,6 +187,12 @@ class ProcessClock implements Clock {
         this.#timers.delete(timer)
       },
     }
+  }
+
+  /** Each delay has its own stream, so an extra timeout does not shift the periodic timers. */
+  #jitterOf(delayMs: number): number {
+    if (this.#jitter === undefined || delayMs <= 0) return 0
+    return streamOf(this.#jitter, Math.round(delayMs) % JITTER_STREAMS).float() * 3 - 1
   }
 
   defer(callback: () => void): void {

@@ -8,18 +8,18 @@ import { hash32 } from '../src/lib/hash.ts'
 import type { Random } from '../src/ports/random.ts'
 
 export class SeededRandom implements Random {
-  readonly #seed: string
+  protected readonly seed: string
   #a: number
   #b: number
   #c: number
   #d: number
 
   constructor(seed: number | string) {
-    this.#seed = String(seed)
-    this.#a = hash32(this.#seed, 1) | 0
-    this.#b = hash32(this.#seed, 2) | 0
-    this.#c = hash32(this.#seed, 3) | 0
-    this.#d = hash32(this.#seed, 4) | 1 // all four 0 would stay so
+    this.seed = String(seed)
+    this.#a = hash32(this.seed, 1) | 0
+    this.#b = hash32(this.seed, 2) | 0
+    this.#c = hash32(this.seed, 3) | 0
+    this.#d = hash32(this.seed, 4) | 1 // all four 0 would stay so
   }
 
   /**
@@ -27,7 +27,7 @@ export class SeededRandom implements Random {
    * nothing in another.
    */
   fork(label: string): SeededRandom {
-    return new SeededRandom(`${this.#seed}/${label}`)
+    return new SeededRandom(`${this.seed}/${label}`)
   }
 
   /** Uniform in [0, 1), with 53 bits. */

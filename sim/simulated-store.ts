@@ -13,7 +13,7 @@ import { CarillonError, type ErrorCode, invariant } from '../src/errors.ts'
 import { fromLatin1, toLatin1 } from '../src/lib/bytes.ts'
 import { OrderedMap, type OrderedMapSnapshot } from '../src/lib/ordered-map.ts'
 import type { Clock } from '../src/ports/clock.ts'
-import type { Random } from '../src/ports/random.ts'
+import { type Random, streamOf } from '../src/ports/random.ts'
 import type { CursorOptions, KeyRange, Store, StoreCursor, StoreOp } from '../src/ports/store.ts'
 
 export interface SimulatedDiskOptions {
@@ -81,7 +81,7 @@ export class SimulatedDisk {
     this.clock = ports.clock
     this.random = ports.random
     const latencyMs = options.latencyMs ?? diskLatency
-    this.latencyMs = (call, bytes) => latencyMs(call, bytes, this.random)
+    this.latencyMs = (call, bytes) => latencyMs(call, bytes, streamOf(this.random, call))
     this.freeBytes = options.freeBytes ?? Infinity
     this.totalBytes = options.totalBytes ?? Infinity
   }
@@ -203,7 +203,8 @@ export class SimulatedDisk {
     const value = this.#map.get(key) as Uint8Array
     const cut = this.#below(value.length)
     const torn = this.random.float() < 0.5 ? value.slice(0, cut) : Uint8Array.from(value)
-    if (torn.length === value.length) torn.set(this.random.bytes(value.length - cut), cut)
+    if (torn.length === value.length)
+      torn.set(streamOf(this.random, 'garbage').bytes(value.length - cut), cut)
     this.#map.set(key, torn)
   }
 

@@ -4,7 +4,7 @@
  */
 
 import { ByteWriter } from '../src/lib/bytes.ts'
-import type { Random } from '../src/ports/random.ts'
+import { type Random, streamOf } from '../src/ports/random.ts'
 import type { WorkerChannel } from '../src/ports/worker-channel.ts'
 import { callerOf } from '../src/task/derived-ids.ts'
 import { runIdOf } from '../src/task/ids.ts'
@@ -264,15 +264,16 @@ export class SimulatedWorker {
     const conduct = spec?.conduct ?? CALM
     const healed = this.#history.healedAt <= this.#clock.monotonic()
     const ordinal = attempt.story.attempts.filter(each => each.runId === attempt.runId).length
-    const dice = this.#random.float()
+    const random = streamOf(this.#random, attempt.story.id)
+    const dice = random.float()
     const hangs = !healed && dice < conduct.hangShare && spec !== undefined && spec.policy.timeoutMs > 0
-    const fails = !healed && (ordinal <= conduct.failFirst || this.#random.float() < conduct.failShare)
-    const fatal = fails && this.#random.float() < conduct.fatalShare
+    const fails = !healed && (ordinal <= conduct.failFirst || random.float() < conduct.failShare)
+    const fatal = fails && random.float() < conduct.fatalShare
     const [min, max] = conduct.durationMs
-    const duration = min + (max - min) * this.#random.float()
+    const duration = min + (max - min) * random.float()
     const kind: OutcomeKind = fatal ? 'fatal' : fails ? 'failed' : 'completed'
     // An aborted handler may give up, finish all the same, or ignore the abort.
-    const manner = this.#random.float()
+    const manner = random.float()
     const timer = hangs
       ? undefined
       : this.#process().clock.setTimer(duration, () => this.#finish(started, kind, spec))

@@ -67,6 +67,8 @@ const RENEWAL_MS = 500
 const ROTTING = ['j', 't']
 /** A leaving node waits at most this long for the others to copy its records. */
 const LEAVE_MS_MAX = 20_000
+/** Disk latency grows in steps of this size (0.13 ms each), so slightly larger records do not change the order of events. */
+const TRANSFER_BYTES = 65_536
 
 export class EngineNode implements MeshNode, TaskNode {
   readonly number: number
@@ -78,6 +80,8 @@ export class EngineNode implements MeshNode, TaskNode {
   #disk: SimulatedDisk
   #disks = 1
   #lives = 0
+  /** The number of channels that were opened to the current process. */
+  #channels = { direct: 0, forwarding: 0 }
   #skewMs = 0
   #process: SimulatedProcess | undefined
   #engine: Engine | undefined
@@ -159,6 +163,7 @@ export class EngineNode implements MeshNode, TaskNode {
     if (this.#isAlive || this.#isRetired) return
     const { clock, trace, host, random, storeHook = (plain: Store) => plain } = this.#ports
     this.#lives++
+    this.#channels = { direct: 0, forwarding: 0 }
     const process = new SimulatedProcess(clock, trace, random.fork(`timers ${this.#lives}`))
     process.lag(this.#lagMs)
     this.#process = process
@@ -346,7 +351,9 @@ export class EngineNode implements MeshNode, TaskNode {
   attach(process: SimulatedProcess, direct: boolean): WorkerChannel | undefined {
     const [engine, own] = [this.#engine, this.#process]
     if (this.life === undefined || engine === undefined || own === undefined) return undefined
-    const { clock, random } = this.#ports
+    const { clock } = this.#ports
+    const kind = direct ? 'direct' : 'forwarding'
+    const random = this.#ports.random.fork(`${kind} channel ${this.#lives}.${++this.#channels[kind]}`)
     const [ours, theirs] = channelPair({ clock, random }, own, process)
     // The machine closes the connections of a killed process; a machine without power sends nothing.
     own.onDeath(powerCut => {
@@ -491,7 +498,10 @@ export class EngineNode implements MeshNode, TaskNode {
     const { clock, random } = this.#ports
     return new SimulatedDisk(
       { clock, random: random.fork(`disk ${this.#disks}`) },
-      { latencyMs: (call, bytes, chance) => diskLatency(call, bytes, chance) * this.#diskPace },
+      {
+        latencyMs: (call, bytes, chance) =>
+          diskLatency(call, bytes - (bytes % TRANSFER_BYTES), chance) * this.#diskPace,
+      },
     )
   }
 }

@@ -1,8 +1,8 @@
 /** Runs a mesh and judges it: the run follows from the options alone, and the checkers read its history. */
 
 import { recordMesh } from '../page/mesh-recording.ts'
+import { RandomStreams } from '../random-streams.ts'
 import { type RunOptions, runWorld } from '../run.ts'
-import { SeededRandom } from '../seeded-random.ts'
 import type { SeedResult } from '../seeds.ts'
 import { LOOP_EVERY, VirtualClock } from '../virtual-clock.ts'
 import { meshCheckers } from './checkers/index.ts'
@@ -32,7 +32,7 @@ export async function runPlan(
   plan: MeshPlan,
   options: Omit<MeshRunOptions, 'mix' | 'nodes'>,
 ): Promise<MeshResult> {
-  const random = new SeededRandom(`mesh ${options.seed}`)
+  const random = new RandomStreams(`mesh ${options.seed}`)
   const { wallMs } = plan
   const clock = new VirtualClock({
     monotonicMs: Math.floor(random.float() * 1e6),

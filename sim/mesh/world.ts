@@ -7,6 +7,7 @@ import { DEFAULT_MEMBERSHIP_OPTIONS } from '../../src/membership/options.ts'
 import { suspicionMsMax, suspicionMsMin, TIMINGS } from '../../src/membership/timings.ts'
 import { badness, type MemberView } from '../../src/membership/view.ts'
 import type { MeshOptions } from '../../src/node/mesh.ts'
+import { streamOf } from '../../src/ports/random.ts'
 import { SimulatedSwitch } from '../network/switch.ts'
 import type { StoreHook } from '../process.ts'
 import type { SeededRandom } from '../seeded-random.ts'
@@ -178,7 +179,8 @@ export class MeshWorld {
     const { fault, nodes, others = [] } = strike
     const report = { fault, nodes, others, from: history.now, to: Number.POSITIVE_INFINITY }
     history.strikes.push(report)
-    const lasting = meshFault(fault).strike(this.#context, strike)
+    const random = streamOf(this.#context.random, `${fault} ${nodes}`)
+    const lasting = meshFault(fault).strike({ ...this.#context, random }, strike)
     const end = (): void => {
       if (!this.#ends.delete(end)) return
       report.to = history.now

@@ -4,6 +4,7 @@
  */
 
 import type { DisconnectReason, Plane } from '../../src/ports/network.ts'
+import type { Random } from '../../src/ports/random.ts'
 import type { HostedNetwork, SimulatedHost } from './host.ts'
 import type { LinkState } from './link.ts'
 import { Pipe } from './pipe.ts'
@@ -63,6 +64,11 @@ export class ConnectionEnd {
     return this.#link
   }
 
+  /** The random stream for one purpose on the link from here to the other end. */
+  randomOf(purpose: string): Random {
+    return this.host.switch.randomOf(this.host.address, this.other.host.address, purpose)
+  }
+
   /** From now on this side may send and receive. */
   open(): void {
     this.state = 'open'
@@ -85,8 +91,8 @@ export class ConnectionEnd {
     this.watchers.clear()
     if (!tell || this.other.state === 'closed') return
     // The reset comes after packets on their way, or overtakes them: a close waits for nothing.
-    const { clock, random } = this.host.switch
-    const isOrderly = random.float() < 0.5
+    const { clock } = this.host.switch
+    const isOrderly = this.randomOf('close').float() < 0.5
     const afterMs = isOrderly ? Math.max(0, this.#pipe.arrivesAt - clock.monotonic()) : 0
     clock.setTimer(afterMs, () => this.other.resetByPeer())
   }
@@ -94,6 +100,7 @@ export class ConnectionEnd {
   /** The machine of the other end sends a reset. */
   resetByPeer(): void {
     this.host.switch.packet(
+      'reset',
       this.other.host,
       this.host,
       () => this.state === 'closed',
@@ -117,8 +124,10 @@ export class ConnectionEnd {
       this.#silence?.cancel()
       this.#silence = undefined
     } else if (this.#silence === undefined) {
-      const { clock, random } = this.host.switch
-      this.#silence = clock.setTimer(SILENCE_MS + random.float() * 1000, () => this.timedOut())
+      const { clock } = this.host.switch
+      this.#silence = clock.setTimer(SILENCE_MS + this.randomOf('silence').float() * 1000, () =>
+        this.timedOut(),
+      )
     }
     // The end of a cut is not signalled to the sender: it retries at its usual time.
     if (wasClogged && !isBlocked) this.#flush()

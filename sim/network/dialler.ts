@@ -63,7 +63,8 @@ export class Dialler implements EndWatcher {
 
   #backOff(): void {
     const most = Math.min(DIAL.backoffMs * 2 ** this.#failures, DIAL.backoffMsMax)
-    this.#after(most * (0.5 + 0.5 * this.#holder.host.switch.random.float()))
+    const { host } = this.#holder
+    this.#after(most * (0.5 + 0.5 * host.switch.randomOf(host.address, this.#address, 'backoff').float()))
   }
 
   #dial(): void {
@@ -82,9 +83,9 @@ export class Dialler implements EndWatcher {
       fail(target === undefined ? 'unreachable' : 'timeout'),
     )
     if (target === undefined) return
-    const answer = (then: () => void): void => theSwitch.packet(target, host, isOver, then)
+    const answer = (then: () => void): void => theSwitch.packet('handshake', target, host, isOver, then)
     const ask = (then: () => void, againMs?: number): void =>
-      theSwitch.packet(host, target, isOver, () => target.isOn && then(), againMs)
+      theSwitch.packet('handshake', host, target, isOver, () => target.isOn && then(), againMs)
     const refuse = (): void => answer(() => fail('refused'))
 
     const syn = (): void => {

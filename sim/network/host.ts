@@ -84,10 +84,10 @@ export class SimulatedHost {
   powerOn(): void {
     if (this.#isOn) return
     this.#isOn = true
-    const { clock, random } = this.#switch
+    const { clock } = this.#switch
     for (const ghost of this.#ghosts.splice(0)) {
       if (ghost.state === 'closed') continue
-      clock.setTimer(random.float() * KEEPALIVE_MS, () => ghost.resetByPeer())
+      clock.setTimer(ghost.randomOf('keepalive').float() * KEEPALIVE_MS, () => ghost.resetByPeer())
     }
   }
 

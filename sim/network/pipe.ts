@@ -10,6 +10,7 @@
 import { CopyBuffers } from '../../src/lib/bytes.ts'
 import { Deque } from '../../src/lib/deque.ts'
 import type { Plane } from '../../src/ports/network.ts'
+import { streamOf } from '../../src/ports/random.ts'
 import { type ConnectionEnd, SILENCE_MS } from './connection.ts'
 import { LATE_MS_MAX, type LinkState, latencyOf } from './link.ts'
 import { RETRANSMISSION } from './switch.ts'
@@ -97,12 +98,13 @@ export class Pipe {
   /** False if it has to be sent again. */
   #transmit(frame: Frame): boolean {
     const { link, other, host } = this.#end
-    const { clock, random } = host.switch
+    const { clock } = host.switch
+    const random = this.#end.randomOf(frame.plane)
     if (other.state === 'opening' || link.isBlocked) return false
     const now = clock.monotonic()
     this.#wireFreeAt =
       Math.max(now, this.#wireFreeAt) + (frame.bytes.length + FRAME_OVERHEAD_BYTES) / link.bytesPerMs
-    if (link.loss > 0 && random.float() < link.loss) {
+    if (link.loss > 0 && streamOf(random, 'loss').float() < link.loss) {
       host.traffic.lost(frame.plane)
       if (frame.plane === 'liveness') clock.setTimer(0, () => this.#release(frame.plane, frame.bytes.length))
       return frame.plane === 'liveness'
@@ -147,7 +149,8 @@ export class Pipe {
   /** `link`: as it was when the frame was sent. */
   #arrive({ plane, bytes }: Frame, link: LinkState): void {
     if (plane !== 'liveness') return this.#deliver(plane, bytes, () => this.#taken(plane, bytes.length))
-    const { clock, random } = this.#end.host.switch
+    const { clock } = this.#end.host.switch
+    const random = this.#end.randomOf('reordering')
     const maybeLate = (deliver: () => void): void => {
       if (link.late > 0 && random.float() < link.late) clock.setTimer(random.float() * LATE_MS_MAX, deliver)
       else deliver()
@@ -175,7 +178,7 @@ export class Pipe {
     const announced = credit.takenBytes
     credit.takenBytes = 0
     const isOver = (): boolean => this.#end.state === 'closed' || other.state === 'closed'
-    host.switch.packet(other.host, host, isOver, () => this.#release(plane, announced))
+    host.switch.packet('credit', other.host, host, isOver, () => this.#release(plane, announced))
   }
 
   #release(plane: Plane, bytes: number): void {

@@ -5,7 +5,7 @@
  */
 
 import { invariant } from '../../src/errors.ts'
-import type { Random } from '../../src/ports/random.ts'
+import { type Random, streamOf } from '../../src/ports/random.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
 import { SimulatedHost } from './host.ts'
 import { type Disturbance, disturbed, LAN, type LinkConditions, type LinkState, latencyOf } from './link.ts'
@@ -26,7 +26,7 @@ interface Rule {
 
 export class SimulatedSwitch {
   readonly clock: VirtualClock
-  readonly random: Random
+  readonly #random: Random
   /** Called at each retransmission over a link with loss, with how long the oldest frame of the connection has waited. */
   onHeldUp: ((from: SimulatedHost, to: SimulatedHost, waitedMs: number) => void) | undefined
   readonly #options: SwitchOptions
@@ -36,7 +36,7 @@ export class SimulatedSwitch {
 
   constructor(ports: { readonly clock: VirtualClock; readonly random: Random }, options: SwitchOptions = {}) {
     this.clock = ports.clock
-    this.random = ports.random
+    this.#random = ports.random
     this.#options = options
   }
 
@@ -99,11 +99,17 @@ export class SimulatedSwitch {
     return disturbed(typeof conditions === 'function' ? conditions(from, to) : conditions, holding)
   }
 
+  /** The random stream for one purpose on the link between two addresses. */
+  randomOf(from: string, to: string, purpose: string): Random {
+    return streamOf(streamOf(streamOf(this.#random, from), to), purpose)
+  }
+
   /**
    * A packet that is repeated until it has passed, as a kernel does with a handshake or a close. For rare packets: frames
    * have their own paths. Nothing more happens once `isOver`.
    */
   packet(
+    kind: 'handshake' | 'reset' | 'credit' | 'subscription',
     from: SimulatedHost,
     to: SimulatedHost,
     isOver: () => boolean,
@@ -112,11 +118,12 @@ export class SimulatedSwitch {
   ): void {
     if (isOver()) return
     const link = this.link(from, to)
-    if (!from.isOn || link.isBlocked || (link.loss > 0 && this.random.float() < link.loss)) {
+    const random = this.randomOf(from.address, to.address, kind)
+    if (!from.isOn || link.isBlocked || (link.loss > 0 && random.float() < link.loss)) {
       const nextMs = Math.min(againMs * 2, RETRANSMISSION.mostMs)
-      this.clock.setTimer(againMs, () => this.packet(from, to, isOver, arrive, nextMs))
+      this.clock.setTimer(againMs, () => this.packet(kind, from, to, isOver, arrive, nextMs))
     } else {
-      this.clock.setTimer(latencyOf(link, this.random), () => {
+      this.clock.setTimer(latencyOf(link, random), () => {
         if (!isOver()) arrive()
       })
     }

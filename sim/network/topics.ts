@@ -52,7 +52,8 @@ export class SimulatedTopics implements Topics {
     for (const end of this.#network.ends) {
       if (this.#heard.get(end)?.has(topic) !== true) continue
       const { link, other } = end
-      const { clock, random } = end.host.switch
+      const { clock } = end.host.switch
+      const random = end.randomOf('topics')
       if (link.isBlocked || (link.loss > 0 && random.float() < link.loss)) continue
       const now = clock.monotonic()
       const flying = this.#flying.get(end) ?? { arrivesAt: 0, messages: [] }
@@ -95,7 +96,7 @@ export class SimulatedTopics implements Topics {
   #tell(end: ConnectionEnd, topic: string): void {
     const { other, host } = end
     const isOver = (): boolean => end.state === 'closed' || other.state === 'closed'
-    host.switch.packet(host, other.host, isOver, () => {
+    host.switch.packet('subscription', host, other.host, isOver, () => {
       const isWanted = this.#wanted.has(topic)
       other.holder.process.deliver(() => other.holder.topics.told(other, topic, isWanted))
     })

@@ -24,7 +24,7 @@ import { nodeToAsk } from '../peers/owner-lookup.ts'
 import { Listing } from '../peers/task-listing.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { Network, NetworkEvents } from '../ports/network.ts'
-import type { Random } from '../ports/random.ts'
+import { type Random, streamOf } from '../ports/random.ts'
 import type { WorkerChannel } from '../ports/worker-channel.ts'
 import { Placement } from '../ranges/placement/placement.ts'
 import { Ranges, type RangesOptions } from '../ranges/ranges.ts'
@@ -140,7 +140,7 @@ export class Mesh implements MeshCalls {
     if (options.ownership !== undefined && options.ownership !== ownershipBy(meta.ranges))
       throw otherOwnership(ownershipBy(meta.ranges))
     this.membership = new Membership(
-      { clock, random, network, store: store.shared },
+      { clock, random: streamOf(random, 'membership'), network, store: store.shared },
       { ...options, ranges: meta.ranges },
       {
         node: network.self,
@@ -195,7 +195,7 @@ export class Mesh implements MeshCalls {
     this.ranges = new Ranges(
       {
         clock,
-        random,
+        random: streamOf(random, 'ranges'),
         network,
         store,
         takeover: host.takeover,

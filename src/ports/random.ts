@@ -8,4 +8,11 @@ export interface Random {
   float(): number
   /** `length` fresh random bytes, owned by the caller. */
   bytes(length: number): Uint8Array
+  /** An independent sequence for one source of randomness. Only the simulator needs to separate sources. */
+  stream?(source: string | number): Random
+}
+
+/** The stream for `source`, or `random` itself if the generator has a single sequence. */
+export function streamOf(random: Random, source: string | number): Random {
+  return random.stream?.(source) ?? random
 }
