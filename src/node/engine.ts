@@ -242,7 +242,10 @@ export class Engine {
     })
     const hlc = (): number => this.#nextHlc()
     const common = { store: this.#store, lifecycle: this.#lifecycle, events, now, hlc, ownership, commitLog }
-    this.#recovery = new Recovery({ ...common, clock, rearm, requestTurnEnd })
+    const hasLivePeer = (range: number): boolean =>
+      (this.#mesh?.ranges.replica(range)?.others.length ?? 0) > 0
+    const ownedBy = (store: string): number[] => this.#mesh?.ranges.replication?.ownedBy(store) ?? []
+    this.#recovery = new Recovery({ ...common, clock, hasLivePeer, ownedBy, rearm, requestTurnEnd })
     this.#limits = new Limits({
       clock,
       mesh: () => this.#mesh?.forLimits,

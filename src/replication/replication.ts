@@ -121,6 +121,13 @@ export class Replication {
     return view.list(range).find(store => view.isLive(store))
   }
 
+  ownedBy(store: string): number[] {
+    if (this.#view === undefined) return []
+    return Array.from({ length: this.#start.ranges }, (_, range) => range).filter(
+      range => this.owner(range) === store,
+    )
+  }
+
   viewChanged(view: ReplicationView): void {
     const before = this.#view
     const isFirst = before === undefined

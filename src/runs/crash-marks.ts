@@ -2,7 +2,7 @@
  * Crash marks: a run tells in its latest error, and if it is not strict in its fence, that its process has died. So each version can
  * read it.
  *
- * Such a run begins alone (quarantine.ts), which is written with its start. If it is lost again, two processes have died under it, the
+ * Such a run begins alone (quarantine.ts), and is marked just before it goes to its worker. If it is lost again, two processes have died under it, the
  * second while no other suspect had begun there: it is set aside. A death after it has done a step does not count.
  */
 

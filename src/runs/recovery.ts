@@ -3,6 +3,9 @@
  * other, and the runs beside it have to complete. So the starts of such runs are committed before their handlers are entered, at no cost
  * to others, and they begin one at a time (quarantine.ts). A run under which a process dies then is set aside.
  *
+ * A quarantined attempt starts in two steps. Its start is committed first, which can take long, and a crash during that wait says nothing
+ * about the handler. The mark that blames the run for the next crash is written afterwards, immediately before the run goes to its worker.
+ *
  * Each run is looked at before it is offered; one that needs care waits at this gate, with its claim if its task is strict.
  */
 
@@ -34,6 +37,10 @@ export interface RecoveryParts {
   readonly hlc: () => number
   readonly ownership: () => Ownership
   readonly commitLog: () => CommitLog
+  /** Another live node receives the changes of the range. */
+  readonly hasLivePeer: (range: number) => boolean
+  /** The ranges that a store owns. During a `member` event the answer still reflects the previous view. */
+  readonly ownedBy: (store: string) => readonly number[]
   readonly rearm: (record: LiveRecord) => void
   /** Runs can be handed out: the turn must be ended. */
   readonly requestTurnEnd: () => void
@@ -45,6 +52,15 @@ export interface RecoveryParts {
  */
 const UNSURE_MAX = 100
 
+/**
+ * From this attempt on, the crash mark is committed together with the start. This stops a handler that repeatedly kills its process before
+ * an unacknowledged mark has left the node.
+ */
+const COMMITTED_MARK_ATTEMPT = 4
+
+/** Event loop iterations that the network adapter gets to write a crash mark to its sockets. */
+const SEND_ITERATIONS = 3
+
 export class Recovery implements RunGate<LiveRun> {
   readonly possibleStarts: PossibleStarts
   readonly #parts: RecoveryParts
@@ -54,10 +70,13 @@ export class Recovery implements RunGate<LiveRun> {
   readonly #ranMs = new WeakMap<LiveRun, number>()
   /** Runs that were lost with a connection: their processes may live. */
   readonly #cutOff = new WeakSet<LiveRun>()
+  /** The run that is blamed if the process dies now. */
+  #suspect: LiveRun | undefined
+  #isClosing = false
 
   constructor(parts: RecoveryParts) {
     this.#parts = parts
-    this.possibleStarts = new PossibleStarts(parts.now)
+    this.possibleStarts = new PossibleStarts(parts.now, parts.ownedBy)
     parts.events.subscribe(this.possibleStarts)
     this.#commitWait = new CommitWait(parts)
     this.#quarantine = new Quarantine({
@@ -113,6 +132,7 @@ export class Recovery implements RunGate<LiveRun> {
 
   /** That it has ended is written by the end of the turn. */
   leave(run: LiveRun): void {
+    if (this.#suspect === run) this.#suspect = undefined
     this.#quarantine.over(run)
   }
 
@@ -127,9 +147,14 @@ export class Recovery implements RunGate<LiveRun> {
     })
   }
 
-  /** The node closes: none of them begins any more. */
+  /** The node closes: no quarantined run starts any more, and no run is blamed for the exit. */
   pause(): void {
+    this.#isClosing = true
     this.#quarantine.pause()
+    const run = this.#suspect
+    if (run?.state !== 'running' || run.record.gone || !this.#owns(run.record)) return
+    mark(run, false)
+    this.#write(run)
   }
 
   stop(): void {
@@ -144,25 +169,45 @@ export class Recovery implements RunGate<LiveRun> {
     // Meanwhile another may have begun it, or own it.
     if (!isWanted('queued') || record.gone || !this.#owns(record)) return done(false)
     if (run.isFenced) return lifecycle.claim(run, done)
-    this.#begin(run)
-    this.#commitWait.afterCommit(record, () => {
+    const answer = (): void => {
       done(isWanted('running'))
       // It was taken back, and nobody has entered it.
       const isUnused = run.state === 'running' && run.place === 'idle' && !record.gone
       if (isUnused) lifecycle.outcome(run, bareOutcome(0, 'unstarted'))
+    }
+    const isSuspect = run.precaution === 'alone' && !this.#cutOff.delete(run)
+    startAttempt(run, this.#parts.now())
+    run.journaledAttempts = run.attempt
+    const isMarkCommitted = isSuspect && run.roundAttempts >= COMMITTED_MARK_ATTEMPT
+    if (isMarkCommitted) this.#blame(run)
+    else mark(run, false)
+    this.#write(run)
+    this.#commitWait.afterCommit(record, () => {
+      const mayMark = isWanted('running') && !record.gone && this.#owns(record) && !this.#isClosing
+      if (!isSuspect || isMarkCommitted || !mayMark) return answer()
+      this.#blame(run)
+      this.#write(run)
+      this.#afterMarkSent(record, answer)
     })
+  }
+
+  #blame(run: LiveRun): void {
+    this.#suspect = run
+    mark(run, true)
+  }
+
+  /** Calls back as soon as the crash mark outlives this process. Any longer wait is time in which an unrelated crash blames the run. */
+  #afterMarkSent(record: LiveRecord, done: () => void): void {
+    const { clock, hasLivePeer, requestTurnEnd, store } = this.#parts
+    const deferred = (left: number): void => (left === 0 ? done() : clock.defer(() => deferred(left - 1)))
+    requestTurnEnd()
+    if (hasLivePeer(record.range)) deferred(SEND_ITERATIONS)
+    else store.afterSync(done)
   }
 
   /** Runs of it may be started here. */
   #owns(record: LiveRecord): boolean {
     return this.#parts.ownership().ownsTask(record)
-  }
-
-  #begin(run: LiveRun): void {
-    startAttempt(run, this.#parts.now())
-    run.journaledAttempts = run.attempt
-    mark(run, run.precaution === 'alone' && !this.#cutOff.delete(run))
-    this.#write(run)
   }
 
   /** Its handler has not killed the process: the run is like any other from now on. The caller writes it. */
@@ -218,9 +263,13 @@ export class PossibleStarts implements EventReader {
   readonly #ranges = new Map<number, number>()
   readonly #live = new Set<string>()
   #diedAt = NOT_YET
+  readonly #ownedBy: RecoveryParts['ownedBy']
+  /** By range: when its owner went away. A node that shuts down hands its ranges over first, so it leaves no entry. */
+  readonly #ownerLostAt = new Map<number, number>()
 
   /** `now`: epoch ms. */
-  constructor(now: () => number) {
+  constructor(now: () => number, ownedBy: RecoveryParts['ownedBy']) {
+    this.#ownedBy = ownedBy
     this.#now = now
   }
 
@@ -232,7 +281,10 @@ export class PossibleStarts implements EventReader {
   read(event: RecordedEvent): void {
     if (event.type !== 'member') return
     if (event.state === 'live') this.#live.add(event.store)
-    else if (this.#live.delete(event.store)) this.#diedAt = this.#now()
+    else if (this.#live.delete(event.store)) {
+      this.#diedAt = this.#now()
+      for (const range of this.#ownedBy(event.store)) this.#ownerLostAt.set(range, this.#diedAt)
+    }
   }
 
   /** This node acquires a range. */
@@ -255,7 +307,8 @@ export class PossibleStarts implements EventReader {
   /** It was due before the death was known: what came due while the range changed hands has killed nobody. */
   mayHaveBegun(run: LiveRun): boolean {
     const acquiredAt = this.#ranges.get(run.record.range) ?? NOT_YET
-    const until = Math.max(this.#uncleanAt, Math.min(acquiredAt, this.#diedAt))
+    const lostAt = this.#ownerLostAt.get(run.record.range) ?? NOT_YET
+    const until = Math.max(this.#uncleanAt, Math.min(acquiredAt, lostAt))
     if (until === NOT_YET || run.returned > 0) return false
     const { policy, madeAt } = run.record.definition
     return Math.max(policy.backfill === undefined ? run.instant : madeAt, run.retryAt) <= until

@@ -54,7 +54,10 @@ async function inspect(bed: MeshBed): Promise<Inspection[]> {
 
 test('a run may have begun at a dead node if it was due before that death was known, not while its range changed hands', () => {
   let now = 1000
-  const starts = new PossibleStarts(() => now)
+  const starts = new PossibleStarts(
+    () => now,
+    () => [3],
+  )
   const member = { type: 'member', node: 'n', store: 's', addresses: [] } as const
   const mayHaveBegun = (instant: number) =>
     starts.mayHaveBegun({

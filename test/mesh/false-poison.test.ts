@@ -1,0 +1,44 @@
+/** Process exits that a handler cannot have caused do not fail its run as poison. */
+
+import { expect, test } from 'vitest'
+import { BEGAN_AT, MeshBed } from './bed.ts'
+
+test.each([0.2, 0.4])(
+  'a run completes when its second owner crashes %f ms into committing the start',
+  async delayMs => {
+    const bed = new MeshBed(3)
+    bed.handle('work')
+    await bed.found()
+    const first = bed.ownerOf('a')
+    await bed.done(first.api.schedule({ id: 'a', name: 'work', at: BEGAN_AT + bed.now + 2000 }))
+    await bed.advance(1000)
+    first.crash({ powerCut: true })
+    await bed.clock.runUntil(() => bed.up.some(({ engine }) => engine.status.runs.running > 0), 30_000)
+    await bed.advance(delayMs)
+    bed.ownerOf('a').crash()
+    expect(bed.entered).toEqual([])
+    await bed.advance(20_000)
+    expect(await bed.call(node => node.runs('a'))).toMatchObject([{ state: 'completed' }])
+  },
+)
+
+test('orderly shutdowns do not count as the first of two crashes', async () => {
+  const bed = new MeshBed(5, { replicas: 5 })
+  await bed.found()
+  await bed.call(node => node.schedule({ id: 'a', name: 'work' }))
+  for (let i = 0; i < 2; i++) {
+    await bed.ownerOf('a').stop()
+    await bed.advance(1000)
+  }
+  const owner = bed.ownerOf('a')
+  let isInvoked = false
+  owner.api.handle('work', () => {
+    isInvoked = true
+    return owner.sleep(1000)
+  })
+  await bed.clock.runUntil(() => isInvoked, 5000)
+  owner.crash()
+  for (const { api } of bed.up) api.handle('work', () => undefined)
+  await bed.advance(20_000)
+  expect(await bed.call(node => node.runs('a'))).toMatchObject([{ state: 'completed' }])
+})
