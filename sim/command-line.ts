@@ -15,6 +15,7 @@ export const USAGE = `npm run sim -- [options]
   --seed N              the first seed (default 1)
   --seeds COUNT         how many seeds (default 1)
   --jobs COUNT          spreads them over so many processes (default 1); what is printed stays in order
+  --timeout SECONDS     abandons a seed after this much real time and continues with the next (default: no limit)
   --minutes M           virtual minutes with faults, of each seed (default 3, for mutants 2)
   --mix NAME            ${Object.keys(MIXES).join(', ')} (default all);
                         of a mesh ${Object.keys(MESH_MIXES).join(', ')}
@@ -41,6 +42,7 @@ export interface Options {
   readonly seeds: number
   /** The number of processes; 1: only this one. */
   readonly jobs: number
+  readonly timeoutMs: number | undefined
   readonly minutes: number
   readonly mix: string
   readonly isMesh: boolean
@@ -69,6 +71,7 @@ export function readOptions(args: string[]): Options {
       seed: { type: 'string' },
       seeds: { type: 'string' },
       jobs: { type: 'string' },
+      timeout: { type: 'string' },
       minutes: { type: 'string' },
       mix: { type: 'string' },
       mesh: { type: 'boolean', default: false },
@@ -114,6 +117,7 @@ export function readOptions(args: string[]): Options {
     seed: number('seed', values.seed, scenario?.said.seed ?? 1, 0),
     seeds: number('seeds', values.seeds, values.mutants ? 2000 : 1, 1),
     jobs,
+    timeoutMs: values.timeout === undefined ? undefined : 1000 * number('timeout', values.timeout, 0, 1),
     minutes: scenario?.said.minutes ?? minutesOf(values.minutes ?? (values.mutants ? '2' : '3')),
     mix,
     isMesh,

@@ -6,6 +6,7 @@
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { join } from 'node:path'
+import { distinctFailures } from './failures.ts'
 import type { SeedRunner } from './runners.ts'
 import type { SeedResult } from './seeds.ts'
 
@@ -18,17 +19,24 @@ export interface Job {
 /** Jobs for each process that are under way or wait for the report of an earlier one, so that a long one holds up few others. */
 const AHEAD = 32
 
-/** `args`: the command line, which each process parses itself. */
+interface JobOptions {
+  readonly processes: number
+  /** The command line, which each process parses itself. */
+  readonly args: readonly string[]
+  /** Maximum real time per seed. Requires a child process, because a seed may hang in a synchronous loop. */
+  readonly timeoutMs?: number | undefined
+}
+
 export async function* runJobs(
   jobs: Iterable<Job>,
   runner: SeedRunner,
-  { processes, args }: { readonly processes: number; readonly args: readonly string[] },
+  { processes, args, timeoutMs }: JobOptions,
 ): AsyncGenerator<SeedResult> {
-  if (processes === 1) {
-    for (const { seed, isAgain } of jobs) yield await runner.run(seed, isAgain)
+  if (processes === 1 && timeoutMs === undefined) {
+    for (const job of jobs) yield await runJob(job, runner)
     return
   }
-  const pool = new Pool(processes, args)
+  const pool = new Pool(processes, args, timeoutMs)
   const results: Promise<SeedResult>[] = []
   try {
     for (const job of jobs) {
@@ -38,6 +46,15 @@ export async function* runJobs(
     for (const result of results.splice(0)) yield await result
   } finally {
     pool.end()
+  }
+}
+
+/** Never rejects, so that an exception in one seed does not end the hunt. */
+export async function runJob(job: Job, runner: SeedRunner): Promise<SeedResult> {
+  try {
+    return await runner.run(job.seed, job.isAgain)
+  } catch (error) {
+    return unfinished(job, String(error instanceof Error ? error.stack : error))
   }
 }
 
@@ -54,16 +71,19 @@ interface Process {
   readonly child: ChildProcess
   /** The current job; undefined if it has none. */
   current: Waiting | undefined
+  watchdog?: NodeJS.Timeout
 }
 
 class Pool {
   readonly #args: readonly string[]
   readonly #size: number
+  readonly #timeoutMs: number | undefined
   readonly #processes = new Set<Process>()
   readonly #waiting: Waiting[] = []
   #isOver = false
 
-  constructor(size: number, args: readonly string[]) {
+  constructor(size: number, args: readonly string[], timeoutMs: number | undefined) {
+    this.#timeoutMs = timeoutMs
     this.#size = size
     this.#args = args
     for (const signal of SIGNALS) process.once(signal, this.#stopped)
@@ -90,6 +110,13 @@ class Pool {
     if (one === undefined) return
     one.current = this.#waiting.shift()
     one.child.send(one.current?.job as Ask)
+    const timeoutMs = this.#timeoutMs
+    if (timeoutMs === undefined) return
+    one.watchdog = setTimeout(() => {
+      one.current?.done(unfinished(one.current.job, `the seed did not finish within ${timeoutMs / 1000} s`))
+      this.#processes.delete(one)
+      one.child.kill('SIGKILL')
+    }, timeoutMs)
   }
 
   #start(): Process {
@@ -101,6 +128,7 @@ class Pool {
     this.#processes.add(one)
     const finished = (result: SeedResult): void => {
       const { current } = one
+      clearTimeout(one.watchdog)
       one.current = undefined
       current?.done(result)
       this.#next()
@@ -108,7 +136,9 @@ class Pool {
     child.on('message', (said: Said) => finished(said))
     child.once('exit', (code, signal) => {
       this.#processes.delete(one)
-      finished(died(one.current?.job, signal ?? `exit code ${code}`))
+      finished(
+        unfinished(one.current?.job, `the process that ran it ended: ${signal ?? `exit code ${code}`}`),
+      )
     })
     // The process ended during a message: its exit event reports that.
     child.on('error', () => {})
@@ -124,8 +154,8 @@ class Pool {
 
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 
-function died(job: Job | undefined, how: string): SeedResult {
+function unfinished(job: Job | undefined, text: string): SeedResult {
   const seed = job?.seed ?? Number.NaN
-  const faults = [`the process that ran it ended: ${how}`]
-  return { seed, hash: 'none', faults, latest: [], counters: {}, virtualMs: 0, events: 0 }
+  const failures = distinctFailures([{ kind: 'inconclusive', checker: 'simulator', text }])
+  return { seed, hash: 'none', faults: [text], failures, latest: [], counters: {}, virtualMs: 0, events: 0 }
 }

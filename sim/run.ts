@@ -1,6 +1,7 @@
 /** What the run of a node and that of a mesh have in common: the trace, the known bug, what is counted, and the judges at the end. */
 
 import type { Random } from '../src/ports/random.ts'
+import { distinctFailures, type Failure, type FailureKind } from './failures.ts'
 import type { Mutant } from './mutants/mutant.ts'
 import type { Recording } from './page/recording.ts'
 import type { StoreHook } from './process.ts'
@@ -57,7 +58,7 @@ export class RunHistory {
 export interface World {
   run(): Promise<void>
   /** Tells each violation, with the name of its checker. */
-  judge(fail: (checker: string, text: string) => void): void
+  judge(fail: (checker: string, text: string, kind?: FailureKind) => void): void
   /** A sentence about the missing work of a run that did too little to prove anything. */
   tooLittleWork(): string | undefined
   recording(): Recording
@@ -65,6 +66,7 @@ export interface World {
 
 /** Most violations of one checker that are told. */
 const TOLD_MAX = 5
+const ABORTED = 'the simulation itself failed'
 
 /** `random` is the known bug's. */
 export async function runWorld(
@@ -83,7 +85,7 @@ export async function runWorld(
   const restoreStacks = portableStacks()
   const mutant = options.mutant?.apply({ clock, random })
   const world = make(trace, mutant?.store)
-  await world.run().catch((error: unknown) => failed('the simulation itself failed', error))
+  await world.run().catch((error: unknown) => failed(ABORTED, error))
   await new Promise(resolve => setImmediate(resolve))
   process.off('unhandledRejection', rejected)
   restoreStacks()
@@ -91,17 +93,24 @@ export async function runWorld(
   trace.close()
   const faults = [...history.faults]
   // A run that did not end properly has failed already; there is nothing to judge.
-  const violations: Array<{ readonly name: string; readonly text: string }> = []
-  if (Number.isFinite(history.endedAt)) world.judge((name, text) => violations.push({ name, text }))
-  for (const [name, found] of Map.groupBy(violations, ({ name }) => name)) {
+  const violations: Failure[] = []
+  if (Number.isFinite(history.endedAt))
+    world.judge((checker, text, kind = 'safety') => violations.push({ kind, checker, text }))
+  for (const [name, found] of Map.groupBy(violations, ({ checker }) => checker)) {
     for (const { text } of found.slice(0, TOLD_MAX)) faults.push(`${name}: ${text}`)
     if (found.length > TOLD_MAX) faults.push(`${name}: and ${found.length - TOLD_MAX} more`)
   }
   const tooLittle = history.faults.length === 0 ? world.tooLittleWork() : undefined
-  if (tooLittle !== undefined) faults.push(`too little work: ${tooLittle}`)
+  if (tooLittle !== undefined) {
+    faults.push(`too little work: ${tooLittle}`)
+    violations.push({ kind: 'inconclusive', checker: 'too little work', text: tooLittle })
+  }
+  for (const text of history.faults)
+    violations.push({ kind: text.includes(ABORTED) ? 'inconclusive' : 'safety', checker: 'runtime', text })
   const { hash, latest, events } = trace
   return {
     ...{ seed, hash, faults, latest, events },
+    failures: distinctFailures(violations),
     counters: history.counters,
     virtualMs: history.now - startedAt,
     ...(recorded ? { recording: world.recording() } : {}),

@@ -2,6 +2,7 @@
 
 import type { Options } from './command-line.ts'
 import { meshBug } from './mesh/old-bugs.ts'
+import { planMesh } from './mesh/planner.ts'
 import { runMesh, runPlan } from './mesh/run.ts'
 import { planOf } from './mesh/scenario.ts'
 import { MUTANTS } from './mutants/index.ts'
@@ -17,6 +18,8 @@ export interface SeedRunner {
   readonly title: string
   /** A failing run can be shrunk. */
   readonly canShrink: boolean
+  /** The mix that a seed uses or draws. */
+  mixOf(seed: number): string
   /** The amount of work of a seed, in a few words. */
   work(result: SeedResult): string
 }
@@ -37,6 +40,7 @@ function scenarioRunner(options: Options, { file, said }: NonNullable<Options['s
     options: ` --scenario ${file}${option}`,
     title: `${minutes} virtual minutes each, scenario ${file}${title}`,
     canShrink: true,
+    mixOf: () => file,
     work: workOfMesh,
   }
 }
@@ -51,6 +55,7 @@ function nodeRunner(options: Options): SeedRunner {
     options: ` --minutes ${minutes} --mix ${mix}${option}`,
     title: `${minutes} virtual minutes each, mix ${mix}${title}`,
     canShrink: false,
+    mixOf: () => mix,
     work: ({ counters }) => `${counters.attempts ?? 0} attempts`,
   }
 }
@@ -65,6 +70,7 @@ function meshRunner(options: Options): SeedRunner {
     options: ` --minutes ${minutes} --mix ${mix}${nodes === undefined ? ' --mesh' : ` --nodes ${nodes}`}${option}`,
     title: `${minutes} virtual minutes each, mix ${mix}${nodes === undefined ? ', meshes' : `, meshes of ${nodes}`}${title}`,
     canShrink: true,
+    mixOf: seed => planMesh({ seed, minutes, mix, nodes }).mix,
     work: workOfMesh,
   }
 }

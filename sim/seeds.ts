@@ -6,6 +6,7 @@
 import { writeFileSync } from 'node:fs'
 import { invariant } from '../src/errors.ts'
 import type { Options } from './command-line.ts'
+import { type Failure, failureSummary, type SeedFailure } from './failures.ts'
 import { type Job, runJobs } from './jobs.ts'
 import type { Recording } from './page/recording.ts'
 import { type PageParts, pageOf } from './page/write.ts'
@@ -15,6 +16,8 @@ export interface SeedResult {
   readonly seed: number
   readonly hash: string
   readonly faults: readonly string[]
+  /** The same faults, classified, with one entry per checker and kind. */
+  readonly failures: readonly Failure[]
   readonly latest: readonly string[]
   /** The draws of a seed, in a few words. */
   readonly drawn?: string
@@ -41,18 +44,24 @@ export async function runSeeds(
   let shown: Shown | undefined
   const isTwice = (seed: number): boolean => determinism || seed === first
   const all = Array.from({ length: seeds }, (_, i) => first + i)
-  const results = runJobs(jobsOf(all, isTwice), runner, { processes, args })
+  const results = runJobs(jobsOf(all, isTwice), runner, { processes, args, timeoutMs: options.timeoutMs })
   try {
     for (const seed of all) {
       const result = await nextOf(results)
       const faults = [...result.faults]
+      const failures = [...result.failures]
       if (isTwice(seed)) {
         const again = await nextOf(results)
         sums.ran(again)
-        if (again.hash !== result.hash) faults.push(`not deterministic: ${result.hash}, then ${again.hash}`)
+        if (again.hash !== result.hash) {
+          const text = `not deterministic: ${result.hash}, then ${again.hash}`
+          faults.push(text)
+          failures.push({ kind: 'inconclusive', checker: 'simulator', text })
+        }
       }
       const hasFailedBefore = sums.failed.length > 0
       sums.add(result, faults.length > 0)
+      for (const failure of failures) sums.failures.push({ ...failure, seed, mix: runner.mixOf(seed) })
       const replay = `npm run sim -- --seed ${seed}${runner.options}`
       if (!hasFailedBefore && result.recording !== undefined)
         shown = { result, recording: result.recording, faults, replay }
@@ -96,6 +105,7 @@ async function nextOf(results: AsyncGenerator<SeedResult>): Promise<SeedResult> 
 /** The sums over all seeds. */
 class Sums {
   readonly failed: number[] = []
+  readonly failures: SeedFailure[] = []
   readonly #totals: Record<string, number> = {}
   #virtualMs = 0
   #events = 0
@@ -117,7 +127,13 @@ class Sums {
   }
 
   get figures() {
-    return { failed: this.failed, totals: this.#totals, virtualMs: this.#virtualMs, events: this.#events }
+    return {
+      failed: this.failed,
+      failures: this.failures,
+      totals: this.#totals,
+      virtualMs: this.#virtualMs,
+      events: this.#events,
+    }
   }
 }
 
@@ -147,13 +163,24 @@ interface Figures {
   readonly seeds: number
   readonly title: string
   readonly failed: readonly number[]
+  readonly failures: readonly SeedFailure[]
   readonly virtualMs: number
   readonly wallMs: number
   readonly events: number
   readonly totals: Readonly<Record<string, number>>
 }
 
-function summary({ first, seeds, title, failed, virtualMs, wallMs, events, totals }: Figures): string {
+function summary({
+  first,
+  seeds,
+  title,
+  failed,
+  failures,
+  virtualMs,
+  wallMs,
+  events,
+  totals,
+}: Figures): string {
   const hours = (virtualMs / 3_600_000).toFixed(1)
   const counts = Object.entries(totals)
     .sort(([a], [b]) => (a < b ? -1 : 1))
@@ -162,6 +189,7 @@ function summary({ first, seeds, title, failed, virtualMs, wallMs, events, total
     `${seeds} seeds from ${first}, ${title}: ${seeds - failed.length} passed, ${failed.length} failed${failed.length === 0 ? '' : ` (${failed.slice(0, 20).join(', ')})`}`,
     `${hours} virtual hours in ${(wallMs / 1000).toFixed(1)} s (${(virtualMs / wallMs).toFixed(0)} times real time), ${events} events`,
     counts.join(', '),
+    ...failureSummary(failures),
   ].join('\n')
 }
 

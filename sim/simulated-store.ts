@@ -109,7 +109,7 @@ export class SimulatedDisk {
   flipBit(key: Uint8Array): boolean {
     const value = this.#map.get(toLatin1(key))
     if (value === undefined || value.length === 0) return false
-    const flipped = Uint8Array.from(value)
+    const flipped = new Uint8Array(value)
     const bit = this.#below(value.length * 8)
     flipped[bit >> 3] = (flipped[bit >> 3] as number) ^ (1 << (bit & 7))
     this.#map.set(toLatin1(key), flipped)
@@ -174,7 +174,7 @@ export class SimulatedDisk {
 
   read(key: Uint8Array): Uint8Array | undefined {
     const value = this.#map.get(toLatin1(key))
-    return value && Uint8Array.from(value)
+    return value && new Uint8Array(value)
   }
 
   snapshot(): OrderedMapSnapshot<Uint8Array> {
@@ -184,7 +184,7 @@ export class SimulatedDisk {
   #apply(ops: readonly StoreOp[]): void {
     const undo: Undo = ops.map(op => {
       const key = toLatin1(op.key)
-      return [key, op.type === 'put' ? this.#map.set(key, Uint8Array.from(op.value)) : this.#map.delete(key)]
+      return [key, op.type === 'put' ? this.#map.set(key, new Uint8Array(op.value)) : this.#map.delete(key)]
     })
     this.#unsynced.push(undo)
   }
@@ -202,7 +202,7 @@ export class SimulatedDisk {
     if (key === undefined || (which !== true && !which(fromLatin1(key)))) return
     const value = this.#map.get(key) as Uint8Array
     const cut = this.#below(value.length)
-    const torn = this.random.float() < 0.5 ? value.slice(0, cut) : Uint8Array.from(value)
+    const torn = this.random.float() < 0.5 ? value.slice(0, cut) : new Uint8Array(value)
     if (torn.length === value.length)
       torn.set(streamOf(this.random, 'garbage').bytes(value.length - cut), cut)
     this.#map.set(key, torn)
@@ -291,7 +291,7 @@ export class SimulatedStore implements Store {
         await this.#after('read', bytes)
         return entries.map(([key, value]) => [
           fromLatin1(key),
-          values ? Uint8Array.from(value) : new Uint8Array(0),
+          values ? new Uint8Array(value) : new Uint8Array(0),
         ])
       },
       close: async () => {
@@ -392,8 +392,8 @@ export class SimulatedStore implements Store {
 
 /** The caller may reuse its buffers once it has been told that the write failed. */
 function copied(op: StoreOp): StoreOp {
-  const key = Uint8Array.from(op.key)
-  return op.type === 'put' ? { type: 'put', key, value: Uint8Array.from(op.value) } : { type: 'del', key }
+  const key = new Uint8Array(op.key)
+  return op.type === 'put' ? { type: 'put', key, value: new Uint8Array(op.value) } : { type: 'del', key }
 }
 
 function never(): Promise<never> {

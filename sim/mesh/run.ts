@@ -50,7 +50,7 @@ export async function runPlan(
         }),
       judge: fail => {
         for (const { name, check } of meshCheckers(world.windowMs))
-          check(history, plan, text => fail(name, text))
+          check(history, plan, (text, kind) => fail(name, text, kind))
       },
       tooLittleWork: () => tooLittleWork(plan, history, options.minutes),
       recording: () => recordMesh(history, plan, trace.notes),

@@ -1,11 +1,13 @@
 /** A checker judges a mesh by its history alone. */
 
+import type { FailureKind } from '../../failures.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshPlan } from '../planner.ts'
 
 export interface MeshChecker {
   readonly name: string
-  check(history: MeshHistory, plan: MeshPlan, fail: (text: string) => void): void
+  /** A failure is a safety violation unless `kind` says otherwise. */
+  check(history: MeshHistory, plan: MeshPlan, fail: (text: string, kind?: FailureKind) => void): void
 }
 
 export function seconds(ms: number): string {

@@ -13,13 +13,17 @@ export const convergence: MeshChecker = {
   name: 'convergence',
   check({ tasks }, _plan, fail) {
     if (tasks === undefined || tasks.inspections.length === 0) return
-    for (const [, why] of tasks.behind) fail(`not within the bound of one view, while users went on: ${why}`)
+    for (const [, why] of tasks.behind)
+      fail(`not within the bound of one view, while users went on: ${why}`, 'liveness')
     // Recurring tasks go on: a change may be under way between two stores at the last look.
     const inTheEnd = unconverged(tasks.inspections, true)
     const apartLater = unconverged(tasks.inspections, false, tasks.flow?.waiting)
     for (const [range, why] of tasks.apart) {
       const later = apartLater.has(range) ? 'nor later' : 'but later'
-      fail(`not within the bound after the views were at rest, ${later}: ${why}`)
+      fail(
+        `not within the bound after the views were at rest, ${later}: ${why}`,
+        apartLater.has(range) ? 'safety' : 'liveness',
+      )
     }
     for (const [range, why] of inTheEnd) if (!tasks.apart.has(range)) fail(`in the end ${why}`)
   },

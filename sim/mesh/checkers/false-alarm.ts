@@ -13,6 +13,7 @@ export function falseAlarm(windowMs: number): MeshChecker {
         if (healthyMs === undefined || healthyMs < windowMs || excuse !== undefined) continue
         fail(
           `node ${node} held node ${about} for ${state} at ${seconds(at)}, which had been healthy for ${seconds(healthyMs)}`,
+          'liveness',
         )
       }
     },

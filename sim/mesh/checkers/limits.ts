@@ -27,10 +27,11 @@ export const limits: MeshChecker = {
       const name = `n${node} at ${seconds(at)}, though all is well,`
       if (timers > TIMERS_MAX) fail(`${name} has ${timers} timers`)
       if (connections > others) fail(`${name} has ${connections} connections with ${others} others`)
-      if (queued > QUEUED_MAX) fail(`${name} has ${queued} runs that wait`)
+      if (queued > QUEUED_MAX) fail(`${name} has ${queued} runs that wait`, 'liveness')
       if (running > RUNNING_MAX) fail(`${name} has ${running} attempts under way`)
-      if (!takesWork && !wasFull(history, node, at)) fail(`${name} takes no work`)
-      if (withoutWorker.length > 0) fail(`${name} finds nobody for runs of ${withoutWorker.join(' ')}`)
+      if (!takesWork && !wasFull(history, node, at)) fail(`${name} takes no work`, 'liveness')
+      if (withoutWorker.length > 0)
+        fail(`${name} finds nobody for runs of ${withoutWorker.join(' ')}`, 'liveness')
     }
     for (const [node, [first, last]] of ends(history)) {
       const more = last.timers - first.timers

@@ -13,7 +13,7 @@ export const oneView: MeshChecker = {
   name: 'one-view',
   check(history, plan, fail) {
     if (history.agreedAt === undefined) {
-      if (!plan.isCrowded) fail(`no one view after healing:\n${history.disagreement}`)
+      if (!plan.isCrowded) fail(`no one view after healing:\n${history.disagreement}`, 'liveness')
       return
     }
     // Who was told to stop before the healing lets its handlers end first, and starts again after it.
@@ -27,7 +27,10 @@ export const oneView: MeshChecker = {
       const change = worstChange(before, view)
       // A node that is away for long enough becomes gone without any further event.
       if (change !== undefined && change !== 'gone') {
-        fail(`node ${node} saw another view at ${seconds(at)}, though nothing had happened for a while`)
+        fail(
+          `node ${node} saw another view at ${seconds(at)}, though nothing had happened for a while`,
+          'liveness',
+        )
       }
     }
   },

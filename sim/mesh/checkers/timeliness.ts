@@ -21,8 +21,10 @@ export const timeliness: MeshChecker = {
     const { tasks } = history
     if (tasks === undefined) return
     for (const story of tasks.stories.values()) {
-      const found = earlyStart(tasks, story) ?? lateStart(history, tasks, story)
-      if (found !== undefined) fail(`${found}\n${told(history, story)}`)
+      const early = earlyStart(tasks, story)
+      const found = early ?? lateStart(history, tasks, story)
+      if (found !== undefined)
+        fail(`${found}\n${told(history, story)}`, early === undefined ? 'liveness' : 'safety')
     }
   },
 }
