@@ -211,6 +211,7 @@ export class Engine {
       defer: record => this.#recordCache.defer(record),
       owns: range => ownership().owns(range),
       leavesOrder: record => this.#recordCache.orderedTasks.left(record),
+      orderTime: (record, at) => this.#recordCache.orderedTasks.timeFor(record, at),
       hasTurn: (record, at) => this.#recordCache.hasTurn(record, at),
       ended: (record, run) => this.calls.results.ended(record, run),
       requestTurnEnd,
@@ -561,7 +562,7 @@ export class Engine {
   /** The same instant for all of a turn: to read the clock costs more than most of what is done with it. */
   #now(): number {
     if (this.#turnAt === 0) {
-      this.#turnAt = this.#recordTimers.wall.now()
+      this.#turnAt = this.#recordTimers.now()
       this.requestTurnEnd()
     }
     return this.#turnAt

@@ -5,7 +5,8 @@
  * Invariant: a task begins only after all that come before it have ended, as far as the owner of the range knows. So
  * - a turn is given at the end of the engine's turn: tasks that come together, as after a takeover, are compared first;
  * - none is given before the due index of the range has been read up to that instant;
- * - a task keeps its place in the index while it waits for a retry (TaskRecord.dueAt), and so after a restart.
+ * - a task keeps its place in the index while it waits for a retry (TaskRecord.dueAt), and so after a restart;
+ * - a task that was due stays due when the clock is set back (order-horizon.ts).
  *
  * The backfills of a task are a sequence, too: in the order of their instants, and several may have a turn at a time.
  *
@@ -15,16 +16,18 @@
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import { EarliestTimer } from '../lib/earliest-timer.ts'
 import { Heap } from '../lib/heap.ts'
-import type { Clock } from '../ports/clock.ts'
+import { CLOCKS_APART_MS, type Clock } from '../ports/clock.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { Definition } from '../task/definition.ts'
 import { DEFAULT_POLICY } from '../task/policy.ts'
-import { TaskRecord } from '../task/record.ts'
+import { NEVER, TaskRecord } from '../task/record.ts'
 import type { DueLoader } from '../timers/due-loader.ts'
 import { isEarly, type LiveRecord, type LiveRun } from './live-run.ts'
+import { isImmediate, type OrderHorizon } from './order-horizon.ts'
 
 interface OrderedTasksParts {
-  readonly store: Pick<TaskStore<LiveRun>, 'peek' | 'loadForEngine' | 'release'>
+  readonly horizon: OrderHorizon
+  readonly store: Pick<TaskStore<LiveRun>, 'peek' | 'rangeOf' | 'loadForEngine' | 'release'>
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   /** Epoch ms. */
   readonly now: () => number
@@ -58,8 +61,8 @@ interface Sequence {
   readonly waiting: Map<string, Place>
   /** With places that are left since. */
   readonly order: Heap<Place>
-  /** The greatest stamp so far. */
-  stamp: number
+  /** Delayed tasks in the sequence whose time has come. */
+  readonly reached: Set<string>
 }
 
 /** It has the turn, and has left memory. */
@@ -102,12 +105,21 @@ export class OrderedTasks {
 
   /** A task of the sequence that is accepted now gets a greater stamp: the clock of an earlier owner may have been ahead. */
   stampOf(definition: Definition): number {
-    return this.#all.get(keyOf(definition))?.stamp ?? 0
+    return this.#parts.horizon.stampOf(this.#parts.store.rangeOf(definition.id))
+  }
+
+  /** The time by which the task is judged due: `now`, or its due time if the clock was set back since then. */
+  timeFor({ id, definition, nextAt }: LiveRecord, now: number): number {
+    if (nextAt <= now || nextAt === NEVER) return now
+    return isImmediate(definition) || this.#all.get(keyOf(definition))?.reached.has(id) === true
+      ? nextAt
+      : now
   }
 
   /** False: others come first, and the record is adopted again when they have ended. */
   admits(record: LiveRecord, now: number): boolean {
-    if (!isDue(record, now)) {
+    this.#parts.horizon.observe(record)
+    if (!isDue(record, this.timeFor(record, now))) {
       this.left(record)
       return true
     }
@@ -119,7 +131,7 @@ export class OrderedTasks {
       sequence.current.push(record.id)
       return true
     }
-    this.#wait(sequence, record)
+    this.#wait(sequence, record, now)
     return false
   }
 
@@ -164,7 +176,7 @@ export class OrderedTasks {
   /** The end of a turn: gives turns to those who come next. */
   next(): void {
     if (this.#free.size === 0) return
-    const { store, now, isRead, adopt } = this.#parts
+    const { store, isRead, adopt, horizon } = this.#parts
     const toRead = new Map<string, Sequence>()
     const notRead = new Set<Sequence>()
     // A task that is given the turn may end at once, which makes its sequence free again while this loop runs.
@@ -174,7 +186,7 @@ export class OrderedTasks {
       if (first === undefined && sequence.current.length === 0) this.#forget(sequence)
       if (first === undefined || sequence.current.length >= first.width) continue
       // The clock may have been set back since.
-      if (!isRead(sequence.range, Math.min(first.at, now()))) {
+      if (!isRead(sequence.range, Math.min(first.at, horizon.reach)) || !horizon.isScanned(sequence.range)) {
         notRead.add(sequence)
         continue
       }
@@ -233,7 +245,7 @@ export class OrderedTasks {
     const known = this.#all.get(key)
     if (known !== undefined) return known
     const order = new Heap<Place>([], compare)
-    const sequence: Sequence = { key, range, current: [], waiting: new Map(), order, stamp: 0 }
+    const sequence: Sequence = { key, range, current: [], waiting: new Map(), order, reached: new Set() }
     this.#all.set(key, sequence)
     const ofRange = this.#ranges.get(range)
     if (ofRange === undefined) this.#ranges.set(range, new Set([sequence]))
@@ -247,13 +259,22 @@ export class OrderedTasks {
     if (ofRange?.delete(sequence) === true && ofRange.size === 0) this.#ranges.delete(sequence.range)
   }
 
-  #wait(sequence: Sequence, record: LiveRecord): void {
-    const { id, hlc, definition } = record
+  #wait(sequence: Sequence, record: LiveRecord, now: number): void {
+    const { horizon } = this.#parts
+    const { id, hlc, definition, range, nextAt } = record
     const width = widthOf(record)
     if (sequence.current.length < width) this.#free.add(sequence)
     if (sequence.waiting.has(id)) return
     const place = { id, at: placeAt(record), stamp: hlc, queue: definition.queue, width }
-    sequence.stamp = Math.max(sequence.stamp, hlc)
+    if (nextAt <= now && !isImmediate(definition)) {
+      sequence.reached.add(id)
+      // Stamps run ahead of a clock that was set back. A delayed task with such a stamp joins the end of the sequence.
+      if (place.at > now + CLOCKS_APART_MS) {
+        place.stamp = horizon.stampOf(range) + 1
+        place.at = place.stamp / 1000
+      }
+      horizon.raise(range, Math.round(place.at * 1000))
+    }
     sequence.waiting.set(id, place)
     sequence.order.push(place)
     this.#waiting++
@@ -262,6 +283,7 @@ export class OrderedTasks {
 
   #left(sequence: Sequence, id: string): void {
     this.#take(sequence, id)
+    sequence.reached.delete(id)
     const turn = sequence.current.indexOf(id)
     if (turn >= 0) sequence.current.splice(turn, 1)
     if ((turn >= 0 || sequence.current.length === 0) && this.#all.get(sequence.key) === sequence)

@@ -51,6 +51,8 @@ export interface LifecycleParts {
   readonly leavesOrder: (record: LiveRecord) => void
   /** Of a task with `inOrder`. False: others come before it. */
   readonly hasTurn: (record: LiveRecord, now: number) => boolean
+  /** The time by which a task with `inOrder` is judged due. It is later than `now` after the clock was set back. */
+  readonly orderTime: (record: LiveRecord, now: number) => number
   /** A run has ended; called before the sync that covers it. */
   readonly ended: (record: LiveRecord, run: LiveRun) => void
   /** Makes a follow-up task of a run of that range, in the same commit as the completion; returns it if it waits in that range. */

@@ -174,9 +174,10 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
     if (record.gone) return
     const { hasTurn } = this.#parts
     if (record.definition.policy.inOrder === true && !isTooLate && !hasTurn(record, now)) return
-    if (record.dueAt <= now && !isTooLate && !this.#canOpen(record, now)) return defer(record)
-    if (!record.paused && record.nextAt <= now) {
-      this.occurrences.reached(record, now)
+    const dueBy = record.definition.policy.inOrder === true ? this.#parts.orderTime(record, now) : now
+    if (record.dueAt <= dueBy && !isTooLate && !this.#canOpen(record, dueBy)) return defer(record)
+    if (!record.paused && record.nextAt <= dueBy) {
+      this.occurrences.reached(record, dueBy)
       if (record.gone) return
       if (isTooLate) this.#endLate(record, now)
       if (record.gone) return

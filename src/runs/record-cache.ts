@@ -15,6 +15,7 @@ import { Backlog } from './backlog.ts'
 import { isDue, OrderedTasks } from './in-order.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { type LiveRecord, type LiveRun, startsBy } from './live-run.ts'
+import { OrderHorizon } from './order-horizon.ts'
 import type { OwnedTask } from './ownership.ts'
 import { isMark } from './when/marks.ts'
 
@@ -52,6 +53,7 @@ export class RecordCache {
   readonly #dueLoader: DueLoader<LiveRun>
   readonly #backlog: Backlog
   readonly orderedTasks: OrderedTasks
+  readonly #horizon: OrderHorizon
   /** So many records in memory leave no room for those that others have to start. */
   readonly #crowdedAt: number
   /** By range: when the first is due of the records that have left memory in spite of that. */
@@ -79,9 +81,12 @@ export class RecordCache {
     const { dispatcher, failed, requestTurnEnd } = parts
     const adopt = (record: LiveRecord): void => lifecycle().adopt(record)
     this.#crowdedAt = options.dueLoader.loadedMax * CROWDED_SHARE
+    const now = (): number => parts.recordTimers.wall.now()
+    this.#horizon = new OrderHorizon({ store, now, adopt, requestTurnEnd, failed }, options.dueLoader)
     this.orderedTasks = new OrderedTasks({
       ...{ store, clock, dispatcher, adopt, requestTurnEnd, failed },
-      now: () => parts.recordTimers.wall.now(),
+      now,
+      horizon: this.#horizon,
       isRead: (range, due) => this.#dueLoader.isRead(range, due),
     })
   }
@@ -102,13 +107,14 @@ export class RecordCache {
     this.#parts.recordTimers.start()
     for (const record of [...this.#parts.store.records()]) this.#parts.lifecycle().adopt(record)
     await this.#dueLoader.advance(this.#parts.clock.now())
+    await this.#horizon.start(this.#parts.store.identity.meta.ranges)
     this.hasStarted = true
     this.#parts.lifecycle().heard()
   }
 
-  stop(): Promise<void> {
+  async stop(): Promise<void> {
     this.orderedTasks.stop()
-    return this.#dueLoader.stop()
+    await Promise.all([this.#dueLoader.stop(), this.#horizon.stop()])
   }
 
   /**
@@ -120,8 +126,11 @@ export class RecordCache {
     if (this.#parts.lifecycle().when.sees(record)) return
     // No timer would bring back a run that waits for room.
     if (this.#backlog.size > 0 && !(hasUnofferedRun(record) && ownsTask(record))) this.#backlog.remove(record)
-    if (record.definition.policy.inOrder === true && !isDue(record, recordTimers.wall.now()))
-      this.orderedTasks.left(record)
+    if (record.definition.policy.inOrder === true) {
+      this.#horizon.observe(record)
+      if (!isDue(record, this.orderedTasks.timeFor(record, recordTimers.wall.now())))
+        this.orderedTasks.left(record)
+    }
     if (record.gone || record.outbox) return recordTimers.disarm(record)
     let due = startOf(record)
     if (!ownsTask(record)) due += this.#overdueMs
@@ -157,6 +166,7 @@ export class RecordCache {
   acquired(ranges: readonly number[]): void {
     let isBehind = false
     for (const range of ranges) {
+      this.#horizon.acquired(range)
       const due = this.#away.get(range)
       if (due === undefined) continue
       this.#away.delete(range)
@@ -182,10 +192,17 @@ export class RecordCache {
       // What waits for days does so on the disk.
       if (!isRunEnd(run.state) && run.state !== 'waiting') isOpen = true
     }
+    if (this.#hasTurnOutOfReach(record)) return true
     if (this.#backlog.isLeaving(record) || this.#isWaiting(record)) return false
     if (!isOpen && (!this.#dueLoader.covers(record.range, record.dueAt, record.id) || this.#isAsleep(record)))
       return false
     return this.#parts.store.size <= this.#crowdedAt || !this.#isOthers(record)
+  }
+
+  /** The clock was set back, so the due loader would not bring this ordered task back in time. */
+  #hasTurnOutOfReach(record: LiveRecord): boolean {
+    if (record.definition.policy.inOrder !== true || !this.orderedTasks.hasTurn(record)) return false
+    return !this.#dueLoader.covers(record.range, record.dueAt, record.id)
   }
 
   #isWaiting(record: LiveRecord): boolean {

@@ -6,6 +6,7 @@
  *   me                         whether the latest boot has ended in order (one value)
  *   ms                         the clients that may have attempts, for the next start (one value)
  *   mf                         the latest freeze of the mesh, if there was one (one value)
+ *   mo                         an upper bound of the due times of accepted `inOrder` tasks (one value)
  *   a/<actor>                  actors: index -> (store, boot, start id)
  *   c                          version vector of the index: range -> actor -> n (one value, as of the last spill)
  *   c/<range>                  of a mesh, instead of c: state of a range, as of the last segment that was dropped
@@ -35,6 +36,7 @@ export const RENEWAL_KEY = Uint8Array.of(0x6d, 0x72)
 export const END_KEY = Uint8Array.of(0x6d, 0x65)
 export const SEATS_KEY = Uint8Array.of(0x6d, 0x73)
 export const FREEZE_KEY = Uint8Array.of(0x6d, 0x66)
+export const ORDER_HORIZON_KEY = Uint8Array.of(0x6d, 0x6f)
 export const CONTEXT_KEY = Uint8Array.of(0x63)
 export const REQUESTS_KEY = Uint8Array.of(0x71)
 

@@ -67,7 +67,7 @@ interface Reached {
 export const FIRST_DUE = -8_640_000_000_000_000
 
 /** The offset of the instant in a due key. */
-const DUE_AT = 3
+export const DUE_AT = 3
 const PAGES_A_TURN = 8
 /** Most ranges have few entries that are due soon, and later ones would be read in vain. */
 const FIRST_PAGE_MAX = 32

@@ -83,6 +83,20 @@ export class RecordTimers<R extends Run> {
     this.#timer = undefined
   }
 
+  /** The wall clock, epoch ms. A step back is noticed at once, because new calls would otherwise look too old. */
+  now(): number {
+    const now = this.wall.now()
+    if (now - this.#clock.now() <= JUMP_MS) return now
+    this.clockChanged()
+    return this.wall.now()
+  }
+
+  /** Reads the clock without waiting for the next wake-up. */
+  clockChanged(): void {
+    this.#readClock()
+    this.#sleep()
+  }
+
   /** Arms the record for an instant, and disarms it for any other. */
   arm(record: TaskRecord<R>, at: number): void {
     if (record.timer >= 0) this.disarm(record)
