@@ -430,8 +430,8 @@ export class EngineNode implements MeshNode, TaskNode {
         return
       }
       case 'run': {
-        const { id: runId, state } = event.run
-        history.tasks?.accepted.push({ at, node, runId, state })
+        const { id: runId, state, result } = event.run
+        history.tasks?.accepted.push({ at, node, runId, state, result })
         return
       }
       case 'ownership':

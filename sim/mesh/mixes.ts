@@ -1,8 +1,9 @@
 /** Named mixes: the faults that may strike a mesh, and its beginning. */
 
+import { pickOf, SeededRandom } from '../seeded-random.ts'
 import { MESH_FAULTS, TASK_FAULTS } from './faults/index.ts'
 
-/** Each seed draws one of the others. */
+/** Each seed draws one of all other mixes: see {@link drawMix}. */
 export const ANY_MIX = 'any'
 
 export interface Mix {
@@ -163,4 +164,12 @@ export const MESH_MIXES: Readonly<Record<string, Mix>> = {
   ...STRICT_MIXES,
   ...FLOW_MIXES,
   ...TIMING_MIXES,
+}
+
+/** Even seeds draw a strict mix. Odd seeds draw any other mix that is possible with this many nodes. */
+export function drawMix(seed: number, nodes = Number.POSITIVE_INFINITY): string {
+  const names = Object.entries(MESH_MIXES)
+    .filter(([, { hasStrict = false, nodesMin = 0 }]) => hasStrict === (seed % 2 === 0) && nodesMin <= nodes)
+    .map(([name]) => name)
+  return pickOf(new SeededRandom(`mesh mix ${seed}`), names)
 }

@@ -14,7 +14,7 @@ import { LAN, type LinkConditions, WAN } from '../network/link.ts'
 import { below, SeededRandom } from '../seeded-random.ts'
 import { type MeshFault, type Strike, shuffled } from './faults/fault.ts'
 import { meshFault } from './faults/index.ts'
-import { ANY_MIX, MEMBERSHIP_MIXES, MESH_MIXES, type Mix, TASK_MIXES } from './mixes.ts'
+import { ANY_MIX, drawMix, MESH_MIXES, type Mix } from './mixes.ts'
 import { NIGHTS, type Night } from './tasks/calendar-draws.ts'
 import type { TaskPlan } from './tasks/task-workload.ts'
 
@@ -105,8 +105,6 @@ const HARMLESS = [
   ...['clock-step', 'clock-skew', 'clock-drift', 'old-zones'],
 ]
 
-/** How many of ten seeds have tasks, if the mix is drawn. */
-const TASKS_OF_TEN = 7
 /** Share of the seeds with tasks in which some handlers have steps. */
 const STEPS_SHARE = 0.5
 /** Three are the default. With two both have to acknowledge: one may be lost. */
@@ -170,6 +168,8 @@ export function planMesh(options: PlanOptions): MeshPlan {
               ? { hasSteps: true, hasSagas: true }
               : {}),
             ...(mix.hasStrict === true ? { hasStrict: true } : {}),
+            // Audited tasks are never removed, which the hourly comparison would report as a leak.
+            ...(mix.hasTiming !== true && options.minutes < HOURS_MINUTES ? { hasAudit: true } : {}),
             ...(mix.hasFlow === true ? { hasFlow: true } : {}),
             // The judges of the usual calls would take a freeze for an outage.
             ...(mix.hasTiming === true
@@ -196,14 +196,6 @@ export const CONDITIONS: Readonly<Record<TimingProfile, LinkConditions>> = {
   local: LAN,
   lan: LAN,
   wan: { ...WAN, loss: 0 },
-}
-
-/** The mixes that are possible with so few nodes. */
-function drawMix(seed: number, nodes = Number.POSITIVE_INFINITY): string {
-  const random = new SeededRandom(`mesh mix ${seed}`)
-  const mixes = random.float() * 10 < TASKS_OF_TEN ? TASK_MIXES : MEMBERSHIP_MIXES
-  const names = Object.keys(mixes).filter(name => (mixes[name]?.nodesMin ?? 0) <= nodes)
-  return names[below(random, names.length)] as string
 }
 
 export const RESERVE: NodePlan = {

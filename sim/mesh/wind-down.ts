@@ -28,6 +28,10 @@ const EXPLAINED_MAX = 40
 const BACKLOG_MS_MAX = 63_000
 /** Tasks that are due at the end are run within this. */
 const TAIL_MS = 32_000
+/** A run without progress for this long is stuck. The longest legitimate wait is a minute: before a clean-up, or after a crash. */
+const STALL_MS = 75_000
+/** Runs that keep making progress without finishing are reported after this long. */
+const FINISH_MS_MAX = 600_000
 
 interface WindDownParts {
   readonly clock: VirtualClock
@@ -81,7 +85,7 @@ export class WindDown {
     await this.#workOff(tasks.gauges)
     await clock.runUntil(() => history.faults.length > 0, TAIL_MS)
     tasks.gauges.push(...(await this.#gauge()))
-    this.#parts.users.end()
+    await this.#finishRuns(tasks.settledAt)
     const until = tasks.settledAt + CUSTODY_MS_MAX
     for (;;) {
       tasks.inspections = await this.#look()
@@ -89,6 +93,21 @@ export class WindDown {
       await clock.advanceBy(2000)
     }
     await this.#listPastRuns(tasks)
+  }
+
+  /** Waits until every long run has finished or is stuck, so that the checkers never have to guess how long a run needs. */
+  async #finishRuns(settledAt: number): Promise<void> {
+    const { clock, history, users } = this.#parts
+    while (history.faults.length === 0 && clock.monotonic() < settledAt + FINISH_MS_MAX) {
+      const idleMs = clock.monotonic() - Math.max(settledAt, users.progressAt)
+      if (idleMs >= (users.isPending ? STALL_MS : QUIET_MS)) break
+      await clock.advanceBy(1000)
+    }
+    let isOver = false
+    void users.end().finally(() => {
+      isOver = true
+    })
+    await this.#parts.until('the final reads', () => isOver, REST_MS)
   }
 
   /** A disk that was wiped may have been the only one that decided about strict tasks. */

@@ -3,7 +3,7 @@
  * how to replay it, and in the end what all of them did. With tasks seeds are short and many.
  */
 
-import { MEMBERSHIP_MIXES, TASK_MIXES } from '../../sim/mesh/mixes.ts'
+import { MESH_MIXES } from '../../sim/mesh/mixes.ts'
 import { runMesh } from '../../sim/mesh/run.ts'
 
 const MINUTES = 3
@@ -20,7 +20,7 @@ export interface MeshSoakOptions {
 
 /** Which mix a seed gets follows from the seed alone. Resolves with a sentence for each that failed. */
 export async function mesh({ seeds, seed: first, hasTasks = false }: MeshSoakOptions): Promise<string[]> {
-  const mixes = Object.keys(hasTasks ? TASK_MIXES : MEMBERSHIP_MIXES)
+  const mixes = Object.keys(MESH_MIXES).filter(name => (MESH_MIXES[name]?.hasTasks === true) === hasTasks)
   const minutes = hasTasks ? TASK_MINUTES : MINUTES
   console.log(`mesh: seeds ${first} to ${first + seeds - 1}, in turn ${mixes.join(', ')}`)
   const from = performance.now()

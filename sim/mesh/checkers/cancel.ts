@@ -4,13 +4,15 @@
  * If the answer was firm, all stores of the range's lists have the change: only a node that was cut off may still start the
  * task, as a stand-in with an old copy. If it was not firm, a node that takes over may have found too few others that knew
  * of it: that needs a reason in the faults, and a crash alone is none.
+ *
+ * No fault excuses a strict task. A retry of an earlier call that was executed excuses no task.
  */
 
 import { UNDER_WAY_MS } from '../../checkers/story.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshOp, MeshStory } from '../tasks/task-history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { told } from './task-story.ts'
+import { guaranteeOf, told } from './task-story.ts'
 import { mostDown, ranWithin, reasonToRepeat, SEVERAL, wasBusy, wasDeaf, wereSeveralDown } from './trouble.ts'
 
 /** Where no other store has to confirm it, a cancel is answered while the run is on its way to another node; the abort is right behind. */
@@ -42,7 +44,7 @@ function checkStarts(
   const from = (op.ackAt as number) + UNDER_WAY_MS + wayMs
   // A later call may start it again.
   const later = story.ops.slice(place + 1).find(({ method }) => method !== 'pause')
-  const to = Math.min(later?.sentAt ?? Number.POSITIVE_INFINITY, repeatedAt(history, story, op))
+  const to = Math.min(later?.sentAt ?? Number.POSITIVE_INFINITY, repeatedAt(story, op))
   const isFirm = op.answer?.firm === true
   const isSettled = settledBefore(history, story, op)
   for (const attempt of story.attempts) {
@@ -52,16 +54,19 @@ function checkStarts(
     if (op.method === 'pause' && (history.tasks?.atOf(instant) ?? 0) <= from) continue
     // It had been handed out, and the abort followed: on a busy machine both are late.
     if (attempt.abortReason === 'cancelled' && wasBusy(history, client, op.sentAt, startedAt)) continue
-    const reason = hasNotHeard(history, client, op.ackAt as number, startedAt)
-      ? 'cut off'
-      : isFirm && isSettled
+    const reason =
+      guaranteeOf(story) !== 'at-least-once'
         ? undefined
-        : reasonToRepeat(history, {
-            node: client,
-            since: op.sentAt,
-            settledAt: op.ackAt as number,
-            until: startedAt,
-          })
+        : hasNotHeard(history, client, op.ackAt as number, startedAt)
+          ? 'cut off'
+          : isFirm && isSettled
+            ? undefined
+            : reasonToRepeat(history, {
+                node: client,
+                since: op.sentAt,
+                settledAt: op.ackAt as number,
+                until: startedAt,
+              })
     if (reason !== undefined) {
       history.count(`started after a cancel: ${reason}`)
       continue
@@ -78,11 +83,8 @@ function hasNotHeard(history: MeshHistory, node: number, ackAt: number, at: numb
   return wasDeaf(history, node, ackAt) && mostDown(history, ackAt, at) >= SEVERAL
 }
 
-/**
- * When an earlier call came again and may have had an effect: a refused one is not remembered, so it is a new request; one
- * that was carried out is known to the owner, unless so many nodes were down that it is unsure.
- */
-function repeatedAt(history: MeshHistory, story: MeshStory, op: MeshOp): number {
+/** When a rejected call was retried and may have had an effect. Nodes do not remember a rejection, so the retry is a new request. */
+function repeatedAt(story: MeshStory, op: MeshOp): number {
   let first = Number.POSITIVE_INFINITY
   for (const { method, outcome, sends, answers } of story.ops) {
     if (method === 'pause' || method === 'cancel') continue
@@ -90,7 +92,7 @@ function repeatedAt(history: MeshHistory, story: MeshStory, op: MeshOp): number 
     for (const { at } of sends.slice(1)) {
       if (at < op.sentAt || at >= first) continue
       const mayAct = answers.some(each => each.at >= at && each.code !== outcome && each.code !== 'NOT_OWNER')
-      if (isRefused ? mayAct : wereSeveralDown(history, at)) first = at
+      if (isRefused && mayAct) first = at
     }
   }
   return first

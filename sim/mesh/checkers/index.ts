@@ -1,6 +1,7 @@
 /** All checkers of a mesh, the most telling ones first. */
 
 import { backfill, freeze, skip, when } from '../timing/timing-checkers.ts'
+import { AUDIT_CHECKERS } from './audit.ts'
 import { boots } from './boots.ts'
 import { cancel } from './cancel.ts'
 import type { MeshChecker } from './checker.ts'
@@ -10,6 +11,7 @@ import { durability } from './durability.ts'
 import { falseAlarm } from './false-alarm.ts'
 import { flow } from './flow.ts'
 import { founding } from './founding.ts'
+import { keys } from './keys.ts'
 import { limits } from './limits.ts'
 import { oneView } from './one-view.ts'
 import { pastRuns } from './past-runs.ts'
@@ -25,6 +27,8 @@ import { viewIds } from './view-ids.ts'
 /** The checkers of tasks as users see them. */
 export const TASK_CHECKERS: readonly MeshChecker[] = [
   strict,
+  keys,
+  ...AUDIT_CHECKERS,
   durability,
   cancel,
   duplicates,

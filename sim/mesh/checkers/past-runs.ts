@@ -5,6 +5,7 @@
 
 import { runsOf } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'
+import { AUDIT_HANDLERS } from '../audit/audit-handlers.ts'
 import { FLOW_HANDLERS } from '../flow/flow-handlers.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshStory } from '../tasks/task-history.ts'
@@ -31,6 +32,7 @@ export const pastRuns: MeshChecker = {
       if (endedAt === null || endedAt > before) fail(`${id} ended at ${endedAt}, and stands behind ${before}`)
       before = endedAt ?? before
       if (isOfSteps(run) || FLOW_HANDLERS.includes(run.name) || run.name === TIMED_HANDLER) continue
+      if (AUDIT_HANDLERS.includes(run.name)) continue
       const states = listed.get(id)
       if (states === undefined) listed.set(id, new Set([state]))
       else states.add(state)

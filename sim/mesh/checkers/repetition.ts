@@ -18,8 +18,6 @@
  *   partition; the checker of false alarms asks whether there was a reason for it;
  * - **out of reach**: one of the two had started less than 10 s before, and the other's machine was busy: a starting node
  *   waits 5 s for nodes that it can't connect with, as after a power cut they may never come;
- * - **made anew**: meanwhile a node that was cut off, and did not know of the task, carried out a call as a creation. The
- *   result is a later life, and replaces the one that had run (docs/simulator.md);
  * - **several down**: two or more nodes were down, standing still or cut off at one time, so a node that takes over may not
  *   have found enough others that knew.
  *
@@ -29,19 +27,8 @@
 import { UNDER_WAY_MS } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
-import type { MeshStory } from '../tasks/task-history.ts'
 import { hasCompleted } from './task-story.ts'
-import {
-  busyMs,
-  HEAL_MS,
-  heardUntil,
-  mostDown,
-  ranWithin,
-  SEVERAL,
-  wasBusy,
-  wasCutOff,
-  wasTooFar,
-} from './trouble.ts'
+import { busyMs, HEAL_MS, heardUntil, mostDown, SEVERAL, wasBusy, wasCutOff, wasTooFar } from './trouble.ts'
 
 /** This long after its end a completion is on enough stores, if these can be reached, ms. */
 const KEPT_MS = 10_000
@@ -80,8 +67,6 @@ export function reasonForBoth(
   if (history.strikes.some(each => stoodStill(history, each, places, again, since, until))) return 'pause'
   if (history.alarms.some(each => isMistaken(history, each, pair, since, until))) return 'held for away'
   if (pair.some(node => wasOutOfReach(history, node, pair, until))) return 'out of reach'
-  if (again.life > before.life && wasMadeAnew(history, before.story as MeshStory, since, until))
-    return 'made anew'
   if (mostDown(history, since, until) >= SEVERAL) return 'several down'
   return undefined
 }
@@ -129,26 +114,13 @@ function wasApart(history: MeshHistory, node: number, since: number, until: numb
   return wasCutOff(history, node, cutSince, until) || wasTooFar(history, node, since, until)
 }
 
-/** A node that did not know of the task created it, perhaps for itself alone, and the others may have learned of that since. */
-function wasMadeAnew(history: MeshHistory, { ops }: MeshStory, since: number, until: number): boolean {
-  const isApart = (node: number, at: number): boolean =>
-    wasCutOff(history, node, at) || !ranWithin(history, node, at, at)
-  return ops.some(
-    ({ method, answers }) =>
-      method === 'schedule' &&
-      answers.some(
-        ({ at, node, code }) =>
-          (code === 'created' || code === 'NOT_DURABLE') &&
-          at <= until + UNDER_WAY_MS &&
-          wasCutOff(history, node, at) &&
-          (at >= since || isApart(node, since)),
-      ),
-  )
-}
-
-/** From then on a completion is on enough stores. */
+/** From then on a completion is on enough stores. Lossy and slow links set no bound on replication, so the time counts from their end. */
 export function keptBy(history: MeshHistory, endedAt: number): number {
-  return heardUntil(history, endedAt, endedAt + KEPT_MS)
+  let until = endedAt + KEPT_MS
+  for (const { fault, from, to } of history.strikes)
+    if ((fault === 'loss' || fault === 'slow-links') && from <= endedAt + UNDER_WAY_MS && to >= endedAt)
+      until = Math.max(until, to + KEPT_MS)
+  return heardUntil(history, endedAt, until)
 }
 
 /** Its node, and each node without a worker at the hand-out. */

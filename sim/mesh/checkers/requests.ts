@@ -1,12 +1,13 @@
 /**
  * Each request is answered in the end, and creates one task, however often and to whichever nodes it was sent: an id that
- * was created once has one life, a one-shot one run, and each trigger one more.
+ * was created once has one life, a one-shot one run, and each trigger one more. Only an at-least-once request may be
+ * executed twice, around a crash or a partition.
  */
 
 import type { MeshHistory } from '../history.ts'
 import type { MeshOp, MeshStory } from '../tasks/task-history.ts'
 import type { MeshChecker } from './checker.ts'
-import { told } from './task-story.ts'
+import { guaranteeOf, told } from './task-story.ts'
 import { mostDown, reasonToBeApart, reasonToRepeat, SEVERAL } from './trouble.ts'
 
 export const requests: MeshChecker = {
@@ -18,12 +19,13 @@ export const requests: MeshChecker = {
         fail(`${open.method} ${story.id} n=${open.n} was never answered\n${told(history, story)}`)
       const [made, ...more] = story.ops.filter(({ method }) => method === 'schedule')
       if (more.length > 0 || story.loose || (made === undefined && story.parent === undefined)) continue
+      const isStrict = guaranteeOf(story) !== 'at-least-once'
       const lives = new Set(story.attempts.map(({ life }) => life))
       if (lives.size > 1) {
         // Carried out on both sides of a partition, or where too few nodes were left that knew of it; the one that created
         // other tasks meanwhile gives it a later life. Both are its first, so their runs have the same keys, which is
         // checked below.
-        const reason = made && reasonToForget(history, made)
+        const reason = isStrict ? undefined : made && reasonToForget(history, made)
         if (reason === undefined) {
           fail(`${story.id} was created once, and has lived ${lives.size} times\n${told(history, story)}`)
           continue
@@ -35,7 +37,7 @@ export const requests: MeshChecker = {
       const triggers = story.ops.filter(({ method }) => method === 'trigger')
       if (runs.size <= 1 + triggers.length) continue
       const reason = triggers.map(op => repeated(history, op)).find(each => each !== undefined)
-      if (reason !== undefined && wasRepeated(history, story))
+      if (!isStrict && reason !== undefined && wasRepeated(history, story))
         history.count(`runs by hand made twice: ${reason}`)
       else {
         fail(

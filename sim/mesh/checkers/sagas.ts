@@ -14,7 +14,8 @@ import { type Batch, itemKey, type Trip } from '../steps/sagas.ts'
 import type { Entry, Note, SagaTask } from '../steps/step-history.ts'
 import type { MeshChecker } from './checker.ts'
 import { ownersOf, reasonForTwo } from './repetition.ts'
-import { mostAhead, TAIL_MS, toldOf } from './steps.ts'
+import { toldOf } from './steps.ts'
+import { waitsForClock } from './task-story.ts'
 
 export const sagas: MeshChecker = {
   name: 'sagas',
@@ -56,10 +57,11 @@ class Told {
       .sort((a, b) => a.at - b.at)
   }
 
-  /** `what`, unless two nodes may have had one of the runs up to that instant without knowing of each other. */
+  /** `what`, unless two nodes may have had one of the at-least-once runs up to that instant without knowing of each other. */
   unexplained(what: string, until: number): string | undefined {
     const { history, entries } = this
-    const since = (entries[0] as Entry).at
+    const { at: since, isStrict } = entries[0] as Entry
+    if (isStrict) return what
     const nodes = entries.flatMap(({ node, taskId }) => [
       node,
       ...ownersOf(history, rangeOf(taskId, RANGES), since, until),
@@ -86,11 +88,7 @@ function ofTrip(told: Told, { story }: SagaTask, { bookings }: Trip): string | u
   if (told.notes('begins', 'ship').length > 0) return 'has shipped'
   const cancel = story.ops.find(({ answer }) => answer?.cancelled === true)
   const cancelledAt = cancel?.ackAt ?? Number.POSITIVE_INFINITY
-  // Where nobody says when the attempt has ended, the clean-up waits for a minute.
-  const tailMs = told.wasDisturbed((told.entries[0] as Entry).at, cancelledAt + SAID_MS)
-    ? 2 * TAIL_MS
-    : TAIL_MS
-  if (cancelledAt + mostAhead(history) > history.endedAt - tailMs || told.isSetAside) return undefined
+  if (cancel === undefined || waitsForClock(history, cancelledAt) || told.isSetAside) return undefined
   history.count('sagas, cancelled')
   const [firstUndo] = told.notes('begins', /^undo /)
   const late = told.notes('begins', /^book /).find(({ at }) => firstUndo !== undefined && at > firstUndo.at)
@@ -132,6 +130,6 @@ function ofBatch(told: Told, { story, wasStuck }: SagaTask, { items, abandonMs }
   const lastAt = Math.max(...entries.map(({ at }) => at))
   if (returned.length > 0) history.count('sagas, batches')
   if (wasStuck && history.strikes.length === 0) return 'did not go on by the retries of its user'
-  const isLate = lastAt + mostAhead(history) > history.endedAt - TAIL_MS
+  const isLate = waitsForClock(history, lastAt)
   return returned.length > 0 || isLate || told.isSetAside ? undefined : 'has not ended'
 }

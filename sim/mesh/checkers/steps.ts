@@ -4,7 +4,7 @@
  *
  * What a handler got counts once a later step has begun: until then nothing has followed from it.
  *
- * An exception needs a reason in the faults of the nodes that had the run, or owned its task: two of them may not have known of each
+ * A strict run has no exception. For an at-least-once run, an exception needs a reason in the faults of the nodes that had the run, or owned its task: two of them may not have known of each
  * other, and so had an attempt each. The death of a process is none, since results are on enough stores before they are given.
  */
 
@@ -15,14 +15,18 @@ import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
 import { RACE } from '../steps/script.ts'
 import { type Got, SET_ASIDE, STEP_HANDLERS } from '../steps/step-handlers.ts'
-import type { Entry, Note, StepHistory, SteppedTask } from '../steps/step-history.ts'
+import {
+  type Entry,
+  type Note,
+  progressOf,
+  type SentMessage,
+  type StepHistory,
+  type SteppedTask,
+} from '../steps/step-history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { HANDED_MS, ownersOf, reasonForTwo } from './repetition.ts'
-import { told } from './task-story.ts'
+import { told, waitsForClock } from './task-story.ts'
 import { busyMs } from './trouble.ts'
-
-/** A run whose last message came later than this before the end need not have ended: it sleeps, and tries again. */
-export const TAIL_MS = 60_000
 
 export const steps: MeshChecker = {
   name: 'steps',
@@ -108,6 +112,7 @@ function firmOf(entry: Entry): Known[] {
 }
 
 function reasonFor(history: MeshHistory, { entry, note }: Known, again: Entry): string | undefined {
+  if (entry.isStrict && again.isStrict) return undefined
   // The run was on its way to its worker, with the steps of then.
   const wayMs = HANDED_MS + busyMs(history, again.node, note.at, again.at)
   if (again.at - wayMs <= note.at && again.node !== entry.node) return 'under way'
@@ -142,59 +147,39 @@ function unfinished(
   run: RunView | undefined,
   hasReturned: boolean,
 ): string | undefined {
-  const { story, script, sent, messages } = task
-  const acks = story.ops.map(({ ackAt }) => ackAt ?? Number.POSITIVE_INFINITY)
-  const wasMade = story.ops[0]?.outcome === 'created'
-  const isUndecided = story.ops.some(({ outcome, unknown }) => unknown || outcome === 'NOT_FOUND')
-  // Child tasks are due at once by the clock of the handler that asks for them, and a next attempt by that of the owner.
-  const aheadMs = script.actions.some(action => action.do === 'all' || action.do === 'throw')
-    ? mostAhead(history)
-    : 0
-  // After a crash it may get its turn only when the faults are over, and sleeps from then on.
-  const rounds = script.actions.some(action => action.do === 'restart') ? 2 : 1
-  // A sleep that a message may cut short is whole where none comes.
-  const sleeps = script.actions.map(action =>
-    action.do === 'sleep' || action.do === 'hurry' ? action.ms : 0,
-  )
-  const sleepsMs = rounds * sleeps.reduce((sum, ms) => sum + ms, 0)
-  const lateMs = aheadMs + sleepsMs
-  if (!wasMade || sent.length < messages.length || Math.max(...acks) + lateMs > history.endedAt - TAIL_MS)
-    return undefined
+  const { story, script, sent } = task
+  if (story.ops[0]?.outcome !== 'created') return undefined
   history.count('runs with steps')
-  if (run === undefined) return isUndecided || hasReturned ? undefined : 'has not ended'
+  if (run === undefined) {
+    const progressAt = progressOf(history.tasks?.steps?.familyOf(story.id) ?? [])
+    if (waitsForClock(history, progressAt)) return undefined
+    return hasReturned ? 'has returned, but is not in the run history' : 'has not ended'
+  }
   const { state, error, result } = run
   const isFailing = script.actions.at(-1)?.do === 'fail'
   // Two processes have died under it.
   if (state === 'failed' && (isFailing || error?.name === 'SetAside')) return undefined
   if (state !== 'completed' || isFailing) return `is ${state}: ${JSON.stringify(error)}`
-  // Refused at first, and taken when its caller sent it once more: that may have been too late, or after later ones.
-  const isTakenLate = ([name, value]: Got['messages'][number]): boolean =>
-    sent.some(
-      ({ op, ...each }) =>
-        each.name === name &&
-        each.value === value &&
-        op.outcome !== 'done' &&
-        op.answers.some(({ code }) => code === 'done'),
-    )
-  const received = (result as Got).messages.filter(each => !isTakenLate(each))
-  for (const name of new Set(received.map(each => each[0]))) {
-    const values = received.filter(each => each[0] === name).map(each => each[1])
-    const taken = sent
-      .filter(each => each.name === name && each.op.outcome === 'done')
-      .map(each => each.value)
-    // A wait that has lost its race may have taken one.
-    const wanted = name.startsWith(RACE)
-      ? taken.filter(each => values.includes(each))
-      : taken.slice(0, values.length)
-    if (values.join() !== wanted.join())
-      return `received ${name} ${values.join(' ')}, and was sent ${taken.join(' ')}`
-  }
-  return undefined
+  return misdelivered(sent, (result as Got).messages)
 }
 
-/** The most that a node's clock was ahead, ms. */
-export function mostAhead({ tasks }: MeshHistory): number {
-  return Math.max(0, ...(tasks?.skews ?? []).map(({ ms }) => ms))
+/** Each received message was sent, is received once, and overtakes no message that was acknowledged before it was sent. */
+export function misdelivered(sent: readonly SentMessage[], received: Got['messages']): string | undefined {
+  const values = received.map(([, value]) => value)
+  for (const [index, [name, value]] of received.entries()) {
+    const message = sent.find(each => each.name === name && each.value === value)
+    if (message === undefined) return `received ${name} ${value}, which was never sent`
+    if (values.indexOf(value) < index) return `received ${name} ${value} twice`
+    for (const { op, ...earlier } of sent) {
+      const isEarlier = op.answers.some(({ at, code }) => code === 'done' && at < message.op.sentAt)
+      if (earlier.name !== name || !isEarlier) continue
+      const position = values.indexOf(earlier.value)
+      // A wait that has lost its race consumes a message without returning it.
+      if (position > index || (position < 0 && !name.startsWith(RACE)))
+        return `received ${name} ${value} ahead of ${earlier.value}, which was acknowledged first`
+    }
+  }
+  return undefined
 }
 
 export function toldOf(

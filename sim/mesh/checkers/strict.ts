@@ -1,25 +1,32 @@
 /**
  * Strict tasks, without an excuse of any fault: a handler of an at-most-once run is entered once; an exactly-once run has one end that
- * counts, and none of its handlers is entered after that; each attempt has a fence of its own.
+ * counts, and none of its handlers is entered after that; fences grow with the attempts. Events and the run history report
+ * the same end, and only a completion has follow-ups.
  */
 
 import { runsOf, UNDER_WAY_MS } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'
+import type { ReportedEnd } from '../audit/audit-history.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshStory } from '../tasks/task-history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
+import { conflictingEnds, describeEnd, fenceViolation, publishedEnds } from './strict-run.ts'
 import { guaranteeOf, told } from './task-story.ts'
 
 export const strict: MeshChecker = {
   name: 'strict',
   check(history, _plan, fail) {
     const accepted = acceptedOf(history)
+    const published = publishedEnds(history)
     for (const story of history.tasks?.stories.values() ?? []) {
       const guarantee = guaranteeOf(story)
       if (guarantee === 'at-least-once') continue
       for (const [runId, attempts] of runsOf(story)) {
         history.count(`strict runs, ${guarantee}`)
-        const why = faultOf(story, guarantee, attempts, accepted.get(runId) ?? [])
+        const ends = (published.get(story.id) ?? []).filter(end => end.runId === runId)
+        const why =
+          faultOf(story, guarantee, attempts, accepted.get(runId) ?? []) ??
+          wrongEnd(history, story, attempts, ends)
         if (why !== undefined) fail(`${runId} is ${guarantee}, and ${why}\n${told(history, story)}`)
       }
     }
@@ -41,7 +48,8 @@ function faultOf(
   accepted: readonly number[],
 ): string | undefined {
   const fences = attempts.map(({ fence }) => fence)
-  if (fences.includes(undefined)) return 'an attempt has no fence'
+  const violation = fenceViolation(attempts)
+  if (violation !== undefined) return violation
   if (new Set(fences).size < fences.length) return 'two attempts have one fence'
   if (guarantee === 'at-most-once')
     return attempts.length > 1 ? `was started ${attempts.length} times` : undefined
@@ -49,6 +57,26 @@ function faultOf(
   if (accepted.length > 1) return `completed ${accepted.length} times, at ${accepted.map(seconds).join(', ')}`
   const [endedAt = Number.POSITIVE_INFINITY] = accepted
   const late = attempts.find(({ startedAt }) => startedAt > endedAt + UNDER_WAY_MS)
-  if (late === undefined || story.loose) return undefined
+  if (late === undefined) return undefined
   return `started on n${late.client} at ${seconds(late.startedAt)}, though its end counted at ${seconds(endedAt)}`
+}
+
+function wrongEnd(
+  history: MeshHistory,
+  story: MeshStory,
+  attempts: readonly Attempt[],
+  reported: readonly ReportedEnd[],
+): string | undefined {
+  // retry() reopens a failed run, which then ends again.
+  const isRetried = story.ops.some(({ method }) => method === 'retry')
+  const ends = reported.filter(({ state }) => !isRetried || state !== 'failed')
+  const [end] = ends
+  const conflict = conflictingEnds(ends)
+  if (end === undefined || conflict !== undefined) return conflict
+  if (end.state === 'completed') {
+    const isReturned = attempts.some(({ result }) => result === JSON.stringify(end.result))
+    return isReturned ? undefined : `${describeEnd(end)}, which no attempt returned`
+  }
+  const followUp = history.tasks?.stories.get(`${end.runId}/0`)
+  return followUp?.attempts[0] && `its follow-up started, although ${describeEnd(end)}`
 }

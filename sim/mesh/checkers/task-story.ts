@@ -106,6 +106,20 @@ export function guaranteeOf({ ops, parent }: MeshStory): string {
   return spec?.policy.guarantee ?? 'at-least-once'
 }
 
+/** The longest sleep or delay of any simulated handler, with a margin. */
+const WAIT_MS_MAX = 30_000
+
+/**
+ * A wait that began at `since` may have been timed by a clock that was ahead and has been set back. The wait then lasts until the
+ * clock reaches that time again, which is after the end of the simulation.
+ */
+export function waitsForClock({ tasks, endedAt }: MeshHistory, since: number): boolean {
+  return (tasks?.skews ?? []).some(({ ms }, index) => {
+    const until = tasks?.skewEnd(index) ?? endedAt
+    return ms > 0 && until >= since - WAIT_MS_MAX && until + ms + WAIT_MS_MAX > endedAt
+  })
+}
+
 /** The instant of its timeout; Infinity: it has none. */
 export function timeoutAt({ story, version, startedAt }: Attempt): number {
   const timeoutMs = (version?.spec ?? story.parent?.spec)?.policy.timeoutMs ?? 0

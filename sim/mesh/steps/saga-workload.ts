@@ -7,8 +7,8 @@ import type { MeshClient } from '../tasks/mesh-client.ts'
 import { LASTING_RETRY, specOf } from '../tasks/planned-calls.ts'
 import type { MeshOp, MeshStory } from '../tasks/task-history.ts'
 import { type Batch, drawSaga } from './sagas.ts'
-import type { Entry, SagaTask } from './step-history.ts'
-import type { WorkloadPorts } from './step-workload.ts'
+import { type Entry, progressOf, type SagaTask } from './step-history.ts'
+import { guaranteeAt, type WorkloadPorts } from './step-workload.ts'
 
 /** Users look so often, ms. */
 const LOOK_MS = 1500
@@ -25,6 +25,20 @@ export class SagaWorkload {
     this.#ports = ports
     this.#clients = clients
     this.#arrivals = new Arrivals({ ...ports, gapMs, act: () => this.#begin() })
+  }
+
+  /** A batch has not returned, or a trip has a booking that is not undone. */
+  get isPending(): boolean {
+    const { history } = this.#ports
+    return history.sagas.some(({ story, saga }) => {
+      const entries = history
+        .familyOf(story.id)
+        .filter(({ taskId }) => saga.kind === 'trip' || taskId === story.id)
+      const notes = entries.flatMap(entry => entry.notes)
+      if (saga.kind === 'batch') return entries.length > 0 && !notes.some(({ kind }) => kind === 'returns')
+      const ended = notes.filter(({ kind }) => kind === 'ends').map(({ key }) => key)
+      return ended.some(key => key.startsWith('book ') && !ended.includes(`undo ${key}`))
+    })
   }
 
   start(): void {
@@ -51,7 +65,10 @@ export class SagaWorkload {
     const task: SagaTask = { story, saga, wasStuck: false }
     history.sagas.push(task)
     const hasOne = saga.kind === 'batch' && saga.retried !== 'itself'
-    const policy = { retry: hasOne ? { ...LASTING_RETRY, max: 1 } : LASTING_RETRY }
+    const policy = {
+      retry: hasOne ? { ...LASTING_RETRY, max: 1 } : LASTING_RETRY,
+      guarantee: guaranteeAt(this.#ports, history.sagas.length),
+    }
     const spec = specOf(story.id, { handler: saga.kind, policy, payload: JSON.stringify(saga) }, clock.now())
     this.#client.schedule([{ story, spec }])
     if (saga.kind === 'trip') this.#later(saga.cancelMs, () => this.#cancel(story))
@@ -74,7 +91,7 @@ export class SagaWorkload {
     if (entries.some(({ taskId, notes }) => taskId === story.id && notes.at(-1)?.kind === 'returns')) return
     this.#later(LOOK_MS, () => this.#retry(task, batch, stories))
     const latest = new Map(entries.map(entry => [entry.taskId, entry]))
-    const quietMs = clock.monotonic() - Math.max(0, ...entries.map(({ at, notes }) => notes.at(-1)?.at ?? at))
+    const quietMs = clock.monotonic() - progressOf(entries)
     const hasThrown = (entry: Entry | undefined): boolean => entry?.notes.at(-1)?.kind === 'throws'
     const retry = (of: MeshStory): void => {
       if (of.ops.every(({ ackAt }) => ackAt !== undefined)) this.#client.change('retry', of)

@@ -6,7 +6,7 @@
 import type { Run } from '../../../src/api/handlers/run.ts'
 import type { Handlers } from '../../../src/api/types.ts'
 import type { Random } from '../../../src/ports/random.ts'
-import { type HandlerPorts, stepOf } from './step-handlers.ts'
+import { childGuarantee, type HandlerPorts, stepOf } from './step-handlers.ts'
 import type { Entry } from './step-history.ts'
 
 export interface Trip {
@@ -50,8 +50,8 @@ export function drawSaga(random: Random): Saga {
 
 export function sagaHandlers(ports: HandlerPorts): Handlers {
   const { history, node } = ports
-  const enter = ({ id: runId, taskId, attempt }: Run): Entry =>
-    history.enter({ runId, taskId, round: 1, attempt, node })
+  const enter = ({ id: runId, taskId, attempt, fence }: Run): Entry =>
+    history.enter({ runId, taskId, round: 1, attempt, node, isStrict: fence !== undefined })
   return {
     trip: async (run: Run<Trip>) => {
       const entry = enter(run)
@@ -75,7 +75,12 @@ export function sagaHandlers(ports: HandlerPorts): Handlers {
         await run.sleep(abandonMs)
         if (run.attempt === 1) throw new Error('it was to be abandoned')
       }
-      const tasks = items.map((item, n) => ({ name: 'item', payload: { ...item, n }, retry: false }))
+      const tasks = items.map((item, n) => ({
+        name: 'item',
+        payload: { ...item, n },
+        retry: false,
+        guarantee: childGuarantee(run),
+      }))
       try {
         const [values] = await Promise.all([run.all<number>(tasks), abandon()])
         history.note(entry, 'returns', '', values.join(' '))

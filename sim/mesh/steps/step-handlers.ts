@@ -2,6 +2,7 @@
 
 import type { Run } from '../../../src/api/handlers/run.ts'
 import type { Handlers } from '../../../src/api/types.ts'
+import type { Guarantee } from '../../../src/task/policy.ts'
 import { type Action, type Part, RACE, type Script } from './script.ts'
 import type { Entry, StepHistory } from './step-history.ts'
 
@@ -28,7 +29,14 @@ const RETRY = { kind: 'fixed', base: 300, max: 4 } as const
 export function stepHandlers(ports: HandlerPorts): Handlers {
   const { history, node } = ports
   const enter = (run: Run, round: number): Entry =>
-    history.enter({ runId: run.idempotencyKey, taskId: run.taskId, round, attempt: run.attempt, node })
+    history.enter({
+      runId: run.idempotencyKey,
+      taskId: run.taskId,
+      round,
+      attempt: run.attempt,
+      node,
+      isStrict: run.fence !== undefined,
+    })
   return {
     order: (run: Run<OrderPayload>) => new Order(run, enter(run, run.payload.round), ports).carryOut(),
     part: async (run: Run<Part>) => {
@@ -118,7 +126,12 @@ class Order {
         return void (await this.#step(`${key} then`, 50))
       }
       case 'all': {
-        const tasks = action.parts.map(payload => ({ name: 'part', payload, retry: CHILD_RETRY }))
+        const tasks = action.parts.map(payload => ({
+          name: 'part',
+          payload,
+          retry: CHILD_RETRY,
+          guarantee: childGuarantee(run),
+        }))
         const ends = await run.all<number>(tasks, { until: 'settled' })
         const text = ends.map(end =>
           end.status === 'fulfilled' ? String(end.value) : failureOf(end.reason as Error),
@@ -156,6 +169,11 @@ class Order {
 }
 
 const CHILD_RETRY = { kind: 'fixed', base: 300, max: 50 } as const
+
+/** A strict run has strict children. */
+export function childGuarantee({ fence }: Pick<Run, 'fence'>): Guarantee {
+  return fence === undefined ? 'at-least-once' : 'exactly-once'
+}
 
 /** No message came in time. */
 function inTime(error: unknown): undefined {

@@ -25,6 +25,8 @@ export interface Entry {
   /** Steps of an earlier round are forgotten. */
   readonly round: number
   readonly attempt: number
+  /** The run has a fence. */
+  readonly isStrict: boolean
   readonly node: number
   readonly at: number
   readonly notes: Note[]
@@ -85,4 +87,9 @@ export class StepHistory {
   value(): number {
     return ++this.#values
   }
+}
+
+/** The time of the last event in these invocations, or 0 if there are none. */
+export function progressOf(entries: readonly Entry[]): number {
+  return entries.reduce((latest, { at, notes }) => Math.max(latest, notes.at(-1)?.at ?? at), 0)
 }

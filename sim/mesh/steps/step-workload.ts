@@ -5,24 +5,32 @@
  */
 
 import type { Random } from '../../../src/ports/random.ts'
+import type { Guarantee } from '../../../src/task/policy.ts'
 import { Arrivals } from '../../arrivals.ts'
 import { newStory } from '../../history.ts'
 import { pickOf } from '../../seeded-random.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import type { MeshClient } from '../tasks/mesh-client.ts'
-import { isAnswered, LASTING_RETRY, specOf } from '../tasks/planned-calls.ts'
+import { LASTING_RETRY, specOf } from '../tasks/planned-calls.ts'
 import type { MeshOp } from '../tasks/task-history.ts'
 import { drawScript, type PlannedMessage } from './script.ts'
-import type { StepHistory, SteppedTask } from './step-history.ts'
+import type { Note, StepHistory, SteppedTask } from './step-history.ts'
 
 export interface WorkloadPorts {
   readonly clock: VirtualClock
   readonly random: Random
   readonly history: StepHistory
+  readonly hasStrict: boolean
+}
+
+/** In a strict mix, every second task is exactly-once. */
+export function guaranteeAt({ hasStrict }: WorkloadPorts, serial: number): Guarantee {
+  return hasStrict && serial % 2 === 0 ? 'exactly-once' : 'at-least-once'
 }
 
 /** Whether a call was answered is looked at so often, ms. */
 const LOOK_MS = 100
+const RESEND_MS = 3000
 
 export class StepWorkload {
   readonly #ports: WorkloadPorts
@@ -34,6 +42,10 @@ export class StepWorkload {
     this.#ports = ports
     this.#clients = clients
     this.#arrivals = new Arrivals({ ...ports, gapMs, act: () => this.#begin() })
+  }
+
+  get isPending(): boolean {
+    return this.#ports.history.tasks.some(task => this.#isOpen(task))
   }
 
   start(): void {
@@ -60,7 +72,7 @@ export class StepWorkload {
     const planned = {
       inMs: isEarly ? 3000 : 0,
       handler: 'order',
-      policy: { retry: LASTING_RETRY },
+      policy: { retry: LASTING_RETRY, guarantee: guaranteeAt(this.#ports, history.tasks.length) },
       payload: JSON.stringify(script),
     }
     const spec = specOf(id, planned, clock.now())
@@ -76,14 +88,29 @@ export class StepWorkload {
       const value = history.value()
       const op = pickOf(this.#ports.random, this.#clients).send(task.story, next.name, String(value))
       task.sent.push({ name: next.name, value, op })
-      this.#whenAnswered(task, () => this.#send(task, rest))
+      this.#whenAnswered(task, () => {
+        // A partitioned node may not know the task. The run still needs a message, so the user sends a new one.
+        const isMissing = op.outcome !== 'done' && this.#isOpen(task)
+        this.#send(task, isMissing ? [{ ...next, afterMs: RESEND_MS }, ...rest] : rest)
+      })
     })
+  }
+
+  /** The task was created, and no invocation has reached the end of its script. */
+  #isOpen({ story, script: { actions } }: SteppedTask): boolean {
+    const isEnd = ({ kind, key }: Note): boolean =>
+      kind === 'returns' || (kind === 'throws' && actions[Number(key)]?.do === 'fail')
+    const entries = this.#ports.history.familyOf(story.id)
+    return (
+      story.ops[0]?.outcome === 'created' &&
+      !entries.some(({ taskId, notes }) => taskId === story.id && notes.some(isEnd))
+    )
   }
 
   #whenAnswered(task: SteppedTask, then: () => void): void {
     this.#ports.clock.setTimer(LOOK_MS, () => {
       if (this.#isOver) return
-      if (isAnswered(task.story)) then()
+      if (task.story.ops.at(-1)?.ackAt !== undefined) then()
       else this.#whenAnswered(task, then)
     })
   }

@@ -3,9 +3,10 @@
  * clock of the simulated process.
  */
 
-import { BaseClient } from '../../../src/api/base-client.ts'
+import { BaseClient, type BaseClientOptions } from '../../../src/api/base-client.ts'
 import type { Handlers } from '../../../src/api/types.ts'
 import { CarillonError } from '../../../src/errors.ts'
+import type { WorkerChannel } from '../../../src/ports/worker-channel.ts'
 import type { HandlerLimit } from '../../../src/task/limits.ts'
 import type { SimulatedProcess } from '../../process.ts'
 import type { SeededRandom } from '../../seeded-random.ts'
@@ -38,35 +39,16 @@ export class FrontWorker {
     if (this.#end !== undefined) return
     const channel = this.#node.attach(process, true)
     if (channel === undefined) return
-    const { promise: died, reject } = Promise.withResolvers<never>()
-    died.catch(() => undefined)
-    const { clock } = process
     const { name, handlers, limits } = this.#application
-    const baseClient = new BaseClient(
-      {
-        channel,
-        random: this.#random.fork(`life ${++this.#lives}`),
-        clock: {
-          now: () => this.#node.wallNow(),
-          monotonic: () => clock.monotonic(),
-          defer: callback => clock.defer(callback),
-          setTimer: (ms, callback) => clock.setTimer(ms, callback),
-        },
-        // Only an orderly close asks for it.
-        thread: undefined as never,
-        died,
-      },
+    const random = this.#random.fork(`life ${++this.#lives}`)
+    this.#end = clientOver(
+      { channel, process, random, now: () => this.#node.wallNow() },
       {
         worker: `${name}-${this.#node.number}-${this.#lives}`,
-        profile: 'balanced',
-        concurrency: 100,
         limits,
-        handlers: handlers(ms => new Promise(resolve => void clock.setTimer(ms, resolve))),
+        handlers: handlers(ms => new Promise(resolve => void process.clock.setTimer(ms, resolve))),
       },
-      { what: 'client', events: {}, isAlone: true },
-    )
-    baseClient.closed.catch(() => undefined)
-    this.#end = () => reject(new CarillonError('CLOSED', 'the session was lost'))
+    ).end
   }
 
   /** The session is over. */
@@ -75,4 +57,38 @@ export class FrontWorker {
     this.#end?.()
     this.#end = undefined
   }
+}
+
+interface ClientPorts {
+  readonly channel: WorkerChannel
+  readonly process: SimulatedProcess
+  readonly random: SeededRandom
+  /** The wall clock of the client's machine. */
+  readonly now: () => number
+}
+
+/** The shipped client in a simulated process. `end` reports the loss of the session to the client. */
+export function clientOver(
+  { channel, process: { clock }, random, now }: ClientPorts,
+  options: Pick<BaseClientOptions, 'worker' | 'handlers' | 'limits'>,
+): { readonly client: BaseClient; readonly end: () => void } {
+  const { promise: died, reject } = Promise.withResolvers<never>()
+  const client = new BaseClient(
+    {
+      channel,
+      random,
+      clock: {
+        now,
+        monotonic: () => clock.monotonic(),
+        defer: callback => clock.defer(callback),
+        setTimer: (ms, callback) => clock.setTimer(ms, callback),
+      },
+      // Only an orderly close uses the thread.
+      thread: undefined as never,
+      died,
+    },
+    { ...options, profile: 'balanced', concurrency: 100 },
+    { what: 'client', events: {}, isAlone: true },
+  )
+  return { client, end: () => reject(new CarillonError('CLOSED', 'the session was lost')) }
 }

@@ -6,6 +6,9 @@
 import type { SeededRandom } from '../../seeded-random.ts'
 import type { Trace } from '../../trace.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
+import { auditApplication } from '../audit/audit-handlers.ts'
+import { AuditHistory } from '../audit/audit-history.ts'
+import { AuditWorkload } from '../audit/audit-workload.ts'
 import { flowApplication } from '../flow/flow-handlers.ts'
 import { FlowHistory } from '../flow/flow-history.ts'
 import { FlowWorkload } from '../flow/flow-workload.ts'
@@ -13,7 +16,7 @@ import type { MeshHistory } from '../history.ts'
 import { SagaWorkload } from '../steps/saga-workload.ts'
 import { sagaHandlers } from '../steps/sagas.ts'
 import { stepHandlers } from '../steps/step-handlers.ts'
-import { StepHistory } from '../steps/step-history.ts'
+import { progressOf, StepHistory } from '../steps/step-history.ts'
 import { StepWorkload } from '../steps/step-workload.ts'
 import { TimingHistory, timingApplication } from '../timing/timing-history.ts'
 import { TimingWorkload } from '../timing/timing-workload.ts'
@@ -41,6 +44,8 @@ const FLOW_CLIENTS = 2
 const FLOW_GAP_MS_MIN = 800
 /** The mean time between two of these, in those between two calls: each makes several calls. */
 const STEP_GAPS = 12
+/** The mean time between two audited tasks is at least this long. */
+const AUDIT_GAP_MS_MIN = 1000
 
 export class MeshTasks {
   readonly #workload: { start(): void; stop(): void; cancelAll?(): void }
@@ -50,6 +55,7 @@ export class MeshTasks {
   readonly #sagas: SagaWorkload | undefined
   readonly #flow: FlowWorkload | undefined
   readonly #timing: TimingWorkload | undefined
+  readonly #audit: AuditWorkload | undefined
   readonly #workers: readonly MeshWorker[]
   readonly #tasks: TaskHistory
   readonly #now: () => number
@@ -63,11 +69,12 @@ export class MeshTasks {
     }
     const users = Array.from({ length: plan.clients }, (_, number) => clientOf(number))
     const clients = [...users]
+    const hasStrict = plan.hasStrict === true
     const steps = plan.hasSteps === true ? new StepHistory(() => clock.monotonic()) : undefined
     if (steps !== undefined) {
       tasks.steps = steps
       const stepClients = Array.from({ length: STEP_CLIENTS }, (_, i) => clientOf(plan.clients + i))
-      const ports = { clock, random: random.fork('steps'), history: steps }
+      const ports = { clock, random: random.fork('steps'), history: steps, hasStrict }
       this.#steps = new StepWorkload(ports, stepClients, STEP_GAPS * plan.gapMs)
       if (plan.hasSagas === true)
         this.#sagas = new SagaWorkload(
@@ -91,6 +98,14 @@ export class MeshTasks {
     this.#timing =
       timing &&
       new TimingWorkload({ clock, random: random.fork('timing'), trace, history, seen: timing, nodes })
+    const audit = plan.hasAudit === true ? new AuditHistory(this.#now) : undefined
+    tasks.audit = audit
+    this.#audit =
+      audit &&
+      new AuditWorkload(
+        { clock, random: random.fork('audit'), trace, history: audit, nodes },
+        { gapMs: Math.max(AUDIT_GAP_MS_MIN, 2 * plan.gapMs), hasStrict },
+      )
     this.#clients = clients
     this.#workers = nodes.map(node => {
       const own = random.fork(`worker ${node.number}`)
@@ -105,6 +120,7 @@ export class MeshTasks {
       }
       const applications = [
         stepped,
+        audit && auditApplication(number, audit),
         flow && flowApplication(number, flow),
         timing && timingApplication(number, timing, this.#now),
       ]
@@ -132,6 +148,18 @@ export class MeshTasks {
     return this.#clients.reduce((sum, client) => sum + client.openCount, this.#timing?.openCount ?? 0)
   }
 
+  /** A run with steps or an audited task has not finished. */
+  get isPending(): boolean {
+    return [this.#steps, this.#sagas, this.#audit].some(workload => workload?.isPending)
+  }
+
+  /** When a run with steps or an audited task last made progress. */
+  get progressAt(): number {
+    const { steps, audit } = this.#tasks
+    const audited = [...(audit?.tasks.values() ?? [])].map(({ progressAt }) => progressAt)
+    return Math.max(progressOf(steps?.entries ?? []), ...audited)
+  }
+
   start(): void {
     this.#tasks.beganAt = Math.min(this.#tasks.beganAt, this.#now())
     this.#workload.start()
@@ -139,6 +167,7 @@ export class MeshTasks {
     this.#sagas?.start()
     this.#flow?.start()
     this.#timing?.start()
+    this.#audit?.start()
   }
 
   /** No new calls; earlier ones are repeated until they are answered. */
@@ -148,6 +177,7 @@ export class MeshTasks {
     this.#sagas?.stop()
     this.#flow?.stop()
     this.#timing?.stop()
+    this.#audit?.stop()
   }
 
   /** Cancels all future work of the users, and closes connections that they gave up. */
@@ -156,12 +186,13 @@ export class MeshTasks {
     this.#workload.cancelAll?.()
   }
 
-  /** Ends all calls of users. */
-  end(): void {
+  /** Ends all calls of users. Resolves after the final reads of the audited tasks. */
+  async end(): Promise<void> {
     this.#steps?.end()
     this.#sagas?.end()
     this.#timing?.end()
     for (const client of this.#clients) client.isOver = true
+    await this.#audit?.end()
   }
 
   nodeReady(number: number): void {

@@ -9,6 +9,7 @@ import type { RangeInspection } from '../../../src/ranges/ranges.ts'
 import type { Explanation, RunView } from '../../../src/task/views.ts'
 import type { Op, Story } from '../../history.ts'
 import { storyIn } from '../../history.ts'
+import type { AuditHistory } from '../audit/audit-history.ts'
 import type { Collections } from '../collections.ts'
 import type { FlowHistory } from '../flow/flow-history.ts'
 import type { Gauge } from '../gauges.ts'
@@ -44,11 +45,10 @@ export interface Inspection extends RangeInspection {
 }
 
 /** The end of a run, as the node that acts for its task told its users: it counts. */
-interface AcceptedEnd {
+interface AcceptedEnd extends Pick<RunView, 'state' | 'result'> {
   readonly at: number
   readonly node: number
   readonly runId: string
-  readonly state: string
 }
 
 /** A change of a node's wall clock: from `at` on it shows the true time plus so many ms. */
@@ -85,6 +85,7 @@ export class TaskHistory {
   steps: StepHistory | undefined
   /** Undefined: no handler has limits, and no task is in order. */
   flow: FlowHistory | undefined
+  audit: AuditHistory | undefined
   timing: TimingHistory | undefined
   /** At the end, as a user gets them from one node; undefined: none answered. */
   pastRuns: readonly RunView[] | undefined

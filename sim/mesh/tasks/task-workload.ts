@@ -40,6 +40,8 @@ export interface TaskPlan {
   readonly hasTiming?: boolean | undefined
   /** Every second task is exactly-once or at-most-once. */
   readonly hasStrict?: boolean | undefined
+  /** There are also users of the public API who record every response (sim/mesh/audit). */
+  readonly hasAudit?: boolean | undefined
   /** The run takes place in such a night, and most recurring tasks have a calendar. */
   readonly night?: Night | undefined
 }

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { offsetOf } from '../../../sim/checkers/calendar.ts'
 import { meshFault } from '../../../sim/mesh/faults/index.ts'
-import { ANY_MIX, MEMBERSHIP_MIXES, MESH_MIXES, TASK_MIXES } from '../../../sim/mesh/mixes.ts'
+import { ANY_MIX, drawMix, MEMBERSHIP_MIXES, MESH_MIXES, TASK_MIXES } from '../../../sim/mesh/mixes.ts'
 import { GONE_AFTER_MS, type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'
 import { NIGHTS } from '../../../sim/mesh/tasks/calendar-draws.ts'
 
@@ -38,10 +38,9 @@ test('draws how many copies there are and how far nodes are apart, and the mix w
   const drawn = SEEDS.map(seed => planMesh({ seed, mix: ANY_MIX, minutes: 1 }))
   expect(new Set(drawn.map(({ replicas }) => replicas))).toEqual(new Set([1, 2, 3, 5]))
   expect(new Set(drawn.map(({ profile }) => profile))).toEqual(new Set(['local', 'lan', 'wan']))
-  const mixes = new Set(drawn.map(({ mix }) => mix))
-  expect(mixes.size).toBeGreaterThan(Object.keys({ ...TASK_MIXES, ...MEMBERSHIP_MIXES }).length / 1.5)
-  const share = drawn.filter(({ tasks }) => tasks !== undefined).length / SEEDS.length
-  expect(share > 0.5 && share < 0.9).toBe(true)
+  const mixes = Array.from({ length: 1000 }, (_, seed) => drawMix(seed))
+  expect(new Set(mixes)).toEqual(new Set(Object.keys(MESH_MIXES)))
+  expect(mixes.filter(mix => MESH_MIXES[mix]?.hasStrict)).toHaveLength(500)
   // The plan is the one of the mix that it drew.
   for (const [seed, plan] of drawn.entries())
     expect(plan).toEqual(planMesh({ seed, mix: plan.mix, minutes: 1 }))

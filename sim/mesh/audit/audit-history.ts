@@ -1,0 +1,99 @@
+/** AuditHistory: everything that the users and handlers of the audit workload observed. Times are on the monotonic clock. */
+
+import type { Guarantee } from '../../../src/task/policy.ts'
+import type { RunView, TaskView } from '../../../src/task/views.ts'
+import type { Job, Recurring } from './jobs.ts'
+
+/** One transmission of a call. */
+export interface Reply<T = unknown> {
+  readonly sentAt: number
+  readonly at: number
+  readonly node: number
+  /** The error code. Undefined if the call was acknowledged. */
+  readonly error: string | undefined
+  readonly value: T | undefined
+}
+
+export interface Call {
+  readonly method: 'schedule' | Recurring['kind']
+  readonly sentAt: number
+  readonly replies: Reply[]
+}
+
+/** Identifies a child task or a follow-up by the invocation, or the step result, that created it. */
+export interface Origin {
+  readonly role: 'child' | 'follow-up' | 'step follow-up'
+  readonly ticket: number
+  readonly index: number
+}
+
+export interface Invocation {
+  /** Unique among all invocations and step results. The handler returns it as its result. */
+  readonly ticket: number
+  readonly at: number
+  readonly node: number
+  readonly taskId: string
+  readonly runId: string
+  readonly scheduledAt: number
+  readonly attempt: number
+  readonly fence: string | undefined
+  readonly guarantee: Guarantee
+  /** Undefined for the audited task itself. */
+  readonly origin: Origin | undefined
+  /** The results that `run.step()` and `run.all()` returned, by name. */
+  readonly steps: Map<string, number>
+  /** The ids of the follow-ups that the invocation scheduled outside its steps. */
+  readonly followUps: string[]
+  returnedAt: number | undefined
+}
+
+/** The end of a run, as one node reported it. */
+export interface ReportedEnd extends Pick<RunView, 'state' | 'result' | 'error'> {
+  readonly source: 'result()' | 'runs()' | 'an event' | 'the run history'
+  readonly at: number
+  readonly runId: string
+}
+
+export interface TaskRead extends Reply<Pick<TaskView, 'state' | 'nextAt'> | null> {
+  /** The read happened after all faults had healed and the mesh had come to rest. */
+  readonly isFinal: boolean
+}
+
+export interface AuditedTask {
+  readonly id: string
+  readonly job: Job
+  readonly calls: Call[]
+  /** Includes the invocations of its children and follow-ups. */
+  readonly invocations: Invocation[]
+  readonly ends: ReportedEnd[]
+  readonly reads: TaskRead[]
+  /** When the task, one of its children or one of its follow-ups last made progress. */
+  progressAt: number
+}
+
+export class AuditHistory {
+  readonly tasks = new Map<string, AuditedTask>()
+  readonly now: () => number
+  #tickets = 0
+
+  constructor(now: () => number) {
+    this.now = now
+  }
+
+  add(id: string, job: Job): AuditedTask {
+    const task = { id, job, calls: [], invocations: [], ends: [], reads: [], progressAt: this.now() }
+    this.tasks.set(id, task)
+    return task
+  }
+
+  ticket(): number {
+    return ++this.#tickets
+  }
+}
+
+/** The acknowledgements of all calls of a method, including those of retries. */
+export function acksOf({ calls }: AuditedTask, method: Call['method']): Reply[] {
+  return calls
+    .filter(call => call.method === method)
+    .flatMap(({ replies }) => replies.filter(({ error }) => error === undefined))
+}

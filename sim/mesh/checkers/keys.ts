@@ -1,0 +1,32 @@
+/** The key of a strict task admits no second run while its task is alive, or until `keyTtl` after the task's end. */
+
+import { runsOf } from '../../checkers/story.ts'
+import type { Attempt } from '../../history.ts'
+import { type MeshChecker, seconds } from './checker.ts'
+import { guaranteeOf, told } from './task-story.ts'
+
+export const keys: MeshChecker = {
+  name: 'keys',
+  check(history, _plan, fail) {
+    const { tasks } = history
+    if (tasks === undefined) return
+    for (const story of tasks.stories.values()) {
+      if (!story.loose || guaranteeOf(story) === 'at-least-once') continue
+      const runs = [...runsOf(story).values()]
+      for (const [index, attempts] of runs.entries()) {
+        history.count('runs of strict keys')
+        const next = runs[index + 1]?.[0]
+        if (next === undefined) continue
+        // The run cannot have ended before its last attempt started. The key expires by the wall clock of its owner.
+        const last = attempts.toSorted((a, b) => a.attempt - b.attempt).at(-1) as Attempt
+        const keyTtlMs = last.version?.spec?.keyTtlMs ?? 0
+        const reported = tasks.accepted.find(({ runId }) => runId === last.runId)
+        const since = Math.min(last.startedAt, reported?.at ?? last.startedAt)
+        if (tasks.highestWall(next.startedAt) >= tasks.lowestWall(since, next.startedAt) + keyTtlMs) continue
+        fail(
+          `${next.runId} started at ${seconds(next.startedAt)}, while ${last.runId} held the key until ${seconds(since + keyTtlMs)}\n${told(history, story)}`,
+        )
+      }
+    }
+  },
+}

@@ -1,0 +1,55 @@
+/** The rules for one strict run that all workloads share. No fault excuses a violation. */
+
+import { parseRunId } from '../../../src/task/ids.ts'
+import type { ReportedEnd } from '../audit/audit-history.ts'
+import type { MeshHistory } from '../history.ts'
+import { seconds } from './checker.ts'
+
+interface Fenced {
+  readonly attempt: number
+  readonly fence: string | undefined
+}
+
+/** The ends that events and the run history report, by task id. */
+export function publishedEnds({
+  tasks,
+  endedAt,
+}: MeshHistory): ReadonlyMap<string | undefined, ReportedEnd[]> {
+  const events = (tasks?.accepted ?? []).map((end): ReportedEnd => ({ ...end, source: 'an event' }))
+  const listed = (tasks?.pastRuns ?? []).map(
+    (run): ReportedEnd => ({ ...run, runId: run.id, at: endedAt, source: 'the run history' }),
+  )
+  return Map.groupBy([...events, ...listed], ({ runId }) => parseRunId(runId)?.taskId)
+}
+
+/** All reports of a run name the same end. Neither events nor the run history report it twice. */
+export function conflictingEnds(ends: readonly ReportedEnd[]): string | undefined {
+  const [first] = ends
+  if (first === undefined) return undefined
+  const other = ends.find(end => outcomeOf(end) !== outcomeOf(first))
+  if (other !== undefined) return `has two ends: ${describeEnd(first)}, and ${describeEnd(other)}`
+  for (const source of ['an event', 'the run history']) {
+    const { length } = ends.filter(end => end.source === source)
+    if (length > 1) return `is reported ${length} times by ${source}`
+  }
+  return undefined
+}
+
+export function describeEnd(end: ReportedEnd): string {
+  return `${end.source} reports ${outcomeOf(end)} at ${seconds(end.at)}`
+}
+
+function outcomeOf({ state, result }: ReportedEnd): string {
+  return state === 'completed' ? `the result ${JSON.stringify(result)}` : `the state ${state}`
+}
+
+/** A later attempt has a greater fence. Attempts are ordered by number, because the start of a handler can be delayed. */
+export function fenceViolation(attempts: readonly Fenced[]): string | undefined {
+  for (const { attempt, fence } of attempts) {
+    if (fence === undefined) return 'an attempt has no fence'
+    const earlier = attempts.find(each => each.attempt < attempt && (each.fence ?? '') >= fence)
+    if (earlier !== undefined)
+      return `attempt ${attempt} has the fence ${fence}, after ${earlier.fence} of attempt ${earlier.attempt}`
+  }
+  return undefined
+}
