@@ -26,6 +26,8 @@ export interface Mix {
   readonly hasFlow?: boolean
   /** In the place of the usual calls users freeze the mesh, backfill, and let tasks wait for others. */
   readonly hasTiming?: boolean
+  /** The audit workload runs alone, at a higher rate. */
+  readonly isAuditOnly?: boolean
   /** Users call all the time. */
   readonly isRush?: boolean
   /** The run takes place in a night of a clock change, and recurring tasks have calendars. */
@@ -158,12 +160,16 @@ const TIMING_MIXES: Readonly<Record<string, Mix>> = Object.fromEntries(
     .map(([name, mix]) => [name.replace('task-', 'timing-'), { ...mix, hasTiming: true }]),
 )
 
+const AUDIT: Mix = { faults: ['halves', 'isolate'], hasTasks: true, isAuditOnly: true, nodesMax: 5 }
+
 export const MESH_MIXES: Readonly<Record<string, Mix>> = {
   ...MEMBERSHIP_MIXES,
   ...TASK_MIXES,
   ...STRICT_MIXES,
   ...FLOW_MIXES,
   ...TIMING_MIXES,
+  'task-audit': AUDIT,
+  'strict-audit': { ...AUDIT, hasStrict: true },
 }
 
 /** Even seeds draw a strict mix. Odd seeds draw any other mix that is possible with this many nodes. */

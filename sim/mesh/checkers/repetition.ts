@@ -114,13 +114,9 @@ function wasApart(history: MeshHistory, node: number, since: number, until: numb
   return wasCutOff(history, node, cutSince, until) || wasTooFar(history, node, since, until)
 }
 
-/** From then on a completion is on enough stores. Lossy and slow links set no bound on replication, so the time counts from their end. */
+/** From then on a completion is on enough stores. */
 export function keptBy(history: MeshHistory, endedAt: number): number {
-  let until = endedAt + KEPT_MS
-  for (const { fault, from, to } of history.strikes)
-    if ((fault === 'loss' || fault === 'slow-links') && from <= endedAt + UNDER_WAY_MS && to >= endedAt)
-      until = Math.max(until, to + KEPT_MS)
-  return heardUntil(history, endedAt, until)
+  return heardUntil(history, endedAt, endedAt + KEPT_MS)
 }
 
 /** Its node, and each node without a worker at the hand-out. */

@@ -25,7 +25,7 @@ export const strict: MeshChecker = {
         history.count(`strict runs, ${guarantee}`)
         const ends = (published.get(story.id) ?? []).filter(end => end.runId === runId)
         const why =
-          faultOf(story, guarantee, attempts, accepted.get(runId) ?? []) ??
+          faultOf(guarantee, attempts, accepted.get(runId) ?? []) ??
           wrongEnd(history, story, attempts, ends)
         if (why !== undefined) fail(`${runId} is ${guarantee}, and ${why}\n${told(history, story)}`)
       }
@@ -42,7 +42,6 @@ function acceptedOf(history: MeshHistory): ReadonlyMap<string, readonly number[]
 }
 
 function faultOf(
-  story: MeshStory,
   guarantee: string,
   attempts: readonly Attempt[],
   accepted: readonly number[],

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { offsetOf } from '../../../sim/checkers/calendar.ts'
 import { meshFault } from '../../../sim/mesh/faults/index.ts'
-import { ANY_MIX, drawMix, MEMBERSHIP_MIXES, MESH_MIXES, TASK_MIXES } from '../../../sim/mesh/mixes.ts'
+import { ANY_MIX, drawMix, MESH_MIXES, TASK_MIXES } from '../../../sim/mesh/mixes.ts'
 import { GONE_AFTER_MS, type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'
 import { NIGHTS } from '../../../sim/mesh/tasks/calendar-draws.ts'
 
