@@ -170,7 +170,9 @@ export function planMesh(options: PlanOptions): MeshPlan {
             ...(mix.hasStrict === true ? { hasStrict: true } : {}),
             // Audited tasks are never removed, which the hourly comparison would report as a leak.
             ...(mix.hasTiming !== true && options.minutes < HOURS_MINUTES ? { hasAudit: true } : {}),
-            ...(mix.isAuditOnly === true ? { hasAudit: true, calls: [], hasSteps: false, hasSagas: false } : {}),
+            ...(mix.isAuditOnly === true
+              ? { hasAudit: true, calls: [], hasSteps: false, hasSagas: false }
+              : {}),
             ...(mix.hasFlow === true ? { hasFlow: true } : {}),
             // The judges of the usual calls would take a freeze for an outage.
             ...(mix.hasTiming === true

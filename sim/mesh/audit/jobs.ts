@@ -43,17 +43,19 @@ export function drawJob(random: Random, hasStrict: boolean): Job {
   const mayWait = guarantee !== 'at-most-once'
   const hasSteps = chance(0.4)
   const hasDeadline = chance(0.25)
+  const hasKey = chance(0.3)
   return {
     kind: 'lottery',
     guarantee,
     afterMs: below(random, hasDeadline ? 25_000 : 2000),
     workMsMax: pickOf(random, [100, 8000, 20_000]),
-    hasKey: chance(0.3),
+    hasKey,
     hasSteps,
     sleepMs: hasSteps && mayWait ? below(random, 20_000) : 0,
     children: mayWait && chance(0.3) ? guaranteeOf('exactly-once') : undefined,
     followUps: guaranteeOf('exactly-once', 'at-most-once'),
     startWithinMs: hasDeadline ? 2000 + below(random, 10_000) : undefined,
-    cancelAfterMs: chance(0.15) ? below(random, 15_000) : undefined,
+    // A cancel releases the key, so a redelivery would rightly create a second task.
+    cancelAfterMs: !hasKey && chance(0.2) ? below(random, 15_000) : undefined,
   }
 }

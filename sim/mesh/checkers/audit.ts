@@ -9,7 +9,7 @@ import { newStory } from '../../history.ts'
 import { type AuditedTask, acksOf, type Invocation, type ReportedEnd } from '../audit/audit-history.ts'
 import type { MeshHistory } from '../history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
-import { conflictingEnds, describeEnd, fenceViolation, publishedEnds } from './strict-run.ts'
+import { conflictingEnds, describeEnd, fenceViolation, isFailure, publishedEnds } from './strict-run.ts'
 import { told, waitsForClock } from './task-story.ts'
 
 interface Evidence {
@@ -73,7 +73,7 @@ function* results({ task, own, endsOf }: Evidence): Iterable<string> {
   const [end] = ends
   if (task.job.kind !== 'lottery' || end === undefined) return
   // A cancel also removes a task that has failed.
-  const states = isFailure(end) ? ['dead', 'cancelled'] : [end.state]
+  const states = ends.some(isFailure) ? ['dead', 'cancelled'] : [end.state]
   for (const { value, node } of task.reads)
     if (value && TASK_ENDS.includes(value.state) && !states.includes(value.state))
       yield `n${node} reports the task as ${value.state}, but ${describeEnd(end)}`
@@ -195,10 +195,6 @@ function* completion({ history, task, endsOf }: Evidence): Iterable<string> {
 
 function isCancelled(task: AuditedTask): boolean {
   return acksOf(task, 'cancel').some(({ value }) => value === true)
-}
-
-function isFailure({ state }: ReportedEnd): boolean {
-  return state === 'failed' || state === 'unknown'
 }
 
 /** Reports the first violation of each task. */

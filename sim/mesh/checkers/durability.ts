@@ -37,7 +37,10 @@ export const durability: MeshChecker = {
       const lost = lostOf(history, tasks, story)
       if (lost !== undefined) fail(`${lost}\n${told(history, story)}`)
     }
-    if (plan.tasks !== undefined && tasks.stories.size + (tasks.audit?.tasks.size ?? 0) + (tasks.timing?.entries.length ?? 0) === 0)
+    if (
+      plan.tasks !== undefined &&
+      tasks.stories.size + (tasks.audit?.tasks.size ?? 0) + (tasks.timing?.entries.length ?? 0) === 0
+    )
       fail('nobody asked for anything')
   },
 }

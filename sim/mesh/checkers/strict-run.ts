@@ -23,7 +23,9 @@ export function publishedEnds({
 }
 
 /** All reports of a run name the same end. Neither events nor the run history report it twice. */
-export function conflictingEnds(ends: readonly ReportedEnd[]): string | undefined {
+export function conflictingEnds(reported: readonly ReportedEnd[]): string | undefined {
+  // A failed run is kept until a user retries or cancels it, so a cancel may follow a failure.
+  const ends = reported.some(isFailure) ? reported.filter(({ state }) => state !== 'cancelled') : reported
   const [first] = ends
   if (first === undefined) return undefined
   const other = ends.find(end => outcomeOf(end) !== outcomeOf(first))
@@ -37,6 +39,10 @@ export function conflictingEnds(ends: readonly ReportedEnd[]): string | undefine
 
 export function describeEnd(end: ReportedEnd): string {
   return `${end.source} reports ${outcomeOf(end)} at ${seconds(end.at)}`
+}
+
+export function isFailure({ state }: ReportedEnd): boolean {
+  return state === 'failed' || state === 'unknown'
 }
 
 function outcomeOf({ state, result }: ReportedEnd): string {

@@ -25,8 +25,7 @@ export const strict: MeshChecker = {
         history.count(`strict runs, ${guarantee}`)
         const ends = (published.get(story.id) ?? []).filter(end => end.runId === runId)
         const why =
-          faultOf(guarantee, attempts, accepted.get(runId) ?? []) ??
-          wrongEnd(history, story, attempts, ends)
+          faultOf(guarantee, attempts, accepted.get(runId) ?? []) ?? wrongEnd(history, story, attempts, ends)
         if (why !== undefined) fail(`${runId} is ${guarantee}, and ${why}\n${told(history, story)}`)
       }
     }

@@ -23,22 +23,23 @@ export interface Holding {
 /** `nothing`: it was cancelled, or never created. `unknown`: the answers leave several possibilities. */
 export function holdingOf(history: MeshHistory, story: MeshStory): Holding | 'nothing' | 'unknown' {
   const changes = story.ops.filter(({ method }) => method !== 'trigger' && method !== 'retry')
-  const [first, last] = [changes[0], changes.at(-1)]
-  if (first === undefined || last === undefined) return 'nothing'
-  // Of two changes at two owners one wins, and the answers do not show which.
-  if (changes.length > 1 && wasShaken(history, first.sentAt, last.ackAt ?? history.endedAt)) return 'unknown'
-  if (changes.some((op, at) => mayLoseTo(history, op, changes[at - 1]))) return 'unknown'
+  // The changes of a strict task form one linear history, whatever faults occur.
+  const mayConflict = (op: MeshOp, at: number): boolean =>
+    mayBeConcurrent(history, op, changes[at - 1]) || mayLoseTo(history, op, changes[at - 1])
+  if (guaranteeOf(story) === 'at-least-once' && changes.some(mayConflict)) return 'unknown'
   let holding: Holding | undefined
   for (const op of changes) {
     if (op.ackAt === undefined || op.unknown) return 'unknown'
-    const isRepeated = op.sendCount > 1
+    const isRepeated = op.sendCount - op.answers.filter(({ code }) => code === 'NOT_OWNER').length > 1
     const { ackAt } = op
     if (op.method === 'schedule') {
       if (op.outcome === 'exists' && !isRepeated && holding !== undefined) continue
       if (op.outcome !== 'created' && op.outcome !== 'replaced') return 'unknown'
       // A paused task stays paused when it is replaced, but not in a new life.
-      if (holding?.isPaused) return 'unknown'
-      holding = { op, ackAt, isPaused: false, isPauseFirm: false, resumedAt: undefined }
+      holding =
+        holding?.isPaused && op.outcome === 'replaced'
+          ? { ...holding, op, ackAt }
+          : { op, ackAt, isPaused: false, isPauseFirm: false, resumedAt: undefined }
     } else if (op.outcome !== 'done') {
       if (isRepeated) return 'unknown'
     } else if (op.method === 'cancel') {
@@ -50,6 +51,15 @@ export function holdingOf(history: MeshHistory, story: MeshStory): Holding | 'no
       holding = { ...holding, isPaused: false, resumedAt: ackAt }
   }
   return holding ?? 'nothing'
+}
+
+/** Two owners may have executed the two changes without knowing of each other. One change wins, and the responses do not show which. */
+function mayBeConcurrent(history: MeshHistory, op: MeshOp, before: MeshOp | undefined): boolean {
+  const isShaken = ({ sentAt, ackAt = history.endedAt }: MeshOp): boolean =>
+    wasShaken(history, sentAt, ackAt + ALONE_MS)
+  if (before === undefined || !isShaken(op)) return false
+  // The earlier change reached every replica, so only a temporary owner without the record can have missed it.
+  return isShaken(before) || op.outcome === 'created'
 }
 
 /**

@@ -1,5 +1,6 @@
 /** SagaWorkload: users who make sagas (sagas.ts), cancel their trips, and retry what has failed of their batches. Its draws are its own. */
 
+import { streamOf } from '../../../src/ports/random.ts'
 import { Arrivals } from '../../arrivals.ts'
 import { newStory } from '../../history.ts'
 import { pickOf } from '../../seeded-random.ts'
@@ -55,7 +56,7 @@ export class SagaWorkload {
   }
 
   get #client(): MeshClient {
-    return pickOf(this.#ports.random, this.#clients)
+    return pickOf(streamOf(this.#ports.random, 'clients'), this.#clients)
   }
 
   #begin(): void {

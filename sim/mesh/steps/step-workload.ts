@@ -4,7 +4,7 @@
  * one before.
  */
 
-import type { Random } from '../../../src/ports/random.ts'
+import { type Random, streamOf } from '../../../src/ports/random.ts'
 import type { Guarantee } from '../../../src/task/policy.ts'
 import { Arrivals } from '../../arrivals.ts'
 import { newStory } from '../../history.ts'
@@ -86,7 +86,11 @@ export class StepWorkload {
     clock.setTimer(next.afterMs, () => {
       if (this.#isOver) return
       const value = history.value()
-      const op = pickOf(this.#ports.random, this.#clients).send(task.story, next.name, String(value))
+      const op = pickOf(streamOf(this.#ports.random, task.story.id), this.#clients).send(
+        task.story,
+        next.name,
+        String(value),
+      )
       task.sent.push({ name: next.name, value, op })
       this.#whenAnswered(task, () => {
         // A partitioned node may not know the task. The run still needs a message, so the user sends a new one.

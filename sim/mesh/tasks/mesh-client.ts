@@ -5,7 +5,7 @@
  * packets.
  */
 
-import type { Random } from '../../../src/ports/random.ts'
+import { type Random, streamOf } from '../../../src/ports/random.ts'
 import type { CallRequest } from '../../../src/wire/calls.ts'
 import { CallFailed, callBytes, definitionBytes, scheduleBytes } from '../../frames.ts'
 import type { Op, Spec } from '../../history.ts'
@@ -162,7 +162,8 @@ export class MeshClient {
     const link = this.#linkFor(items[0].op.target)
     if (link === undefined) return this.#later(request, 300)
     const sending = ++request.sending
-    const { clock, random } = this.#ports
+    const { clock } = this.#ports
+    const random = this.#randomOf(request)
     for (const { op } of items) {
       op.sendCount++
       op.sends.push({ at: clock.monotonic(), node: link.node.number })
@@ -209,7 +210,8 @@ export class MeshClient {
 
   /** Another engine than that of the abandoned call, if there is one. */
   #linkFor(id: string): EngineLink | undefined {
-    const { nodes, random, history } = this.#ports
+    const { nodes, history } = this.#ports
+    const random = streamOf(this.#ports.random, id)
     const live = nodes.filter(node => node.life !== undefined)
     const any = live[Math.floor(random.float() * live.length)]
     if (any === undefined) return undefined
@@ -226,7 +228,8 @@ export class MeshClient {
   }
 
   #answered(request: Request, items: readonly Item[], link: EngineLink, reply: Reply, sending: number): void {
-    const { history, random } = this.#ports
+    const { history } = this.#ports
+    const random = this.#randomOf(request)
     if (reply.results.length !== items.length) {
       return history.fault(`${reply.results.length} answers to ${items.length} items`)
     }
@@ -274,7 +277,8 @@ export class MeshClient {
   }
 
   #finished(request: Request): void {
-    const { clock, random, history } = this.#ports
+    const { clock, history } = this.#ports
+    const random = this.#randomOf(request)
     if (!this.#open.delete(request)) return
     if (request.isRepeat || random.float() >= this.#repeatShare) return
     history.count('calls sent once more')
@@ -288,7 +292,12 @@ export class MeshClient {
   /** Calls that were sent often wait longer. */
   #later(request: Request, ms: number): void {
     const waitMs = ms * Math.min(SLOWER_MAX, 1 + request.sending / 4)
-    this.#ports.clock.setTimer(waitMs * (0.5 + this.#ports.random.float()), () => this.#send(request))
+    this.#ports.clock.setTimer(waitMs * (0.5 + this.#randomOf(request).float()), () => this.#send(request))
+  }
+
+  /** Each task has its own stream, so that an extra retry does not change the calls about other tasks. */
+  #randomOf({ items }: Request): Random {
+    return streamOf(this.#ports.random, items[0]?.op.target ?? '')
   }
 
   #note(op: MeshOp, { node }: EngineLink, code: string): void {

@@ -104,7 +104,10 @@ export class MeshTasks {
       audit &&
       new AuditWorkload(
         { clock, random: random.fork('audit'), trace, history: audit, nodes },
-        { gapMs: plan.calls === undefined ? Math.max(AUDIT_GAP_MS_MIN, 2 * plan.gapMs) : plan.gapMs, hasStrict },
+        {
+          gapMs: plan.calls === undefined ? Math.max(AUDIT_GAP_MS_MIN, 2 * plan.gapMs) : plan.gapMs,
+          hasStrict,
+        },
       )
     this.#clients = clients
     this.#workers = nodes.map(node => {

@@ -215,6 +215,8 @@ describe('durability', () => {
     call(op.story as MeshStory, 'schedule', 8000, { spec: op.spec, outcome: 'replaced' })
     expect(judged(durability)).toHaveLength(1)
     strike('halves', 7000, 9000, [0], [1, 2])
+    expect(judged(durability)).toHaveLength(1)
+    strike('halves', 500, 7000, [0], [1, 2])
     expect(judged(durability)).toEqual([])
   })
 
@@ -577,7 +579,7 @@ describe('cancel', () => {
     expect(judged(cancel)).toHaveLength(1)
   })
 
-  test('a call that was refused is a new one when it comes again; one that was carried out only to who acts unsure', () => {
+  test('the retry of a rejected call may restart a task, and the retry of an executed call may not', () => {
     const op = oneShot('a', 1000, 20_000)
     const story = op.story as MeshStory
     const again = (at: number): void => void op.sends.push({ at, node: 0 })
@@ -586,7 +588,7 @@ describe('cancel', () => {
     again(19_500)
     expect(judged(cancel)).toHaveLength(1)
     history.ends.push({ at: 19_400, node: 0 }, { at: 19_400, node: 1 })
-    expect(judged(cancel)).toEqual([])
+    expect(judged(cancel)).toHaveLength(1)
     history.ends.length = 0
     const sends = [1500, 20_002].map(at => ({ at, node: 0 }))
     const refused = call(story, 'resume', 1500, { outcome: 'NOT_FOUND', sends })
@@ -620,19 +622,6 @@ describe('duplicates', () => {
     ran(atOnce, 20_001, { endedAt: 29_000 })
     ran(atOnce, 25_000, { client: 1 })
     expect(judged(duplicates).map(text => text.slice(0, 1))).toEqual(['b', 'c'])
-  })
-
-  test('bears and counts one of a task that a node had made for itself while it was cut off', () => {
-    const op = oneShot('a', 1000, 40_000)
-    ran(op, 40_001, { client: 1 })
-    ran(op, 45_000, { client: 1, life: 2 })
-    started(0, 0)
-    strike('isolate', 5000, 38_000, [0], [1, 2])
-    expect(judged(duplicates)).toHaveLength(1)
-    const again = call(op.story as MeshStory, 'schedule', 10_000, { outcome: undefined, ackAt: undefined })
-    again.answers[0] = { at: 15_000, node: 0, code: 'NOT_DURABLE' }
-    expect(judged(duplicates)).toEqual([])
-    expect(history.counters).toMatchObject({ 'duplicates, completed twice: made anew': 1 })
   })
 
   test.each<[string, (op: MeshOp) => void]>([
@@ -732,10 +721,10 @@ describe('duplicates', () => {
     expect(judged(duplicates)).toEqual([])
   })
 
-  test('a node without the task may have created it anew, with its runs; a node that has it may not', () => {
+  test('a creation that is retried at an isolated node does not excuse a repetition on another node', () => {
     const op = oneShot('a', 1000, 20_000)
     ran(op, 38_000)
-    const again = ran(op, 40_000, { runId: runIdOf('a', 1, true, 20_000), life: 2 })
+    ran(op, 40_000, { runId: runIdOf('a', 1, true, 20_000), life: 2 })
     strike('isolate', 10_000, 39_999, [2])
     expect(judged(duplicates)).toHaveLength(1)
     op.answers.push({ at: 40_000, node: 1, code: 'created' })
@@ -743,8 +732,6 @@ describe('duplicates', () => {
     op.answers.push({ at: 40_000, node: 2, code: 'exists' })
     expect(judged(duplicates)).toHaveLength(1)
     op.answers.push({ at: 40_000, node: 2, code: 'created' })
-    expect(judged(duplicates)).toEqual([])
-    Object.assign(again, { life: 1 })
     expect(judged(duplicates)).toHaveLength(1)
   })
 
