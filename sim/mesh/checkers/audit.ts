@@ -5,6 +5,7 @@
 
 import { isStrict } from '../../../src/task/policy.ts'
 import { TASK_ENDS } from '../../../src/task/states.ts'
+import type { FailureKind } from '../../failures.ts'
 import { newStory } from '../../history.ts'
 import { type AuditedTask, acksOf, type Invocation, type ReportedEnd } from '../audit/audit-history.ts'
 import type { MeshHistory } from '../history.ts'
@@ -34,7 +35,7 @@ export const AUDIT_CHECKERS: readonly MeshChecker[] = [
   checkerOf('step-results', stepResults),
   checkerOf('triggers', triggers),
   checkerOf('acknowledged', acknowledged),
-  checkerOf('completion', completion),
+  checkerOf('completion', completion, 'liveness'),
 ]
 
 /** A strict one-shot has one run, however often its creation is retried. An at-most-once run starts once. Fences grow. */
@@ -198,7 +199,7 @@ function isCancelled(task: AuditedTask): boolean {
 }
 
 /** Reports the first violation of each task. */
-function checkerOf(name: string, rule: Rule): MeshChecker {
+function checkerOf(name: string, rule: Rule, kind?: FailureKind): MeshChecker {
   return {
     name,
     check(history, _plan, fail) {
@@ -212,7 +213,7 @@ function checkerOf(name: string, rule: Rule): MeshChecker {
         const evidence = { history, task, own, endsOf }
         const [violation] = rule(evidence)
         if (violation !== undefined)
-          fail(`${task.id} (${task.job.guarantee}): ${violation}\n${timelineOf(evidence)}`)
+          fail(`${task.id} (${task.job.guarantee}): ${violation}\n${timelineOf(evidence)}`, kind)
       }
     },
   }

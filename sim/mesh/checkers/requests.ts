@@ -16,7 +16,7 @@ export const requests: MeshChecker = {
     for (const story of history.tasks?.stories.values() ?? []) {
       const open = story.ops.find(({ ackAt }) => ackAt === undefined)
       if (open !== undefined)
-        fail(`${open.method} ${story.id} n=${open.n} was never answered\n${told(history, story)}`)
+        fail(`${open.method} ${story.id} n=${open.n} was never answered\n${told(history, story)}`, 'liveness')
       const [made, ...more] = story.ops.filter(({ method }) => method === 'schedule')
       if (more.length > 0 || story.loose || (made === undefined && story.parent === undefined)) continue
       const isStrict = guaranteeOf(story) !== 'at-least-once'

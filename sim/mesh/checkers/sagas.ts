@@ -14,7 +14,7 @@ import { type Batch, itemKey, type Trip } from '../steps/sagas.ts'
 import type { Entry, Note, SagaTask } from '../steps/step-history.ts'
 import type { MeshChecker } from './checker.ts'
 import { ownersOf, reasonForTwo } from './repetition.ts'
-import { toldOf } from './steps.ts'
+import { kindOf, toldOf, UNFINISHED } from './steps.ts'
 import { waitsForClock } from './task-story.ts'
 
 export const sagas: MeshChecker = {
@@ -31,7 +31,10 @@ export const sagas: MeshChecker = {
       const told = new Told(history, entries, isSetAside)
       const why = saga.kind === 'trip' ? ofTrip(told, task, saga) : ofBatch(told, task, saga)
       if (why !== undefined)
-        fail(`${story.id} ${why}\n      ${JSON.stringify(saga)}\n${toldOf(history, seen, story)}`)
+        fail(
+          `${story.id} ${why}\n      ${JSON.stringify(saga)}\n${toldOf(history, seen, story)}`,
+          kindOf(why),
+        )
     }
   },
 }
@@ -131,5 +134,5 @@ function ofBatch(told: Told, { story, wasStuck }: SagaTask, { items, abandonMs }
   if (returned.length > 0) history.count('sagas, batches')
   if (wasStuck && history.strikes.length === 0) return 'did not go on by the retries of its user'
   const isLate = waitsForClock(history, lastAt)
-  return returned.length > 0 || isLate || told.isSetAside ? undefined : 'has not ended'
+  return returned.length > 0 || isLate || told.isSetAside ? undefined : UNFINISHED
 }

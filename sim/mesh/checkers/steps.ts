@@ -10,6 +10,7 @@
 
 import { rangeOf } from '../../../src/lib/hash.ts'
 import type { RunView } from '../../../src/task/views.ts'
+import type { FailureKind } from '../../failures.ts'
 import { newStory } from '../../history.ts'
 import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
@@ -27,6 +28,12 @@ import { type MeshChecker, seconds } from './checker.ts'
 import { HANDED_MS, ownersOf, reasonForTwo } from './repetition.ts'
 import { told, waitsForClock } from './task-story.ts'
 import { busyMs } from './trouble.ts'
+
+export const UNFINISHED = 'has not ended'
+
+export function kindOf(violation: string): FailureKind {
+  return violation === UNFINISHED ? 'liveness' : 'safety'
+}
 
 export const steps: MeshChecker = {
   name: 'steps',
@@ -49,7 +56,8 @@ export const steps: MeshChecker = {
     const ends = new Map(pastRuns.filter(isOfSteps).map(run => [run.task, run]))
     for (const task of seen.tasks) {
       const why = unfinished(history, task, ends.get(task.story.id), returned.has(task.story.id))
-      if (why !== undefined) fail(`${task.story.id} ${why}\n${toldOf(history, seen, task.story)}`)
+      if (why !== undefined)
+        fail(`${task.story.id} ${why}\n${toldOf(history, seen, task.story)}`, kindOf(why))
     }
   },
 }
@@ -153,7 +161,7 @@ function unfinished(
   if (run === undefined) {
     const progressAt = progressOf(history.tasks?.steps?.familyOf(story.id) ?? [])
     if (waitsForClock(history, progressAt)) return undefined
-    return hasReturned ? 'has returned, but is not in the run history' : 'has not ended'
+    return hasReturned ? 'has returned, but is not in the run history' : UNFINISHED
   }
   const { state, error, result } = run
   const isFailing = script.actions.at(-1)?.do === 'fail'
