@@ -86,6 +86,8 @@ export class MeshHistory extends RunHistory {
   /** Suspected members, for each suspicion that a node had or heard of. */
   readonly suspicions: { readonly at: number; readonly node: number; readonly about: StoreId }[] = []
   readonly strikes: StrikeReport[] = []
+  /** Periods in which retransmissions or a slow link delayed frames by seconds. */
+  readonly jams: { from: number; to: number }[] = []
   /** Undefined: the mesh has no tasks. */
   tasks: TaskHistory | undefined
   /** When all running nodes had the same, right view; undefined: not within the bound. */

@@ -12,6 +12,8 @@
  * - A link is **jammed** while it loses packets and a frame has waited on it for longer than the shortest suspicion: probes wait
  *   behind all that is sent again, so a loss that an idle mesh tolerates cuts a busy one. A node that lacks its majority without
  *   the jammed links is misled for the window, too.
+ * - Two nodes without a good link are **poorly connected** if their only indirect probe path loses packets. The failure detector has
+ *   no redundancy then, and may declare either of these two nodes unreachable.
  *
  * So an alarm about a member that was healthy for the window is false, unless a node was misled in that time.
  */
@@ -30,6 +32,8 @@ interface Health {
   downSince: number | undefined
   /** When jammed links last left it without a majority. */
   jammedAt?: number
+  /** Infinity while the node is poorly connected. */
+  poorUntil?: number
 }
 
 export class MeshTruth {
@@ -75,6 +79,10 @@ export class MeshTruth {
       if (isReachable && !node.isPaused && !node.isBusy) health.healthySince ??= now
       else health.healthySince = undefined
       if (node.isUp && (!isReachable || node.isBusy)) health.isMisled = true
+      if (node.isUp && up.some(other => this.#isPoor(node, other, up)))
+        health.poorUntil = Number.POSITIVE_INFINITY
+      else if (health.poorUntil !== undefined)
+        health.poorUntil = Math.min(health.poorUntil, now + this.#windowMs)
     }
   }
 
@@ -103,6 +111,22 @@ export class MeshTruth {
       if (health.jammedAt !== undefined && now - health.jammedAt < this.#windowMs) return node.name
     }
     return undefined
+  }
+
+  /** The node's name, if the node was poorly connected within the window. */
+  poorlyConnected(number: number): string | undefined {
+    const until = this.#health[number]?.poorUntil
+    return until !== undefined && this.#now() < until ? this.#nodes[number]?.name : undefined
+  }
+
+  #isPoor(a: MeshNode, b: MeshNode, up: readonly MeshNode[]): boolean {
+    const isLinked = (x: MeshNode, y: MeshNode): boolean => this.#isGood(x, y) && this.#isGood(y, x)
+    if (a === b || isLinked(a, b)) return false
+    const [relay, second] = up.filter(each => isLinked(a, each) && isLinked(each, b))
+    if (relay === undefined || second !== undefined) return false
+    return [a, b].some(
+      ({ host }) => this.#switch.link(host, relay.host).loss + this.#switch.link(relay.host, host).loss > 0,
+    )
   }
 
   #jammed(from: SimulatedHost, to: SimulatedHost): void {

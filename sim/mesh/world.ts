@@ -31,6 +31,8 @@ const FOUNDING_MS_MAX = 120_000
 const STOP_MS_MAX = 30_000
 /** A crowd need not agree: it only gets the time to break a rule. */
 const CROWD_MS = 20_000
+/** A link is jammed if a frame takes longer than a call waits for its write quorum. */
+const JAM_MS = 5000
 
 interface WorldPorts {
   readonly clock: VirtualClock
@@ -72,7 +74,8 @@ export class MeshWorld {
       { clock, random: random.fork('switch') },
       { conditions: plan.conditions },
     )
-    const hasStrict = plan.tasks?.hasStrict === true
+    this.#switch.onInFlight = (sentAt, until) => this.#recordJam(sentAt, until)
+    const hasStrict = plan.tasks?.hasStrict === true || plan.tasks?.hasTiming === true
     const hosts = plan.nodes.map((_, number) => this.#switch.host(`n${number}`))
     const addresses = hosts.map(host => host.address)
     this.#nodes = hosts.map(
@@ -145,6 +148,8 @@ export class MeshWorld {
     await this.#runFaults(faultsMs)
     if (history.faults.length > 0) return
     this.#heal()
+    // A frame that entered a slow link before the recovery still blocks its connection.
+    await clock.advanceTo(history.jams.at(-1)?.to ?? 0)
     const met = await this.#runUntilAgreed()
     if (met) history.most('agreement max, ms', Math.ceil((history.agreedAt as number) - history.healedAt))
     else history.disagreement = this.#report()
@@ -188,6 +193,14 @@ export class MeshWorld {
     }
     this.#ends.add(end)
     clock.setTimer(strike.lastsMs, end)
+  }
+
+  #recordJam(from: number, to: number): void {
+    if (to - from < JAM_MS) return
+    const { jams } = this.#ports.history
+    const last = jams.at(-1)
+    if (last === undefined || last.to < from) jams.push({ from, to })
+    else Object.assign(last, { from: Math.min(last.from, from), to: Math.max(last.to, to) })
   }
 
   /** Ends all lasting faults and starts all nodes; then some die for good. */
@@ -291,7 +304,7 @@ export class MeshWorld {
         about: about.number,
         state,
         healthyMs: this.#truth.healthyMs(about.number),
-        excuse: this.#truth.misled(),
+        excuse: this.#truth.misled() ?? this.#truth.poorlyConnected(about.number),
       })
     }
   }

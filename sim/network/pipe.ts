@@ -113,6 +113,7 @@ export class Pipe {
     this.arrivesAt = Math.max(this.arrivesAt, this.#wireFreeAt + latencyOf(link, random))
     if (this.arrivesAt - silentFrom >= SILENCE_MS)
       clock.setTimer(silentFrom + SILENCE_MS - now, () => other.timedOut())
+    host.switch.onInFlight?.(frame.sentAt, this.arrivesAt)
     this.#flying.push(frame)
     clock.setTimer(this.arrivesAt - now, () => this.#arrive(this.#flying.shift() as Frame, link))
     return true
@@ -143,6 +144,7 @@ export class Pipe {
     const { host, other, link } = this.#end
     const oldest = this.#waiting.peek()
     if (oldest === undefined || link.loss === 0) return
+    host.switch.onInFlight?.(oldest.sentAt, host.switch.clock.monotonic() + this.#againMs)
     host.switch.onHeldUp?.(host, other.host, host.switch.clock.monotonic() - oldest.sentAt)
   }
 

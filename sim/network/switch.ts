@@ -29,6 +29,8 @@ export class SimulatedSwitch {
   readonly #random: Random
   /** Called at each retransmission over a link with loss, with how long the oldest frame of the connection has waited. */
   onHeldUp: ((from: SimulatedHost, to: SimulatedHost, waitedMs: number) => void) | undefined
+  /** Called for a frame that was sent at `sentAt` and cannot arrive before `until`. */
+  onInFlight: ((sentAt: number, until: number) => void) | undefined
   readonly #options: SwitchOptions
   readonly #hosts = new Map<string, SimulatedHost>()
   readonly #rules = new Set<Rule>()

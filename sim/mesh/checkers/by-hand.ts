@@ -4,6 +4,7 @@ import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshStory, TaskHistory } from '../tasks/task-history.ts'
 import { keptBy } from './repetition.ts'
+import { guaranteeOf } from './task-story.ts'
 import { MOVED_MS } from './timeliness.ts'
 import { heardUntil, ranWithin, wereSeveralDown } from './trouble.ts'
 
@@ -21,6 +22,8 @@ export function isByHand(
   return story.ops.some(({ method, outcome, answer, answers, sendCount, isRouted, sentAt, ackAt }) => {
     if (method !== 'trigger') return false
     if (answer?.run === runId) return true
+    // One request never makes two runs of a strict task.
+    if (answer !== undefined && guaranteeOf(story) !== 'at-least-once') return false
     // A node that does not know of it, as most others are down, answers it again with another run.
     const isNew = (each: (typeof answers)[number]): boolean =>
       each.code === 'done' && each.at > (ackAt ?? sentAt) && wereSeveralDown(history, each.at)

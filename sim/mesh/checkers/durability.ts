@@ -3,23 +3,29 @@
  * completed run; future tasks are in all stores that should have them. Runs may be late, but not missing.
  */
 
+import { parseRunId } from '../../../src/task/ids.ts'
 import { runsOf, UNDER_WAY_MS } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshStory, TaskHistory } from '../tasks/task-history.ts'
 import { isLostByHand, wentWithItsDisk } from './by-hand.ts'
 import { type MeshChecker, seconds } from './checker.ts'
+import { clockCaughtUpAt } from './own-clock.ts'
+import { isPoison, unfoundedPoison } from './poison.ts'
 import { HANDED_MS, keptBy } from './repetition.ts'
 import {
+  guaranteeOf,
   type Holding,
   hasCompleted,
   holdingOf,
   isOver,
+  setAsideRuns,
   timeoutAt,
   told,
   unknownRunsOf,
   wasSetAside,
 } from './task-story.ts'
+import { MOVED_MS, SETTLE_MS } from './timeliness.ts'
 import { ranWithin, wasCut, wasTroubled } from './trouble.ts'
 
 /** Tasks that are due later than this before the end need not have ended: attempts fail, and wait for the next. */
@@ -37,6 +43,7 @@ export const durability: MeshChecker = {
       const lost = lostOf(history, tasks, story)
       if (lost !== undefined) fail(`${lost}\n${told(history, story)}`)
     }
+    for (const text of unfoundedPoison(history, tasks)) fail(text)
     if (
       plan.tasks !== undefined &&
       tasks.stories.size + (tasks.audit?.tasks.size ?? 0) + (tasks.timing?.entries.length ?? 0) === 0
@@ -47,18 +54,17 @@ export const durability: MeshChecker = {
 
 /** A sentence about the lost part of a story. */
 function lostOf(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {
-  if (unknownRunsOf(tasks, story).length > 0) return undefined
-  if (story.parent !== undefined) return lostFollowUp(history, story)
+  if (story.parent !== undefined) return lostFollowUp(history, tasks, story)
   if (story.loose) return lostOfMany(history, story)
   const holding = holdingOf(history, story)
-  if (holding === 'nothing' || holding === 'unknown') return undefined
+  if (holding === 'nothing' || holding === 'unknown') return lostTrigger(history, tasks, story)
   const { schedule } = holding.op.spec as NonNullable<Holding['op']['spec']>
   if (schedule.kind === 'at')
-    return lostOneShot(history, tasks, story, holding, schedule.at) ?? lostTrigger(history, story)
+    return lostOneShot(history, tasks, story, holding, schedule.at) ?? lostTrigger(history, tasks, story)
   if (schedule.max === undefined && !isEverywhere(tasks, story.id)) {
     return `${story.id} recurs, and ${whereIs(tasks, story.id)}`
   }
-  return lostTrigger(history, story)
+  return lostTrigger(history, tasks, story)
 }
 
 function lostOneShot(
@@ -72,6 +78,10 @@ function lostOneShot(
   const { op } = holding
   const attempts = story.attempts.filter(each => each.version === op)
   if (mayBeOver(history, attempts)) return undefined
+  const isThisRun = (runId: string): boolean =>
+    attempts.some(each => each.runId === runId) ||
+    Math.abs((parseRunId(runId)?.instant ?? 0) - instant) <= MOVED_MS
+  if (unknownRunsOf(tasks, story).some(isThisRun)) return undefined
   if (holding.isPaused || due > history.endedAt + 5000) {
     if (attempts.length > 0 || isEverywhere(tasks, story.id)) return undefined
     if (wasPassedOver(history, tasks, holding, instant)) return undefined
@@ -86,32 +96,27 @@ function lostOneShot(
   const misfire = op.spec?.policy.misfire
   // Resumed this long after its instant, it counts as missed as well.
   const isMissed = misfire !== undefined && due > tasks.atOf(instant) + misfire.afterMs
-  if (misfire?.kind === 'skip' && (isMissed || wasTroubled(history, op.sentAt, history.endedAt)))
+  if (misfire?.kind === 'skip' && (isMissed || wasTroubled(history, due - SETTLE_MS, due + misfire.afterMs)))
     return undefined
-  // A resume may have come when the run had ended so.
-  const since = Math.min(due, ...attempts.map(({ startedAt }) => startedAt))
-  if (maySetAside(history, since) && isEverywhere(tasks, story.id)) return undefined
+  if (wasPassedOver(history, tasks, holding, instant)) return undefined
+  if (
+    setAsideRuns(history).some(({ id, task }) => task === story.id && isThisRun(id)) &&
+    isEverywhere(tasks, story.id)
+  )
+    return undefined
   return `${story.id} was acknowledged at ${seconds(holding.ackAt)}, due at ${seconds(due)}, and was not carried out`
 }
 
 /**
- * A run that lost two nodes is not started again, and its task is kept. Its handler need not have been entered: the node may
- * be lost between the write and the handler.
- */
-function maySetAside({ ends, strikes }: MeshHistory, due: number): boolean {
-  const paused = strikes.filter(({ fault, to }) => fault === 'pause' && to >= due)
-  return ends.filter(({ at }) => at >= due).length + paused.length >= 2
-}
-
-/**
  * The run has ended, or its end was not seen. A lost attempt counts, also if its handler was never entered. Then the last
- * attempts are not in the history: as many as workers were lost.
+ * attempts are not in the history: as many as workers were lost. `runs()` must list such a run as failed.
  */
 export function mayBeOver(history: MeshHistory, attempts: readonly Attempt[]): boolean {
   if (isOver(attempts)) return true
   const last = attempts.toSorted((a, b) => a.attempt - b.attempt).at(-1)
   const policy = last?.version?.spec?.policy
   if (last?.endedAt === undefined || policy === undefined) return false
+  if (!history.tasks?.pastRuns?.some(({ id, state }) => id === last.runId && state === 'failed')) return false
   // The next attempt may start when this one's time is over, though its handler may go on.
   const since = Math.min(last.endedAt, timeoutAt(last))
   const until = last.endedAt + TAIL_MS
@@ -144,14 +149,16 @@ function wasPassedOver(history: MeshHistory, tasks: TaskHistory, holding: Holdin
 }
 
 /** An acknowledged trigger without a run, of a task that was not changed later. */
-function lostTrigger(history: MeshHistory, story: MeshStory): string | undefined {
+function lostTrigger(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {
   const runs = runsOf(story)
   for (const [at, op] of story.ops.entries()) {
     if (op.method !== 'trigger' || op.outcome !== 'done' || op.ackAt === undefined) continue
     const changed = story.ops.slice(at + 1).some(({ method }) => method === 'schedule' || method === 'cancel')
-    if (changed || op.ackAt > history.endedAt - TAIL_MS) continue
     const run = String(op.answer?.run)
-    if (isOver(runs.get(run) ?? []) || wasSetAside(history, story)) continue
+    const due = Math.max(op.ackAt, clockCaughtUpAt(history), triedUntil(tasks, runs.get(run) ?? []))
+    if (changed || due > history.endedAt - TAIL_MS) continue
+    if (mayBeOver(history, runs.get(run) ?? []) || isPoison(history, run)) continue
+    if (unknownRunsOf(tasks, story).includes(run)) continue
     return `${run} was asked for by hand, acknowledged at ${seconds(op.ackAt)}, and was not carried out`
   }
   return undefined
@@ -165,7 +172,7 @@ function lostOfMany(history: MeshHistory, story: MeshStory): string | undefined 
   )
   if (made?.spec?.schedule.kind !== 'at' || made.ackAt === undefined) return undefined
   const { tasks } = history
-  if (tasks === undefined) return undefined
+  if (tasks === undefined || unknownRunsOf(tasks, story).length > 0) return undefined
   const due = Math.max(tasks.atOf(made.spec.schedule.at), made.ackAt, triedUntil(tasks, story.attempts))
   if (due > history.endedAt - TAIL_MS || isOver(story.attempts) || wasSetAside(history, story))
     return undefined
@@ -173,14 +180,47 @@ function lostOfMany(history: MeshHistory, story: MeshStory): string | undefined 
 }
 
 /** A completion includes its follow-ups; if it was lost with its node, the run was repeated. */
-function lostFollowUp(history: MeshHistory, story: MeshStory): string | undefined {
+function lostFollowUp(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {
   const makers = story.parent?.attempts ?? []
   if (story.attempts.length > 0 && !makers.some(hasCompleted))
     return `${story.id} was started, and no run asked for it`
   const [maker] = makers
   const ofRun = maker?.story.attempts.filter(({ runId }) => runId === maker.runId) ?? []
-  const last = ofRun.toSorted((a, b) => a.startedAt - b.startedAt).at(-1)
-  if (last === undefined || !hasCompleted(last) || !makers.includes(last)) return undefined
+  const last = ofRun
+    .filter(hasCompleted)
+    .toSorted((a, b) => a.startedAt - b.startedAt)
+    .at(-1)
+  if (last === undefined || !makers.includes(last)) return undefined
+  if (
+    mayBeOver(history, story.attempts) ||
+    wasSetAside(history, story) ||
+    unknownRunsOf(tasks, story).length > 0
+  )
+    return undefined
+  const isSuperseded = ofRun.some(({ startedAt }) => startedAt > last.startedAt)
+  if (!isCommitted(tasks, last) && (isSuperseded || mayNotCount(history, tasks, last))) return undefined
+  // Its instant is by the clock of the run's node, which may have been wrong.
+  const schedule = story.parent?.spec.schedule
+  const instant = schedule?.kind === 'at' ? tasks.atOf(schedule.at) : 0
+  const due = Math.max(last.endedAt as number, instant)
+  if (due > history.endedAt + 5000 && story.attempts.length === 0) {
+    if (isEverywhere(tasks, story.id)) return undefined
+    return `${story.id} follows ${last.runId}, lies ahead, and ${whereIs(tasks, story.id)}`
+  }
+  if (due > history.endedAt - TAIL_MS) return undefined
+  return `${story.id} follows ${last.runId}, which completed at ${seconds(last.endedAt as number)}, and was not carried out`
+}
+
+/** Users can see that the run completed, so no fault excuses the loss of its follow-ups. */
+function isCommitted({ accepted, pastRuns = [] }: TaskHistory, { story, runId }: Attempt): boolean {
+  if (pastRuns.some(({ id, state }) => id === runId && state === 'completed')) return true
+  // The event of an at-least-once run may precede its replication.
+  if (guaranteeOf(story as MeshStory) === 'at-least-once') return false
+  return accepted.some(each => each.runId === runId && each.state === 'completed')
+}
+
+/** The handler returned, but the mesh may never have recorded the completion. */
+function mayNotCount(history: MeshHistory, tasks: TaskHistory, last: Attempt): boolean {
   // A run whose task was cancelled or replaced meanwhile has ended by that, whatever its handler reports later.
   const isChanged = (last.story as MeshStory).ops.some(
     ({ method, sentAt, ackAt, answers }) =>
@@ -190,30 +230,18 @@ function lostFollowUp(history: MeshHistory, story: MeshStory): string | undefine
         (last.endedAt as number) + (answers.at(-1)?.node === last.client ? UNDER_WAY_MS : HANDED_MS) &&
       (ackAt ?? history.endedAt) >= last.startedAt,
   )
-  if (isChanged || last.abortReason !== undefined || isOver(story.attempts)) return undefined
-  if (history.tasks !== undefined && hasEndedUnknown(history.tasks, last)) return undefined
+  if (isChanged || last.abortReason !== undefined) return true
+  // A strict run has one end. A completion that was not committed loses to that end.
+  if (guaranteeOf(last.story as MeshStory) !== 'at-least-once')
+    return (
+      tasks.accepted.some(({ runId }) => runId === last.runId) ||
+      (tasks.pastRuns ?? []).some(({ id }) => id === last.runId)
+    )
   // A lost end does not always lead to a repetition: other nodes know the run as cancelled, or run only the latest of
   // several late ones.
   if ((isOutdated(last) || wasCancelledSince(last) || mayBePassedOver(last)) && mayBeUnknown(history, last))
-    return undefined
-  // Its instant is by the clock of the run's node, which may have been wrong.
-  const schedule = story.parent?.spec.schedule
-  const instant = schedule?.kind === 'at' ? (history.tasks?.atOf(schedule.at) ?? 0) : 0
-  const due = Math.max(last.endedAt as number, instant)
-  if (due > history.endedAt + 5000 && history.tasks !== undefined && story.attempts.length === 0) {
-    if (isEverywhere(history.tasks, story.id)) return undefined
-    return `${story.id} follows ${last.runId}, lies ahead, and ${whereIs(history.tasks, story.id)}`
-  }
-  if (due > history.endedAt - TAIL_MS) return undefined
-  if (history.tasks !== undefined && isLostByHand(history, history.tasks, last)) return undefined
-  if (wasSetAside(history, story)) return undefined
-  return `${story.id} follows ${last.runId}, which completed at ${seconds(last.endedAt as number)}, and was not carried out`
-}
-
-/** The completion of an at-most-once run never counted, and the run is not repeated: its follow-ups went with that completion. */
-function hasEndedUnknown(tasks: TaskHistory, { story, runId }: Attempt): boolean {
-  if (tasks.accepted.some(each => each.runId === runId && each.state === 'completed')) return false
-  return unknownRunsOf(tasks, story as MeshStory).includes(runId)
+    return true
+  return isLostByHand(history, tasks, last)
 }
 
 /** No other node need know how it ended: its node died with that, or its disk was lost. */

@@ -2,8 +2,8 @@
  * What docs/flow-control.md promises, by what handlers saw. A task in order begins once those before it have completed; no more runs of a
  * limited handler go on at a time, or begin within any stretch of a period, than its limits say; and each task is carried out.
  *
- * Exceptions: two owners of at-least-once tasks may not know of each other. A limit counts no run whose node or worker was lost, or could
- * not be heard.
+ * Exceptions: both sides of a partition run at-least-once tasks in their own order. A limit is exceeded only by the runs that a node
+ * had in flight when that node died or became unreachable. Each side of a partitioned mesh of two has the whole limit.
  */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
@@ -12,14 +12,19 @@ import { PACED_MAX, PACED_RATE, PACED_TENANT_MAX } from '../flow/flow-handlers.t
 import type { FlowEntry, FlowHistory, FlowTask } from '../flow/flow-history.ts'
 import type { MeshHistory } from '../history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
+import { clockCaughtUpAt } from './own-clock.ts'
 import { ownersOf, reasonForTwo } from './repetition.ts'
 import { told, wasSetAside } from './task-story.ts'
-import { wasShaken } from './trouble.ts'
+import { linkFaultsOf, ranWithin, wasBusy } from './trouble.ts'
 
-/** A task that was acknowledged later than this before the end need not have been carried out. */
+/** A task may wait this long behind other runs of its handler. */
 const TAIL_MS = 60_000
-/** A permit is lent for so long, ms. */
-const LENT_MS = 5000
+/** A handler that started nothing for this long has no backlog. */
+const IDLE_MS = 25_000
+/** A node without a majority may use its remaining permits for this long. */
+const LENT_MS = 3000
+/** A node reports its starts to the limit coordinator within this time. */
+const REPORTED_MS = 500
 
 export const flow: MeshChecker = {
   name: 'flow',
@@ -34,7 +39,10 @@ export const flow: MeshChecker = {
     for (const text of tooSoon(history, seen)) fail(text)
     for (const { story, handler } of seen.tasks) {
       const { ackAt = Number.POSITIVE_INFINITY, outcome } = story.ops[0] ?? {}
-      const isWanted = outcome === 'created' && ackAt < history.endedAt - TAIL_MS
+      const due = Math.max(ackAt, clockCaughtUpAt(history))
+      const activeAt = seen.entries.findLast(entry => entry.handler === handler)?.at ?? 0
+      const isOverdue = due < history.endedAt - TAIL_MS || Math.max(due, activeAt) < history.endedAt - IDLE_MS
+      const isWanted = (outcome === 'created' || outcome === 'exists') && isOverdue
       const entries = seen.entries.filter(({ taskId }) => taskId === story.id)
       if (!isWanted || entries.some(({ isCompleted }) => isCompleted) || wasSetAside(history, story)) continue
       fail(`${story.id} of ${handler} was not carried out\n${toldOf(history, seen, [story.id])}`)
@@ -75,18 +83,11 @@ function* overtaken(history: MeshHistory, seen: FlowHistory, tasks: readonly Flo
 function* tooMany(history: MeshHistory, seen: FlowHistory): Iterable<string> {
   const paced = seen.entries.filter(({ handler }) => handler === 'paced')
   for (const [at, entry] of paced.entries()) {
-    const others = paced
-      .slice(Math.max(0, at - 50), at)
-      .filter(({ endedAt, lostAt }) => endedAt > entry.at && lostAt > entry.at)
-    const together = [...others, entry]
+    const others = paced.slice(0, at).filter(({ endedAt, lostAt }) => endedAt > entry.at && lostAt > entry.at)
+    const together = [...others, entry].filter(each => isCounted(history, each, entry, entry.at))
     const ofTenant = together.filter(({ tenant }) => tenant === entry.tenant)
     history.count('runs under limits')
     if (together.length <= PACED_MAX && ofTenant.length <= PACED_TENANT_MAX) continue
-    const since = Math.min(...together.map(each => each.at)) - LENT_MS
-    const isLost = history.ends.some(each => each.at >= since && each.at <= entry.at)
-    const isExcused = isLost || wasShaken(history, since, entry.at)
-    history.count(`above a limit: ${isExcused ? 'a fault' : 'no reason'}`)
-    if (isExcused) continue
     const ids = together.map(({ taskId }) => taskId)
     yield `${together.length} runs under a limit of ${PACED_MAX}, ${ofTenant.length} of tenant ${entry.tenant}, at ${seconds(entry.at)}\n${toldOf(history, seen, ids)}`
   }
@@ -96,17 +97,47 @@ function* tooSoon(history: MeshHistory, seen: FlowHistory): Iterable<string> {
   const { max, periodMs } = PACED_RATE
   const paced = seen.entries.filter(({ handler }) => handler === 'paced')
   for (const [at, entry] of paced.entries()) {
-    // One more than may begin within the period.
-    const first = paced[at - max]
-    if (first === undefined || first.at + periodMs <= entry.at) continue
-    const since = first.at - LENT_MS
-    const isLost = history.ends.some(each => each.at >= since && each.at <= entry.at)
-    const isExcused = isLost || wasShaken(history, since, entry.at)
-    history.count(`above a rate: ${isExcused ? 'a fault' : 'no reason'}`)
-    if (isExcused) continue
-    const ids = paced.slice(at - max, at + 1).map(({ taskId }) => taskId)
-    yield `${max + 1} runs began within ${entry.at - first.at} ms, until ${seconds(entry.at)}, under a rate of ${max} in ${periodMs} ms\n${toldOf(history, seen, ids)}`
+    const recent = paced
+      .slice(0, at + 1)
+      .filter(
+        each =>
+          each.at + periodMs > entry.at &&
+          isCounted(history, each, entry, Math.min(entry.at, each.at + REPORTED_MS)),
+      )
+    if (recent.length <= max) continue
+    const ids = recent.map(({ taskId }) => taskId)
+    yield `${recent.length} runs began until ${seconds(entry.at)}, under a rate of ${max} in ${periodMs} ms\n${toldOf(history, seen, ids)}`
   }
+}
+
+/** Whether `run` counts against the limit when `next` starts. The nodes of `run` must have stayed reachable up to `until`. */
+function isCounted(history: MeshHistory, run: FlowEntry, next: FlowEntry, until: number): boolean {
+  const nodes = [
+    run.node,
+    ...ownersOf(history, rangeOf(run.taskId, RANGES), run.at, run.at).filter(node =>
+      ranWithin(history, node, run.at - REPORTED_MS, run.at),
+    ),
+  ]
+  if (history.ends.some(({ at, node }) => nodes.includes(node) && at >= run.at - REPORTED_MS && at <= until))
+    return false
+  const members = history.views.findLast(({ at, node }) => node === run.node && at <= run.at)?.view.stores
+  const isPair = new Set(members?.map(({ node }) => node)).size === 2
+  if (isPair && run.node !== next.node && reasonForTwo(history, nodes, run.at, next.at) !== undefined)
+    return false
+  // A stalled process starts a run long after it received the permit.
+  const wasStalled = history.strikes.some(
+    ({ fault, nodes: struck, from, to }) =>
+      fault === 'pause' &&
+      struck.some(node => nodes.includes(node)) &&
+      from <= until &&
+      to + REPORTED_MS >= run.at,
+  )
+  if (wasStalled || nodes.some(node => wasBusy(history, node, run.at, until))) return false
+  return !nodes.some(node =>
+    linkFaultsOf(history, node).some(
+      ({ from, to }) => from <= until && to >= run.at && run.at <= from + LENT_MS,
+    ),
+  )
 }
 
 function toldOf(history: MeshHistory, { entries, tasks }: FlowHistory, ids: readonly string[]): string {

@@ -14,7 +14,8 @@ import { isByHand, latestWall } from './by-hand.ts'
 import { Calendars } from './calendars.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { mayBeOver, TAIL_MS } from './durability.ts'
-import { type Holding, holdingOf, told, unknownRunsOf, wasSetAside } from './task-story.ts'
+import { reasonForTwo } from './repetition.ts'
+import { guaranteeOf, type Holding, holdingOf, setAsideRuns, told, unknownRunsOf } from './task-story.ts'
 import { LATE_MS_MAX, MOVED_MS, SETTLE_MS } from './timeliness.ts'
 import { wasTroubled } from './trouble.ts'
 
@@ -91,6 +92,9 @@ function missed(history: MeshHistory, tasks: TaskHistory, story: MeshStory): str
   for (const { instant } of unknownRunsOf(tasks, story).flatMap(id => parseRunId(id) ?? [])) ran.add(instant)
   // A clock that was set forward has as many more to catch up.
   const awayMs = AWAY_MS_MAX + Math.max(0, ...tasks.skews.map(({ ms }) => ms))
+  // A poison run pauses its task. Occurrences that were still open then may wait too.
+  const poison = setAsideRuns(history).filter(({ task }) => task === story.id)
+  const pausedFrom = Math.min(...poison.map(({ scheduledAt }) => scheduledAt - TAIL_MS))
   const reached = reachedBefore(history, tasks, story, op, ackAt)
   for (const [at, instant] of all.slice(0, schedule.max).entries()) {
     const due = tasks.atOf(instant)
@@ -103,7 +107,7 @@ function missed(history: MeshHistory, tasks: TaskHistory, story: MeshStory): str
     let isThere =
       !calendars.isShared(instant) && !isOneMissing(history, tasks, calendars, { instant, from, ran })
     for (let by = 0; by <= MOVED_MS; by++) isThere ||= ran.has(instant + by)
-    if (!isThere && !wasSetAside(history, story)) {
+    if (!isThere && instant < pausedFrom) {
       const how = isTroubled ? 'never caught up' : 'passed over'
       return `${story.id} was due at ${seconds(due)}, and that was ${how}; its schedule is ${JSON.stringify(schedule)}`
     }
@@ -172,12 +176,19 @@ function wasOverleapt(history: MeshHistory, tasks: TaskHistory, due: number, aft
   })
 }
 
-/** More runs than `max`; two owners that don't know of each other may each count for themselves. */
+/** More runs than `max`. Two owners of an at-least-once task may count separately around a crash or partition. */
 function tooMany(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {
   const holding = recurringOf(history, story)
   if (holding === undefined || holding.schedule.max === undefined) return undefined
   const { op, schedule } = holding
-  if (wasTroubled(history, op.sentAt - SETTLE_MS, history.endedAt)) return undefined
+  if (guaranteeOf(story) === 'at-least-once') {
+    const until = story.attempts.at(-1)?.startedAt ?? op.sentAt
+    const hasCrashed = history.ends.some(
+      ({ at, isOrderly }) => isOrderly !== true && at >= op.sentAt && at <= until,
+    )
+    const nodes = story.attempts.map(({ client }) => client)
+    if (hasCrashed || reasonForTwo(history, nodes, op.sentAt, until) !== undefined) return undefined
+  }
   let count = 0
   for (const [runId, [first]] of runsOf(story)) {
     const { version, instant } = first as Attempt

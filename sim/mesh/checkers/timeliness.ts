@@ -32,11 +32,19 @@ export const timeliness: MeshChecker = {
 function earlyStart(tasks: TaskHistory, story: MeshStory): string | undefined {
   const grace = story.ops.length > 1 ? MOVED_MS : 0
   for (const { runId, instant, client, startedAt } of story.attempts) {
-    const wall = Math.floor(tasks.highestWall(startedAt))
+    const wall = Math.floor(latestShown(tasks, startedAt))
     if (instant > wall + grace)
       return `${runId} started on n${client} at ${seconds(startedAt)}, ${instant - wall} ms before its instant`
   }
   return undefined
+}
+
+/** The latest time that any clock has shown until `at`. A run that became due by a fast clock stays due. */
+function latestShown(tasks: TaskHistory, at: number): number {
+  const shown = tasks.skews.map((skew, i) =>
+    skew.at > at ? at : Math.min(tasks.skewEnd(i) ?? at, at) + skew.ms,
+  )
+  return tasks.wallOffset + Math.max(at, ...shown)
 }
 
 function lateStart(history: MeshHistory, tasks: TaskHistory, story: MeshStory): string | undefined {

@@ -50,8 +50,12 @@ export function wasDeaf(history: MeshHistory, node: number, since: number, until
 
 /** Messages to or from the node may have been lost in the span. */
 export function wasCutOff(history: MeshHistory, node: number, since: number, until = since): boolean {
-  return history.strikes.some(each => {
-    if (!overlaps(each, since, until)) return false
+  return linkFaultsOf(history, node).some(each => overlaps(each, since, until))
+}
+
+/** The faults that blocked a link of the node. */
+export function linkFaultsOf(history: MeshHistory, node: number): StrikeReport[] {
+  return history.strikes.filter(each => {
     if (ISOLATING.includes(each.fault)) return each.nodes.includes(node)
     if (!CUTTING.includes(each.fault) && !CLOGGING.includes(each.fault)) return false
     return each.nodes.includes(node) || each.others.includes(node)
@@ -91,7 +95,8 @@ export function heardUntil(history: MeshHistory, since: number, until: number): 
   const strikes = history.strikes.filter(
     each => kinds.includes(each.fault) && overlaps(each, since, until, 0),
   )
-  return Math.max(until, ...strikes.map(({ to }) => to + HEAL_MS))
+  const jams = history.jams.filter(({ from, to }) => from <= until && to >= since)
+  return Math.max(until, ...strikes.map(({ to }) => to + HEAL_MS), ...jams.map(({ to }) => to))
 }
 
 /** Only calendars differ under these faults: see calendars.ts. */

@@ -1,21 +1,23 @@
 /** What docs/operations.md promises of a freeze, and docs/schedules.md of a skip, a backfill and `when`, by what handlers saw. */
 
+import { rangeOf } from '../../../src/lib/hash.ts'
+import { parseRunId } from '../../../src/task/ids.ts'
 import { type MeshChecker, seconds } from '../checkers/checker.ts'
-import { keptBy, reasonForTwo } from '../checkers/repetition.ts'
+import { clockCaughtUpAt } from '../checkers/own-clock.ts'
+import { keptBy, ownersOf, reasonForTwo } from '../checkers/repetition.ts'
 import { setAsideRuns, wasSetAside } from '../checkers/task-story.ts'
-import { reasonToRepeat, wasTroubled } from '../checkers/trouble.ts'
+import { reasonToRepeat } from '../checkers/trouble.ts'
+import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
-import type { TimedEntry, TimingHistory, Waiter } from './timing-history.ts'
+import type { Gate, TimedEntry, TimingHistory, Waiter } from './timing-history.ts'
 
 /** What was due later than this before the end need not have run. */
 const TAIL_MS = 25_000
-/** A thaw that was given up may be carried out so much later. */
-const LOST_MS = 60_000
 
 /**
  * From the answer of a freeze until its thaw no handler is entered, whatever is cut off, restarts or joins; and after the last thaw runs go on.
  *
- * Exceptions: an earlier thaw was still under way; or a node has come back with a disk from before the freeze, and may not have reached another.
+ * Exception: a node restarted on a disk from before the freeze, and cannot reach the others.
  */
 export const freeze: MeshChecker = {
   name: 'freeze',
@@ -24,46 +26,39 @@ export const freeze: MeshChecker = {
     if (seen === undefined) return
     for (const { from, to } of seen.stillnesses) {
       history.count('still, s', Math.round((Math.min(to, history.endedAt) - from) / 1000))
-      const entry = seen.entries.find(({ at }) => at > from && at < to)
-      if (entry === undefined) continue
-      const isThawed = [...seen.lostThaws].some(({ at }) => at < from && at > from - LOST_MS)
-      const isForgotten = history.strikes.some(
-        each => each.fault === 'rollback' && each.to >= from && each.from <= entry.at,
+      const entry = seen.entries.find(
+        each => each.at > from && each.at < to && !hasOldDisk(history, each, from),
       )
-      history.count(
-        `begun in a freeze: ${isThawed ? 'a lost thaw' : isForgotten ? 'an old disk' : 'no reason'}`,
-      )
-      if (!isThawed && !isForgotten)
+      if (entry !== undefined)
         fail(`${told(entry)}, though the mesh was still from ${seconds(from)} to ${seconds(to)}`)
     }
     const last = seen.entries.at(-1)
-    if (last !== undefined && last.at < history.endedAt - TAIL_MS)
-      fail(`nothing has begun since ${told(last)}`)
+    if (last !== undefined && isOverdue(history, last.at))
+      fail(`nothing has begun since ${told(last)}`, 'liveness')
   },
 }
 
 /**
  * From the answer to a skip on its instant does not begin, whoever owns the task by then and whatever is deployed; and the task goes on, unless a run of it was set aside.
  *
- * Exception, but not for a strict task: an owner could not know of the skip, and has run the instant or written a definition without it.
+ * Exception, but not for a strict task: a node that is partitioned from the others may not have received the skip yet.
  */
 export const skip: MeshChecker = {
   name: 'skip',
   check(history, _plan, fail) {
     const seen = history.tasks?.timing
-    const nodes = [...new Set(history.starts.map(({ node }) => node))]
     for (const [task, skips] of Map.groupBy(seen?.skips ?? [], each => each.task)) {
       const entries = (seen as TimingHistory).of(task)
       history.count('instants skipped', skips.length)
-      for (const { instant, isStrict, askedAt, answeredAt } of skips) {
+      for (const { instant, isStrict, answeredAt } of skips) {
         const entry = entries.find(each => each.instant === instant && each.at > answeredAt)
         if (entry === undefined) continue
-        const reason = isStrict ? undefined : reasonForTwo(history, nodes, askedAt, entry.at)
+        const reason = isStrict ? undefined : reasonForTwoOwners(history, [entry], entry.at)
         history.count(`begun though skipped: ${reason ?? 'no reason'}`)
         if (reason === undefined) fail(`${told(entry)}, though it was skipped at ${seconds(answeredAt)}`)
       }
-      if (!entries.some(({ at }) => at > history.endedAt - TAIL_MS) && !wasSetAside(history, { id: task }))
-        fail(`${task} has not gone on after its skips`)
+      if (isOverdue(history, entries.at(-1)?.at ?? 0) && !wasSetAside(history, { id: task }))
+        fail(`${task} has not gone on after its skips`, 'liveness')
     }
   },
 }
@@ -72,7 +67,8 @@ export const skip: MeshChecker = {
  * Each instant that was answered completes, and no other one runs. It begins once, after the older ones of its call, and beside fewer others than
  * were allowed.
  *
- * Exceptions: the reasons for which any run is repeated, has two owners, or is set aside.
+ * Exceptions: an attempt is repeated after a crash or partition, and a run may fail as poison. Both sides of a partition may backfill an
+ * at-least-once task, each with its own order and concurrency.
  */
 export const backfill: MeshChecker = {
   name: 'backfill',
@@ -87,12 +83,11 @@ export const backfill: MeshChecker = {
           fail(`${told(all[0])}, which nobody has asked for`)
         for (const text of repeated(history, all)) fail(text)
       }
-      // The handler of one that is set aside need not have been entered.
       const isOver = (at: number): boolean =>
         byInstant.get(at)?.some(hasCompleted) === true ||
         setAsideRuns(history).some(run => run.backfillOf === task && run.scheduledAt === at)
       for (const { made, concurrency } of asked) {
-        const isDue = made !== undefined && made.at < history.endedAt - TAIL_MS
+        const isDue = made !== undefined && isOverdue(history, made.at)
         const missing = isDue ? made.all.find(at => !isOver(at)) : undefined
         if (missing !== undefined)
           fail(`instant ${missing} of ${task}, answered at ${seconds(made?.at ?? 0)}, has not completed`)
@@ -100,17 +95,22 @@ export const backfill: MeshChecker = {
         for (const [i, entry] of firsts.entries()) {
           // Those with a turn may begin in any order.
           const passed = firsts.slice(0, i).filter(({ at }) => at > entry.at)
-          if (passed.length >= concurrency && !wasTroubled(history, made?.at ?? 0, entry.at))
+          if (
+            passed.length >= concurrency &&
+            reasonForTwoOwners(history, [entry, ...passed], made?.at ?? 0) === undefined
+          )
             fail(`${told(entry)}, before ${told(passed[0])}`)
         }
       }
-      for (const entry of entries) {
-        const together = entries.filter(
+      // A superseded attempt may still be running, but no longer occupies a slot.
+      const counted = [...byInstant.values()].map(newest)
+      for (const entry of counted) {
+        const together = counted.filter(
           each => each.at <= entry.at && hasCompleted(each) && each.completedAt > entry.at,
         )
         if (
           together.length > (asked[0]?.concurrency ?? 1) &&
-          !wasTroubled(history, together[0]?.at ?? 0, entry.at)
+          reasonForTwoOwners(history, together, Math.min(...together.map(({ at }) => at))) === undefined
         )
           fail(`${told(entry)}, as one of ${together.length} at a time`)
       }
@@ -122,12 +122,14 @@ export const backfill: MeshChecker = {
  * A run begins only after a completion of each awaited task that no earlier run has taken; and once each has completed since the last run began,
  * another one does.
  *
- * Exceptions: two owners that did not know of each other have each opened a run, or a run is repeated as any other may be.
+ * Exceptions: an attempt is repeated after a crash or partition. Both sides of a partition may open a run of an at-least-once task.
  */
 export const when: MeshChecker = {
   name: 'when',
   check(history, _plan, fail) {
     const seen = history.tasks?.timing
+    for (const gate of seen?.gates ?? [])
+      for (const text of wrongReleases(history, seen as TimingHistory, gate)) fail(text)
     for (const waiter of seen?.waiters ?? [])
       for (const text of wrongOf(history, seen as TimingHistory, waiter)) {
         const entries = [waiter.id, ...waiter.all]
@@ -136,6 +138,31 @@ export const when: MeshChecker = {
         fail([text, ...entries.map(told)].join('\n      '))
       }
   },
+}
+
+/** A release runs once if the completion of its check counts, and never otherwise. No fault is an excuse. */
+function* wrongReleases(
+  history: MeshHistory,
+  seen: TimingHistory,
+  { check, release, isCancelled }: Gate,
+): Iterable<string> {
+  const [first, second] = seen.runsOf(release)
+  const attempts = seen.of(check)
+  const end = history.tasks?.pastRuns?.find(({ task }) => task === check)?.state
+  const state = isCancelled === true ? 'cancelled' : end
+  const details = attempts.map(each => `\n      ${told(each)}`).join('')
+  history.count(`awaited checks ${state ?? 'open'}`)
+  if (first === undefined) {
+    if (state === 'completed' && isOverdue(history, newest(attempts).completedAt))
+      yield `${release} has not run, though ${check} completed${details}`
+    return
+  }
+  if (state !== undefined && state !== 'completed')
+    yield `${told(first)}, though ${check} is ${state}${details}`
+  else if (attempts.length === 0 || newest(attempts).completedAt > first.at)
+    yield `${told(first)}, before the completion of ${check} that counts${details}`
+  if (second !== undefined) yield `${told(second)}, as a second run for one completion of ${check}${details}`
+  else yield* repeated(history, seen.of(release))
 }
 
 function* wrongOf(
@@ -151,10 +178,11 @@ function* wrongOf(
       seen.of(id).filter(each => each.run === run.run),
     )
     for (const awaited of all) {
-      const count = seen.of(awaited).filter(({ completedAt }) => completedAt <= run.at).length
+      const completions = seen.of(awaited).filter(({ completedAt }) => completedAt <= run.at)
+      // Only one completion of a strict run counts.
+      const count = new Set(completions.map(each => (each.fence === undefined ? each : each.run))).size
       if (count > i) continue
-      const nodes = history.starts.map(({ node }) => node)
-      const reason = count === 0 ? undefined : reasonForTwo(history, [...new Set(nodes)], from, run.at)
+      const reason = count === 0 ? undefined : reasonForTwoOwners(history, runs.slice(0, i + 1), from)
       history.count(`a completion taken twice: ${reason ?? 'no reason'}`)
       if (reason === undefined) yield `${told(run)} as run ${i + 1}, after ${count} completions of ${awaited}`
     }
@@ -172,12 +200,13 @@ function* wrongOf(
   const isHeldUp = setAsideRuns(history).some(
     ({ task, endedAt }) => [id, ...all].includes(task) && (history.tasks?.atOf(endedAt ?? 0) ?? 0) > since,
   )
-  if (to === Number.POSITIVE_INFINITY && dueAt < history.endedAt - TAIL_MS && !isHeldUp)
+  if (to === Number.POSITIVE_INFINITY && isOverdue(history, dueAt) && !isHeldUp)
     yield `${id} has not run, though all that it waits for had completed by ${seconds(dueAt)}`
 }
 
 /** `entries`: those of one run. */
 function* repeated(history: MeshHistory, entries: readonly TimedEntry[]): Iterable<string> {
+  yield* repeatedStrict(history, entries)
   for (const [i, again] of entries.slice(1).entries()) {
     const { node, at: since, completedAt } = entries[i] as TimedEntry
     const settledAt = Math.min(again.at, keptBy(history, completedAt))
@@ -189,6 +218,55 @@ function* repeated(history: MeshHistory, entries: readonly TimedEntry[]): Iterab
     history.count(`begun again: ${reason ?? 'no reason'}`)
     if (reason === undefined) yield `${told(again)}, after ${told(entries[i])}`
   }
+}
+
+/** The attempts of a strict occurrence belong to one run, and no attempt is claimed after that run's completion was reported. */
+function* repeatedStrict(history: MeshHistory, entries: readonly TimedEntry[]): Iterable<string> {
+  if (entries.length < 2 || entries[0]?.fence === undefined) return
+  const last = newest(entries)
+  const other = entries.find(({ run }) => run !== last.run)
+  if (other !== undefined) yield `${told(last)}, as a second run after ${told(other)}`
+  if (new Set(entries.map(({ fence }) => fence)).size < entries.length)
+    yield `two attempts of ${last.run} have the same fence`
+  const end = history.tasks?.accepted.find(({ runId, state }) => runId === last.run && state === 'completed')
+  if (end !== undefined && end.at < last.at)
+    yield `${told(last)}, after its completion counted at ${seconds(end.at)}`
+}
+
+/** The attempt with the highest fence, or the latest attempt of an at-least-once run. */
+function newest(entries: readonly TimedEntry[]): TimedEntry {
+  return entries.reduce((best, each) => ((each.fence ?? '') >= (best.fence ?? '') ? each : best))
+}
+
+/** Why the task of these entries may have had two independent owners. Always undefined for a strict task. */
+function reasonForTwoOwners(
+  history: MeshHistory,
+  entries: readonly TimedEntry[],
+  since: number,
+): string | undefined {
+  if (entries.some(({ fence }) => fence !== undefined)) return undefined
+  const until = Math.max(...entries.map(({ at }) => at))
+  const nodes = entries.flatMap(({ node, run, task }) => [
+    node,
+    ...ownersOf(history, rangeOf(parseRunId(run)?.taskId ?? task, RANGES), since, until),
+  ])
+  return reasonForTwo(history, nodes, since, until)
+}
+
+function hasOldDisk(history: MeshHistory, { at }: TimedEntry, frozenAt: number): boolean {
+  return history.strikes.some(
+    ({ fault, nodes, from, to }) =>
+      fault === 'rollback' &&
+      from <= frozenAt &&
+      to >= frozenAt &&
+      to <= at &&
+      reasonForTwo(history, nodes, to, at) !== undefined,
+  )
+}
+
+/** Work that was due at this time must have happened before the end of the simulation. */
+function isOverdue(history: MeshHistory, dueAt: number): boolean {
+  return Math.max(dueAt, clockCaughtUpAt(history)) < history.endedAt - TAIL_MS
 }
 
 function hasCompleted({ completedAt }: TimedEntry): boolean {

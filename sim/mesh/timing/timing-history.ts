@@ -18,6 +18,8 @@ export interface TimedEntry {
   /** Epoch ms. */
   readonly instant: number
   readonly isBackfill: boolean
+  /** Only attempts of strict tasks have a fence. */
+  readonly fence: string | undefined
   readonly node: number
   readonly at: number
   /** Infinity: it has not completed. */
@@ -46,7 +48,6 @@ export interface AnsweredSkip {
   readonly isStrict: boolean
   /** Epoch ms. */
   readonly instant: number
-  readonly askedAt: number
   readonly answeredAt: number
 }
 
@@ -58,12 +59,19 @@ export interface Waiter {
   to: number
 }
 
+/** An exactly-once task, `release`, that waits for an exactly-once one-shot, `check`. */
+export interface Gate {
+  readonly check: string
+  readonly release: string
+  /** The response to the cancellation of the check. */
+  isCancelled?: boolean
+}
+
 export class TimingHistory {
   /** In the order of their instants. */
   readonly entries: TimedEntry[] = []
   readonly stillnesses: Stillness[] = []
-  /** Thaws without an answer: they may be carried out yet. */
-  readonly lostThaws = new Set<{ readonly at: number }>()
+  readonly gates: Gate[] = []
   readonly skips: AnsweredSkip[] = []
   readonly backfills: AskedBackfill[] = []
   readonly waiters: Waiter[] = []
@@ -83,9 +91,9 @@ export function timingApplication(node: number, history: TimingHistory, now: () 
     name: 'timing',
     handlers: sleep => ({
       [TIMED_HANDLER]: async (run: Run<TimedPayload>): Promise<void> => {
-        const { taskId: task, id, scheduledAt: instant, backfilled: isBackfill, payload } = run
+        const { taskId: task, id, scheduledAt: instant, backfilled: isBackfill, fence, payload } = run
         const completedAt = Number.POSITIVE_INFINITY
-        const entry = { task, run: id, instant, isBackfill, node, at: now(), completedAt }
+        const entry = { task, run: id, instant, isBackfill, fence, node, at: now(), completedAt }
         history.entries.push(entry)
         if (payload.sleepMs !== undefined) await run.sleep(payload.sleepMs)
         await sleep(payload.ms)

@@ -161,6 +161,39 @@ function looked(node: number, range: number, changes: Partial<Inspection> = {}):
 }
 
 describe('durability', () => {
+  test('a poison run must be listed, must have been invoked, and needs two crashes', () => {
+    const op = oneShot('a', 1000, 20_000)
+    for (const node of [0, 1]) history.ends.push({ at: 21_000, node })
+    expect(judged(durability)).toEqual([expect.stringContaining('was not carried out')])
+    tasks.pastRuns = [
+      { id: 'a@20000', task: 'a', scheduledAt: 20_000, error: { name: 'SetAside' } } as RunView,
+    ]
+    expect(judged(durability)).toEqual([expect.stringContaining('never invoked')])
+    ran(op, 20_001, { end: 'killed' })
+    expect(judged(durability)).toEqual([])
+    history.ends[1] = { at: 21_000, node: 1, isOrderly: true }
+    expect(judged(durability)).toEqual([expect.stringContaining('after 1 crashes')])
+  })
+
+  test('an unknown run does not excuse other runs of its task', () => {
+    oneShot('a', 1000, 20_000, { spec: spec({ kind: 'at', at: 20_000 }, { policy: AT_MOST_ONCE }) })
+    call(tasks.story('a'), 'trigger', 5000, { answer: { run: 'a@5000' } })
+    listed('a@5000', 'unknown')
+    expect(judged(durability)).toEqual([expect.stringContaining('due at 20.000 s')])
+    listed('a@20000', 'unknown')
+    expect(judged(durability)).toEqual([expect.stringContaining('a@5000')])
+  })
+
+  test('a triggered run may lose its last attempt with its worker', () => {
+    const op = oneShot('a', 1000, 900_000)
+    call(tasks.story('a'), 'trigger', 5000, { answer: { run: 'a@5000' } })
+    ran(op, 9000, { instant: 5000, end: 'failed', attempt: DEFAULT_POLICY.retry.max - 1 })
+    listed('a@5000', 'failed')
+    expect(judged(durability)).toHaveLength(1)
+    tasks.workerLosses.push({ at: 12_000, node: 0 })
+    expect(judged(durability)).toEqual([])
+  })
+
   test('passes what was carried out, and refuses what was acknowledged and never started', () => {
     ran(oneShot('a', 1000, 20_000), 20_001)
     expect(judged(durability)).toEqual([])
@@ -353,12 +386,15 @@ describe('durability', () => {
     strike('bridge', 21_000, 25_000, [0], [1])
     expect(judged(durability)).toHaveLength(1)
     ran(op, 21_001, { end: 'failed', attempt: 2 })
+    expect(judged(durability)).toHaveLength(1)
+    listed('a@20000', 'failed')
     expect(judged(durability)).toEqual([])
     history.strikes.splice(0)
     expect(judged(durability)).toHaveLength(1)
   })
 
   test('each worker that is lost may take an attempt with it that it had not begun', () => {
+    listed('a@20000', 'failed')
     const policy = { ...DEFAULT_POLICY, retry: { ...DEFAULT_POLICY.retry, max: 3 }, timeoutMs: 1000 }
     const op = oneShot('a', 1000, 20_000, { spec: spec({ kind: 'at', at: 20_000 }, { policy }) })
     // Its handler went on after its time was over.
@@ -610,6 +646,17 @@ describe('cancel', () => {
 })
 
 describe('duplicates', () => {
+  test('a crash loses a completion for as long as links are jammed', () => {
+    const op = oneShot('a', 1000, 20_000)
+    ran(op, 20_001)
+    history.ends.push({ at: 35_000, node: 0 })
+    ran(op, 36_000, { client: 1 })
+    history.jams.push({ from: 19_000, to: 34_000 })
+    expect(judged(duplicates)).toHaveLength(1)
+    history.jams[0] = { from: 19_000, to: 35_500 }
+    expect(judged(duplicates)).toEqual([])
+  })
+
   test('passes a retry of what failed, and refuses one of what completed, or runs', () => {
     const failed = oneShot('a', 1000, 20_000)
     ran(failed, 20_001, { end: 'failed' })
@@ -950,6 +997,7 @@ describe('recurrence', () => {
   })
 
   test('the last attempt may have been lost with its worker before its start was seen', () => {
+    listed('a@100000', 'failed')
     const op = neverCaughtUp(100)
     ran(op, 180_000, { instant: 100_000, end: 'failed', attempt: DEFAULT_POLICY.retry.max - 1 })
     expect(judged(recurrence)).toHaveLength(1)

@@ -234,3 +234,16 @@ test('a node that is late is not healthy, and may think the others dead', async 
   await clock.advanceBy(WINDOW_MS)
   expect(truth.misled()).toBeUndefined()
 })
+
+test.each([
+  [3, 0.17, ['n0', 'n1']],
+  [3, 0, []],
+  [4, 0.17, []],
+])('a broken link among %d nodes with loss %d leaves %j poorly connected', (size, loss, expected) => {
+  bed(size)
+  const { hosts } = theSwitch
+  theSwitch.disturb(hosts.slice(0, 1), hosts.slice(1, 2), { loss: 0.95 })
+  theSwitch.disturb(hosts, hosts, { loss })
+  truth.update()
+  expect(nodes.flatMap(({ number }) => truth.poorlyConnected(number) ?? [])).toEqual(expected)
+})

@@ -1,0 +1,44 @@
+/** A run fails as poison only if its handler was invoked, and only after two nodes died or became unreachable while the run was open. */
+
+import type { RunView } from '../../../src/task/views.ts'
+import { FLOW_HANDLERS } from '../flow/flow-handlers.ts'
+import type { MeshHistory } from '../history.ts'
+import type { TaskHistory } from '../tasks/task-history.ts'
+import { TIMED_HANDLER } from '../timing/timing-history.ts'
+import { HANDED_MS } from './repetition.ts'
+import { setAsideRuns } from './task-story.ts'
+import { wasShaken } from './trouble.ts'
+
+export function isPoison(history: MeshHistory, runId: string): boolean {
+  return setAsideRuns(history).some(({ id }) => id === runId)
+}
+
+/** Describes each run that the history lists as poison without cause. */
+export function* unfoundedPoison(history: MeshHistory, tasks: TaskHistory): Iterable<string> {
+  for (const run of setAsideRuns(history)) {
+    const starts = startsOf(tasks, run)
+    if (starts === undefined) continue
+    history.count('poison runs')
+    if (starts.length === 0) {
+      yield `${run.id} failed as poison, but its handler was never invoked`
+      continue
+    }
+    const since = Math.min(tasks.atOf(run.scheduledAt), ...starts) - HANDED_MS
+    const crashes = history.ends.filter(({ at, isOrderly }) => isOrderly !== true && at >= since).length
+    const wasUnreachable =
+      wasShaken(history, since, history.endedAt) ||
+      history.strikes.some(({ fault, to }) => fault === 'busy-machine' && to >= since)
+    if (crashes < 2 && !wasUnreachable) yield `${run.id} failed as poison after ${crashes} crashes`
+  }
+}
+
+/** When the run's handler was invoked. Undefined if the run belongs to another workload. */
+function startsOf({ stories, flow, timing }: TaskHistory, { id, task, name }: RunView): number[] | undefined {
+  if (name === TIMED_HANDLER) return timing?.entries.filter(({ run }) => run === id).map(({ at }) => at)
+  if (FLOW_HANDLERS.includes(name))
+    return flow?.entries.filter(({ taskId }) => taskId === task).map(({ at }) => at)
+  return stories
+    .get(task)
+    ?.attempts.filter(({ runId }) => runId === id)
+    .map(({ startedAt }) => startedAt)
+}
