@@ -144,6 +144,9 @@ export class Engine {
       evictedDead: taskId => this.#evictDead(taskId),
       rangeStates: () => this.#mesh?.ranges.replication?.states() ?? [],
       applied: applied => this.#takeover.applied(applied),
+      published: published => this.#mesh?.strictRuns.published(published),
+      discarded: draft => this.#mesh?.strictRuns.discarded(draft),
+      conflicted: range => this.#mesh?.ranges.strict?.renew(range),
       endedElsewhere: record => this.#takeover.recordDropped(record),
       beforeCopy: (range, id) => this.#takeover.beforeCopy(range, id),
       unreadable: (range, actor, n) => this.#mesh?.ranges.replica(range)?.remoteChanges.unreadable(actor, n),
@@ -175,6 +178,10 @@ export class Engine {
         recordTimers: this.#recordTimers,
         dispatcher: () => this.#dispatcher,
         lifecycle: () => this.#lifecycle,
+        staged: record => {
+          this.#mesh?.strictRuns.staged(record)
+          this.#mesh?.ranges.proposals?.noticeStaged(record.range)
+        },
         ownsTask: task => ownership().ownsTask(task),
         requestTurnEnd,
         failed,
@@ -216,7 +223,7 @@ export class Engine {
       ended: (record, run) => this.calls.results.ended(record, run),
       requestTurnEnd,
       followUp: (definition, range) => this.#scheduleCalls.followUp(definition, range),
-      together: (range, write) => commitLog().together(range, write),
+      together: (task, write) => commitLog().together(task, write),
       commitLog,
       waitsFor: (handler, tenant) => this.#limits.waitsFor(handler, tenant),
       deliverFollowUps: (record, followUps) => commitLog().deliverFollowUps(record, followUps),
@@ -224,7 +231,7 @@ export class Engine {
       ownsTask: task => ownership().ownsTask(task),
       isInDoubt: range => !this.#recordCache.hasStarted || ownership().isInDoubt(range),
       failed,
-      fence: (range, n) => ownership().fence(range, n),
+      diverts: (run, event, fence) => this.#mesh?.strictRuns.handover.diverts(run, event, fence) === true,
       notOwned: record => this.#takeover.notOwned(record),
       prepare: run => !this.#takeover.mayHaveBegun(run) && this.#recovery.prepare(run),
       enteredAlone: run => this.#recovery.entered(run),
@@ -291,6 +298,7 @@ export class Engine {
       dispatcher: this.#dispatcher,
       rollCall: this.#dispatcher.rollCall,
       possibleStarts: this.#recovery.possibleStarts,
+      handover: () => this.#mesh?.strictRuns.handover,
       running: () => this.#ownRunning(),
       recordCache: this.#recordCache,
       endedElsewhere: (record, run) => this.calls.results.endedElsewhere(record, run),
@@ -582,9 +590,11 @@ export class Engine {
     if (this.#state === 'stopped') return
     const from = this.#clock.monotonic()
     try {
+      this.#mesh?.ranges.proposals?.settle()
       this.#store.flush()
       this.#requestRouter.tellHeldBack()
       const changes = this.#mesh?.ranges.owners.takeChanges()
+      this.#mesh?.strictRuns.endTurn()
       this.#takeover.endTurn(changes?.acquired)
       this.#recordCache.takeBacklog()
       this.forwardedRuns.settle()
@@ -621,7 +631,7 @@ export class Engine {
 
   /** Once a turn for all ranges: a takeover brings many. */
   #ownershipChanged({ acquired, released, owned }: OwnershipChanges): void {
-    this.#mesh?.ranges.changed(acquired, released)
+    this.#mesh?.ranges.strict?.acquired(acquired)
     this.#limits.ownershipChanged(acquired, released)
     if (acquired.length > 0) this.#mesh?.forwarder.retryNow()
     if (released.size > 0) {
@@ -663,6 +673,20 @@ export class Engine {
     this.#mesh = new Mesh({ clock: this.#clock, random, network, events: this.events }, this.options.mesh, {
       store: this.#store,
       takeover: this.#takeover,
+      strictParts: {
+        clock: this.#clock,
+        store: this.#store,
+        events: this.events,
+        lifecycle: this.#lifecycle,
+        recordCache: this.#recordCache,
+        takeover: this.#takeover,
+        ownership: () => this.#mesh?.ranges.owners ?? ALONE,
+        commitLog: () => this.#mesh?.ranges.commits ?? this.#localLog,
+        running: () => this.#ownRunning(),
+        followUp: (definition, range) => this.#scheduleCalls.followUp(definition, range),
+        ask: request => this.own.ask(request),
+        requestTurnEnd: () => this.requestTurnEnd(),
+      },
       scheduleCalls: this.#scheduleCalls,
       requestRouter: this.#requestRouter,
       calls: this.calls,

@@ -33,6 +33,7 @@ import type { Calls } from '../requests/calls.ts'
 import type { RequestRouter } from '../requests/request-router.ts'
 import type { ScheduleCalls } from '../requests/schedule.ts'
 import type { LiveRun } from '../runs/live-run.ts'
+import { StrictRuns, type StrictRunsParts } from '../runs/strict/strict-runs.ts'
 import type { Takeover } from '../runs/takeover.ts'
 import { renewAtNextStart } from '../store/meta.ts'
 import type { OpenedStore, TaskStore } from '../store/task-store.ts'
@@ -66,6 +67,7 @@ interface MeshPorts {
 interface MeshHost {
   readonly store: TaskStore<LiveRun>
   readonly takeover: Takeover
+  readonly strictParts: StrictRunsParts
   readonly scheduleCalls: ScheduleCalls
   readonly requestRouter: RequestRouter
   readonly calls: Calls
@@ -99,6 +101,7 @@ export class Mesh implements MeshCalls {
   readonly #host: MeshHost
   readonly membership: Membership
   readonly ranges: Ranges
+  readonly strictRuns: StrictRuns
   readonly channels: PeerChannels
   readonly links: PeerLinks
   readonly clockSkews: ClockSkews
@@ -192,6 +195,7 @@ export class Mesh implements MeshCalls {
     )
     this.#meshRejection = new MeshRejection({ clock, self: network.self, membership: this.membership })
     this.channels = new PeerChannels(network, { opened: host.attach })
+    this.strictRuns = new StrictRuns(host.strictParts)
     this.ranges = new Ranges(
       {
         clock,
@@ -199,6 +203,7 @@ export class Mesh implements MeshCalls {
         network,
         store,
         takeover: host.takeover,
+        strictRuns: this.strictRuns,
         scheduleCalls: host.scheduleCalls,
         durable: host.durable,
         meshId: () => this.membership.meshId,
@@ -246,10 +251,11 @@ export class Mesh implements MeshCalls {
         links: () => this.links.all,
         wasSet: () => this.ranges.replication?.revalidateOwnership(),
         judged: wrongByMs => this.#clockJudged(wrongByMs),
-        answered: (node, { group, name, freeze }) => {
+        answered: (node, { group, name, freeze, commitsFirst }) => {
           if (typeof name === 'string' && NODE_NAME.test(name)) this.#names.set(node, name)
           this.#distinctNames = undefined
           this.ranges.toldVoters(node, group)
+          this.ranges.noteVersion(node, commitsFirst === true)
           host.freeze.heard(freeze)
         },
         isMissing: () => host.freeze.isUnheard || this.ranges.waitsForVoters,
@@ -385,6 +391,10 @@ export class Mesh implements MeshCalls {
         for (const { store } of stores) await this.membership.forget(store)
         return { forgotten: stores.map(({ store, node }) => ({ store, node })) }
       }
+      case 'attempt':
+        return this.strictRuns.inbox.stateOf(request)
+      case 'outbox':
+        return this.strictRuns.receipts.undelivered(request)
       case 'drain':
         return { drain: this.#beginDrain() }
       case 'recover':
@@ -497,6 +507,7 @@ export class Mesh implements MeshCalls {
     this.forwarder.stop()
     this.links.stop()
     this.ranges.stop()
+    this.strictRuns.stop()
     await this.membership.stop()
     await this.#ports.network.stop()
   }

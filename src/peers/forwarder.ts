@@ -20,6 +20,7 @@ import { isSentAgain, RefusalEpochs } from '../requests/call-order.ts'
 import type { Client, RequestRouter } from '../requests/request-router.ts'
 import type { Responder } from '../requests/results.ts'
 import type { Results } from '../requests/schedule.ts'
+import { isUndecided } from '../runs/commit-log.ts'
 import type { Definition } from '../task/definition.ts'
 import type { TaskRequest } from '../wire/calls.ts'
 import {
@@ -289,7 +290,7 @@ export class Forwarder {
       if (part.isSettled) continue
       this.repeated++
       part.at = undefined
-      if (error === undefined) part.unanswered = node
+      if (error === undefined || isUndecided(error)) part.unanswered = node
       const isNamed = this.#owners.refused(part.range, node, error?.owner)
       // Only once: two nodes may name each other.
       if (isNamed && part.tries === 0) named.push(part)

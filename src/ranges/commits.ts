@@ -9,11 +9,12 @@ import { CarillonError } from '../errors.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { RequiredCopies } from '../replication/acknowledgements.ts'
 import type { Replication } from '../replication/replication.ts'
-import { type CommitLog, type Committed, LogPosition } from '../runs/commit-log.ts'
+import { type CommitLog, type Committed, LogPosition, notCommitted } from '../runs/commit-log.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import type { OwnedTask } from '../runs/ownership.ts'
 import { notYetWritten } from '../store/journal.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import type { StrictChanges, StrictRanges } from '../strict/strict-ranges.ts'
+import type { Fate } from '../task/record.ts'
 import { followUpsOf } from './follow-ups.ts'
 
 export interface CommitOptions {
@@ -25,9 +26,9 @@ export interface CommitOptions {
 
 export interface CommitParts {
   readonly clock: Pick<Clock, 'monotonic'>
-  readonly store: Pick<TaskStore<LiveRun>, 'journal' | 'afterSync' | 'writesWait' | 'rangeOf' | 'outboxOf'>
+  readonly store: TaskStore<LiveRun>
   readonly replication: Pick<Replication, 'acknowledge' | 'together' | 'deliverFollowUps'>
-  readonly strict: Pick<StrictRanges, 'commit' | 'tenureOf'>
+  readonly ownsTask: (task: OwnedTask) => boolean
   /** How many stores commit a change now: the default of the mesh's size. */
   readonly copies: () => RequiredCopies
   /** `nextAt` may be sooner than it was. */
@@ -42,7 +43,8 @@ interface PendingCommit {
   /** Of the change that has least. */
   copies: number
   readonly ends: Array<() => void>
-  readonly done: (inTime: boolean, copies: number) => void
+  /** `fate`: given if a proposal was discarded. */
+  readonly done: (inTime: boolean, copies: number, fate?: Fate) => void
 }
 
 export class Commits implements CommitLog {
@@ -73,7 +75,7 @@ export class Commits implements CommitLog {
   }
 
   position(record?: LiveRecord): LogPosition {
-    const position = new LogPosition(this.#parts.strict)
+    const position = new LogPosition(this.#parts.store.mesh.drafts)
     if (record !== undefined) position.add(record)
     return position
   }
@@ -81,40 +83,33 @@ export class Commits implements CommitLog {
   committed(position: LogPosition, done: Committed): void {
     const { store, copies } = this.#parts
     store.journal.endLazyWait()
-    if (position.dots.size === 0) store.afterSync(error => done(error, 0))
+    if (position.dots.size + position.strict.size === 0) store.afterSync(error => done(error, 0))
     else this.#committed(position, copies(), done)
   }
 
   #committed(position: LogPosition, wanted: RequiredCopies, done: Committed): void {
-    this.#wait(this.#calls, position, wanted, this.#options.patienceMs, (inTime, copies) => {
+    this.#wait(this.#calls, position, wanted, this.#options.patienceMs, (inTime, copies, fate) => {
       const { writesWait } = this.#parts.store
-      if (inTime) this.#copied(position, copies, done)
+      if (inTime) done(undefined, copies)
+      else if (fate !== undefined) done(notCommitted(fate), 0)
       else if (wanted === 'up' && writesWait === undefined) this.#committed(position, 'any', done)
       else done(writesWait === undefined ? notDurable(copies) : notYetWritten(writesWait), copies)
     })
-  }
-
-  /** Strict changes that have their copies have to be marked as well. */
-  #copied({ dots, strict }: LogPosition, copies: number, done: Committed): void {
-    if (strict.size === 0) return done(undefined, copies)
-    const marked = new Map<number, StrictChanges>()
-    for (const [range, tenure] of strict) {
-      const written = dots.get(range)
-      if (written !== undefined) marked.set(range, { dots: written, tenure })
-    }
-    this.#parts.strict.commit(marked, this.#options.patienceMs, error => done(error, copies))
   }
 
   confirmed(position: LogPosition, done: (firm: boolean, copies: number) => void): void {
     const { store, waits } = this.#parts
     if (position.dots.size === 0) return done(false, 0)
     store.journal.endLazyWait()
+    // The position is committed, so its proposals are published.
+    position.strict.clear()
     this.#wait(this.#firm, position, 'all', this.#options.firmMs, done)
     waits()
   }
 
-  together(range: number, write: () => void): void {
-    this.#parts.replication.together(range, write)
+  together(task: OwnedTask, write: () => void): void {
+    const { store, replication } = this.#parts
+    store.mesh.drafts.together(task, () => replication.together(task.range, write))
   }
 
   deliverFollowUps(record: LiveRecord, followUps: readonly LiveRecord[]): void {
@@ -122,8 +117,10 @@ export class Commits implements CommitLog {
     this.committed(this.position(record), error => {
       // Without a commit the owner delivers them later.
       if (error !== undefined) return
-      const waiting = followUps.filter(({ gone }) => !gone)
-      replication.deliverFollowUps(followUpsOf(waiting, store))
+      const waiting = followUps
+        .flatMap(({ range, id }) => store.stored(range, id) ?? [])
+        .filter(({ gone }) => !gone)
+      replication.deliverFollowUps(followUpsOf(waiting, store, this.#parts.ownsTask))
       requestTurnEnd()
     })
   }
@@ -144,13 +141,26 @@ export class Commits implements CommitLog {
       if (--waiting.left > 0 || !among.delete(waiting)) return
       done(true, Number.isFinite(waiting.copies) ? waiting.copies : 0)
     }
-    for (const [range, dots] of position.dots) {
-      for (const dot of dots) {
-        waiting.left++
-        waiting.ends.push(replication.acknowledge(range, dot, copies, confirmed))
+    const awaitCopies = (): void => {
+      for (const [range, dots] of position.dots) {
+        for (const dot of dots) {
+          waiting.left++
+          waiting.ends.push(replication.acknowledge(range, dot, copies, confirmed))
+        }
       }
+      confirmed(Number.POSITIVE_INFINITY)
     }
-    confirmed(Number.POSITIVE_INFINITY)
+    let unpublished = position.strict.size
+    if (unpublished === 0) return awaitCopies()
+    for (const tenure of position.strict)
+      tenure.after(fate => {
+        if (!among.has(waiting)) return
+        if (fate !== 'committed') {
+          among.delete(waiting)
+          // The proposals of the position's other ranges may be committed.
+          done(false, 0, position.dots.size > 1 ? 'unknown' : fate)
+        } else if (--unpublished === 0) awaitCopies()
+      })
   }
 
   /** Answers those that have waited long enough. */

@@ -4,6 +4,7 @@ import type { FollowUp, FollowUpHost } from '../replication/replica-host.ts'
 import type { ScheduleCalls } from '../requests/schedule.ts'
 import type { CommitLog } from '../runs/commit-log.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import type { OwnedTask } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { isNotice, targetOf } from '../task/notices.ts'
 
@@ -11,15 +12,16 @@ export function followUpHost(
   store: TaskStore<LiveRun>,
   scheduleCalls: ScheduleCalls,
   committed: CommitLog['committed'],
+  ownsTask: (task: OwnedTask) => boolean,
 ): FollowUpHost {
   /** Follow-ups that are on their way into a range of this node. */
   const delivering = new Set<string>()
   return {
-    outbox: range => followUpsOf([...store.outboxOf(range)], store),
-    deliverFollowUp: ({ id, definition }, done) => {
+    outbox: range => followUpsOf([...store.outboxOf(range)], store, ownsTask),
+    deliverFollowUp: ({ id, definition, source }, done) => {
       if (delivering.has(id)) return
       delivering.add(id)
-      store.mesh.afterRead(scheduleCalls.acceptFollowUp(definition), position => {
+      store.mesh.afterRead(scheduleCalls.acceptFollowUp(definition, source), position => {
         if (position === undefined) return void delivering.delete(id)
         committed(position, error => {
           // Without a commit the next delivery asks for it again.
@@ -37,9 +39,12 @@ export function followUpHost(
  * same way: one that came before it would find nothing to cancel.
  */
 export function followUpsOf(
-  records: readonly LiveRecord[],
+  all: readonly LiveRecord[],
   store: Pick<TaskStore<LiveRun>, 'rangeOf' | 'outboxOf'>,
+  ownsTask: (task: OwnedTask) => boolean,
 ): FollowUp[] {
+  // Only the holder of the epoch knows that a strict follow-up was not delivered long ago (runs/strict/receipts.ts).
+  const records = all.filter(({ range, definition }) => ownsTask({ range, definition }))
   const notices = records.filter(({ definition }) => isNotice(definition))
   if (notices.length === 0) return records.map(record => followUpOf(record, store))
   const { range } = notices[0] as LiveRecord

@@ -10,7 +10,8 @@ import type { Replication } from '../replication/replication.ts'
 import type { OwnedTask, Ownership } from '../runs/ownership.ts'
 import type { StrictRanges } from '../strict/strict-ranges.ts'
 import { isStrict } from '../task/policy.ts'
-import { type Actors, epochOf, meshFence, START_PREFIX_BYTES } from '../task/versions.ts'
+import { TaskRecord } from '../task/record.ts'
+import { type Actors, epochOf, START_PREFIX_BYTES } from '../task/versions.ts'
 import { OWNED_RANGES_MAX, type OwnedRanges } from '../wire/frame.ts'
 
 export interface OwnersParts {
@@ -25,6 +26,8 @@ export interface OwnersParts {
   readonly strict: () => StrictRanges | undefined
   readonly nodeOf: (store: string) => string | undefined
   readonly lookAtClock: () => void
+  /** The node runs a version that applies strict changes before their commit. */
+  readonly isOlder: (node: string) => boolean
   readonly changed: (range: number, owns: boolean) => void
 }
 
@@ -63,8 +66,12 @@ export class Owners implements Ownership {
     return !Number.isNaN(this.#since[range] as number)
   }
 
-  ownsTask({ range, definition }: OwnedTask): boolean {
-    return this.owns(range) && (!isStrict(definition.policy) || this.#parts.strict()?.isHeld(range) === true)
+  ownsTask(task: OwnedTask): boolean {
+    if (!this.owns(task.range)) return false
+    return (
+      !isStrict(task.definition.policy) ||
+      (this.#parts.strict()?.isHeld(task.range) === true && !isOutdated(task))
+    )
   }
 
   get count(): number {
@@ -140,22 +147,33 @@ export class Owners implements Ownership {
     return this.#notOwner(owner === self ? undefined : owner)
   }
 
-  refusalOf({ range, definition }: OwnedTask): CarillonError | undefined {
-    const refusal = this.refusal(range)
-    return refusal ?? (isStrict(definition.policy) ? this.#parts.strict()?.refusal(range) : undefined)
-  }
-
-  fence(range: number, n: number): number {
-    return meshFence(this.#parts.strict()?.epochOf(range) ?? 0, n)
+  refusalOf(task: OwnedTask): CarillonError | undefined {
+    const refusal = this.refusal(task.range)
+    if (refusal !== undefined || !isStrict(task.definition.policy)) return refusal
+    return (
+      this.#parts.strict()?.refusal(task.range) ?? (isOutdated(task) ? this.#notOwner(undefined) : undefined)
+    )
   }
 
   noticeFence(range: number, fence: number): void {
     this.#parts.strict()?.noticeEpoch(range, epochOf(fence))
   }
 
-  isOutdated(range: number, fence: number): boolean {
-    const epoch = epochOf(fence)
-    return epoch > 0 && epoch + 1 < (this.#parts.strict()?.tenureOf(range) ?? 0)
+  keeps(range: number): boolean {
+    return this.#parts.replication()?.replica(range)?.takesEnds === true
+  }
+
+  hasApplied(range: number, actor: string, n: number): boolean {
+    const { replication, actors } = this.#parts
+    const applied = replication()?.replica(range)?.applied
+    return (
+      n === 0 || applied?.actors.some(each => actors.nameOf(each) === actor && applied.of(each) >= n) === true
+    )
+  }
+
+  hasOlderOwner(range: number): boolean {
+    const node = this.nodeFor(range)
+    return node !== undefined && this.#parts.isOlder(node)
   }
 
   confirm(task: OwnedTask, done: (acts: boolean) => void): void {
@@ -200,6 +218,11 @@ export class Owners implements Ownership {
     this.#parts.replication()?.noticeSleep()
     this.#isWaking = false
   }
+}
+
+/** A strict record that was looked up before the present tenure began. It is not the task's draft, so it must not be changed. */
+function isOutdated(task: OwnedTask): boolean {
+  return task instanceof TaskRecord && task.tenure?.isOpen !== true
 }
 
 // --- Ended starts: which starts of stores are over. A change names the start that wrote it, and so tells whether an attempt that it began may

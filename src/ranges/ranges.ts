@@ -18,9 +18,10 @@ import type { WithdrawalView } from '../replication/range/quorum-round.ts'
 import type { RangeReplica } from '../replication/range/range-replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 import { Replication } from '../replication/replication.ts'
-import { VersionVector } from '../replication/version-vector.ts'
 import type { ScheduleCalls } from '../requests/schedule.ts'
 import type { LiveRun } from '../runs/live-run.ts'
+import type { OwnedTask } from '../runs/ownership.ts'
+import type { StrictRuns } from '../runs/strict/strict-runs.ts'
 import type { Takeover } from '../runs/takeover.ts'
 import type { OpenedStore, TaskStore } from '../store/task-store.ts'
 import { EpochService, type EpochServiceOptions } from '../strict/epoch-client.ts'
@@ -32,6 +33,7 @@ import { type CommitOptions, Commits } from './commits.ts'
 import { followUpHost } from './follow-ups.ts'
 import { EndedStarts, Owners } from './owners.ts'
 import type { Placement } from './placement/placement.ts'
+import { Proposals } from './proposals.ts'
 import { Transport } from './transport.ts'
 
 export interface RangesOptions extends CommitOptions {
@@ -47,6 +49,7 @@ interface RangesParts {
   readonly network: Network
   readonly store: TaskStore<LiveRun>
   readonly takeover: Takeover
+  readonly strictRuns: StrictRuns
   readonly scheduleCalls: ScheduleCalls
   readonly events: Events
   /** Synced changes of this store survive the loss of its process. */
@@ -68,6 +71,8 @@ interface RangesParts {
 }
 
 const SWEEP_MS = 1000
+/** How long a closing node waits for its last strict commits, ms. */
+const LAST_COMMIT_MS = 2000
 
 export class Ranges {
   readonly owners: Owners
@@ -81,6 +86,9 @@ export class Ranges {
   #commits: Commits | undefined
   #epochs: EpochService | undefined
   #strict: StrictRanges | undefined
+  #proposals: Proposals | undefined
+  /** Nodes whose version applies strict changes before their commit. */
+  readonly #older = new Set<string>()
   #view: MemberView | undefined
   /** By store of the view: each message asks. */
   #nodes: ReadonlyMap<string, string> = new Map()
@@ -111,6 +119,7 @@ export class Ranges {
         strict: () => this.#strict,
         nodeOf,
         lookAtClock,
+        isOlder: node => this.#older.has(node),
         changed: (range, owns) => {
           events.record({ type: 'ownership', range, owns })
           requestTurnEnd()
@@ -158,6 +167,7 @@ export class Ranges {
     }
     this.#replication?.viewChanged(replicationView(view, placement, quorum, this.#gone))
     this.#epochs?.viewChanged()
+    this.#strict?.viewChanged()
     this.#parts.takeover.restartLost()
     requestTurnEnd()
   }
@@ -167,14 +177,21 @@ export class Ranges {
     const { exchangeViews, mayBegin, founders, requestTurnEnd, failed } = this.#parts
     const { states, withRecords } = this.#started
     const { owners, transport } = this
+    const ownsTask = (task: OwnedTask): boolean => owners.ownsTask(task)
     const host: ReplicaHost = {
       ...{ clock, transport, records: store.mesh, runs: takeover, mayBegin, exchangeViews },
-      followUps: followUpHost(store, scheduleCalls, (position, done) => commits.committed(position, done)),
+      followUps: followUpHost(
+        store,
+        scheduleCalls,
+        (position, done) => commits.committed(position, done),
+        ownsTask,
+      ),
       acquire: range => owners.acquire(range),
       release: range => {
         // While this node still owns the range: it writes the last that it knows of its runs.
         takeover.release(range)
         owners.release(range)
+        strict.released(range)
         takeover.released(range)
       },
       awake: () => this.#arm(),
@@ -204,27 +221,39 @@ export class Ranges {
       },
       this.#options.epochs,
     )
-    const strict = new StrictRanges({
-      clock,
-      holder: Buffer.from(store.identity.actor.startId).toString('hex'),
-      nameOf: actor => store.actors.nameOf(actor),
-      service: epochs,
-      owns: range => this.owners.owns(range),
-      applied: range => replication.replica(range)?.applied ?? VersionVector.EMPTY,
-      ready: ranges => takeover.served(ranges),
-      missed: () => this.#missed(),
-      askForVoters: this.#parts.askForVoters,
-      requestTurnEnd,
-    })
     const commits = new Commits(this.#options, {
       clock,
       store,
       replication,
-      strict,
+      ownsTask,
       copies: () => defaultCopies(this.#view?.stores.length ?? 0),
       waits: () => this.#arm(),
       requestTurnEnd,
     })
+    const proposals = new Proposals(
+      {
+        clock,
+        store,
+        replication,
+        commits,
+        strict: () => strict,
+        host: this.#parts.strictRuns,
+        hasOlderOwner: range => owners.hasOlderOwner(range),
+      },
+      this.#options.patienceMs,
+    )
+    const strict: StrictRanges = new StrictRanges({
+      clock,
+      holder: Buffer.from(store.identity.actor.startId).toString('hex'),
+      service: epochs,
+      tenures: proposals,
+      owns: range => owners.owns(range),
+      missed: () => this.#missed(),
+      seesAll: () => this.#view?.stores.every(({ state }) => state === 'live') === true,
+      askForVoters: this.#parts.askForVoters,
+      requestTurnEnd,
+    })
+    this.#proposals = proposals
     this.#replication = replication
     this.#commits = commits
     this.#epochs = epochs
@@ -233,6 +262,20 @@ export class Ranges {
     store.sink = replication
     replication.stepDown(this.#isAside)
     this.#arm()
+  }
+
+  get strict(): StrictRanges | undefined {
+    return this.#strict
+  }
+
+  get proposals(): Proposals | undefined {
+    return this.#proposals
+  }
+
+  /** A node has announced whether its version commits strict changes before it applies them. */
+  noteVersion(node: string, commitsFirst: boolean): void {
+    if (commitsFirst) this.#older.delete(node)
+    else this.#older.add(node)
   }
 
   get voters(): KnownVoters | undefined {
@@ -314,11 +357,6 @@ export class Ranges {
     return missed
   }
 
-  /** Ranges that this node has acquired or released in this turn. */
-  changed(acquired: readonly number[], released: ReadonlySet<number>): void {
-    this.#strict?.changed(acquired, released)
-  }
-
   frame(node: string, plane: 'replication' | 'bulk', frame: Uint8Array): void {
     this.owners.noticeSleep()
     this.transport.frame(node, plane, frame)
@@ -327,6 +365,7 @@ export class Ranges {
 
   /** The end of a turn: what is new goes out while it is synced. */
   flush(): void {
+    this.#proposals?.flush()
     this.#replication?.flush()
     this.#strict?.flush()
     this.transport.flush()
@@ -371,7 +410,12 @@ export class Ranges {
    * Waits until what was written here is on as many disks as it takes; gives up after a while. Nothing is started here: what
    * could not be handed over is offered again.
    */
-  keep(limitMs: number): Promise<void> {
+  async keep(limitMs: number): Promise<void> {
+    const isDecided = (): boolean => this.#proposals?.isBusy !== true && !this.#parts.strictRuns.inbox.isBusy
+    await this.#until(LAST_COMMIT_MS, () => isDecided() && this.#strict?.isCommitting !== true)
+    // Outcomes that are still not committed become reports for the next holder.
+    this.#strict?.resign()
+    await this.#until(LAST_COMMIT_MS, isDecided)
     return this.#until(limitMs, () => {
       if (this.#replication?.isReplicated !== false) return true
       this.#replication.handOver()
@@ -386,6 +430,7 @@ export class Ranges {
   stop(): void {
     this.#parts.store.mesh.stop()
     this.#strict?.stop()
+    this.#proposals?.stop()
     this.#epochs?.stop()
     this.#isStopped = true
     this.#earliestTimer.cancel()
@@ -529,7 +574,7 @@ async function inspected(
     const { heads, isLast } = await store.mesh.pageOf(range, after, PAGE)
     for (const { id, ended } of heads) {
       after = id
-      const record = ended ? undefined : store.recordIn(range, id)
+      const record = ended ? undefined : store.stored(range, id)
       // Without ended runs: each store forgets them at its own time, once it knows that all have them.
       if (record === undefined) continue
       records.set(id, store.mesh.canonical(record, true))

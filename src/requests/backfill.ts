@@ -203,7 +203,7 @@ async function makeAll(
 }
 
 function make(parts: BackfillParts, task: Definition, { id, at }: Instant, request: Request): LiveRecord {
-  const { store, lifecycle, events, hlc, now } = parts
+  const { store, lifecycle, hlc, now } = parts
   const lifeBefore = store.lastLifeOf(id)
   const life = (lifeBefore ?? 0) + 1
   const out = new ByteWriter(1024 + task.payload.length)
@@ -222,11 +222,10 @@ function make(parts: BackfillParts, task: Definition, { id, at }: Instant, reque
   const range = store.rangeOf(id)
   const record = new TaskRecord<LiveRun>(id, range, life, lifeBefore === undefined, definition)
   record.hlc = hlc()
-  record.actor = store.actorOf(range)
+  record.actor = store.actorOf(record)
   store.created(record)
-  if (lifeBefore !== undefined) store.history.remove(id)
-  events.counters.created++
-  if (events.watcher?.wants(task.name) === true) events.watcher.scheduled(record)
+  if (lifeBefore !== undefined) store.forgetEnd(record)
+  lifecycle.created(record)
   lifecycle.settle(record)
   return record
 }

@@ -10,6 +10,7 @@ import { waitUntil } from '../lib/try-again.ts'
 import type { Clock } from '../ports/clock.ts'
 import { messageOf } from '../runs/attempt-log.ts'
 import type { CommitLog, LogPosition } from '../runs/commit-log.ts'
+import { notCommitted } from '../runs/commit-log.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import { type LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
@@ -50,7 +51,6 @@ import { answerExchange, HistoryQueries, NotedRuns } from './history.ts'
 import { HistoryBackup } from './history-backup.ts'
 import { isOpenRemotely, mergedStatus, notReplicatedYet, runsElsewhere } from './merged-answers.ts'
 import { LogBook, notFound, Queries, RUNS_MAX } from './queries.ts'
-import { cancelAgain } from './repeated-cancel.ts'
 import { definitionOf, restore } from './restore.ts'
 import { type Responder, ResultCalls, troubledTask } from './results.ts'
 import { SettingRecords } from './setting-owner.ts'
@@ -138,7 +138,7 @@ export class Calls {
     const { store, ownership } = parts
     this.#attempts = new AttemptCalls({
       ...{ store, ownership, mesh: parts.mesh },
-      load: id => this.#load(idOf(id)),
+      load: async id => (await store.loadStored([idOf(id)]))[0],
       known: id => this.#known(id),
     })
     this.#noted = new NotedRuns({ store, history: this.history, now: parts.now, mesh: parts.mesh })
@@ -166,7 +166,7 @@ export class Calls {
     this.results = new ResultCalls(options.waitersMax, {
       ...parts,
       queries: this.#queries,
-      owns: range => parts.ownership().owns(range),
+
       check: (id, round) => this.#check(id, round),
     })
     this.#logs = new LogBook(options.logTasksMax, options.logLinesMax)
@@ -209,6 +209,8 @@ export class Calls {
     explain: async ({ id, at }) => ({ explanation: await this.#explainer.explain(id, at) }),
     owned: async request => ({ owned: await this.#attempts.owned(request) }),
     news: async request => ({ news: await this.#attempts.news(request) }),
+    attempt: request => this.#ofMesh(request),
+    outbox: request => this.#ofMesh(request),
     tasks: request => this.tasks(request),
     history: ({ filter, after, limit, ranges }) => this.history.page(filter, after, limit, rangesOf(ranges)),
     'run-counts': async ({ filter, ranges }) => ({
@@ -245,6 +247,7 @@ export class Calls {
     clock: () => ({
       now: this.#parts.wallNow(),
       group: this.#parts.mesh()?.voters ?? null,
+      commitsFirst: true,
       name: this.#parts.mesh()?.name,
       ...this.#parts.freeze.word,
     }),
@@ -346,7 +349,11 @@ export class Calls {
     answer: () => Promise<object>,
   ): Promise<void> {
     this.#check(id, round)
-    const answered = await this.#parts.order.after([{ id: idOf(id) }], answer)
+    // A query sees the caller's earlier changes, so it waits for their commit.
+    const answered = await this.#parts.order.after(
+      [{ id: idOf(id) }],
+      () => this.#parts.store.decided(idOf(id))?.then(answer) ?? answer(),
+    )
     this.#check(id, round)
     asker.answer(call, answered)
   }
@@ -453,8 +460,7 @@ export class Calls {
       record = await this.#load(idOf(id))
     }
     if (record === undefined) return record
-    const { store, ownership } = this.#parts
-    return ownership().refusal(store.rangeOf(record.id)) === undefined ? this.#revived(record, id) : record
+    return this.#parts.ownership().ownsTask(record) ? this.#revived(record, id) : record
   }
 
   #carryOut(
@@ -472,45 +478,38 @@ export class Calls {
     const range = store.rangeOf(taskId)
     const ownership = this.#parts.ownership()
     const definition = request.method === 'restore' ? definitionOf(request) : undefined
-    // A cancel tells of an end, whatever it answers. That may have ended the record, and yet not count (docs/protocols.md, E7).
-    const strict = method === 'cancel' ? this.results.strictRecord(taskId) : undefined
-    const task = definition === undefined ? (record ?? strict) : { range, definition }
-    const refused = task === undefined ? ownership.refusal(range) : ownership.refusalOf(task)
+    const task =
+      definition !== undefined && isStrict(definition.policy)
+        ? { range, definition }
+        : (record ?? store.subjectOf(taskId))
+    const refused =
+      ownership.refusalOf(task) ?? (store.isBeingCreated(taskId) ? notCommitted('stalled') : undefined)
     const elsewhere = round.change(range, refused)
     if (elsewhere !== undefined) throw elsewhere
     const isFirm = isStop(method)
     const known = requests.find(caller, n, request.madeAt, this.#parts.now())
     const position = this.#parts.commitLog().position()
-    if (record !== undefined) position.addStrict(record)
-    const first =
-      known?.answer === undefined ? undefined : this.#answerAgain(request, known.answer, record ?? strict)
-    if (strict !== undefined) {
-      this.results.secure(strict, id)
-      position.addStrict(strict)
-      position.addAll(range, strict.dots)
-    }
-    if (first !== undefined) {
-      if (known?.dot !== undefined) position.addAll(known.dot.range, [known.dot])
-      return this.#answerCommitted(asker, call, first, position, isFirm)
+    position.addStrict(task)
+    if (known?.answer !== undefined) {
+      if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
+      return this.#answerCommitted(asker, call, JSON.parse(known.answer) as object, position, isFirm)
     }
     const refusal = isFirm ? undefined : this.#parts.refusal()
     if (refusal !== undefined) throw round.change(range, refusal)
     const isUnknown = record === undefined && !hasEnded && store.lastLifeOf(taskId) === undefined
     if (isUnknown && method === 'cancel') throw notFound(id)
     const parts = { lifecycle, now, hlc, rearm, store, request: { caller, n } }
-    if (request.method === 'restore') {
-      const restored = restore({ ...parts, ownership, events: this.#parts.events }, request, record)
-      return this.#committed(asker, call, request, restored.record, restored.answer, position)
+    try {
+      if (request.method === 'restore') {
+        const restored = restore({ ...parts, ownership, events: this.#parts.events }, request, record)
+        return this.#committed(asker, call, request, restored.record, restored.answer, position)
+      }
+      this.#committed(asker, call, request, record, carryOut(parts, request, record), position)
+    } catch (error) {
+      // A rejection that is based on proposed changes holds only if these are committed.
+      if (position.strict.size === 0 || !isCarillonError(error)) throw error
+      this.#parts.commitLog().committed(position, failure => asker.refuse(call, failure ?? error))
     }
-    this.#committed(asker, call, request, record, carryOut(parts, request, record), position)
-  }
-
-  /** A repeated command gets the first one's answer, unless that was of a strict cancel which has not counted. */
-  #answerAgain(request: CallRequest<Command>, text: string, record: LiveRecord | undefined): object {
-    const first = JSON.parse(text) as { readonly cancelled?: boolean }
-    if (first.cancelled !== true || !this.#parts.ownership().isShared) return first
-    if (record !== undefined && !isStrict(record.definition.policy)) return first
-    return { ...first, cancelled: cancelAgain(this.#parts, request, record) }
   }
 
   #committed(
@@ -521,11 +520,10 @@ export class Calls {
     answer: object,
     position: LogPosition,
   ): void {
-    this.#remember(record, { caller, n, answer: JSON.stringify(answer) }, madeAt)
-    if (record !== undefined) {
-      position.addStrict(record)
-      position.addAll(record.range, record.dots)
-    }
+    // The answer about a task whose end is only proposed must not enter the request log.
+    if (position.strict.size === 0 || record?.gone === false)
+      this.#remember(record, { caller, n, answer: JSON.stringify(answer) }, madeAt)
+    if (record !== undefined) position.addAll(record.range, record.dots)
     this.#answerCommitted(asker, call, answer, position, isStop(method))
   }
 

@@ -148,7 +148,7 @@ export function passPause(
 }
 
 function paused(parts: CommandParts, record: LiveRecord, isPaused: boolean, next: number): Update<never> {
-  return setPaused(record, isPaused, next, parts.hlc(), parts.store.actorOf(record.range))
+  return setPaused(record, isPaused, next, parts.hlc(), parts.store.actorOf(record))
 }
 
 function trigger(parts: CommandParts, record: LiveRecord): object {
@@ -203,7 +203,7 @@ function retry(parts: CommandParts, id: string, record: LiveRecord, how: RetryHo
   // With such a run its task was paused.
   const wasPaused = record.paused && isSetAside(run)
   const update = isHeld ? lookAgain(run, parts.now()) : retryByHand(record, run)
-  parts.store.history.remove(record.id)
+  parts.store.forgetEnd(record)
   if (wasPaused) resume(parts, record)
   const answer = { id: record.id, run: runId }
   parts.lifecycle.writeWith(run, notices, () => journal(parts, record, update, answer))

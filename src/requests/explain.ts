@@ -100,7 +100,8 @@ export class Explainer {
     const { store, history, now } = this.#parts
     const named = parseRunId(id)
     const taskId = named?.taskId ?? id
-    const [record] = await store.load([taskId])
+    const [stored] = await store.loadStored([taskId])
+    const record = stored && store.visible(stored)
     const all = await history.pastOf(taskId, PAST_MAX)
     // The id may have been made again since: a run id names a run of one life, and its task as it was then.
     const meant =
@@ -255,7 +256,7 @@ export class Explainer {
       id.length > BACKFILLED_ID_MAX
     )
       return []
-    const [record] = await store.load([backfillIdOf(id, undefined, at)])
+    const [record] = await store.loadStored([backfillIdOf(id, undefined, at)])
     if (record === undefined) return []
     store.release(record)
     return [{ code, text: `it is backfilled by task "${record.id}", which is ${stateOf(record)}` }]

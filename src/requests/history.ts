@@ -288,7 +288,7 @@ async function wereRetried(
 ): Promise<readonly boolean[]> {
   const ids = [...new Set(runs.map(({ ended }) => ended.taskId))]
   const records = new Map<string, LiveRecord>()
-  for (const record of await store.load(ids)) if (record !== undefined) records.set(record.id, record)
+  for (const record of await store.loadStored(ids)) if (record !== undefined) records.set(record.id, record)
   const latest = new Map<string, readonly PastRun[]>()
   const answers: boolean[] = []
   for (const { ended } of runs) {

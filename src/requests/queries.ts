@@ -43,7 +43,12 @@ export class Queries {
     const record = await this.#load(id)
     if (record === undefined) return { task: null }
     const { kept, life } = record
-    const told = { view: taskView(record, this.#store.node), kept: [...kept], life, times: record }
+    const told = {
+      view: taskView(this.#store.visible(record), this.#store.node),
+      kept: [...kept],
+      life,
+      times: record,
+    }
     const isThere = !isOnlyRemembered(record)
     this.#store.release(record)
     if (!isThere) return { task: null }
@@ -188,7 +193,7 @@ export class Queries {
   ): Promise<{ records: LiveRecord[]; end: RecordKey | undefined }> {
     const rest = after === undefined ? ids : ids.filter(id => id > after.id)
     const page = rest.slice(0, LISTED_CHUNK)
-    const records = (await this.#store.load(page)).filter(record => record !== undefined)
+    const records = (await this.#store.loadStored(page)).filter(record => record !== undefined)
     const last = page.at(-1)
     const end =
       rest.length > page.length && last !== undefined
@@ -201,7 +206,13 @@ export class Queries {
   async runs(id: string, limit: number): Promise<CallAnswers['runs']> {
     const record = await this.#load(id)
     const max = Math.min(Math.max(1, limit), RUNS_MAX)
-    const open = record === undefined ? [] : [...record.runs].filter(run => !isRunEnd(run.state)).reverse()
+    const open =
+      record === undefined
+        ? []
+        : this.#store
+            .visible(record)
+            .runs.filter(run => !isRunEnd(run.state))
+            .reverse()
     const runs = open.map(run => this.#view(record as LiveRecord, run))
     const seen = new Set(runs.map(run => run.id))
     const kept = (await this.#store.endedRuns(id, record, max)).map(endedView)
@@ -267,7 +278,7 @@ export class Queries {
 
   /** From the ended record of a strict task. The caller needs that too, and it may leave memory while the history is read. */
   #strictEnd(taskId: string, instant: number | undefined): RunView | undefined {
-    const record = this.#store.recordIn(this.#store.rangeOf(taskId), taskId)
+    const record = this.#store.stored(this.#store.rangeOf(taskId), taskId)
     if (record === undefined || !isStrict(record.definition.policy)) return undefined
     const run = instant === undefined ? record.runs.at(-1) : record.findRun(instant)
     return run !== undefined && isRunEnd(run.state) ? this.#view(record, run) : undefined
@@ -285,7 +296,7 @@ export class Queries {
     let bytes = 0
     let last: LiveRecord | undefined
     for (let from = 0; from < ids.length; from += LISTED_CHUNK) {
-      for (const record of await this.#store.load(ids.slice(from, from + LISTED_CHUNK))) {
+      for (const record of await this.#store.loadStored(ids.slice(from, from + LISTED_CHUNK))) {
         if (record === undefined) continue
         const view = listedView(this.#store, record, filter.whole === true)
         const isFull = tasks.length >= limit || bytes >= ANSWER_BYTES_MAX
@@ -303,9 +314,7 @@ export class Queries {
   }
 
   async #load(id: string): Promise<LiveRecord | undefined> {
-    const known = this.#store.peek(id)
-    if (known === 'absent') return undefined
-    return known ?? (await this.#store.load([id]))[0]
+    return (await this.#store.loadStored([id]))[0]
   }
 
   #view(record: LiveRecord, run: LiveRun): RunView {

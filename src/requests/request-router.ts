@@ -177,7 +177,7 @@ export class RequestRouter implements SessionHost {
     const { store, commitLog, requestTurnEnd } = this.#parts
     const refused = results.filter(result => result instanceof CarillonError).length
     // Nothing of it was kept, so there is nothing to wait for: a full disk may keep others waiting.
-    if (refused === count) asker.scheduled(results, 0)
+    if (refused === count && position.strict.size === 0) asker.scheduled(results, 0)
     else {
       commitLog().committed(position, (error, copies) => {
         const told = error === undefined ? results : unsynced(results, count, error)

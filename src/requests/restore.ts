@@ -72,7 +72,7 @@ function create(
   asked: Definition,
   known: LiveRecord | undefined,
 ): LiveRecord {
-  const { store, lifecycle, hlc, events, ownership, now } = parts
+  const { store, lifecycle, hlc, ownership, now } = parts
   const { id } = asked
   const range = store.rangeOf(id)
   const made = (record: LiveRecord, instant: number, manual: boolean): LiveRun =>
@@ -100,7 +100,7 @@ function create(
   Object.assign(record, { life, firstLife: isFirst, definition, ...OWN })
   // In order it keeps its place among those that came with it.
   if (record !== before) record.hlc = hlc()
-  record.actor = store.actorOf(range)
+  record.actor = store.actorOf(record)
   if (
     original === undefined ||
     !isSameSchedule(original, definition) ||
@@ -120,7 +120,7 @@ function create(
   if (paused === true) record.setPaused(true, pausedAt ?? hlc(), record.actor)
   if (!isSame && !definition.recurring) keepPayload(record.runs.at(-1), definition)
 
-  if (lifeBefore !== undefined) store.history.remove(id)
+  if (lifeBefore !== undefined) store.forgetEnd(record)
   store.created(record)
   if (known !== undefined) lifecycle.disarm(known)
   const failed = isOver(record) && !isSame ? failedRun(record) : undefined
@@ -131,9 +131,10 @@ function create(
       runs: record.runs,
       ...(record.paused ? { register: 'paused' as const } : {}),
     })
-  for (const run of record.runs) if (isRunEnd(run.state)) store.history.add(record, run, isOver(record), true)
-  events.counters.created++
-  if (events.watcher?.wants(definition.name) === true) events.watcher.scheduled(record)
+  for (const run of record.runs)
+    if (isRunEnd(run.state) && record.tenure === undefined)
+      store.history.add(record, run, isOver(record), true)
+  lifecycle.created(record)
   lifecycle.adopt(record)
   return record
 }
@@ -182,12 +183,12 @@ function revive(
 ): void {
   if (!isSameTask(record.definition, given)) {
     const { next, fired } = record
-    record.replace(given, next, hlc(), store.actorOf(record.range))
+    record.replace(given, next, hlc(), store.actorOf(record))
     record.fired = fired
     store.created(record)
     keepPayload(run, given)
   }
-  store.history.remove(record.id)
+  store.forgetEnd(record)
   driveAgain(record, run, now())
   store.updated(record, { times: true, runs: [run] })
   lifecycle.settle(record)

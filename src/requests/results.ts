@@ -2,8 +2,7 @@
  * The results of runs: `task.result()`. A caller waits for the end of a task or a run, by its id, and is answered once, after the
  * commit that covers the end. The same end goes to those who watch runs, and to alerts.
  *
- * Invariant: the end of a strict run is told only when it wins over all that any store may have of the run, heard of or not
- * (docs/protocols.md, E7). Noticed by: test/mesh/strict-comeback.test.ts.
+ * The end of a strict run reaches this module only after its commit, so it is final.
  */
 
 import { CarillonError, isCarillonError } from '../errors.ts'
@@ -16,8 +15,6 @@ import type { Ownership } from '../runs/ownership.ts'
 import { runView } from '../runs/views.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { Definition } from '../task/definition.ts'
-import { isStrict } from '../task/policy.ts'
-import { isRunEnd } from '../task/states.ts'
 import { parsedPayload, taskLabel } from '../task/task-label.ts'
 import type { RunView } from '../task/views.ts'
 import type { MeshCalls } from '../wire/calls.ts'
@@ -70,15 +67,14 @@ export class ResultCalls {
     const runId = this.#parts.lifecycle.runId(run)
     const waiters = [...this.#waiters.take(runId), ...this.#waiters.take(record.id)]
     if (!isEvent && waiters.length === 0) return
-    // It was written while this node held no epoch: who asks again is answered from the record.
-    if (this.#mayBeOverruled(record, run)) {
-      for (const { owner, call } of waiters) owner.refuse(call, unsettled(runId))
-      if (tell !== undefined) watcher?.lost(record.definition.name)
-      return
-    }
+
     const view = runView(record, run, runId)
     const commitLog = this.#parts.commitLog()
     const position = commitLog.position(record)
+    const tenure =
+      run.isFenced && this.#parts.ownership().isShared
+        ? this.#parts.store.mesh.drafts.in(record.range)
+        : undefined
     const told = (): void => {
       tell?.()
       if (wantsRuns) events.record({ type: 'run', run: view })
@@ -89,6 +85,7 @@ export class ResultCalls {
       if (error?.code === 'STORE_FAILED') return
       if (error !== undefined) {
         for (const { owner, call } of waiters) owner.refuse(call, error)
+        if (tenure !== undefined) position.strict.add(tenure)
         if (isEvent) this.#lateEvents.wait(view.name, position, error, told)
         return
       }
@@ -99,23 +96,12 @@ export class ResultCalls {
 
   /** A run has ended at another node, and its end has come here. */
   endedElsewhere(record: LiveRecord, run: LiveRun): void {
-    const counts = run.isFenced && this.#parts.ownership().ownsTask(record)
-    if (this.#waiters.size === 0 && !counts) return
+    if (this.#waiters.size === 0) return
     const runId = this.#parts.lifecycle.runId(run)
     const waiters = [...this.#waiters.take(runId), ...this.#waiters.take(record.id)]
-    if (waiters.length === 0 && !counts) return
-    // Nothing is written while changes of others are applied: who asks again is answered from the record.
-    if (run.isFenced && (!counts || this.#mayBeOverruled(record, run))) {
-      for (const { owner, call } of waiters) owner.refuse(call, unsettled(runId))
-      return
-    }
+    if (waiters.length === 0) return
     const view = runView(record, run, runId)
-    const { store, commitLog } = this.#parts
-    const committed = (done: (error?: CarillonError) => void): void => {
-      if (counts) commitLog().committed(commitLog().position(record), done)
-      else store.afterSync(done)
-    }
-    committed(error => {
+    this.#parts.store.afterSync(error => {
       for (const { owner, call } of waiters) {
         if (error === undefined) owner.answer(call, { run: view })
         else if (error.code !== 'STORE_FAILED') owner.refuse(call, error)
@@ -152,10 +138,17 @@ export class ResultCalls {
   /** Answers with the end of the task or the run. `wait`: once there is one; else `run` is null until then. */
   async answer(asker: Responder, call: number, id: string, wait: boolean, round: Round): Promise<void> {
     this.#parts.check(id, round)
+    // The caller may have proposed a new generation of the task. The end of the previous one is not what it waits for.
+    const decided = (): Promise<unknown> | undefined => this.#parts.store.decided(idOf(id))
+    const proposed = decided()
+    if (proposed !== undefined) await proposed
     // Before it is looked for: it may end while it is, and whoever asked may give up.
     if (wait) this.#waiters.add(id, { owner: asker, call })
     try {
-      const run = await this.#parts.order.after([{ id: idOf(id) }], () => this.#endOf(id, wait))
+      const run = await this.#parts.order.after(
+        [{ id: idOf(id) }],
+        () => (proposed ?? decided())?.then(() => this.#endOf(id, wait)) ?? this.#endOf(id, wait),
+      )
       this.#parts.check(id, round)
       if (!wait && run === undefined) asker.answer(call, { run: null })
       else if (run !== undefined && (!wait || this.#waiters.remove(asker, call)))
@@ -180,54 +173,13 @@ export class ResultCalls {
     }
   }
 
-  /** The end of a strict run may be one that was written while another node acted. Once its record has gone, all had it. */
   #answerEnd(asker: Responder, call: number, view: RunView): void {
-    const { store, ownership, commitLog, requestTurnEnd } = this.#parts
-    const done = (error?: CarillonError): void => {
+    this.#parts.store.afterSync(error => {
       if (error === undefined) asker.answer(call, { run: view })
       else asker.refuse(call, error)
-    }
-    const record = this.strictRecord(view.task)
-    if (record === undefined) store.afterSync(done)
-    else {
-      const refusal = ownership().refusalOf(record)
-      if (refusal !== undefined) return done(refusal)
-      this.secure(record, view.id)
-      const position = commitLog().position(record)
-      position.addAll(record.range, record.dots)
-      commitLog().committed(position, done)
-    }
-    requestTurnEnd()
+    })
+    this.#parts.requestTurnEnd()
   }
-
-  /** In a mesh: the record of a strict task that is in memory, also if it has ended. */
-  strictRecord(taskId: string): LiveRecord | undefined {
-    const { store, ownership } = this.#parts
-    const record = ownership().isShared ? store.recordIn(store.rangeOf(taskId), taskId) : undefined
-    return record !== undefined && isStrict(record.definition.policy) ? record : undefined
-  }
-
-  /** Writes the end of the run, or all ends of the task, under the present epoch, if they need that to win. */
-  secure(record: LiveRecord, id: string): void {
-    const { store, ownership, lifecycle } = this.#parts
-    for (const run of record.runs) {
-      if (!isRunEnd(run.state) || !this.#mayBeOverruled(record, run)) continue
-      if (id === record.id || id === lifecycle.runId(run))
-        store.endedAgain(record, run, ownership().fence(record.range, store.journal.nextN(record.range)))
-    }
-  }
-
-  /** A holder in between may have claimed the run without knowing of its end. That claim has never counted, and yet its epoch wins. */
-  #mayBeOverruled(record: LiveRecord, run: LiveRun): boolean {
-    const { store, ownership } = this.#parts
-    return (
-      run.isFenced && ownership().isOutdated(record.range, run.fence) && !store.mesh.isStable(record, run)
-    )
-  }
-}
-
-function unsettled(runId: string): CarillonError {
-  return new CarillonError('NOT_OWNER', `the stores are agreeing on the end of "${runId}": ask again`)
 }
 
 function gone(key: string): CarillonError {

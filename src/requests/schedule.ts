@@ -7,19 +7,23 @@ import { CarillonError, isCarillonError } from '../errors.ts'
 import type { Events } from '../events/events.ts'
 import { ByteReader, CorruptBytes } from '../lib/bytes.ts'
 import type { CommitLog, LogPosition } from '../runs/commit-log.ts'
+import { notCommitted } from '../runs/commit-log.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
-import type { Ownership } from '../runs/ownership.ts'
+import type { OwnedTask, Ownership } from '../runs/ownership.ts'
 import { isSameButSkips, keepingDelay, replaceTask } from '../runs/replace-definition.ts'
-import { isMark } from '../runs/when/marks.ts'
+import { receiptIdOf, writeReceipt } from '../runs/strict/receipts.ts'
 import type { KnownRequest } from '../store/request-log.ts'
+import { stage } from '../store/staged-records.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { Definition, withTimes } from '../task/definition.ts'
-import { isFollowUpId, requestNumberOf } from '../task/derived-ids.ts'
+import { hashText, isFollowUpId, requestNumberOf } from '../task/derived-ids.ts'
 import type { Policy } from '../task/policy.ts'
+import { isStrict } from '../task/policy.ts'
 import { NEVER, TaskRecord } from '../task/record.ts'
 import { isPast } from '../task/schedule/recurrence.ts'
 import type { Recurring } from '../task/schedule/schedule.ts'
+import { keyPart } from '../task/staged.ts'
 import { firedUnder, maxOf } from '../task/transitions.ts'
 import type { ScheduleStatus } from '../wire/frame.ts'
 import { FOLLOW_UPS_BYTES_MAX } from '../wire/worker-protocol.ts'
@@ -153,13 +157,19 @@ export class ScheduleCalls {
   ): ScheduleResult | undefined {
     try {
       const { store, ownership, now } = this.#parts
-      if (ownership().isShared) {
-        const task = { range: store.rangeOf(definition.id, definition.range), definition }
-        const refusal = round.change(task.range, ownership().refusalOf(task))
+      const task = ownership().isShared ? this.#subjectOf(definition) : undefined
+      if (task !== undefined) {
+        const isEarly = !definition.isGenerated && store.isBeingCreated(definition.id)
+        const refusal = round.change(
+          task.range,
+          ownership().refusalOf(task) ?? (isEarly ? notCommitted('stalled') : undefined),
+        )
         if (refusal !== undefined) return refusal
         position.addStrict(task)
       }
       const known = store.requests.find(caller, definition.requestNumber, definition.madeAt, now())
+      if (known === undefined && task !== undefined && task.definition !== definition)
+        return store.mesh.drafts.together(task, () => this.#define(definition, position))
       if (known === undefined) return this.#define(definition, position)
       // The request came before: its change may not be committed yet.
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
@@ -174,6 +184,15 @@ export class ScheduleCalls {
       }
       throw error
     }
+  }
+
+  /** While an id has a strict record, a definition with any guarantee needs a commit. */
+  #subjectOf(definition: Definition): OwnedTask {
+    const { store } = this.#parts
+    const task = { range: store.rangeOf(definition.id, definition.range), definition }
+    if (definition.isGenerated || isStrict(definition.policy)) return task
+    const known = store.subjectOf(definition.id)
+    return isStrict(known.definition.policy) ? known : task
   }
 
   /** Why one of these can't be made, if so. Asked before anything of their run is written. */
@@ -202,7 +221,18 @@ export class ScheduleCalls {
       for (const { id } of store.outboxOf(source)) if (id === definition.id) return undefined
       return this.#make(definition, source, 0, true)
     }
-    if (!this.#isMade(definition.id)) this.#create(definition)
+    if (this.#isMade(definition.id)) return undefined
+    const { isProposing, isBypassed } = store.mesh.drafts
+    if (isProposing || isBypassed || !isStrict(definition.policy)) this.#create(definition)
+    else {
+      // The completion of an at-least-once run does not wait for a commit, so the holder of the epoch creates the task later.
+      const item = {
+        kind: 'follow-up',
+        key: `${keyPart(this.#parts.hlc())}-${hashText(definition.id)}`,
+        bytes,
+      } as const
+      for (const part of stage(store, source, item, this.#parts.now())) this.#parts.lifecycle.settle(part)
+    }
     return undefined
   }
 
@@ -231,10 +261,11 @@ export class ScheduleCalls {
    * A follow-up has come to the range where it belongs: creates it, if it is not there and has not been. Undefined: it
    * can't be taken now.
    */
-  async acceptFollowUp(bytes: Uint8Array): Promise<LogPosition | undefined> {
+  async acceptFollowUp(bytes: Uint8Array, source: number): Promise<LogPosition | undefined> {
     const { store } = this.#parts
     const definition = new Definition(new ByteReader(bytes), bytes.length)
-    await store.loadForEngine([definition.id])
+    const receipt = isStrict(definition.policy) ? receiptIdOf(store, definition.id) : undefined
+    await store.loadForEngine(receipt === undefined ? [definition.id] : [definition.id, receipt])
     const ownership = this.#parts.ownership()
     const range = store.rangeOf(definition.id)
     const task = { range, definition }
@@ -245,7 +276,12 @@ export class ScheduleCalls {
     if (known?.dot !== undefined) position.addAll(range, [known.dot])
     else if (this.#isMade(definition.id))
       position.addAll(range, store.recordIn(range, definition.id)?.dots ?? [])
-    else this.#createAtLast(definition, position)
+    else if (receipt === undefined) this.#createAtLast(definition, position)
+    else if (store.inMemory(receipt) === undefined)
+      store.mesh.drafts.together(task, () => {
+        writeReceipt(store, definition.id, source, this.#parts.now())
+        this.#createAtLast(definition, position)
+      })
     return position
   }
 
@@ -264,8 +300,10 @@ export class ScheduleCalls {
     if (ownership().refusal(source) !== undefined) return
     for (const record of store.outboxOf(source)) {
       if (record.id !== id) continue
-      record.next = NEVER
-      store.updated(record, { times: true, dropped: true })
+      // The removal of a strict follow-up is committed, because its receipt relies on that.
+      const task = { range: source, definition: record.definition }
+      if (ownership().ownsTask(task))
+        store.mesh.drafts.together(task, () => store.updated(record, { times: true, dropped: true }))
       return
     }
   }
@@ -331,7 +369,7 @@ export class ScheduleCalls {
 
   /** `fired`: occurrences of earlier lives that its `max` counts. */
   #create(given: Definition, position?: LogPosition, fired = 0): typeof EXISTS | undefined {
-    const { store, lifecycle, events, now } = this.#parts
+    const { store, lifecycle, now } = this.#parts
     const definition = given.policy.inOrder === true ? accepted(given, now()) : given
     if (this.#isPast(definition)) return EXISTS
     const lifeBefore = definition.isGenerated ? undefined : store.lastLifeOf(definition.id)
@@ -344,16 +382,9 @@ export class ScheduleCalls {
       fired,
     )
     // Not before: one that is refused takes no result away, nor the life that the next one has to come after.
-    if (lifeBefore !== undefined) store.history.remove(definition.id)
+    if (lifeBefore !== undefined) store.forgetEnd(record)
     if (before !== undefined) lifecycle.disarm(before)
-    if (!isMark(definition)) {
-      events.counters.created++
-      if (events.watcher?.wants(definition.name) === true)
-        events.watcher.scheduled(
-          record,
-          definition.isVeiled ? lifecycle.exceptions.upcoming(record) : undefined,
-        )
-    }
+    lifecycle.created(record)
     lifecycle.settle(record)
     position?.add(record)
     return undefined
@@ -368,7 +399,7 @@ export class ScheduleCalls {
     const record = new TaskRecord<LiveRun>(definition.id, range, life, isFirstLife, definition)
     const stamp = hlc()
     record.hlc = definition.policy.inOrder === true ? Math.max(stamp, stampOf(definition) + 1) : stamp
-    record.actor = store.actorOf(range)
+    record.actor = store.actorOf(record)
     record.next = this.#firstInstant(definition, fired)
     record.fired = fired
     if (definition.isVeiled) this.#parts.lifecycle.exceptions.begin(record, Math.floor(definition.madeAt))

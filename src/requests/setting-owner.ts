@@ -124,15 +124,15 @@ export class SettingRecords {
     const range = store.rangeOf(id)
     const definition = definitionOf(request, settingText(setting))
     if (record !== undefined) {
-      replaceDefinition(record, definition, INSTANT_MAX, 0, hlc(), store.actorOf(range))
+      replaceDefinition(record, definition, INSTANT_MAX, 0, hlc(), store.actorOf(record))
       store.created(record)
     } else {
       const made = new TaskRecord<LiveRun>(id, range, LIFE, true, definition)
       made.hlc = hlc()
-      made.actor = store.actorOf(range)
-      commitLog().together(range, () => {
+      made.actor = store.actorOf(made)
+      commitLog().together(made, () => {
         store.created(made)
-        store.updated(made, setPaused(made, true, made.next, hlc(), store.actorOf(range)))
+        store.updated(made, setPaused(made, true, made.next, hlc(), store.actorOf(made)))
       })
       position.add(made)
     }

@@ -184,7 +184,7 @@ function amend(
     : record.next
   // The new times say that their instants were reached: after a crash these runs would be unknown.
   if (record.runs.some(run => run.n === 0 && record.isOpen(run))) store.updated(record, { times: true })
-  replaceDefinition(record, definition, next, record.fired, hlc(), store.actorOf(record.range))
+  replaceDefinition(record, definition, next, record.fired, hlc(), store.actorOf(record))
   if (definition.isVeiled) lifecycle.exceptions.begin(record, done)
   store.created(record)
 }

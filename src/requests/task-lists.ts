@@ -119,7 +119,7 @@ export function bytesOf(record: LiveRecord, isWhole: boolean): number {
 
 /** `isWhole`: with its record, as an export takes it. */
 export function listedView(store: TaskStore<LiveRun>, record: LiveRecord, isWhole: boolean): TaskView {
-  const view = taskView(record, store.node)
+  const view = taskView(isWhole ? record : store.visible(record), store.node)
   if (!isWhole) return view
   const pieces = record.runs.flatMap(piecesOf)
   return {

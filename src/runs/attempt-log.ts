@@ -16,6 +16,7 @@ import type { PastRuns } from '../store/history/past-runs.ts'
 import { Run } from '../task/record.ts'
 import { isRunEnd, type RunEnd } from '../task/states.ts'
 import type { RunLine } from '../task/views.ts'
+import { oncePublished } from './commit-log.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import type { Missed } from './occurrences.ts'
 
@@ -35,7 +36,7 @@ export class AttemptLog {
   line(run: LiveRun, line: RunLine): void {
     const past = this.#past
     if (past === undefined) return
-    if (run.record.gone || isRunEnd(run.state)) return addLate(past, run, line)
+    if (run.place !== 'sent' && (run.record.gone || isRunEnd(run.state))) return addLate(past, run, line)
     const notes = notesOf(run)
     notes.lines.push(line)
     notes.chars += line.line.length
@@ -61,7 +62,9 @@ export class AttemptLog {
     const { attempts } = notesOf(run)
     attempts.push(this.#noteOf(past, run, end, at, error))
     if (attempts.length > ATTEMPTS_MAX) attempts.shift()
-    this.#write(past, run, false)
+    oncePublished(run.record, () => {
+      if (run.notes !== undefined) this.#write(past, run, false)
+    })
   }
 
   /** The run has ended, and is kept. */
@@ -82,7 +85,8 @@ export class AttemptLog {
     const { count, from, to, why, code } = missed
     const message = count === 1 ? why : `${count} instants from ${iso(from)} on: ${why}`
     const body = leftOutBody(state, message, from, code)
-    this.#past?.addHere(record, Object.assign(new Run(to, false), { state, endedAt: now, body }))
+    const run = Object.assign(new Run(to, false), { state, endedAt: now, body })
+    oncePublished(record, () => this.#past?.addHere(record, run))
   }
 
   #noteOf(

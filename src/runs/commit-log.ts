@@ -4,27 +4,28 @@
  * (`ranges/commits.ts`).
  */
 
-import { type CarillonError, isCarillonError, isPassing } from '../errors.ts'
+import { CarillonError, isCarillonError, isPassing } from '../errors.ts'
 import type { Events } from '../events/events.ts'
 import { RecentMap } from '../lib/fast-maps.ts'
 import type { Clock, Timer } from '../ports/clock.ts'
 import type { AfterSync } from '../store/journal.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { isStrict } from '../task/policy.ts'
+import type { Fate, Tenure } from '../task/record.ts'
 import type { Dot } from '../task/versions.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import type { OwnedTask, Ownership } from './ownership.ts'
 
 interface Tenures {
-  tenureOf(range: number): number
+  in(range: number): Tenure | undefined
 }
 
 /** Changes that a call has written, or has found written: it is answered once all of them are committed. */
 export class LogPosition {
   /** By range: the latest change of each actor. */
   readonly dots = new RecentMap<number, Dot[]>()
-  /** Ranges with changes of strict tasks among them, each with this node's tenure as of the first (strict/strict-ranges.ts). */
-  readonly strict = new Map<number, number>()
+  /** The tenures whose proposals must be published before the position counts. */
+  readonly strict = new Set<Tenure>()
   readonly #tenures: Tenures | undefined
 
   constructor(tenures?: Tenures) {
@@ -34,13 +35,13 @@ export class LogPosition {
   /** Adds the latest change of the record. */
   add(record: LiveRecord): void {
     raise(this.#dotsOf(record.range), { actor: record.dotActor, n: record.dotN })
-    this.addStrict(record)
+    if (record.tenure !== undefined) this.strict.add(record.tenure)
   }
 
   /** What was written or found is of this task. */
   addStrict({ range, definition }: OwnedTask): void {
-    if (isStrict(definition.policy) && !this.strict.has(range))
-      this.strict.set(range, this.#tenures?.tenureOf(range) ?? 0)
+    const tenure = isStrict(definition.policy) ? this.#tenures?.in(range) : undefined
+    if (tenure !== undefined) this.strict.add(tenure)
   }
 
   addAll(range: number, dots: readonly Dot[]): void {
@@ -75,10 +76,35 @@ export interface CommitLog {
   committed(position: LogPosition, done: Committed): void
   /** Calls back with true once every store that keeps or kept these ranges has the changes; with false after a while. */
   confirmed(position: LogPosition, done: (firm: boolean, copies: number) => void): void
-  /** The changes that `write` makes in the range come to each other store together, or not at all. */
-  together(range: number, write: () => void): void
+  /** The changes that `write` makes in the task's range share one fate. If the task is strict, they are proposed. */
+  together(task: OwnedTask, write: () => void): void
   /** Sends follow-ups that wait in the range of a run where they belong, once the latest change of its record is committed. */
   deliverFollowUps(record: LiveRecord, followUps: readonly LiveRecord[]): void
+}
+
+/** Calls `act` immediately. For a draft, calls it once the changes of this turn are published, and never if they are discarded. */
+export function oncePublished({ tenure }: LiveRecord, act: () => void): void {
+  if (tenure === undefined) act()
+  else
+    tenure.after(fate => {
+      if (fate === 'committed') act()
+    })
+}
+
+const UNDECIDED =
+  'the owner of the strict task changed during the commit: repeat the call to learn whether it took effect'
+
+/** The error for a call that depends on a proposal with this fate. The node that received the call repeats it. */
+export function notCommitted(fate: Fate): CarillonError {
+  return new CarillonError(
+    'NOT_OWNER',
+    fate === 'unknown' ? UNDECIDED : 'a change of the strict task could not be committed: call again',
+  )
+}
+
+/** True if the call was rejected, but may still take effect. Only code and message of an error reach other nodes. */
+export function isUndecided({ message }: CarillonError): boolean {
+  return message === UNDECIDED
 }
 
 /** The next sync covers everything before it. */
@@ -112,49 +138,11 @@ export class LocalLog implements CommitLog {
     done(true, 1)
   }
 
-  together(_: number, write: () => void): void {
+  together(_: OwnedTask, write: () => void): void {
     write()
   }
 
   deliverFollowUps(): void {}
-}
-
-// --- Commit batch: the claims and ends of strict runs of one turn, which wait for one commit together. In bulk there are thousands, and a wait
-// of its own for each would cost more than the rest of the run.
-
-type Done = (error: CarillonError | undefined) => void
-
-export class CommitBatch {
-  readonly #clock: Pick<Clock, 'defer'>
-  readonly #log: () => CommitLog
-  #position: LogPosition | undefined
-  #waiting: Done[] = []
-
-  constructor(clock: Pick<Clock, 'defer'>, log: () => CommitLog) {
-    this.#clock = clock
-    this.#log = log
-  }
-
-  /** Calls back once the latest change of the record is committed, or can't be. */
-  add(record: LiveRecord, done?: Done): void {
-    if (this.#position === undefined) {
-      this.#position = this.#log().position()
-      this.#clock.defer(() => this.#commit())
-    }
-    this.#position.add(record)
-    if (done !== undefined) this.#waiting.push(done)
-  }
-
-  #commit(): void {
-    const position = this.#position
-    const waiting = this.#waiting
-    this.#position = undefined
-    this.#waiting = []
-    if (position === undefined) return
-    this.#log().committed(position, error => {
-      for (const done of waiting) done(error)
-    })
-  }
 }
 
 // --- A run that may kill its process begins once its start is committed: then the next owner knows of it. In a mesh that is waited for
@@ -216,7 +204,7 @@ export class CommitWait {
 
 // --- Late events: events of changes that were written, and not committed in time, as while a database is away or this node is cut off. Who
 // called has been told that it is not known; events wait, and are told once the change is committed after all. One that is given up counts
-// as dropped: who watches sees a gap. So does that of a strict change whose range this node no longer owns: only the owner can mark it.
+// as dropped: who watches sees a gap. So does the event of a strict change whose tenure has ended, because the next holder may emit it.
 
 /** Each holds the view of a run. */
 const WAITING_MAX = 10_000
@@ -226,7 +214,6 @@ const TRIES = 1000
 export interface LateEventsParts {
   readonly events: Events
   readonly commitLog: () => CommitLog
-  readonly owns: (range: number) => boolean
 }
 
 export class LateEvents {
@@ -239,9 +226,10 @@ export class LateEvents {
 
   /** Calls `tell` once the position is committed; `why`: it was not until now. `handler`: of the run that the event is about. */
   wait(handler: string, position: LogPosition, why: CarillonError, tell: () => void, tries = 1): void {
-    const { events, commitLog, owns } = this.#parts
+    const { events, commitLog } = this.#parts
     const mayPass =
-      (isPassing(why) || isCarillonError(why, 'NOT_DURABLE')) && [...position.strict.keys()].every(owns)
+      (isPassing(why) || isCarillonError(why, 'NOT_DURABLE')) &&
+      [...position.strict].every(({ isOpen }) => isOpen)
     if (!mayPass || this.#waiting >= WAITING_MAX || tries > TRIES) return events.watcher?.lost(handler)
     this.#waiting++
     commitLog().committed(position, error => {

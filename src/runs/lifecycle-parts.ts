@@ -14,6 +14,7 @@ import type { NodeCalendars, TaskExceptions } from './exceptions.ts'
 import type { LazyStartsOptions } from './lazy-starts.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import type { OwnedTask } from './ownership.ts'
+import type { AttemptEvent } from './strict/report.ts'
 
 export interface LifecycleOptions extends LazyStartsOptions {
   /** Most open runs of one task. */
@@ -57,8 +58,7 @@ export interface LifecycleParts {
   readonly ended: (record: LiveRecord, run: LiveRun) => void
   /** Makes a follow-up task of a run of that range, in the same commit as the completion; returns it if it waits in that range. */
   readonly followUp: (definition: Uint8Array, range: number) => LiveRecord | undefined
-  /** The changes that `write` makes in the range come to each other node together, or not at all. */
-  readonly together: (range: number, write: () => void) => void
+  readonly together: CommitLog['together']
   readonly commitLog: () => CommitLog
   /** Sends follow-ups of a run of the record where they belong, once its latest change is committed. */
   readonly deliverFollowUps: (record: LiveRecord, followUps: readonly LiveRecord[]) => void
@@ -70,8 +70,8 @@ export interface LifecycleParts {
   readonly waitsFor: (handler: string, tenant: string | undefined) => string | undefined
   /** No end may be written yet: this node has slept, and others may have begun the runs again; or it starts, and does not know who waits. */
   readonly isInDoubt: (range: number) => boolean
-  /** The fence of a claim that is change n of the range. */
-  readonly fence: (range: number, n: number) => number
+  /** True if the event of a strict attempt must not be applied to its draft (strict/attempt-handover.ts). */
+  readonly diverts: (run: LiveRun, event: AttemptEvent, fence?: number) => boolean
   /** The record is due, and another node owns it. */
   readonly notOwned: (record: LiveRecord) => void
   /** The run is about to be offered. False: it must not begin. */

@@ -9,20 +9,24 @@
  *   for all. It is written so that a handler that kills its process runs out of attempts.
  * - an end: at once, and answered only once synced.
  * Strict tasks: the claim is synced before the start (at most once: a claim without an end is `unknown` after a
- * crash; exactly once: it is claimed anew, under a greater fence and the same key).
+ * crash; exactly once: it is claimed anew, under a greater fence and the same key). In a mesh these transitions run on drafts
+ * (store/drafts.ts), and their effects wait until the change is published.
  */
 
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { OwnRunsHost, RunGate } from '../dispatch/due-run.ts'
-import { type CarillonError, invariant } from '../errors.ts'
+import { invariant } from '../errors.ts'
 import type { ByteWriter } from '../lib/bytes.ts'
+import type { Published } from '../store/mesh-records.ts'
 import type { RequestMark, Update } from '../task/change.ts'
 import { wasFrozenText, wasHeldBy } from '../task/freeze.ts'
 import { runIdOf } from '../task/ids.ts'
 import { NEVER, NO_BYTES } from '../task/record.ts'
 import { mayRetry, retryDelayMs } from '../task/retry.ts'
 import { exactLength } from '../task/schedule/duration.ts'
+import { isReceipt, isStaged } from '../task/staged.ts'
 import { isRunEnd, type RunEnd } from '../task/states.ts'
+import { isPiece } from '../task/steps/pieces.ts'
 import {
   afterEnd,
   cancelTask,
@@ -36,12 +40,19 @@ import {
   returnUnstarted,
   startAttempt,
 } from '../task/transitions.ts'
-import { epochOf, fenceText } from '../task/versions.ts'
+import { epochOf, fenceText, meshFence } from '../task/versions.ts'
 import { type WireError, wireError } from '../wire/frame.ts'
+import { isHidden } from '../wire/settings.ts'
 import { encodeKnown } from '../wire/steps.ts'
-import { type AbortReason, errorText, type OutcomeMessage, writeRun } from '../wire/worker-protocol.ts'
+import {
+  type AbortReason,
+  bareOutcome,
+  errorText,
+  type OutcomeMessage,
+  writeRun,
+} from '../wire/worker-protocol.ts'
 import { AttemptLog, leftOutBody, messageOf } from './attempt-log.ts'
-import { CommitBatch } from './commit-log.ts'
+import { oncePublished } from './commit-log.ts'
 import { LOST_MAX, lostError } from './crash-marks.ts'
 import { TaskExceptions, wasSkipped } from './exceptions.ts'
 import { HeldOutcomes } from './held-outcomes.ts'
@@ -52,8 +63,11 @@ import { type Missed, mustWait, Occurrences } from './occurrences.ts'
 import { RunEvents } from './run-events.ts'
 import { isCleanedUp } from './steps/clean-ups.ts'
 import { StepRecorder } from './steps.ts'
+import type { AttemptEvent } from './strict/report.ts'
 import { isMark } from './when/marks.ts'
 import { When } from './when/when.ts'
+
+const UNSTARTED: AttemptEvent = { kind: 'outcome', outcome: bareOutcome(0, 'unstarted') }
 
 export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   readonly #options: LifecycleOptions
@@ -62,8 +76,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   readonly #starts: LazyStarts
   readonly #attemptLog: AttemptLog
   readonly #held: HeldOutcomes
-  /** Claims and ends of strict runs in a mesh. */
-  readonly #commits: CommitBatch
+
   readonly occurrences: Occurrences
   readonly exceptions: TaskExceptions
   readonly #events: RunEvents
@@ -86,7 +99,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
       this.writeRunning(runs)
       parts.store.flush()
     })
-    this.#commits = new CommitBatch(parts.clock, parts.commitLog)
+
     this.#held = new HeldOutcomes({
       clock: parts.clock,
       isInDoubt: parts.isInDoubt,
@@ -135,8 +148,10 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   // --- the record is due
 
   /** A record has come into memory, or its range to this node: attempts of an earlier owner or boot may be lost. */
-  adopt(record: LiveRecord): void {
-    if (record.outbox) return
+  adopt(given: LiveRecord): void {
+    if (given.outbox) return
+    const record = this.#parts.store.working(given)
+    if (record !== given && isOver(given)) this.#setExpiry(given)
     if (!this.#parts.ownsTask(record)) {
       if (record.definition.isVeiled) this.exceptions.prepare(record)
       // This node may own it by the time at which it expires.
@@ -157,12 +172,14 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   }
 
   /** Opens and queues what is due of the record, and arms it for the next instant. */
-  settle(record: LiveRecord): void {
-    const { ownsTask, notOwned, defer, rearm } = this.#parts
+  settle(given: LiveRecord): void {
+    const { store, ownsTask, notOwned, defer, rearm } = this.#parts
+    const record = store.working(given)
     const now = this.#parts.now()
     // A follow-up that waits for its own range is started there.
     if (record.gone || record.outbox) return
-    if (isMark(record.definition)) return rearm(record)
+    if (isMark(record.definition) || isStaged(record.definition) || isReceipt(record.definition))
+      return rearm(record)
     if (!ownsTask(record)) return notOwned(record)
     if (this.steps.takesUp(record)) return
     if (record.definition.isVeiled && this.exceptions.holds(record, now)) return
@@ -189,7 +206,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
       const goesOn =
         run.state === 'waiting' && record.goesOnAt(run) <= now && !this.steps.cleanUps.putsOff(run)
       if (goesOn && !this.steps.wake(run, now)) {
-        this.timedOut(run)
+        this.#timedOut(run)
         if (record.gone) return
         continue
       }
@@ -236,7 +253,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   }
 
   #missed(record: LiveRecord, missed: Missed): void {
-    this.#events.missed(record, missed, this.#parts.now())
+    oncePublished(record, () => this.#events.missed(record, missed, this.#parts.now()))
     this.#passed(record, 'missed', missed)
   }
 
@@ -291,45 +308,62 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
 
   /** A worker has an attempt that another engine handed out. It is written as this node's, so that the next owner leaves it alone while this one lives. */
   resume(run: LiveRun): void {
+    run.handedFence = run.fence
     if (run.state === 'running') goOnRunning(run)
     else startAttempt(run, this.#parts.now())
     this.journal(run.record, { times: true, runs: [run] })
   }
 
   claim(run: LiveRun, done: (go: boolean) => void): void {
-    const { store, now, fence, commitLog } = this.#parts
+    const { store, now, commitLog, ownsTask, diverts } = this.#parts
     const { record } = run
+    if (!ownsTask(record)) return done(false)
     startAttempt(run, now())
-    const claimed = fence(record.range, store.journal.nextN(record.range))
-    // Another node had claimed it. If that one ends its attempt yet, and the task with it, neither closes this run.
-    if (run.fence > 0 && epochOf(run.fence) < epochOf(claimed)) run.retryRound++
+    const claimed = this.#nextFence(record)
     run.fence = claimed
+    run.handedFence = claimed
     this.journal(record, { times: true, runs: [run] })
     store.journal.syncNext()
-    const decided = (error: CarillonError | undefined): void => {
+    const decided = (isCommitted: boolean): void => {
       const isOurs = run.state === 'running' && run.fence === claimed
-      // A skip may have come with what this node had to catch up on for the claim.
-      const go = error === undefined && isOurs && !(run.attempt === 1 && wasSkipped(run))
-      if (go) this.#events.started(run)
+      // A skip may have arrived while the claim waited for its commit.
+      const go = isCommitted && isOurs && !(run.attempt === 1 && wasSkipped(run))
+      const isWanted = run.place === 'claiming'
+      if (go && isWanted) this.#events.started(run)
       done(go)
-      // It was taken back meanwhile, and nobody has entered it.
-      const isUnused = go && run.place === 'idle' && run.state === 'running'
-      if ((go && !isUnused) || !isOurs || record.gone || !record.isOpen(run)) return
-      // The claim may or may not count, and nothing was started: the owner of the task has to know.
-      if (isUnused || epochOf(claimed) > 0) return this.#unstarted(run)
+      if (go && isWanted) return
+      // The claim may count although no handler was invoked, so the run must be returned.
+      if (record.tenure !== undefined && diverts(run, UNSTARTED, claimed)) return
+      if (!isOurs || record.gone || !record.isOpen(run)) return
+      if (go || record.tenure !== undefined) return this.#unstarted(run)
       requeue(run)
       this.settle(record)
     }
-    if (epochOf(claimed) > 0) return this.#commits.add(record, decided)
+    if (record.tenure !== undefined) return record.tenure.after(fate => decided(fate === 'committed'), true)
     const log = commitLog()
-    log.committed(log.position(record), decided)
+    log.committed(log.position(record), error => decided(error === undefined))
+  }
+
+  /** Greater than every earlier fence of the record's range. */
+  #nextFence({ range, tenure }: LiveRecord): number {
+    const { store } = this.#parts
+    const drafts = tenure && store.mesh.drafts.in(range)
+    return drafts === undefined ? store.journal.nextN(range) : meshFence(drafts.epoch, drafts.nextN)
+  }
+
+  /** The committed state of a run. */
+  #stored(run: LiveRun): LiveRun {
+    const { tenure, range, id } = run.record
+    return (tenure && this.#parts.store.stored(range, id)?.findRun(run.instant)) ?? run
   }
 
   write(run: LiveRun, out: ByteWriter, handle: number, handler: number, isTimed: boolean): void {
     const { record } = run
-    run.handedFence = run.fence
     run.handedBegun = run.begun
-    const { definition } = record
+    // A new definition or a message may be proposed behind the claim. The handler must not see them yet.
+    const stored = this.#stored(run)
+    const { definition } = stored.record
+    stored.by = run.by
     // To its handler a clean-up is the run that was cancelled.
     const former = definition.extras?.cleansUp
     if (isTimed) this.#events.paced(run)
@@ -344,9 +378,9 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
         scheduledAt: (former ?? run).instant,
         attempt: run.attempt,
         wantsStarted: isTimed || definition.policy.timeoutMs > 0 || run.precaution === 'alone',
-        fence: run.isFenced ? fenceText(run.fence, this.#parts.store.identity.meta.boot) : undefined,
+        fence: run.isFenced ? fenceText(run.handedFence, this.#parts.store.identity.meta.boot) : undefined,
         priority: run.priority,
-        steps: run.steps && encodeKnown(run.steps, this.#parts.now()),
+        steps: stored.steps && encodeKnown(stored.steps, this.#parts.now()),
         isLast: !mayRetry(run.roundAttempts, definition.policy),
         wantsCarrier: run.by !== undefined && run.by.node !== '',
         isOnce: definition.policy.guarantee === 'at-most-once',
@@ -373,6 +407,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   }
 
   outcome(run: LiveRun, outcome: OutcomeMessage): void {
+    if (run.record.tenure !== undefined && this.#parts.diverts(run, { kind: 'outcome', outcome })) return
     if (outcome.kind === 'unstarted') return this.#unstarted(run)
     if (!this.#held.hold(run, outcome)) this.#known(run, outcome)
   }
@@ -439,7 +474,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   writeWith({ record }: Pick<LiveRun, 'record'>, followUps: readonly Uint8Array[], write: () => void): void {
     const { together, followUp, deliverFollowUps } = this.#parts
     const waiting: LiveRecord[] = []
-    together(record.range, () => {
+    together(record, () => {
       for (const definition of followUps) {
         const made = followUp(definition, record.range)
         if (made !== undefined) waiting.push(made)
@@ -467,7 +502,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
     this.#attemptLog.attemptEnded(run, 'failed', at, messageOf(body))
     const retryAt = now() + retryDelayMs(policy.retry, run.roundAttempts - 1, () => random.float())
     this.journal(record, retryLater(run, retryAt, body))
-    this.#events.retried(run, () => this.runId(run), retryAt)
+    if (record.tenure === undefined) this.#events.retried(run, () => this.runId(run), retryAt)
     rearm(record)
     if (retryAt <= now()) this.settle(record)
   }
@@ -483,6 +518,10 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   }
 
   timedOut(run: LiveRun): void {
+    if (run.record.tenure === undefined || !this.#parts.diverts(run, { kind: 'timeout' })) this.#timedOut(run)
+  }
+
+  #timedOut(run: LiveRun): void {
     const { timeoutMs } = run.record.definition.policy
     const error: WireError = {
       name: 'TimeoutError',
@@ -493,6 +532,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   }
 
   lost(run: LiveRun, death?: string): void {
+    if (run.record.tenure !== undefined && this.#parts.diverts(run, { kind: 'lost', death })) return
     if (death === undefined) this.#parts.cutOff(run)
     this.attemptLost(run, death ?? 'the worker went away while this attempt was running', death !== undefined)
     if (!run.record.gone) this.settle(run.record)
@@ -518,7 +558,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
     requeue(run)
     run.body = body
     // The owner starts it again, and has to know.
-    if (!ownsTask(record)) this.journal(record, { times: true, runs: [run] })
+    if (record.tenure !== undefined || !ownsTask(record)) this.journal(record, { times: true, runs: [run] })
   }
 
   /**
@@ -527,6 +567,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
    */
   interrupted(run: LiveRun): void {
     if (run.record.definition.policy.guarantee === 'at-most-once') return this.lost(run)
+    if (run.record.tenure !== undefined && this.#parts.diverts(run, { kind: 'interrupted' })) return
     this.#attemptLog.attemptEnded(run, 'returned', this.#parts.now())
     this.#unstarted(run)
   }
@@ -546,6 +587,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
 
   progress(run: LiveRun, json: string): void {
     run.progress = json
+    this.#stored(run).progress = json
   }
 
   log(run: LiveRun, json: string): void {
@@ -583,10 +625,9 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
     const makeRun = (instant: number, manual: boolean): LiveRun => new LiveRun(record, instant, manual)
     // The run that is cancelled is that of an instant, not of a look.
     if (record.definition.isVeiled && record.nextAt !== NEVER) record.next = this.exceptions.earlyAt(record)
-    const update = cancelTask(record, now(), hlc, store.actorOf(record.range), makeRun)
-    // Also those that the cancel has made: the one of a dead task has to win over its failure.
-    for (const run of update.runs) this.#supersede(run, 'cancelled')
-    store.history.remove(record.id)
+    const update = cancelTask(record, now(), hlc, store.actorOf(record), makeRun)
+    for (const run of update.runs) this.#stampEpoch(run)
+    store.forgetEnd(record)
     const last = update.runs.at(-1)
     const notices = [
       ...sweeps,
@@ -603,9 +644,19 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   /** Takes the run back for a cancel: a clean-up waits for the attempt that may still be at work. */
   #takeBack(run: LiveRun, reason: AbortReason): void {
     const isElsewhere = run.state === 'running' && run.place === 'idle'
-    const isHere = run.place === 'sent' && this.dispatcher.abort(run, reason)
-    this.withdrawRun(run, reason)
+    const isHere = run.place === 'sent' && this.#abort(run, reason)
+    if (run.place !== 'sent') this.withdrawRun(run, reason)
     this.steps.cleanUps.cancels(run, reason, isHere ? 'here' : isElsewhere ? 'elsewhere' : undefined)
+  }
+
+  /** Aborts the attempt of a cancelled run, for a draft once the cancel is committed. False if the worker never received the run. */
+  #abort(run: LiveRun, reason: AbortReason): boolean {
+    if (run.record.tenure === undefined) return this.dispatcher.abort(run, reason)
+    oncePublished(run.record, () => {
+      if (run.place === 'sent' && !this.dispatcher.abort(run, reason)) this.steps.cleanUps.attemptEnded(run)
+      this.settle(run.record)
+    })
+    return true
   }
 
   /** Takes the run from the queue, or from its worker. */
@@ -629,26 +680,19 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   }
 
   #endNow(run: LiveRun, state: RunEnd, at: number, body: Uint8Array, request?: RequestMark): void {
-    this.#supersede(run, state)
+    this.#stampEpoch(run)
     endRun(run, state, at, body)
     // What has failed can be retried, and needs its results then.
     if (run.steps !== undefined && state !== 'failed' && state !== 'unknown') run.steps = run.steps.summary()
-    this.#events.count(state)
+    if (run.record.tenure === undefined) this.#events.count(state)
     this.#ended(run, this.occurrences.nextAfterEnd(run, at), request)
   }
 
-  /** In a mesh another node may still say something of the attempt at hand, or have claimed a run that has had none here. */
-  #supersede(run: LiveRun, end: RunEnd): void {
-    if (!run.isFenced && epochOf(run.fence) === 0) return
-    const { ownsTask, fence, store } = this.#parts
-    const { record } = run
-    if (!ownsTask(record)) return
-    const next = fence(record.range, store.journal.nextN(record.range))
-    // This node is alone.
-    if (epochOf(next) === 0) return
-    // This end is not the worker's, whose own no longer counts.
-    // Or an owner in between may have claimed the run anew, of which nothing is known here: that claim must not win over this end.
-    if (end === 'cancelled' || end === 'unknown' || epochOf(next) > epochOf(run.fence)) run.fence = next
+  /** An end carries the epoch that commits it. It then wins over uncommitted states that an older version has stored (task/merge.ts). */
+  #stampEpoch(run: LiveRun): void {
+    if (run.record.tenure === undefined) return
+    const fence = this.#nextFence(run.record)
+    if (epochOf(fence) > epochOf(run.fence)) run.fence = fence
   }
 
   /** The run has ended, and `next` follows: journals it, tells of it, and goes on with the task. */
@@ -668,11 +712,44 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
 
   /** Its end was journaled: waiters are told when that is synced. */
   #tell(run: LiveRun, isLast: boolean): void {
+    if (run.record.tenure === undefined)
+      this.#announce(run, this.#parts.store.history.add(run.record, run, isLast))
+  }
+
+  #announce(run: LiveRun, isPastRun: boolean): void {
     this.#events.ended(run)
-    if (this.#parts.store.history.add(run.record, run, isLast)) this.#attemptLog.ended(run)
-    // In a mesh it counts from then on, whoever asks.
-    if (epochOf(run.fence) > 0 && this.#parts.ownsTask(run.record)) this.#commits.add(run.record)
+    if (isPastRun) this.#attemptLog.ended(run)
     this.#parts.ended(run.record, run)
+  }
+
+  /** Counts a new task, and emits its event. For a draft, its publication does that. */
+  created(record: LiveRecord): void {
+    const { id, definition, tenure } = record
+    if (tenure !== undefined || isHidden(id)) return
+    const { counters, watcher } = this.#parts.events
+    counters.created++
+    if (watcher?.wants(definition.name) === true)
+      watcher.scheduled(record, definition.isVeiled ? this.exceptions.upcoming(record) : undefined)
+  }
+
+  /** A strict change is committed and applied: emits the events that were withheld while it was proposed. */
+  published({ record, change, draft, isNew, hasPastRun }: Published<LiveRun>): void {
+    if (draft?.life === record.life) draft.kept = record.kept
+    if (!record.gone) record.expiresAt = isOver(record) ? expiryOf(record, this.#options.deadMs) : NEVER
+    if (isNew && !isPiece(record.definition)) this.created(record)
+    for (const { instant, state, steps } of change.runs) {
+      const run = record.findRun(instant)
+      if (run?.state !== state) continue
+      if (state === 'retrying') this.#events.retried(run, () => this.runId(run), run.retryAt)
+      if (!isRunEnd(state)) continue
+      const proposed = draft?.findRun(instant)
+      run.steps = steps
+      run.by = proposed?.by
+      run.notes = proposed?.notes
+      if (proposed !== undefined) proposed.notes = undefined
+      if (change.register === undefined) this.#events.count(state)
+      this.#announce(run, hasPastRun)
+    }
   }
 
   // --- the records of ended tasks
@@ -712,7 +789,8 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   }
 
   drop(record: LiveRecord): void {
-    this.#parts.store.history.remove(record.id)
+    if (this.#parts.store.working(record).gone) return
+    this.#parts.store.forgetEnd(record)
     const sweeps = this.steps.sweepsOf(record)
     const write = (): void => this.journal(record, { dropped: true })
     if (sweeps.length === 0) write()

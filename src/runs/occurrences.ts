@@ -225,7 +225,10 @@ export function mustWait(run: LiveRun): boolean {
   const { runs, definition } = run.record
   const { overlap } = definition.policy
   if (overlap === 'allow') return false
-  const others = runs.filter(other => other !== run && other.place !== 'idle')
+  // A strict attempt that is running while its run is idle has outlived its epoch.
+  const isActive = ({ place, isFenced, state }: LiveRun): boolean =>
+    place !== 'idle' || (isFenced && state === 'running')
+  const others = runs.filter(other => other !== run && isActive(other))
   if (overlap === 'queue-one') return others.length > 0
   // A definition with another policy may have left it. Runs that a user asked for neither wait nor are waited for.
   return !isAsked(run) && others.some(other => !isAsked(other))

@@ -1,13 +1,10 @@
 /** Which ranges this node owns, as the life of runs and the calls of users ask for it. In a mesh `ranges/owners.ts` answers. */
 
 import type { CarillonError } from '../errors.ts'
-import type { Policy } from '../task/policy.ts'
+import type { Subject } from '../store/drafts.ts'
 
 /** A task, or a definition that is to become one. */
-export interface OwnedTask {
-  readonly range: number
-  readonly definition: { readonly policy: Pick<Policy, 'guarantee'> }
-}
+export type OwnedTask = Subject
 
 export interface Ownership {
   /** There are other nodes, or may be: a node that is alone owns everything. */
@@ -23,12 +20,15 @@ export interface Ownership {
   /** Why tasks of the range can't be changed here, if so. */
   refusal(range: number): CarillonError | undefined
   refusalOf(task: OwnedTask): CarillonError | undefined
-  /** The fence of a claim that is change n of the range: greater than all before it. */
-  fence(range: number, n: number): number
+
   /** Another node has claimed a run of the range under this fence. */
   noticeFence(range: number, fence: number): void
-  /** Another node has held an epoch of the range between that of the fence and this node's: it may have written what nobody has heard of. */
-  isOutdated(range: number, fence: number): boolean
+  /** This node stores the range, and may add records to it. */
+  keeps(range: number): boolean
+  /** This node has applied the changes of the named actor up to `n`. */
+  hasApplied(range: number, actor: string, n: number): boolean
+  /** The range's owner runs a version that applies strict changes before their commit. */
+  hasOlderOwner(range: number): boolean
   /** Whether this node still acts for the task, as the others say. */
   confirm(task: OwnedTask, done: (acts: boolean) => void): void
   /** The least life of an id of the range that is made now. */
@@ -45,9 +45,11 @@ export const ALONE: Ownership = {
   ownsTask: () => true,
   refusal: () => undefined,
   refusalOf: () => undefined,
-  fence: (_, n) => n,
+
   noticeFence: () => undefined,
-  isOutdated: () => false,
+  keeps: () => true,
+  hasApplied: () => true,
+  hasOlderOwner: () => false,
   confirm: (_, done) => done(true),
   lifeMin: () => Number.NEGATIVE_INFINITY,
   mayRunElsewhere: () => false,

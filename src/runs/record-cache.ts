@@ -8,6 +8,7 @@ import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { Clock } from '../ports/clock.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { NEVER } from '../task/record.ts'
+import { isReceipt, isStaged } from '../task/staged.ts'
 import { isRunEnd } from '../task/states.ts'
 import { DueLoader, type DueLoaderOptions } from '../timers/due-loader.ts'
 import type { RecordTimers } from '../timers/record-timers.ts'
@@ -35,6 +36,8 @@ interface RecordCacheParts {
   readonly recordTimers: RecordTimers<LiveRun>
   readonly dispatcher: () => RunDispatcher<LiveRun>
   readonly lifecycle: () => Lifecycle
+  /** A record of the strict commit protocol is in memory. No timer is armed for it. */
+  readonly staged: (record: LiveRecord) => void
   /** Runs of the range may be started here. */
   readonly ownsTask: (task: OwnedTask) => boolean
   readonly requestTurnEnd: () => void
@@ -121,8 +124,12 @@ export class RecordCache {
    * Arms the record for its next due instant, or disarms it. A record of another owner is armed for when it is overdue: then
    * this node has to ask why.
    */
-  rearm(record: LiveRecord): void {
-    const { recordTimers, ownsTask } = this.#parts
+  rearm(given: LiveRecord): void {
+    const { recordTimers, ownsTask, store } = this.#parts
+    if (given.tenure?.isOpen === false) return
+    const record = store.working(given)
+    if (record !== given) this.disarm(given)
+    if (isStaged(record.definition) || isReceipt(record.definition)) return this.#parts.staged(record)
     if (this.#parts.lifecycle().when.sees(record)) return
     // No timer would bring back a run that waits for room.
     if (this.#backlog.size > 0 && !(hasUnofferedRun(record) && ownsTask(record))) this.#backlog.remove(record)
@@ -140,6 +147,18 @@ export class RecordCache {
     }
     if (due === NEVER) recordTimers.disarm(record)
     else recordTimers.arm(record, due)
+  }
+
+  /** Another object stands for the task from now on. */
+  disarm(record: LiveRecord): void {
+    this.#parts.recordTimers.disarm(record)
+    this.#backlog.remove(record)
+  }
+
+  /** The draft is no longer valid. The order of its range is rebuilt when the records are adopted again. */
+  discarded(draft: LiveRecord): void {
+    this.disarm(draft)
+    if (draft.definition.policy.inOrder === true) this.orderedTasks.released(draft.range)
   }
 
   /** The record is overdue, and its owner is being asked why. */

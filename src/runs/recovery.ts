@@ -244,7 +244,7 @@ export class Recovery implements RunGate<LiveRun> {
     }
     lifecycle.outcome(run, outcome)
     if (record.gone || record.paused || record.nextAt === NEVER) return
-    store.updated(record, setPaused(record, true, record.next, hlc(), store.actorOf(record.range)))
+    store.updated(record, setPaused(record, true, record.next, hlc(), store.actorOf(record)))
     rearm(record)
   }
 }

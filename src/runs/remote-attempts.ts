@@ -53,7 +53,8 @@ export class RemoteStepUpdates {
   #look(): void {
     this.#timer = undefined
     const { running, owns } = this.#parts
-    const runs = running().filter(({ record }) => !owns(record.range))
+    // Strict attempts receive their news from strict/attempt-handover.ts.
+    const runs = running().filter(({ record, isFenced }) => !isFenced && !owns(record.range))
     if (runs.length > 0) this.released()
     const from = this.#next % Math.max(1, runs.length)
     for (const run of [...runs.slice(from), ...runs.slice(0, from)]) {

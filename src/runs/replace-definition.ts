@@ -51,7 +51,7 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
   const next = nextOf(parts, record, definition, goesOn, fired)
   lifecycle.leavesOrder(record)
   const since = Math.min(goesOn ? doneUpTo(record) : Math.floor(definition.madeAt), Math.floor(now()))
-  replaceDefinition(record, definition, next, fired, hlc(), store.actorOf(record.range))
+  replaceDefinition(record, definition, next, fired, hlc(), store.actorOf(record))
   if (definition.isVeiled) lifecycle.exceptions.begin(record, since)
   store.created(record)
   const isSameLine =

@@ -18,8 +18,9 @@ import { Steps } from '../task/steps.ts'
 import { requeue, suspend, wakeRun } from '../task/transitions.ts'
 import { awaitedOf } from '../task/when.ts'
 import { wireError } from '../wire/frame.ts'
-import { byClock, decodeSteps, encodeNews } from '../wire/steps.ts'
+import { byClock, decodeSteps, encodeNews, type StepsMessage } from '../wire/steps.ts'
 import { errorText } from '../wire/worker-protocol.ts'
+import { oncePublished } from './commit-log.ts'
 import { gotFurther, isSetAside } from './crash-marks.ts'
 import type { LifecycleParts, StepLifecycle } from './lifecycle-parts.ts'
 import { isEarly, type LiveRecord, LiveRun } from './live-run.ts'
@@ -85,7 +86,8 @@ export class StepRecorder {
 
   /** The handler of the run has done something, or is about to wait. `isLate`: the run has been cancelled since. */
   said(run: LiveRun, bytes: Uint8Array, isLate = false): void {
-    const { now, number, generation, entries, children, tried, wanted } = decodeSteps(bytes)
+    const message = decodeSteps(bytes)
+    const { now, number, generation, entries, tried, wanted } = message
     const here = this.#parts.now()
     if (isLate)
       return this.cleanUps.saidLate(
@@ -98,15 +100,29 @@ export class StepRecorder {
       const shifted = tried.map(entry => byClock(entry, now, here))
       return this.#events.tried(run, shifted)
     }
-    run.steps ??= new Steps()
-    const { steps } = run
+    if (run.record.tenure !== undefined && this.#parts.diverts(run, { kind: 'steps', bytes })) return
     // Another attempt, at a node that was cut off, has restarted the run. What this one waits for is kept no more: it would never go on.
-    if (generation < steps.generation) {
+    if (generation < (run.steps?.generation ?? 0)) {
       this.#lifecycle.withdrawRun(run, 'elsewhere')
       // What was merged may have given the attempt back already.
       const isCounted = run.state === 'running' && run.attempt > 0
       return isCounted ? this.#lifecycle.interrupted(run) : this.#lifecycle.settle(run.record)
     }
+    this.#record(run, message, () => this.#lifecycle.writeRun(run))
+    if (number > 0) this.#answer(run, run.handle, number)
+  }
+
+  /** Steps of a strict attempt that runs at another node. The run's state is not rewritten, because its writer identifies that node. */
+  reported(run: LiveRun, bytes: Uint8Array): void {
+    const message = decodeSteps(bytes)
+    if (message.generation >= (run.steps?.generation ?? 0))
+      this.#record(run, message, () => this.#lifecycle.writeNews(run))
+  }
+
+  #record(run: LiveRun, { now, generation, entries, children }: StepsMessage, write: () => void): void {
+    const here = this.#parts.now()
+    run.steps ??= new Steps()
+    const { steps } = run
     const unwanted: Uint8Array[] = []
     if (generation > steps.generation) {
       unwanted.push(...this.leavesBehind(run))
@@ -125,12 +141,11 @@ export class StepRecorder {
       if (this.#pieces.add(run, steps, entry)) added.push(entry)
     }
     const followUps = refusal === undefined ? [...children, ...unwanted] : unwanted
-    const write = (): void => this.#lifecycle.writeRun(run)
+
     if (followUps.length === 0) write()
     else this.#lifecycle.writeWith(run, followUps, write)
     if (added.some(({ key }) => key === NOTE.hold)) this.held.set(run, noteOf(steps, NOTE.hold))
     this.#events.ended(run, added)
-    if (number > 0) this.#answer(run, run.handle, number)
   }
 
   /** The run is about to begin a new generation: notices for the children and the pieces of this one. */
@@ -167,13 +182,12 @@ export class StepRecorder {
 
   /** Tells the handler once all it has said is committed, however long that takes. */
   #answer(run: LiveRun, handle: number, number: number): void {
+    if (run.record.tenure !== undefined)
+      return oncePublished(run.record, () => {
+        if (run.handle === handle) this.committed(run, number)
+      })
     const log = this.#parts.commitLog()
-    const { range, dotActor, dotN } = run.record
-    const isOwn = this.#parts.owns(range)
-    const position = log.position(isOwn ? run.record : undefined)
-    // The range has moved while the attempt runs here. Only its owner can have a strict change marked: the copies have to do.
-    if (!isOwn) position.addAll(range, [{ actor: dotActor, n: dotN }])
-    log.committed(position, error => {
+    log.committed(log.position(run.record), error => {
       if (run.handle !== handle || run.record.gone) return
       if (error === undefined) this.committed(run, number)
       else if (error.code !== 'STORE_FAILED')
@@ -327,8 +341,10 @@ export class StepRecorder {
     const steps = run.steps as Steps
     if (isEarly(run)) steps.add(entry)
     else this.#pieces.add(run, steps, entry)
-    if (run.place === 'sent')
-      this.#lifecycle.dispatcher.news(run, encodeNews({ committed: 0, entries: [entry] }))
+    oncePublished(run.record, () => {
+      if (run.place === 'sent')
+        this.#lifecycle.dispatcher.news(run, encodeNews({ committed: 0, entries: [entry] }))
+    })
   }
 
   /** Messages of runs that were made early, for a task whose next instant is another now. */

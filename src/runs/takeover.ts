@@ -29,6 +29,7 @@ import { goOnRunning, type LiveRecord, type LiveRun } from './live-run.ts'
 import type { Ownership } from './ownership.ts'
 import { type RecordCache, startOf } from './record-cache.ts'
 import type { PossibleStarts } from './recovery.ts'
+import type { AttemptHandover } from './strict/attempt-handover.ts'
 
 export interface TakeoverParts {
   readonly clock: Pick<Clock, 'monotonic'>
@@ -41,6 +42,8 @@ export interface TakeoverParts {
   readonly running: () => LiveRun[]
   readonly recordCache: RecordCache
   readonly possibleStarts: PossibleStarts
+  /** Undefined on a standalone node. */
+  readonly handover: () => Pick<AttemptHandover, 'changed' | 'isAlive'> | undefined
   readonly ownership: () => Ownership
   /** Epoch ms with a fraction. */
   readonly now: () => number
@@ -57,8 +60,7 @@ export class Takeover {
   readonly #parts: TakeoverParts
   /** Records that others have changed in this turn; true: runs of it have ended. */
   #changed = new Map<LiveRecord, boolean>()
-  /** Ranges for whose strict tasks this node acts since just now. */
-  #served: readonly number[] = NO_RANGES
+
   /** Attempts of others that may still run. */
   readonly #elsewhere = new Set<LiveRun>()
   /** Runs that may have begun at a client, though no change says so. */
@@ -130,7 +132,7 @@ export class Takeover {
   release(range: number): void {
     const { store, lifecycle, dispatcher } = this.#parts
     for (const record of [...store.rangeRecords(range)]) {
-      if (record.outbox) continue
+      if (record.outbox || isStrict(record.definition.policy)) continue
       const opened: LiveRun[] = []
       const running: LiveRun[] = []
       const unused: LiveRun[] = []
@@ -139,7 +141,7 @@ export class Takeover {
         else if (run.place !== 'idle') {
           dispatcher.withdraw(run)
           // Else another node has claimed it meanwhile, and may be at it.
-          if (run.state === 'running' && run.actor === store.actorOf(range)) unused.push(run)
+          if (run.state === 'running' && run.actor === store.actorOf(record)) unused.push(run)
         }
         // Also one whose attempt was lost here: the journal says that it runs.
         const isSaid = run.n > 0 && run.attempt === 0
@@ -165,7 +167,7 @@ export class Takeover {
 
   /** The end of a turn: takes up the records of ranges that this node has acquired in it, and those that others have changed. */
   endTurn(acquired: readonly number[] = NO_RANGES): void {
-    if (acquired.length === 0 && this.#changed.size === 0 && this.#served.length === 0) return
+    if (acquired.length === 0 && this.#changed.size === 0) return
     const { store, lifecycle, possibleStarts, recordCache } = this.#parts
     for (const range of acquired) {
       this.#overdue.delete(range)
@@ -177,24 +179,14 @@ export class Takeover {
     for (const [record, hasEnds] of changed) this.#settle(record, hasEnds)
     for (const range of acquired) for (const record of [...store.rangeRecords(range)]) lifecycle.adopt(record)
     if (acquired.length > 0) recordCache.acquired(acquired)
-    const served = this.#served
-    this.#served = NO_RANGES
-    for (const range of served)
-      for (const record of [...store.rangeRecords(range)])
-        if (isStrict(record.definition.policy)) lifecycle.adopt(record)
-  }
-
-  /** This node acts for the strict tasks of these ranges from now on: they are taken up at the end of the next turn. */
-  served(ranges: readonly number[]): void {
-    this.#served = [...this.#served, ...ranges]
-    this.#parts.requestTurnEnd()
   }
 
   #settle(record: LiveRecord, hasEnds: boolean): void {
     const { store, lifecycle, recordCache, ownership } = this.#parts
     if (record.gone) return recordCache.rearm(record)
     // The same instant may have been reached here, which no change has said yet.
-    if (hasEnds && ownership().owns(record.range)) store.updated(record, { times: true })
+    if (hasEnds && !isStrict(record.definition.policy) && ownership().owns(record.range))
+      store.updated(record, { times: true })
     lifecycle.adopt(record)
   }
 
@@ -204,15 +196,13 @@ export class Takeover {
     if (before !== undefined && before !== record) this.recordDropped(before)
     if (record === undefined) return
     const { range } = record
+    this.#parts.handover()?.changed(record)
     for (const run of record.runs) {
       if (run.isFenced) this.#parts.ownership().noticeFence(range, run.fence)
       if (run.place === 'idle') continue
       if (record.gone || !record.isOpen(run))
         this.#withdrawRun(run, run.state === 'cancelled' ? 'cancelled' : 'elsewhere')
       else if (run.place === 'queued' && run.state !== 'queued') this.#withdrawRun(run, 'elsewhere')
-      // Another node has claimed it since: the attempt here is no longer ours.
-      else if (run.place === 'sent' && run.isFenced && run.fence !== run.handedFence)
-        this.#withdrawRun(run, 'elsewhere')
       else if (run.place === 'sent' && run.state !== 'running') {
         // Another node had an attempt of the run as well, and has said how that went. The one here goes on: what is written of it
         // counts as the later change, and it uses up no attempt.
@@ -267,6 +257,7 @@ export class Takeover {
 
   #isElsewhere(run: LiveRun): boolean {
     const { ownership, clock, rollCall } = this.#parts
+    if (run.isFenced && this.#parts.handover()?.isAlive(run) === true) return true
     const mayLive = ownership().mayRunElsewhere(run.record.range, run.actor)
     if (mayLive && (rollCall.isEmpty || !this.#isOfThisStore(run))) return true
     return this.#wasLeft(run, run.attempt) || mayLive || clock.monotonic() < this.#leftUntil
@@ -333,6 +324,7 @@ export class Takeover {
   /** Something of the range runs here, or has ended and is not written yet. */
   isBusy(range: number): boolean {
     const { running, lifecycle } = this.#parts
+    if (this.#parts.store.mesh.drafts.hasFailures) return true
     return lifecycle.holdsEnds(range) || running().some(({ record }) => record.range === range)
   }
 }

@@ -143,8 +143,18 @@ export class DeferredChanges {
    * created its task on both sides.
    */
   takeFinished(range: number, stable: VersionVector, isNew: (id: string) => boolean): DeferredTask[] {
+    // An owner writes strict changes and other changes under different actors.
+    const writers = new Set(this.of(range).map(({ actor }) => actor))
+    return [...writers].flatMap(writer => this.#takeFinishedOf(writer, range, stable, isNew))
+  }
+
+  #takeFinishedOf(
+    writer: number,
+    range: number,
+    stable: VersionVector,
+    isNew: (id: string) => boolean,
+  ): DeferredTask[] {
     const all = this.of(range)
-    const writer = all.at(-1)?.actor ?? -1
     const upTo = stable.cleanOf(writer)
     if (!all.some(each => each.actor === writer && hasEnd(each, upTo))) return []
     const tasks = new DeferredTasks(range, isNew)
@@ -193,7 +203,7 @@ class DeferredTasks {
     this.#isNew = isNew
   }
 
-  /** Adds changes of the last writer, up to the n that every store has. Returns the task of each. */
+  /** Adds changes of the writer, up to the n that every store has. Returns the task of each. */
   add(deferred: Deferred, upTo: number): DeferredTask[] {
     const told: DeferredTask[] = []
     const reader = new ByteReader(deferred.bytes)

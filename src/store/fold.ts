@@ -215,6 +215,8 @@ export function keepRuns(
     if (run.state === 'queued') history.remove(record.id)
     // Past runs say which node has written them.
     run.actor = actor
+    // A change carries only the new steps, and a retry of a failed run needs all of them.
+    if (run.state === 'failed' || run.state === 'unknown') run.steps = now.steps
     if (isRunEnd(run.state)) history.add(record, run, isOver && run === change.runs.at(-1))
   }
 }

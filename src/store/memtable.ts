@@ -14,12 +14,15 @@ import { ChurnMap, LazyIndex, RecentMap } from '../lib/fast-maps.ts'
 import { rangeOf } from '../lib/hash.ts'
 import { hasEnded } from '../task/merge.ts'
 import { type EndedEntry, NEVER, NOT_YET, type Run, type TaskRecord } from '../task/record.ts'
+import { isStaged } from '../task/staged.ts'
 
 /** The records of one range. */
 interface RangeRecords<R extends Run> {
   /** The outbox included. */
   readonly live: SlotList<TaskRecord<R>>
   readonly outbox: Map<string, TaskRecord<R>>
+  /** Live records of the strict commit protocol (task/staged.ts). */
+  readonly staged: Set<TaskRecord<R>>
   readonly ended: EndedList<R>
   /** Live records with ended runs, or earlier versions, that may be dropped when all stores have them. */
   readonly toPrune: Set<TaskRecord<R>>
@@ -145,6 +148,7 @@ export class Memtable<R extends Run> {
     record.gone = false
     if (!records.live.has(record)) records.live.add(record)
     if (isRead) this.prunes(record)
+    if (isStaged(record.definition)) records.staged.add(record)
     if (record.outbox) {
       if (records.outbox.get(record.id) === undefined) this.#outboxCount++
       records.outbox.set(record.id, record)
@@ -172,7 +176,7 @@ export class Memtable<R extends Run> {
   holds(record: TaskRecord<R>): boolean {
     if (!this.options.replicated) return false
     if (record.gone) return record.endedEntry?.isRead !== true
-    return record.outbox
+    return record.outbox || isStaged(record.definition)
   }
 
   /** The instant of the record's entry in the due index. */
@@ -190,7 +194,13 @@ export class Memtable<R extends Run> {
   #records(range: number): RangeRecords<R> {
     let records = this.#ranges.get(range)
     if (records === undefined) {
-      records = { live: new SlotList(), outbox: new Map(), ended: new EndedList(), toPrune: new Set() }
+      records = {
+        live: new SlotList(),
+        outbox: new Map(),
+        staged: new Set(),
+        ended: new EndedList(),
+        toPrune: new Set(),
+      }
       this.#ranges.set(range, records)
     }
     return records
@@ -208,6 +218,7 @@ export class Memtable<R extends Run> {
       return
     }
     if (records.toPrune.size > 0) records.toPrune.delete(record)
+    if (records.staged.size > 0) records.staged.delete(record)
     if (record.outbox) {
       records.outbox.delete(id)
       this.#outboxCount--

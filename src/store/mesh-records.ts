@@ -16,6 +16,7 @@ import { takeRun } from '../task/merge.ts'
 import { NO_BYTES, Run, type TaskRecord } from '../task/record.ts'
 import type { Actors } from '../task/versions.ts'
 import { DeferredChanges, type DeferredTask, FinishedRuns, idsOf } from './deferred-changes.ts'
+import { Drafts, type DraftsHost } from './drafts.ts'
 import { type Applied, ENDED_RUNS_MAX, Fold, learnRequests } from './fold.ts'
 import type { History, HistoryOptions } from './history/ended-runs.ts'
 import type { IndexReader } from './index-reader.ts'
@@ -35,8 +36,7 @@ interface MeshRecordsOptions {
 }
 
 /** A store of a mesh tells of what other stores have done to it. */
-export interface MeshRecordsHost<R extends Run> {
-  makeRun(record: TaskRecord<R>, instant: number, manual: boolean): R
+export interface MeshRecordsHost<R extends Run> extends DraftsHost<R> {
   /** The record has left memory: the index has it, or it is gone. */
   evicted(record: TaskRecord<R>): void
   failed(error: unknown): void
@@ -44,6 +44,7 @@ export interface MeshRecordsHost<R extends Run> {
   requestTurnEnd(): void
   /** A change of another store, or a copied record, was applied. */
   applied?(applied: Applied<R>): void
+  published?(published: Published<R>): void
   /** A deferred change, which counts as applied, can't be read. */
   unreadable?(range: number, actor: number, n: number): void
   /** A task of that life has no record any more: an id that is made again gets a greater life. */
@@ -51,6 +52,18 @@ export interface MeshRecordsHost<R extends Run> {
   /** The record was dropped, as a copy shows that its task has ended. */
   endedElsewhere?(record: TaskRecord<R>): void
   beforeCopy?(range: number, id: string): void
+}
+
+/** A committed strict change that this node has applied from a proposal. */
+export interface Published<R extends Run> extends Applied<R> {
+  readonly record: TaskRecord<R>
+  readonly change: Change
+  /** The change has created the record. */
+  readonly isNew: boolean
+  /** The history has stored an ended run of the change, instead of only counting it. */
+  readonly hasPastRun: boolean
+  /** Undefined if the change was proposed in an earlier epoch. */
+  readonly draft: TaskRecord<R> | undefined
 }
 
 interface MeshRecordsParts<R extends Run> {
@@ -88,6 +101,8 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   readonly #options: MeshRecordsOptions
   readonly #parts: MeshRecordsParts<R>
   readonly #fold: Fold<R>
+  readonly drafts: Drafts<R>
+  #isPublishing = false
   readonly #actors: Actors
   readonly #makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
   /** Copies of definitions. Records that live long leave memory, and are read again with bytes of their own. */
@@ -110,6 +125,8 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     this.#makeRun = host.makeRun.bind(host)
     const actors = this.#actors
     this.#fold = new Fold<R>({ memory, unspilled, history, requests, actors, makeRun: this.#makeRun })
+    this.drafts = new Drafts(memory, actors, host)
+    requests.proposed = this.drafts
     this.#finishedRuns = new FinishedRuns(history, actors.learning, options.history.completedMax)
   }
 
@@ -142,6 +159,40 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   mintActor(range: number): number {
     return this.#parts.changes.mintActor(range)
+  }
+
+  /** A further actor of this process. */
+  newActor(): number {
+    return this.#parts.changes.newActor()
+  }
+
+  /** The changes that `apply` receives during `publish` come from a committed proposal, not from another node. */
+  publishing(publish: () => void): void {
+    this.#isPublishing = true
+    try {
+      publish()
+    } finally {
+      this.#isPublishing = false
+    }
+  }
+
+  #publish(range: number, actor: number, n: number, change: Change): void {
+    const { journal, history, host } = this.#parts
+    const { pastCount } = history
+    const { record, before, ended, forgotten } = this.#change(range, actor, n, change, journal.segment)
+    const draft = this.drafts.published(range, change.id, n)
+    if (record === undefined) return
+    const isNew = change.definition !== undefined && record.rev === 1
+    host.published?.({
+      record,
+      before,
+      ended,
+      forgotten,
+      change,
+      isNew,
+      hasPastRun: history.pastCount > pastCount,
+      draft,
+    })
   }
 
   /** Puts a new record in its place, before it is journaled. */
@@ -206,7 +257,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   closed(record: TaskRecord<R>): void {
     record.raiseClosed()
     record.pruneOldest(ENDED_RUNS_MAX)
-    this.#parts.memory.prunes(record)
+    if (record.tenure === undefined) this.#parts.memory.prunes(record)
   }
 
   #learn(
@@ -233,6 +284,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const out = journal.beginOther(range, n, this.#actors.startIdOf(actor))
     out.bytes(bytes)
     journal.endEntry()
+    if (this.#isPublishing) return this.#publish(range, actor, n, change)
     const applied = this.#change(range, actor, n, change, journal.segment)
     host.applied?.(applied)
   }
@@ -245,6 +297,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   #change(range: number, actor: number, n: number, change: Change, segment: number): Applied<R> {
+    if (!this.#isPublishing) this.drafts.changedElsewhere(range, change.id)
     return this.#markUnspilled(this.#fold.change(range, actor, n, change, this.#parts.clock.now()), segment)
   }
 
@@ -269,6 +322,9 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   adopt(range: number, bytes: Uint8Array): void {
     const { journal, host } = this.#parts
     const record = decodeCopy<R>(bytes, range, this.#makeRun, this.#actors)
+    const known = this.#parts.memory.find(range, record.id)
+    if (!record.dots.every(({ actor, n }) => known?.includes(actor, n)))
+      this.drafts.changedElsewhere(range, record.id)
     journal.append(ENTRY.record, range, bytes)
     const applied = this.#markUnspilled(this.#fold.record(record), journal.segment)
     host.applied?.(applied)
@@ -409,12 +465,6 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     this.#dropStable(range, vector)
   }
 
-  /** Every store of the range has this state of the run, and all that they had written of its task by then is in the record. */
-  isStable({ range, id }: TaskRecord<R>, { actor, n }: R): boolean {
-    const stable = this.#stable.get(range)
-    return stable !== undefined && stable.cleanOf(actor) >= n && !this.#hasDeferredOf(range, id)
-  }
-
   /** Notes the request and the run of a finished task. Returns its life. */
   #finish(task: DeferredTask, now: number): number {
     const read = readable(() => readMade(task.made()))
@@ -447,6 +497,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const record = memory.find(range, id)
     invariant(record !== undefined, 'what is dropped is there')
     const wasLive = !record.gone
+    if (wasLive) this.drafts.changedElsewhere(range, id)
     this.#drop(record)
     if (wasLive) host.evicted(record)
     host.dropped?.(range, record.life)
@@ -477,7 +528,10 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     }
     if (lifeMax > NONE) host.dropped?.(range, lifeMax)
     for (const record of records.toPrune) {
-      if (!isKnownToAll(record)) continue
+      const drafts = this.drafts.in(range)
+      const draft = drafts?.records.get(record.id)
+      if (!isKnownToAll(record) || (draft !== undefined && drafts?.isPending(draft) === true)) continue
+      draft?.prune()
       record.prune()
       records.toPrune.delete(record)
       release(record)

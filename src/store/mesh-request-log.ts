@@ -81,6 +81,8 @@ export class MeshRequests implements Requests {
   /** From the time before the store joined a mesh. */
   #alone: { readonly log: RequestLog; readonly until: number } | undefined
   #sweptAt = Number.NEGATIVE_INFINITY
+  /** Requests whose strict changes are proposed. They are known to `find`, and are neither stored nor copied. */
+  proposed: { request(caller: string, n: number): KnownRequest | undefined } | undefined
 
   constructor(windowMs: number) {
     this.#windowMs = windowMs
@@ -100,7 +102,7 @@ export class MeshRequests implements Requests {
   }
 
   find(caller: string, n: number, madeAt: number, now: number): KnownRequest | undefined {
-    const entry = this.peek(caller, n)
+    const entry = this.proposed?.request(caller, n) ?? this.peek(caller, n)
     if (entry !== undefined) return entry
     const known = this.#callers.get(caller)
     const isForgotten = known !== undefined && (n < known.mark || n <= known.forgotten)

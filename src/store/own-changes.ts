@@ -98,8 +98,11 @@ export class MeshChanges implements OwnChanges {
   mintActor(range: number): number {
     const count = this.#generated.get(range) ?? 0
     this.#generated.set(range, count + 1)
+    return count === 0 ? this.#identity.actor.index : this.newActor()
+  }
+
+  newActor(): number {
     const { actor, startIds } = this.#identity
-    if (count === 0) return actor.index
     // It shares the prefix of the boot's own, so that other stores know whose it is.
     const startId = this.#random.bytes(START_ID_BYTES)
     startId.set(actor.startId.subarray(0, START_PREFIX_BYTES))

@@ -8,6 +8,9 @@
  * Every change of a record goes through created() or updated(): its caller changes the record first, it is journaled
  * here, and `afterSync` tells when that counts. Here stand what a node does of its own, the start and the end; reading
  * stands in index-reader.ts, and what a store of a mesh does for others in mesh-records.ts.
+ *
+ * In a mesh, look-ups return the draft of a strict task, and its changes are proposed instead of journaled (drafts.ts). Queries of users
+ * must not see uncommitted changes, so they use `stored`, `loadStored` and `visible`.
  */
 
 import { type CarillonError, invariant } from '../errors.ts'
@@ -17,10 +20,14 @@ import type { Random } from '../ports/random.ts'
 import type { Store, StoreCursor, StoreOp } from '../ports/store.ts'
 import type { RangeState } from '../replication/replica-host.ts'
 import { type Update, writeCreated, writeEnded, writeUpdate } from '../task/change.ts'
+import { hashText, isFollowUpId } from '../task/derived-ids.ts'
 import type { Lack } from '../task/lost-changes.ts'
-import type { Run, TaskRecord } from '../task/record.ts'
+import { isStrict } from '../task/policy.ts'
+import type { Fate, Run, TaskRecord } from '../task/record.ts'
+import { stagedItems } from '../task/staged.ts'
 import { isRunEnd } from '../task/states.ts'
 import type { Actors } from '../task/versions.ts'
+import type { Subject } from './drafts.ts'
 import type { EndedRun } from './history/ended-run.ts'
 import type { HistoryOptions } from './history/ended-runs.ts'
 import { History } from './history/ended-runs.ts'
@@ -103,6 +110,9 @@ interface Ports {
 
 /** Each answer of a database takes a while, and a start needs hundreds: those that are asked for at once come together. */
 const READS_AT_ONCE = 256
+const STRICT = { policy: { guarantee: 'exactly-once' } } as const
+const NOT_STRICT = { policy: { guarantee: 'at-least-once' } } as const
+const NO_RECORDS: ReadonlySet<never> = new Set()
 
 export class TaskStore<R extends Run> {
   readonly options: TaskStoreOptions
@@ -320,18 +330,69 @@ export class TaskStore<R extends Run> {
 
   /** The record if it is in memory; 'absent' if it certainly is nowhere; undefined if the index must be asked. */
   peek(id: string): TaskRecord<R> | 'absent' | undefined {
-    return this.#reader.peek(id)
+    const draft = this.#mesh?.drafts.find(id)
+    if (draft !== undefined) return draft.gone ? 'absent' : draft
+    const record = this.#reader.peek(id)
+    return typeof record === 'object' ? this.working(record) : record
   }
 
   /** The record if it is in memory; the index may have one all the same. */
   inMemory(id: string): TaskRecord<R> | undefined {
-    return this.#memory.live.get(id)
+    const record = this.#mesh?.drafts.find(id) ?? this.#memory.live.get(id)
+    return record === undefined || record.gone ? undefined : this.working(record)
+  }
+
+  /** The object that the engine works on: the record's draft if it has or needs one, else the record. */
+  working(record: TaskRecord<R>): TaskRecord<R> {
+    return this.#mesh === undefined ? record : this.#mesh.drafts.of(record)
+  }
+
+  /** The object to show for a stored record. A draft without uncommitted changes is preferred, because it also has the queued runs. */
+  visible(record: TaskRecord<R>): TaskRecord<R> {
+    const drafts = this.#mesh?.drafts.in(record.range)
+    const draft = drafts?.records.get(record.id)
+    return draft === undefined || drafts?.isPending(draft) === true ? record : draft
+  }
+
+  /** Resolves when the task's proposed changes are decided or have stalled. Undefined if there are none. */
+  decided(id: string): Promise<Fate> | undefined {
+    const draft = this.#mesh?.drafts.find(id)
+    const drafts = draft && this.mesh.drafts.in(draft.range)
+    if (draft === undefined || drafts?.isPending(draft) !== true) return undefined
+    return new Promise(resolve => drafts.after(resolve, true))
+  }
+
+  /** The task of this id, for checks of ownership. It is strict if its record is, or if a change of it is proposed. */
+  subjectOf(id: string): Subject {
+    const record = this.#memory.live.get(id)
+    const hasDraft = this.#mesh?.drafts.find(id) !== undefined
+    return this.subjectIn(
+      this.rangeOf(id),
+      hasDraft || (record !== undefined && isStrict(record.definition.policy)),
+    )
+  }
+
+  /** True if the task has no usable record yet, because its creation waits for a strict commit. */
+  isBeingCreated(id: string): boolean {
+    const draft = this.#mesh?.drafts.find(id)
+    if (draft !== undefined) return draft.gone && !draft.ended
+    const staged = this.#mesh === undefined ? NO_RECORDS : this.stagedIn(this.rangeOf(id))
+    return (
+      staged.size > 0 &&
+      isFollowUpId(id) &&
+      stagedItems(staged, 'follow-up').some(({ key }) => key.endsWith(hashText(id)))
+    )
+  }
+
+  subjectIn(range: number, strict: boolean): Subject {
+    return { range, definition: strict ? STRICT : NOT_STRICT }
   }
 
   /** The life of the id that ended last, as far as it is still known; undefined if the id is new. */
   lastLifeOf(id: string): number | undefined {
     const memory = this.#memory
-    const before = memory.live.get(id) ?? memory.endedOf(id) ?? memory.tombstones.get(id)
+    const before =
+      this.#mesh?.drafts.find(id) ?? memory.live.get(id) ?? memory.endedOf(id) ?? memory.tombstones.get(id)
     if (before !== undefined) return before.life
     return this.history.find(id)?.life
   }
@@ -343,6 +404,23 @@ export class TaskStore<R extends Run> {
 
   /** The same, however long it takes. */
   loadForEngine(ids: readonly string[]): Promise<Array<TaskRecord<R> | undefined>> {
+    const loading = this.#loadStored(ids)
+    return this.#mesh === undefined
+      ? loading
+      : loading.then(records =>
+          ids.map((id, i) => (this.peek(id) === undefined ? records[i] : this.inMemory(id))),
+        )
+  }
+
+  /** The same without drafts. */
+  loadStored(ids: readonly string[]): Promise<Array<TaskRecord<R> | undefined>> {
+    const known = ids.map(id => this.#reader.peek(id))
+    if (known.includes(undefined) || this.#mesh?.hasNoDeferred === false)
+      return this.#callerReads.patiently(() => this.#loadStored(ids))
+    return Promise.resolve(known.map(each => (each === 'absent' ? undefined : each)))
+  }
+
+  #loadStored(ids: readonly string[]): Promise<Array<TaskRecord<R> | undefined>> {
     const mesh = this.#mesh
     if (mesh?.hasNoDeferred === false) {
       const ranges = new Set(ids.map(id => this.rangeOf(id)))
@@ -353,13 +431,21 @@ export class TaskStore<R extends Run> {
   }
 
   /** Lets a record go that was loaded and is no longer needed, if the index has it as it is. */
-  release(record: TaskRecord<R>): void {
+  release(given: TaskRecord<R>): void {
     const memory = this.#memory
-    if (!memory.has(record) || record.segment !== 0 || record.pins > 0) return
-    if (memory.holds(record) || (!record.gone && this.#host.holds(record))) return
+    const record = given.tenure === undefined ? given : memory.find(given.range, given.id)
+    if (record === undefined || !memory.has(record) || record.segment !== 0 || record.pins > 0) return
+    const drafts = this.#mesh?.drafts.in(record.range)
+    const draft = drafts?.records.get(record.id)
+    if (draft !== undefined && (draft.pins > 0 || drafts?.isPending(draft) === true)) return
+    if (memory.holds(record) || (!record.gone && this.#host.holds(draft ?? record))) return
     if (Number.isNaN(record.indexedDue) || this.#spiller.isWriting(record)) return
     memory.remove(record)
     if (!record.gone) this.#host.evicted(record)
+    if (draft === undefined) return
+    drafts?.records.delete(draft.id)
+    draft.indexedDue = record.indexedDue
+    this.#host.evicted(draft)
   }
 
   /** The due index of a range from an instant (or position) on. What is written meanwhile may show or not. */
@@ -414,13 +500,20 @@ export class TaskStore<R extends Run> {
 
   // --- writing
 
-  /** The actor that the next change of a range will be written under: versions name it. */
-  actorOf(range: number): number {
-    return this.#changes.actorOf(range)
+  /** The actor that the next change of the task will be written under: versions name it. */
+  actorOf(task: Subject): number {
+    return this.#mesh?.drafts.for(task)?.writer.actor ?? this.#changes.actorOf(task.range)
+  }
+
+  /** Removes the task's last run from the ended tasks. For a proposed change, its publication does that. */
+  forgetEnd(record: TaskRecord<R>): void {
+    if (this.#mesh?.drafts.for(record) === undefined) this.history.remove(record.id)
   }
 
   /** A new record, or a new definition of one: journals it. */
   created(record: TaskRecord<R>): void {
+    const drafts = this.#mesh?.drafts.for(record)
+    if (drafts !== undefined) return this.mesh.drafts.created(drafts, record)
     if (this.#mesh !== undefined) this.#mesh.place(record)
     else {
       const { live, tombstones } = this.#memory
@@ -439,6 +532,13 @@ export class TaskStore<R extends Run> {
   /** The record was changed: journals what `update` names of it. `dropped`: its task has ended, and it goes. */
   updated(record: TaskRecord<R>, update: Update<R>): void {
     invariant(!record.gone, 'an ended record does not change')
+    const drafts = this.#mesh?.drafts.for(record)
+    // An at-least-once task that stays live is changed directly, even beside a strict change.
+    if (drafts !== undefined && (update.dropped === true || isStrict(record.definition.policy))) {
+      const timed = update.dropped === true ? { ...update, times: true } : update
+      if (timed.times === true) record.raiseClosed()
+      return this.mesh.drafts.updated(drafts, record, withOpenRuns(record, timed))
+    }
     if (update.dropped === true) return this.#ended(record, update)
     if (update.times === true) record.raiseClosed()
     const whole = withOpenRuns(record, update)
@@ -449,15 +549,6 @@ export class TaskStore<R extends Run> {
       run.n = record.dotN
     }
     this.#mesh?.updated(record, update)
-  }
-
-  /** In a mesh: journals once more the end of a run, with a greater fence. This alone changes of an ended record, which stays ended. */
-  endedAgain(record: TaskRecord<R>, run: R, fence: number): void {
-    invariant(this.#mesh !== undefined && this.#memory.has(record), 'an end is written again to its record')
-    invariant(isRunEnd(run.state) && fence > run.fence, 'an end is written again under a greater fence')
-    run.fence = fence
-    if (record.gone) this.#ended(record, { runs: [run], dropped: true })
-    else this.updated(record, { runs: [run] })
   }
 
   #ended(record: TaskRecord<R>, update: Update<R>): void {
@@ -555,7 +646,16 @@ export class TaskStore<R extends Run> {
 
   /** A record of a range that is in memory, live or ended. */
   recordIn(range: number, id: string): TaskRecord<R> | undefined {
+    return this.#mesh?.drafts.in(range)?.records.get(id) ?? this.stored(range, id)
+  }
+
+  /** The same without drafts. */
+  stored(range: number, id: string): TaskRecord<R> | undefined {
     return this.#memory.find(range, id)
+  }
+
+  stagedIn(range: number): ReadonlySet<TaskRecord<R>> {
+    return this.#memory.range(range)?.staged ?? NO_RECORDS
   }
 
   /** The numbers of actors that the disk does not know yet. */

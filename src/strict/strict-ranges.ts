@@ -1,103 +1,98 @@
 /**
- * Strict ranges: the part of this node in the epochs (strict/epochs.ts). It acts for the strict tasks of a range while it owns the range,
- * holds its epoch, and has all that was committed under earlier ones. Until then they wait, and calls about them are refused, to be asked
- * again.
+ * Strict ranges: acquires the epochs (epochs.ts) of the ranges that this node owns, and asks Raft to commit proposals under them.
  *
- * A strict change counts once it has its copies, and a mark above it was accepted within the tenure in which it was written: the epochs of
- * the range that this node has held in a row. What it wrote before another node held one may contradict what that node has committed. One
- * question marks all that has its copies by then, of all ranges.
+ * A node may change the strict tasks of a range while it owns the range, holds its epoch, and has applied everything that earlier epochs
+ * committed. That period is a tenure. Outside of a tenure strict tasks wait, and calls about them are rejected so that they are retried.
  *
- * Invariant: an effect that can't be taken back (a handler is entered, a caller is told) comes after the mark. Noticed by: the judge of
- * strict tasks in the simulator.
+ * Invariant: an epoch has at most one tenure. A node that ends a tenure acquires a new epoch, which decides the fate of its open proposals.
  */
 
 import { CarillonError } from '../errors.ts'
 import { EarliestTimer } from '../lib/earliest-timer.ts'
 import type { Clock } from '../ports/clock.ts'
-import type { VersionVector } from '../replication/version-vector.ts'
-import type { Dot } from '../task/versions.ts'
 import type { EpochService } from './epoch-client.ts'
 import type { EpochAnswer, EpochStep, Marks } from './epochs.ts'
+
+export interface Tenures {
+  /** Starts a tenure if everything up to the marks is applied. Otherwise returns false, and is called again after each turn. */
+  begin(range: number, epoch: number, marks: Marks): boolean
+  end(range: number): void
+  /** A proposal has waited too long for its commit, so no new work should start. */
+  isStalled(range: number): boolean
+}
 
 interface StrictRangesParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   /** The start id of this node, which holds its epochs. */
   readonly holder: string
-  readonly nameOf: (actor: number) => string
   readonly service: Pick<EpochService, 'ask' | 'group'>
+  readonly tenures: Tenures
   readonly owns: (range: number) => boolean
-  /** What this store has of the range. */
-  readonly applied: (range: number) => VersionVector
-  /** This node may act for the strict tasks of these ranges from now on. */
-  readonly ready: (ranges: readonly number[]) => void
-  /** Stores whose loss keeps the group from deciding; empty: none is known. */
+  /** The unreachable voters, if the others are no majority. Otherwise empty. */
   readonly missed: () => readonly string[]
-  /** Others may have taken their place: a store that is no member of the group hears of that only by asking. */
+  /** This node sees every member of the mesh as live. */
+  readonly seesAll: () => boolean
+  /** A node that is no voter learns of new voters only by asking. */
   readonly askForVoters: () => void
   readonly requestTurnEnd: () => void
 }
 
-/** `asked`: for the epoch. `lacking`: it is held, and something that was committed is not here yet. */
 interface StrictRange {
+  /** `lacking`: the epoch is acquired, but a committed change is not applied here yet. */
   state: 'none' | 'asked' | 'lacking' | 'held'
+  /** The latest epoch that this node knows of. */
   epoch: number
-  /** The first and the last of the epochs that this node has held in a row, most lately; 0: it has held none. */
-  heldFrom: number
-  heldTo: number
+  /** The `acquire` step whose answer counts. */
+  asked: EpochStep | undefined
   needs: Marks
-  /** No sooner it is asked for again, monotonic ms. */
+  /** This node has held `epoch`, and has owned the range since. */
+  wasHolder: boolean
+  /** When another node last took the epoch from this one, monotonic ms. */
+  lostAt: number
+  /** The epoch is not acquired before this time, monotonic ms. */
   againAt: number
 }
 
-/** Changes of one range, and what `tenureOf` said when they were written. */
-export interface StrictChanges {
-  readonly dots: readonly Dot[]
-  readonly tenure: number
-}
-
-interface Waiting extends StrictChanges {
+interface CommitRequest {
   readonly range: number
-  readonly call: WaitingCall
+  readonly epoch: number
+  readonly marks: Marks
+  readonly committed: () => void
 }
 
-interface Look {
+interface EpochCheck {
   readonly range: number
   readonly until: number
   readonly done: (isHeld: boolean) => void
 }
 
-interface WaitingCall {
-  left: number
-  readonly until: number
-  readonly done: (error: CarillonError | undefined) => void
-}
-
-/** Questions of marks that are under way at once. More: shorter waits, more entries. */
-const UNDER_WAY_MAX = 2
+/** Commit entries in flight at the same time. More: shorter waits, more Raft entries. */
+const IN_FLIGHT_MAX = 2
 /**
- * After another node has taken the epoch of a range that this one owns by its view, ms: they must not take turns at it. One that was cut off
- * has heard by then who lives, and does not take attempts that go on for lost.
+ * The delay before a node takes back an epoch that it has lost, ms. It keeps two owners from taking the epoch from each other in a loop. It
+ * also gives a node that was partitioned time to learn which members are live, so that it does not declare their attempts lost.
  */
 const AGAIN_MS = 2000
-/** The group has so long to confirm an epoch, ms: an election fits into it. */
-const LOOK_MS = 3000
+/** A second loss of an epoch within this time shows that two nodes compete for it, ms. */
+const CONTESTED_MS = 10_000
+/** How long Raft has to confirm an epoch, ms. An election fits into this time. */
+const CHECK_MS = 3000
+const LONG_AGO = Number.NEGATIVE_INFINITY
 
 export class StrictRanges {
   readonly #parts: StrictRangesParts
   readonly #ranges = new Map<number, StrictRange>()
   readonly #wanted = new Set<number>()
-  /** Ranges in the state `lacking`: each turn looks at these only. */
   readonly #lacking = new Set<number>()
-  #waiting: Waiting[] = []
-  #underWay = 0
-  /** In the order in which their time ends. */
-  readonly #calls = new Set<WaitingCall>()
-  /** Questions whether an epoch is still held, in the order in which their time ends. */
-  readonly #looks = new Set<Look>()
-  #isLooking = false
+  #commits: CommitRequest[] = []
+  #inFlight = 0
+  /** In the order of their deadlines. */
+  readonly #checks = new Set<EpochCheck>()
+  #isChecking = false
   readonly #earliestTimer: EarliestTimer
-  /** Somebody in the mesh has strict tasks, as far as is known here. */
+  /** This node knows that the mesh has strict tasks. */
   isInUse = false
+  #hasResigned = false
   #isStopped = false
 
   constructor(parts: StrictRangesParts) {
@@ -105,11 +100,10 @@ export class StrictRanges {
     this.#earliestTimer = new EarliestTimer(parts.clock, () => this.#tick())
   }
 
-  /** False: strict tasks of the range wait; the epoch is asked for if this node owns the range. */
+  /** Whether strict work may start in the range. If this node owns the range and lacks the epoch, it starts to acquire it. */
   isHeld(range: number): boolean {
-    const known = this.#ranges.get(range)
-    if (known?.state === 'held') return true
-    if (this.#parts.owns(range)) this.#want(range)
+    if (this.#ranges.get(range)?.state === 'held') return !this.#parts.tenures.isStalled(range)
+    this.#want(range)
     return false
   }
 
@@ -117,19 +111,15 @@ export class StrictRanges {
     return this.#wanted.size > 0 && this.#parts.missed().length > 0
   }
 
-  /** Of a range that is held. */
-  epochOf(range: number): number {
-    return this.#ranges.get(range)?.epoch ?? 0
+  /** A commit entry is in flight, and Raft can still answer it. */
+  get isCommitting(): boolean {
+    return this.#inFlight > 0 && this.#parts.missed().length === 0
   }
 
-  /** Names the latest tenure, also while the range is not held: it goes on if nobody else takes an epoch. */
-  tenureOf(range: number): number {
-    return this.#ranges.get(range)?.heldFrom ?? 0
-  }
-
-  /** A run was claimed under this epoch. If it is a later one than this node's, that is over: its view may be the last to show it. */
+  /** Some node has held this epoch. If it is later than this node's own, the tenure is over. */
   noticeEpoch(range: number, epoch: number): void {
-    if (this.#ranges.get(range)?.state === 'held') this.#lost(range, epoch)
+    const known = this.#ranges.get(range)
+    if (known?.state === 'held' && epoch > known.epoch) this.#lost(range, epoch)
   }
 
   refusal(range: number): CarillonError | undefined {
@@ -138,69 +128,69 @@ export class StrictRanges {
   }
 
   #why(range: number): string {
-    const known = this.#ranges.get(range)
-    if (known?.state === 'lacking')
-      return 'the node that took the task over lacks something that was committed, and the stores that have it are away'
+    const state = this.#ranges.get(range)?.state
     const missed = this.#parts.missed()
-    if (missed.length === 0) return 'the stores are agreeing on who acts for the task'
-    return `most of the stores that decide about them have to be there, and ${missed.join(', ')} can't be reached`
+    if (missed.length > 0)
+      return `they need a majority of the voters, and ${missed.join(', ')} can't be reached`
+    if (state === 'lacking') return 'the new owner of the task has not yet received all committed changes'
+    if (state === 'held') return 'too few nodes have confirmed an earlier change'
+    return 'the voters have not yet confirmed the owner of the task'
   }
 
-  changed(acquired: readonly number[], released: ReadonlySet<number>): void {
-    for (const range of released) {
-      const known = this.#ranges.get(range)
-      if (known !== undefined) known.state = 'none'
-      this.#wanted.delete(range)
-    }
-    if (this.isInUse || this.#parts.service.group.isUsed) for (const range of acquired) this.#want(range)
+  /** This node has become the owner of these ranges. */
+  acquired(ranges: readonly number[]): void {
+    if (this.isInUse || this.#parts.service.group.isUsed) for (const range of ranges) this.#want(range)
   }
 
-  #want(range: number): void {
-    let known = this.#ranges.get(range)
-    if (known === undefined) {
-      const againAt = Number.NEGATIVE_INFINITY
-      known = { state: 'none', epoch: 0, heldFrom: 0, heldTo: 0, needs: new Map(), againAt }
-      this.#ranges.set(range, known)
-    }
-    if (known.state !== 'none' || this.#wanted.has(range)) return
-    this.#wanted.add(range)
+  /** This node no longer owns the range. */
+  released(range: number): void {
+    const known = this.#ranges.get(range)
+    if (known === undefined) return
+    this.#end(range)
+    this.#wanted.delete(range)
+    known.wasHolder = false
+  }
+
+  /** Ends the tenure, and acquires the next epoch. */
+  renew(range: number): void {
+    this.#end(range)
+    this.#want(range)
+  }
+
+  /** Without a majority of the voters nothing can commit, and another node may hold the epochs by now. */
+  viewChanged(): void {
+    if (this.#ranges.size === 0 || this.#parts.missed().length === 0) return
+    for (const [range, { state }] of this.#ranges) if (state === 'held') this.renew(range)
+  }
+
+  /** The node is closing: it ends all tenures and starts no new one. */
+  resign(): void {
+    this.#hasResigned = true
+    for (const range of this.#ranges.keys()) this.released(range)
+  }
+
+  /** Asks Raft to raise the marks. If the epoch is lost, the tenure ends and `committed` is not called. */
+  commit(request: CommitRequest): void {
+    this.#commits.push(request)
     this.#parts.requestTurnEnd()
   }
 
-  /** Calls back once the changes, which have their copies, count; with an error if that takes too long, or another node has acted. */
-  commit(
-    changes: ReadonlyMap<number, StrictChanges>,
-    patienceMs: number,
-    done: (error: CarillonError | undefined) => void,
-  ): void {
-    // The node ends: nobody can be told.
-    if (this.#isStopped) return
-    const call = { left: changes.size, until: this.#parts.clock.monotonic() + patienceMs, done }
-    this.#calls.add(call)
-    for (const [range, { dots, tenure }] of changes) {
-      this.isHeld(range)
-      this.#waiting.push({ range, dots, tenure, call })
-    }
-    this.#earliestTimer.by(call.until)
-    this.#parts.requestTurnEnd()
-  }
-
-  /** Whether this node still holds the epoch, as the stores of the group say from now on. False if they say nothing in time, too. */
+  /** Asks the voters whether this node still holds the epoch. The answer is also false if they do not reply in time. */
   look(range: number, done: (isHeld: boolean) => void): void {
     if (!this.isHeld(range)) return done(false)
-    const look = { range, until: this.#parts.clock.monotonic() + LOOK_MS, done }
-    this.#looks.add(look)
-    this.#earliestTimer.by(look.until)
+    const check = { range, until: this.#parts.clock.monotonic() + CHECK_MS, done }
+    this.#checks.add(check)
+    this.#earliestTimer.by(check.until)
     this.#parts.requestTurnEnd()
   }
 
   /** The end of a turn. */
   flush(): void {
     if (this.#isStopped) return
-    this.#look()
+    this.#beginTenures()
     this.#acquire()
-    this.#mark()
-    this.#confirm()
+    this.#sendCommits()
+    this.#sendChecks()
   }
 
   stop(): void {
@@ -208,40 +198,44 @@ export class StrictRanges {
     this.#earliestTimer.cancel()
   }
 
-  /** What was lacking may have come. */
-  #look(): void {
-    const ready: number[] = []
+  #want(range: number): void {
+    if (this.#hasResigned || !this.#parts.owns(range)) return
+    let known = this.#ranges.get(range)
+    if (known === undefined) {
+      const times = { lostAt: LONG_AGO, againAt: LONG_AGO }
+      known = { state: 'none', epoch: 0, asked: undefined, needs: new Map(), wasHolder: false, ...times }
+      this.#ranges.set(range, known)
+    }
+    if (known.state !== 'none' || this.#wanted.has(range)) return
+    this.#wanted.add(range)
+    this.#parts.requestTurnEnd()
+  }
+
+  #end(range: number): void {
+    const known = this.#ranges.get(range) as StrictRange
+    const wasHeld = known.state === 'held'
+    known.state = 'none'
+    known.asked = undefined
+    this.#lacking.delete(range)
+    if (wasHeld) this.#parts.tenures.end(range)
+  }
+
+  #holds(range: number, epoch: number): boolean {
+    const known = this.#ranges.get(range)
+    return known?.state === 'held' && known.epoch === epoch
+  }
+
+  #beginTenures(): void {
     for (const range of this.#lacking) {
       const known = this.#ranges.get(range) as StrictRange
-      if (known.state === 'lacking' && !this.#has(range, known.needs)) continue
+      if (!this.#parts.tenures.begin(range, known.epoch, known.needs)) continue
       this.#lacking.delete(range)
-      // The range was released meanwhile.
-      if (known.state !== 'lacking') continue
       known.state = 'held'
-      if (known.heldTo === 0 || known.epoch > known.heldTo + 1) known.heldFrom = known.epoch
-      known.heldTo = known.epoch
-      ready.push(range)
+      known.wasHolder = true
     }
-    if (ready.length > 0) this.#parts.ready(ready)
   }
 
-  #has(range: number, needs: Marks): boolean {
-    if (needs.size === 0) return true
-    const applied = this.#parts.applied(range)
-    let left = needs.size
-    for (const actor of applied.actors) {
-      const n = needs.get(this.#parts.nameOf(actor))
-      if (n === undefined) continue
-      if (applied.cleanOf(actor) < n) return false
-      left--
-    }
-    return left === 0
-  }
-
-  /**
-   * While most of those who decide are away by the view of this node it asks for nothing. It may be the one that was cut off: once it can
-   * ask again its view is still old for a moment, and it would begin what others are at.
-   */
+  /** A node that sees no majority of the voters sends nothing. Its request would arrive after the partition, based on an outdated view. */
   #acquire(): void {
     if (this.#wanted.size === 0) return
     if (this.waitsForVoters) return this.#parts.askForVoters()
@@ -256,135 +250,90 @@ export class StrictRanges {
       }
       this.#wanted.delete(range)
       known.state = 'asked'
-      steps.push({ kind: 'acquire', range, after: known.epoch, holder })
+      known.asked = { kind: 'acquire', range, after: known.epoch, holder }
+      steps.push(known.asked)
     }
     if (steps.length === 0) return
     service.ask(steps, answers => {
       this.isInUse = true
-      for (const answer of answers) this.#acquired(answer)
+      for (const [i, answer] of answers.entries()) this.#acquired(steps[i] as EpochStep, answer)
       this.#parts.requestTurnEnd()
     })
   }
 
-  #acquired({ range, ok, epoch, marks }: EpochAnswer): void {
-    const known = this.#ranges.get(range) as StrictRange
-    if (known.state !== 'asked') return
+  #acquired(step: EpochStep, { ok, epoch, marks }: EpochAnswer): void {
+    const known = this.#ranges.get(step.range) as StrictRange
+    if (known.asked !== step) return
+    if (!ok) return this.#lost(step.range, epoch)
     known.epoch = epoch
-    known.state = ok ? 'lacking' : 'none'
+    known.state = 'lacking'
     known.needs = marks
-    // The epoch was another one than was known here; or this node owns the range no longer.
-    if (!this.#parts.owns(range)) known.state = 'none'
-    else if (ok) this.#lacking.add(range)
-    else this.#want(range)
+    this.#lacking.add(step.range)
   }
 
-  #mark(): void {
-    if (this.#underWay >= UNDER_WAY_MAX || this.#waiting.length === 0) return
-    const now: Waiting[] = []
-    const later: Waiting[] = []
-    const outdated: Waiting[] = []
-    const marks = new Map<number, Map<string, number>>()
-    for (const each of this.#waiting) {
-      if (this.#ranges.get(each.range)?.state !== 'held') {
-        later.push(each)
-        continue
-      }
-      if (each.tenure !== this.tenureOf(each.range)) {
-        outdated.push(each)
-        continue
-      }
-      now.push(each)
-      const known = marks.get(each.range) ?? new Map<string, number>()
-      marks.set(each.range, known)
-      for (const { actor, n } of each.dots) {
-        const name = this.#parts.nameOf(actor)
-        if (n > (known.get(name) ?? 0)) known.set(name, n)
-      }
-    }
-    this.#waiting = later
-    for (const { call } of outdated) this.#settle(call, takenOver())
-    if (outdated.length > 0) this.#parts.requestTurnEnd()
-    if (now.length === 0) return
-    const steps: EpochStep[] = []
-    for (const [range, each] of marks)
-      steps.push({ kind: 'commit', range, epoch: this.epochOf(range), marks: each })
-    this.#underWay++
+  /** One Raft entry commits the waiting proposals of all ranges. */
+  #sendCommits(): void {
+    if (this.#inFlight >= IN_FLIGHT_MAX || this.#commits.length === 0) return
+    const requests = this.#commits.filter(({ range, epoch }) => this.#holds(range, epoch))
+    this.#commits = []
+    // Marks are cumulative, so the last request of a range includes the earlier ones.
+    const latest = [...new Map(requests.map(request => [request.range, request])).values()]
+    if (latest.length === 0) return
+    this.#inFlight++
+    const steps = latest.map(
+      ({ range, epoch, marks }): EpochStep => ({ kind: 'commit', range, epoch, marks }),
+    )
     this.#parts.service.ask(steps, answers => {
-      this.#underWay--
-      const lost = new Set<number>()
-      for (const { range, ok, epoch } of answers) {
-        if (ok) continue
-        lost.add(range)
-        this.#lost(range, epoch)
+      this.#inFlight--
+      for (const [i, answer] of answers.entries()) {
+        const { range, epoch, committed } = latest[i] as CommitRequest
+        if (answer.ok) committed()
+        else if (this.#holds(range, epoch)) this.#lost(range, answer.epoch)
       }
-      for (const { range, call } of now) this.#settle(call, lost.has(range) ? takenOver() : undefined)
       this.#parts.requestTurnEnd()
     })
   }
 
-  /** One question at a time: in a cut they would pile up. */
-  #confirm(): void {
-    if (this.#isLooking || this.#looks.size === 0) return
-    const epochs = new Map([...this.#looks].map(({ range }) => [range, this.epochOf(range)]))
-    const looks = [...this.#looks]
-    this.#isLooking = true
+  /** Only one query is in flight, because queries would pile up during a partition. */
+  #sendChecks(): void {
+    if (this.#isChecking || this.#checks.size === 0) return
+    const checks = [...this.#checks]
+    const epochs = new Map(checks.map(({ range }) => [range, (this.#ranges.get(range) as StrictRange).epoch]))
+    this.#isChecking = true
     const steps = Array.from(epochs, ([range, epoch]): EpochStep => ({ kind: 'look', range, epoch }))
     this.#parts.service.ask(steps, answers => {
-      this.#isLooking = false
-      for (const { ok, range, epoch } of answers) if (!ok) this.#lost(range, epoch)
-      const held = new Set(answers.flatMap(({ ok, range }) => (ok ? range : [])))
-      for (const look of looks) if (this.#looks.delete(look)) look.done(held.has(look.range))
+      this.#isChecking = false
+      const holds = (range: number): boolean => this.#holds(range, epochs.get(range) as number)
+      for (const { ok, range, epoch } of answers) if (!ok && holds(range)) this.#lost(range, epoch)
+      for (const check of checks) if (this.#checks.delete(check)) check.done(holds(check.range))
       this.#parts.requestTurnEnd()
     })
   }
 
-  #settle(call: WaitingCall, error: CarillonError | undefined): void {
-    if (error === undefined && --call.left > 0) return
-    if (this.#calls.delete(call)) call.done(error)
-  }
-
-  /** Another node has taken the epoch. */
+  /** The range is at another epoch than this node assumed. */
   #lost(range: number, epoch: number): void {
+    const { clock, seesAll } = this.#parts
     const known = this.#ranges.get(range) as StrictRange
-    if (known.epoch >= epoch) return
-    known.state = 'none'
+    if (known.wasHolder) {
+      const now = clock.monotonic()
+      if (!seesAll() || now - known.lostAt < CONTESTED_MS) known.againAt = now + AGAIN_MS
+      known.lostAt = now
+      known.wasHolder = false
+    }
     known.epoch = epoch
-    known.againAt = this.#parts.clock.monotonic() + AGAIN_MS
-    if (this.#parts.owns(range)) this.#want(range)
+    this.renew(range)
   }
 
   #tick(): void {
     const now = this.#parts.clock.monotonic()
-    for (const call of this.#calls) {
-      if (call.until > now) {
-        this.#earliestTimer.by(call.until)
+    for (const check of this.#checks) {
+      if (check.until > now) {
+        this.#earliestTimer.by(check.until)
         break
       }
-      this.#calls.delete(call)
-      call.done(this.#notInTime())
-    }
-    this.#waiting = this.#waiting.filter(({ call }) => this.#calls.has(call))
-    for (const look of this.#looks) {
-      if (look.until > now) {
-        this.#earliestTimer.by(look.until)
-        break
-      }
-      this.#looks.delete(look)
-      look.done(false)
+      this.#checks.delete(check)
+      check.done(false)
     }
     this.#parts.requestTurnEnd()
   }
-
-  #notInTime(): CarillonError {
-    const missed = this.#parts.missed()
-    const who = missed.length === 0 ? '' : ` (${missed.join(', ')} can't be reached)`
-    return new CarillonError(
-      'NOT_DURABLE',
-      `written, but the stores that decide about strict tasks have not confirmed it in time${who}: it may last or be lost; repeat the call with the same id or key to know`,
-    )
-  }
-}
-
-function takenOver(): CarillonError {
-  return new CarillonError('NOT_OWNER', 'another node acts for the strict tasks of this range: ask again')
 }

@@ -135,6 +135,8 @@ export class TaskRecord<R extends Run = Run> {
   gone = false
   /** A follow-up that waits in the range of its run until the range of its id has it: it never starts here. */
   outbox = false
+  /** Set only on a draft: the working copy of a strict record in a mesh (store/drafts.ts). */
+  tenure: Tenure | undefined = undefined
 
   constructor(id: string, range: number, life: number, firstLife: boolean, definition: Definition) {
     this.id = id
@@ -364,6 +366,19 @@ export class TaskRecord<R extends Run = Run> {
 
 function isSame(a: Version, b: Version): boolean {
   return a.rev === b.rev && a.hlc === b.hlc && a.actor === b.actor
+}
+
+/**
+ * What became of proposed strict changes. `void`: they will never be committed. `unknown`: this node has lost the epoch, and the next holder
+ * may find them committed. `stalled`: they still wait for their commit.
+ */
+export type Fate = 'committed' | 'void' | 'unknown' | 'stalled'
+
+/** The period in which this node holds one epoch of a range. */
+export interface Tenure {
+  readonly isOpen: boolean
+  /** Calls back with the fate of all changes up to the end of this turn. Only an impatient caller is called with `stalled`. */
+  after(done: (fate: Fate) => void, isImpatient?: boolean): void
 }
 
 export interface Closed {

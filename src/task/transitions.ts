@@ -162,8 +162,8 @@ function cancelledLike<R extends Run>(
   run.state = 'cancelled'
   run.endedAt = now
   if (last === undefined) return run
-  const { attempt, retryRound, earlierAttempts, returned, version } = last
-  return Object.assign(run, { attempt, retryRound, earlierAttempts, returned, version })
+  const { attempt, retryRound, earlierAttempts, returned, version, fence } = last
+  return Object.assign(run, { attempt, retryRound, earlierAttempts, returned, version, fence })
 }
 
 // --- the task

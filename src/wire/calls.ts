@@ -34,6 +34,8 @@ import { type EntryChange, isEntryName, SETTING_NAMES, type SettingName } from '
 
 /** Ranges as a text have this length for 65,536 of them. */
 const RANGES_TEXT_MAX = 10_924
+/** The most ids in one `outbox` call. */
+export const OUTBOX_IDS_MAX = 1000
 
 const isText = check<string>(value => typeof value === 'string')
 const isFlag = check<boolean>(value => typeof value === 'boolean')
@@ -46,6 +48,9 @@ const isRanges = check<string>(
 )
 const areTopics = check<readonly string[]>(
   value => isList(value) && value.length <= WATCHED_TOPICS_MAX && value.every(isText),
+)
+const areOutboxIds = check<readonly string[]>(
+  value => isList(value) && value.length <= OUTBOX_IDS_MAX && value.every(isText),
 )
 const isSettingName = check<SettingName>(value => SETTING_NAMES.includes(value as SettingName))
 const isEntryChange = check<EntryChange>(value => {
@@ -124,6 +129,16 @@ export const CALLS = {
    * base64, as handlers are told (steps.ts).
    */
   news: question({ known: isCount }, answer<{ news: string | null }>()),
+  /**
+   * The committed state of a detached strict attempt, with its news. `pending`: the owner has not yet applied the change `n` of `actor`, or has
+   * not yet processed all reports of the attempt.
+   */
+  attempt: question(
+    { fence: isCount, actor: isText, n: isCount },
+    answer<{ state: 'pending' | 'running' | 'cancelled' | 'over'; news: string | null }>(),
+  ),
+  /** The strict follow-ups among `ids` that the range of `id` may still deliver. */
+  outbox: question({ ids: areOutboxIds }, answer<{ ids: readonly string[] }>()),
 
   // --- Lists of all tasks and runs. `after` null: the last page.
   /** Tasks in the order of (range, id). `ranges`: those that the page covers, up to `after`, if ranges were asked for. */
@@ -212,6 +227,8 @@ export const CALLS = {
     answer<{
       now: number
       group?: KnownVoters | null
+      /** The node commits strict changes before it applies them. Missing from older versions. */
+      commitsFirst?: true
       name?: string | undefined
       freeze?: FreezeState | 'unheard'
     }>(),
@@ -456,7 +473,9 @@ export function rangesFrom(text: unknown): Set<number> {
 
 // --- The calls for operators of a mesh.
 
-export type MeshRequest = CallRequest<'forget-stores' | 'drain' | 'recover' | 'ring' | 'ready'>
+export type MeshRequest = CallRequest<
+  'forget-stores' | 'drain' | 'recover' | 'ring' | 'ready' | 'attempt' | 'outbox'
+>
 
 export interface ForgottenStore {
   readonly store: string

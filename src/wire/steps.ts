@@ -20,7 +20,7 @@ import { FOLLOW_UPS_MAX } from './worker-protocol.ts'
 /** Longest message, bytes. */
 export const STEPS_MESSAGE_MAX = STEPS_RECORD_BYTES_MAX
 
-interface StepsMessage {
+export interface StepsMessage {
   /** The sender's clock, epoch ms. */
   readonly now: number
   readonly number: number

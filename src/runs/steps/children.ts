@@ -105,7 +105,7 @@ export class Children {
     if (run.state === 'retrying') requeue(run)
     else {
       retryByHand(run.record, run)
-      this.#parts.store.history.remove(run.record.id)
+      this.#parts.store.forgetEnd(run.record)
     }
     this.#lifecycle.journal(run.record, { times: true, runs: [run] })
   }

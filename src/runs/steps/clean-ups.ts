@@ -129,7 +129,7 @@ export class CleanUps {
       for (const entry of entries) if (entry.kind === 'begin' && entry.key === '') steps.take(entry)
       const { range } = run.record
       for (const definition of this.definitionOf(run, steps))
-        together(range, () => followUp(definition, range))
+        together(run.record, () => followUp(definition, range))
     }
     const { cleanUp } = cancelled
     if (cleanUp?.steps?.generation !== generation || cleanUp.record.gone) return

@@ -5,8 +5,10 @@
 
 import { utf8Of } from '../../lib/bytes.ts'
 import { type ChildNotice, isCancel, isSweep, targetOf } from '../../task/notices.ts'
+import { isStrict } from '../../task/policy.ts'
 import type { LifecycleParts, StepLifecycle } from '../lifecycle-parts.ts'
 import type { LiveRecord } from '../live-run.ts'
+import type { OwnedTask } from '../ownership.ts'
 import type { Children } from './children.ts'
 import type { Pieces } from './pieces.ts'
 
@@ -81,7 +83,19 @@ export class Notices {
 
   /** Meanwhile another may own it. */
   #isOurs(record: LiveRecord): boolean {
-    return !record.gone && this.#parts.ownsTask(record)
+    return !this.#parts.store.working(record).gone && this.#parts.ownsTask(record)
+  }
+
+  /** The task that the notice changes. Undefined if this node cannot change it now. */
+  #subjectFor(record: LiveRecord, id: string): OwnedTask | undefined {
+    const { store, ownsTask, askAgain, lifecycle } = this.#parts
+    if (!this.#isOurs(record)) return undefined
+    const subject = store.subjectOf(id)
+    // A notice for a strict task is adopted again when a tenure begins.
+    if (!ownsTask(subject)) return undefined
+    if (!store.isBeingCreated(id)) return subject
+    askAgain(() => lifecycle.settle(record))
+    return undefined
   }
 
   /** What is in memory counts: the one that was read may have left it again. */
@@ -98,8 +112,9 @@ export class Notices {
 
   #tell(record: LiveRecord, target: LiveRecord | undefined): void {
     const { together, lifecycle, children } = this.#parts
-    if (!this.#isOurs(record)) return
-    together(record.range, () => {
+    const subject = this.#subjectFor(record, targetOf(record.id))
+    if (subject === undefined) return
+    together(subject, () => {
       if (target !== undefined && !target.gone) {
         if (isCancel(record.definition)) lifecycle.cancelUnwanted(target)
         else children.ended(target, noticeIn(record))
@@ -121,11 +136,12 @@ export class Notices {
     const [read] = await store.loadForEngine([id])
     const [last] = read === undefined ? await store.endedRuns(id, undefined, 1) : []
     return () => {
-      if (!this.#isOurs(record)) return
+      const subject = this.#subjectFor(record, id)
+      if (subject === undefined) return
       const failed = this.#current(id, read)
       // It has ended meanwhile: how is read anew.
       if (failed === undefined && read !== undefined) return lifecycle.settle(record)
-      together(record.range, () => {
+      together(isStrict(record.definition.policy) ? record : subject, () => {
         if (!children.askAgain(record, failed, last?.run)) this.#alone.add(record)
       })
       if (failed !== undefined) lifecycle.settle(failed)

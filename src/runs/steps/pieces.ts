@@ -11,6 +11,7 @@ import type { ParentRun } from '../../task/definition.ts'
 import { cleanUpIdOf } from '../../task/derived-ids.ts'
 import { runIdOf } from '../../task/ids.ts'
 import { writeSweep } from '../../task/notices.ts'
+import { isStrict } from '../../task/policy.ts'
 import { TaskRecord } from '../../task/record.ts'
 import type { StepEntry } from '../../task/steps/entries.ts'
 import {
@@ -27,7 +28,7 @@ import type { Steps } from '../../task/steps.ts'
 import type { LifecycleParts } from '../lifecycle-parts.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 
-type PiecesParts = Pick<LifecycleParts, 'store' | 'now' | 'hlc' | 'rearm' | 'ownsTask'>
+type PiecesParts = Pick<LifecycleParts, 'store' | 'now' | 'hlc' | 'rearm' | 'ownsTask' | 'together'>
 
 /** Records that a sweep reads at first, and at most, at a time: what lies behind the run's pieces is read in vain. */
 const PAGE_MIN = 16
@@ -50,8 +51,10 @@ export class Pieces {
     if (!needsPieces(entry, recordBytes)) return steps.add(entry)
     const cut = inPieces(entry, steps.generation)
     if (!steps.add(cut.entry)) return false
-    for (const [n, id] of pieceIds(ownerOf(run), cut.entry).entries())
-      this.#write(id, record.range, cut.payloads[n] as string)
+    this.#parts.together(record, () => {
+      for (const [n, id] of pieceIds(ownerOf(run), cut.entry).entries())
+        this.#write(id, record.range, cut.payloads[n] as string)
+    })
     return true
   }
 
@@ -62,7 +65,7 @@ export class Pieces {
     const life = Math.max(Math.floor(now()), (before ?? 0) + 1)
     const piece = new TaskRecord<LiveRun>(id, range, life, before === undefined, pieceOf(id, payload, now()))
     piece.hlc = hlc()
-    piece.actor = store.actorOf(range)
+    piece.actor = store.actorOf(piece)
     store.created(piece)
     rearm(piece)
   }
@@ -98,14 +101,18 @@ export class Pieces {
       const { records, end } = await store.page({ range, id: after }, limit, range)
       const ids = records.map(({ id }) => id).filter(id => id.startsWith(head))
       const [task, cleanUp, ...pieces] = await store.loadForEngine([owner.task, owner.child, ...ids])
-      if (notice.gone || !ownsTask(notice)) return false
+      const subject =
+        [owner.task, owner.child]
+          .map(id => store.subjectOf(id))
+          .find(({ definition }) => isStrict(definition.policy)) ?? notice
+      if (notice.gone || !ownsTask(subject)) return false
       const named = new Set(
         [task, cleanUp].flatMap(each => (each?.gone === false ? each.runs.flatMap(piecesOf) : [])),
       )
       for (const piece of pieces) {
         if (piece === undefined || piece.gone) continue
         if (named.has(piece.id)) store.release(piece)
-        else this.#drop(piece)
+        else this.#parts.together(subject, () => this.#drop(piece))
       }
       if (end === undefined || !end.id.startsWith(head)) return true
       after = end.id

@@ -117,7 +117,7 @@ export class When {
     const { store, together } = this.#parts
     const stamp = known && stampOf(known)
     let result!: T
-    together(store.rangeOf(given.id), () => {
+    together({ range: store.rangeOf(given.id), definition: given }, () => {
       result = define()
       const record = store.recordIn(store.rangeOf(given.id), given.id)
       if (record === undefined || (stamp !== undefined && compareStamps(stamp, stampOf(record)) === 0)) return
@@ -193,12 +193,12 @@ export class When {
     this.#dropFormerWishes(marks.filter(isWish))
     if (marks.every(isWish)) return
     const record = store.peek(id)
-    if (record !== undefined) return this.#count(id, record === 'absent' ? undefined : record)
+    if (record !== undefined) return this.#countIfOwned(id, record === 'absent' ? undefined : record)
     const read = ([loaded]: ReadonlyArray<LiveRecord | undefined>): void => {
       // What is in memory counts: the one that was read may have left it again.
       const current = store.peek(id) ?? (loaded === undefined ? 'absent' : undefined)
       if (current === undefined) this.#look(id)
-      else if (owns(store.rangeOf(id))) this.#count(id, current === 'absent' ? undefined : current)
+      else if (owns(store.rangeOf(id))) this.#countIfOwned(id, current === 'absent' ? undefined : current)
       requestTurnEnd()
     }
     store
@@ -222,6 +222,14 @@ export class When {
     const leftMs = record.hlc / 1000 + UNMATCHED_MS - this.#parts.now()
     if (leftMs > 0) this.#lookLater(to, Math.min(leftMs, UNMATCHED_MS))
     else this.#lifecycle.drop(record)
+  }
+
+  /** The marks of a strict task are consumed by its proposals, so they stay if these are discarded. */
+  #countIfOwned(id: string, record: LiveRecord | undefined): void {
+    const { store, ownsTask, together } = this.#parts
+    const subject = store.subjectOf(id)
+    if (ownsTask(subject) && !store.isBeingCreated(id)) together(subject, () => this.#count(id, record))
+    else this.#lookLater(id, AGAIN_MS)
   }
 
   /** Keeps the latest completion of each task that this one waits for, and opens a run if that is all of them. */
@@ -259,12 +267,12 @@ export class When {
   }
 
   #open(record: LiveRecord, marks: readonly KeptMark[]): void {
-    const { together, ownsTask } = this.#parts
+    const { together } = this.#parts
     const lifecycle = this.#lifecycle
     // A run that has not begun yet is followed by one more at most, however many completions come meanwhile.
     const isDue = (run: LiveRun): boolean => run.state === 'queued' && run.attempt === 0 && record.isOpen(run)
     if (record.paused || record.runs.some(run => !run.manual && isDue(run))) return
-    if (!ownsTask(record)) return this.#lookLater(record.id, AGAIN_MS)
+
     const resumedAt = (record.pausedVersion?.hlc ?? 0) / 1000
     let instant = Math.floor(Math.max(record.lastAt + 1, resumedAt, ...marks.map(({ at }) => at)))
     while (record.findRun(instant) !== undefined) instant++
@@ -272,7 +280,7 @@ export class When {
     const took = marks.map(({ from, at }) => [from, at] as const)
     const mark = { kind: 'counted', to: id, from: id, stamp: stampOf(record), at: instant, took } as const
     const counted = writeMark(mark, `${life} ${instant}`, this.#parts.now())
-    together(record.range, () => {
+    together(record, () => {
       for (const mark of marks) lifecycle.drop(mark.record)
       lifecycle.occurrences.open(record, instant)
       lifecycle.writeWith({ record }, record.nextAt === NEVER ? this.leaves(record) : [counted], () => {

@@ -112,6 +112,8 @@ export class History {
   #deletes: Uint8Array[] = []
   readonly #evictedDead: (taskId: string) => void
   readonly past: PastRuns | undefined
+  /** How many of the added runs were also stored as past runs. */
+  pastCount = 0
 
   /** `evictedDead`: a dead task is no longer kept, by count or age. */
   constructor(options: HistoryOptions, evictedDead: (taskId: string) => void, past?: PastRuns) {
@@ -126,6 +128,7 @@ export class History {
    */
   add(record: TaskRecord, run: Run, last: boolean, isCopy = false): boolean {
     const isPast = this.past?.add(record, run, isCopy) === true
+    if (isPast) this.pastCount++
     if (!last) this.#addRecurring(record, endedRunOf(record, run))
     else if (isPlain(record, run) && !this.#entries.has(record.id)) this.#putOff(record, run)
     else this.addOneShot(lastOf(record, run))
