@@ -153,7 +153,7 @@ test('an end under the lost epoch that was answered wins over a claim in between
   expect(await bed.done(task.result(), 20_000)).toBe(1)
   await heal()
   await bed.advance(60_000)
-  expect(told).toEqual([])
+  expect(told).toEqual([1])
   expect(await bed.done(task.result())).toBe(1)
   expect((await bed.call(node => node.runs('t'))).map(({ result }) => result)).toEqual([1])
   await bed.expectConverged()
@@ -199,11 +199,11 @@ test('an answered end wins too where its ended record was on the disk only', asy
   expect(await bed.done(task.result(), 20_000)).toBe(1)
   await heal()
   await bed.advance(60_000)
-  expect(told).toEqual([])
+  expect(told).toEqual([1])
   expect(await bed.done(task.result())).toBe(1)
 })
 
-test('an end that it wrote between two of its epochs is not told over a claim before these', async () => {
+test('an outcome that arrives between two epochs is committed in the next one', async () => {
   const { owner, others, task, told } = await begun(70_000)
   for (const node of others) serve(node, 2000)
   const third = await takenUnnoticed(owner)
@@ -219,7 +219,7 @@ test('an end that it wrote between two of its epochs is not told over a claim be
   expect(await bed.done(task.result(), 20_000)).toBe(1)
   await heal()
   await bed.advance(60_000)
-  expect(told).toEqual([])
+  expect(told).toEqual([1])
 })
 
 test('a cancel that was answered wins over the end that it wrote in the cut', async () => {
@@ -272,7 +272,7 @@ test('a run is not made again after a cancel was told that it has ended', async 
   const { owner, task, told } = await endedUnnoticed()
   expect(await bed.done(owner.api.cancel('t'), 30_000)).toBe(false)
   await heal()
-  expect(told).toEqual([])
+  expect(told).toEqual([1])
   expect(await bed.done(task.result())).toBe(1)
 })
 
