@@ -1,7 +1,7 @@
 /**
- * Packs the package as it is published, and runs the checks of `released` and of `released-2` on it, one after the other.
+ * Packs the package as it is published, and runs the checks of `released`, `released-2` and `released-3` on it sequentially.
  *
- *     node test/released/main.mjs [NAME...]      # only these: as data for both, released-2/data for one
+ *     node test/released/main.mjs [NAME...]      # only these: data for every release, released-2/data for one
  */
 
 import { execFileSync, spawnSync } from 'node:child_process'
@@ -13,6 +13,7 @@ const CHECKS = [
   ...['types', 'testing', 'data', 'http', 'cli', 'api', 'upgrade'].map(name => `released/${name}`),
   ...['data', 'http', 'cli', 'api'].map(name => `released-2/${name}`),
   'released/schedules/data',
+  ...['surface', 'data', 'upgrade'].map(name => `released-3/${name}`),
 ]
 const project = join(import.meta.dirname, '..', '..')
 const isMeant = (check, given) => given === check || given === basename(check)

@@ -4,10 +4,14 @@
  *
  *     node upgrade.mjs PATH-TO-PACKAGE-ROOT SCRATCH-DIR
  *
+ * It starts from version 0.1.0. `released-3/upgrade.mjs` sets UPGRADE_FROM to the archive of a later release. Those releases run exactly-once
+ * and at-most-once tasks in a mesh, so the workload then includes both.
+ *
  * What counts is what users were told and what handlers wrote down. Each node is a process of its own (this file again, with UPGRADE_NODE set).
  */
 
 import { spawn } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { appendFileSync, readFileSync } from 'node:fs'
 import { mkdir, symlink } from 'node:fs/promises'
@@ -30,6 +34,8 @@ import {
 } from './kit.mjs'
 
 const SECRET = 'what only these nodes know'
+const { UPGRADE_FROM } = process.env
+const STRICT_GUARANTEES = UPGRADE_FROM === undefined ? [] : ['exactly-once', 'at-most-once']
 const RECURRING = 20
 const USERS = 4
 /** Every other second. So many that each node owns some. */
@@ -48,6 +54,7 @@ const CALLS = {
     const scheduled = await node.schedule(task)
     return { id: scheduled.id, result: await scheduled.result() }
   },
+  outcome: (node, id) => node.result(id).then(({ state, result }) => ({ state, result })),
   tasks: (node, filter) => Array.fromAsync(node.tasks(filter)),
   task: (node, id) => node.task(id),
   pause: (node, id) => node.pause(id),
@@ -77,6 +84,18 @@ async function beNode({ package: folder, log, name, ...options }) {
         note('ended', run)
         return { id: run.taskId }
       },
+      // Each attempt has its own token, which shows whose result, step and follow-up were committed.
+      strict: async run => {
+        note('strict', run)
+        const token = randomUUID()
+        const step = run.payload.hasStep ? await run.step('draw', () => token) : null
+        if (step !== null) appendFileSync(log, `step ${run.taskId} 0 ${step} ${name}\n`)
+        await sleep(run.payload.ms)
+        run.schedule({ name: 'payout', payload: { of: run.taskId, token } })
+        return { token, step }
+      },
+      payout: ({ payload }) => appendFileSync(log, `payout ${payload.of} 0 ${payload.token} ${name}\n`),
+      tick: run => note('tick', run),
       parent: run => {
         run.schedule({ name: 'work', payload: { of: run.taskId } })
         note('ended', run)
@@ -105,7 +124,7 @@ appendFileSync(log, '')
 const addresses = await Promise.all([freeAddress(), freeAddress(), freeAddress()])
 
 async function unpackReleased() {
-  const archive = join(import.meta.dirname, 'data', 'package-0.1.0.tgz')
+  const archive = UPGRADE_FROM ?? join(import.meta.dirname, 'data', 'package-0.1.0.tgz')
   const [code] = await once(spawn('tar', ['-xzf', archive, '-C', scratch]), 'exit')
   if (code !== 0) throw new Error(`${archive} can't be unpacked`)
   const folder = join(scratch, 'package')
@@ -232,6 +251,18 @@ async function user(first) {
   }
 }
 
+const strictTasks = []
+async function strictUser(guarantee) {
+  for (let i = 0; !isOver; i++) {
+    // The slow attempts are still running when their node closes or is killed.
+    const payload = { ms: i % 3 === 0 ? 1200 : 0, hasStep: guarantee === 'exactly-once' && i % 2 === 0 }
+    const task = { key: `${guarantee}-${i}`, name: 'strict', guarantee, payload, after: (i % 5) * 300 }
+    const { id } = await ask('schedule', task)
+    strictTasks.push({ id, guarantee, outcome: ask('outcome', id) })
+    await sleep(50)
+  }
+}
+
 let work
 let began
 const lines = () =>
@@ -242,6 +273,8 @@ const lines = () =>
       const [kind, task, scheduledAt, key, by] = line.split(' ')
       return { kind, task, scheduledAt: Number(scheduledAt), key, by }
     })
+
+const ticksOf = guarantee => Array.from({ length: 6 }, (_, i) => `tick-${guarantee}-${i}`)
 
 group('three nodes of the released version', async () => {
   await Promise.all(members.map(member => member.up))
@@ -259,7 +292,13 @@ group('three nodes of the released version', async () => {
   // Not so soon that it runs before it is paused.
   await ask('schedule', { id: 'held', name: 'work', every: '10s', start: Date.now() + 10_000 })
   await ask('pause', 'held')
-  work = Promise.all(Array.from({ length: USERS }, (_, i) => user(i)))
+  for (const guarantee of STRICT_GUARANTEES)
+    for (const id of ticksOf(guarantee))
+      await ask('schedule', { id, name: 'tick', every: '1s', misfire: 'all', guarantee })
+  work = Promise.all([
+    ...Array.from({ length: USERS }, (_, i) => user(i)),
+    ...STRICT_GUARANTEES.map(strictUser),
+  ])
   work.catch(() => undefined)
   await sleep(2000)
 })
@@ -362,6 +401,43 @@ group('what the released version does not know ran at its own instants only, and
     'runs at other instants',
   )
 })
+for (const guarantee of STRICT_GUARANTEES) {
+  group(`${guarantee} tasks have one outcome, and only its follow-up runs`, async () => {
+    const tasks = strictTasks.filter(task => task.guarantee === guarantee)
+    const outcomes = await Promise.all(tasks.map(({ outcome }) => outcome))
+    const completed = tasks.filter((_, i) => outcomes[i].state === 'completed')
+    ok(completed.length > Math.max(20, tasks.length / 2), `${completed.length} of ${tasks.length} completed`)
+    const linesByTask = () => Map.groupBy(lines(), ({ kind, task }) => `${kind} ${task}`)
+    await until(() => {
+      const logged = linesByTask()
+      return completed.every(({ id }) => logged.has(`payout ${id}`))
+    }, 'every follow-up has run')
+    const logged = linesByTask()
+    for (const [i, { id }] of tasks.entries()) {
+      const { state, result } = outcomes[i]
+      const tokens = kind => [...new Set(logged.get(`${kind} ${id}`)?.map(({ key }) => key))]
+      same(await ask('outcome', id), outcomes[i], `the outcome of ${id} after the upgrade`)
+      same(tokens('payout'), state === 'completed' ? [result.token] : [], `the follow-ups of ${id}`)
+      same(tokens('step'), result?.step ? [result.step] : [], `the step results of ${id}`)
+      if (guarantee === 'exactly-once') same(state, 'completed', `the state of ${id}`)
+      else ok((logged.get(`strict ${id}`)?.length ?? 0) <= 1, `${id} started at most once`)
+    }
+  })
+  group(`recurring ${guarantee} tasks keep their guarantee`, async () => {
+    const now = Date.now()
+    for (const id of ticksOf(guarantee)) {
+      const starts = () => lines().flatMap(({ task, scheduledAt }) => (task === id ? scheduledAt : []))
+      await until(() => starts().some(at => at > now), `${id} has run after the upgrade`)
+      const all = starts().filter(at => at <= now)
+      const occurrences = (Math.max(...all) - Math.min(...all)) / 1000 + 1
+      same(
+        new Set(all).size,
+        guarantee === 'exactly-once' ? occurrences : all.length,
+        `distinct runs of ${id}`,
+      )
+    }
+  })
+}
 nextStage()
 group('what was held and what lies ahead is there still', async () => {
   for (const member of members) {
