@@ -57,6 +57,7 @@ import type {
   StatusView,
   TaskView,
 } from '../task/views.ts'
+import type { BackupCut, BackupPage, BackupRead, Inbox } from '../wire/backup.ts'
 import {
   CALLS,
   type CallAnswers,
@@ -388,6 +389,23 @@ export class BaseClient implements Omit<Client, 'schedule' | 'alerts' | 'on' | '
       counts: async () => (await this.#ask('run-counts', { filter: asked }, { signal })).counts,
     }
     return new PagedHistory(source, { limit, cursor })
+  }
+
+  /** Takes consistent snapshots on all nodes, for `carillon backup`. */
+  openBackup(options?: CallOptions): Promise<BackupCut> {
+    return this.#ask('backup-open', {}, options).catch(ofOlder('consistent backups'))
+  }
+
+  readBackup(backup: string, read: BackupRead, options?: CallOptions): Promise<BackupPage> {
+    return this.#ask('backup-read', { backup, ...read }, options)
+  }
+
+  async closeBackup(backup: string, options?: CallOptions): Promise<void> {
+    await this.#ask('backup-close', { backup }, options)
+  }
+
+  async restoreInbox(id: string, inbox: Inbox, options?: CallOptions): Promise<void> {
+    await this.#change('restore-inbox', { id, inbox }, options).catch(ofOlder('consistent backups'))
   }
 
   /** A page of all past runs as they are stored, for a backup. */

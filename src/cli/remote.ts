@@ -20,6 +20,10 @@ export interface RemoteNode
       | 'retryFailures'
       | 'recover'
       | 'drain'
+      | 'openBackup'
+      | 'readBackup'
+      | 'closeBackup'
+      | 'restoreInbox'
       | 'copyHistory'
       | 'restoreHistory'
     > {

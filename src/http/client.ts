@@ -15,6 +15,7 @@ import {
 } from '../task/options/run-filter.ts'
 import type { OccurrenceSpec } from '../task/schedule/recurrence.ts'
 import type * as views from '../task/views.ts'
+import type { BackupCut, BackupPage, BackupRead, Inbox } from '../wire/backup.ts'
 import type { ForgottenStore } from '../wire/calls.ts'
 import type { MeshEvent } from '../wire/events.ts'
 import type { CopiedRuns } from '../wire/history.ts'
@@ -154,6 +155,22 @@ export class HttpClient implements CommonCalls {
       counts: async () => (await this.#call('GET /v1/runs/counts', { query: period, signal })).counts,
     }
     return new PagedHistory(source, { limit, cursor })
+  }
+
+  openBackup(): Promise<BackupCut> {
+    return this.#call('POST /v1/backups')
+  }
+
+  readBackup(id: string, read: BackupRead): Promise<BackupPage> {
+    return this.#call('GET /v1/backups/{id}', { id, query: read })
+  }
+
+  async closeBackup(id: string): Promise<void> {
+    await this.#call('DELETE /v1/backups/{id}', { id })
+  }
+
+  async restoreInbox(id: string, inbox: Inbox): Promise<void> {
+    await this.#call('POST /v1/tasks/{id}/inbox', { id, body: JSON.stringify(inbox) })
   }
 
   copyHistory(after: string | undefined): Promise<CopiedRuns> {

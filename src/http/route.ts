@@ -12,6 +12,7 @@ import { checkName } from '../task/options/validate.ts'
 import type { Origin } from '../task/policy-text.ts'
 import type { OccurrenceSpec } from '../task/schedule/recurrence.ts'
 import type { DrainView, RunView } from '../task/views.ts'
+import type { BackupCut, BackupPage, BackupRead, Inbox } from '../wire/backup.ts'
 import type { CallAnswers, EngineEvent, TaskFilter } from '../wire/calls.ts'
 import { EVENT_TYPES, type EventFilter } from '../wire/events.ts'
 import type { CopiedRuns } from '../wire/history.ts'
@@ -47,6 +48,10 @@ export interface NodeCalls extends CommonCalls {
     page: { readonly after: string | undefined; readonly limit: number },
     options?: CallOptions,
   ): Promise<CallAnswers['tasks']>
+  openBackup(options?: CallOptions): Promise<BackupCut>
+  readBackup(id: string, read: BackupRead, options?: CallOptions): Promise<BackupPage>
+  closeBackup(id: string, options?: CallOptions): Promise<void>
+  restoreInbox(id: string, inbox: Inbox, options?: CallOptions): Promise<void>
   copyHistory(after: string | undefined, options?: CallOptions): Promise<CopiedRuns>
   restoreHistory(copy: CopiedRuns, options?: CallOptions): Promise<void>
   /** The end of a task or run: with `wait` when it comes, otherwise at once, or null if it has none yet. */
@@ -125,7 +130,7 @@ export function route<
   Answer extends Told,
 >(at: At, call: string, spec: RouteSpec<Query, Body, Told, Answer>): Route<At, ObjectOf<Query>, Answer> {
   const [method, path] = at.split(' ') as [HttpMethod, string]
-  const isAboutTasks = /^\/v1\/(?:tasks|runs|failures|calendars)\b/.test(path)
+  const isAboutTasks = /^\/v1\/(?:tasks|runs|failures|calendars|backups$)\b/.test(path)
   const check =
     spec.body === undefined || spec.isCheckedByCall ? undefined : checkerOf(spec.body, spec.advice)
   return {

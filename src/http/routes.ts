@@ -6,6 +6,7 @@
 import { Type } from '../lib/json-schema.ts'
 import { type OpenApiDocument, openApiOf } from './openapi.ts'
 import { type Route, route } from './route.ts'
+import { BACKUP_ROUTES } from './routes/backups.ts'
 import { CALENDAR_ROUTES } from './routes/calendars.ts'
 import { MESH_ROUTES } from './routes/mesh.ts'
 import { ACCESS_ROUTES, ALERT_ROUTES, STATUS_ROUTES } from './routes/node.ts'
@@ -17,6 +18,7 @@ import { WORKER_ROUTES } from './routes/workers.ts'
 const ALL = [
   ...TASK_ROUTES,
   ...RUN_ROUTES,
+  ...BACKUP_ROUTES,
   PREVIEW_ROUTE,
   ...CALENDAR_ROUTES,
   ...STATUS_ROUTES,

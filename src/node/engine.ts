@@ -817,6 +817,7 @@ export class Engine {
 
   #quit(): void {
     this.settings.stop()
+    this.calls.backups.participant.stop()
     this.#meshEvents.stop()
     this.#clock.stop()
     this.#recordTimers.stop()

@@ -418,6 +418,10 @@ export class Mesh implements MeshCalls {
     return isAdmitted ? [...new Set(view.stores.map(({ node }) => node))] : []
   }
 
+  holdDeliveries(except: ReadonlySet<string>): (() => void) | undefined {
+    return this.ranges.replication?.holdDeliveries(except)
+  }
+
   inSmallerPart(): CarillonError | undefined {
     const { stores } = this.membership.view
     const live = stores.filter(({ state }) => state === 'live').length

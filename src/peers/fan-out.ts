@@ -177,6 +177,19 @@ export class OtherNodes {
     this.#parts = parts
   }
 
+  get self(): string {
+    return this.#parts.self
+  }
+
+  get live(): readonly string[] {
+    return this.#live(() => true)
+  }
+
+  async ask(node: string, request: CallRequest, withinMs: number): Promise<unknown> {
+    const { clock, link } = this.#parts
+    return parseJson(await askLink(clock, node, link(node), request, withinMs))
+  }
+
   async known(id: string): Promise<KnownElsewhere> {
     const { answers, isWhole } = await this.#askReplicas(id, { method: 'known', id })
     return { answers: answers.filter(isKnownTask), isWhole }

@@ -26,6 +26,7 @@ export class FollowUpDelivery {
   #hasAny = true
   /** By id: the range's version vector when a tick first found the follow-up; it covers the run's completion. */
   #found: ReadonlyMap<string, VersionVector> = new Map()
+  #hold: { readonly except: ReadonlySet<string>; readonly held: Map<string, FollowUp> } | undefined
 
   constructor(
     host: ReplicaHost,
@@ -60,8 +61,22 @@ export class FollowUpDelivery {
     return this.#hasAny ? this.#sentAt + this.#retryMs : Number.POSITIVE_INFINITY
   }
 
+  /** Sends only the follow-ups with these ids until the returned function is called (requests/backup-cut.ts). */
+  hold(except: ReadonlySet<string>): () => void {
+    const held = new Map<string, FollowUp>()
+    this.#hold = { except, held }
+    return () => {
+      this.#hold = undefined
+      for (const followUp of held.values()) {
+        const source = this.#replicaOf(followUp.source)
+        if (source?.isOpen === true) this.send(followUp, source)
+      }
+    }
+  }
+
   send(followUp: FollowUp, source: Replica): void {
     const { range, id } = followUp
+    if (this.#hold?.except.has(id) === false) return void this.#hold.held.set(id, followUp)
     const to = this.#ownerOf(range, source)
     if (to === this.#self)
       this.#host.followUps.deliverFollowUp(followUp, () =>

@@ -186,6 +186,10 @@ export class Replication {
     this.writerOf(range).log.together(write)
   }
 
+  holdDeliveries(except: ReadonlySet<string>): () => void {
+    return this.#followUpDelivery.hold(except)
+  }
+
   /** Delivers follow-ups whose completion has its copies. */
   deliverFollowUps(followUps: readonly FollowUp[]): void {
     for (const each of followUps) {

@@ -41,6 +41,7 @@ import type { PermitsRequest } from '../wire/limits.ts'
 import type { SettingName } from '../wire/settings.ts'
 import { AttemptCalls } from './attempt-calls.ts'
 import { backfill } from './backfill.ts'
+import { BackupCoordinator } from './backup-cut.ts'
 import { hasCalendars } from './calendars.ts'
 import type { Round, TaskOrder } from './call-order.ts'
 import { type Command, carryOut, idOf } from './change-tasks.ts'
@@ -126,6 +127,7 @@ export class Calls {
   readonly settings: SettingRecords
   readonly history: HistoryQueries
   readonly backup: HistoryBackup
+  readonly backups: BackupCoordinator
   readonly #noted: NotedRuns
   readonly #explainer: Explainer
   readonly #attempts: AttemptCalls
@@ -135,6 +137,11 @@ export class Calls {
     this.#parts = parts
     this.history = new HistoryQueries(parts.store)
     this.backup = new HistoryBackup(parts)
+    this.backups = new BackupCoordinator({
+      ...parts,
+      history: this.history,
+      exceptions: parts.lifecycle.exceptions,
+    })
     const { store, ownership } = parts
     this.#attempts = new AttemptCalls({
       ...{ store, ownership, mesh: parts.mesh },
@@ -218,6 +225,10 @@ export class Calls {
     }),
     'copy-history': ({ after, ranges }) => this.backup.page(after, rangesOf(ranges)),
     'restore-history': ({ copy, ranges }) => this.backup.restore(copy, rangesOf(ranges)),
+    'backup-open': () => this.backups.open(),
+    'backup-read': request => this.backups.read(request),
+    'backup-close': ({ backup }) => this.backups.close(backup),
+    'backup-step': ({ backup, step }) => this.backups.participant.step(backup, step),
     setting: request => this.settings.read(request),
     'change-setting': (request, _, round) =>
       this.#parts.order.change([{ id: request.id }], () => this.settings.change(request, round)),

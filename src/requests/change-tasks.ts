@@ -20,6 +20,7 @@ import { holdOf, isCleanUp } from '../task/steps/notes.ts'
 import { changeOfSteps, lookAgain, type RetryHow } from '../task/steps/retry.ts'
 import { addManualRun, isOnlyRemembered, retryByHand, setPaused } from '../task/transitions.ts'
 import type { CallRequest, MethodOf } from '../wire/calls.ts'
+import { restoreInbox } from './restore-inbox.ts'
 import { skip } from './skip.ts'
 
 export type Command = Exclude<MethodOf<'change'>, 'change-setting' | 'backfill'>
@@ -65,6 +66,8 @@ export function carryOut(
     case 'redrive':
     case 'retry-steps':
       return retry(parts, id, record, request)
+    case 'restore-inbox':
+      return restoreInbox(parts, request, record)
     case 'send':
       return send(parts, request, record)
   }

@@ -146,23 +146,8 @@ export class Queries {
     const told = (all: readonly ToldTask[]): Promise<TaskView[]> =>
       withLastRuns(this.#store, this.#history, all)
     return tasks.some(({ times }) => times?.definition.isVeiled)
-      ? this.#withNext(tasks).then(told)
+      ? withNextRuns(this.#exceptions, tasks).then(told)
       : told(tasks)
-  }
-
-  /** The stored `next` of a veiled task is when it is looked at (runs/exceptions.ts): people are told when it runs. */
-  async #withNext(tasks: readonly ToldTask[]): Promise<ToldTask[]> {
-    const exceptions = this.#exceptions
-    if (tasks.some(({ times }) => hasCalendars(times?.definition))) await exceptions.learn()
-    return tasks.map(task => {
-      const { view, times } = task
-      if (times?.definition.isVeiled !== true) return task
-      const nextAt = exceptions.nextRunAt(times)
-      return {
-        ...task,
-        view: { ...view, schedule: withoutPastSkips(times), nextAt: Number.isFinite(nextAt) ? nextAt : null },
-      }
-    })
   }
 
   /** Of states that few tasks have: nobody should read ten million records to find three. Undefined: all have to be read. */
@@ -320,6 +305,23 @@ export class Queries {
   #view(record: LiveRecord, run: LiveRun): RunView {
     return openView(record, run, this.#store.node)
   }
+}
+
+/** The stored `next` of a veiled task is when it is looked at (runs/exceptions.ts): people are told when it runs. */
+export async function withNextRuns<T extends Pick<ToldTask, 'view' | 'times'>>(
+  exceptions: TaskExceptions,
+  tasks: readonly T[],
+): Promise<T[]> {
+  if (tasks.some(({ times }) => hasCalendars(times?.definition))) await exceptions.learn()
+  return tasks.map(task => {
+    const { view, times } = task
+    if (times?.definition.isVeiled !== true) return task
+    const nextAt = exceptions.nextRunAt(times)
+    return {
+      ...task,
+      view: { ...view, schedule: withoutPastSkips(times), nextAt: Number.isFinite(nextAt) ? nextAt : null },
+    }
+  })
 }
 
 /** The cursor behind a task. */

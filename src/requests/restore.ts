@@ -86,10 +86,14 @@ function create(
   checkNewSchedule(lifecycle.exceptions, given)
   const lifeBefore = store.lastLifeOf(id)
   const isOnce = definition.isGenerated || isFollowUpId(id)
+  // Children address their parent by its generation.
+  const hasChildren = before?.runs.some(({ steps }) =>
+    [...(steps?.values() ?? [])].some(({ kind }) => kind === 'all'),
+  )
   const life = Math.max(
     before?.life ?? Math.floor(definition.madeAt),
     (lifeBefore ?? Number.NEGATIVE_INFINITY) + 1,
-    isOnce ? Number.NEGATIVE_INFINITY : ownership.lifeMin(range),
+    isOnce || hasChildren ? Number.NEGATIVE_INFINITY : ownership.lifeMin(range),
   )
   const isFirst = lifeBefore === undefined && before?.firstLife !== false
   const record =
@@ -125,7 +129,8 @@ function create(
   if (known !== undefined) lifecycle.disarm(known)
   const failed = isOver(record) && !isSame ? failedRun(record) : undefined
   if (failed !== undefined) driveAgain(record, failed, now())
-  if (record.runs.length > 0 || record.paused || record.rev > 1)
+  // Listings look up the last run of a recurring task only if its record has changed since its definition.
+  if (record.runs.length > 0 || record.paused || record.rev > 1 || definition.recurring)
     store.updated(record, {
       times: true,
       runs: record.runs,

@@ -3,14 +3,13 @@
  * and only their last run is kept (store/history). Both stand in one order, so that a page can end anywhere.
  */
 
-import type { TaskTimes } from '../runs/exceptions.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import { piecesOf } from '../runs/steps/pieces.ts'
 import { endedTaskView, taskView } from '../runs/views.ts'
 import type { RecordKey } from '../store/index-reader.ts'
 import { encodeExport } from '../store/record-codec.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { isSweep } from '../task/notices.ts'
+import { isNotice } from '../task/notices.ts'
 import type { Run } from '../task/record.ts'
 import { FAILURES_MAX, type RunEnd } from '../task/states.ts'
 import { isPiece } from '../task/steps/pieces.ts'
@@ -26,7 +25,7 @@ interface Found extends RecordKey {
   /** Instants of its ended runs, if it goes on. */
   readonly kept: readonly number[]
   readonly life: number
-  readonly times?: TaskTimes
+  readonly times?: LiveRecord
   /** Its size in an answer, roughly. */
   readonly bytes: () => number
 }
@@ -102,7 +101,7 @@ export class EndedTasks {
 }
 
 function isListed({ id, definition }: LiveRecord): boolean {
-  return !isHidden(id) && !isSweep(definition) && !isPiece(definition)
+  return !isHidden(id) && !isNotice(definition) && !isPiece(definition)
 }
 
 function comparePlaces(a: RecordKey, b: RecordKey): number {
@@ -138,11 +137,13 @@ export interface ToldTask {
   readonly kept: readonly number[]
   readonly life: number
   /** Undefined: it has ended. */
-  readonly times?: TaskTimes | undefined
+  readonly times?: LiveRecord | undefined
 }
 
 /** Runs that are read at once of each task, newest first: FAILURES_MAX in all. */
 const STEPS = [1, 4, 15]
+/** Concurrent reads of the run history. */
+const HISTORY_READS = 32
 
 export async function withLastRuns(
   store: TaskStore<LiveRun>,
@@ -169,13 +170,23 @@ export async function withLastRuns(
     from += step
     left = left.filter(({ view, kept }) => kept.length > from && !hasCompleted(found.get(view.id)))
   }
-  for (const { view, kept } of recurring) {
-    if (kept.length > 0 || view.lastAt === null) continue
-    // Its record was copied here, and lists none.
-    const past = await history.pastOf(view.id, FAILURES_MAX)
-    const runs = past.map(({ ended }) => ended.run).filter(run => run.startedAt > 0)
-    if (runs.length > 0) found.set(view.id, runs)
-  }
+  // A record that was copied or restored here lists no runs. If its task was only ever triggered, it has no `lastAt` either.
+  const unlisted = recurring.filter(
+    ({ view, kept, times }) =>
+      kept.length === 0 && (view.lastAt !== null || hasChangedSinceDefinition(times)),
+  )
+  for (let at = 0; at < unlisted.length; at += HISTORY_READS)
+    await Promise.all(
+      unlisted.slice(at, at + HISTORY_READS).map(async ({ view, life }) => {
+        const runs = (await history.pastOf(view.id, FAILURES_MAX))
+          .filter(
+            ({ ended }) => view.lastAt !== null || ended.life === life || ended.run.endedAt > view.createdAt,
+          )
+          .map(({ ended }) => ended.run)
+          .filter(run => run.startedAt > 0)
+        if (runs.length > 0) found.set(view.id, runs)
+      }),
+    )
   const places = recurring.map(({ view: { id }, life }) => ({ range: store.rangeOf(id), id, life }))
   const known = (await store.history.past?.successes.of(places)) ?? []
   const successes = new Map(recurring.map(({ view }, i) => [view.id, known[i]]))
@@ -190,6 +201,10 @@ export async function withLastRuns(
         : { lastSuccess: { startedAt: success.startedAt, endedAt: success.endedAt } }),
     }
   })
+}
+
+function hasChangedSinceDefinition(record: LiveRecord | undefined): boolean {
+  return record !== undefined && (record.rev > 1 || record.dots.length > 1 || record.dotN !== record.definedN)
 }
 
 function hasCompleted(runs: readonly Run[] = []): boolean {

@@ -388,7 +388,7 @@ interface TaskEntries {
 const PAGE_BYTES_MAX = 4 * 1024 * 1024
 
 /** At most `limit` tasks from the first key on, below the second. */
-async function readEntries(
+export async function readEntries(
   store: { cursor(options: CursorOptions): StoreCursor },
   gte: Uint8Array,
   lt: Uint8Array,

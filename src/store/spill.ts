@@ -28,7 +28,7 @@ const CHUNK_BYTES = 1024 * 1024
 const CHUNKS_KNOWN = 8
 
 interface SpillParts<R extends Run> {
-  readonly store: RetryingStore
+  readonly store: Pick<RetryingStore, 'write' | 'clear'>
   readonly journal: Journal
   readonly unspilled: UnspilledRecords<R>
   readonly memory: Memtable<R>

@@ -49,6 +49,7 @@ import { hasGap } from './replay.ts'
 import { RequestLog, type Requests } from './request-log.ts'
 import { AloneStart, MeshStart, type RestartData } from './restart-data.ts'
 import { CallerReads, RetryingStore, type SharedStore } from './retrying-store.ts'
+import { Snapshots } from './snapshots.ts'
 import { RangeClearing, Spiller } from './spill.ts'
 
 export interface TaskStoreOptions {
@@ -138,6 +139,7 @@ export class TaskStore<R extends Run> {
   #mesh: MeshRecords<R> | undefined
   #reader!: IndexReader<R>
   #spiller!: Spiller<R>
+  #snapshots!: Snapshots<R>
   /** Actors below this number are on the disk. */
   #actorsStored = 0
 
@@ -266,8 +268,15 @@ export class TaskStore<R extends Run> {
         release: record => this.release(record),
       })
     } else this.#changes = new AloneChanges(journal, identity)
+    this.#snapshots = new Snapshots<R>({
+      index: this.#retrying,
+      memory,
+      clearing: this.#clearing,
+      spiller: () => this.#spiller,
+      makeRun: this.#host.makeRun.bind(this.#host),
+    })
     this.#spiller = new Spiller<R>({
-      store: this.#retrying,
+      store: this.#snapshots,
       journal,
       unspilled: this.#unspilled,
       memory,
@@ -292,6 +301,10 @@ export class TaskStore<R extends Run> {
   /** This node, as others know it; undefined: it keeps no past runs, and has no name for them. */
   get node(): string | undefined {
     return this.history.past?.startNodes.node
+  }
+
+  get snapshots(): Snapshots<R> {
+    return this.#snapshots
   }
 
   get journal(): Journal {

@@ -26,6 +26,14 @@ import type {
   StatusView,
   TaskView,
 } from '../task/views.ts'
+import {
+  BACKUP_STEPS,
+  type BackupCut,
+  type BackupPage,
+  type BackupStep,
+  type Inbox,
+  type NodeSnapshot,
+} from './backup.ts'
 import { WATCHED_TOPICS_MAX } from './events.ts'
 import type { WireError } from './frame.ts'
 import type { CopiedRuns, NotedRun, NotesText, RunFilter } from './history.ts'
@@ -53,6 +61,7 @@ const areOutboxIds = check<readonly string[]>(
   value => isList(value) && value.length <= OUTBOX_IDS_MAX && value.every(isText),
 )
 const isSettingName = check<SettingName>(value => SETTING_NAMES.includes(value as SettingName))
+const isBackupStep = check<BackupStep>(value => BACKUP_STEPS.includes(value as BackupStep))
 const isEntryChange = check<EntryChange>(value => {
   const { entry, value: json, version } = (value ?? {}) as Partial<EntryChange>
   return isEntryName(entry) && json !== undefined && (version === null || isText(version))
@@ -98,6 +107,8 @@ export const CALLS = {
     { definition: isText, record: orNone(isText), paused: orNone(isFlag), fired: orNone(isCount) },
     answer<Changed & { status: 'created' | 'replaced' | 'known' }>(),
   ),
+  /** Gives a restored task its pending messages from a backup. */
+  'restore-inbox': change({ inbox: isObject<Inbox> }, answer<Changed>()),
   /** Runs past instants of a recurring task (requests/backfill.ts). Texts are read in its zone. */
   backfill: change(
     {
@@ -160,6 +171,19 @@ export const CALLS = {
   'copy-history': listing({ after: PAGE.after, ranges: PAGE.ranges }, answer<CopiedRuns>()),
   /** Such a page, of any mesh, or a part of one: answered when all stores of its ranges have synced it. */
   'restore-history': listing({ copy: isObject<CopiedRuns>, ranges: PAGE.ranges }, answer<Nothing>()),
+
+  // --- Backups (requests/backup-cut.ts). `backup` is the id of the cut.
+  'backup-open': listing({}, answer<BackupCut>()),
+  'backup-read': ofNode(
+    { backup: isText, node: isText, after: PAGE.after, piece: orNone(isText) },
+    answer<BackupPage>(),
+  ),
+  'backup-close': ofNode({ backup: isText }, answer<Nothing>()),
+  /** Sent by the coordinating node to each live node. */
+  'backup-step': ofNode(
+    { backup: isText, step: isBackupStep },
+    answer<{ snapshot?: Omit<NodeSnapshot, 'node'> }>(),
+  ),
 
   // --- Settings of the whole mesh (settings.ts). `known`: the hash of the caller's text; the answer is null if that is still the one.
   /** A setting, by the id of its task. */
@@ -570,7 +594,13 @@ export interface MeshCalls {
   /** Of all stores of the roster, live or not; none while this one belongs to no mesh. */
   readonly nodes: readonly string[]
   answer(request: MeshRequest): Promise<CallAnswers[MeshRequest['method']]>
+  /** Delivers only the outbox entries with these ids until the returned function is called. */
+  holdDeliveries(except: ReadonlySet<string>): (() => void) | undefined
   readonly others: {
+    readonly self: string
+    /** The live nodes other than this one. */
+    readonly live: readonly string[]
+    ask(node: string, request: CallRequest, withinMs: number): Promise<unknown>
     /** Asks the nodes that keep or kept the task. */
     known(id: string): Promise<KnownElsewhere>
     /** Asks the same nodes for their notes of the run of an instant. */

@@ -11,6 +11,7 @@ import { dirname } from 'node:path'
 import { syncDirectory } from '../../adapters/system/atomic-files.ts'
 import type { ExportedTask } from '../../task/options/export.ts'
 import type { TaskState } from '../../task/states.ts'
+import type { Inbox } from '../../wire/backup.ts'
 import type { CopiedRuns } from '../../wire/history.ts'
 import { CliError, EXIT, wrongUse } from '../arguments.ts'
 import type { CalendarLine } from '../commands/schedule.ts'
@@ -20,6 +21,8 @@ import { type CommandContext, unreadable } from '../context.ts'
 export interface TaskLine {
   readonly task: ExportedTask & { readonly id: string }
   readonly state: TaskState
+  /** The task restarts a failed child, which must be restored first. */
+  readonly isRestart?: true | undefined
   /** Of a task that runs once: the instant of its run. */
   readonly instant?: number | undefined
   /** What starts by itself, and from when on. `until`: later its misfire policy passes it over. */
@@ -35,6 +38,8 @@ export type BackupLine =
   /** A large result of a step of the task `of`. */
   | { readonly piece: ExportedTask; readonly of: string }
   | TaskLine
+  /** Pending messages for the task `of`. These lines follow all tasks. Earlier versions ignore them. */
+  | { readonly inbox: Inbox; readonly of: string }
   | { readonly history: CopiedRuns }
 
 /** Of the last line. */
@@ -46,10 +51,14 @@ export interface BackupSummary {
   readonly tasks: number
   readonly calendars: number
   readonly runs: number
-  /** Tasks that wait for a child task which the backup lacks. */
+  /** Tasks that wait for a child task which the backup lacks. Only earlier versions list any, and they require the field. */
   readonly torn: readonly string[]
-  /** Handlers whose chains of follow-ups moved faster than the backup. Like the next one, it is missing from early backups. */
+  /** Handlers whose follow-up chains may be missing or doubled. Only earlier versions list any. */
   readonly chains?: readonly string[]
+  /** False: a node was too old to take a snapshot. Missing from backups of earlier versions. */
+  readonly isConsistent?: boolean
+  /** Handlers of follow-ups that were sent but not acknowledged, and so may be in the backup although they have run. */
+  readonly inDoubt?: readonly string[]
   /** The nodes that were up may not have known all that was acknowledged. */
   readonly isUnsure?: boolean
   /** The names of what is not in a backup. */

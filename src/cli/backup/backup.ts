@@ -1,23 +1,21 @@
 /**
- * `carillon backup`: an export of all tasks, also of those that have ended and are still kept, with calendars and past runs. Each task is one
- * record, read by its owner in one turn. The mesh goes on meanwhile, so two tasks may be of different moments.
- *
- * The hazard: a task ends before it is read, and its follow-up lands in a range that has been read, so the backup has neither. A second round
- * picks those up. A chain whose links live shorter than a round can slip through both: the backup names it.
+ * `carillon backup`: writes all tasks as of one consistent cut (requests/backup-cut.ts), with calendars and run history. Ended tasks that are
+ * still retained are included.
  */
 
 import { isCarillonError } from '../../errors.ts'
-import { followUpHead } from '../../task/derived-ids.ts'
-import { isNotice } from '../../task/notices.ts'
+import { fromBase64 } from '../../lib/bytes.ts'
+import { placeFrom } from '../../store/history/past-run.ts'
 import { pages } from '../../task/options/run-filter.ts'
-import type { RunView, StatusView, TaskView } from '../../task/views.ts'
+import type { StatusView } from '../../task/views.ts'
+import type { BackupCut } from '../../wire/backup.ts'
 import type { CopiedRuns } from '../../wire/history.ts'
 import { counted, EXIT, wrongUse } from '../arguments.ts'
-import { withPieces } from '../commands/export.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import type { RemoteNode } from '../remote.ts'
-import { type BackupLine, type BackupSummary, type TaskLine, writeBackup } from './backup-file.ts'
+import { type BackupLine, type BackupSummary, writeBackup } from './backup-file.ts'
+import { linesOfCut, linesOfListing } from './task-lines.ts'
 
 type Add = (line: BackupLine) => Promise<void>
 
@@ -25,42 +23,84 @@ type Add = (line: BackupLine) => Promise<void>
 const LINE_LENGTH = 1_000_000
 const SUCCESSES_AT_ONCE = 2000
 const NAMED_MAX = 5
-/** Runs that are due later are not expected to end during a backup, and take none of its memory. */
-const SOON_MS = 3_600_000
-/** The id of a task that a run leaves behind: the head of the run, and a number (task/derived-ids.ts). */
-const FOLLOW_UP = /^(.+)\/(?:clean-up\.)?\d+$/
+/** Attempts at a backup. A node that fails or restarts loses its snapshot. */
+const ATTEMPTS = 4
 
 export async function backup(context: CommandContext, [path = '']: readonly string[]): Promise<number> {
   if (path === '-' && context.json)
     throw wrongUse('--json is given, and the backup goes to stdout: name a file')
   const node = await findNode(context)
-  const summary = await writeBackup(context, path, async add => {
-    const before = await node.status()
-    const tasks = await addTasks(node, add, before.now)
-    const at = context.now
-    const isUnsure = [before, await node.status()].some(mayLack)
-    const chains = await chainsSince(node, before.now)
-    // After the tasks: one that was made meanwhile may name a new calendar.
-    const calendars = await node.calendars.list()
-    for (const { name, tz, dates, hours } of calendars) await add({ calendar: name, tz, dates, hours })
-    const runs = context.flags.has('--without-history') ? 0 : await addHistory(node, add)
-    const [alerts, keys] = await Promise.all([namesOf(node.alerts.list()), namesOf(node.keys.list())])
-    return {
-      began: before.now,
-      at,
-      ...tasks,
-      chains,
-      isUnsure,
-      calendars: calendars.length,
-      runs,
-      alerts,
-      keys,
-    }
-  })
+  const summary = await writeWithRetries(context, node, path)
   warnOfGaps(context, summary)
   if (context.json) await context.data({ file: path, ...summary })
   else if (path !== '-') await context.say(`${path} has ${contentText(summary)}`)
   return EXIT.done
+}
+
+async function writeWithRetries(
+  context: CommandContext,
+  node: RemoteNode,
+  path: string,
+): Promise<BackupSummary> {
+  for (let attempt = 1; ; attempt++) {
+    let cut: BackupCut | undefined
+    let canRetry = attempt < ATTEMPTS
+    try {
+      const before = await node.status()
+      cut = await openCut(node)
+      if (canRetry && !mayLack(before) && inDoubtOf(cut).length > 0) continue
+      // Lines on stdout can't be taken back.
+      if (path === '-') canRetry = false
+      return await writeBackup(context, path, add => addAll(context, node, add, before, cut))
+    } catch (error) {
+      if (!canRetry || !isCarillonError(error, 'NOT_OWNER')) throw error
+    } finally {
+      // A snapshot that can't be discarded now expires by itself.
+      if (cut !== undefined) await node.closeBackup(cut.id).catch(() => undefined)
+    }
+  }
+}
+
+/** Undefined: a node is too old to take a snapshot. The called node then lacks the route, or reports such a member. */
+async function openCut(node: RemoteNode): Promise<BackupCut | undefined> {
+  try {
+    return await node.openBackup()
+  } catch (error) {
+    if (isCarillonError(error, 'NOT_FOUND') || isCarillonError(error, 'CONFLICT')) return undefined
+    throw error
+  }
+}
+
+function inDoubtOf(cut: BackupCut | undefined): string[] {
+  return [...new Set(cut?.snapshots.flatMap(({ inDoubt }) => inDoubt))]
+}
+
+async function addAll(
+  context: CommandContext,
+  node: RemoteNode,
+  add: Add,
+  before: StatusView,
+  cut: BackupCut | undefined,
+): Promise<BackupSummary> {
+  const hasHistory = !context.flags.has('--without-history')
+  const isUnsure = [before, await node.status()].some(mayLack)
+  let [tasks, runs] = [0, 0]
+  for await (const line of cut === undefined ? linesOfListing(node) : linesOfCut(node, cut)) {
+    if ('history' in line && !hasHistory) continue
+    if ('history' in line) runs += line.history.runs.length
+    if ('task' in line) tasks++
+    await add(line)
+  }
+  const at = context.now
+  // Calendars are read after the tasks, so they include every calendar that a task names.
+  const calendars = await node.calendars.list()
+  for (const { name, tz, dates, hours } of calendars) await add({ calendar: name, tz, dates, hours })
+  if (hasHistory) runs += await addHistory(node, add, cut)
+  const [alerts, keys] = await Promise.all([namesOf(node.alerts.list()), namesOf(node.keys.list())])
+  return {
+    ...{ began: before.now, at, tasks, calendars: calendars.length, runs, alerts, keys },
+    ...{ isConsistent: cut !== undefined, inDoubt: inDoubtOf(cut), isUnsure, torn: [], chains: [] },
+  }
 }
 
 export function contentText({
@@ -71,11 +111,20 @@ export function contentText({
   return `${counted(tasks, 'task')}, ${counted(calendars, 'calendar')} and ${counted(runs, 'past run')}`
 }
 
-export function warnOfGaps(context: CommandContext, { torn, chains = [], isUnsure }: BackupSummary): void {
+export function warnOfGaps(context: CommandContext, summary: BackupSummary): void {
+  const { torn, chains = [], inDoubt = [], isUnsure, isConsistent } = summary
   const advice = 'A backup under `carillon freeze` has all tasks of one moment'
   if (isUnsure === true)
     context.warn(
       'carillon: the backup was made while too few nodes were up to know all that the mesh has acknowledged: it has what those knew, and may lack tasks',
+    )
+  if (isConsistent === false)
+    context.warn(
+      'carillon: the backup is not a consistent cut, because a node ran an older version of Carillon. It lacks the completions that `when` had collected. Unless the mesh was frozen, follow-ups and child tasks may be missing or doubled. Upgrade all nodes and make a new backup',
+    )
+  if (inDoubt.length > 0)
+    context.warn(
+      `carillon: the delivery of some follow-ups was unconfirmed when the backup was made (${firstOf(inDoubt)}). They are in the backup, but may already have run. Make a new backup once all nodes are reachable`,
     )
   if (torn.length > 0)
     context.warn(
@@ -95,81 +144,19 @@ function mayLack({ mesh }: StatusView): boolean {
   return (mesh?.ranges.belowQuorum ?? 0) + (mesh?.ranges.unsure ?? 0) > 0
 }
 
-async function addTasks(
-  node: RemoteNode,
-  add: Add,
-  now: number,
-): Promise<Pick<BackupSummary, 'tasks' | 'torn'>> {
-  let tasks = 0
-  /** Only ids that the library has made for another task have a slash. */
-  const derived = new Set<string>()
-  const parents = new Map<string, readonly string[]>()
-  /** Heads of runs that make their follow-ups once they are restored. One that was there as well could run twice. */
-  const ahead = new Set<string>()
-  const addAll = async (isWanted: (id: string) => boolean): Promise<void> => {
-    for await (const task of node.tasks({ whole: true })) {
-      // A notice is on its way for a moment, and can't be scheduled.
-      if (isNotice(task) || !isWanted(task.id)) continue
-      // An older one is of an earlier life of that task.
-      if (task.createdAt >= Math.floor(now) && ahead.has(FOLLOW_UP.exec(task.id)?.[1] ?? '')) continue
-      for (const run of runsAhead(task, now + SOON_MS)) ahead.add(followUpHead(run))
-      for await (const line of withPieces(node, task))
-        await add(line.id === task.id ? lineOf(task, { ...line, id: task.id }) : { piece: line, of: task.id })
-      tasks++
-      if (task.id.includes('/')) derived.add(task.id)
-      const awaited = task.open.flatMap(({ steps = [] }) => steps.flatMap(step => step.tasks?.open ?? []))
-      if (awaited.length > 0) parents.set(task.id, awaited)
-    }
+/** Returns the number of runs. Runs that ended after the cut are left out, because the backup has them as still to be run. */
+async function addHistory(node: RemoteNode, add: Add, cut: BackupCut | undefined): Promise<number> {
+  const cutAt = new Map(cut?.snapshots.flatMap(({ ranges, at }) => ranges.map(range => [range, at] as const)))
+  const isBeforeCut = ([, place]: CopiedRuns['runs'][number]): boolean => {
+    const { range, endedAt } = placeFrom(fromBase64(place))
+    return Math.floor(endedAt) <= (cutAt.get(range) ?? endedAt)
   }
-  await addAll(() => true)
-  // No other child: its parent, as the backup has it, is yet to begin it.
-  const children = new Set([...parents.values()].flat())
-  await addAll(id => !derived.has(id) && (FOLLOW_UP.test(id) || children.has(id)))
-  const torn = [...parents].filter(([, awaited]) => !awaited.every(id => derived.has(id)))
-  return { tasks, torn: torn.map(([id]) => id) }
-}
-
-/** A step that is done has made its follow-ups, and does not make them again. */
-function runsAhead({ id, open, nextAt }: TaskView, until: number): string[] {
-  const begun = open.flatMap(run => (run.steps === undefined ? run.id : []))
-  return nextAt !== null && nextAt <= until ? [...begun, `${id}@${nextAt}`] : begun
-}
-
-/** The handlers of follow-ups that have completed since then, as have the follow-ups that made them. */
-async function chainsSince(node: RemoteNode, since: number): Promise<string[]> {
-  const links = new Map<string, { readonly name: string; readonly maker: string }>()
-  for await (const { id, task, name } of node.runs({ since: Math.floor(since), state: 'completed' })) {
-    const maker = FOLLOW_UP.exec(task)?.[1]
-    if (maker !== undefined) links.set(followUpHead(id), { name, maker })
-  }
-  return [...new Set([...links.values()].flatMap(({ name, maker }) => (links.has(maker) ? name : [])))]
-}
-
-function lineOf({ state, schedule, nextAt, open, policy }: TaskView, task: TaskLine['task']): TaskLine {
-  const { kind, afterMs } = policy.misfire
-  const why = schedule.kind === 'at' ? 'due' : 'instant'
-  const next: TaskLine['starts'] =
-    nextAt === null ? [] : [{ why, at: nextAt, until: kind === 'skip' ? nextAt + afterMs : undefined }]
-  return {
-    ...{ task, state },
-    instant: schedule.kind === 'at' ? (nextAt ?? open[0]?.scheduledAt) : undefined,
-    starts: state === 'paused' ? [] : [...open.flatMap(startOf), ...next],
-  }
-}
-
-function startOf({ state, scheduledAt, startedAt, retryAt, wakeAt }: RunView): TaskLine['starts'] {
-  if (state === 'running') return [{ why: 'running', at: startedAt ?? scheduledAt }]
-  if (state === 'retrying') return [{ why: 'retry', at: retryAt ?? scheduledAt }]
-  if (state !== 'waiting') return [{ why: 'due', at: scheduledAt }]
-  return typeof wakeAt === 'number' ? [{ why: 'wakes', at: wakeAt }] : []
-}
-
-/** Returns the number of runs. */
-async function addHistory(node: RemoteNode, add: Add): Promise<number> {
   const addPart = (part: Partial<CopiedRuns>): Promise<void> =>
     add({ history: { runs: [], starts: {}, counts: [], ...part, after: null } })
   let count = 0
-  for await (const { runs, starts, counts, successes = [] } of pages(after => node.copyHistory(after))) {
+  for await (const page of pages(after => node.copyHistory(after))) {
+    const { starts, counts, successes = [] } = page
+    const runs = page.runs.filter(isBeforeCut)
     // All ranges of an hour stay together: a mesh with fewer ranges adds them up.
     for (const hour of Map.groupBy(counts, ([hour]) => hour).values()) await addPart({ counts: hour })
     for (let from = 0; from < successes.length; from += SUCCESSES_AT_ONCE)

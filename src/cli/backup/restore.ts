@@ -5,8 +5,10 @@
  * restore can be repeated. And nothing runs before all tasks are there, or a child task could end before its parent has come.
  */
 
+import { isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
 import { TASK_ENDS, type TaskState } from '../../task/states.ts'
+import type { Inbox } from '../../wire/backup.ts'
 import { counted, EXIT } from '../arguments.ts'
 import { warnIfFrozen } from '../commands/freeze.ts'
 import { addCalendars, type CalendarLine } from '../commands/schedule.ts'
@@ -25,6 +27,8 @@ interface Plan {
   readonly known: ReadonlySet<string>
   /** Those of them that were paused, and are to run here: a program has scheduled them anew, or somebody has resumed them. */
   readonly unpaused: readonly string[]
+  /** Pending messages, each with the id of its task. */
+  readonly inboxes: ReadonlyArray<{ readonly inbox: Inbox; readonly of: string }>
   /** Of the others. */
   readonly states: Partial<Record<TaskState, number>>
   /** The longest overdue first. */
@@ -44,6 +48,7 @@ const CHUNK_LENGTH = 2_000_000
 /** The mesh stays frozen for so long after a restore that has failed or was killed. */
 const FREEZE_MS = 120_000
 const FREEZE_AGAIN_MS = 20_000
+const SUBSCRIBE_MS = 10_000
 const FREEZE_WHY = 'a backup is restored'
 
 export async function restore(context: CommandContext, [path = '']: readonly string[]): Promise<number> {
@@ -68,7 +73,7 @@ export async function restore(context: CommandContext, [path = '']: readonly str
     return EXIT.failed
   }
   await addCalendars(context, node, plan.calendars)
-  const refused = summary.tasks > known.size ? await restoreTasks(context, node, backup, known) : []
+  const refused = await restoreTasks(context, node, backup, plan)
   const hasHistory = !flags.has('--without-history')
   if (hasHistory)
     for await (const line of backup.lines()) if ('history' in line) await node.restoreHistory(line.history)
@@ -99,8 +104,11 @@ async function planOf({ summary, lines }: Backup, node: RemoteNode, now: number)
   const unpaused: string[] = []
   const states: Plan['states'] = {}
   const atOnce: Array<Plan['atOnce'][number]> = []
+  const inboxes: Array<Plan['inboxes'][number]> = []
+  const waiting = new Map<string, { readonly name: string; readonly awaited: number | undefined }>()
   for await (const line of lines()) {
     if ('calendar' in line) calendars.push(line)
+    if ('inbox' in line) inboxes.push(line)
     if (!('task' in line)) continue
     const { id, name } = line.task
     if (there.has(id) || ran.has(`${id} ${line.instant}`)) {
@@ -114,8 +122,24 @@ async function planOf({ summary, lines }: Backup, node: RemoteNode, now: number)
       ({ why, at, until = now }) => why === 'running' || (at <= now && now <= until),
     )
     if (start !== undefined) atOnce.push({ id, name, why: start.why, at: start.at })
+    else if (line.state === 'waiting' || (line.task.when !== undefined && line.state !== 'paused'))
+      waiting.set(id, { name, awaited: line.task.when?.all.length })
   }
-  return { calendars, known, unpaused, states, atOnce: atOnce.sort((a, b) => a.at - b.at) }
+  for (const { inbox, of: id } of inboxes) {
+    const task = waiting.get(id)
+    if (task === undefined || !wakes(inbox, task.awaited)) continue
+    atOnce.push({ id, name: task.name, why: 'wakes', at: summary.at })
+    waiting.delete(id)
+  }
+  return { inboxes, calendars, known, unpaused, states, atOnce: atOnce.sort((a, b) => a.at - b.at) }
+}
+
+/** `awaited`: the number of tasks in the task's `when`. */
+function wakes({ notices = [], when }: Inbox, awaited: number | undefined): boolean {
+  return (
+    notices.some(({ kind }) => kind !== 'sweep') ||
+    (when !== undefined && when.completions.length === awaited)
+  )
 }
 
 async function tellPlan(context: CommandContext, { summary }: Backup, plan: Plan): Promise<void> {
@@ -149,8 +173,9 @@ async function restoreTasks(
   context: CommandContext,
   node: RemoteNode,
   { summary, lines }: Backup,
-  known: Plan['known'],
+  { known, inboxes }: Plan,
 ): Promise<ReadonlyArray<{ readonly id: string; readonly message: string }>> {
+  if (summary.tasks === known.size && inboxes.length === 0) return []
   const freeze = await holdStill(context, node)
   const bar = new ProgressBar(context, 'restoring', summary.tasks - known.size)
   const refused: Array<{ id: string; message: string }> = []
@@ -168,21 +193,67 @@ async function restoreTasks(
     ;[chunk, length] = [[], 0]
     bar.show(done)
   }
+  const add = async (id: string, task: object): Promise<void> => {
+    length += JSON.stringify(task).length
+    if (chunk.push({ id, task }) === CHUNK || length >= CHUNK_LENGTH) await send()
+  }
+  /** These tasks act on other tasks as soon as they exist, even in a frozen mesh. */
+  const dependents: Array<TaskLine['task']> = []
   try {
     for await (const line of lines()) {
-      if (!('task' in line) && !('piece' in line)) continue
-      const [id, task] = 'task' in line ? [line.task.id, line.task] : [line.of, line.piece]
-      if (known.has(id)) continue
-      if ('task' in line) done++
-      length += JSON.stringify(task).length
-      if (chunk.push({ id, task }) === CHUNK || length >= CHUNK_LENGTH) await send()
+      if ('piece' in line && !known.has(line.of)) await add(line.of, line.piece)
+      if (!('task' in line) || known.has(line.task.id)) continue
+      done++
+      if (line.isRestart === true || line.task.when !== undefined) dependents.push(line.task)
+      else await add(line.task.id, line.task)
     }
     if (chunk.length > 0) await send()
+    for (const task of dependents) await add(task.id, task)
+    if (chunk.length > 0) await send()
+    // Existing tasks get their messages too, because an earlier restore may have failed before this point.
+    for (const { inbox, of: id } of inboxes) {
+      await freeze.renew()
+      await restoreInbox(context, node, id, inbox)
+    }
+    for (const { id } of dependents) {
+      await freeze.renew()
+      await untilSubscribed(context, node, id)
+    }
   } finally {
     bar.end()
   }
   await freeze.end()
   return refused
+}
+
+async function restoreInbox(
+  context: CommandContext,
+  node: RemoteNode,
+  id: string,
+  inbox: Inbox,
+): Promise<void> {
+  try {
+    await node.restoreInbox(id, inbox)
+  } catch (error) {
+    if (!isCarillonError(error, 'NOT_FOUND') && !isCarillonError(error, 'CONFLICT')) throw error
+    // A notice can outlive its task. If the task exists, the node does not know the call.
+    if ((await node.task(id)) !== null)
+      context.warn(
+        `carillon: the pending completions and notices of ${id} were not restored, because a node runs an older version of Carillon. Upgrade all nodes and repeat the restore`,
+      )
+  }
+}
+
+/** A task with `when` misses completions until the awaited tasks know of it, so the mesh stays frozen until then. */
+async function untilSubscribed(context: CommandContext, node: RemoteNode, id: string): Promise<void> {
+  const until = context.now + SUBSCRIBE_MS
+  while ((await node.task(id))?.isUntold === true) {
+    if (context.now >= until)
+      return context.warn(
+        `carillon: ${id} may miss completions until the tasks in its \`when\` are reachable`,
+      )
+    await context.world.sleep(20)
+  }
 }
 
 /** A freeze of the user's is neither made longer nor ended. */

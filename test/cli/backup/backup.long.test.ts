@@ -118,11 +118,13 @@ test.skipIf(process.platform === 'win32')(
     expect(readdirSync(dirname(file))).toHaveLength(1)
 
     // It has all tasks when it asks for the past runs.
-    const proxy = createServer(async ({ url = '', headers: { authorization = '' } }, response) => {
-      if (url.startsWith('/v1/runs/copy')) return killed.kill('SIGKILL')
-      const answer = await fetch(`${node.http?.url}${url}`, { headers: { authorization } })
-      response.writeHead(answer.status, { 'content-type': 'application/json' }).end(await answer.text())
-    }).listen(0, '127.0.0.1')
+    const proxy = createServer(
+      async ({ url = '', method = 'GET', headers: { authorization = '' } }, response) => {
+        if (url.startsWith('/v1/runs/copy')) return killed.kill('SIGKILL')
+        const answer = await fetch(`${node.http?.url}${url}`, { method, headers: { authorization } })
+        response.writeHead(answer.status, { 'content-type': 'application/json' }).end(await answer.text())
+      },
+    ).listen(0, '127.0.0.1')
     onTestFinished(() => void proxy.close())
     await once(proxy, 'listening')
     const url = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`

@@ -47,9 +47,8 @@ async function stateIs(node: Node<Handlers>, id: string, state: string): Promise
   await expect.poll(async () => (await node.task(id))?.state, PATIENT).toBe(state)
 }
 
-async function tasksOf(node: Node<Handlers>) {
-  const tasks = await Array.fromAsync(node.tasks())
-  return tasks.map(({ lastRun: _, ...task }) => task)
+function tasksOf(node: Node<Handlers>) {
+  return Array.fromAsync(node.tasks())
 }
 
 /** A command at that node, through calls that a test has changed. */
@@ -193,62 +192,18 @@ test('nothing runs before all tasks are there, also if the restore fails; a free
   expect((await frozen.node.frozen()).freeze).toEqual(freeze)
 })
 
-test('a backup says so if a child task has ended between the reading of its parent and its own', async () => {
-  const [{ node }, file] = [await noted(), fileOf('')]
-  await node.schedule({ id: 'parent', name: 'parent' })
-  await stateIs(node, 'parent', 'waiting')
-  const withoutChild = (remote: RemoteNode): void => {
-    const all = remote.tasks.bind(remote)
-    remote.tasks = filter => all({ ...filter, name: 'parent' })
-  }
-  expect((await through(node, withoutChild, ['backup', file])).err).toContain(
-    'would wait for them in vain (parent)',
-  )
-})
-
-describe('a task that ends before the backup has read it', () => {
-  /** The first round lists the range of the follow-up before the task runs, and that of the task afterwards. */
-  async function backedUp(links: number) {
-    const [here, there, file] = [await noted(), await noted(), fileOf('')]
-    const { node } = here
-    await node.schedule({ id: 'first', name: 'link', payload: links, after: '1h' })
-    const slipping = (remote: RemoteNode): void => {
-      const all = remote.tasks.bind(remote)
-      remote.tasks = vi.fn(all).mockImplementationOnce(async function* () {
-        await node.schedule({ id: 'first', name: 'link', payload: links })
-        await expect
-          .poll(async () => (await tasksOf(node)).map(({ name }) => name), PATIENT)
-          .toEqual(['echo'])
-        yield* []
-      } as never)
-    }
-    const made = await through(node, slipping, ['backup', file])
-    const restored = await there.cli('restore', file)
-    expect(await tasksOf(there.node)).toEqual(await tasksOf(node))
-    return [made.err, restored.err]
-  }
-
-  test('has its follow-up in the backup', async () => {
-    expect(await backedUp(0)).toEqual(['', ''])
-  })
-
-  test('is told of, if follow-ups have made follow-ups meanwhile', async () => {
-    const warning = expect.stringContaining('faster than the backup was read (link)')
-    expect(await backedUp(2)).toEqual([warning, warning])
-  })
-})
-
-test('a task that completes once it is read: its follow-up is left to it, and it does not run again where it has run', async () => {
+test('a task that completes after the cut: its follow-up is left to it, and it does not run again where it has run', async () => {
   const [{ node, cli }, there, file] = [await noted(), await noted(), fileOf('')]
   await node.freeze({ for: '1h' })
   const task = await node.schedule({ id: 'once', name: 'link', payload: 0 })
   const runsOnceRead = (remote: RemoteNode): void => {
-    const all = remote.tasks.bind(remote)
-    remote.tasks = vi.fn(all).mockImplementationOnce(async function* (filter: object) {
-      yield* all(filter)
+    const open = remote.openBackup.bind(remote)
+    remote.openBackup = async () => {
+      const cut = await open()
       await node.thaw()
       await task.result()
-    } as never)
+      return cut
+    }
   }
   expect((await through(node, runsOnceRead, ['backup', file])).out).toContain('has 1 task,')
   expect((await cli('restore', file, '--yes')).out).toContain('restored 0 tasks')

@@ -1,0 +1,95 @@
+/** Reads the tasks of a mesh, with their pending messages, as lines of a backup. */
+
+import { isFollowUpId } from '../../task/derived-ids.ts'
+import { isNotice } from '../../task/notices.ts'
+import { pages } from '../../task/options/run-filter.ts'
+import type { RunView, TaskView } from '../../task/views.ts'
+import { awaitedOf } from '../../task/when.ts'
+import type { BackupCut, BackupPage, BackupTask } from '../../wire/backup.ts'
+import { withPieces } from '../commands/export.ts'
+import type { RemoteNode } from '../remote.ts'
+import type { BackupLine, TaskLine } from './backup-file.ts'
+
+/** Keeps a line of last runs, which a restore sends as one request, small. */
+const LAST_RUNS_PER_LINE = 10
+
+export async function* linesOfCut(node: RemoteNode, cut: BackupCut): AsyncGenerator<BackupLine> {
+  const delivered = new Set<string>()
+  const undelivered = new Map<string, BackupTask>()
+  const waiting: BackupTask[] = []
+  const notices: Array<BackupPage['notices'][number]> = []
+  const completions: Array<BackupPage['completions'][number]> = []
+  for (const { node: owner } of cut.snapshots) {
+    const readPiece = async (piece: string): Promise<TaskView | null> =>
+      (await node.readBackup(cut.id, { node: owner, piece })).tasks[0]?.view ?? null
+    for await (const page of pages(after => node.readBackup(cut.id, { node: owner, after }))) {
+      for (const task of page.tasks) {
+        const { id } = task.view
+        if (task.isUndelivered === true) {
+          undelivered.set(id, task)
+          continue
+        }
+        if (isFollowUpId(id)) delivered.add(id)
+        if (task.lifeMin !== undefined) waiting.push(task)
+        yield* linesOfTask({ task: readPiece }, task)
+      }
+      notices.push(...page.notices)
+      completions.push(...page.completions)
+      for (let from = 0; from < page.lastRuns.length; from += LAST_RUNS_PER_LINE) {
+        const runs = page.lastRuns.slice(from, from + LAST_RUNS_PER_LINE)
+        yield { history: { runs, starts: {}, counts: [], after: null } }
+      }
+    }
+  }
+  // A repeated attempt can put a follow-up into an outbox although its target already has it.
+  for (const [id, task] of undelivered) if (!delivered.has(id)) yield* linesOfTask(node, task)
+  for (const { to, notice } of notices) yield { inbox: { notices: [notice] }, of: to }
+  const byTask = Map.groupBy(completions, ({ to }) => to)
+  for (const task of waiting) yield* collectedBy(task, byTask.get(task.view.id) ?? [])
+}
+
+/** For nodes that are too old to take a snapshot. Each task is read at a different time. */
+export async function* linesOfListing(node: RemoteNode): AsyncGenerator<BackupLine> {
+  for await (const view of node.tasks({ whole: true }))
+    if (!isNotice(view)) yield* linesOfTask(node, { view })
+}
+
+/** Like the engine, keeps only the latest completion of each awaited task. */
+function collectedBy({ view, lifeMin = 0 }: BackupTask, all: BackupPage['completions']): BackupLine[] {
+  const { id, createdAt, lastAt, schedule } = view
+  const newestFirst = all.filter(({ life }) => life >= lifeMin).sort((a, b) => b.at - a.at)
+  const completions = (awaitedOf(schedule) ?? [])
+    .flatMap(awaited => newestFirst.find(({ from }) => from === awaited) ?? [])
+    .map(({ from, at }) => ({ from, at }))
+  return completions.length === 0 ? [] : [{ inbox: { when: { createdAt, lastAt, completions } }, of: id }]
+}
+
+async function* linesOfTask(
+  pieces: Pick<RemoteNode, 'task'>,
+  { view, isRestart }: BackupTask,
+): AsyncGenerator<BackupLine> {
+  const { id, record } = view
+  // Without a record, `paused` makes the line count as exported, so the task keeps its id.
+  const fields = { id, ...(record === undefined && { paused: view.state === 'paused' }) }
+  for await (const line of withPieces(pieces, view))
+    yield line.id === id ? { ...lineOf(view, { ...line, ...fields }), isRestart } : { piece: line, of: id }
+}
+
+function lineOf({ state, schedule, nextAt, open, policy }: TaskView, task: TaskLine['task']): TaskLine {
+  const { kind, afterMs } = policy.misfire
+  const why = schedule.kind === 'at' ? 'due' : 'instant'
+  const next: TaskLine['starts'] =
+    nextAt === null ? [] : [{ why, at: nextAt, until: kind === 'skip' ? nextAt + afterMs : undefined }]
+  return {
+    ...{ task, state },
+    instant: schedule.kind === 'at' ? (nextAt ?? open[0]?.scheduledAt) : undefined,
+    starts: state === 'paused' ? [] : [...open.flatMap(startOf), ...next],
+  }
+}
+
+function startOf({ state, scheduledAt, startedAt, retryAt, wakeAt }: RunView): TaskLine['starts'] {
+  if (state === 'running') return [{ why: 'running', at: startedAt ?? scheduledAt }]
+  if (state === 'retrying') return [{ why: 'retry', at: retryAt ?? scheduledAt }]
+  if (state !== 'waiting') return [{ why: 'due', at: scheduledAt }]
+  return typeof wakeAt === 'number' ? [{ why: 'wakes', at: wakeAt }] : []
+}
