@@ -124,7 +124,7 @@ const longSteps: readonly Step[] = [
   },
   {
     name: 'what is released keeps working',
-    script: ['test/released/main.mjs', 'testing', 'http', 'cli', 'api', 'upgrade'],
+    script: ['test/released/main.mjs', 'testing', 'http', 'cli', 'api', 'surface', 'upgrade'],
     limitMinutes: 20,
   },
   { name: 'terminal', script: ['test/terminal/main.ts'], limitMinutes: 4, needs: ['tmux'] },
