@@ -60,7 +60,8 @@ export class Takeover {
   readonly #parts: TakeoverParts
   /** Records that others have changed in this turn; true: runs of it have ended. */
   #changed = new Map<LiveRecord, boolean>()
-
+  /** Attempts that continue here although another node has recorded them as lost or failed. The replicas have to learn that they run. */
+  readonly #continued: LiveRun[] = []
   /** Attempts of others that may still run. */
   readonly #elsewhere = new Set<LiveRun>()
   /** Runs that may have begun at a client, though no change says so. */
@@ -174,6 +175,8 @@ export class Takeover {
       possibleStarts.acquired(range)
     }
     lifecycle.heard()
+    for (const run of this.#continued.splice(0))
+      if (run.place === 'sent' && !run.isFenced && !run.record.gone) lifecycle.writeRun(run)
     const changed = this.#changed
     this.#changed = new Map()
     for (const [record, hasEnds] of changed) this.#settle(record, hasEnds)
@@ -207,6 +210,7 @@ export class Takeover {
         // Another node had an attempt of the run as well, and has said how that went. The one here goes on: what is written of it
         // counts as the later change, and it uses up no attempt.
         goOnRunning(run)
+        this.#continued.push(run)
       } else if (run.place === 'sent' && lifecycle.isBegunElsewhere(run)) {
         // The attempt here was held for lost: the newer one counts, and its start is not to be written by this node.
         run.journaledAttempts = run.attempt
