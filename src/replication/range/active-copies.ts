@@ -122,7 +122,8 @@ export class ActiveCopies {
       store: host.records,
       applied: () => replica.applied,
       isOver: () => !this.isCurrent(copy),
-      adopted: () => {
+      adopted: ({ dots }) => {
+        replica.orphans.adopted(dots)
         replica.hasRecords = true
         replica.parts.touch(replica)
       },

@@ -6,6 +6,8 @@
  * So an owner that is asked for a change outside of its version vector searches, after a while, for a record with that dot. If there is
  * one, the change counts as applied: that change alone, with missing predecessors as holes. No log has the change, so the other
  * stores copy the range to get it. If the source comes back, its copy fills the holes.
+ *
+ * A later generation of the task can replace that record before anybody asks. So the dots of copied records are also remembered in memory.
  */
 
 import type { Dot } from '../../task/versions.ts'
@@ -16,12 +18,15 @@ import type { Replica } from './replica.ts'
 const HOLES_MAX = 256
 /** Most changes searched for at once; further ones are searched for when they are asked for again. */
 const WANTED_MAX = 64
+/** Most dots of copied records that are remembered until the version vector covers them. */
+const ADOPTED_MAX = 1024
 const PAGE = 256
 
 export class Orphans {
   readonly #replica: Replica
   /** `since`: when a caller began to wait for it. */
   readonly #wanted = new Map<string, Dot & { readonly since: number }>()
+  #adopted: Dot[] = []
   #reads = false
 
   constructor(replica: Replica) {
@@ -41,13 +46,24 @@ export class Orphans {
     if (!this.#wanted.has(key)) this.#wanted.set(key, { actor, n, since: parts.host.clock.monotonic() })
   }
 
+  /** A copy has brought a record with these dots. */
+  adopted(dots: readonly Dot[]): void {
+    for (const dot of dots) {
+      const missing = dot.n - this.#replica.applied.of(dot.actor)
+      if (missing > 0 && missing <= HOLES_MAX && this.#adopted.length < ADOPTED_MAX) this.#adopted.push(dot)
+    }
+  }
+
   tick(now: number): void {
     const { role, activeCopies, applied, parts } = this.#replica
     for (const [key, { actor, n }] of this.#wanted) if (applied.of(actor) >= n) this.#wanted.delete(key)
+    if (this.#adopted.length > 0)
+      this.#adopted = this.#adopted.filter(({ actor, n }) => applied.of(actor) < n)
     if (role !== 'owner') this.#wanted.clear()
     // The end of an incoming copy may cover them.
     if (this.#wanted.size === 0 || this.#reads || activeCopies.isComing) return
     const late = [...this.#wanted.values()].filter(({ since }) => now - since >= parts.options.resendMs * 2)
+    for (const dot of late.toSorted((a, b) => a.n - b.n)) if (has(this.#adopted, dot)) this.#claim(dot)
     if (late.length > 0) this.#look(late)
   }
 
@@ -74,6 +90,7 @@ export class Orphans {
   }
 
   clear(): void {
+    this.#adopted = []
     this.#wanted.clear()
     this.#reads = false
   }

@@ -114,7 +114,7 @@ export interface ChunkTarget {
   /** The present version vector. */
   applied(): VersionVector
   isOver(): boolean
-  adopted(): void
+  adopted(head: RecordHead): void
 }
 
 export class CopyReceiver {
@@ -208,7 +208,7 @@ export class CopyReceiver {
         const isLost = this.isRepair && !ended && vector.equals(applied)
         if (!store.hasRecord(range, id) && this.hasEndedAt(applied, head) && !isLost) continue
         store.adopt(range, records[i] as Uint8Array)
-        taker.adopted()
+        taker.adopted(head)
       }
       return true
     } catch (error) {

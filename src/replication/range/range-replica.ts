@@ -63,7 +63,7 @@ export class RangeReplica implements Replica {
   readonly #others: LivePeers
   readonly saved: SavedState
   readonly #stability = new Stability(this)
-  readonly #orphans = new Orphans(this)
+  readonly orphans = new Orphans(this)
   round: QuorumRound | undefined
   handedOver = false
   /** This store acts as owner, though the view names another one, which disowns the range. */
@@ -314,7 +314,7 @@ export class RangeReplica implements Replica {
   /** Calls back when a change has its copies. Returns a function that stops waiting. */
   acknowledge(dot: Dot, copies: RequiredCopies, done: Acknowledged): () => void {
     const giveUp = this.acks.wait(dot, copies, done)
-    this.#orphans.wants(dot)
+    this.orphans.wants(dot)
     this.parts.touch(this)
     return giveUp
   }
@@ -400,7 +400,7 @@ export class RangeReplica implements Replica {
     this.handover.tick(now)
     if (this.list.includes(this.parts.self)) this.#stability.check()
     this.#stability.tick(now)
-    this.#orphans.tick(now)
+    this.orphans.tick(now)
     this.log.tick(now)
     this.activeCopies.tick(now)
     this.outgoing.tickPeers(now)
@@ -413,7 +413,7 @@ export class RangeReplica implements Replica {
   /** When something is due; -Infinity: at any time. */
   get #nextAt(): number {
     const acts = this.role === 'owner' || this.role === 'replica'
-    if (!acts || this.#orphans.isBusy || this.handover.isSealed) return Number.NEGATIVE_INFINITY
+    if (!acts || this.orphans.isBusy || this.handover.isSealed) return Number.NEGATIVE_INFINITY
     return Math.min(
       this.activation.nextAt,
       this.outgoing.nextAt,
@@ -481,7 +481,7 @@ export class RangeReplica implements Replica {
       this.acks.clear()
       this.peers.clear()
       this.#writer.clear()
-      this.#orphans.clear()
+      this.orphans.clear()
       this.#stability.clear()
       this.hasRecords = false
       this.ready = false

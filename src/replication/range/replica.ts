@@ -84,6 +84,7 @@ export interface Replica {
     ownershipReleased(): void
     apply(batch: ChangeBatch, defers: boolean): void
   }
+  readonly orphans: { adopted(dots: readonly Dot[]): void }
   readonly handover: {
     readonly isSealed: boolean
     granted(grant: { readonly from: string; readonly number: number; readonly vector: VersionVector }): void
