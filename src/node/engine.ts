@@ -28,6 +28,7 @@ import { RequestRouter, Subscribers } from '../requests/request-router.ts'
 import { ScheduleCalls } from '../requests/schedule.ts'
 import { Session, type SessionOptions } from '../requests/session.ts'
 import { Settings } from '../requests/settings.ts'
+import { ClockRewind } from '../runs/clock-rewind.ts'
 import { type CommitLog, LocalLog } from '../runs/commit-log.ts'
 import { Lifecycle } from '../runs/lifecycle.ts'
 import { LiveRun } from '../runs/live-run.ts'
@@ -82,6 +83,7 @@ export class Engine {
   readonly #dispatcher: Dispatcher<LiveRun | ForwardedRun>
   readonly #limits: Limits
   readonly #recovery: Recovery
+  readonly #clockRewind: ClockRewind
   readonly freeze: Freeze
   /** Runs of other engines' tasks, and the links that they come over. */
   readonly forwardedRuns: ForwardedRuns
@@ -143,10 +145,13 @@ export class Engine {
       evicted: record => this.#recordCache.evicted(record),
       evictedDead: taskId => this.#evictDead(taskId),
       rangeStates: () => this.#mesh?.ranges.replication?.states() ?? [],
-      applied: applied => this.#takeover.applied(applied),
       published: published => this.#mesh?.strictRuns.published(published),
       discarded: draft => this.#mesh?.strictRuns.discarded(draft),
       conflicted: range => this.#mesh?.ranges.strict?.renew(range),
+      applied: applied => {
+        this.#takeover.applied(applied)
+        this.#clockRewind.merged(applied.record)
+      },
       endedElsewhere: record => this.#takeover.recordDropped(record),
       beforeCopy: (range, id) => this.#takeover.beforeCopy(range, id),
       unreadable: (range, actor, n) => this.#mesh?.ranges.replica(range)?.remoteChanges.unreadable(actor, n),
@@ -162,7 +167,10 @@ export class Engine {
         this.#lifecycle.settle(record)
       },
       slept: now => this.#slept(now),
-      clockJumped: byMs => events.record({ type: 'clock-jump', byMs }),
+      clockJumped: byMs => {
+        events.record({ type: 'clock-jump', byMs })
+        if (byMs < 0) this.#clockRewind.check()
+      },
     })
     const now = (): number => this.#now()
     this.#recordCache = new RecordCache(
@@ -191,7 +199,7 @@ export class Engine {
     const commitLog = (): CommitLog => this.#mesh?.ranges.commits ?? this.#localLog
     const rearm = this.#recordCache.rearm.bind(this.#recordCache)
     this.freeze = new Freeze({
-      ...{ clock, failed, store: () => this.#store.shared, mesh: () => this.#mesh },
+      ...{ clock: clock.uncorrected, failed, store: () => this.#store.shared, mesh: () => this.#mesh },
       changed: isFrozen => {
         this.#dispatcher.freeze(isFrozen)
         this.requestTurnEnd()
@@ -254,6 +262,7 @@ export class Engine {
       (this.#mesh?.ranges.replica(range)?.others.length ?? 0) > 0
     const ownedBy = (store: string): number[] => this.#mesh?.ranges.replication?.ownedBy(store) ?? []
     this.#recovery = new Recovery({ ...common, clock, hasLivePeer, ownedBy, rearm, requestTurnEnd })
+    this.#clockRewind = new ClockRewind({ ...common, clock, failed })
     this.#limits = new Limits({
       clock,
       mesh: () => this.#mesh?.forLimits,
@@ -317,7 +326,7 @@ export class Engine {
       rearm,
       status: () => this.status,
       running: () => this.#ownRunning(),
-      wallNow: () => this.#clock.now(),
+      wallNow: () => ports.clock.now(),
       addresses: () => this.#mesh?.addresses() ?? [],
       token: ttlMs => this.#ports.makeToken?.(ttlMs),
       mesh: () => this.#mesh,
@@ -397,6 +406,7 @@ export class Engine {
     for (const taskId of started.evictedDead) this.#evictDead(taskId)
     await this.#space.look()
     await this.#recordCache.start()
+    this.#clockRewind.check()
     const startMs = this.#clock.monotonic() - from
     this.events.record({
       type: 'started',
@@ -425,7 +435,10 @@ export class Engine {
    */
   get nextDueAt(): number {
     const { until = Number.POSITIVE_INFINITY } = this.freeze.view ?? {}
-    return Math.min(this.#recordTimers.nextDueAt, this.#clock.now() + this.#limits.waitMs, until)
+    return (
+      Math.min(this.#recordTimers.nextDueAt, this.#clock.now() + this.#limits.waitMs, until) -
+      this.#clock.correctionMs
+    )
   }
 
   /** Why no work is taken through this node now; undefined if it is. */
@@ -453,7 +466,7 @@ export class Engine {
       boot: meta.boot,
       startedAt: this.#startedAt,
       ...(this.upSince < this.#startedAt ? { upSince: this.upSince } : {}),
-      now: this.#clock.now(),
+      now: this.#ports.clock.now(),
       durable: this.#ports.store.durable,
       durability: this.options.store.journal.durability,
       takesWork: refusal === undefined,
@@ -634,6 +647,7 @@ export class Engine {
     this.#mesh?.ranges.strict?.acquired(acquired)
     this.#limits.ownershipChanged(acquired, released)
     if (acquired.length > 0) this.#mesh?.forwarder.retryNow()
+    this.#clockRewind.check()
     if (released.size > 0) {
       this.calls.results.released(released)
       this.#remoteStepUpdates.released()
@@ -697,6 +711,12 @@ export class Engine {
       durable: this.#ports.store.durable,
       attach: (node, kind, channel) =>
         this.attach(channel, { remote: true, engine: kind === 'node' ? node : undefined }),
+      uncorrectedClock: this.#clock.uncorrected,
+      correctClock: byMs => {
+        if (byMs === this.#clock.correctionMs) return
+        this.#clock.correctionMs = byMs
+        this.#recordTimers.clockChanged()
+      },
       pause: () => this.#pause(),
       running: () => this.#dispatcher.counts().running,
       requestTurnEnd: () => this.requestTurnEnd(),
@@ -736,6 +756,7 @@ export class Engine {
     await this.#beforeClose(graceMs)
     this.events.record({ type: 'stopped', error: null })
     this.#store.stopWaiting()
+    await this.#clockRewind.stop()
     await this.#mesh?.stop()
     await this.#recordCache.stop()
     await this.#store.stop()

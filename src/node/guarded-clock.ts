@@ -13,6 +13,8 @@ export class GuardedClock implements Clock {
   /** After each callback that ran. */
   readonly #turned: () => void
   #stopped = false
+  /** Added to the system's wall clock while the majority of the mesh shows that it is wrong, ms. */
+  correctionMs = 0
 
   constructor(
     clock: Clock,
@@ -25,7 +27,17 @@ export class GuardedClock implements Clock {
   }
 
   now(): number {
-    return this.#clock.now()
+    return this.#clock.now() + this.correctionMs
+  }
+
+  /** The same clock without the correction. */
+  get uncorrected(): Clock {
+    return {
+      now: () => this.#clock.now(),
+      monotonic: () => this.monotonic(),
+      setTimer: (delayMs, callback) => this.setTimer(delayMs, callback),
+      defer: callback => this.defer(callback),
+    }
   }
 
   monotonic(): number {

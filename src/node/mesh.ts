@@ -81,6 +81,9 @@ interface MeshHost {
   readonly durable: boolean
   /** A peer has opened a session with this engine. */
   readonly attach: (node: string, kind: SessionKind, channel: WorkerChannel) => void
+  readonly uncorrectedClock: Clock
+  /** Sets the offset that the engine adds to a wrong system clock, ms. */
+  readonly correctClock: (byMs: number) => void
   /** Nothing is started from here on. */
   readonly pause: () => void
   /** Attempts that run here. */
@@ -247,7 +250,8 @@ export class Mesh implements MeshCalls {
     )
     this.clockSkews = new ClockSkews(
       {
-        clock,
+        clock: host.uncorrectedClock,
+        corrected: host.correctClock,
         links: () => this.links.all,
         wasSet: () => this.ranges.replication?.revalidateOwnership(),
         judged: wrongByMs => this.#clockJudged(wrongByMs),

@@ -19,6 +19,8 @@ export interface ClockSkewsParts {
   readonly wasSet: () => void
   /** This node's clock is wrong by so much (ahead: more than 0), or right again. */
   readonly judged: (wrongByMs: number | undefined) => void
+  /** The offset that turns this node's clock into that of the majority, ms. It is 0 unless the clock is wrong. */
+  readonly corrected?: (byMs: number) => void
   /** The answer also says what the node knows: whoever sends it more than that loses the connection. */
   readonly answered: (node: string, answer: Partial<CallAnswers['clock']>) => void
   /** Something that only an answer tells is waited for. */
@@ -29,6 +31,8 @@ interface Skew {
   readonly ms: number
   /** By how much it may be wrong. */
   readonly doubtMs: number
+  /** The node has not answered since this node's clock was set. */
+  readonly isAssumed?: boolean
 }
 
 export interface ClockSkewsOptions {
@@ -118,7 +122,9 @@ export class ClockSkews {
     const { clock, links, wasSet } = this.#parts
     if (this.#byNode.size === 0) return
     // A node that answers no more is thought to have kept its time.
-    for (const [node, { ms, doubtMs }] of this.#byNode) this.#byNode.set(node, { ms: ms - stepMs, doubtMs })
+    for (const [node, { ms, doubtMs }] of this.#byNode)
+      this.#byNode.set(node, { ms: ms - stepMs, doubtMs, isAssumed: true })
+    this.#correct()
     // Often set, it is compared all the same.
     if (this.#isCompared) this.#since = clock.monotonic()
     this.#isCompared = false
@@ -179,10 +185,20 @@ export class ClockSkews {
     )
   }
 
+  /** Nodes that no longer answer must not override a step of the clock that the answering nodes have made too. */
+  #correct(): void {
+    const all = [...this.#byNode.values()]
+    const measured = all.filter(({ isAssumed }) => isAssumed !== true)
+    const agreeing = measured.filter(skew => Math.abs(certainMs(skew)) < RIGHT_MS)
+    const isOverruled = this.#isWrong && agreeing.length * 2 <= measured.length
+    this.#parts.corrected?.(isOverruled ? Math.round(majoritySkew(all.map(({ ms }) => ms))) : 0)
+  }
+
   #judge(): void {
     const skews = [...this.#byNode.values()].map(certainMs)
     const was = this.#isWrong
     this.#isWrong = isWrong(skews, was)
+    this.#correct()
     if (this.#isWrong !== was) this.#parts.judged(this.#isWrong ? -majoritySkew(skews) : undefined)
   }
 }

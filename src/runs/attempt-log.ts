@@ -82,11 +82,11 @@ export class AttemptLog {
 
   /** Instants that passed without a run, up to the last of them: no change tells of them. */
   passedOver(record: LiveRecord, state: 'missed' | 'skipped', missed: Missed, now: number): void {
-    const { count, from, to, why, code } = missed
+    const { count, from, to, why, code, until } = missed
     const message = count === 1 ? why : `${count} instants from ${iso(from)} on: ${why}`
-    const body = leftOutBody(state, message, from, code)
+    const body = leftOutBody(state, message, from, code, until)
     const run = Object.assign(new Run(to, false), { state, endedAt: now, body })
-    oncePublished(record, () => this.#past?.addHere(record, run))
+    oncePublished(record, () => this.#past?.addHere(record, run, until !== undefined))
   }
 
   #noteOf(
@@ -135,9 +135,15 @@ function placeOf({ record, instant }: LiveRun): { range: number; id: string; ins
 }
 
 /** The body of a run that never began. `from`: it stands for all instants from that one on, which have no runs. */
-export function leftOutBody(state: RunEnd, message: string, from?: number, code?: string): Uint8Array {
+export function leftOutBody(
+  state: RunEnd,
+  message: string,
+  from?: number,
+  code?: string,
+  until?: number,
+): Uint8Array {
   const name = state === 'skipped' ? 'Skipped' : 'Missed'
-  return Buffer.from(JSON.stringify({ name, message, from, code }))
+  return Buffer.from(JSON.stringify({ name, message, from, code, until }))
 }
 
 /** The message of an error as it is stored. */

@@ -3,6 +3,7 @@
  * a worker the misfire policy says which are still carried out. All of it is decided from the record.
  */
 
+import { CLOCKS_APART_MS } from '../ports/clock.ts'
 import { type FreezeView, wasFrozenText, wasHeldBy } from '../task/freeze.ts'
 import { catchUp, isMissed, type Missed } from '../task/misfire.ts'
 import type { Policy } from '../task/policy.ts'
@@ -35,6 +36,9 @@ interface OccurrenceParts {
 }
 
 export type { Missed }
+
+/** A clock that was ahead by less than this only delays a schedule, ms. */
+export const REWIND_MS_MIN = 10_000
 
 export class Occurrences {
   readonly #openRunsMax: number
@@ -148,7 +152,9 @@ export class Occurrences {
     }
     if (record.next === NEVER) return
     passOver(record, plan.lastAt, this.#stored(record, plan.lastAt, plan.next))
-    if (plan.missed > 0) this.#parts.missed(record, { count: plan.missed, from: first, to: plan.lastAt, why })
+    const until = plan.next - first > REWIND_MS_MIN ? (plan.run[0] ?? plan.lastAt) : undefined
+    if (plan.missed > 0)
+      this.#parts.missed(record, { count: plan.missed, from: first, to: plan.lastAt, until, why })
   }
 
   #missOneShot(record: LiveRecord, now: number, heldAt: number | undefined): void {
@@ -204,7 +210,10 @@ export class Occurrences {
   nextAfterEnd({ record, manual }: LiveRun, at: number): number {
     const { definition, next, lastAt, cancelled } = record
     if (!definition.recurring || manual || next > lastAt || cancelled) return next
-    return this.recurrence(record)?.next(Math.max(lastAt, Math.floor(at))) ?? NEVER
+    // `at` comes from the worker, whose clock may be fast.
+    const now = this.#parts.now()
+    const endedAt = at > now + CLOCKS_APART_MS ? now : at
+    return this.recurrence(record)?.next(Math.max(lastAt, Math.floor(endedAt))) ?? NEVER
   }
 
   /** Runs that opened while no worker had the handler, and that have not been started since. */

@@ -27,6 +27,8 @@ export interface Missed {
   readonly count: number
   readonly from: number
   readonly to: number
+  /** After a long gap: no occurrence from `from` up to, but not including, this time has a run (runs/clock-rewind.ts). */
+  readonly until?: number | undefined
   /** For people. */
   readonly why: string
   /** Of the reason that `explain` gives, if it is neither a pause nor a misfire. */

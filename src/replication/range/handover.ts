@@ -90,7 +90,8 @@ export class Handover {
     if (
       grant === undefined ||
       !replica.applied.contains(grant.vector) ||
-      !replica.remoteChanges.hasAllRecords()
+      !replica.remoteChanges.hasAllRecords() ||
+      !replica.parts.host.mayBegin()
     )
       return
     this.#grant = undefined

@@ -62,6 +62,8 @@ interface PastMeta {
 }
 
 const NOTES_MS = 1000
+/** Unjournaled runs in one write. */
+const RUNS_AT_ONCE = 500
 /** Notes of one write. More: fewer writes, and due runs wait for longer: a thousand take 20 ms. */
 const NOTES_AT_ONCE = 64
 /** Notes of runs that go on which wait to be written: beyond it these come with the end. */
@@ -84,9 +86,13 @@ export class PastRuns {
   isNew = false
   /** Until they are written. */
   readonly #notes = new Map<string, FreshNotes>()
+  /** Fresh runs that have to survive a restart, although no journal entry restores them. */
+  #unjournaled = new Set<FreshRun>()
   #notesTimer: { cancel(): void } | undefined
   /** Notes were written here: the other stores of their ranges have to get them. */
   noted: (notes: readonly WrittenNotes[], runs: readonly FreshOfRange[]) => void = () => undefined
+  /** `adopt` has stored runs that were new here. */
+  adopted: () => void = () => undefined
   /** The tasks of a range were copied here, or deleted. */
   copied: (range: number) => void = () => undefined
   deleted: (range: number) => void = () => undefined
@@ -149,11 +155,14 @@ export class PastRuns {
     return true
   }
 
-  /** A run that no change tells of: the other stores of its range have to get it. */
-  addHere(record: TaskRecord, run: Run): void {
+  /** A run that no change tells of: the other stores of its range have to get it. `isDurable`: it is written with the next notes. */
+  addHere(record: TaskRecord, run: Run, isDurable = false): void {
     if (!this.add(record, run)) return
     const last = this.#fresh.at(-1) as FreshRun
     this.noted([], [{ range: record.range, run: last }])
+    if (!isDurable) return
+    this.#unjournaled.add(last)
+    this.#writeSoon()
   }
 
   /** The same for a run without a record. */
@@ -246,6 +255,10 @@ export class PastRuns {
     // Those of an ended run have all that came before.
     if (!isLast && this.#notes.size >= OPEN_NOTES_MAX) return
     this.#notes.set(nameOf(place), { place, notes })
+    this.#writeSoon()
+  }
+
+  #writeSoon(): void {
     this.#notesTimer ??= this.#clock.setTimer(NOTES_MS, () => {
       this.#notesTimer = undefined
       this.writeNotes(NOTES_AT_ONCE).catch(() => undefined)
@@ -257,6 +270,16 @@ export class PastRuns {
     const names = [...this.#notes.keys()]
     for (let at = 0; at < names.length; at += atOnce)
       await this.#writeSome(names.slice(at, at + atOnce), at + atOnce >= names.length)
+    if (this.#unjournaled.size > 0) await this.#writeUnjournaled()
+  }
+
+  async #writeUnjournaled(): Promise<void> {
+    const taken = this.#unjournaled
+    this.#unjournaled = new Set()
+    const runs = this.#fresh.filter(run => taken.has(run))
+    for (let at = 0; at < runs.length; at += RUNS_AT_ONCE)
+      await this.adopt(runs.slice(at, at + RUNS_AT_ONCE), [], true)
+    this.#keepFresh(run => !taken.has(run))
   }
 
   /** Notes as they are by now. The last ones are synced, as no later write need come that would do it. */
@@ -310,6 +333,7 @@ export class PastRuns {
     const ops: StoreOp[] = [...rest]
     for (const [i, run] of runs.entries()) if (known[i] === undefined) this.#put(run, ops)
     if (ops.length > 0) await this.#store.write([...ops, this.#metaOp()], sync)
+    if (known.includes(undefined)) this.adopted()
   }
 
   /** Writes the last notes; the rest is in the journal. */
