@@ -454,7 +454,10 @@ export class Limits {
       ({ node, isLive }) =>
         node === mesh.self || (isLive && (this.#answeredAt.get(node) ?? Number.NEGATIVE_INFINITY) > from),
     )
-    if (2 * answering.length >= nodes.length) return undefined
+    if (2 * answering.length > nodes.length || nodes.length <= 2) return undefined
+    // Of two equal halves, only the one with the smallest node id grants permits.
+    const hasSmallest = answering.some(({ node }) => nodes.every(other => node <= other.node))
+    if (2 * answering.length === nodes.length && hasSmallest) return undefined
     return `only ${answering.length} of ${nodes.length} nodes answer: permits are given out where most do`
   }
 

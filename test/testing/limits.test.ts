@@ -155,3 +155,13 @@ test('in a cut only the side with most of the nodes starts limited runs, and so 
   expect(after.filter(({ node }) => node === 2).length).toBeGreaterThan(0)
   expect(after.at(-1)?.at).toBeGreaterThan(mesh.now - 2000)
 })
+
+test('only one of two equal halves of a mesh starts limited runs', async () => {
+  const mesh: TestMesh = await meshOf({ nodes: 4 })
+  for (const node of mesh.nodes) node.handle('work', () => mesh.sleep(400), { limit: { concurrency: 1 } })
+  await mesh.node.schedule(tasks(200))
+  await mesh.advance('5s')
+  mesh.partition([0, 1], [2, 3])
+  await mesh.advance('50s')
+  expect(together(mesh.runs.filter(({ at }) => at > mesh.now - 15_000))).toBe(1)
+})
