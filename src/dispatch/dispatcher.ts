@@ -676,7 +676,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     run.place = 'claiming'
     this.#gated.add(run)
     this.#askedCount++
-    gate.enter(run, go => {
+    const answer = (go: ClaimAnswer): void => {
       const hasWaited = last === 'later'
       invariant(
         last === undefined || (hasWaited && go !== 'later'),
@@ -699,7 +699,8 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
       if (go === 'later') return void this.#later.add(run)
       this.#later.delete(run)
       this.#enqueue(run).unshift(run)
-    })
+    }
+    gate.enter(run, answer, credit.worker.isRemote || credit.worker.isClient)
   }
 
   #start(credit: Credit<R>, run: R, payloadBytes: number): void {

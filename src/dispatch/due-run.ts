@@ -103,9 +103,9 @@ export interface RunGate<R extends DueRun> {
   /**
    * Calls back once, now or when it knows; the worker keeps room until then. After `later` it calls back again when the wait is
    * over: the run then goes first in its queue, and all gates are asked anew. So a gate lets a run in again that it has let in,
-   * except the last, behind which nothing waits.
+   * except the last, behind which nothing waits. `isRemote`: the worker is another node or a client.
    */
-  enter(run: R, answer: (go: ClaimAnswer) => void): void
+  enter(run: R, answer: (go: ClaimAnswer) => void, isRemote?: boolean): void
   /** The attempt is over or does not come, and no answer is awaited. Told once of each run that any gate was asked about. */
   leave(run: R): void
 }

@@ -70,6 +70,8 @@ export class Recovery implements RunGate<LiveRun> {
   readonly #ranMs = new WeakMap<LiveRun, number>()
   /** Runs that were lost with a connection: their processes may live. */
   readonly #cutOff = new WeakSet<LiveRun>()
+  /** Runs for a worker on another machine. They may never arrive and cannot kill this process, so their mark waits for the worker's report. */
+  readonly #blamedOnEntry = new WeakSet<LiveRun>()
   /** The run that is blamed if the process dies now. */
   #suspect: LiveRun | undefined
   #isClosing = false
@@ -113,7 +115,9 @@ export class Recovery implements RunGate<LiveRun> {
     return run.precaution !== 'none'
   }
 
-  enter(run: LiveRun, done: (go: ClaimAnswer) => void): void {
+  enter(run: LiveRun, done: (go: ClaimAnswer) => void, isRemote = false): void {
+    if (isRemote) this.#blamedOnEntry.add(run)
+    else this.#blamedOnEntry.delete(run)
     if (run.precaution === 'alone' && this.#quarantine.waiting >= UNSURE_MAX && !wasLost(run))
       run.precaution = 'written'
     if (run.precaution === 'alone') this.#quarantine.enter(run, quarantineMs(this.#ranMs.get(run) ?? 0), done)
@@ -128,6 +132,9 @@ export class Recovery implements RunGate<LiveRun> {
 
   entered(run: LiveRun): void {
     this.#quarantine.entered(run)
+    if (!this.#blamedOnEntry.delete(run) || run.isFenced || !this.#mayBlame(run)) return
+    this.#blame(run)
+    this.#write(run)
   }
 
   /** That it has ended is written by the end of the turn. */
@@ -175,7 +182,9 @@ export class Recovery implements RunGate<LiveRun> {
       const isUnused = run.state === 'running' && run.place === 'idle' && !record.gone
       if (isUnused) lifecycle.outcome(run, bareOutcome(0, 'unstarted'))
     }
-    const isSuspect = run.precaution === 'alone' && !this.#cutOff.delete(run)
+    const counts = run.precaution === 'alone' && !this.#cutOff.delete(run)
+    if (!counts) this.#blamedOnEntry.delete(run)
+    const isSuspect = counts && !this.#blamedOnEntry.has(run)
     startAttempt(run, this.#parts.now())
     run.journaledAttempts = run.attempt
     const isMarkCommitted = isSuspect && run.roundAttempts >= COMMITTED_MARK_ATTEMPT
@@ -183,12 +192,16 @@ export class Recovery implements RunGate<LiveRun> {
     else mark(run, false)
     this.#write(run)
     this.#commitWait.afterCommit(record, () => {
-      const mayMark = isWanted('running') && !record.gone && this.#owns(record) && !this.#isClosing
+      const mayMark = isWanted('running') && this.#mayBlame(run)
       if (!isSuspect || isMarkCommitted || !mayMark) return answer()
       this.#blame(run)
       this.#write(run)
       this.#afterMarkSent(record, answer)
     })
+  }
+
+  #mayBlame({ record }: LiveRun): boolean {
+    return !record.gone && this.#owns(record) && !this.#isClosing
   }
 
   #blame(run: LiveRun): void {
