@@ -419,7 +419,12 @@ function defaultInstant(
   const open = record?.runs.find(run => !isRunEnd(run.state))
   if (open !== undefined) return open.instant
   if (schedule.kind === 'at') return schedule.at
-  const last = past[0]?.ended.run.instant
+  // Missed occurrences and the run that catches up can end in the same millisecond.
+  const newestAt = Math.floor(past[0]?.ended.run.endedAt ?? 0)
+  const newest = past
+    .filter(({ ended }) => ended.run.endedAt >= newestAt)
+    .map(({ ended }) => ended.run.instant)
+  const last = newest.length === 0 ? undefined : Math.max(...newest)
   return last ?? [nextAt, record?.nextAt].find(Number.isFinite) ?? 0
 }
 

@@ -85,7 +85,7 @@ export class AttemptLog {
     const { count, from, to, why, code, until } = missed
     const message = count === 1 ? why : `${count} instants from ${iso(from)} on: ${why}`
     const body = leftOutBody(state, message, from, code, until)
-    const run = Object.assign(new Run(to, false), { state, endedAt: now, body })
+    const run = Object.assign(new Run(missed.lastWithoutRun ?? to, false), { state, endedAt: now, body })
     oncePublished(record, () => this.#past?.addHere(record, run, until !== undefined))
   }
 

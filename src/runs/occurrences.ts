@@ -5,7 +5,7 @@
 
 import { CLOCKS_APART_MS } from '../ports/clock.ts'
 import { type FreezeView, wasFrozenText, wasHeldBy } from '../task/freeze.ts'
-import { catchUp, isMissed, type Missed } from '../task/misfire.ts'
+import { catchUp, isMissed, latestUpTo, type Missed } from '../task/misfire.ts'
 import type { Policy } from '../task/policy.ts'
 import { NEVER } from '../task/record.ts'
 import { type Recurrence, recurrenceOf } from '../task/schedule/recurrence.ts'
@@ -152,9 +152,19 @@ export class Occurrences {
     }
     if (record.next === NEVER) return
     passOver(record, plan.lastAt, this.#stored(record, plan.lastAt, plan.next))
-    const until = plan.next - first > REWIND_MS_MIN ? (plan.run[0] ?? plan.lastAt) : undefined
-    if (plan.missed > 0)
-      this.#parts.missed(record, { count: plan.missed, from: first, to: plan.lastAt, until, why })
+    if (plan.missed <= 0) return
+    const [firstRun] = plan.run
+    const lastWithoutRun =
+      firstRun === undefined ? undefined : latestUpTo(recurrence, first, firstRun - 1, 1)[0]
+    const until = plan.next - first > REWIND_MS_MIN ? (firstRun ?? plan.lastAt) : undefined
+    this.#parts.missed(record, {
+      count: plan.missed,
+      from: first,
+      to: plan.lastAt,
+      lastWithoutRun,
+      until,
+      why,
+    })
   }
 
   #missOneShot(record: LiveRecord, now: number, heldAt: number | undefined): void {

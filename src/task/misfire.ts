@@ -27,6 +27,8 @@ export interface Missed {
   readonly count: number
   readonly from: number
   readonly to: number
+  /** The last missed occurrence, if the misfire policy runs the ones from there up to `to`. */
+  readonly lastWithoutRun?: number | undefined
   /** After a long gap: no occurrence from `from` up to, but not including, this time has a run (runs/clock-rewind.ts). */
   readonly until?: number | undefined
   /** For people. */
@@ -92,7 +94,7 @@ export function passedUpTo(
 }
 
 /** The latest `count` instants in [first, now], oldest first: looks back through growing windows, so it is quick after years. */
-function latestUpTo(recurrence: Recurrence, first: number, now: number, count: number): number[] {
+export function latestUpTo(recurrence: Recurrence, first: number, now: number, count: number): number[] {
   for (const window of WINDOWS_MS) {
     const from = now - window
     if (from <= first) break
