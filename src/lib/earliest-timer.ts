@@ -13,6 +13,7 @@ export class EarliestTimer {
   readonly #ring: (at: number) => void
   #timer: Timer | undefined
   #at = Number.POSITIVE_INFINITY
+  #isStopped = false
 
   /** `ring` gets the instant that the timer was set for. */
   constructor(clock: Pick<Clock, 'monotonic' | 'setTimer'>, ring: (at: number) => void) {
@@ -32,6 +33,7 @@ export class EarliestTimer {
 
   /** Sets the timer, also to a later time. */
   set(at: number): void {
+    if (this.#isStopped) return
     this.cancel()
     this.#at = at
     this.#timer = this.#clock.setTimer(at - this.#clock.monotonic() + EARLY_MS, () => {
@@ -39,6 +41,12 @@ export class EarliestTimer {
       this.#timer = undefined
       this.#ring(at)
     })
+  }
+
+  /** Cancels the timer permanently. */
+  stop(): void {
+    this.#isStopped = true
+    this.cancel()
   }
 
   cancel(): void {

@@ -2,15 +2,17 @@
 
 import type { FollowUp, FollowUpHost } from '../replication/replica-host.ts'
 import type { ScheduleCalls } from '../requests/schedule.ts'
-import type { CommitLog } from '../runs/commit-log.ts'
+import type { CommitLog, LogPosition } from '../runs/commit-log.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { OwnedTask } from '../runs/ownership.ts'
+import type { Receipts } from '../runs/strict/receipts.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { isNotice, targetOf } from '../task/notices.ts'
 
 export function followUpHost(
   store: TaskStore<LiveRun>,
   scheduleCalls: ScheduleCalls,
+  receipts: Pick<Receipts, 'verify'>,
   committed: CommitLog['committed'],
   ownsTask: (task: OwnedTask) => boolean,
 ): FollowUpHost {
@@ -21,7 +23,10 @@ export function followUpHost(
     deliverFollowUp: ({ id, definition, source }, done) => {
       if (delivering.has(id)) return
       delivering.add(id)
-      store.mesh.afterRead(scheduleCalls.acceptFollowUp(definition, source), position => {
+      const accept = (): Promise<LogPosition | undefined> => scheduleCalls.acceptFollowUp(definition, source)
+      const accepting =
+        receipts.verify(definition, source)?.then(isCurrent => (isCurrent ? accept() : undefined)) ?? accept()
+      store.mesh.afterRead(accepting, position => {
         if (position === undefined) return void delivering.delete(id)
         committed(position, error => {
           // Without a commit the next delivery asks for it again.

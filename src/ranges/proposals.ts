@@ -38,7 +38,8 @@ interface ProposalsParts {
   readonly commits: CommitLog
   readonly strict: () => StrictRanges
   readonly host: TenureHost
-  readonly hasOlderOwner: (range: number) => boolean
+  /** A member of the mesh runs a version that cannot publish intents. */
+  readonly hasOlderMember: () => boolean
 }
 
 interface OpenTenure {
@@ -66,7 +67,7 @@ export class Proposals implements Tenures {
   readonly #committed = new Set<OpenTenure>()
   /** Ranges that may have intents of other epochs. */
   readonly #toSweep = new Set<number>()
-  /** By range: marks that were committed just before an older node took over. That node cannot publish intents. */
+  /** By range: marks that were committed as the tenure ended. If the next owner may be an older node, this node publishes them. */
   readonly #forOlderOwner = new Map<number, Marks>()
   readonly #timer: EarliestTimer
 
@@ -81,7 +82,7 @@ export class Proposals implements Tenures {
   /** A proposal of this node is neither published nor discarded. */
   get isBusy(): boolean {
     if (this.#forOlderOwner.size > 0 || this.#parts.store.mesh.drafts.hasFailures) return true
-    return [...this.#tenures.values()].some(({ drafts }) => drafts.pendingFrom < drafts.nextN)
+    return [...this.#tenures.values()].some(({ drafts }) => drafts.hasPending)
   }
 
   isStalled(range: number): boolean {
@@ -139,14 +140,14 @@ export class Proposals implements Tenures {
 
   /** The first part of a turn's end: publishes what is committed. The rest of the turn acts on the result. */
   settle(): void {
-    const { store, replication, hasOlderOwner } = this.#parts
+    const { store, replication, hasOlderMember } = this.#parts
     for (const tenure of this.#committed) {
       this.#committed.delete(tenure)
       this.#publish(tenure)
     }
     for (const [range, marks] of this.#forOlderOwner) {
       const replica = replication.replica(range)
-      if (replica?.holds !== true || !hasOlderOwner(range) || this.#intents.catchUp(replica, marks))
+      if (replica?.holds !== true || !hasOlderMember() || this.#intents.catchUp(replica, marks))
         this.#forOlderOwner.delete(range)
     }
     store.mesh.drafts.reportFailures()
@@ -163,7 +164,7 @@ export class Proposals implements Tenures {
   }
 
   stop(): void {
-    this.#timer.cancel()
+    this.#timer.stop()
   }
 
   #sweep(range: number): void {

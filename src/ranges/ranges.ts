@@ -183,6 +183,7 @@ export class Ranges {
       followUps: followUpHost(
         store,
         scheduleCalls,
+        this.#parts.strictRuns.receipts,
         (position, done) => commits.committed(position, done),
         ownsTask,
       ),
@@ -238,7 +239,7 @@ export class Ranges {
         commits,
         strict: () => strict,
         host: this.#parts.strictRuns,
-        hasOlderOwner: range => owners.hasOlderOwner(range),
+        hasOlderMember: () => [...this.#nodes.values()].some(node => this.#older.has(node)),
       },
       this.#options.patienceMs,
     )

@@ -493,8 +493,10 @@ export class Calls {
       definition !== undefined && isStrict(definition.policy)
         ? { range, definition }
         : (record ?? store.subjectOf(taskId))
-    const refused =
-      ownership.refusalOf(task) ?? (store.isBeingCreated(taskId) ? notCommitted('stalled') : undefined)
+    const isEarly =
+      store.isBeingCreated(taskId) ||
+      (method === 'restore' && store.decided(taskId) !== undefined && record === undefined)
+    const refused = ownership.refusalOf(task) ?? (isEarly ? notCommitted('stalled') : undefined)
     const elsewhere = round.change(range, refused)
     if (elsewhere !== undefined) throw elsewhere
     const isFirm = isStop(method)
@@ -517,9 +519,12 @@ export class Calls {
       }
       this.#committed(asker, call, request, record, carryOut(parts, request, record), position)
     } catch (error) {
-      // A rejection that is based on proposed changes holds only if these are committed.
+      // The rejection is based on a draft. It holds only if the draft is committed and the epoch is still current.
       if (position.strict.size === 0 || !isCarillonError(error)) throw error
-      this.#parts.commitLog().committed(position, failure => asker.refuse(call, failure ?? error))
+      this.#parts.commitLog().committed(position, failure => {
+        if (failure !== undefined) asker.refuse(call, failure)
+        else ownership.confirm(task, isHeld => asker.refuse(call, isHeld ? error : notCommitted('void')))
+      })
     }
   }
 

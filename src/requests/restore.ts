@@ -16,6 +16,7 @@ import { keepingDelay, withSkipsOf } from '../runs/replace-definition.ts'
 import { decodeExport } from '../store/record-codec.ts'
 import { Definition } from '../task/definition.ts'
 import { isFollowUpId } from '../task/derived-ids.ts'
+import { isStrict } from '../task/policy.ts'
 import { NEVER, NONE_CLOSED, NOT_YET, TaskRecord } from '../task/record.ts'
 import { isRunEnd } from '../task/states.ts'
 import { isOver, maxOf, retryByHand } from '../task/transitions.ts'
@@ -45,6 +46,9 @@ export function restore(
   const { id } = request
   const given = definitionOf(request)
   if (known !== undefined) {
+    // Only `schedule` can move an id between committed and directly written changes.
+    if (parts.ownership.isShared && isStrict(known.definition.policy) !== isStrict(given.policy))
+      return { answer: { id, status: 'known' }, record: undefined }
     const failed = failedRun(known)
     if (isOver(known) && failed?.steps !== undefined && given.policy.guarantee !== 'at-most-once') {
       revive(parts, known, failed, given)

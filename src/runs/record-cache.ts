@@ -82,7 +82,15 @@ export class RecordCache {
       readAgain: () => this.#backlog.readAgain(),
     })
     const { dispatcher, failed, requestTurnEnd } = parts
-    const adopt = (record: LiveRecord): void => lifecycle().adopt(record)
+    const adopt = (record: LiveRecord): void => {
+      // The predecessor may be a strict task whose end is only proposed. A strict successor's claim is committed behind that end anyway.
+      const drafts =
+        record.tenure === undefined && store.options.replicated
+          ? store.mesh.drafts.in(record.range)
+          : undefined
+      if (drafts?.hasPending !== true) return lifecycle().adopt(record)
+      drafts.after(() => lifecycle().adopt(record), true)
+    }
     this.#crowdedAt = options.dueLoader.loadedMax * CROWDED_SHARE
     const now = (): number => parts.recordTimers.wall.now()
     this.#horizon = new OrderHorizon({ store, now, adopt, requestTurnEnd, failed }, options.dueLoader)

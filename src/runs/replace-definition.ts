@@ -140,8 +140,9 @@ function isSameWork(a: Definition, b: Definition): boolean {
 
 /** The one-shot is moved, and this run was for its old time. */
 function isDropped(run: LiveRun): boolean {
-  const isInHandler =
-    (run.state === 'running' && run.place === 'sent') || (run.state === 'waiting' && !isEarly(run))
+  // A strict attempt that has outlived its epoch is running while its run is idle.
+  const isWithWorker = run.place === 'sent' || (run.isFenced && run.place === 'idle')
+  const isInHandler = (run.state === 'running' && isWithWorker) || (run.state === 'waiting' && !isEarly(run))
   return !run.manual && !isRunEnd(run.state) && !isInHandler
 }
 

@@ -78,6 +78,10 @@ export class RangeDrafts<R extends Run> implements Tenure {
     return (this.sealed[0] ?? this.current).n
   }
 
+  get hasPending(): boolean {
+    return this.pendingFrom < this.nextN
+  }
+
   isPending({ dotActor, dotN }: TaskRecord): boolean {
     return dotActor === this.writer.actor && dotN >= this.pendingFrom
   }

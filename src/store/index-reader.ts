@@ -10,6 +10,7 @@ import type { Clock } from '../ports/clock.ts'
 import type { CursorOptions, StoreCursor } from '../ports/store.ts'
 import type { RecordHead } from '../replication/replica-host.ts'
 import { hasEnded } from '../task/merge.ts'
+import { isStrict } from '../task/policy.ts'
 import { NEVER, type Run, type TaskRecord } from '../task/record.ts'
 import { decodeEnded, type EndedRun } from './history/ended-run.ts'
 import type { History } from './history/ended-runs.ts'
@@ -77,7 +78,13 @@ export class IndexReader<R extends Run> {
     const { memory } = this.#parts
     if (ids.some(id => this.peek(id) === undefined))
       await this.#loadHeld(ids.map(id => ({ range: memory.rangeOf(id), id })))
-    return ids.map(id => memory.live.get(id))
+    const records = ids.map(id => memory.live.get(id))
+    // A draft is valid only while its record is in memory, so the record must stay until the caller has used it.
+    const strict = memory.replicated
+      ? records.flatMap(each => (each && isStrict(each.definition.policy) ? each : []))
+      : []
+    if (strict.length > 0) this.#hold(strict)
+    return records
   }
 
   /** Loads records of a range, ended ones and those of the outbox too; undefined: they are in memory. */

@@ -195,7 +195,7 @@ export class StrictRanges {
 
   stop(): void {
     this.#isStopped = true
-    this.#earliestTimer.cancel()
+    this.#earliestTimer.stop()
   }
 
   #want(range: number): void {

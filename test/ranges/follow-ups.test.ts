@@ -12,7 +12,7 @@ test('the cancel of a child task is not relayed before the task itself', () => {
   const child = recordOf(definitionOf({ id: 'run/c0.1.1' })) as LiveRecord
   let waiting = [child, notice]
   const store = { rangeOf: () => 5, outboxOf: () => waiting }
-  const relayed = (): string[] => followUpsOf(waiting, store).map(({ id }) => id)
+  const relayed = (): string[] => followUpsOf(waiting, store, () => true).map(({ id }) => id)
   expect(relayed()).toEqual([child.id])
   waiting = [notice]
   expect(relayed()).toEqual([notice.id])

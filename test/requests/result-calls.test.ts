@@ -14,7 +14,8 @@ function slowCalls(): { calls: Calls; read: () => Promise<void> } {
     rangeOf: () => 0,
     peek: () => undefined,
     release: () => undefined,
-    load: () => new Promise<readonly LiveRecord[]>(resolve => (read = () => resolve([LIVE]))),
+    decided: () => undefined,
+    loadStored: () => new Promise<readonly LiveRecord[]>(resolve => (read = () => resolve([LIVE]))),
   }
   const ownership = { isShared: false, refusal: () => undefined }
   const order = new TaskOrder()

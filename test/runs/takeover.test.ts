@@ -23,6 +23,7 @@ test('a run that its record has forgotten is taken back, told of, and nothing mo
     },
     ownership: () => ownership,
     rollCall: { isEmpty: true },
+    handover: () => undefined,
     forgotten: (of: LiveRecord, run: LiveRun) => told.push(['forgotten', of.id, run.instant]),
     endedElsewhere: () => told.push('ended'),
     requestTurnEnd: () => undefined,

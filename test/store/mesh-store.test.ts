@@ -406,7 +406,7 @@ describe('requests of a mesh', () => {
       true,
       definition('a', { n: 7, madeAt }),
     )
-    record.actor = bed.tasks.actorOf(record.range)
+    record.actor = bed.tasks.actorOf(record)
     bed.tasks.created(record)
     record.setPaused(true, 1, record.actor)
     const request = { caller: CALLER, n: 9, answer: '{"paused":true}' }
@@ -477,7 +477,7 @@ describe('a journal of a mesh that lost a blob', () => {
       rooms.carryOut(verb, 'a', true, 0)
       await bed.drain()
     }
-    const actor = bed.tasks.actorOf(range)
+    const actor = bed.tasks.actorOf(bed.tasks.subjectIn(range, false))
     bed.crash()
     const blobs = (await bed.dump('j')).map(([key]) => key)
     await bed.overwrite(blobs[2] as Uint8Array, Uint8Array.of(1, 2, 3))
@@ -502,7 +502,7 @@ describe('a journal of a mesh whose server has lost a blob', () => {
       rooms.carryOut(verb, 'a', true, 0)
       await bed.drain()
     }
-    const actor = bed.tasks.actorOf(range)
+    const actor = bed.tasks.actorOf(bed.tasks.subjectIn(range, false))
     const { store } = bed.tasks.identity.meta
     bed.crash()
     await bed.overwrite((await bed.dump('j'))[2]?.[0] as Uint8Array, undefined)
@@ -535,7 +535,7 @@ describe('a state that was written after what the journal lost', () => {
     save(bed, range, stateOf((bed.states.all.get(range)?.vector ?? VersionVector.EMPTY).join(copied)))
     await bed.drain()
     await create(ids[1] as string)
-    const actor = bed.tasks.actorOf(range)
+    const actor = bed.tasks.actorOf(bed.tasks.subjectIn(range, false))
     bed.crash()
     const blobs = (await bed.dump('j')).map(([key]) => key)
     await bed.overwrite(blobs.at(-3) as Uint8Array, Uint8Array.of(1, 2, 3))

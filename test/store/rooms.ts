@@ -117,7 +117,7 @@ export class Rooms {
       tasks.updated(record, { times: true, runs: [run] })
     } else if (verb === 'pause') {
       this.requests++
-      const actor = tasks.actorOf(record.range)
+      const actor = tasks.actorOf(record)
       const update = setPaused(record, !record.paused, record.next, ++this.#hlc, actor)
       tasks.updated(record, { ...update, request })
     } else if (verb === 'trigger' && open.length < 4) {
@@ -137,7 +137,7 @@ export class Rooms {
     const made = definition(id, { n: this.requests++, madeAt: this.#instant, at: this.#instant })
     const record = new TaskRecord<Run>(id, range, this.#instant, true, made)
     record.hlc = ++this.#hlc
-    record.actor = tasks.actorOf(range)
+    record.actor = tasks.actorOf(tasks.subjectIn(range, false))
     tasks.created(record)
   }
 
@@ -149,7 +149,7 @@ export class Rooms {
     if (record !== undefined && !isOver(record)) {
       let next = recurring ? Math.max(now, record.lastAt) + 1000 : made.at
       while (record.findRun(next) !== undefined || next === record.lastAt) next++
-      replaceDefinition(record, made, next, 0, ++this.#hlc, tasks.actorOf(range))
+      replaceDefinition(record, made, next, 0, ++this.#hlc, tasks.actorOf(tasks.subjectIn(range, false)))
       tasks.created(record)
       for (const run of [...record.runs]) {
         if (!isRunEnd(run.state) && run.state !== 'running') this.#end(record, run, 'cancelled', now)
@@ -161,7 +161,7 @@ export class Rooms {
     const life = Math.max(now, (before ?? 0) + 1, dropped + 1)
     const fresh = new TaskRecord<Run>(id, range, life, before === undefined, made)
     fresh.hlc = ++this.#hlc
-    fresh.actor = tasks.actorOf(range)
+    fresh.actor = tasks.actorOf(tasks.subjectIn(range, false))
     fresh.next = recurring ? now + 1000 : made.at
     tasks.created(fresh)
   }
@@ -194,7 +194,7 @@ export class Rooms {
     const { tasks } = this.#bed
     if (isOver(record) && !record.runs.some(run => run.state === 'failed')) return
     const makeRun = (instant: number, manual: boolean): Run => new Run(instant, manual)
-    const update = cancelTask(record, now, ++this.#hlc, tasks.actorOf(record.range), makeRun)
+    const update = cancelTask(record, now, ++this.#hlc, tasks.actorOf(record), makeRun)
     const request = { caller: CALLER, n: this.requests++, answer: '{}' }
     tasks.updated(record, { ...update, request })
   }

@@ -125,10 +125,8 @@ export class Notices {
   }
 
   async #sweep(record: LiveRecord): Promise<() => void> {
-    const isDone = await this.#parts.pieces.sweep(record, noticeIn(record).parent)
-    return () => {
-      if (isDone && this.#isOurs(record)) this.#parts.lifecycle.drop(record)
-    }
+    await this.#parts.pieces.sweep(record, noticeIn(record).parent)
+    return () => undefined
   }
 
   async #askAgain(record: LiveRecord, id: string): Promise<() => void> {

@@ -92,8 +92,8 @@ export class Pieces {
     return [writeSweep({ task, instant, child }, from, this.#parts.now(), at)]
   }
 
-  /** Carries out such a notice. False: another node has to. */
-  async sweep(notice: LiveRecord, owner: ParentRun): Promise<boolean> {
+  /** Executes such a notice, and drops it together with the last pieces. Stops if this node loses the task. */
+  async sweep(notice: LiveRecord, owner: ParentRun): Promise<void> {
     const { store, ownsTask } = this.#parts
     const { range } = notice
     const head = piecesHead(owner)
@@ -105,7 +105,7 @@ export class Pieces {
         [owner.task, owner.child]
           .map(id => store.subjectOf(id))
           .find(({ definition }) => isStrict(definition.policy)) ?? notice
-      if (notice.gone || !ownsTask(subject)) return false
+      if (notice.gone || !ownsTask(subject)) return
       const named = new Set(
         [task, cleanUp].flatMap(each => (each?.gone === false ? each.runs.flatMap(piecesOf) : [])),
       )
@@ -114,7 +114,8 @@ export class Pieces {
         if (named.has(piece.id)) store.release(piece)
         else this.#parts.together(subject, () => this.#drop(piece))
       }
-      if (end === undefined || !end.id.startsWith(head)) return true
+      if (end === undefined || !end.id.startsWith(head))
+        return this.#parts.together(subject, () => this.#drop(notice))
       after = end.id
     }
   }

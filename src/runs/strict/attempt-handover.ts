@@ -61,7 +61,7 @@ export class AttemptHandover {
   }
 
   stop(): void {
-    this.#timer.cancel()
+    this.#timer.stop()
   }
 
   /**
@@ -160,7 +160,10 @@ export class AttemptHandover {
     })
     const writer = store.actors.nameOf(store.identity.actor.index)
     const key = `${keyPart(fence)}-${writer}-${keyPart(++this.#reports)}`
-    const last = stage(store, range, { kind: 'report', key, bytes }, clock.now()).at(-1) as LiveRecord
+    let last!: LiveRecord
+    this.#parts.commitLog().together(store.subjectIn(range, false), () => {
+      last = stage(store, range, { kind: 'report', key, bytes }, clock.now()).at(-1) as LiveRecord
+    })
     store.journal.syncNext()
     this.#reported.add(range)
     this.#timer.by(clock.monotonic() + POLL_MS_MAX)

@@ -11,6 +11,7 @@ import { staged, unstage } from '../../store/staged-records.ts'
 import { definitionIdOf } from '../../task/definition.ts'
 import { parseRunId } from '../../task/ids.ts'
 import { keyPart, type StagedItem, stagedBytes } from '../../task/staged.ts'
+import { START_PREFIX_BYTES } from '../../task/versions.ts'
 import type { CallAnswers, CallRequest } from '../../wire/calls.ts'
 import { encodeNews } from '../../wire/steps.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
@@ -49,8 +50,9 @@ export class StrictInbox {
   }
 
   hasReport(range: number, fence: number): boolean {
-    const part = `report.${keyPart(fence)}-`
-    return [...this.#parts.store.stagedIn(range)].some(({ id }) => id.includes(part))
+    return staged(this.#parts.store, range, 'report').some(
+      ({ key, isComplete }) => isComplete && key.startsWith(keyPart(fence)),
+    )
   }
 
   /** The committed state of an attempt, for the node at which it is detached. */
@@ -84,6 +86,8 @@ export class StrictInbox {
     const accept = (): void => {
       for (const input of inputs) {
         if (!this.#isWaiting(input.item)) continue
+        // Without an epoch nothing would keep two replicas from accepting the same item.
+        if (store.mesh.drafts.isBypassed && !this.#isOwn(input.item)) continue
         input.accept()
         unstage(store, input.item.parts)
       }
@@ -98,6 +102,13 @@ export class StrictInbox {
       this.#active.delete(range)
       if (hasMore) this.notice(range)
     })
+  }
+
+  /** True if this process has staged the item. */
+  #isOwn({ parts }: StagedItem<LiveRecord>): boolean {
+    const { actors, identity } = this.#parts.store
+    const prefix = actors.nameOf(identity.actor.index).slice(0, 2 * START_PREFIX_BYTES)
+    return parts.every(({ actor }) => actors.nameOf(actor).startsWith(prefix))
   }
 
   #isWaiting({ isComplete, parts }: StagedItem<LiveRecord>): boolean {

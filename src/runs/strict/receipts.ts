@@ -4,17 +4,20 @@
  * The source range delivers a follow-up until it receives the acknowledgement. After a long partition the task may have run and been
  * forgotten by then. The target therefore writes a receipt together with the task, and ignores deliveries while the receipt exists.
  *
- * Invariant: a receipt is dropped only after the source has committed the removal of its outbox entry. Only the holder of the source's epoch
- * delivers strict follow-ups, and every later holder knows of that removal.
+ * Invariant: a receipt is dropped only after the source has committed the removal of its outbox entry. A delivery that is old enough to
+ * have outlived its receipt is accepted only if the holder of the source's epoch confirms that the entry still exists.
  */
 
-import { utf8Of } from '../../lib/bytes.ts'
+import { ByteReader, utf8Of } from '../../lib/bytes.ts'
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import { stage, unstage } from '../../store/staged-records.ts'
 import type { TaskStore } from '../../store/task-store.ts'
+import { Definition } from '../../task/definition.ts'
 import { hashText } from '../../task/derived-ids.ts'
+import { isStrict } from '../../task/policy.ts'
 import { stagedId, stagedPrefix } from '../../task/staged.ts'
 import { type CallAnswers, type CallRequest, OUTBOX_IDS_MAX } from '../../wire/calls.ts'
+import { notCommitted } from '../commit-log.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import type { StrictParts } from './parts.ts'
 
@@ -47,7 +50,7 @@ export class Receipts {
   }
 
   stop(): void {
-    this.#timer.cancel()
+    this.#timer.stop()
   }
 
   /** A receipt is in memory. One that leaves memory before the next check returns when it is due. */
@@ -58,6 +61,23 @@ export class Receipts {
     this.#timer.by(clock.monotonic() + CHECK_MS)
   }
 
+  /** Whether the source still has the follow-up that it delivers. Undefined if the delivery needs no check. */
+  verify(bytes: Uint8Array, source: number): Promise<boolean> | undefined {
+    const { clock, ownership } = this.#parts
+    const { id, policy, madeAt } = new Definition(new ByteReader(bytes), bytes.length)
+    if (!isStrict(policy) || Math.abs(clock.now() - madeAt) < CHECK_MS || ownership().hasOlderOwner(source))
+      return undefined
+    return this.#askOutbox(source, [id]).then(
+      ({ ids }) => ids.length > 0,
+      () => false,
+    )
+  }
+
+  #askOutbox(source: number, ids: readonly string[]): Promise<CallAnswers['outbox']> {
+    const { store, ask } = this.#parts
+    return ask<'outbox'>({ method: 'outbox', id: stagedPrefix(source, store.identity.meta.ranges), ids })
+  }
+
   /** At the source: the follow-ups among `ids` that it may still deliver. */
   async undelivered({ id, ids }: CallRequest<'outbox'>): Promise<CallAnswers['outbox']> {
     const { store, ownership } = this.#parts
@@ -65,7 +85,7 @@ export class Receipts {
     const isHolder = await new Promise<boolean>(resolve =>
       ownership().confirm(store.subjectIn(range, true), resolve),
     )
-    if (!isHolder) return { ids }
+    if (!isHolder) throw notCommitted('void')
     await store.mesh.loadIn(range, ids)
     return { ids: ids.filter(each => store.stored(range, each)?.gone === false) }
   }
@@ -90,9 +110,8 @@ export class Receipts {
   }
 
   #askSource(source: number, receipts: Map<string, LiveRecord>): void {
-    const { store, clock, ask } = this.#parts
-    const id = stagedPrefix(source, store.identity.meta.ranges)
-    ask<'outbox'>({ method: 'outbox', id, ids: [...receipts.keys()] }).then(
+    const { clock } = this.#parts
+    this.#askOutbox(source, [...receipts.keys()]).then(
       ({ ids }) => {
         for (const each of ids) receipts.delete(each)
         for (const receipt of receipts.values())

@@ -68,7 +68,7 @@ export class When {
   }
 
   stop(): void {
-    this.#timer.cancel()
+    this.#timer.stop()
   }
 
   /** Hidden tasks in memory, which nobody is to count. */
