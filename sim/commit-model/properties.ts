@@ -1,0 +1,76 @@
+/** The properties that must hold in every state of the commit model. */
+
+import type { Properties } from './explore.ts'
+import { isCaughtUp, isMarked, nextCommitted } from './replica.ts'
+import { EMPTY_NODE, has, type Node, type State } from './state.ts'
+
+export const PROPERTIES = {
+  /** A change is committed or void, permanently. No mark covers a void intent, and no committed intent is removed as void. */
+  'one fate': ({ sent, committed }) =>
+    sent.every(
+      entry =>
+        entry.kind !== 'intent' ||
+        (committed.includes(entry) ? !has(sent, 'removal', entry) : !isMarked(committed, entry)),
+    ),
+
+  /** Acquiring an epoch decides all open proposals, so the marks that a new holder received stay complete. */
+  'an epoch decides earlier proposals': ({ nodes, committed }) =>
+    nodes.every(
+      ({ epoch, tenure, needs }) =>
+        tenure !== undefined || committed.every(intent => intent.epoch >= epoch || needs.includes(intent)),
+    ),
+
+  'only committed changes are applied': ({ sent, committed }) =>
+    sent.every(entry => entry.kind !== 'change' || committed.includes(entry.intent)),
+
+  'a follow-up shares the fate of its completion': ({ nodes, committed }) =>
+    nodes.every(({ disk: { log, outbox } }) => {
+      const ends = committed.filter(intent => intent.task.phase === 'completed' && has(log, 'change', intent))
+      return ends.length === outbox.length && ends.every(({ task }) => outbox.includes(task.fence))
+    }),
+
+  /** Each replica has applied a prefix of the committed changes, and its record is the result of that prefix. */
+  'one linear history': ({ nodes, committed }) =>
+    nodes.every(({ disk: { log, task } }) => {
+      const applied = committed.filter(intent => has(log, 'change', intent))
+      const { phase, fence } = (applied.at(-1) ?? EMPTY_NODE.disk).task
+      return (
+        applied.every((intent, i) => intent === committed[i]) && task.phase === phase && task.fence === fence
+      )
+    }),
+
+  'at most one start per claim': ({ starts, committed }) =>
+    starts.every(
+      (fence, i) =>
+        starts.indexOf(fence) === i &&
+        committed.some(({ task }) => task.phase === 'running' && task.fence === fence),
+    ),
+
+  'one end': ({ committed }) =>
+    committed.filter(({ task }) => task.phase === 'completed' || task.phase === 'cancelled').length <= 1,
+
+  'only the latest claim completes': ({ committed }) =>
+    committed.every(({ task }, i) => {
+      const before = committed[i - 1]?.task
+      return task.phase !== 'completed' || (before?.phase === 'running' && before.fence === task.fence)
+    }),
+
+  /** If a disk may still be lost, any two disks must be enough. */
+  'a new holder is never stuck': state =>
+    state.disksToLose === 0
+      ? canCatchUp(state, state.nodes)
+      : state.nodes.every((_, lost) => canCatchUp(state, state.nodes.toSpliced(lost, 1))),
+} satisfies Properties<State>
+
+/** Whether a holder reaches the marks from the disks of `survivors` alone, even if it receives every removal before it publishes. */
+function canCatchUp({ sent, committed }: State, survivors: readonly Node[]): boolean {
+  const log = sent.filter(
+    entry => entry.kind === 'removal' || survivors.some(({ disk }) => disk.log.includes(entry)),
+  )
+  while (!isCaughtUp(log, committed)) {
+    const intent = nextCommitted(log, committed)
+    if (intent === undefined) return false
+    log.push({ kind: 'change', id: 0, name: intent.name, causes: [], intent })
+  }
+  return true
+}

@@ -1,0 +1,258 @@
+/**
+ * A model of the commit protocol for strict tasks (docs/protocols.md). It shares no code with the engine.
+ *
+ * Any node may acquire the next epoch at any time, and the former holder is not notified. No step is ever forced, so the model includes
+ * every partition, delay and lost response. Entries name fewer causes than in the engine, which allows more delivery orders.
+ *
+ * Not modelled: Raft's internals, unsynced writes, range copies, steps, several transitions in one proposal, and older versions.
+ */
+
+import type { Model, Step } from './explore.ts'
+import { apply, isCaughtUp, nextCommitted, openIntents, withFollowUp } from './replica.ts'
+import {
+  EMPTY_NODE,
+  Entries,
+  type Entry,
+  has,
+  INITIAL,
+  type Intent,
+  including,
+  keyOf,
+  type Log,
+  type Node,
+  type State,
+  type Task,
+  type Tenure,
+} from './state.ts'
+
+/** The rules that can be switched off. */
+export const RULES = [
+  'commit-before-apply',
+  'replicas-before-mark',
+  'fresh-actor',
+  'no-voiding-on-timeout',
+  'original-dots',
+  'catch-up',
+  'drop-only-earlier-epochs',
+  'fence-check',
+  'epoch-check',
+  'follow-up-in-proposal',
+] as const
+
+export type Rule = (typeof RULES)[number]
+
+/** Crashes, ended tenures and deliveries need no bound. */
+export interface Bounds {
+  /** The holder of the last epoch does not give it up. */
+  readonly epochs: number
+  /** Proposals of all nodes, committed or not. Creation, claim, completion and dropping the record take four. */
+  readonly proposals: number
+  readonly lostDisks: number
+}
+
+interface Options extends Bounds {
+  readonly without?: Rule | undefined
+  /**
+   * Switches the partial-order reduction off. No step of a passive replica depends on its log. By default its deliveries are therefore
+   * postponed until it acknowledges an intent or acquires an epoch.
+   */
+  readonly allDeliveries?: boolean
+}
+
+/** A step of one node: its description, the node afterwards, and its effect on the rest of the state. */
+type Move = readonly [action: string, node: Node, effect?: Partial<State>]
+
+const NAMES = 'ABC'
+
+export class CommitModel implements Model<State> {
+  readonly initial: State
+  readonly key = keyOf
+  readonly #options: Options
+  readonly #entries = new Entries()
+
+  constructor(options: Options) {
+    this.#options = options
+    this.initial = { ...INITIAL, disksToLose: options.lostDisks }
+  }
+
+  steps(state: State): Step<State>[] {
+    const steps = [...this.#raft(state)]
+    for (const [i, before] of state.nodes.entries()) {
+      for (const [action, node, effect] of this.#moves(state, before)) {
+        const nodes = (effect?.nodes ?? state.nodes).with(i, node)
+        const sent = node.disk === before.disk ? state.sent : node.disk.log.reduce<Log>(including, state.sent)
+        steps.push([`${NAMES[i]} ${action}`, { ...state, ...effect, nodes, sent }])
+      }
+    }
+    return steps
+  }
+
+  #follows(rule: Rule): boolean {
+    return this.#options.without !== rule
+  }
+
+  /** Marks are cumulative, so a request also commits the earlier proposals of its tenure. */
+  *#raft(state: State): Iterable<Step<State>> {
+    const open = state.submitted.filter(intent => !state.committed.includes(intent))
+    for (const { epoch, n, name } of open) {
+      if (epoch !== state.epoch && this.#follows('epoch-check')) continue
+      const covered = open.filter(each => each.epoch === epoch && each.n <= n).sort((a, b) => a.n - b.n)
+      yield [`Raft commits ${name}`, { ...state, committed: [...state.committed, ...covered] }]
+    }
+  }
+
+  *#moves(state: State, node: Node): Iterable<Move> {
+    const { disk, tenure, attempts } = node
+    if (tenure !== undefined) yield* this.#hold(state, node, tenure)
+    else if (node.epoch > 0) yield* this.#takeOver(state, node)
+    else if (state.epoch < this.#options.epochs) {
+      const epoch = state.epoch + 1
+      yield [`acquires epoch ${epoch}`, { ...node, epoch, needs: state.committed }, { epoch }]
+    }
+    if (node.epoch > 0 || this.#options.allDeliveries === true)
+      for (const entry of state.sent)
+        if (!disk.log.includes(entry) && entry.causes.every(cause => disk.log.includes(cause)))
+          yield [`receives ${entry.name}`, this.#sweep(state, write(node, entry))]
+    for (const fence of attempts)
+      if (fence !== tenure?.claimed)
+        yield [
+          `reports the outcome of fence ${fence}`,
+          write(finish(node, fence), this.#entries.report(fence)),
+        ]
+    yield* this.#faults(state, node)
+  }
+
+  /**
+   * After the last epoch is acquired, a restarted node cannot become a holder again. A crash is then equivalent to taking no further step.
+   * A lost disk then only affects whether a new holder is stuck, and that property tries the loss of each disk itself.
+   */
+  *#faults(state: State, node: Node): Iterable<Move> {
+    const { epochs } = this.#options
+    if (node.epoch > 0 && node.epoch < epochs)
+      yield [`gives up epoch ${node.epoch}`, this.#resign(state, node)]
+    if (state.epoch === epochs) return
+    if (node.epoch > 0 || node.last !== undefined)
+      yield ['crashes and restarts', { ...EMPTY_NODE, disk: node.disk }]
+    if (state.disksToLose > 0 && node.disk.log.length > 0)
+      yield ['loses its disk', EMPTY_NODE, { disksToLose: state.disksToLose - 1 }]
+  }
+
+  *#takeOver(state: State, node: Node): Iterable<Move> {
+    const { log, task } = node.disk
+    if (isCaughtUp(log, node.needs) || !this.#follows('catch-up')) {
+      const tenure = { draft: task, pending: [], claimed: 0 }
+      const isReusable = node.last !== undefined && has(log, 'change', node.last)
+      const last = isReusable || !this.#follows('fresh-actor') ? node.last : undefined
+      yield ['begins its tenure', this.#sweep(state, { ...node, needs: [], tenure, last })]
+    }
+    const intent = nextCommitted(log, node.needs)
+    if (intent !== undefined) yield [`takes over ${intent.name}`, this.#publish(node, intent)]
+  }
+
+  *#hold(state: State, node: Node, tenure: Tenure): Iterable<Move> {
+    const newest = tenure.pending.at(-1)
+    if (newest !== undefined && !state.submitted.includes(newest)) yield* this.#submit(state, node, newest)
+    else if (state.sent.filter(({ kind }) => kind === 'intent').length < this.#options.proposals)
+      for (const task of this.#transitions(node, tenure)) yield this.#propose(node, tenure, task)
+    const oldest = tenure.pending[0]
+    if (oldest === undefined) return
+    if (state.committed.includes(oldest)) yield this.#confirmed(state, node, tenure, oldest)
+    if (!this.#follows('no-voiding-on-timeout'))
+      yield ['times out and removes its intents', this.#resign(state, this.#remove(node, tenure.pending))]
+  }
+
+  /** The changes that a holder may make to its draft. A holder may presume at any time that the attempt of an earlier tenure is lost. */
+  *#transitions({ disk, attempts }: Node, { draft: { phase, fence }, claimed }: Tenure): Iterable<Task> {
+    if (phase === 'absent') yield { phase: 'queued', fence }
+    if (phase === 'completed' || phase === 'cancelled') yield { phase: 'dropped', fence }
+    if (phase !== 'queued' && phase !== 'running') return
+    yield { phase: 'cancelled', fence }
+    if (claimed === 0) yield { phase: 'running', fence: fence + 1 }
+    if (phase !== 'running') return
+    if (attempts.includes(claimed)) yield { phase: 'completed', fence }
+    for (const entry of disk.log)
+      if (entry.kind === 'report' && (entry.fence === fence || !this.#follows('fence-check')))
+        yield { phase: 'completed', fence: entry.fence }
+  }
+
+  #propose(before: Node, { pending, claimed }: Tenure, task: Task): Move {
+    const { epoch, last, disk } = before
+    const causes = pending.reduce<Log>(including, changesIn(disk.log))
+    const intent = this.#entries.intent(epoch, last?.actor ?? epoch, (last?.n ?? 0) + 1, task, causes)
+    const tenure = {
+      draft: task,
+      pending: [...pending, intent],
+      claimed: task.phase === 'running' ? task.fence : claimed,
+    }
+    let node = write({ ...before, tenure, last: intent }, intent)
+    if (!this.#follows('commit-before-apply')) node = this.#publish(node, intent)
+    if (!this.#follows('follow-up-in-proposal')) node = { ...node, disk: withFollowUp(node.disk, task) }
+    return [`proposes ${intent.name}`, node]
+  }
+
+  /** The write quorum is the proposer and one peer. */
+  *#submit(state: State, node: Node, intent: Intent): Iterable<Move> {
+    const submitted = including(state.submitted, intent)
+    if (!this.#follows('replicas-before-mark')) yield [`submits ${intent.name}`, node, { submitted }]
+    for (const [i, peer] of state.nodes.entries()) {
+      const isPostponed = peer.epoch === 0 && this.#options.allDeliveries !== true
+      if (peer === node || !(isPostponed || peer.disk.log.includes(intent))) continue
+      const nodes = state.nodes.with(i, write(peer, intent))
+      yield [`submits ${intent.name}, which ${NAMES[i]} has stored`, node, { submitted, nodes }]
+    }
+  }
+
+  /** Raft's response has arrived, possibly long after the next epoch began. */
+  #confirmed(state: State, before: Node, tenure: Tenure, intent: Intent): Move {
+    const node = this.#publish({ ...before, tenure: { ...tenure, pending: tenure.pending.slice(1) } }, intent)
+    const { phase, fence } = intent.task
+    const action = `publishes ${intent.name}`
+    if (phase !== 'running') return [action, phase === 'completed' ? finish(node, fence) : node]
+    const starts = [...state.starts, fence].sort()
+    return [`${action} and starts the handler`, { ...node, attempts: [...node.attempts, fence] }, { starts }]
+  }
+
+  #publish(node: Node, intent: Intent): Node {
+    const { actor, n } = intent
+    const dot = this.#follows('original-dots')
+      ? `${actor}.${n}`
+      : `${actor}.${n}, renumbered in epoch ${node.epoch}`
+    const earlier = node.disk.log.filter(
+      each => each.kind === 'change' && each.intent.actor === actor && each.intent.n < n,
+    )
+    return write(node, this.#entries.change(intent, dot, including(earlier, intent)))
+  }
+
+  /** A holder removes the intents of earlier epochs. An intent of a later epoch ends the tenure. */
+  #sweep(state: State, node: Node): Node {
+    if (node.tenure === undefined) return node
+    const foreign = openIntents(node.disk.log).filter(({ epoch }) => epoch !== node.epoch)
+    const stale = foreign.filter(
+      ({ epoch }) => epoch < node.epoch || !this.#follows('drop-only-earlier-epochs'),
+    )
+    const swept = this.#remove(node, stale)
+    return stale.length < foreign.length ? this.#resign(state, swept) : swept
+  }
+
+  /** Discards the draft. A proposal that was never submitted is void immediately. */
+  #resign(state: State, node: Node): Node {
+    const unsubmitted = node.tenure?.pending.filter(intent => !state.submitted.includes(intent)) ?? []
+    return this.#remove({ ...node, epoch: 0, needs: [], tenure: undefined }, unsubmitted)
+  }
+
+  #remove(node: Node, intents: readonly Intent[]): Node {
+    return intents.map(intent => this.#entries.removal(intent, [intent])).reduce(write, node)
+  }
+}
+
+function write(node: Node, entry: Entry): Node {
+  return { ...node, disk: apply(node.disk, entry) }
+}
+
+function finish(node: Node, fence: number): Node {
+  return { ...node, attempts: node.attempts.filter(each => each !== fence) }
+}
+
+function changesIn(log: Log): Log {
+  return log.filter(({ kind }) => kind === 'change')
+}

@@ -1,0 +1,90 @@
+/**
+ * A model of follow-up receipts. Three successive holders of a source range deliver one strict follow-up to a target range.
+ *
+ * Commits are atomic here, and the target is a single register, because protocol.ts checks that each range has one linear history.
+ * The target may forget the follow-up's id at any time. The parent run is strict, so it writes the outbox entry once.
+ */
+
+import type { Model, Properties, Step } from './explore.ts'
+
+export const RECEIPT_RULES = ['write-receipt', 'commit-removal', 'confirm-epoch'] as const
+
+/** The engine does not enforce these timing assumptions. It keeps a receipt for a grace period after the source has confirmed the removal. */
+export const RECEIPT_ASSUMPTIONS = ['deliveries-end-within-grace', 'stale-tenures-end-within-grace'] as const
+
+type Condition = (typeof RECEIPT_RULES)[number] | (typeof RECEIPT_ASSUMPTIONS)[number]
+type Outbox = 'unwritten' | 'waiting' | 'removed'
+
+interface State {
+  /** The committed state of the outbox entry. */
+  readonly outbox: Outbox
+  /** By epoch: the entry as that epoch's holder sees it. All holders except the last are stale. */
+  readonly holders: ReadonlyArray<Outbox | 'resigned'>
+  /** A delivery in flight may arrive any number of times. */
+  readonly isInFlight: boolean
+  readonly receipt: 'none' | 'kept' | 'expiring'
+  readonly isRemembered: boolean
+  readonly creations: number
+}
+
+const EPOCHS = 3
+
+export const RECEIPT_PROPERTIES = {
+  'a follow-up is created at most once': ({ creations }) => creations <= 1,
+} satisfies Properties<State>
+
+export function receiptModel(without?: Condition): Model<State> {
+  return {
+    initial: {
+      outbox: 'unwritten',
+      holders: [],
+      isInFlight: false,
+      receipt: 'none',
+      isRemembered: false,
+      creations: 0,
+    },
+    key: state => JSON.stringify(state),
+    steps: state => [...sourceSteps(state, without), ...targetSteps(state, without)],
+  }
+}
+
+function* sourceSteps(state: State, without?: Condition): Iterable<Step<State>> {
+  const { holders, outbox, receipt, creations } = state
+  if (holders.length < EPOCHS)
+    yield [`holder ${holders.length + 1} begins its tenure`, { ...state, holders: [...holders, outbox] }]
+  for (const [i, view] of holders.entries()) {
+    if (view === 'resigned') continue
+    const name = `holder ${i + 1}`
+    const isCurrent = i === holders.length - 1
+    yield [`${name} resigns`, { ...state, holders: holders.with(i, 'resigned') }]
+    if (view === 'unwritten' && isCurrent)
+      yield [
+        `${name} commits the entry`,
+        { ...state, outbox: 'waiting', holders: holders.with(i, 'waiting') },
+      ]
+    if (view !== 'waiting' && receipt === 'kept' && (isCurrent || without === 'confirm-epoch'))
+      yield [`${name} answers that it has no entry`, { ...state, receipt: 'expiring' }]
+    if (view !== 'waiting') continue
+    yield [`${name} sends the follow-up`, { ...state, isInFlight: true }]
+    if (creations === 0) continue
+    const removed = { ...state, holders: holders.with(i, 'removed') }
+    if (without === 'commit-removal') yield [`${name} removes the entry locally`, removed]
+    else if (isCurrent) yield [`${name} commits the removal`, { ...removed, outbox: 'removed' }]
+  }
+}
+
+function* targetSteps(state: State, without?: Condition): Iterable<Step<State>> {
+  const { holders, isInFlight, receipt, isRemembered, creations } = state
+  if (isInFlight) yield ['the deliveries in flight end', { ...state, isInFlight: false }]
+  if (isRemembered) yield ['the target forgets the id', { ...state, isRemembered: false }]
+  else if (isInFlight && receipt === 'none') {
+    const created = { ...state, isRemembered: true, creations: creations + 1 }
+    yield [
+      'the target creates the task',
+      without === 'write-receipt' ? created : { ...created, receipt: 'kept' },
+    ]
+  }
+  if (isInFlight && without !== 'deliveries-end-within-grace') return
+  if (holders.slice(0, -1).includes('waiting') && without !== 'stale-tenures-end-within-grace') return
+  if (receipt === 'expiring') yield ['the target drops the receipt', { ...state, receipt: 'none' }]
+}
