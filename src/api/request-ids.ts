@@ -9,7 +9,7 @@
  */
 
 import { createHash } from 'node:crypto'
-import { isCarillonError } from '../errors.ts'
+import { type CarillonError, isCarillonError } from '../errors.ts'
 import { CALLER_BYTES, type DefinitionInput } from '../task/definition.ts'
 import { hashText } from '../task/derived-ids.ts'
 import { idAt, placeOfId } from '../task/ids.ts'
@@ -95,7 +95,7 @@ export class Repeats {
     const entry = this.#sent.get(id)
     if (entry?.n !== n) return false
     const { isWritten } = entry
-    if (isCarillonError(answer) && UNKNOWN.has(answer.code)) {
+    if (isOutcomeUnknown(answer, this.#open.has(id))) {
       entry.isWritten ||= answer.code === 'NOT_DURABLE'
       this.#keep(entry)
     } else if (entry.isAwaited || isCarillonError(answer)) this.forget(id)
@@ -115,8 +115,9 @@ export class Repeats {
   }
 
   changed(what: string, stamp: ChangeRequest, error?: unknown): void {
+    const isRetry = this.#changes.get(what)?.n === stamp.n
     this.#changes.delete(what)
-    if (!isCarillonError(error) || !UNKNOWN.has(error.code)) return
+    if (!isOutcomeUnknown(error, isRetry)) return
     this.#changes.set(what, stamp)
     bound(this.#changes)
   }
@@ -140,6 +141,11 @@ export class Repeats {
     this.#open.set(entry.input.id, entry)
     for (const id of bound(this.#open)) this.#sent.delete(id)
   }
+}
+
+/** A retry that no node has accepted says nothing about the outcome of the first call. */
+function isOutcomeUnknown(answer: unknown, isRetry: boolean): answer is CarillonError {
+  return isCarillonError(answer) && (UNKNOWN.has(answer.code) || (isRetry && answer.code === 'NOT_OWNER'))
 }
 
 /** Drops the oldest entries beyond the limit, and returns their ids. */

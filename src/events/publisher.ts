@@ -8,7 +8,7 @@ import { utf8Of } from '../lib/bytes.ts'
 import type { Clock, Timer } from '../ports/clock.ts'
 import { runIdOf } from '../task/ids.ts'
 import type { Run, TaskRecord } from '../task/record.ts'
-import { isShown, type ShownStep, shownState } from '../task/steps/entries.ts'
+import { durationOf, isShown, type ShownStep, shownState } from '../task/steps/entries.ts'
 import { shownName } from '../task/steps/keys.ts'
 import type { RunView } from '../task/views.ts'
 import { awaitedOf } from '../task/when.ts'
@@ -167,7 +167,8 @@ export class EventPublisher {
 
   /** Returns what tells of the step, as above. An open one has failed, and is tried again. */
   step(record: TaskRecord, run: Run, entry: ShownStep): () => void {
-    const { kind, state, at, ms, body } = entry
+    const { kind, state, at, body } = entry
+    const ms = durationOf(entry)
     const isOpen = state === 'open'
     const event: Told = {
       ...{ type: 'step', ...runOf(record, run), step: shownName(entry), kind },

@@ -33,6 +33,7 @@ import { type CommitLog, LocalLog } from '../runs/commit-log.ts'
 import { Lifecycle } from '../runs/lifecycle.ts'
 import { LiveRun } from '../runs/live-run.ts'
 import { ALONE, type Ownership } from '../runs/ownership.ts'
+import { Reconciliation } from '../runs/reconciliation.ts'
 import { RecordCache } from '../runs/record-cache.ts'
 import { Recovery } from '../runs/recovery.ts'
 import { RemoteStepUpdates } from '../runs/remote-attempts.ts'
@@ -88,6 +89,7 @@ export class Engine {
   /** Runs of other engines' tasks, and the links that they come over. */
   readonly forwardedRuns: ForwardedRuns
   readonly #lifecycle: Lifecycle
+  readonly #reconciliation: Reconciliation
   readonly #scheduleCalls: ScheduleCalls
   readonly calls: Calls
   readonly #requestRouter: RequestRouter
@@ -149,11 +151,13 @@ export class Engine {
       discarded: draft => this.#mesh?.strictRuns.discarded(draft),
       conflicted: range => this.#mesh?.ranges.strict?.renew(range),
       applied: applied => {
+        this.#reconciliation.applied(applied)
         this.#takeover.applied(applied)
         this.#clockRewind.merged(applied.record)
       },
       endedElsewhere: record => this.#takeover.recordDropped(record),
       beforeCopy: (range, id) => this.#takeover.beforeCopy(range, id),
+      keepsCancels: () => this.#mesh?.ranges.contact.mayHaveSecondQuorum === true,
       unreadable: (range, actor, n) => this.#mesh?.ranges.replica(range)?.remoteChanges.unreadable(actor, n),
       dropped: (range, life) => this.#mesh?.ranges.replica(range)?.dropped(life),
       full: full => this.#space.writesWait(full),
@@ -225,6 +229,7 @@ export class Engine {
       rearm,
       defer: record => this.#recordCache.defer(record),
       owns: range => ownership().owns(range),
+      mayLackChanges: (range, ageMs) => ownership().mayLackChanges(range, ageMs),
       leavesOrder: record => this.#recordCache.orderedTasks.left(record),
       orderTime: (record, at) => this.#recordCache.orderedTasks.timeFor(record, at),
       hasTurn: (record, at) => this.#recordCache.hasTurn(record, at),
@@ -263,6 +268,7 @@ export class Engine {
     const ownedBy = (store: string): number[] => this.#mesh?.ranges.replication?.ownedBy(store) ?? []
     this.#recovery = new Recovery({ ...common, clock, hasLivePeer, ownedBy, rearm, requestTurnEnd })
     this.#clockRewind = new ClockRewind({ ...common, clock, failed })
+    this.#reconciliation = new Reconciliation({ ...common, clock })
     this.#limits = new Limits({
       clock,
       mesh: () => this.#mesh?.forLimits,

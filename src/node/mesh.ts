@@ -11,6 +11,7 @@ import { hexOf } from '../lib/bytes.ts'
 import { distinctNames, type NamedNode, NODE_NAME, nodeText } from '../lib/text.ts'
 import { Membership } from '../membership/membership.ts'
 import type { MembershipOptions } from '../membership/options.ts'
+import { TIMINGS } from '../membership/timings.ts'
 import type { MemberView, StoreId } from '../membership/view.ts'
 import { PeerChannels, type SessionKind } from '../peers/channels.ts'
 import { ClockSkews, type ClockSkewsOptions, WRONG_CLOCK, wrongClockLine } from '../peers/clock-skew.ts'
@@ -209,6 +210,7 @@ export class Mesh implements MeshCalls {
         strictRuns: this.strictRuns,
         scheduleCalls: host.scheduleCalls,
         durable: host.durable,
+        probeMs: TIMINGS[options.profile].probeMs,
         meshId: () => this.membership.meshId,
         founders: () => this.membership.founders,
         heard: node => this.membership.heard(node),
@@ -352,6 +354,7 @@ export class Mesh implements MeshCalls {
       this.membership.events.dialFailed(address, why)
     },
     frame: (node, plane, frame) => {
+      this.ranges.contact.received(node)
       if (plane === 'calls') this.#guard(() => this.channels.frame(node, frame))
       else if (plane !== 'liveness') this.#guard(() => this.ranges.frame(node, plane, frame))
       else this.membership.events.frame(node, plane, frame)

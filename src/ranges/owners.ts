@@ -13,12 +13,14 @@ import { isStrict } from '../task/policy.ts'
 import { TaskRecord } from '../task/record.ts'
 import { type Actors, epochOf, START_PREFIX_BYTES } from '../task/versions.ts'
 import { OWNED_RANGES_MAX, type OwnedRanges } from '../wire/frame.ts'
+import type { QuorumContact } from './quorum-contact.ts'
 
 export interface OwnersParts {
   readonly clock: Pick<Clock, 'monotonic'>
   readonly self: string
   readonly ranges: number
   readonly actors: Pick<Actors, 'nameOf'>
+  readonly contact: Pick<QuorumContact, 'hasWriteQuorum' | 'mayBePartitioned' | 'canDiverge'>
   readonly endedStarts: Pick<EndedStarts, 'isLive'>
   /** Undefined: this store belongs to no mesh yet, and owns nothing. */
   readonly replication: () => Replication | undefined
@@ -41,6 +43,9 @@ export interface OwnershipChanges {
 
 /** Longer than it takes to hear who owned the ranges meanwhile. */
 const DOUBT_MS = 5000
+
+/** Time for this node to detect a partition that has just begun, ms. */
+const DETECTION_MS = 30_000
 
 export class Owners implements Ownership {
   readonly isShared = true
@@ -199,6 +204,22 @@ export class Owners implements Ownership {
   /** Stores may have other nodes from here on. */
   viewChanged(): void {
     this.#refusals.clear()
+  }
+
+  quorumRefusal(): CarillonError | undefined {
+    if (this.#parts.contact.hasWriteQuorum) return undefined
+    return new CarillonError(
+      'NOT_OWNER',
+      'this node cannot reach a write quorum, so it has not executed the call: retry later, or call another node',
+    )
+  }
+
+  mayLackChanges(range: number, ageMs: number): boolean {
+    const { contact, replication } = this.#parts
+    if (!contact.canDiverge) return false
+    const replica = replication()?.replica(range)
+    if (replica === undefined || replica.unsure || replica.lists.open.length > 0) return true
+    return ageMs < DETECTION_MS || contact.mayBePartitioned
   }
 
   lifeMin(range: number): number {

@@ -34,6 +34,7 @@ import { followUpHost } from './follow-ups.ts'
 import { EndedStarts, Owners } from './owners.ts'
 import type { Placement } from './placement/placement.ts'
 import { Proposals } from './proposals.ts'
+import { QuorumContact } from './quorum-contact.ts'
 import { Transport } from './transport.ts'
 
 export interface RangesOptions extends CommitOptions {
@@ -54,6 +55,8 @@ interface RangesParts {
   readonly events: Events
   /** Synced changes of this store survive the loss of its process. */
   readonly durable: boolean
+  /** The probe interval of the failure detector. */
+  readonly probeMs: number
   readonly meshId: () => string | undefined
   /** The stores by which the mesh was founded. */
   readonly founders: () => readonly string[]
@@ -76,6 +79,7 @@ const LAST_COMMIT_MS = 2000
 
 export class Ranges {
   readonly owners: Owners
+  readonly contact: QuorumContact
   readonly transport: Transport
   readonly #options: RangesOptions
   readonly #parts: RangesParts
@@ -108,12 +112,15 @@ export class Ranges {
     const nodeOf = (id: string): string | undefined => this.#nodes.get(id)
     this.#gone = new GoneSince(parts.isRemoved)
     this.#endedStarts = new EndedStarts(Buffer.from(actor.startId).toString('hex'))
+    const { goneRetireMs } = options.replication
+    this.contact = new QuorumContact(clock, { probeMs: parts.probeMs, goneRetireMs })
     this.owners = new Owners(
       {
         clock,
         self: meta.store,
         ranges: meta.ranges,
         actors: store.actors,
+        contact: this.contact,
         endedStarts: this.#endedStarts,
         replication: () => this.#replication,
         strict: () => this.#strict,
@@ -165,7 +172,9 @@ export class Ranges {
       if (!Number.isFinite(quorum)) return
       this.#begin(isFounder)
     }
-    this.#replication?.viewChanged(replicationView(view, placement, quorum, this.#gone))
+    const members = replicationView(view, placement, quorum, this.#gone)
+    this.contact.viewChanged(members, this.#nodes.values())
+    this.#replication?.viewChanged(members)
     this.#epochs?.viewChanged()
     this.#strict?.viewChanged()
     this.#parts.takeover.restartLost()

@@ -83,7 +83,7 @@ export interface ReplicaRecords {
   /** Changes of the range are not applied yet; `load`, also without ids, applies them. */
   hasDeferred(range: number): boolean
   /** Journals a copied record, and merges it with the one that is here, which is loaded. Throws CorruptBytes. */
-  adopt(range: number, bytes: Uint8Array): void
+  adopt(range: number, bytes: Uint8Array, copy?: CopyVectors): void
   /**
    * True once after another store has created a task by a request that had already created it here, where its record is gone: the
    * task may have ended.
@@ -162,4 +162,10 @@ export interface FollowUp {
   readonly range: number
   readonly id: string
   readonly definition: Uint8Array
+}
+
+/** The changes that the two stores had applied before a record was copied from one to the other. */
+export interface CopyVectors {
+  readonly sender: VersionVector
+  readonly receiver: VersionVector
 }

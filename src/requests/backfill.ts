@@ -193,7 +193,10 @@ async function makeAll(
     store.release(record)
   }
   if (request.dryRun === true) return found
-  const refusal = round.change(range, ownership().refusalOf(owned) ?? parts.refusal())
+  const refusal = round.change(
+    range,
+    ownership().refusalOf(owned) ?? parts.refusal() ?? ownership().quorumRefusal(),
+  )
   if (refusal !== undefined) throw refusal
   for (const instant of found) if (instant.state === 'new') position.add(make(parts, task, instant, request))
   return new Promise((resolve, reject) => {

@@ -507,7 +507,7 @@ export class Calls {
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
       return this.#answerCommitted(asker, call, JSON.parse(known.answer) as object, position, isFirm)
     }
-    const refusal = isFirm ? undefined : this.#parts.refusal()
+    const refusal = (isFirm ? undefined : this.#parts.refusal()) ?? ownership.quorumRefusal()
     if (refusal !== undefined) throw round.change(range, refusal)
     const isUnknown = record === undefined && !hasEnded && store.lastLifeOf(taskId) === undefined
     if (isUnknown && method === 'cancel') throw notFound(id)

@@ -119,6 +119,7 @@ export class ScheduleCalls {
 
   #all(definitions: readonly Definition[], caller: string, at: number, round: Round): Scheduled {
     const { ownership, commitLog } = this.#parts
+    const noQuorum = ownership().quorumRefusal()
     const position = commitLog().position()
     const { isShared } = ownership()
     const { requests } = this.#parts.store
@@ -129,7 +130,7 @@ export class ScheduleCalls {
     for (let i = 0; i < definitions.length; i++) {
       const definition = definitions[i] as Definition
       const n = definition.requestNumber
-      const result = this.#one(definition, caller, round, position)
+      const result = this.#one(definition, caller, round, position, noQuorum)
       if (result !== undefined) {
         results ??= new Array<ScheduleResult | undefined>(definitions.length).fill(undefined)
         results[i] = result
@@ -154,6 +155,7 @@ export class ScheduleCalls {
     caller: string,
     round: Round,
     position: LogPosition,
+    noQuorum?: CarillonError,
   ): ScheduleResult | undefined {
     try {
       const { store, ownership, now } = this.#parts
@@ -168,6 +170,8 @@ export class ScheduleCalls {
         position.addStrict(task)
       }
       const known = store.requests.find(caller, definition.requestNumber, definition.madeAt, now())
+      if (known === undefined && noQuorum !== undefined)
+        return round.change(store.rangeOf(definition.id), noQuorum)
       if (known === undefined && task !== undefined && task.definition !== definition)
         return store.mesh.drafts.together(task, () => this.#define(definition, position))
       if (known === undefined) return this.#define(definition, position)
@@ -391,11 +395,13 @@ export class ScheduleCalls {
   }
 
   #make(definition: Definition, range: number, lifeMin: number, isFirstLife: boolean, fired = 0): LiveRecord {
-    const { store, hlc, ownership, stampOf } = this.#parts
+    const { store, hlc, now, ownership, stampOf } = this.#parts
     // Ids that were made once for ever have one life, whoever makes the task: two who do so at once make the same.
     const isOnce = definition.isGenerated || isFollowUpId(definition.id)
     const floor = isOnce ? Number.NEGATIVE_INFINITY : ownership().lifeMin(range)
-    const life = Math.max(Math.floor(definition.madeAt), lifeMin, floor)
+    // A call may wait for a failover. By the owner's clock, its generation is above any that the isolated former owner created meanwhile.
+    const createdAt = isOnce || !ownership().isShared ? definition.madeAt : now()
+    const life = Math.max(Math.floor(createdAt), lifeMin, floor)
     const record = new TaskRecord<LiveRun>(definition.id, range, life, isFirstLife, definition)
     const stamp = hlc()
     record.hlc = definition.policy.inOrder === true ? Math.max(stamp, stampOf(definition) + 1) : stamp

@@ -10,15 +10,14 @@ import { CarillonError } from '../errors.ts'
 import { doneUpTo, isFromCompletion } from '../runs/exceptions.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import { SKIPS_MAX, setSkips, withoutSpan, withSpan } from '../runs/skips.ts'
 import type { TaskStore } from '../store/task-store.ts'
-import { withSchedule } from '../task/definition.ts'
 import { invalid } from '../task/options/invalid-input.ts'
 import { NEVER } from '../task/record.ts'
 import { readInstant } from '../task/schedule/instant.ts'
 import { type Recurrence, stableJitter } from '../task/schedule/recurrence.ts'
 import { type RecurringSchedule, type Skip, zoneNameOf } from '../task/schedule/schedule.ts'
 import { checkZone, DAY_MS, INSTANT_MAX, localToInstant } from '../task/schedule/zone.ts'
-import { replaceDefinition } from '../task/transitions.ts'
 import type { Skipped } from '../task/views.ts'
 import { awaitedOf } from '../task/when.ts'
 import type { CallRequest } from '../wire/calls.ts'
@@ -30,8 +29,6 @@ interface SkipParts {
   readonly hlc: () => number
 }
 
-/** All of them have to fit into a definition. */
-const SKIPS_MAX = 50
 /** Instants that an answer names. */
 const TOLD_MAX = 100
 
@@ -68,7 +65,7 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
   if (undo === true) {
     const { from, to } = span ?? { from: 0, to: INSTANT_MAX }
     changed = before.map(each => ({ from: Math.max(each.from, from), to: Math.min(each.to, to) }))
-    skips = without(before, { from, to })
+    skips = withoutSpan(before, { from, to })
   } else {
     if (span === undefined && next === NEVER)
       throw new CarillonError('CONFLICT', `task "${id}" has no instant ahead that could be skipped`)
@@ -81,7 +78,7 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
     )
       span = { from: done + 1, to }
     changed = [span]
-    skips = [...without(before, span), span].sort((a, b) => a.from - b.from)
+    skips = withSpan(before, span)
   }
   // Past ones are for backfills, and make room.
   while (skips.length > SKIPS_MAX && (skips[0] as Skip).to <= done) skips = skips.slice(1)
@@ -90,7 +87,7 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
       'TOO_MANY',
       `task "${id}" has ${SKIPS_MAX} skips, as many as it may: for more name a calendar with except`,
     )
-  if (JSON.stringify(skips) !== JSON.stringify(schedule.skips ?? [])) amend(parts, record, skips, done)
+  if (JSON.stringify(skips) !== JSON.stringify(schedule.skips ?? [])) setSkips(parts, record, skips, done)
   const nextAt = record.definition.isVeiled ? exceptions.upcoming(record) : record.nextAt
   // A past day that is named is taken back for a backfill.
   const toldAfter = undo === true && span !== undefined ? 0 : done
@@ -139,15 +136,6 @@ function within(instants: Recurrence, { from, to }: Skip, done: number): number[
   return found
 }
 
-function without(skips: readonly Skip[], gone: Skip): Skip[] {
-  return skips
-    .flatMap(({ from, to }) => [
-      { from, to: Math.min(to, gone.from - 1) },
-      { from: Math.max(from, gone.to + 1), to },
-    ])
-    .filter(({ from, to }) => from <= to)
-}
-
 function noInstant(at: unknown, { from, to }: Skip, instants: Recurrence, done: number): CarillonError {
   const next = instants.next(Math.max(to, done))
   // A time that is a little late means the instant before it.
@@ -163,28 +151,4 @@ function noInstant(at: unknown, { from, to }: Skip, instants: Recurrence, done: 
     typeof at === 'number' ? new Date(at) : at,
     `an instant of the task that is still to come, or its day: ${why}, ${after}`,
   )
-}
-
-/** All else stays as it is: who made the task and when, its runs, and how often it has fired. */
-function amend(
-  { store, lifecycle, hlc }: SkipParts,
-  record: LiveRecord,
-  skips: readonly Skip[],
-  done: number,
-): void {
-  const schedule = {
-    ...(record.definition.schedule as RecurringSchedule),
-    skips: skips.length === 0 ? undefined : skips,
-  }
-  const definition = withSchedule(record.definition, schedule)
-  // Without a veil `next` is an instant again.
-  const isInstant = !definition.isVeiled && record.next !== NEVER && !isFromCompletion(schedule)
-  const next = isInstant
-    ? (lifecycle.occurrences.recurrence({ definition })?.next(done) ?? NEVER)
-    : record.next
-  // The new times say that their instants were reached: after a crash these runs would be unknown.
-  if (record.runs.some(run => run.n === 0 && record.isOpen(run))) store.updated(record, { times: true })
-  replaceDefinition(record, definition, next, record.fired, hlc(), store.actorOf(record))
-  if (definition.isVeiled) lifecycle.exceptions.begin(record, done)
-  store.created(record)
 }

@@ -13,7 +13,8 @@ import type { CommitLog } from './commit-log.ts'
 import type { NodeCalendars, TaskExceptions } from './exceptions.ts'
 import type { LazyStartsOptions } from './lazy-starts.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
-import type { OwnedTask } from './ownership.ts'
+import type { Occurrences } from './occurrences.ts'
+import type { OwnedTask, Ownership } from './ownership.ts'
 import type { AttemptEvent } from './strict/report.ts'
 
 export interface LifecycleOptions extends LazyStartsOptions {
@@ -48,6 +49,7 @@ export interface LifecycleParts {
   readonly defer: (record: LiveRecord) => void
   /** This node owns the range, though it may not act for its strict tasks yet. */
   readonly owns: (range: number) => boolean
+  readonly mayLackChanges: Ownership['mayLackChanges']
   /** A task with `inOrder` is about to have another definition. */
   readonly leavesOrder: (record: LiveRecord) => void
   /** Of a task with `inOrder`. False: others come before it. */
@@ -89,7 +91,8 @@ export interface LifecycleParts {
 /** The life of runs, as their steps change it. */
 export interface StepLifecycle {
   readonly dispatcher: Pick<RunDispatcher<LiveRun>, 'news'>
-  readonly exceptions: Pick<TaskExceptions, 'earlyAt'>
+  readonly exceptions: Pick<TaskExceptions, 'earlyAt' | 'begin'>
+  readonly occurrences: Pick<Occurrences, 'recurrence'>
   settle(record: LiveRecord): void
   withdrawRun(run: LiveRun, reason: 'elsewhere'): void
   /** Its attempt was aborted, which uses up none: it begins again. */

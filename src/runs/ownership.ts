@@ -31,6 +31,10 @@ export interface Ownership {
   hasOlderOwner(range: number): boolean
   /** Whether this node still acts for the task, as the others say. */
   confirm(task: OwnedTask, done: (acts: boolean) => void): void
+  /** The error for a user's change while this node cannot reach a write quorum. */
+  quorumRefusal(): CarillonError | undefined
+  /** Other nodes may hold acknowledged changes of the range that are at least `ageMs` old and have not arrived here. */
+  mayLackChanges(range: number, ageMs: number): boolean
   /** The least life of an id of the range that is made now. */
   lifeMin(range: number): number
   /** An attempt that this actor began may still run, at another node. */
@@ -51,6 +55,8 @@ export const ALONE: Ownership = {
   hasApplied: () => true,
   hasOlderOwner: () => false,
   confirm: (_, done) => done(true),
+  quorumRefusal: () => undefined,
+  mayLackChanges: () => false,
   lifeMin: () => Number.NEGATIVE_INFINITY,
   mayRunElsewhere: () => false,
 }

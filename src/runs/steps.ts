@@ -14,6 +14,7 @@ import { isRunEnd, type RunEnd } from '../task/states.ts'
 import { STEP_ENTRY, type StepEntry } from '../task/steps/entries.ts'
 import { type Hold, holdOf, NOTE, noted, noteOf } from '../task/steps/notes.ts'
 import { RECORD_BYTES_MAX } from '../task/steps/pieces.ts'
+import { receiptOf } from '../task/steps/receipts.ts'
 import { Steps } from '../task/steps.ts'
 import { requeue, suspend, wakeRun } from '../task/transitions.ts'
 import { awaitedOf } from '../task/when.ts'
@@ -65,6 +66,7 @@ export class StepRecorder {
       lifecycle,
       children,
       pieces,
+      send: (record, name, json, number) => this.message(record, record.id, name, json, number),
       askAgain: ask => this.#askAgain(ask),
     })
     this.cleanUps = new CleanUps(lifecycle, parts, pieces)
@@ -130,8 +132,8 @@ export class StepRecorder {
     }
     const refusal = children.length === 0 ? undefined : this.#parts.followUpRefusal(children)
     const added: StepEntry[] = []
-    for (const said of entries) {
-      const entry = said.kind === 'message' ? received(said, steps) : byClock(said, now, here)
+    for (const said of withReceipts(entries, steps)) {
+      const entry = said.kind === 'message' ? said : byClock(said, now, here)
       const { kind, key, state } = entry
       if (kind === 'all' && state === 'open' && refusal !== undefined) {
         added.push(this.#refuse(run, entry, refusal))
@@ -398,8 +400,19 @@ export class StepRecorder {
 
 const NOTHING: readonly Uint8Array[] = Object.freeze([])
 
-/** A message that was taken keeps its body until a restart: one that does not know of this attempt needs it (task/steps.ts). */
-function received(said: StepEntry, steps: Steps): StepEntry {
-  const known = steps.get('message', said.key)
-  return known?.state === 'open' ? { ...known, state: said.state } : said
+/**
+ * A handler reports a consumed message immediately before the wait that consumed it. This function links the two, and puts the wait
+ * first so that the message never appears unconsumed. The message keeps its body, because a merge may make it pending again.
+ */
+function withReceipts(entries: readonly StepEntry[], steps: Steps): StepEntry[] {
+  const linked = [...entries]
+  for (const [i, { kind, key, state }] of entries.entries()) {
+    const message = kind === 'message' ? steps.get(kind, key) : undefined
+    const wait = entries[i + 1]
+    if (message === undefined || wait?.kind !== 'wait') continue
+    const ms = receiptOf(message)
+    linked[i] = { ...wait, ms }
+    linked[i + 1] = { ...message, state, ms }
+  }
+  return linked
 }

@@ -9,6 +9,7 @@ import { DEFAULT_POLICY } from '../task/policy.ts'
 import { NEVER, type Run, type TaskRecord } from '../task/record.ts'
 import { isRunEnd, type TaskState } from '../task/states.ts'
 import {
+  durationOf,
   isSetAside,
   isShown,
   type StepEntry,
@@ -179,7 +180,7 @@ function stepViews(steps: Steps, hasEnded: boolean, hold: Hold | undefined): Ste
 function stepView(entry: StepEntry, steps: Steps, hasEnded: boolean): StepView {
   const { kind, at, body } = entry
   const isOpen = entry.state === 'open'
-  const [ms, tries] = isOpen ? [0, entry.tries - entry.ms] : [entry.ms, entry.tries]
+  const [ms, tries] = isOpen ? [0, entry.tries - entry.ms] : [durationOf(entry), entry.tries]
   const state = shownState(entry, hasEnded)
   const isWaiting = state === 'waiting'
   const value = body.length === 0 || kind === 'all' || isInPieces(entry) ? undefined : parsed(body)

@@ -3,6 +3,7 @@
  * running store share this code; each journals for itself.
  */
 
+import type { CopyVectors } from '../replication/replica-host.ts'
 import type { Change } from '../task/change.ts'
 import type { Definition } from '../task/definition.ts'
 import { requestNumberOf } from '../task/derived-ids.ts'
@@ -13,6 +14,7 @@ import type { Actors } from '../task/versions.ts'
 import type { History } from './history/ended-runs.ts'
 import type { Memtable, UnspilledRecords } from './memtable.ts'
 import type { RequestDot, Requests } from './request-log.ts'
+import { SupersededGenerations } from './superseded.ts'
 
 /**
  * Ended runs of one record that are kept until all stores have them. More: late changes are recognised for longer, larger
@@ -39,6 +41,9 @@ export interface Applied<R extends Run> {
   readonly ended: readonly R[]
   /** Runs that were open here and are no longer in the record: they have ended, and no store says how. */
   readonly forgotten: readonly R[]
+  /** The change or copy belongs to the generation `loser`, and was ignored because this store has a greater generation. */
+  readonly ignored?: { readonly loser: TaskRecord<R>; readonly winner: TaskRecord<R> } | undefined
+  readonly copy?: CopyVectors | undefined
 }
 
 const NONE: readonly never[] = Object.freeze([])
@@ -46,6 +51,7 @@ const NOTHING: Applied<never> = Object.freeze({ record: undefined, ended: NONE, 
 
 export class Fold<R extends Run> {
   readonly #parts: FoldParts<R>
+  readonly #superseded = new SupersededGenerations<R>()
   /** Ranges where another store has created a task by a request that had created it here before, and whose record is gone. */
   readonly recreated = new Set<number>()
 
@@ -63,6 +69,10 @@ export class Fold<R extends Run> {
     learnRequests(requests, change, { range, actor, n }, isOutbox, now)
     const over = endedRunsOf(base)
     const options = { actor, n, range, makeRun, compareActors: actors.compare }
+    if (base !== undefined && change.life < base.life && !base.gone) {
+      const loser = this.#superseded.apply(change, options, now)
+      return { ...NOTHING, ignored: loser && { loser, winner: base } }
+    }
     const merged = applyChange(base, change, options)
     if (merged.kind === 'none') return NOTHING
     const { record } = merged
@@ -97,7 +107,8 @@ export class Fold<R extends Run> {
       const last = hasEnded(record) || (record.nextAt === NEVER && !record.hasOpenRun)
       for (const run of ended) history.add(record, run, last && run === record.runs.at(-1), true)
     }
-    return { record, before, ended, forgotten }
+    const ignored = other.life < record.life ? { loser: other, winner: record } : undefined
+    return { record, before, ended, forgotten, ignored }
   }
 
   #noteRecreated(

@@ -7,7 +7,7 @@ import { invariant, isPassing, storeFailed } from '../errors.ts'
 import { ByteReader, CopyBuffers, readable } from '../lib/bytes.ts'
 import type { Clock } from '../ports/clock.ts'
 import { type ChangeBatch, changesOf } from '../replication/change-batch.ts'
-import type { RangeState, RecordHead, ReplicaRecords } from '../replication/replica-host.ts'
+import type { CopyVectors, RangeState, RecordHead, ReplicaRecords } from '../replication/replica-host.ts'
 import { encodeState } from '../replication/state-codec.ts'
 import type { VersionVector } from '../replication/version-vector.ts'
 import { type Change, changeIdOf, definesTask, readChange, readMade, type Update } from '../task/change.ts'
@@ -51,6 +51,8 @@ export interface MeshRecordsHost<R extends Run> extends DraftsHost<R> {
   dropped?(range: number, life: number): void
   /** The record was dropped, as a copy shows that its task has ended. */
   endedElsewhere?(record: TaskRecord<R>): void
+  /** The other side of a partition may create a task again without any replica of this side: its cancel has to be remembered. */
+  keepsCancels?(): boolean
   beforeCopy?(range: number, id: string): void
 }
 
@@ -113,6 +115,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   readonly #applying = new Map<number, Promise<void>>()
   /** By range: the version vector that all stores have, as last reported. */
   readonly #stable = new Map<number, VersionVector>()
+  readonly #withKeptCancels = new Set<number>()
   #settleAt = NONE
   #sweptAt = NONE
   #isStopped = false
@@ -319,7 +322,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   /** Journals a copied record, and merges it with the one that is here. Throws CorruptBytes, as apply does. */
-  adopt(range: number, bytes: Uint8Array): void {
+  adopt(range: number, bytes: Uint8Array, copy?: CopyVectors): void {
     const { journal, host } = this.#parts
     const record = decodeCopy<R>(bytes, range, this.#makeRun, this.#actors)
     const known = this.#parts.memory.find(range, record.id)
@@ -327,7 +330,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       this.drafts.changedElsewhere(range, record.id)
     journal.append(ENTRY.record, range, bytes)
     const applied = this.#markUnspilled(this.#fold.record(record), journal.segment)
-    host.applied?.(applied)
+    host.applied?.({ ...applied, copy })
   }
 
   #markUnspilled(applied: Applied<R>, segment: number): Applied<R> {
@@ -523,6 +526,10 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     let lifeMax = NONE
     for (const record of records.ended.values()) {
       if (!isKnownToAll(record)) continue
+      if (record.cancelled && host.keepsCancels?.() === true) {
+        this.#withKeptCancels.add(range)
+        continue
+      }
       this.#drop(record)
       lifeMax = Math.max(lifeMax, record.life)
     }
@@ -542,6 +549,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   sweepEnded(now: number): void {
     const { memory } = this.#parts
     const { endedKeepMs, endedBytesMax } = this.#options
+    this.#dropKeptCancels()
     if (memory.endedBytes > endedBytesMax) {
       for (const { record } of memory.ended()) {
         if (memory.endedBytes <= endedBytesMax) break
@@ -551,6 +559,15 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     if (now >= this.#sweptAt && now - this.#sweptAt < endedKeepMs * SWEEP_SHARE) return
     this.#sweptAt = now
     for (const { record, endAt } of memory.ended()) if (endAt + endedKeepMs <= now) this.#dropEarly(record)
+  }
+
+  #dropKeptCancels(): void {
+    if (this.#withKeptCancels.size === 0 || this.#parts.host.keepsCancels?.() === true) return
+    for (const range of this.#withKeptCancels) {
+      const stable = this.#stable.get(range)
+      if (stable !== undefined) this.#dropStable(range, stable)
+    }
+    this.#withKeptCancels.clear()
   }
 
   #dropEarly(record: TaskRecord<R>): void {

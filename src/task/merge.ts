@@ -2,7 +2,8 @@
  * Merges changes into records, for replay and replication. Every rule is a join: the same changes give the same record in
  * any order (those of one actor in the order of their dots), and a repeated change has no effect.
  *
- * - A greater life replaces a lesser one completely.
+ * - A greater life replaces a lesser one completely. If the two were created concurrently, runs/reconciliation.ts writes the
+ *   users' changes of the lesser one again.
  * - Definition, pause and cancel are registers: the greater version wins. A cancel is above or below each definition.
  * - The times are of one version: a greater one replaces them, within one they only grow. Of other versions `closed` is
  *   kept.
@@ -29,7 +30,7 @@ export type Merged<R extends Run> =
 
 const NONE: { readonly kind: 'none' } = { kind: 'none' }
 
-interface MergeOptions<R extends Run> {
+export interface MergeOptions<R extends Run> {
   readonly actor: number
   readonly n: number
   readonly range: number

@@ -8,9 +8,13 @@ import { ByteWriter } from '../lib/bytes.ts'
 import { NOTICE_MARK } from '../lib/hash.ts'
 import { type Definition, type ParentRun, writeDefinition } from './definition.ts'
 import { callerOf, hashText } from './derived-ids.ts'
+import type { Skip } from './schedule/schedule.ts'
 
-/** Users' names have no slash. `child`: a child task has ended. `cancel`: nobody waits for the task any more. `sweep`: pieces of a run may go. */
-const NAMES = { child: '/child', cancel: '/cancel', sweep: '/sweep' } as const
+/**
+ * Users' names have no slash. `child`: a child task has ended. `cancel`: nobody waits for the task any more. `sweep`: pieces of a run may go.
+ * `inherit`: see inheritance.ts.
+ */
+const NAMES = { child: '/child', cancel: '/cancel', sweep: '/sweep', inherit: '/inherit' } as const
 const SLASH = 47
 
 export interface ChildNotice {
@@ -22,6 +26,32 @@ export interface ChildNotice {
   readonly body?: string | undefined
   /** It has failed, and can be started again. */
   readonly isDead?: true
+}
+
+/** A user's change of a superseded generation. */
+export type Inheritance =
+  | { readonly kind: 'cancel' }
+  | { readonly kind: 'pause'; readonly paused: boolean; readonly hlc: number }
+  | { readonly kind: 'skips'; readonly skips: readonly Skip[] }
+  | { readonly kind: 'message'; readonly key: string; readonly json: string }
+
+export interface InheritanceNotice extends ChildNotice {
+  readonly inheritance: Inheritance
+}
+
+export function isInheritance({ name }: Pick<Definition, 'name'>): boolean {
+  return name === NAMES.inherit
+}
+
+/** An owner of an earlier release reads this notice as the end of a child of no run, and drops it. */
+export function writeInheritance(
+  task: string,
+  life: number,
+  inheritance: Inheritance,
+  now: number,
+): Uint8Array {
+  const notice: InheritanceNotice = { parent: { task, life, instant: -1, child: '' }, ok: false, inheritance }
+  return writeNotice('inherit', task, JSON.stringify(notice), now, notice)
 }
 
 export function isNotice({ name }: Pick<Definition, 'name'>): boolean {

@@ -20,6 +20,7 @@
 
 import type { Definition } from './definition.ts'
 import { isRunEnd, type RunState } from './states.ts'
+import { isCleanUp } from './steps/notes.ts'
 import type { Steps } from './steps.ts'
 import { type Dot, SOME_FIRST, type Version } from './versions.ts'
 
@@ -357,10 +358,14 @@ export class TaskRecord<R extends Run = Run> {
    * When a run that is retrying or waiting goes on. What waits does not while its task is paused. What it waits for may have come to a
    * node that did not know that it waits: so that is asked of its steps.
    */
-  goesOnAt({ state, retryAt, steps }: Run): number {
+  goesOnAt({ state, retryAt, startedAt, steps }: Run): number {
     if (state !== 'waiting') return retryAt
     if (this.paused) return NEVER
-    return steps === undefined ? retryAt : Math.min(retryAt, steps.readyAt)
+    if (steps === undefined) return retryAt
+    if (steps.readyAt < NEVER || steps.version === 0 || isCleanUp(steps))
+      return Math.min(retryAt, steps.readyAt)
+    // A concurrent attempt may have completed the waits from which `retryAt` was computed.
+    return Math.min(retryAt, steps.wakeAt(startedAt))
   }
 }
 

@@ -28,6 +28,7 @@ import {
 import { groupOfChild, nameOfKey } from './steps/keys.ts'
 import { NOTE, noted } from './steps/notes.ts'
 import { bytesOfBody, isInPieces } from './steps/pieces.ts'
+import { hasReceipt, Receipts } from './steps/receipts.ts'
 
 const NEVER = Number.POSITIVE_INFINITY
 /** The bytes of an entry without its key and body, about. */
@@ -76,6 +77,7 @@ export class Steps {
   #open: Map<string, StepEntry> | undefined
   #inboxes: Map<string, Inbox> | undefined
   #ends: Map<string, Ends> | undefined
+  #receipts: Receipts | undefined
   /** Undefined: to be computed. */
   #readyAt: number | undefined
 
@@ -140,8 +142,9 @@ export class Steps {
     const { kind, key, state, order } = entry
     if (order > this.#order) this.#order = order
     this.#readyAt = undefined
-    if (state !== 'open') this.#open?.delete(id)
-    else if (kind === 'message') this.#post(nameOfKey(key), entry)
+    if (kind === 'wait') this.#trackReceipt(entry, known)
+    if (this.#isPending(entry)) this.#post(nameOfKey(key), entry)
+    else if (state !== 'open') this.#open?.delete(id)
     else {
       this.#open ??= new Map()
       this.#open.set(id, entry)
@@ -179,6 +182,32 @@ export class Steps {
 
   // --- messages
 
+  #trackReceipt(wait: StepEntry, replaced: StepEntry | undefined): void {
+    const isReplacement = replaced !== undefined && hasReceipt(replaced)
+    if (isReplacement) this.#receipts?.remove(replaced)
+    if (hasReceipt(wait)) {
+      this.#receipts ??= new Receipts()
+      this.#receipts.add(wait)
+    }
+    if (!isReplacement || replaced.ms === wait.ms) return
+    for (const entry of this.values())
+      if (entry.ms === replaced.ms && this.#isPending(entry)) this.#post(nameOfKey(entry.key), entry)
+  }
+
+  /** The entry is a message that no wait has consumed. */
+  #isPending(entry: StepEntry): boolean {
+    if (entry.kind !== 'message' || isForgotten(entry)) return false
+    return entry.state === 'open' || (hasReceipt(entry) && this.#receipts?.isConsumed(entry) !== true)
+  }
+
+  /** The entry as a handler sees it: with the rules of steps/receipts.ts applied, and without its receipt. */
+  resolved(entry: StepEntry): StepEntry {
+    if (!hasReceipt(entry)) return entry
+    if (this.#isPending(entry)) return { ...entry, state: 'open', ms: 0 }
+    const isDuplicate = entry.kind === 'wait' && this.#receipts?.isDuplicate(entry) === true
+    return isDuplicate ? { ...entry, state: 'failed', ms: 0, body: NO_BODY } : { ...entry, ms: 0 }
+  }
+
   #post(name: string, message: StepEntry): void {
     this.#inboxes ??= new Map()
     const inbox = this.#inboxes.get(name) ?? { messages: [], next: 0, isSorted: true }
@@ -197,14 +226,15 @@ export class Steps {
     }
     for (; inbox.next < inbox.messages.length; inbox.next++) {
       const message = inbox.messages[inbox.next] as StepEntry
-      if (this.get('message', message.key) === message) return message
+      if (this.get('message', message.key) === message && this.#isPending(message)) return message
     }
     return undefined
   }
 
   /** What came from outside: messages, and the ends of child tasks. */
   *came(): Generator<StepEntry> {
-    for (const entry of this.values()) if (entry.kind === 'message' || entry.kind === 'child') yield entry
+    for (const entry of this.values())
+      if (entry.kind === 'message' || entry.kind === 'child') yield this.resolved(entry)
   }
 
   /** The handler waits for a message of that name, or of any. */
@@ -259,7 +289,9 @@ export class Steps {
 
   /** The run begins again: nothing of before counts but these entries, and messages that it has not received. */
   restart(generation: number, kept: readonly StepEntry[] = []): void {
-    const messages = [...this.values()].filter(({ kind }) => kind === 'message')
+    const messages = [...this.values()]
+      .filter(({ kind }) => kind === 'message')
+      .map(each => this.resolved(each))
     this.#clear(generation)
     for (const entry of kept) this.add(entry)
     for (const message of messages) {
@@ -290,7 +322,7 @@ export class Steps {
       if (entry.kind !== 'message') return []
       if (isForgotten(entry)) return [entry]
       const isThere = entry.state === 'open' || (isTold && entry.body.length > 0)
-      return isThere && !isKnown ? [{ ...entry, state: 'open' } as const] : []
+      return isThere && !isKnown ? [{ ...entry, state: 'open', ms: 0 } as const] : []
     })
     if (later === other) {
       this.#clear(other.generation)
@@ -315,7 +347,7 @@ export class Steps {
     this.#entries.clear()
     this.#unsaid = []
     this.#order = 0
-    this.#open = this.#inboxes = this.#ends = this.#readyAt = undefined
+    this.#open = this.#inboxes = this.#ends = this.#receipts = this.#readyAt = undefined
   }
 
   /** The payload of the run, if it is not that of its task. */

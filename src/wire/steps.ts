@@ -135,7 +135,9 @@ export function encodeKnown(steps: Steps, now: number): Uint8Array {
   scratch.reset()
   scratch.f64(now)
   scratch.varuint(steps.generation)
-  const entries = [...steps.values()].filter(({ kind, state }) => kind !== 'message' || state === 'open')
+  const entries = Array.from(steps.values(), entry => steps.resolved(entry)).filter(
+    ({ kind, state }) => kind !== 'message' || state === 'open',
+  )
   writeEntries(scratch, entries, entries.length)
   return taken()
 }

@@ -114,3 +114,11 @@ test('a change without an answer is repeated as it was: it is made once', () => 
   repeats.changed('trigger a', stamp)
   expect(repeats.change('trigger a', 6000)).toBeUndefined()
 })
+
+test('a retry that no node accepts leaves the outcome of the first call open', () => {
+  const calls = new Calls()
+  const first = calls.call(0)
+  calls.repeats.answered('a', first.n, UNKNOWN)
+  calls.repeats.answered('a', calls.call(5).n, new CarillonError('NOT_OWNER', 'no write quorum'))
+  expect(calls.call(20)).toEqual(first)
+})

@@ -5,9 +5,17 @@ import { describe, expect, test } from 'vitest'
 import { ByteReader, ByteWriter, readable } from '../../src/lib/bytes.ts'
 import { STEP_ENTRY, STEP_KINDS, STEP_STATES, type StepEntry } from '../../src/task/steps/entries.ts'
 import { keyOf, nameOfKey, numbered } from '../../src/task/steps/keys.ts'
+import { receiptOf } from '../../src/task/steps/receipts.ts'
 import { readSteps, Steps } from '../../src/task/steps.ts'
-import { decodeNews, decodeSteps, encodeNews, encodeSteps } from '../../src/wire/steps.ts'
-import { runs } from '../support/tasks.ts'
+import {
+  decodeKnown,
+  decodeNews,
+  decodeSteps,
+  encodeKnown,
+  encodeNews,
+  encodeSteps,
+} from '../../src/wire/steps.ts'
+import { definitionOf, recordOf, runOf, runs } from '../support/tasks.ts'
 
 const entry: fc.Arbitrary<StepEntry> = fc.record({
   kind: fc.constantFrom(...STEP_KINDS),
@@ -202,6 +210,48 @@ describe('messages over restarts', () => {
     known.merge(stepsOf({ generation: 1, entries: [] }))
     expect(untaken(known)).toEqual(['x#2'])
   })
+})
+
+test('each message is pending or consumed by one wait, however concurrent attempts have paired them', () => {
+  const keys = ['x#a', 'x#b', 'x#c', 'x#d']
+  const attempt = fc.tuple(fc.shuffledSubarray(keys), fc.array(fc.nat(3), { minLength: 4 }))
+  fc.assert(
+    fc.property(fc.array(attempt, { minLength: 2, maxLength: 3 }), attempts => {
+      const all = new Steps()
+      for (const [consumed, times] of attempts) {
+        const entries = consumed.flatMap((key, i): StepEntry[] => {
+          const message: StepEntry = {
+            ...STEP_ENTRY,
+            kind: 'message',
+            key,
+            state: 'done',
+            body: Buffer.from(key),
+          }
+          const linked = { ...message, ms: receiptOf(message) }
+          return [{ ...linked, kind: 'wait', key: `x#${i + 1}`, order: i + 1, at: times[i] ?? 0 }, linked]
+        })
+        all.merge(stepsOf({ generation: 0, entries }))
+      }
+      for (const each of [all, copyOf(all)]) {
+        const seen = [...decodeKnown(encodeKnown(each, 0), 0).values()].filter(
+          ({ state }) => state !== 'failed',
+        )
+        expect(seen.map(({ body }) => Buffer.from(body).toString()).sort()).toEqual(
+          [...new Set(attempts.flatMap(([consumed]) => consumed))].sort(),
+        )
+        expect(each.firstMessage('x') !== undefined).toBe(seen.some(({ kind }) => kind === 'message'))
+      }
+    }),
+    runs(500),
+  )
+})
+
+test('a waiting run follows the waits that a concurrent attempt has reached', () => {
+  const run = runOf(0, { state: 'waiting', retryAt: Number.POSITIVE_INFINITY })
+  run.steps = new Steps()
+  run.steps.add({ ...STEP_ENTRY, kind: 'begin', key: '', state: 'done', tries: 1 })
+  run.steps.add({ ...STEP_ENTRY, kind: 'sleep', key: 'sleep', state: 'open', at: 70 })
+  expect(recordOf(definitionOf({})).goesOnAt(run)).toBe(70)
 })
 
 test('keys are apart, and lead back to name and number, beyond ten thousand too', () => {

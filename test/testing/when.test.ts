@@ -42,6 +42,21 @@ describe.each([1, 3])('of %i nodes', nodes => {
     },
   )
 
+  test.each([1, 20])('a completion counts after %i runs and a clock that is set back', async runs => {
+    const mesh = await meshOf({ nodes, handlers: { work } })
+    await mesh.node.schedule([{ ...REPORT, when: { all: ['load'] } }, yearly('load')])
+    const load = async (): Promise<void> => {
+      await mesh.node.trigger('load')
+      await mesh.advance('1s')
+    }
+    for (let i = 0; i < runs; i++) await load()
+    for (let node = 0; node < nodes; node++) mesh.skew(node, -180_000)
+    await mesh.advance('10s')
+    await load()
+    await mesh.advance('4m')
+    expect(mesh.ran({ task: 'report' })).toHaveLength(runs + 1)
+  })
+
   test('what is due at once counts, in one list or in a call that nobody waited for', async () => {
     const mesh = await meshOf({ nodes, handlers: { work } })
     const made = await mesh.node.schedule([
@@ -135,13 +150,13 @@ describe.each([1, 3])('of %i nodes', nodes => {
 })
 
 test('a deploy at a node that has not heard of the task takes no completion away', async () => {
-  const mesh = await meshOf({ nodes: 3, handlers: { work } })
-  mesh.partition([2])
+  const mesh = await meshOf({ nodes: 2, handlers: { work } })
+  mesh.partition([1])
   await mesh.advance('30s')
   await mesh.node.schedule(REPORT)
   const { createdAt } = (await mesh.node.task('report')) ?? {}
   expect(await complete(mesh, 'load')).toBe(0)
-  await expect(mesh.nodes[2]?.schedule(REPORT)).rejects.toMatchObject({ code: 'NOT_DURABLE' })
+  await mesh.nodes[1]?.schedule(REPORT)
   mesh.heal()
   await mesh.advance('1m')
   // What that node has made is the later life.

@@ -207,7 +207,7 @@ export class CopyReceiver {
         const applied = taker.applied()
         const isLost = this.isRepair && !ended && vector.equals(applied)
         if (!store.hasRecord(range, id) && this.hasEndedAt(applied, head) && !isLost) continue
-        store.adopt(range, records[i] as Uint8Array)
+        store.adopt(range, records[i] as Uint8Array, { sender: vector, receiver: applied })
         taker.adopted(head)
       }
       return true

@@ -76,19 +76,22 @@ export class Children {
     return notices
   }
 
-  /** A child of a run of the task has ended. */
-  ended(target: LiveRecord, { parent, id, ok, body, isDead }: ChildNotice): void {
-    const run = target.life === parent.life ? target.findRun(parent.instant) : undefined
-    const steps = run?.steps
+  /** Records the end of a child in its parent. Returns false if the step that started the child may not have reached this node yet. */
+  ended(target: LiveRecord, { parent, id, ok, body, isDead }: ChildNotice): boolean {
+    // A generation that was restored, or created concurrently, can wait for the same children. The child's id decides.
+    if (target.life !== parent.life && id === undefined) return target.life > parent.life
+    const run = target.findRun(parent.instant)
+    if (run === undefined) return false
+    // A run that has failed may be retried.
+    if (!target.isOpen(run) && run.state !== 'failed') return true
+    const { steps } = run
     const key = noteOf<string>(steps, againNote(parent.child)) ?? parent.child
     const group = steps?.get('all', groupOfChild(key))
-    if (run === undefined || steps === undefined || group === undefined) return
-    // A run that has failed may be retried.
-    if (!target.isOpen(run) && run.state !== 'failed') return
+    if (steps === undefined || group === undefined) return false
+    if (id !== undefined && !isChildOf(run, steps, group, key, id)) return false
     // One that has failed by its child needs no other one if that was tried again with success.
     const isMended = ok && isSetAside(group)
-    if (!isMended && group.state !== 'open') return
-    if (id !== undefined && !isChildOf(run, steps, group, key, id)) return
+    if (!isMended && group.state !== 'open') return true
     const lack = steps.lack(0, Buffer.byteLength(body ?? ''))
     const told = lack === undefined ? body : tooLarge(`that has kept ${lack}`)
     this.#give(run, {
@@ -99,6 +102,7 @@ export class Children {
     })
     if (isMended && goesOnWithout(run, steps, group)) this.#startAgain(run)
     else this.#lifecycle.writeNews(run)
+    return true
   }
 
   #startAgain(run: LiveRun): void {

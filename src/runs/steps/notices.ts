@@ -1,28 +1,42 @@
 /**
  * Carries out the notices (task/notices.ts) that have come to ranges of this node, and the child tasks that ask for a failed one. Each is
  * dropped in the same commit as what it does.
+ *
+ * During a partition the owner of a range may lack the target of a notice, or the step that waits for it. Such a notice is postponed
+ * until the target has arrived, or until no other node can have the target.
  */
 
 import { utf8Of } from '../../lib/bytes.ts'
-import { type ChildNotice, isCancel, isSweep, targetOf } from '../../task/notices.ts'
+import {
+  type ChildNotice,
+  type InheritanceNotice,
+  isCancel,
+  isInheritance,
+  isSweep,
+  targetOf,
+} from '../../task/notices.ts'
 import { isStrict } from '../../task/policy.ts'
-import type { LifecycleParts, StepLifecycle } from '../lifecycle-parts.ts'
+import { type InheritanceParts, inherit } from '../inheritance.ts'
+import type { LifecycleParts } from '../lifecycle-parts.ts'
 import type { LiveRecord } from '../live-run.ts'
 import type { OwnedTask } from '../ownership.ts'
 import type { Children } from './children.ts'
 import type { Pieces } from './pieces.ts'
 
 interface NoticesParts
-  extends Pick<
-    LifecycleParts,
-    'store' | 'clock' | 'now' | 'ownsTask' | 'together' | 'rearm' | 'requestTurnEnd'
-  > {
-  readonly lifecycle: StepLifecycle
+  extends InheritanceParts,
+    Pick<
+      LifecycleParts,
+      'store' | 'clock' | 'now' | 'ownsTask' | 'together' | 'rearm' | 'requestTurnEnd' | 'mayLackChanges'
+    > {
   readonly children: Children
   readonly pieces: Pieces
   /** Calls it a little later: the store could not be read. */
   readonly askAgain: (ask: () => void) => void
 }
+
+/** A notice without a target is retried after this share of its age, within these bounds. Each retry writes one change. */
+const RETRY = { share: 1 / 4, minMs: 1000, maxMs: 30_000 }
 
 export class Notices {
   readonly #parts: NoticesParts
@@ -41,7 +55,8 @@ export class Notices {
   take(record: LiveRecord): boolean {
     if (this.#alone.has(record)) return false
     const { now, rearm, clock } = this.#parts
-    if (isSweep(record.definition) && record.nextAt > now()) rearm(record)
+    const isPostponed = record.next > record.definition.at
+    if ((isPostponed || isSweep(record.definition)) && record.nextAt > now()) rearm(record)
     else if (!this.#taken.has(record)) {
       this.#taken.add(record)
       if (this.#waiting.push(record) === 1) clock.defer(() => this.#takeWaiting())
@@ -111,17 +126,40 @@ export class Notices {
   }
 
   #tell(record: LiveRecord, target: LiveRecord | undefined): void {
-    const { together, lifecycle, children } = this.#parts
+    const { together, lifecycle, mayLackChanges, now } = this.#parts
     const subject = this.#subjectFor(record, targetOf(record.id))
     if (subject === undefined) return
+    const ageMs = now() - record.hlc / 1000
     together(subject, () => {
-      if (target !== undefined && !target.gone) {
-        if (isCancel(record.definition)) lifecycle.cancelUnwanted(target)
-        else children.ended(target, noticeIn(record))
-      }
-      lifecycle.drop(record)
+      const isResolved =
+        target === undefined || target.gone ? this.#hasTargetEnded(record) : this.#apply(record, target)
+      if (isResolved || !mayLackChanges(record.range, ageMs)) lifecycle.drop(record)
+      else this.#postpone(record, ageMs)
     })
     if (target !== undefined && !target.gone) lifecycle.settle(target)
+  }
+
+  /** Returns false if the notice refers to a change that the target does not include. */
+  #apply(record: LiveRecord, target: LiveRecord): boolean {
+    const { lifecycle, children } = this.#parts
+    if (isCancel(record.definition)) lifecycle.cancelUnwanted(target)
+    else if (isInheritance(record.definition))
+      inherit(this.#parts, target, noticeIn(record) as InheritanceNotice)
+    else return children.ended(target, noticeIn(record))
+    return true
+  }
+
+  #hasTargetEnded(record: LiveRecord): boolean {
+    const life = this.#parts.store.lastLifeOf(targetOf(record.id))
+    return life !== undefined && (isCancel(record.definition) || life >= noticeIn(record).parent.life)
+  }
+
+  #postpone(record: LiveRecord, ageMs: number): void {
+    const { lifecycle, rearm, now } = this.#parts
+    const delayMs = Math.min(RETRY.maxMs, Math.max(RETRY.minMs, ageMs * RETRY.share))
+    record.next = Math.ceil(Math.max(record.next, now()) + delayMs)
+    lifecycle.journal(record, { times: true })
+    rearm(record)
   }
 
   async #sweep(record: LiveRecord): Promise<() => void> {

@@ -19,6 +19,8 @@ const NAME = 'when/needs-a-newer-carillon'
 /** Of the definition of the task that waits, in the order in which definitions win. */
 export type Stamp = readonly [life: number, rev: number, hlc: number]
 
+export type CountedCompletion = readonly [markIdHash: number, at: number]
+
 export interface Mark {
   /**
    * `waits`, `leaves`: the task `from` waits for this one, or does so no longer. `completed`, `failed`: a run of `from`, for which this one waits, has
@@ -30,9 +32,11 @@ export interface Mark {
   readonly stamp: Stamp
   /** When that was, epoch ms. */
   readonly at: number
+  /** Of `completed` and `failed`: the sender's hybrid logical clock. Earlier releases omit it. */
+  readonly hlc?: number
   readonly error?: string | undefined
-  /** Of `counted`: the completions that it took, each with its instant. */
-  readonly took?: ReadonlyArray<readonly [task: string, at: number]>
+  /** Of `counted`: the completions that it took, each with its instant and the task's recently counted completions, newest first. */
+  readonly took?: ReadonlyArray<readonly [task: string, at: number, recent?: readonly CountedCompletion[]]>
 }
 
 export interface KeptMark extends Mark {
@@ -49,6 +53,11 @@ export function stampOf({ life, rev, hlc }: LiveRecord): Stamp {
 
 export function compareStamps(a: Stamp, b: Stamp): number {
   return a[0] - b[0] || a[1] - b[1] || a[2] - b[2]
+}
+
+/** The `about` of a mark for the end of a run. A run completes once, but can fail in every retry round. */
+export function nameOfEnd(runId: string, failedRound?: number): string {
+  return `${runId} ${failedRound ?? ''}`
 }
 
 /** `about` names what it tells, since each is told once. */

@@ -12,14 +12,19 @@
  * Marks arrive in any order. Of those about one waiting task the one with the greatest stamp counts.
  */
 
+import { ByteReader } from '../../lib/bytes.ts'
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
-import type { Definition } from '../../task/definition.ts'
-import { NEVER, NOT_YET } from '../../task/record.ts'
+import type { CopyVectors } from '../../replication/replica-host.ts'
+import { type Definition, readDefinitionRequest } from '../../task/definition.ts'
+import { waitingNumber } from '../../task/derived-ids.ts'
+import { isStrict } from '../../task/policy.ts'
+import { NEVER } from '../../task/record.ts'
 import type { RunEnd } from '../../task/states.ts'
 import { awaitedOf } from '../../task/when.ts'
 import { messageOf } from '../attempt-log.ts'
 import type { LifecycleParts, StepLifecycle } from '../lifecycle-parts.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
+import { countedAfter, wasCounted } from './counted.ts'
 import {
   compareStamps,
   isMark,
@@ -27,6 +32,7 @@ import {
   type Mark,
   Marks,
   markIn,
+  nameOfEnd,
   type Stamp,
   stampOf,
   writeMark,
@@ -41,8 +47,6 @@ interface WhenLifecycle extends Pick<StepLifecycle, 'settle' | 'drop' | 'journal
 const UNMATCHED_MS = 86_400_000
 /** Until another look at a task that could not be read, or is strict and not this node's yet, ms. */
 const AGAIN_MS = 1000
-/** A mark that was under way for longer may have arrived before: that is forgotten at some time, ms. */
-const UNDER_WAY_MS = 30_000
 const ERROR_LENGTH_MAX = 500
 const NONE: readonly Uint8Array[] = Object.freeze([])
 
@@ -141,19 +145,43 @@ export class When {
   }
 
   /** What the end of a run of an awaited task has to tell. */
-  marksOf(run: LiveRun, state: RunEnd, at: number, body: Uint8Array): readonly Uint8Array[] {
+  marksOf(
+    run: LiveRun,
+    state: RunEnd,
+    at: number,
+    body: Uint8Array,
+    wishes = latestWishes(this.#marks.of(run.record.id)),
+  ): readonly Uint8Array[] {
     const isFailure = state === 'failed' || state === 'unknown'
     if (state !== 'completed' && !isFailure) return NONE
     const { id } = run.record
-    const about = `${this.#lifecycle.runId(run)} ${isFailure ? run.retryRound : ''}`
+    const about = nameOfEnd(this.#lifecycle.runId(run), isFailure ? run.retryRound : undefined)
     const end = isFailure
       ? ({ kind: 'failed', error: messageOf(body)?.slice(0, ERROR_LENGTH_MAX) } as const)
       : ({ kind: 'completed' } as const)
-    return latestWishes(this.#marks.of(id))
+    const hlc = this.#parts.hlc()
+    return wishes
       .filter(({ kind }) => kind === 'waits')
       .map(({ from, stamp }) =>
-        writeMark({ ...end, to: from, from: id, stamp, at }, about, this.#parts.now()),
+        writeMark({ ...end, to: from, from: id, stamp, at, hlc }, about, this.#parts.now()),
       )
+  }
+
+  /** The marks that another node has not written with the completion of this run, because it did not know which tasks wait. */
+  missingMarksOf(run: LiveRun, copy: CopyVectors | undefined): readonly Uint8Array[] {
+    const { record, state, endedAt, actor, n, body } = run
+    if (state !== 'completed' || isStrict(record.definition.policy)) return NONE
+    if (copy?.receiver.covers(actor, n) === true) return NONE
+    const wishes = latestWishes(this.#marks.of(record.id)).filter(
+      wish => wish.at < endedAt && copy?.sender.coversAll(wish.record.dots) !== true,
+    )
+    // In a stream of changes a mark precedes its completion, so the request log already has the mark.
+    return this.marksOf(run, state, endedAt, body, wishes).filter(bytes => {
+      const { caller, n: number } = readDefinitionRequest(new ByteReader(bytes))
+      return [number, waitingNumber(number)].every(
+        each => this.#parts.store.requests.peek(caller, each) === undefined,
+      )
+    })
   }
 
   // --- marks that have arrived
@@ -262,11 +290,11 @@ export class When {
     for (const { kind, from, error = 'no error was kept' } of ends)
       if (kind === 'failed' && all.includes(from) && !completed.has(from) && !record.paused)
         this.#parts.events.troubles?.heldUp(id, record.definition.name, from, error)
-    if (all.length > 0 && completed.size === all.length) this.#open(record, [...completed.values()])
+    if (all.length > 0 && completed.size === all.length) this.#open(record, [...completed.values()], counted)
     store.release(record)
   }
 
-  #open(record: LiveRecord, marks: readonly KeptMark[]): void {
+  #open(record: LiveRecord, marks: readonly KeptMark[], previous: Mark | undefined): void {
     const { together } = this.#parts
     const lifecycle = this.#lifecycle
     // A run that has not begun yet is followed by one more at most, however many completions come meanwhile.
@@ -277,7 +305,7 @@ export class When {
     let instant = Math.floor(Math.max(record.lastAt + 1, resumedAt, ...marks.map(({ at }) => at)))
     while (record.findRun(instant) !== undefined) instant++
     const { id, life } = record
-    const took = marks.map(({ from, at }) => [from, at] as const)
+    const took = countedAfter(marks, previous)
     const mark = { kind: 'counted', to: id, from: id, stamp: stampOf(record), at: instant, took } as const
     const counted = writeMark(mark, `${life} ${instant}`, this.#parts.now())
     together(record, () => {
@@ -312,10 +340,4 @@ function latestWishes(marks: readonly KeptMark[]): KeptMark[] {
     if (order > 0 || (order === 0 && mark.kind === 'leaves')) latest.set(mark.from, mark)
   }
   return [...latest.values()]
-}
-
-/** A mark is delivered again until its sender has heard of that. An earlier instant alone says nothing: the clocks of two owners differ. */
-function wasCounted({ from, at, record }: KeptMark, counted: Mark | undefined): boolean {
-  const [, before = NOT_YET] = counted?.took?.find(([task]) => task === from) ?? []
-  return at === before || (at < before && record.hlc / 1000 - at > UNDER_WAY_MS)
 }

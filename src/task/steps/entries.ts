@@ -54,7 +54,7 @@ export interface StepEntry {
   readonly order: number
   /** When it was settled; of an open one, when it ends by itself, or never. Epoch ms. */
   readonly at: number
-  /** How long it took; of an open step how many of its tries do not count any more. */
+  /** How long it took; of an open step how many of its tries do not count any more. Of a wait or a message: its receipt (receipts.ts). */
   readonly ms: number
   readonly tries: number
   /** It has to be undone if the run fails for good. */
@@ -164,6 +164,10 @@ export function readEntries(reader: ByteReader): StepEntry[] {
 const SHOWN: ReadonlySet<string> = new Set<StepView['kind']>(['step', 'sleep', 'wait', 'all', 'undo'])
 
 export type ShownStep = StepEntry & { readonly kind: StepView['kind'] }
+
+export function durationOf({ kind, ms }: StepEntry): number {
+  return kind === 'wait' ? 0 : ms
+}
 
 export function isShown(entry: StepEntry): entry is ShownStep {
   return SHOWN.has(entry.kind)

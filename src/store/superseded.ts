@@ -1,0 +1,30 @@
+/**
+ * Rebuilds generations of tasks whose changes arrive after a greater generation of the same id. The merge ignores these changes, but
+ * users may have received acknowledgements for them (runs/reconciliation.ts). The rebuilt records exist only in memory.
+ */
+
+import type { Change } from '../task/change.ts'
+import { applyChange, type MergeOptions } from '../task/merge.ts'
+import type { Run, TaskRecord } from '../task/record.ts'
+
+/** Beyond this number the least recently changed record is dropped. */
+const RECORDS_MAX = 10_000
+/** A record is dropped when another one changes this much later, ms. A replica sends its backlog faster. */
+const IDLE_MS = 60_000
+
+export class SupersededGenerations<R extends Run> {
+  readonly #entries = new Map<string, { readonly record: TaskRecord<R>; readonly changedAt: number }>()
+
+  /** Returns the generation with the change applied, or undefined if its creation is unknown. */
+  apply(change: Change, options: MergeOptions<R>, now: number): TaskRecord<R> | undefined {
+    const merged = applyChange(this.#entries.get(change.id)?.record, change, options)
+    if (merged.kind === 'none') return undefined
+    this.#entries.delete(change.id)
+    this.#entries.set(change.id, { record: merged.record, changedAt: now })
+    for (const [id, { changedAt }] of this.#entries) {
+      if (this.#entries.size <= RECORDS_MAX && changedAt > now - IDLE_MS) break
+      this.#entries.delete(id)
+    }
+    return merged.record
+  }
+}

@@ -1,0 +1,54 @@
+/**
+ * Receipts link a wait to the message that it consumed. Both entries store the receipt, a hash of the message's key, in their
+ * otherwise unused field `ms`. Entries of earlier releases have no receipt.
+ *
+ * Attempts on two sides of a partition may pair waits and messages differently, and the merge keeps one result per wait. Two rules then
+ * restore one consumption per message. Both are derived from the merged entries, so all replicas agree without another write.
+ *
+ * - A consumed message whose receipt no wait holds is pending again.
+ * - Of several waits with the same receipt the first one counts. The others wait again.
+ */
+
+import { hash64 } from '../../lib/hash.ts'
+import type { StepEntry } from './entries.ts'
+
+/** A positive integer of about 48 bits. */
+export function receiptOf({ key }: StepEntry): number {
+  const { hi, lo } = hash64(key)
+  return (hi & 0xffff) * 2 ** 32 + lo + 1
+}
+
+export function hasReceipt({ kind, state, ms }: StepEntry): boolean {
+  return ms > 0 && state === 'done' && (kind === 'wait' || kind === 'message')
+}
+
+/** The completed waits of a run, by receipt. */
+export class Receipts {
+  readonly #waits = new Map<number, readonly StepEntry[]>()
+
+  add(wait: StepEntry): void {
+    this.#waits.set(wait.ms, [...this.#holders(wait), wait])
+  }
+
+  remove(wait: StepEntry): void {
+    this.#waits.set(
+      wait.ms,
+      this.#holders(wait).filter(({ key }) => key !== wait.key),
+    )
+  }
+
+  isConsumed(message: StepEntry): boolean {
+    return this.#holders(message).length > 0
+  }
+
+  /** An earlier wait has consumed the same message. */
+  isDuplicate(wait: StepEntry): boolean {
+    return this.#holders(wait).some(
+      ({ order, key }) => order < wait.order || (order === wait.order && key < wait.key),
+    )
+  }
+
+  #holders({ ms }: StepEntry): readonly StepEntry[] {
+    return this.#waits.get(ms) ?? []
+  }
+}

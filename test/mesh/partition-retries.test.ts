@@ -1,0 +1,199 @@
+/** At-least-once tasks keep their acknowledged changes when calls are retried across a network partition. */
+
+import { afterEach, describe, expect, test } from 'vitest'
+import type { Node } from '../../src/api/types.ts'
+import { BEGAN_AT, type BedNode, MeshBed } from './bed.ts'
+
+let bed: MeshBed
+
+afterEach(() => bed.stop())
+
+const HOURLY = { id: 't', name: 'work', every: '1h' }
+const create = (node: Node) => node.schedule(HOURLY, { requestId: 'create' })
+const task = (id = 't') => bed.call(node => node.task(id))
+const on = <T>({ api }: BedNode, call: (node: Node) => Promise<T>) => bed.done(call(api), 30_000)
+let received: unknown[] | undefined
+
+async function start(size: number, replicas = 3): Promise<void> {
+  bed = new MeshBed(size, { routed: true, replicas })
+  received = undefined
+  bed.handle('work')
+  bed.handle('child', (_, node) => node.sleep(40_000))
+  bed.handle('parent', run => run.all([1, 2, 3, 4].map(payload => ({ name: 'child', payload }))))
+  bed.handle('listen', async run => {
+    received = [await run.waitFor('go'), await run.waitFor('go'), await run.waitFor('go')]
+  })
+  await bed.found()
+}
+
+/** Separates these nodes from the others, and returns one node of each side. */
+function partition(side: readonly BedNode[]): [BedNode, BedNode] {
+  const others = bed.nodes.filter(node => !side.includes(node))
+  bed.switch.partition(
+    side.map(({ host }) => host),
+    others.map(({ host }) => host),
+  )
+  return [side[0] as BedNode, others[0] as BedNode]
+}
+
+async function split(): Promise<[BedNode, BedNode]> {
+  const sides = partition(bed.nodes.slice(0, bed.nodes.length / 2))
+  await bed.advance(50_000)
+  return sides
+}
+
+async function heal(): Promise<void> {
+  bed.switch.heal()
+  await bed.settled()
+  await bed.advance(40_000)
+}
+
+describe('an isolated node', () => {
+  test('rejects calls as soon as the other nodes can have failed over', async () => {
+    await start(3)
+    const [isolated, majority] = partition([bed.ownerOf('t')])
+    await bed.advance(3000)
+    await expect(on(isolated, create)).rejects.toMatchObject({
+      code: 'NOT_OWNER',
+      message: expect.stringContaining('write quorum'),
+    })
+    await heal()
+    expect(await on(majority, node => node.task('t'))).toBeNull()
+  })
+
+  test('does not resume a paused task', async () => {
+    await start(3)
+    await bed.call(create)
+    await bed.call(node => node.pause('t'))
+    const [isolated] = partition([bed.ownerOf('t')])
+    await bed.advance(3000)
+    await expect(on(isolated, node => node.resume('t'))).rejects.toMatchObject({ code: 'NOT_OWNER' })
+    await heal()
+    expect(await task()).toMatchObject({ state: 'paused' })
+  })
+
+  test.each(['at-least-once', 'exactly-once'] as const)(
+    'does not replace an %s task with one that it created before it noticed the partition',
+    async guarantee => {
+      await start(3)
+      const [isolated, majority] = partition([bed.ownerOf('t')])
+      const schedule = () => majority.api.schedule({ ...HOURLY, guarantee, payload: 'acknowledged' })
+      const created = schedule().catch(schedule)
+      await bed.advance(1000)
+      await expect(on(isolated, create)).rejects.toMatchObject({ code: 'NOT_DURABLE' })
+      await bed.done(created, 30_000)
+      await on(majority, node => node.pause('t'))
+      await heal()
+      expect(await task()).toMatchObject({ state: 'paused', payload: 'acknowledged' })
+    },
+  )
+})
+
+describe.each([
+  [2, 2],
+  [4, 2],
+])('with a write quorum on both sides of %i nodes and %i replicas', (size, replicas) => {
+  const ids = (prefix: string) => Array.from({ length: 12 }, (_, i) => `${prefix}${i}`)
+
+  test('a retried creation keeps a pause, a cancel and a skip, and a new creation follows a cancel', async () => {
+    await start(size, replicas)
+    const [one, other] = await split()
+    const tasks = (...prefixes: string[]) => prefixes.flatMap(ids).map(id => ({ ...HOURLY, id }))
+    const createAll = async (node: Node) => {
+      await node.schedule(tasks('cancelled'), { requestId: 'create' })
+      await node.schedule(tasks('paused', 'skipped', 'resumed', 'recreated'))
+    }
+    await on(one, createAll)
+    for (const id of ['paused', 'resumed'].flatMap(ids)) await on(one, node => node.pause(id))
+    for (const id of ids('resumed')) await on(one, node => node.resume(id))
+    for (const id of ['cancelled', 'recreated'].flatMap(ids)) await on(one, node => node.cancel(id))
+    const skipped = await on(one, node => Promise.all(ids('skipped').map(id => node.skip(id))))
+    await on(other, createAll)
+    await heal()
+    for (const id of ids('paused')) expect(await task(id)).toMatchObject({ state: 'paused' })
+    for (const id of ids('cancelled')) expect(await task(id)).toBeNull()
+    for (const id of ['resumed', 'recreated'].flatMap(ids))
+      expect(await task(id)).toMatchObject({ state: 'scheduled' })
+    for (const { id, nextAt } of skipped) expect(await task(id)).toMatchObject({ nextAt })
+    await bed.expectConverged()
+  })
+
+  test('a completion reaches a when task that its side did not know, once', async () => {
+    await start(size, replicas)
+    const [one, other] = await split()
+    await on(one, node =>
+      node.schedule(ids('load').map(id => ({ id: `report-${id}`, name: 'work', when: { all: [id] } }))),
+    )
+    await on(other, node => node.schedule(ids('load').map(id => ({ id, name: 'work' }))))
+    await heal()
+    const reports = bed.entered.filter(({ task }) => task.startsWith('report'))
+    expect(new Set(reports.map(({ task }) => task)).size).toBe(12)
+    expect(new Set(reports.map(({ key }) => key)).size).toBe(12)
+  })
+})
+
+test('a child reports to a parent that only the other side stores', async () => {
+  await start(4, 2)
+  const parents = Array.from({ length: 12 }, (_, i) => ({ id: `parent${i}`, name: 'parent' }))
+  await bed.call(node => node.schedule(parents))
+  await bed.advance(2000)
+  await split()
+  await bed.advance(60_000)
+  await heal()
+  for (const { id } of parents) expect(await task(id)).toBeNull()
+})
+
+test('a parent that is created again receives the results of the children that have already completed', async () => {
+  await start(2, 2)
+  bed.nodes[0]?.addWorker('extra', {
+    family: async run => {
+      await run.sleep('30s')
+      await run.all([{ name: 'work' }, { name: 'work' }])
+      received = [await run.waitFor('go')]
+    },
+  })
+  const [one, other] = await split()
+  const parent = { id: 't', name: 'family', at: BEGAN_AT + bed.now }
+  await on(one, node => node.schedule(parent))
+  await bed.advance(35_000)
+  await on(other, node => node.schedule(parent))
+  await heal()
+  await bed.call(node => node.send('t', 'go', 1))
+  await bed.advance(30_000)
+  expect(received).toEqual([1])
+})
+
+describe('each message is consumed once', () => {
+  const listen = (node: Node) => node.schedule({ id: 't', name: 'listen' }, { requestId: 'listen' })
+  async function send(node: BedNode, ...values: string[]): Promise<void> {
+    for (const value of values) {
+      await on(node, api => api.send('t', 'go', value, { requestId: value }))
+      await bed.advance(2000)
+    }
+  }
+
+  test.each([
+    ['different messages', ['b']],
+    ['the same message at different waits', ['b', 'a']],
+  ])('if the two sides consume %s', async (_, values) => {
+    await start(2, 2)
+    await bed.call(listen)
+    const [one, other] = await split()
+    await send(one, 'a')
+    await send(other, ...values)
+    await heal()
+    await send(one, 'c')
+    expect(received).toEqual(['a', 'b', 'c'])
+  })
+
+  test('if the other side creates the task again', async () => {
+    await start(2, 2)
+    const [one, other] = await split()
+    await on(one, listen)
+    await send(one, 'a', 'b')
+    await on(other, listen)
+    await heal()
+    await send(one, 'c')
+    expect(received).toEqual(['a', 'b', 'c'])
+  })
+})
