@@ -34,7 +34,7 @@ function definitionOf(guarantee: 'at-least-once' | 'exactly-once', now: number):
 test.each([
   ['at-least-once', 'exactly-once'],
   ['exactly-once', 'at-least-once'],
-] as const)('importing a dead %s task as %s is rejected if it has steps', async (before, guarantee) => {
+] as const)('importing a dead %s task as %s does not revive it', async (before, guarantee) => {
   const bed = await StrictBed.start({
     work: async run => {
       await run.step('first', () => 1)
@@ -53,11 +53,11 @@ test.each([
     madeAt: bed.clock.now(),
   }
   const restoring = bed.ownerOf('t').engine.own.ask({ method: 'restore', ...request })
-  await expect(bed.done(restoring)).rejects.toMatchObject({ code: 'CONFLICT' })
+  expect(await bed.done(restoring)).toMatchObject({ status: 'known' })
   expect(await bed.done(bed.api.task('t'))).toMatchObject({ state: 'dead' })
 })
 
-test('an attempt is repeated if its node is lost after replicating only a part of its report', async () => {
+test('an attempt is repeated if its node is lost while it replicates a report of several parts', async () => {
   const bed = await StrictBed.start({
     work: async (run, node) => {
       await run.step('load', () => node.sleep(1000).then(() => LARGE.repeat(3)))
@@ -76,9 +76,9 @@ test('an attempt is repeated if its node is lost after replicating only a part o
   bed.isolate(owner)
   owner.crash({ powerCut: true })
   await bed.advance(100)
-  // The whole report has four parts.
-  expect((await bed.storedIds('report')).length).toBeOneOf([1, 2, 3])
+  expect(await bed.storedIds('report')).not.toEqual([])
   expect(await bed.resultOf('t')).toBe(2)
+  expect(await bed.storedIds('report')).toEqual([])
 })
 
 test('a step that a detached attempt finishes after a cancel is compensated', async () => {

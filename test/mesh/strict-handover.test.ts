@@ -148,3 +148,19 @@ describe('a detached attempt', () => {
     expect(aborted).toEqual([false])
   })
 })
+
+test('a child that ends while the only replica of its parent is down still reaches the parent', async () => {
+  const children = Array.from({ length: 8 }, () => ({ name: 'child', ...EXACTLY_ONCE }))
+  const bed = await StrictBed.start(
+    { parent: async run => (await run.all(children)).length, child: (_, node) => node.sleep(2000) },
+    { replicas: 1 },
+  )
+  const owner = bed.ownerOf('t')
+  await bed.done(bed.api.schedule({ id: 't', name: 'parent', ...EXACTLY_ONCE }), 10_000)
+  await bed.advance(1000)
+  await owner.stop()
+  await bed.advance(10_000)
+  await bed.restart(owner)
+  await bed.settled()
+  expect(await bed.resultOf('t')).toBe(children.length)
+})
