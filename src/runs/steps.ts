@@ -91,6 +91,8 @@ export class StepRecorder {
     const message = decodeSteps(bytes)
     const { now, number, generation, entries, tried, wanted } = message
     const here = this.#parts.now()
+    if (isLate && run.record.tenure?.isOpen === false && this.#parts.diverts(run, { kind: 'steps', bytes }))
+      return
     if (isLate)
       return this.cleanUps.saidLate(
         run,
@@ -119,6 +121,16 @@ export class StepRecorder {
     const message = decodeSteps(bytes)
     if (message.generation >= (run.steps?.generation ?? 0))
       this.#record(run, message, () => this.#lifecycle.writeNews(run))
+  }
+
+  /** The same for a run that was cancelled: its clean-up must compensate these steps too. */
+  reportedLate(cleanUp: LiveRun, bytes: Uint8Array): void {
+    const { now, generation, entries } = decodeSteps(bytes)
+    this.cleanUps.addSteps(
+      cleanUp,
+      generation,
+      entries.map(entry => byClock(entry, now, this.#parts.now())),
+    )
   }
 
   #record(run: LiveRun, { now, generation, entries, children }: StepsMessage, write: () => void): void {

@@ -16,7 +16,8 @@ import { Deque } from '../lib/deque.ts'
 import { LazyIndex, RecentMap } from '../lib/fast-maps.ts'
 import { type ChangeBatch, changesOf } from '../replication/change-batch.ts'
 import type { VersionVector } from '../replication/version-vector.ts'
-import { changeIdOf, mayEndTask, readChange, readHead } from '../task/change.ts'
+import { changeIdOf, definesTask, mayEndTask, readChange, readHead } from '../task/change.ts'
+import { isStagedId } from '../task/staged.ts'
 import { isRunEnd } from '../task/states.ts'
 import type { ActorCodec } from '../task/versions.ts'
 import type { History } from './history/ended-runs.ts'
@@ -138,7 +139,7 @@ export class DeferredChanges {
 
   /**
    * Removes the tasks that have finished: created by a library for one occurrence, with an end, and no change but these and their
-   * starts, all of the last writer and in `stable`, which every store has. No store changes such a task again: other stores'
+   * starts, all of one writer and in `stable`, which every store has. No store changes such a task again: other stores'
    * changes would be here, and the writer has ended it. `isNew`: no record has the id; a request repeated during a partition has
    * created its task on both sides.
    */
@@ -146,6 +147,33 @@ export class DeferredChanges {
     // An owner writes strict changes and other changes under different actors.
     const writers = new Set(this.of(range).map(({ actor }) => actor))
     return [...writers].flatMap(writer => this.#takeFinishedOf(writer, range, stable, isNew))
+  }
+
+  /**
+   * Removes the changes of staged records that were created and dropped while deferred, as most intents are. Such a record is never created
+   * again, so its end need not be stable.
+   */
+  skipStaged(range: number, isNew: (id: string) => boolean): void {
+    const all = this.of(range)
+    // A range with strict changes has at least two actors.
+    if (all.every(({ actor }) => actor === all[0]?.actor)) return
+    const items = new Map<string, DeferredTask>()
+    const other = new DeferredTask('', range, true)
+    const itemOf = (deferred: Deferred, bytes: Uint8Array): DeferredTask => {
+      const id = changeIdOf(new ByteReader(bytes))
+      if (definesTask(bytes) && isStagedId(id)) items.set(id, new DeferredTask(id, range, !isNew(id)))
+      const item = items.get(id) ?? other
+      if (mayEndTask(bytes[0] ?? 0)) item.endedIn = deferred
+      return item
+    }
+    const found = all.map(each =>
+      each.count > STAGED_BATCH_MAX ? [] : Array.from(changesOf(each), ({ bytes }) => itemOf(each, bytes)),
+    )
+    if (items.size > 0)
+      this.#set(
+        range,
+        all.flatMap((each, i) => leftOf(each, found[i] as DeferredTask[])),
+      )
   }
 
   #takeFinishedOf(
@@ -197,6 +225,8 @@ class DeferredTasks {
   readonly #isNew: (id: string) => boolean
   /** Tasks mostly end in that order: the id of the next one is only compared, neither read nor looked up. */
   #nextToEnd = 0
+  /** The same for claims. */
+  #nextToStart = 0
 
   constructor(range: number, isNew: (id: string) => boolean) {
     this.#range = range
@@ -210,11 +240,14 @@ class DeferredTasks {
     for (let n = deferred.n; reader.remaining > 0 && n <= upTo; n++) {
       const at = reader.position
       const end = reader.varuint() + reader.position
-      const likely = this.all.at(this.#nextToEnd)
+      const likely = this.all.at(
+        mayEndTask(deferred.bytes[reader.position] ?? 0) ? this.#nextToEnd : this.#nextToStart,
+      )
       const { id, kind } = readHead(reader, likely?.id ?? '')
       reader.position = end
       const task = kind !== 'made' && id === likely?.id ? likely : this.#of(id)
       told.push(task)
+      if (kind === 'started' && task === likely) this.#nextToStart++
       if (kind === 'other' || (kind === 'made') === (task.madeIn !== undefined)) task.goesOn = true
       else if (kind === 'made') {
         task.madeIn = deferred
@@ -231,7 +264,11 @@ class DeferredTasks {
 
   /** Tasks with changes of another writer go on. */
   addOther(deferred: Deferred): DeferredTask[] {
-    for (const { bytes } of changesOf(deferred)) this.#of(changeIdOf(new ByteReader(bytes))).goesOn = true
+    for (const { bytes } of changesOf(deferred)) {
+      const id = changeIdOf(new ByteReader(bytes))
+      // A staged id sorts above all generated ones, and would force the list to be indexed.
+      if (!isStagedId(id)) this.#of(id).goesOn = true
+    }
     return []
   }
 
@@ -270,6 +307,8 @@ function leftOf(deferred: Deferred, told: readonly DeferredTask[]): Deferred[] {
   return left
 }
 
+/** Larger batches are not searched for staged records, which mostly travel alone. */
+const STAGED_BATCH_MAX = 8
 const NOTHING: readonly Deferred[] = Object.freeze([])
 
 // --- Ended runs of tasks that finished without a record. Of a busy handler only the newest thousand are kept,

@@ -14,6 +14,7 @@ import { type Change, changeIdOf, definesTask, readChange, readMade, type Update
 import { requestNumberOf } from '../task/derived-ids.ts'
 import { takeRun } from '../task/merge.ts'
 import { NO_BYTES, Run, type TaskRecord } from '../task/record.ts'
+import { isStaged } from '../task/staged.ts'
 import type { Actors } from '../task/versions.ts'
 import { DeferredChanges, type DeferredTask, FinishedRuns, idsOf } from './deferred-changes.ts'
 import { Drafts, type DraftsHost } from './drafts.ts'
@@ -235,7 +236,9 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
       record.kept = []
     }
     this.updated(record, update)
-    memory.put(record)
+    // No late change can revive a staged record, so it does not wait for the other replicas.
+    if (isStaged(record.definition)) this.#drop(record)
+    else memory.put(record)
   }
 
   /**
@@ -416,6 +419,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     if (this.#finishedRuns.has(range)) this.#finishedRuns.addToHistory()
     const making = this.#applying.get(range)
     if (making !== undefined) return making.then(() => this.applyDue(range, before, segment))
+    this.#skipStaged(range)
     const due = this.#deferred.of(range).filter(each => each.at <= before || each.segment <= segment)
     if (due.length === 0) return undefined
     const ids = new Set(due.flatMap(idsOf))
@@ -427,6 +431,10 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const late = loading.then(() => this.#applyRead(range, ids)).finally(() => this.#applying.delete(range))
     this.#applying.set(range, late)
     return late.then(() => this.applyDue(range, before, segment))
+  }
+
+  #skipStaged(range: number): void {
+    readable(() => this.#deferred.skipStaged(range, id => !this.hasRecord(range, id)))
   }
 
   /** Meanwhile some changes may have left, and others have come whose records were not read. */
@@ -457,6 +465,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const { reader, host } = this.#parts
     this.#stable.set(range, vector)
     if (this.#deferred.has(range) && !this.#applying.has(range)) {
+      this.#skipStaged(range)
       const isNew = (id: string): boolean => reader.isNowhere(range, id)
       // An unreadable change is noticed when it is applied.
       const passed = readable(() => this.#deferred.takeFinished(range, vector, isNew)) ?? []

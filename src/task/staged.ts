@@ -28,6 +28,7 @@ export interface StagedItem<T extends Pick<TaskRecord, 'definition'>> {
 /** Handler names of users contain no slash. */
 const NAME = 'strict/needs-a-newer-carillon'
 const RECEIPT_NAME = 'receipt/needs-a-newer-carillon'
+const ID_HEAD = '~strict-protocol'
 const PART_BYTES_MAX = 256 * 1024
 /** A staged record becomes due after this time, ms. The due loader then finds it, even in a range without other strict work. */
 const DUE_AFTER_MS = 120_000
@@ -39,13 +40,17 @@ export function isStaged({ name }: Pick<Definition, 'name'>): boolean {
   return name === NAME
 }
 
+export function isStagedId(id: string): boolean {
+  return id.startsWith(ID_HEAD)
+}
+
 export function isReceipt({ name }: Pick<Definition, 'name'>): boolean {
   return name === RECEIPT_NAME
 }
 
 /** The common prefix of a range's receipts, or of its other staged records. Every id with this prefix hashes to the range. */
 export function stagedPrefix(range: number, ranges: number, kind?: StagedKind): string {
-  const key = `${kind === 'receipt' ? '~strict-receipts' : '~strict-protocol'}-range-${range}-of-${ranges}`
+  const key = `${kind === 'receipt' ? '~strict-receipts' : ID_HEAD}-range-${range}-of-${ranges}`
   let anchor = anchors.get(key)
   for (let n = 0; anchor === undefined; n++) {
     if (rangeOf(`${key}-${n}`, ranges) !== range) continue

@@ -131,8 +131,12 @@ export class CleanUps {
       for (const definition of this.definitionOf(run, steps))
         together(run.record, () => followUp(definition, range))
     }
-    const { cleanUp } = cancelled
-    if (cleanUp?.steps?.generation !== generation || cleanUp.record.gone) return
+    if (cancelled.cleanUp !== undefined) this.addSteps(cancelled.cleanUp, generation, entries)
+  }
+
+  /** Adds steps that have ended after the cancel. */
+  addSteps(cleanUp: LiveRun, generation: number, entries: readonly StepEntry[]): void {
+    if (cleanUp.steps?.generation !== generation || cleanUp.record.gone) return
     for (const entry of entries)
       if (entry.state === 'done' && entry.kind !== 'message') this.#pieces.add(cleanUp, cleanUp.steps, entry)
     this.#lifecycle.writeRun(cleanUp)

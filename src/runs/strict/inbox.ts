@@ -9,6 +9,7 @@
 import { ByteReader } from '../../lib/bytes.ts'
 import { staged, unstage } from '../../store/staged-records.ts'
 import { definitionIdOf } from '../../task/definition.ts'
+import { cleanUpIdOf } from '../../task/derived-ids.ts'
 import { parseRunId } from '../../task/ids.ts'
 import { keyPart, type StagedItem, stagedBytes } from '../../task/staged.ts'
 import { START_PREFIX_BYTES } from '../../task/versions.ts'
@@ -20,8 +21,8 @@ import { decodeReport, type Report } from './report.ts'
 
 interface Input {
   readonly item: StagedItem<LiveRecord>
-  /** The task whose record must be in memory. */
-  readonly task: string
+  /** The tasks whose records must be in memory. */
+  readonly tasks: readonly string[]
   readonly accept: () => void
 }
 
@@ -93,7 +94,7 @@ export class StrictInbox {
       }
     }
     this.#active.set(range, false)
-    const tasks = inputs.map(({ task }) => task)
+    const tasks = inputs.flatMap(input => input.tasks)
     store.mesh.load(range, tasks, () => {
       const role = this.#roleIn(range)
       if (role === 'holder') commitLog().together(store.subjectIn(range, true), accept)
@@ -121,13 +122,18 @@ export class StrictInbox {
       staged(store, range, kind).filter(item => this.#isWaiting(item))
     const reports = waiting('report').map((item): Input => {
       const report = decodeReport(stagedBytes(item))
-      return { item, task: report.task, accept: () => this.#acceptReport(range, report) }
+      return {
+        item,
+        tasks:
+          report.event.kind === 'steps' ? [report.task, cleanUpIdOf(report.task, report.run)] : [report.task],
+        accept: () => this.#acceptReport(range, report),
+      }
     })
     const followUps = waiting('follow-up').map((item): Input => {
       const definition = stagedBytes(item)
       return {
         item,
-        task: definitionIdOf(new ByteReader(definition)),
+        tasks: [definitionIdOf(new ByteReader(definition))],
         accept: () => followUp(definition, range),
       }
     })
@@ -138,6 +144,10 @@ export class StrictInbox {
     const { store, lifecycle } = this.#parts
     const { event, notes } = report
     const run = store.inMemory(report.task)?.runs.find(each => isAttempt(each, report.fence))
+    if (run === undefined && event.kind === 'steps') {
+      const [cleanUp] = store.inMemory(cleanUpIdOf(report.task, report.run))?.runs ?? []
+      if (cleanUp?.state === 'waiting') lifecycle.steps.reportedLate(cleanUp, event.bytes)
+    }
     if (run === undefined) return this.#reject(range, report)
     if (event.kind === 'steps') return lifecycle.steps.reported(run, event.bytes)
     // The attempt runs at a client that has reconnected to this node, and the client repeats its outcome here.
