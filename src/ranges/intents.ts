@@ -61,11 +61,10 @@ export class Intents {
       for (; reader.remaining > 0 && reader.position - from < BATCH_BYTES; count++)
         reader.skip(reader.varuint())
       const batch = { actor, n: next, count, after, bytes: bytes.subarray(from, reader.position) }
-      this.#store.mesh.publishing(() => replica.remoteChanges.apply(batch, false))
+      replica.remoteChanges.publish(batch, () => this.#store.mesh.publish(replica.range, batch))
       next += count
       after = []
     }
-    replica.parts.touch(replica)
   }
 
   /** True if everything up to the marks is applied. Otherwise publishes the committed intents, as far as they have arrived. */

@@ -89,7 +89,11 @@ export class RecordCache {
           ? store.mesh.drafts.in(record.range)
           : undefined
       if (drafts?.hasPending !== true) return lifecycle().adopt(record)
-      drafts.after(() => lifecycle().adopt(record), true)
+      record.pins++
+      drafts.after(() => {
+        record.pins--
+        lifecycle().adopt(record)
+      }, true)
     }
     this.#crowdedAt = options.dueLoader.loadedMax * CROWDED_SHARE
     const now = (): number => parts.recordTimers.wall.now()

@@ -105,7 +105,6 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   readonly #parts: MeshRecordsParts<R>
   readonly #fold: Fold<R>
   readonly drafts: Drafts<R>
-  #isPublishing = false
   readonly #actors: Actors
   readonly #makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
   /** Copies of definitions. Records that live long leave memory, and are read again with bytes of their own. */
@@ -170,20 +169,22 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     return this.#parts.changes.newActor()
   }
 
-  /** The changes that `apply` receives during `publish` come from a committed proposal, not from another node. */
-  publishing(publish: () => void): void {
-    this.#isPublishing = true
-    try {
-      publish()
-    } finally {
-      this.#isPublishing = false
-    }
+  /** Journals and applies the changes of a committed proposal. */
+  publish(range: number, { actor, n, bytes }: ChangeBatch): void {
+    const { journal } = this.#parts
+    journal.beginOther(range, n, this.#actors.startIdOf(actor), ENTRY.remoteBatch).bytes(bytes)
+    journal.endEntry()
+    const reader = new ByteReader(bytes)
+    const now = this.#parts.clock.now()
+    for (let next = n; reader.remaining > 0; next++)
+      this.#publish(range, actor, next, this.#read(reader.lenBytes(bytes.length)), now)
   }
 
-  #publish(range: number, actor: number, n: number, change: Change): void {
+  #publish(range: number, actor: number, n: number, change: Change, now: number): void {
     const { journal, history, host } = this.#parts
     const { pastCount } = history
-    const { record, before, ended, forgotten } = this.#change(range, actor, n, change, journal.segment)
+    const applied = this.#fold.change(range, actor, n, change, now)
+    const { record, before, ended, forgotten } = this.#markUnspilled(applied, journal.segment)
     const draft = this.drafts.published(range, change.id, n)
     if (record === undefined) return
     const isNew = change.definition !== undefined && record.rev === 1
@@ -290,7 +291,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const out = journal.beginOther(range, n, this.#actors.startIdOf(actor))
     out.bytes(bytes)
     journal.endEntry()
-    if (this.#isPublishing) return this.#publish(range, actor, n, change)
+
     const applied = this.#change(range, actor, n, change, journal.segment)
     host.applied?.(applied)
   }
@@ -303,7 +304,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   }
 
   #change(range: number, actor: number, n: number, change: Change, segment: number): Applied<R> {
-    if (!this.#isPublishing) this.drafts.changedElsewhere(range, change.id)
+    this.drafts.changedElsewhere(range, change.id)
     return this.#markUnspilled(this.#fold.change(range, actor, n, change, this.#parts.clock.now()), segment)
   }
 

@@ -69,6 +69,16 @@ export class RemoteChanges {
     replica.hasRecords = true
   }
 
+  /** Adds the changes of a committed strict proposal, which `apply` journals and applies. */
+  publish(batch: ChangeBatch, apply: () => void): void {
+    const replica = this.#replica
+    apply()
+    replica.applied = replica.applied.advance(batch.actor, batch.n, lastOf(batch))
+    replica.log.push(batch)
+    this.#writer.addCause(batch.actor, replica.applied.cleanOf(batch.actor))
+    replica.parts.touch(replica)
+  }
+
   #applyEach(batch: ChangeBatch): void {
     const replica = this.#replica
     const { range, parts } = replica

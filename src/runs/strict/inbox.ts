@@ -11,7 +11,7 @@ import { staged, unstage } from '../../store/staged-records.ts'
 import { definitionIdOf } from '../../task/definition.ts'
 import { cleanUpIdOf } from '../../task/derived-ids.ts'
 import { parseRunId } from '../../task/ids.ts'
-import { keyPart, type StagedItem, stagedBytes } from '../../task/staged.ts'
+import { keyPart, type StagedItem, stagedBytes, stagedItems } from '../../task/staged.ts'
 import { START_PREFIX_BYTES } from '../../task/versions.ts'
 import type { CallAnswers, CallRequest } from '../../wire/calls.ts'
 import { encodeNews } from '../../wire/steps.ts'
@@ -51,9 +51,9 @@ export class StrictInbox {
   }
 
   hasReport(range: number, fence: number): boolean {
-    return staged(this.#parts.store, range, 'report').some(
-      ({ key, isComplete }) => isComplete && key.startsWith(keyPart(fence)),
-    )
+    const key = keyPart(fence)
+    const parts = [...this.#parts.store.stagedIn(range)].filter(({ id }) => id.includes(key))
+    return stagedItems(parts, 'report').some(({ isComplete }) => isComplete)
   }
 
   /** The committed state of an attempt, for the node at which it is detached. */
