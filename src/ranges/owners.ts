@@ -214,7 +214,7 @@ export class Owners implements Ownership {
     )
   }
 
-  mayLackChanges(range: number, ageMs: number): boolean {
+  mayLackChanges(range: number, ageMs = Number.POSITIVE_INFINITY): boolean {
     const { contact, replication } = this.#parts
     if (!contact.canDiverge) return false
     const replica = replication()?.replica(range)

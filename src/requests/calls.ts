@@ -511,10 +511,10 @@ export class Calls {
     if (refusal !== undefined) throw round.change(range, refusal)
     const isUnknown = record === undefined && !hasEnded && store.lastLifeOf(taskId) === undefined
     if (isUnknown && method === 'cancel') throw notFound(id)
-    const parts = { lifecycle, now, hlc, rearm, store, request: { caller, n } }
+    const parts = { lifecycle, ownership, now, hlc, rearm, store, request: { caller, n } }
     try {
       if (request.method === 'restore') {
-        const restored = restore({ ...parts, ownership, events: this.#parts.events }, request, record)
+        const restored = restore({ ...parts, events: this.#parts.events }, request, record)
         return this.#committed(asker, call, request, restored.record, restored.answer, position)
       }
       this.#committed(asker, call, request, record, carryOut(parts, request, record), position)

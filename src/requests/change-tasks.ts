@@ -9,10 +9,12 @@ import { isFromCompletion } from '../runs/exceptions.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import { type LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Missed } from '../runs/occurrences.ts'
+import type { Ownership } from '../runs/ownership.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { Update } from '../task/change.ts'
 import { parseRunId } from '../task/ids.ts'
 import { passedUpTo } from '../task/misfire.ts'
+import { isStrict } from '../task/policy.ts'
 import { NEVER } from '../task/record.ts'
 import type { RecurringSchedule } from '../task/schedule/schedule.ts'
 import { checkRequestedMove, isRunEnd } from '../task/states.ts'
@@ -27,6 +29,7 @@ export type Command = Exclude<MethodOf<'change'>, 'change-setting' | 'backfill'>
 
 export interface CommandParts {
   readonly lifecycle: Lifecycle
+  readonly ownership: Ownership
   readonly now: () => number
   /** A fresh version stamp. */
   readonly hlc: () => number
@@ -115,8 +118,10 @@ function cancel(parts: CommandParts, id: string, record: LiveRecord | undefined)
 /** Runs that are queued or under way go on; nothing scheduled starts until resume. */
 function pause(parts: CommandParts, record: LiveRecord): object {
   const answer = { id: record.id, paused: true }
-  if (record.paused) return answer
-  if (record.nextAt === NEVER && !record.runs.some(run => run.state === 'waiting')) {
+  // A new version of the pause overrides an earlier resume that has not arrived here yet.
+  const mayBeResumed = !isStrict(record.definition.policy) && parts.ownership.mayLackChanges(record.range)
+  if (record.paused && !mayBeResumed) return answer
+  if (!record.paused && record.nextAt === NEVER && !record.runs.some(run => run.state === 'waiting')) {
     throw new CarillonError('CONFLICT', `task "${record.id}" has no instant ahead that could be paused`)
   }
   journal(parts, record, paused(parts, record, true, record.next), answer)

@@ -33,8 +33,8 @@ export interface Ownership {
   confirm(task: OwnedTask, done: (acts: boolean) => void): void
   /** The error for a user's change while this node cannot reach a write quorum. */
   quorumRefusal(): CarillonError | undefined
-  /** Other nodes may hold acknowledged changes of the range that are at least `ageMs` old and have not arrived here. */
-  mayLackChanges(range: number, ageMs: number): boolean
+  /** Other nodes may hold acknowledged changes of the range that have not arrived here. A small `ageMs` of the change also allows for an undetected partition. */
+  mayLackChanges(range: number, ageMs?: number): boolean
   /** The least life of an id of the range that is made now. */
   lifeMin(range: number): number
   /** An attempt that this actor began may still run, at another node. */

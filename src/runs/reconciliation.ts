@@ -75,8 +75,7 @@ export class Reconciliation {
   #markArrived(record: LiveRecord, copy: CopyVectors | undefined): void {
     const { store, ownership, now } = this.#parts
     const writtenAt = record.hlc / 1000
-    if (record.gone || record.outbox || !ownership().mayLackChanges(record.range, Number.POSITIVE_INFINITY))
-      return
+    if (record.gone || record.outbox || !ownership().mayLackChanges(record.range)) return
     if (copy !== undefined && (copy.sender.contains(copy.receiver) || copy.receiver.coversAll(record.dots)))
       return
     const { kind, to, from, stamp } = markIn(record)

@@ -72,6 +72,22 @@ describe('an isolated node', () => {
     expect(await task()).toMatchObject({ state: 'paused' })
   })
 
+  test('does not undo a later pause with a resume that it executed before it noticed the partition', async () => {
+    await start(3)
+    await bed.call(create)
+    await bed.call(node => node.pause('t'))
+    const [isolated, majority] = partition([bed.ownerOf('t')])
+    const resume = (node: Node) => node.resume('t', { requestId: 'resume' })
+    await expect(on(isolated, resume)).rejects.toMatchObject({ code: 'NOT_DURABLE' })
+    await bed.advance(20_000)
+    await on(majority, node => node.pause('t'))
+    bed.switch.heal()
+    await bed.settled()
+    await bed.call(resume)
+    await bed.advance(5000)
+    expect(await task()).toMatchObject({ state: 'paused' })
+  })
+
   test.each(['at-least-once', 'exactly-once'] as const)(
     'does not replace an %s task with one that it created before it noticed the partition',
     async guarantee => {
@@ -134,11 +150,11 @@ describe.each([
 
 test('a child reports to a parent that only the other side stores', async () => {
   await start(4, 2)
-  const parents = Array.from({ length: 12 }, (_, i) => ({ id: `parent${i}`, name: 'parent' }))
+  const parents = Array.from({ length: 30 }, (_, i) => ({ id: `parent${i}`, name: 'parent' }))
   await bed.call(node => node.schedule(parents))
   await bed.advance(2000)
-  await split()
-  await bed.advance(60_000)
+  partition(bed.nodes.filter(({ number }) => number % 2 === 0))
+  await bed.advance(150_000)
   await heal()
   for (const { id } of parents) expect(await task(id)).toBeNull()
 })
