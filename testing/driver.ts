@@ -2,10 +2,12 @@
  * Driver: decides when virtual time passes, and how far.
  *
  * An idle engine has a timer every 250 ms, and a mesh of three some 150 events a second; three weeks of that would take
- * hours. So idle time is jumped: the wall clocks of all nodes go forward together, as on machines that slept, while
- * monotonic clocks and timers stand still. The jump ends a moment before the next task is due, or before the goal, so that
- * the engines have read their clocks by then. Nothing is jumped while a handler or a call is under way, or while the mesh is
- * not at rest (a node is away, copies are made, something is written).
+ * hours. So idle time is skipped: the wall clocks of all nodes move forward together, while monotonic clocks and the engines' timers
+ * stand still. The mesh is idle when no handler or call is in flight, the timers of its latest work have fired (timers.ts), and it has
+ * recovered from the latest fault.
+ *
+ * Invariant: the start and the end of a skip do not depend on the target of an `advance()`. A skip starts only after an event, and lasts,
+ * across calls of `advance()`, until a task is almost due or the test acts. Tested by test/testing/advance.test.ts.
  */
 
 import type { VirtualClock } from '../sim/virtual-clock.ts'
@@ -13,6 +15,7 @@ import { CarillonError } from '../src/errors.ts'
 import { realNow, realSleep, realTimer, realTurn } from './real-time.ts'
 import type { RunLog } from './run-log.ts'
 import { AHEAD_MS, LOOK_MS, REST_MS, type SimulatedNode } from './simulated-node.ts'
+import { SETTLE_MS, type UserTimers, type WorkTimers } from './timers.ts'
 
 interface DriverOptions {
   /** Real ms that a handler may take. */
@@ -23,6 +26,8 @@ interface DriverParts {
   readonly clock: VirtualClock
   readonly log: RunLog
   readonly nodes: readonly SimulatedNode[]
+  readonly workTimers: WorkTimers
+  readonly userTimers: UserTimers
 }
 
 /** The clocks have to be read this long before a task is due. */
@@ -46,6 +51,12 @@ export class Driver {
   #stirredAt = 0
   /** When the mesh is next asked whether it is at rest. */
   #askAt = 0
+  /** No skip starts before this time, monotonic ms. */
+  #settledAt = 0
+  /** The end of the current skip, epoch ms. Undefined: the mesh is not idle. */
+  #idleUntil: number | undefined
+  /** Skipped time that the engines have not been notified of. */
+  #skippedMs = 0
   /** Calls that are under way. */
   #calls = 0
   /** Set while a test advances time; the background drive stops then. */
@@ -71,6 +82,24 @@ export class Driver {
   /** There was activity: the mesh is not at rest. */
   stirred(): void {
     this.#stirredAt = this.#parts.clock.monotonic()
+    this.#parts.workTimers.noteActivity()
+    this.wake()
+  }
+
+  /** A fault began or ended. Recovery includes silent retries, so it is simulated in full. */
+  disturbed(): void {
+    this.stirred()
+    this.#settledAt = this.#stirredAt + SETTLE_MS
+  }
+
+  /** Ends the current skip, if there is one. */
+  wake(): void {
+    const skippedMs = this.#skippedMs
+    this.#idleUntil = undefined
+    this.#skippedMs = 0
+    if (skippedMs === 0) return
+    this.#parts.userTimers.rearm()
+    for (const node of this.#parts.nodes) node.timeSkipped(skippedMs)
   }
 
   /** An engine died without a crash by the test: no result is reliable any more. */
@@ -82,6 +111,7 @@ export class Driver {
   /** Counts a call of a node as under way until it settles. */
   async call<T>(promise: Promise<T>): Promise<T> {
     this.#calls++
+    this.wake()
     this.#drive()
     try {
       return await Promise.race([promise, this.#failed.promise])
@@ -161,22 +191,24 @@ export class Driver {
   async #run(at: number, isDone: () => boolean): Promise<boolean> {
     const { clock, log } = this.#parts
     for (;;) {
-      let jumpMs = 0
       const isAtOnce = (): boolean => (clock.nextAt ?? Number.POSITIVE_INFINITY) <= clock.monotonic()
       const isHeld = (): boolean => log.isReady || log.holder !== undefined
+      let checks = 0
       const met = await clock.runUntilAt(() => {
-        jumpMs = 0
+        const isAfterEvent = checks++ > 0
         if (this.#failure !== undefined || isDone()) return true
         // Events at this very instant come first: a frame, an answer, a run that is handed out.
-        if (isAtOnce()) return false
+        if (isAtOnce()) {
+          if (this.#idleUntil !== undefined) this.stirred()
+          return false
+        }
         if (isHeld()) return true
-        jumpMs = this.#jumpMs(at)
-        return jumpMs > 0
+        if (isAfterEvent) this.#idleUntil ??= this.#endOfIdleTime()
+        return this.#idleUntil !== undefined
       }, at - clock.wallOffset)
       if (this.#failure !== undefined) throw this.#failure.error
-      if (jumpMs > 0) clock.jump(jumpMs)
-      else if (met && isDone()) return true
-      else if (!isHeld()) return false
+      if (met && isDone()) return true
+      if (!isHeld() && !(met && this.#skipTowards(at))) return isDone()
       await this.#untilFree()
       log.report()
     }
@@ -203,19 +235,32 @@ export class Driver {
     }
   }
 
-  /** How far time may be jumped now; 0: not at all. */
-  #jumpMs(at: number): number {
-    const { clock, log, nodes } = this.#parts
+  /** False: `at` was reached, and the mesh is still idle. */
+  #skipTowards(at: number): boolean {
+    if (this.#idleUntil === undefined) return true
+    const { clock, userTimers } = this.#parts
+    const end = Math.min(this.#idleUntil, Math.floor(userTimers.nextAt) - LEAD_MS)
+    const ms = Math.max(0, Math.min(at, end) - clock.now())
+    clock.jump(ms)
+    this.#skippedMs += ms
+    if (at < end) return false
+    this.wake()
+    return true
+  }
+
+  /** Epoch ms. Undefined: the mesh is not idle, or not for long enough. */
+  #endOfIdleTime(): number | undefined {
+    const { clock, log, nodes, workTimers, userTimers } = this.#parts
     const now = clock.monotonic()
-    if (this.#calls > 0 || log.isRunning || now < this.#askAt) return 0
+    if (this.#calls > 0 || log.isRunning || now < this.#askAt || now < this.#settledAt) return undefined
     const isAlone = nodes.length === 1
     const quietMs = now - this.#stirredAt
-    if (!isAlone && quietMs < REST_MS) return 0
-    const due = nodes.reduce((first, node) => Math.min(first, node.nextDueAt), at)
-    const jumpMs = Math.floor(Math.min(due - this.#nowAt - LEAD_MS, AHEAD_MS / 4))
-    if (jumpMs < JUMP_MS_MIN) return 0
-    if (isAlone || nodes.every(({ restMs }) => quietMs >= restMs)) return jumpMs
+    if ((!isAlone && quietMs < REST_MS) || workTimers.isPending) return undefined
+    const due = nodes.reduce((first, node) => Math.min(first, node.nextDueAt), userTimers.nextAt)
+    const end = Math.floor(Math.min(due - LEAD_MS, this.#nowAt + AHEAD_MS / 4))
+    if (end - this.#nowAt < JUMP_MS_MIN) return undefined
+    if (isAlone || nodes.every(({ restMs }) => quietMs >= restMs)) return end
     this.#askAt = now + ASK_MS
-    return 0
+    return undefined
   }
 }

@@ -22,6 +22,7 @@ import { Mesh } from '../src/node/mesh.ts'
 import type { Clock } from '../src/ports/clock.ts'
 import type { Store } from '../src/ports/store.ts'
 import type { Profile } from '../src/task/policy.ts'
+import { SETTLE_MS, type UserTimers, type WorkTimers } from './timers.ts'
 
 /** The engine reads its clock this often: time must not be jumped closer than this to the next due task. */
 export const LOOK_MS = 250
@@ -31,8 +32,6 @@ export const AHEAD_MS = 400 * 86_400_000
 export const RANGES = 16
 /** A mesh without news for so long is idle, if all its ranges have their copies. */
 export const REST_MS = 600
-/** The same for a node that is cut off: it may be unsure of its ranges for ever, but its engine no longer waits by then. */
-const PATIENT_MS = 35_000
 
 interface NodeSettings {
   readonly handlers: Handlers
@@ -46,6 +45,8 @@ interface NodeSettings {
 interface NodePorts {
   readonly clock: VirtualClock
   readonly random: SeededRandom
+  readonly workTimers: WorkTimers
+  readonly userTimers: UserTimers
   /** Undefined for a node without a mesh. */
   readonly host: SimulatedHost | undefined
 }
@@ -119,12 +120,17 @@ export class SimulatedNode {
       return Number.POSITIVE_INFINITY
     if (mesh.ranges.watched > 0) return Number.POSITIVE_INFINITY
     const { unsure, waiting } = mesh.ranges.status()
-    return unsure > 0 || waiting > 0 || mesh.ranges.copying > 0 ? PATIENT_MS : REST_MS
+    // An isolated node may stay unsure of its ranges indefinitely.
+    return unsure > 0 || waiting > 0 || mesh.ranges.copying > 0 ? SETTLE_MS : REST_MS
   }
 
   /** The number of ranges that it owns; 0 while it is down. */
   ownedRanges(): number {
     return this.isUp ? (this.#engine?.mesh?.ranges.status().acting ?? 0) : 0
+  }
+
+  timeSkipped(ms: number): void {
+    if (this.isUp) this.#engine?.timeSkipped(ms)
   }
 
   wipe(): void {
@@ -133,14 +139,16 @@ export class SimulatedNode {
 
   /** Starts a new process. Rejects if its engine does not start. */
   async start(expect: number | undefined): Promise<Node> {
-    const { clock, random, host } = this.#ports
+    const { clock, random, host, workTimers, userTimers } = this.#ports
     this.#lives++
     const process = new SimulatedProcess(clock, new Trace(clock, {}))
     this.#process = process
     const chance = random.fork(`life ${this.#lives}`)
     const store = this.#watched(new ProcessStore(new SimulatedStore(this.#disk), process))
     const network = host && new SimulatedNetwork(host, process, { self: host.name })
-    const own = this.#skewed(process.clock)
+    const own = this.#skewed(process.clock, (ms, callback) =>
+      workTimers.track(process.clock.setTimer(ms, callback), ms),
+    )
     const engine = new Engine({ clock: own, random: chance, store, network, Mesh }, this.#options(expect))
     // Jumps over idle time look like steps of the clock.
     engine.events.subscribe({ read: ({ type }) => type === 'clock-jump' || this.#events.stirred() })
@@ -151,7 +159,10 @@ export class SimulatedNode {
     )
     await store.open()
     await engine.start()
-    return this.#attach(engine, process, chance, own)
+    const userClock = this.#skewed(process.clock, (ms, callback) =>
+      userTimers.set(process.clock, ms, callback),
+    )
+    return this.#attach(engine, process, chance, userClock)
   }
 
   kill(powerCut: boolean): void {
@@ -164,11 +175,11 @@ export class SimulatedNode {
   }
 
   /** The clock of its machine, with the skew; the engine and the user's thread read the same. */
-  #skewed(clock: Clock): Clock {
+  #skewed(clock: Clock, setTimer: Clock['setTimer']): Clock {
     return {
       now: () => clock.now() + this.skewMs,
       monotonic: () => clock.monotonic(),
-      setTimer: (delayMs, callback) => clock.setTimer(delayMs, callback),
+      setTimer,
       defer: callback => clock.defer(callback),
     }
   }

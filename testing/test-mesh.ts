@@ -16,6 +16,7 @@ import { Driver } from './driver.ts'
 import { realTimer, realTurn } from './real-time.ts'
 import { RunLog } from './run-log.ts'
 import { RANGES, SimulatedNode } from './simulated-node.ts'
+import { UserTimers, WorkTimers } from './timers.ts'
 import { trackedNode } from './tracked-node.ts'
 import type {
   CrashOptions,
@@ -61,6 +62,7 @@ export class SimulatedTestMesh implements TestMesh {
   readonly #simulated: readonly SimulatedNode[]
   readonly #fronts: Node[] = []
   readonly #log: RunLog
+  readonly #userTimers: UserTimers
   readonly #driver: Driver
   #realDate: (() => void) | undefined
   #closing: Promise<void> | undefined
@@ -71,6 +73,8 @@ export class SimulatedTestMesh implements TestMesh {
     // The founding takes place before `startAt`.
     this.#clock = new VirtualClock({ wallMs: startAt - 2 * FOUNDING_MS_MAX })
     const clock = this.#clock
+    this.#userTimers = new UserTimers(() => clock.monotonic() + clock.wallOffset)
+    const timers = { workTimers: new WorkTimers(clock), userTimers: this.#userTimers }
     const random = new SeededRandom(`test mesh ${seed}`)
     this.#log = new RunLog(() => clock.now())
     this.#switch = new SimulatedSwitch({ clock, random: random.fork('switch') }, { conditions: AT_ONCE })
@@ -84,19 +88,20 @@ export class SimulatedTestMesh implements TestMesh {
         handlers[name] = this.#log.recorded(i, handler)
       return new SimulatedNode(
         i,
-        { clock, random: random.fork(`node ${i}`), host },
+        { clock, random: random.fork(`node ${i}`), host, ...timers },
         { handlers, concurrency, profile, replicas, join },
         {
           reachable: () => this.#reachable(host),
           stirred: () => this.#driver.stirred(),
           ended: error => {
             this.#log.lost(i)
+            this.#driver.disturbed()
             if (error !== undefined) this.#driver.fail(error)
           },
         },
       )
     })
-    this.#driver = new Driver({ clock, log: this.#log, nodes: this.#simulated }, { handlerMs })
+    this.#driver = new Driver({ clock, log: this.#log, nodes: this.#simulated, ...timers }, { handlerMs })
   }
 
   /** Founds the mesh, and ends at `startAt`. Rejects with the reason why an engine did not start. */
@@ -211,7 +216,11 @@ export class SimulatedTestMesh implements TestMesh {
   sleep(duration: Duration, { signal }: SleepOptions = {}): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     const isLost = this.#log.lostOfCaller()
-    const timer = this.#clock.setTimer(parseDuration(duration, 'duration'), () => isLost() || resolve())
+    const timer = this.#userTimers.set(
+      this.#clock,
+      parseDuration(duration, 'duration'),
+      () => isLost() || resolve(),
+    )
     const abort = (): void => {
       timer.cancel()
       reject(signal?.reason)
@@ -238,16 +247,16 @@ export class SimulatedTestMesh implements TestMesh {
     const heals = hosts.flatMap((one, i) =>
       hosts.slice(i + 1).map(other => this.#switch.partition(one, other)),
     )
-    this.#driver.stirred()
+    this.#driver.disturbed()
     return () => {
       for (const heal of heals) heal()
-      this.#driver.stirred()
+      this.#driver.disturbed()
     }
   }
 
   heal(): void {
     this.#switch.heal()
-    this.#driver.stirred()
+    this.#driver.disturbed()
   }
 
   crash(number: number, options: CrashOptions = {}): void {
@@ -255,8 +264,8 @@ export class SimulatedTestMesh implements TestMesh {
     const { powerCut = false } = options
     const node = this.#at(number, 'node')
     if (!node.isUp) throw new CarillonError('CONFLICT', `node ${number} is down already`)
+    this.#driver.disturbed()
     node.kill(powerCut)
-    this.#driver.stirred()
   }
 
   async restart(number: number, options: RestartOptions = {}): Promise<Node> {
@@ -265,6 +274,7 @@ export class SimulatedTestMesh implements TestMesh {
     const node = this.#at(number, 'node')
     if (node.isUp) throw new CarillonError('CONFLICT', `node ${number} is up: crash or close it before`)
     if (this.#closing !== undefined) throw new CarillonError('CLOSED', 'the test mesh was closed')
+    this.#driver.disturbed()
     if (wipe) node.wipe()
     await this.#driver.call(this.#start(node, undefined))
     return this.#fronts[number] as Node
@@ -274,8 +284,8 @@ export class SimulatedTestMesh implements TestMesh {
     const node = this.#at(number, 'node')
     const isBack = typeof by === 'number' ? by < 0 : /^\s*-/.test(by)
     const size = typeof by === 'number' ? Math.abs(by) : by.replace(/^\s*[-+]/, '')
+    this.#driver.disturbed()
     node.skewMs = parseDuration(size, 'by') * (isBack ? -1 : 1)
-    this.#driver.stirred()
   }
 
   close(): Promise<void> {

@@ -127,6 +127,7 @@ export class Limits {
   #timer: Timer | undefined
   #timerAt = Number.POSITIVE_INFINITY
   #lookAt = Number.POSITIVE_INFINITY
+  #skippedMs = 0
   #isStopped = false
 
   constructor(parts: LimitsParts) {
@@ -233,6 +234,13 @@ export class Limits {
   }
 
   // --- for the engine
+
+  /** Counts time that the monotonic clock has not shown, so that rate windows expire. */
+  timeSkipped(ms: number): void {
+    this.#skippedMs += ms
+    this.#timerAt = Number.NaN
+    this.#setTimer()
+  }
 
   /** The end of a turn: says what has changed. */
   flush(): void {
@@ -357,7 +365,7 @@ export class Limits {
   // --- what this node holds
 
   get #now(): number {
-    return this.#parts.clock.monotonic()
+    return this.#parts.clock.monotonic() + this.#skippedMs
   }
 
   get #self(): string {
@@ -442,7 +450,7 @@ export class Limits {
     const owner = mesh.ownerOf(range)
     if (owner !== undefined && this.#older.has(owner)) return Number.NEGATIVE_INFINITY
     const since = this.#ownedSince.get(range)
-    return since === undefined ? undefined : Math.max(since, mesh.reunitedAt)
+    return since === undefined ? undefined : Math.max(since, mesh.reunitedAt + this.#skippedMs)
   }
 
   #refusal(): string | undefined {

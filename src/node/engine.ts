@@ -442,9 +442,22 @@ export class Engine {
   get nextDueAt(): number {
     const { until = Number.POSITIVE_INFINITY } = this.freeze.view ?? {}
     return (
-      Math.min(this.#recordTimers.nextDueAt, this.#clock.now() + this.#limits.waitMs, until) -
-      this.#clock.correctionMs
+      Math.min(
+        this.#recordTimers.nextDueAt,
+        this.#clock.now() + this.#limits.waitMs,
+        until,
+        this.#recordCache.orderedTasks.nextWakeAt,
+      ) - this.#clock.correctionMs
     )
+  }
+
+  /** For `carillon/testing`: the wall clock has skipped this much idle time, while the monotonic clock stood still. */
+  timeSkipped(ms: number): void {
+    if (this.#state !== 'running') return
+    this.#limits.timeSkipped(ms)
+    this.#recordTimers.wakeNow()
+    this.#recordCache.orderedTasks.clockAdvanced()
+    this.requestTurnEnd()
   }
 
   /** Why no work is taken through this node now; undefined if it is. */

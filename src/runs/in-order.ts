@@ -155,6 +155,15 @@ export class OrderedTasks {
     if (sequence !== undefined) this.#left(sequence, record.id)
   }
 
+  /** When the first sleeping task that has left memory continues, epoch ms. */
+  get nextWakeAt(): number {
+    return this.#sleepers.peek()?.at ?? Number.POSITIVE_INFINITY
+  }
+
+  clockAdvanced(): void {
+    this.#setWake()
+  }
+
   /** A record that has the turn has left memory, and goes on at that instant. */
   sleeps(record: LiveRecord, at: number): void {
     const sequence = this.#all.get(keyOf(record.definition))

@@ -97,6 +97,11 @@ export class RecordTimers<R extends Run> {
     this.#sleep()
   }
 
+  /** Reads the wall clock without waiting for the next wake-up. */
+  wakeNow(): void {
+    if (!this.#stopped) this.#wake()
+  }
+
   /** Arms the record for an instant, and disarms it for any other. */
   arm(record: TaskRecord<R>, at: number): void {
     if (record.timer >= 0) this.disarm(record)

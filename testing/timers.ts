@@ -1,0 +1,110 @@
+/** The timers that the driver must respect when it skips idle time. */
+
+import type { Clock, Timer } from '../src/ports/clock.ts'
+
+/** No timeout or retry delay of an engine that leads to visible work is longer than this, ms. */
+export const SETTLE_MS = 35_000
+
+/**
+ * Tracks the timers that an engine sets while it is active: timeouts, retries and deferred writes. They stand still during a skip, so they
+ * must fire first. Heartbeats and polls renew their timers while nothing else happens, and so are not tracked.
+ */
+export class WorkTimers {
+  readonly #clock: Clock
+  /** Due times, monotonic ms. */
+  readonly #pending = new Map<Timer, number>()
+  /** Timers from the instant `#recentAt`, at which there may yet be activity. */
+  readonly #recent = new Map<Timer, number>()
+  #recentAt = Number.NaN
+  #activeAt = Number.NaN
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  get isPending(): boolean {
+    this.#closeInstant()
+    return this.#pending.size > 0 || (this.#activeAt === this.#recentAt && this.#recent.size > 0)
+  }
+
+  noteActivity(): void {
+    this.#closeInstant()
+    this.#activeAt = this.#clock.monotonic()
+  }
+
+  track(timer: Timer, delayMs: number): Timer {
+    if (delayMs > SETTLE_MS) return timer
+    this.#closeInstant()
+    this.#recent.set(timer, this.#recentAt + delayMs)
+    return {
+      cancel: () => {
+        timer.cancel()
+        this.#recent.delete(timer)
+        this.#pending.delete(timer)
+      },
+    }
+  }
+
+  #closeInstant(): void {
+    const now = this.#clock.monotonic()
+    if (now === this.#recentAt) return
+    if (this.#activeAt === this.#recentAt)
+      for (const [timer, at] of this.#recent) this.#pending.set(timer, at)
+    this.#recent.clear()
+    this.#recentAt = now
+    for (const [timer, at] of this.#pending) if (at <= now) this.#pending.delete(timer)
+  }
+}
+
+interface Deadline {
+  /** Epoch ms. */
+  readonly at: number
+  readonly arm: (delayMs: number) => Timer
+  timer: Timer
+}
+
+/** Timers on the user's side, such as `mesh.sleep()` and the wait for a batch. Skipped time counts towards them. */
+export class UserTimers {
+  readonly #now: () => number
+  readonly #deadlines = new Set<Deadline>()
+
+  /** `now`: epoch ms, with a fraction. */
+  constructor(now: () => number) {
+    this.#now = now
+  }
+
+  /** Epoch ms; Infinity without a timer. */
+  get nextAt(): number {
+    let next = Number.POSITIVE_INFINITY
+    for (const deadline of this.#deadlines) {
+      // The timer of a crashed process never fires.
+      if (deadline.at < this.#now() - 1) this.#deadlines.delete(deadline)
+      else next = Math.min(next, deadline.at)
+    }
+    return next
+  }
+
+  set(clock: Clock, delayMs: number, callback: () => void): Timer {
+    const arm = (ms: number): Timer =>
+      clock.setTimer(ms, () => {
+        this.#deadlines.delete(deadline)
+        callback()
+      })
+    const deadline: Deadline = { at: this.#now() + delayMs, arm, timer: arm(delayMs) }
+    this.#deadlines.add(deadline)
+    return {
+      cancel: () => {
+        deadline.timer.cancel()
+        this.#deadlines.delete(deadline)
+      },
+    }
+  }
+
+  /** Sets the timers again after a skip. */
+  rearm(): void {
+    for (const deadline of this.#deadlines) {
+      deadline.timer.cancel()
+      deadline.timer = deadline.arm(deadline.at - this.#now())
+    }
+  }
+}
