@@ -134,10 +134,11 @@ describe('an isolated owner', () => {
 
   test('does not end a run as missed that the majority has started', async () => {
     const { bed, owner, other } = await start({})
-    other.addWorker('worker', { work: run => other.sleep(45_000).then(() => run.signal.aborted) })
-    await bed.done(bed.api.schedule({ ...TASK, after: '15s', startWithin: '10s' }))
+    other.addWorker('worker', { work: run => other.sleep(90_000).then(() => run.signal.aborted) })
+    await bed.done(bed.api.schedule({ ...TASK, after: '30s', startWithin: '30s' }))
+    await bed.advance(10_000)
     bed.isolate(owner)
-    await bed.advance(30_000)
+    await bed.advance(55_000)
     await bed.heal()
     expect(await bed.resultOf('t')).toBe(false)
   })
