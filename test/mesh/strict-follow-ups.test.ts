@@ -2,6 +2,7 @@
 
 import { expect, test, vi } from 'vitest'
 import { ScheduleCalls } from '../../src/requests/schedule.ts'
+import { MeshRequests } from '../../src/store/mesh-request-log.ts'
 import { TaskStore } from '../../src/store/task-store.ts'
 import { AT_MOST_ONCE, EXACTLY_ONCE, StrictBed } from './strict-bed.ts'
 
@@ -57,8 +58,9 @@ test('a follow-up that is redelivered after its target has forgotten it does not
   })
   // The source never receives the acknowledgement, so it keeps delivering.
   using acknowledged = vi.spyOn(ScheduleCalls.prototype, 'handedOn').mockReturnValue()
-  // The ends of other tasks have displaced the follow-up from the recent results.
+  // The ends of other tasks have displaced the follow-up from the recent results and the request log.
   using _forgotten = vi.spyOn(TaskStore.prototype, 'lastLifeOf').mockReturnValue(undefined)
+  using _expired = vi.spyOn(MeshRequests.prototype, 'find').mockReturnValue(undefined)
   await bed.done(bed.api.schedule({ id: 't', name: 'parent', ...EXACTLY_ONCE }), 10_000)
   await bed.advance(200_000)
   expect(acknowledged.mock.calls.length).toBeGreaterThan(10)
