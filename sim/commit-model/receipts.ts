@@ -7,12 +7,14 @@
 
 import type { Model, Properties, Step } from './explore.ts'
 
-export const RECEIPT_RULES = ['write-receipt', 'commit-removal', 'confirm-epoch'] as const
+export const RECEIPT_RULES = [
+  'write-receipt',
+  'commit-removal',
+  'confirm-epoch',
+  'verify-old-deliveries',
+] as const
 
-/** The engine does not enforce these timing assumptions. It keeps a receipt for a grace period after the source has confirmed the removal. */
-export const RECEIPT_ASSUMPTIONS = ['deliveries-end-within-grace', 'stale-tenures-end-within-grace'] as const
-
-type Condition = (typeof RECEIPT_RULES)[number] | (typeof RECEIPT_ASSUMPTIONS)[number]
+type Condition = (typeof RECEIPT_RULES)[number]
 type Outbox = 'unwritten' | 'waiting' | 'removed'
 
 interface State {
@@ -22,7 +24,7 @@ interface State {
   readonly holders: ReadonlyArray<Outbox | 'resigned'>
   /** A delivery in flight may arrive any number of times. */
   readonly isInFlight: boolean
-  readonly receipt: 'none' | 'kept' | 'expiring'
+  readonly receipt: 'none' | 'kept' | 'expiring' | 'dropped'
   readonly isRemembered: boolean
   readonly creations: number
 }
@@ -74,17 +76,18 @@ function* sourceSteps(state: State, without?: Condition): Iterable<Step<State>> 
 }
 
 function* targetSteps(state: State, without?: Condition): Iterable<Step<State>> {
-  const { holders, isInFlight, receipt, isRemembered, creations } = state
+  const { outbox, isInFlight, receipt, isRemembered, creations } = state
+  // A delivery that has outlived its receipt is old enough to be checked with the source.
+  const isVerified = outbox === 'waiting' || without === 'verify-old-deliveries'
   if (isInFlight) yield ['the deliveries in flight end', { ...state, isInFlight: false }]
   if (isRemembered) yield ['the target forgets the id', { ...state, isRemembered: false }]
-  else if (isInFlight && receipt === 'none') {
+  else if (isInFlight && (receipt === 'none' || (receipt === 'dropped' && isVerified))) {
     const created = { ...state, isRemembered: true, creations: creations + 1 }
     yield [
       'the target creates the task',
       without === 'write-receipt' ? created : { ...created, receipt: 'kept' },
     ]
   }
-  if (isInFlight && without !== 'deliveries-end-within-grace') return
-  if (holders.slice(0, -1).includes('waiting') && without !== 'stale-tenures-end-within-grace') return
-  if (receipt === 'expiring') yield ['the target drops the receipt', { ...state, receipt: 'none' }]
+
+  if (receipt === 'expiring') yield ['the target drops the receipt', { ...state, receipt: 'dropped' }]
 }

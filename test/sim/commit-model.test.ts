@@ -2,12 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { explore, type Model } from '../../sim/commit-model/explore.ts'
 import { PROPERTIES } from '../../sim/commit-model/properties.ts'
 import { type Bounds, CommitModel, RULES, type Rule } from '../../sim/commit-model/protocol.ts'
-import {
-  RECEIPT_ASSUMPTIONS,
-  RECEIPT_PROPERTIES,
-  RECEIPT_RULES,
-  receiptModel,
-} from '../../sim/commit-model/receipts.ts'
+import { RECEIPT_PROPERTIES, RECEIPT_RULES, receiptModel } from '../../sim/commit-model/receipts.ts'
 import { keyOf, type State } from '../../sim/commit-model/state.ts'
 
 interface Scenario extends Bounds {
@@ -84,10 +79,10 @@ describe('the commit model', () => {
 
 describe('the receipt model', () => {
   it('creates a follow-up at most once', () => {
-    expect(explore(receiptModel(), RECEIPT_PROPERTIES)).toEqual({ states: 495 })
+    expect(explore(receiptModel(), RECEIPT_PROPERTIES)).toEqual({ states: 591 })
   })
 
-  it.each([...RECEIPT_RULES, ...RECEIPT_ASSUMPTIONS])('creates a follow-up twice without %s', condition => {
+  it.each(RECEIPT_RULES)('creates a follow-up twice without %s', condition => {
     const { violation } = explore(receiptModel(condition), RECEIPT_PROPERTIES)
     expect(violation?.trace.filter(action => action === 'the target creates the task')).toHaveLength(2)
   })
