@@ -90,14 +90,10 @@ function create(
   checkNewSchedule(lifecycle.exceptions, given)
   const lifeBefore = store.lastLifeOf(id)
   const isOnce = definition.isGenerated || isFollowUpId(id)
-  // Children address their parent by its generation.
-  const hasChildren = before?.runs.some(({ steps }) =>
-    [...(steps?.values() ?? [])].some(({ kind }) => kind === 'all'),
-  )
   const life = Math.max(
     before?.life ?? Math.floor(definition.madeAt),
     (lifeBefore ?? Number.NEGATIVE_INFINITY) + 1,
-    isOnce || hasChildren ? Number.NEGATIVE_INFINITY : ownership.lifeMin(range),
+    isOnce ? Number.NEGATIVE_INFINITY : ownership.lifeMin(range),
   )
   const isFirst = lifeBefore === undefined && before?.firstLife !== false
   const record =
