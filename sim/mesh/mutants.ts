@@ -38,7 +38,7 @@ import { LYING_DISKS } from '../mutants/lying-disks.ts'
 import type { Mutant } from '../mutants/mutant.ts'
 import { patched, together } from '../mutants/patched.ts'
 import { PATCHED_ROOMS } from '../mutants/patched-rooms.ts'
-import { SILENCE_AS_CONSENT, TIMING_MUTANTS } from './timing/timing-mutants.ts'
+import { SILENCE_AS_CONSENT, TIMING_MUTANTS, UNCOMMITTED_COMPLETION } from './timing/timing-mutants.ts'
 
 interface MeshMutant extends Mutant {
   /** A single node shows it; otherwise it takes a mesh. */
@@ -310,6 +310,7 @@ export const MESH_MUTANTS: readonly MeshMutant[] = [
   ...LOCAL.map(mutant => ({ ...mutant, isLocal: true })),
   ...STEPPED.map(mutant => ({ ...mutant, isLocal: true })),
   ...TIMING_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
+  { ...UNCOMMITTED_COMPLETION, isLocal: false },
   { ...SILENCE_AS_CONSENT, isLocal: false },
   ...STRICT.map(mutant => ({ ...mutant, isLocal: false })),
   ...REPLICATED.map(mutant => ({ ...mutant, isLocal: false })),

@@ -106,3 +106,26 @@ export const SILENCE_AS_CONSENT: Mutant = patched(
     },
   'timing-partition',
 )
+
+/** Needs a partition that isolates the owner of a running strict task. */
+export const UNCOMMITTED_COMPLETION: Mutant = patched(
+  'when-before-commit',
+  'a strict completion triggers its `when` tasks even if the completion is never committed',
+  Lifecycle.prototype,
+  'writeWith',
+  writeWith =>
+    function (this: unknown, ...args) {
+      const [run, marks, write] = args as [{ record: LiveRecord }, Uint8Array[], () => void]
+      if (!(this as Lifecycle).when.isAwaited(run.record) || !('instant' in run))
+        return writeWith.apply(this, args)
+      // Marks that belong to an at-least-once task are written directly, outside the proposal.
+      const record = {
+        ...run.record,
+        tenure: undefined,
+        definition: { policy: { guarantee: 'at-least-once' } },
+      }
+      writeWith.call(this, { record }, marks, () => undefined)
+      return writeWith.call(this, run, [], write)
+    },
+  'timing-partition',
+)
