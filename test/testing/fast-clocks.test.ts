@@ -89,3 +89,16 @@ test('a second step back does not repeat the occurrences that ran after the corr
   await expectTicks(mesh)
   expectNoRepeats(mesh)
 })
+
+test('a task with `when` follows every completion before and after a correction', async () => {
+  const mesh = await meshOf({ nodes: 1, handlers: { tick: () => 1 } })
+  await mesh.node.schedule({ id: 'source', name: 'tick', every: '10s' })
+  await mesh.node.schedule({ id: 'report', name: 'tick', when: { all: ['source'] } })
+  for (const skew of [0, 300_000, 0]) {
+    const before = mesh.ran({ task: 'source' }).length
+    mesh.skew(0, skew)
+    await mesh.advance('33s')
+    expect(mesh.ran({ task: 'source' }).length).toBeGreaterThanOrEqual(before + 3)
+    expect(mesh.ran({ task: 'report' })).toHaveLength(mesh.ran({ task: 'source' }).length)
+  }
+})
