@@ -444,7 +444,7 @@ export class Engine {
     return (
       Math.min(
         this.#recordTimers.nextDueAt,
-        this.#clock.now() + this.#limits.waitMs,
+        this.#clock.now() + Math.min(this.#limits.waitMs, this.#clockRewind.waitMs),
         until,
         this.#recordCache.orderedTasks.nextWakeAt,
       ) - this.#clock.correctionMs

@@ -60,6 +60,11 @@ export class ClockRewind {
     if (!this.#isStopped) this.#timer.by(Math.max(this.#parts.clock.monotonic(), this.#searchedAt + PAUSE_MS))
   }
 
+  /** Time until the next search, ms. Infinity if none is planned. */
+  get waitMs(): number {
+    return this.#timer.at - this.#parts.clock.monotonic()
+  }
+
   /** Another node has changed the record. */
   merged(record: LiveRecord | undefined): void {
     if (
