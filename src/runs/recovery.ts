@@ -159,7 +159,7 @@ export class Recovery implements RunGate<LiveRun> {
     this.#isClosing = true
     this.#quarantine.pause()
     const run = this.#suspect
-    if (run?.state !== 'running' || run.record.gone || !this.#owns(run.record)) return
+    if (run?.state !== 'running' || !this.#mayWrite(run)) return
     mark(run, false)
     this.#write(run)
   }
@@ -232,7 +232,12 @@ export class Recovery implements RunGate<LiveRun> {
 
   #clear(run: LiveRun): void {
     this.spared(run)
-    if (!run.record.gone && this.#owns(run.record)) this.#write(run)
+    if (this.#mayWrite(run)) this.#write(run)
+  }
+
+  /** A former owner still writes the state of an at-least-once attempt that it has handed out. */
+  #mayWrite({ record, place, isFenced }: LiveRun): boolean {
+    return !record.gone && (this.#owns(record) || (place === 'sent' && !isFenced))
   }
 
   #write(run: LiveRun): void {
