@@ -8,7 +8,6 @@ import { hexOf } from '../../src/lib/bytes.ts'
 import { Detector } from '../../src/membership/detector.ts'
 import { Suspicion } from '../../src/membership/suspicion.ts'
 import type { MemberRecord } from '../../src/membership/view.ts'
-import { Owners } from '../../src/ranges/owners.ts'
 import { Acknowledgements, type AckView } from '../../src/replication/acknowledgements.ts'
 import { FollowUpDelivery } from '../../src/replication/follow-up-delivery.ts'
 import type { ReplicationMessage } from '../../src/replication/messages.ts'
@@ -19,7 +18,6 @@ import { ScheduleCalls } from '../../src/requests/schedule.ts'
 import { Lifecycle } from '../../src/runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../../src/runs/live-run.ts'
 import { Occurrences } from '../../src/runs/occurrences.ts'
-import type { OwnedTask } from '../../src/runs/ownership.ts'
 import { Children } from '../../src/runs/steps/children.ts'
 import { CleanUps } from '../../src/runs/steps/clean-ups.ts'
 import { StepRecorder } from '../../src/runs/steps.ts'
@@ -27,7 +25,6 @@ import { Takeover } from '../../src/runs/takeover.ts'
 import { Fold } from '../../src/store/fold.ts'
 import { PastRuns } from '../../src/store/history/past-runs.ts'
 import { MeshRequests } from '../../src/store/mesh-request-log.ts'
-import { StrictRanges } from '../../src/strict/strict-ranges.ts'
 import type { Change } from '../../src/task/change.ts'
 import type { Run, TaskRecord } from '../../src/task/record.ts'
 import { recurrenceOf } from '../../src/task/schedule/recurrence.ts'
@@ -38,6 +35,7 @@ import { LYING_DISKS } from '../mutants/lying-disks.ts'
 import type { Mutant } from '../mutants/mutant.ts'
 import { patched, together } from '../mutants/patched.ts'
 import { PATCHED_ROOMS } from '../mutants/patched-rooms.ts'
+import { AUDIT_MUTANTS } from './audit/audit-mutants.ts'
 import { SILENCE_AS_CONSENT, TIMING_MUTANTS, UNCOMMITTED_COMPLETION } from './timing/timing-mutants.ts'
 
 interface MeshMutant extends Mutant {
@@ -86,31 +84,6 @@ const LOCAL: readonly Mutant[] = [
     'followUp',
     () => () => undefined,
     'task-calm',
-  ),
-]
-
-const STRICT: readonly Mutant[] = [
-  patched(
-    'unmarked',
-    'a strict change counts once it has its copies, though another node may act since',
-    StrictRanges.prototype,
-    'commit',
-    () =>
-      (...args) =>
-        (args[2] as (error: undefined) => void)(undefined),
-    'strict-partition',
-  ),
-  patched(
-    'epochless',
-    'each owner acts for the strict tasks of its ranges, whether it has what was committed or not',
-    Owners.prototype,
-    'ownsTask',
-    () => {
-      return function (this: unknown, ...args) {
-        return (this as Owners).owns((args[0] as OwnedTask).range)
-      }
-    },
-    'strict-partition',
   ),
 ]
 
@@ -312,6 +285,6 @@ export const MESH_MUTANTS: readonly MeshMutant[] = [
   ...TIMING_MUTANTS.map(mutant => ({ ...mutant, isLocal: true })),
   { ...UNCOMMITTED_COMPLETION, isLocal: false },
   { ...SILENCE_AS_CONSENT, isLocal: false },
-  ...STRICT.map(mutant => ({ ...mutant, isLocal: false })),
+  ...AUDIT_MUTANTS.map(mutant => ({ ...mutant, isLocal: false })),
   ...REPLICATED.map(mutant => ({ ...mutant, isLocal: false })),
 ]

@@ -28,7 +28,6 @@ import { viewIds } from './view-ids.ts'
 export const TASK_CHECKERS: readonly MeshChecker[] = [
   strict,
   keys,
-  ...AUDIT_CHECKERS,
   durability,
   cancel,
   duplicates,
@@ -39,6 +38,7 @@ export const TASK_CHECKERS: readonly MeshChecker[] = [
   pastRuns,
   steps,
   sagas,
+  ...AUDIT_CHECKERS,
   flow,
   freeze,
   skip,

@@ -24,9 +24,10 @@ import {
   type StepHistory,
   type SteppedTask,
 } from '../steps/step-history.ts'
+import type { MeshOp } from '../tasks/task-history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { HANDED_MS, ownersOf, reasonForTwo } from './repetition.ts'
-import { told, waitsForClock } from './task-story.ts'
+import { guaranteeOf, told, waitsForClock } from './task-story.ts'
 import { busyMs } from './trouble.ts'
 
 export const UNFINISHED = 'has not ended'
@@ -168,11 +169,22 @@ function unfinished(
   // Two processes have died under it.
   if (state === 'failed' && (isFailing || error?.name === 'SetAside')) return undefined
   if (state !== 'completed' || isFailing) return `is ${state}: ${JSON.stringify(error)}`
-  return misdelivered(sent, (result as Got).messages)
+  // Messages that went to different sides of a partition have no order, and an at-least-once run may end on one side.
+  const mayBeUnordered = (earlier: MeshOp, later: MeshOp): boolean => {
+    if (guaranteeOf(story) !== 'at-least-once') return false
+    const span = [earlier.sentAt, later.ackAt ?? history.endedAt] as const
+    const owners = ownersOf(history, rangeOf(story.id, RANGES), ...span)
+    return owners.length > 1 && reasonForTwo(history, owners, ...span) !== undefined
+  }
+  return misdelivered(sent, (result as Got).messages, mayBeUnordered)
 }
 
 /** Each received message was sent, is received once, and overtakes no message that was acknowledged before it was sent. */
-export function misdelivered(sent: readonly SentMessage[], received: Got['messages']): string | undefined {
+export function misdelivered(
+  sent: readonly SentMessage[],
+  received: Got['messages'],
+  mayBeUnordered: (earlier: MeshOp, later: MeshOp) => boolean = () => false,
+): string | undefined {
   const values = received.map(([, value]) => value)
   for (const [index, [name, value]] of received.entries()) {
     const message = sent.find(each => each.name === name && each.value === value)
@@ -180,7 +192,7 @@ export function misdelivered(sent: readonly SentMessage[], received: Got['messag
     if (values.indexOf(value) < index) return `received ${name} ${value} twice`
     for (const { op, ...earlier } of sent) {
       const isEarlier = op.answers.some(({ at, code }) => code === 'done' && at < message.op.sentAt)
-      if (earlier.name !== name || !isEarlier) continue
+      if (earlier.name !== name || !isEarlier || mayBeUnordered(op, message.op)) continue
       const position = values.indexOf(earlier.value)
       // A wait that has lost its race consumes a message without returning it.
       if (position > index || (position < 0 && !name.startsWith(RACE)))

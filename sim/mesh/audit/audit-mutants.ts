@@ -1,0 +1,141 @@
+/** Known bugs that break a guarantee during a network partition. The checkers of the audit workload must find each of them. */
+
+import { Intents } from '../../../src/ranges/intents.ts'
+import { Owners } from '../../../src/ranges/owners.ts'
+import { Proposals } from '../../../src/ranges/proposals.ts'
+import type { RangeReplica } from '../../../src/replication/range/range-replica.ts'
+import { Reconciliation } from '../../../src/runs/reconciliation.ts'
+import { Drafts, type RangeDrafts } from '../../../src/store/drafts.ts'
+import { MeshRecords } from '../../../src/store/mesh-records.ts'
+import { StrictRanges } from '../../../src/strict/strict-ranges.ts'
+import type { Update } from '../../../src/task/change.ts'
+import { isFollowUpId } from '../../../src/task/derived-ids.ts'
+import type { Run, TaskRecord } from '../../../src/task/record.ts'
+import type { Mutant } from '../../mutants/mutant.ts'
+import { patched, together } from '../../mutants/patched.ts'
+
+const MIX = 'strict-audit'
+
+/** Selects changes. `update` is undefined for a creation. */
+type Selector = (record: TaskRecord, update: Update | undefined) => boolean
+
+const ofRun =
+  (matches: (run: Run) => boolean): Selector =>
+  (_, update) =>
+    update?.runs?.some(matches) === true
+
+export const AUDIT_MUTANTS: readonly Mutant[] = [
+  leaking(
+    'void-follow-up',
+    'the follow-ups of a completion',
+    ({ id }, update) => !update && isFollowUpId(id),
+  ),
+  leaking('void-creation', 'a retried creation', ({ id }, update) => !update && !isFollowUpId(id)),
+  leaking(
+    'void-miss',
+    'a missed deadline',
+    ofRun(({ state }) => state === 'missed'),
+  ),
+  leaking(
+    'void-step',
+    'a step result',
+    ofRun(({ state, steps }) => state === 'running' && steps !== undefined),
+  ),
+  leaking(
+    'void-trigger',
+    'a triggered run',
+    ofRun(({ state, manual }) => manual && state === 'queued'),
+  ),
+  leaking(
+    'void-completion',
+    'a completion',
+    ofRun(({ state }) => state === 'completed'),
+  ),
+  patched(
+    'unmarked',
+    'a strict change is published once it has its replicas, without a Raft commit',
+    StrictRanges.prototype,
+    'commit',
+    () => request => (request as Parameters<StrictRanges['commit']>[0]).committed(),
+    MIX,
+  ),
+  patched(
+    'epochless',
+    'a new owner serves strict tasks without waiting for the committed changes',
+    Intents.prototype,
+    'catchUp',
+    catchUp =>
+      function (this: unknown, replica) {
+        return catchUp.call(this, replica, new Map())
+      },
+    MIX,
+  ),
+  patched(
+    'pause-not-inherited',
+    'a creation that is retried on the other side of a partition undoes a pause, cancel or skip',
+    Reconciliation.prototype,
+    'applied',
+    () => () => undefined,
+    'task-audit',
+  ),
+  patched(
+    'notice-dropped',
+    "a temporary owner without the parent's record drops the completion of a child",
+    Owners.prototype,
+    'mayLackChanges',
+    () => () => false,
+    'task-audit',
+  ),
+]
+
+/** An isolated owner keeps working, and applies the selected changes when their commit fails or times out. */
+function leaking(name: string, what: string, selects: Selector): Mutant {
+  let catchingUp: { readonly intents: Intents; readonly replica: RangeReplica }
+  const tenures = new WeakMap<object, typeof catchingUp>()
+  /** Each node leaks under a separate actor, so that no change number is used twice. */
+  const actors = new WeakMap<object, number>()
+  const leak = (method: 'created' | 'updated'): Mutant =>
+    patched(method, '', Drafts.prototype, method, propose => {
+      return function (this: unknown, ...args) {
+        const [drafts, record, update] = args as [RangeDrafts<Run>, TaskRecord, Update | undefined]
+        const { out } = drafts.current
+        const start = out.position
+        propose.apply(this, args)
+        if (!selects(record, update)) return
+        const bytes = new Uint8Array(out.view().subarray(start))
+        const { intents, replica } = tenures.get(drafts) as typeof catchingUp
+        const actor = actors.get(this as object) as number
+        drafts.after(fate => {
+          if (fate === 'committed' || !replica.takesEnds) return
+          intents.publish(replica, { actor, n: replica.applied.of(actor) + 1, count: 1, bytes })
+        }, true)
+      }
+    })
+  return together(name, `an isolated owner applies ${what} without a commit`, MIX, [
+    patched('isStalled', '', Proposals.prototype, 'isStalled', () => () => false),
+    patched('quorumRefusal', '', Owners.prototype, 'quorumRefusal', () => () => undefined),
+    patched('newActor', '', MeshRecords.prototype, 'newActor', newActor => {
+      return function (this: unknown) {
+        const { drafts } = this as MeshRecords<Run>
+        if (!actors.has(drafts)) actors.set(drafts, newActor.call(this) as number)
+        return newActor.call(this)
+      }
+    }),
+    // A tenure opens its drafts immediately after it has caught up.
+    patched('catchUp', '', Intents.prototype, 'catchUp', catchUp => {
+      return function (this: unknown, ...args) {
+        catchingUp = { intents: this as Intents, replica: args[0] as RangeReplica }
+        return catchUp.apply(this, args)
+      }
+    }),
+    patched('open', '', Drafts.prototype, 'open', open => {
+      return function (this: unknown, ...args) {
+        const drafts = open.apply(this, args) as object
+        tenures.set(drafts, catchingUp)
+        return drafts
+      }
+    }),
+    leak('created'),
+    leak('updated'),
+  ])
+}
