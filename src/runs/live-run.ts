@@ -95,7 +95,9 @@ export class LiveRun extends Run implements DueRun {
 /** Another attempt of the run has ended, or was lost; the one here goes on, and uses up none. */
 export function goOnRunning(run: LiveRun): void {
   run.state = 'running'
-  run.returned++
+  // The other node may have returned its attempt. A running run needs an attempt that this node can return too.
+  if (run.roundAttempts === 0) run.attempt++
+  else run.returned++
   run.handedBegun = run.begun
 }
 
