@@ -113,7 +113,6 @@ function leaking(name: string, what: string, selects: Selector): Mutant {
     })
   return together(name, `an isolated owner applies ${what} without a commit`, MIX, [
     patched('isStalled', '', Proposals.prototype, 'isStalled', () => () => false),
-    patched('quorumRefusal', '', Owners.prototype, 'quorumRefusal', () => () => undefined),
     patched('newActor', '', MeshRecords.prototype, 'newActor', newActor => {
       return function (this: unknown) {
         const { drafts } = this as MeshRecords<Run>
