@@ -140,7 +140,8 @@ export class StepRecorder {
     const unwanted: Uint8Array[] = []
     if (generation > steps.generation) {
       unwanted.push(...this.leavesBehind(run))
-      steps.restart(generation)
+      const mayDiverge = this.#parts.store.options.replicated && !run.isFenced
+      steps.restart(generation, [], mayDiverge ? entries.find(({ kind }) => kind === 'begin') : undefined)
     }
     const refusal = children.length === 0 ? undefined : this.#parts.followUpRefusal(children)
     const added: StepEntry[] = []

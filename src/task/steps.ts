@@ -26,9 +26,9 @@ import {
   writeEntries,
 } from './steps/entries.ts'
 import { groupOfChild, nameOfKey } from './steps/keys.ts'
-import { NOTE, noted } from './steps/notes.ts'
+import { NOTE, noted, noteOf } from './steps/notes.ts'
 import { bytesOfBody, isInPieces } from './steps/pieces.ts'
-import { hasReceipt, Receipts } from './steps/receipts.ts'
+import { consumedNote, hasReceipt, RETAINED_BYTES_MAX, Receipts, receiptOf } from './steps/receipts.ts'
 
 const NEVER = Number.POSITIVE_INFINITY
 /** The bytes of an entry without its key and body, about. */
@@ -78,6 +78,8 @@ export class Steps {
   #inboxes: Map<string, Inbox> | undefined
   #ends: Map<string, Ends> | undefined
   #receipts: Receipts | undefined
+  /** The receipts of the messages that were consumed before the surviving restart. Undefined if that restart has not listed them. */
+  #consumedBefore: ReadonlySet<number> | undefined
   /** Undefined: to be computed. */
   #readyAt: number | undefined
 
@@ -143,6 +145,7 @@ export class Steps {
     if (order > this.#order) this.#order = order
     this.#readyAt = undefined
     if (kind === 'wait') this.#trackReceipt(entry, known)
+    if (kind === 'begin' && this.generation > 0) this.#trackRestart()
     if (this.#isPending(entry)) this.#post(nameOfKey(key), entry)
     else if (state !== 'open') this.#open?.delete(id)
     else {
@@ -194,14 +197,33 @@ export class Steps {
       if (entry.ms === replaced.ms && this.#isPending(entry)) this.#post(nameOfKey(entry.key), entry)
   }
 
+  #trackRestart(): void {
+    const begin = this.get('begin', '')
+    const receipts = begin && noteOf<number[]>(this, consumedNote(begin))
+    this.#consumedBefore = receipts && new Set(receipts)
+    if (receipts === undefined) return
+    for (const entry of this.values())
+      if (isForgotten(entry) && this.#isPending(entry)) this.#post(nameOfKey(entry.key), entry)
+  }
+
+  /** The message was consumed before a restart that has lost a merge, and not since. */
+  #isOrphaned(message: StepEntry): boolean {
+    if (this.#consumedBefore === undefined || message.body.length === 0) return false
+    const ms = receiptOf(message)
+    return !this.#consumedBefore.has(ms) && this.#receipts?.isConsumed({ ...message, ms }) !== true
+  }
+
   /** The entry is a message that no wait has consumed. */
   #isPending(entry: StepEntry): boolean {
-    if (entry.kind !== 'message' || isForgotten(entry)) return false
+    if (entry.kind !== 'message') return false
+    if (isForgotten(entry)) return this.#isOrphaned(entry)
     return entry.state === 'open' || (hasReceipt(entry) && this.#receipts?.isConsumed(entry) !== true)
   }
 
   /** The entry as a handler sees it: with the rules of steps/receipts.ts applied, and without its receipt. */
   resolved(entry: StepEntry): StepEntry {
+    if (isForgotten(entry))
+      return this.#isOrphaned(entry) ? { ...entry, state: 'open', tries: 0, ms: 0 } : entry
     if (!hasReceipt(entry)) return entry
     if (this.#isPending(entry)) return { ...entry, state: 'open', ms: 0 }
     const isDuplicate = entry.kind === 'wait' && this.#receipts?.isDuplicate(entry) === true
@@ -287,18 +309,25 @@ export class Steps {
 
   // --- generations
 
-  /** The run begins again: nothing of before counts but these entries, and messages that it has not received. */
-  restart(generation: number, kept: readonly StepEntry[] = []): void {
+  /**
+   * Starts a new generation, which keeps only the given entries and the pending messages. `begin` is the new generation's first entry. It is
+   * given if another node may restart the run concurrently.
+   */
+  restart(generation: number, kept: readonly StepEntry[] = [], begin?: StepEntry): void {
     const messages = [...this.values()]
       .filter(({ kind }) => kind === 'message')
-      .map(each => this.resolved(each))
+      .map(each => (isForgotten(each) ? each : this.resolved(each)))
+    const consumed = begin === undefined ? [] : messages.filter(each => !this.#isPending(each))
+    const isRetained = (message: StepEntry): boolean =>
+      begin !== undefined && message.body.length <= RETAINED_BYTES_MAX && !isInPieces(message)
     this.#clear(generation)
     for (const entry of kept) this.add(entry)
     for (const message of messages) {
       if (isForgotten(message)) this.take(message)
       else if (message.state === 'open') this.add(message)
-      else this.add({ ...message, tries: generation, body: NO_BODY })
+      else this.add({ ...message, tries: generation, body: isRetained(message) ? message.body : NO_BODY })
     }
+    if (begin !== undefined) this.add(noted(this, consumedNote(begin), consumed.map(receiptOf)))
     // Also without any: another store may have one.
     this.add(noted(this, NOTE.received, true))
     this.#forgetOldest()
@@ -347,6 +376,7 @@ export class Steps {
     this.#entries.clear()
     this.#unsaid = []
     this.#order = 0
+    this.#consumedBefore = undefined
     this.#open = this.#inboxes = this.#ends = this.#receipts = this.#readyAt = undefined
   }
 

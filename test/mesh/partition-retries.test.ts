@@ -20,6 +20,11 @@ async function start(size: number, replicas = 3): Promise<void> {
   bed.handle('work')
   bed.handle('child', (_, node) => node.sleep(40_000))
   bed.handle('parent', run => run.all([1, 2, 3, 4].map(payload => ({ name: 'child', payload }))))
+  bed.handle('collect', async run => {
+    const all = [...(run.payload as unknown[]), await run.waitFor('go')]
+    received = all
+    return run.restart(all)
+  })
   bed.handle('listen', async run => {
     received = [await run.waitFor('go'), await run.waitFor('go'), await run.waitFor('go')]
   })
@@ -187,6 +192,22 @@ describe('each message is consumed once', () => {
       await bed.advance(2000)
     }
   }
+
+  test.each([
+    ['equally often', ['b']],
+    ['with one side ahead', ['b', 'c', 'd']],
+    ['with one message on both sides', ['b', 'a']],
+  ])('if both sides restart the run, %s', async (_, values) => {
+    await start(2, 2)
+    await bed.call(node => node.schedule({ id: 't', name: 'collect', payload: [] }))
+    const [one, other] = await split()
+    await send(one, 'a')
+    await send(other, ...values)
+    await heal()
+    await send(one, 'z')
+    expect(received?.toSorted()).toEqual([...new Set(['a', ...values, 'z'])])
+    await bed.expectConverged()
+  })
 
   test.each([
     ['different messages', ['b']],

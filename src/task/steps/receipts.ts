@@ -7,6 +7,9 @@
  *
  * - A consumed message whose receipt no wait holds is pending again.
  * - Of several waits with the same receipt the first one counts. The others wait again.
+ *
+ * Both sides may also restart the run, and the merge keeps one restart's payload. Each restart therefore lists the receipts that led to its
+ * payload. A message that is missing from the surviving list is pending again, if its body was small enough to be retained.
  */
 
 import { hash64 } from '../../lib/hash.ts'
@@ -16,6 +19,15 @@ import type { StepEntry } from './entries.ts'
 export function receiptOf({ key }: StepEntry): number {
   const { hi, lo } = hash64(key)
   return (hi & 0xffff) * 2 ** 32 + lo + 1
+}
+
+/** A consumed message keeps a body of this size through restarts, bytes. A run remembers about 256 such messages. */
+export const RETAINED_BYTES_MAX = 512
+
+/** The key of the note that lists the receipts behind the restart with this `begin` entry. */
+export function consumedNote({ body }: StepEntry): string {
+  const { hi, lo } = hash64(body)
+  return `/consumed ${hi}.${lo}`
 }
 
 export function hasReceipt({ kind, state, ms }: StepEntry): boolean {
