@@ -15,6 +15,8 @@ export const CALM_MS = 3000
 const BUSY_RUNS = 10
 /** Runs that were due less than this before their task was replaced or cancelled may have ended with it. */
 export const UNDECIDED_MS = 40_000
+/** All runs that were due at a crash start within this time (docs/errors.md). */
+const QUARANTINE_MS = 63_000
 
 export const completion: Checker = {
   name: 'completion',
@@ -142,6 +144,12 @@ function checkOneShot(
   if (pause?.to === Number.POSITIVE_INFINITY) return
   const resumed = pause === undefined ? handled : Math.max(handled, history.calmFrom(pause.to, CALM_MS))
   if (resumed > history.endedAt - TAIL_MS || resumed + UNDECIDED_MS > endsAt) return
+  // After a crash, due runs start one at a time. The task may have been replaced before its turn.
+  const hasCrashed = history.boots.some(
+    ({ startedAt }, i) =>
+      i > 0 && startedAt >= due && startedAt <= handled && history.boots[i - 1]?.how !== 'stopped',
+  )
+  if (hasCrashed && endsAt < handled + QUARANTINE_MS) return
   const attempts = runsAt(story, schedule.at).flat()
   // If it replaced a schedule that had reached a later instant, it comes right after that.
   if (mayReplace(version))

@@ -71,7 +71,7 @@ export function runsOf(story: Story): Map<string, Attempt[]> {
 
 /**
  * When a run of the task may have been set aside, which pauses a recurring task: the engine ended twice while the run was
- * with a handler, and no attempt was seen after that. Infinity: none was.
+ * due, its handler was interrupted, and no attempt was seen after that. Infinity: none was.
  */
 export function setAsideAt(history: History, story: Story): number {
   const ends = history.boots.flatMap(({ endedAt }) => endedAt ?? [])
@@ -80,7 +80,11 @@ export function setAsideAt(history: History, story: Story): number {
     const lost = attempts.find(({ end }) => end === 'killed' || end === 'orphaned')
     if (lost === undefined) return []
     const latestAt = (attempts.at(-1) as Attempt).startedAt
-    return ends.filter(at => at >= lost.receivedAt).find((at, i) => i > 0 && at >= latestAt) ?? []
+    const dueAt = Math.min(
+      lost.receivedAt,
+      history.reachedAt(lost.instant, story.ops[0]?.sentAt ?? lost.receivedAt),
+    )
+    return ends.filter(at => at >= dueAt).find((at, i) => i > 0 && at >= latestAt) ?? []
   })
   return Math.min(...found)
 }

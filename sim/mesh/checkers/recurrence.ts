@@ -192,6 +192,8 @@ function tooMany(history: MeshHistory, tasks: TaskHistory, story: MeshStory): st
   let count = 0
   for (const [runId, [first]] of runsOf(story)) {
     const { version, instant } = first as Attempt
+    // An occurrence that the replaced schedule had reached runs with the new payload, but belongs to the old schedule.
+    if (op.outcome === 'replaced' && instant <= tasks.wallOffset + holding.ackAt) continue
     if (version === op && !isByHand(history, tasks, story, runId, instant)) count++
   }
   const { max } = schedule
