@@ -68,7 +68,7 @@ export class BedNode {
   readonly #bed: MeshBed
   readonly number: number
   readonly host: SimulatedHost
-  #disk: SimulatedDisk
+  disk: SimulatedDisk
   #process: SimulatedProcess | undefined
   #lives = 0
   engine!: Engine
@@ -79,7 +79,7 @@ export class BedNode {
     this.#bed = bed
     this.number = number
     this.host = host
-    this.#disk = this.#emptyDisk()
+    this.disk = this.#emptyDisk()
   }
 
   #emptyDisk(): SimulatedDisk {
@@ -90,12 +90,12 @@ export class BedNode {
 
   wipe(): void {
     expect(this.isUp).toBe(false)
-    this.#disk = this.#emptyDisk()
+    this.disk = this.#emptyDisk()
   }
 
   /** Its store takes no writes for a while. */
   fillDisk(isFull: boolean): void {
-    this.#disk.full(isFull)
+    this.disk.full(isFull)
   }
 
   get store(): string {
@@ -109,7 +109,7 @@ export class BedNode {
     this.#process = process
     const random = new SeededRandom(`${seed} node ${this.number} life ${this.#lives}`)
     const isInMemory = this.#bed.options.inMemory?.includes(this.number) === true
-    const store = new ProcessStore(isInMemory ? new MemoryStore() : new SimulatedStore(this.#disk), process)
+    const store = new ProcessStore(isInMemory ? new MemoryStore() : new SimulatedStore(this.disk), process)
     const network = new SimulatedNetwork(this.host, process, { self: this.host.name })
     const { journal } = DEFAULT_OPTIONS.store
     const { segmentChangesMax = journal.segmentChangesMax, replicas = 3, isAdoptable } = options
@@ -196,7 +196,7 @@ export class BedNode {
   crash(options: { powerCut?: boolean } = {}): void {
     this.isUp = false
     this.#process?.die(options.powerCut === true)
-    this.#disk.crash(options)
+    this.disk.crash(options)
   }
 
   async stop(graceMs = 0): Promise<void> {
