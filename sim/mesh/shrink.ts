@@ -185,6 +185,8 @@ class Shrinking {
     const { tasks } = this.best
     if (tasks === undefined) return
     if (await this.#try({ ...this.best, tasks: undefined })) return
+    const { hasAudit, ...unaudited } = tasks
+    if (hasAudit === true) await this.#try({ ...this.best, tasks: unaudited })
     if (tasks.calls === undefined) {
       await this.#users({ repeatShare: 0 })
       await this.#users({ embeddedShare: 1 })
