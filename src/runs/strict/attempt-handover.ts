@@ -127,7 +127,8 @@ export class AttemptHandover {
 
   /** A stored record has changed: aborts its detached attempts that no longer count. */
   changed(record: LiveRecord): void {
-    if (this.#detached.size === 0) return
+    // An outbox entry has the id of the task that it creates, but none of its runs.
+    if (this.#detached.size === 0 || record.outbox) return
     for (const [fence, entry] of this.#detached.get(record.id) ?? []) {
       const run = record.findRun(entry.run.instant)
       if (!record.gone && run?.state === 'running' && run.fence === fence) this.#pollIn(entry, 0)
