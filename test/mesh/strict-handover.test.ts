@@ -164,3 +164,19 @@ test('a child that ends while the only replica of its parent is down still reach
   await bed.settled()
   expect(await bed.resultOf('t')).toBe(children.length)
 })
+
+test('a detached child continues when its entry in the outbox of the parent is removed', async () => {
+  const bed = await StrictBed.start({
+    parent: run => run.all(IDS.map(payload => ({ name: 'child', payload, ...EXACTLY_ONCE }))),
+    child: (run, node) => node.sleep(20_000).then(() => run.payload),
+  })
+  await bed.done(bed.api.schedule({ id: 'parent', name: 'parent' }))
+  await bed.until(() => bed.entered.length > IDS.length)
+  for (const { task } of bed.entered) bed.renewEpoch(task)
+  // Replicas skip the changes of an outbox entry if all of them have its removal in time.
+  const [crashed] = bed.othersThan(bed.ownerOf('parent'))
+  const surviving = bed.entered.slice(1).filter(({ task }) => bed.ownerOf(task) !== crashed)
+  crashed.crash()
+  expect(await bed.resultOf('parent')).toEqual(IDS)
+  for (const { task } of surviving) expect(bed.attemptsOf(task)).toEqual([1])
+})
