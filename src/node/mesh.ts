@@ -182,6 +182,7 @@ export class Mesh implements MeshCalls {
           this.ranges.viewChanged(view, placement, quorum, isFounder)
           this.links.viewChanged(view)
           this.forwarder.viewChanged()
+          this.#historySync?.viewChanged(view)
           this.#forgetting?.viewChanged(view)
         },
         suspected: store => events.record({ type: 'suspected', store }),

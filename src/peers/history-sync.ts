@@ -57,6 +57,8 @@ export class HistorySync {
   #isCopying = false
   /** By range that was copied here: the nodes that have given its past runs. */
   readonly #givers = new Map<number, Set<string>>()
+  /** By store that was gone during a fetch: the ranges that it was not asked for, each with the start of the missing period. */
+  readonly #skipped = new Map<string, Map<number, number>>()
   #isStopped = false
 
   constructor(parts: HistoryExchangeParts) {
@@ -153,6 +155,24 @@ export class HistorySync {
 
   // --- ranges that were copied
 
+  /** A store that returns after it was gone may hold the only copy of some runs. */
+  viewChanged({ stores }: MemberView): void {
+    for (const [store, ranges] of this.#skipped) {
+      const state = stores.find(each => each.store === store)?.state
+      if (state === 'live') this.#parts.copies.fetchAgain(ranges)
+      if (state === 'live' || state === undefined) this.#skipped.delete(store)
+    }
+  }
+
+  #skip(store: string, ranges: readonly number[]): void {
+    const skipped = this.#skipped.get(store) ?? new Map<number, number>()
+    for (const range of ranges) {
+      const since = this.#parts.copies.lacking.get(range) ?? 0
+      skipped.set(range, Math.min(since, skipped.get(range) ?? since))
+    }
+    this.#skipped.set(store, skipped)
+  }
+
   #copyIn(ms: number): void {
     if (this.#isStopped) return
     this.#copyTimer ??= this.#parts.clock.setTimer(ms, () => {
@@ -186,6 +206,7 @@ export class HistorySync {
     const fetched = [...copies.lacking.keys()].filter(isFetched)
     if (this.#isStopped || fetched.length === 0) return
     for (const range of fetched) this.#givers.delete(range)
+    for (const { store, state } of view().stores) if (state === 'gone') this.#skip(store, fetched)
     copies.fetched(fetched)
   }
 

@@ -178,3 +178,26 @@ test('what is known of a lost attempt is told also by its node, once that is bac
   await bed.advance(10_000)
   expect(await bed.done(listed(asked.api.runs({})), 20_000)).toEqual(runs)
 })
+
+test('runs that only a long-absent node has are fetched when that node returns', async () => {
+  bed = new MeshBed(4, { routed: true, replicas: 2 })
+  bed.handle('work')
+  await bed.found()
+  const ids = Array.from({ length: 60 }, (_, i) => `task-${i}`)
+  await bed.call(node => node.schedule(ids.map(id => ({ id, name: 'work' }))))
+  await bed.advance(5000)
+  const [wiped, first, , absent] = bed.nodes as [BedNode, BedNode, BedNode, BedNode]
+  await absent.stop()
+  // The tasks are copied to other nodes in this time, but their past runs are not.
+  await bed.advance(500)
+  wiped.crash()
+  wiped.wipe()
+  await bed.restart(wiped)
+  await bed.advance(150_000)
+  await bed.restart(absent)
+  await bed.settled()
+  await bed.advance(20_000)
+  absent.crash()
+  const runs = await bed.done(listed(first.api.runs({})), 20_000)
+  expect(runs.map(({ task }) => task).sort()).toEqual(ids.toSorted())
+})

@@ -94,6 +94,16 @@ export class PastCopies {
     this.changed(range)
   }
 
+  /** Marks these ranges as lacking their runs since the given times, unless they have left this store. */
+  fetchAgain(ranges: ReadonlyMap<number, number>): void {
+    for (const [range, since] of ranges) {
+      if (!this.#kept.has(range)) continue
+      this.lacking.set(range, Math.min(since, this.lacking.get(range) ?? since))
+      this.changed(range)
+    }
+    this.#save()
+  }
+
   /** They have come. */
   fetched(ranges: Iterable<number>): void {
     for (const range of ranges) this.lacking.delete(range)
