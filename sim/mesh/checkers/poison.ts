@@ -24,12 +24,24 @@ export function* unfoundedPoison(history: MeshHistory, tasks: TaskHistory): Iter
       continue
     }
     const since = Math.min(tasks.atOf(run.scheduledAt), ...starts) - HANDED_MS
-    const crashes = history.ends.filter(({ at, isOrderly }) => isOrderly !== true && at >= since).length
+    const crashes = history.ends.filter(
+      ({ at, node, isOrderly }) => isOrderly !== true && noticedAt(history, node, at) >= since,
+    ).length
     const wasUnreachable =
       wasShaken(history, since, history.endedAt) ||
       history.strikes.some(({ fault, to }) => fault === 'busy-machine' && to >= since)
     if (crashes < 2 && !wasUnreachable) yield `${run.id} failed as poison after ${crashes} crashes`
   }
+}
+
+/** When a node first saw that the crashed process had ended. Runs that became due before then count as possibly started (docs/errors.md). */
+function noticedAt({ starts, views }: MeshHistory, node: number, crashedAt: number): number {
+  const crashed = starts.findLast(start => start.node === node && start.at <= crashedAt)?.startId
+  const first = views.find(
+    ({ at, view }) =>
+      at >= crashedAt && !view.stores.some(({ startId, state }) => startId === crashed && state === 'live'),
+  )
+  return first?.at ?? crashedAt
 }
 
 /** When the run's handler was invoked. Undefined if the run belongs to another workload. */

@@ -173,6 +173,12 @@ describe('durability', () => {
     expect(judged(durability)).toEqual([])
     history.ends[1] = { at: 21_000, node: 1, isOrderly: true }
     expect(judged(durability)).toEqual([expect.stringContaining('after 1 crashes')])
+    // An earlier crash counts only if it was noticed after the run became due.
+    history.ends[1] = { at: 14_000, node: 1 }
+    history.views[0] = { at: 15_000, node: 0, view: { stores: [] } as never }
+    expect(judged(durability)).toEqual([expect.stringContaining('after 1 crashes')])
+    history.views[0] = { at: 20_000, node: 0, view: { stores: [] } as never }
+    expect(judged(durability)).toEqual([])
   })
 
   test('an unknown run does not excuse other runs of its task', () => {
