@@ -10,7 +10,15 @@ import { classOf, encodePast, isFailure, pastCopy, placeKey, placeOfPast } from 
 import type { Snapshot } from '../store/snapshots.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { Definition } from '../task/definition.ts'
-import { type ChildNotice, isCancel, isInheritance, isNotice, isSweep, targetOf } from '../task/notices.ts'
+import {
+  type ChildNotice,
+  isCancel,
+  isInheritance,
+  isInquiry,
+  isNotice,
+  isSweep,
+  targetOf,
+} from '../task/notices.ts'
 import { TaskRecord } from '../task/record.ts'
 import { isStaged, type StagedItem, stagedBytes, stagedItems } from '../task/staged.ts'
 import { isPiece } from '../task/steps/pieces.ts'
@@ -84,7 +92,9 @@ async function pageOf(
         .map(item => stagedTaskOf(parts, item)),
     ],
     notices: visible
-      .filter(({ definition }) => isNotice(definition) && !isInheritance(definition))
+      .filter(
+        ({ definition }) => isNotice(definition) && !isInheritance(definition) && !isInquiry(definition),
+      )
       .map(record => ({ to: targetOf(record.id), notice: noticeOf(record) })),
     completions: records
       .filter(({ definition }) => isMark(definition))

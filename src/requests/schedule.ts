@@ -18,6 +18,7 @@ import { stage } from '../store/staged-records.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { Definition, withTimes } from '../task/definition.ts'
 import { hashText, isFollowUpId, requestNumberOf } from '../task/derived-ids.ts'
+import { inquiriesFor } from '../task/notices.ts'
 import type { Policy } from '../task/policy.ts'
 import { isStrict } from '../task/policy.ts'
 import { NEVER, TaskRecord } from '../task/record.ts'
@@ -220,12 +221,12 @@ export class ScheduleCalls {
     }
     // Its requestId is that of its run: an attempt that comes twice asks for the same.
     const waits = store.rangeOf(definition.id) !== source
-    if (this.#known(definition, waits) !== undefined) return undefined
+    if (this.#known(definition, waits) !== undefined) return this.#inquire(definition, source)
     if (waits) {
       for (const { id } of store.outboxOf(source)) if (id === definition.id) return undefined
       return this.#make(definition, source, 0, true)
     }
-    if (this.#isMade(definition.id)) return undefined
+    if (this.#isMade(definition.id)) return this.#inquire(definition, source)
     const { isProposing, isBypassed } = store.mesh.drafts
     if (isProposing || isBypassed || !isStrict(definition.policy)) this.#create(definition)
     else {
@@ -238,6 +239,12 @@ export class ScheduleCalls {
       for (const part of stage(store, source, item, this.#parts.now())) this.#parts.lifecycle.settle(part)
     }
     return undefined
+  }
+
+  /** The follow-up was requested before. If it is a child, it may have reported its end to another generation of its parent. */
+  #inquire(definition: Definition, source: number): LiveRecord | undefined {
+    const [inquiry] = inquiriesFor(definition, this.#parts.now())
+    return inquiry && this.followUp(inquiry, source)
   }
 
   /**
@@ -277,6 +284,10 @@ export class ScheduleCalls {
     const position = this.#parts.commitLog().position()
     position.addStrict(task)
     const known = this.#known(definition, false)
+    const isRepeated =
+      known !== undefined ||
+      this.#isMade(definition.id) ||
+      (receipt !== undefined && store.inMemory(receipt) !== undefined)
     if (known?.dot !== undefined) position.addAll(range, [known.dot])
     else if (this.#isMade(definition.id))
       position.addAll(range, store.recordIn(range, definition.id)?.dots ?? [])
@@ -286,6 +297,7 @@ export class ScheduleCalls {
         writeReceipt(store, definition.id, source, this.#parts.now())
         this.#createAtLast(definition, position)
       })
+    if (isRepeated) this.#inquire(definition, range)
     return position
   }
 

@@ -3,6 +3,8 @@
  *
  * - The owner created a task that already existed on the other side. The surviving generation inherits the users' changes of the
  *   other generation (task/inheritance.ts).
+ * - Both sides created the same child for different generations of its parent. The parent of the superseded child asks for the end of
+ *   the surviving child.
  * - The owner completed a run without knowing that a `when` task waits for it. The missing mark is written now.
  *
  * Every replica that sees both sides writes the repair as a follow-up, because the next owner may only ever see the merged state.
@@ -18,6 +20,7 @@ import type { EndedRun } from '../store/history/ended-run.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { runIdOf } from '../task/ids.ts'
 import { areConcurrent, inheritanceNotices } from '../task/inheritance.ts'
+import { inquiriesFor } from '../task/notices.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import type { Ownership } from './ownership.ts'
@@ -64,10 +67,16 @@ export class Reconciliation {
 
   /** `seen`: the version vector of the store that had the winner. If that store has seen the loser, the loser is only a stale copy. */
   #superseded(loser: LiveRecord, winner: LiveRecord, seen: VersionVector | undefined): void {
-    if (!areConcurrent(loser, winner) || seen?.coversAll(loser.dots) === true) return
+    const { now } = this.#parts
+    const inherits = areConcurrent(loser, winner)
+    const inquires = loser.definition.extras?.parent?.life !== winner.definition.extras?.parent?.life
+    if (!(inherits || inquires) || seen?.coversAll(loser.dots) === true) return
     this.#add(loser, {
       record: winner,
-      followUps: () => inheritanceNotices(loser, winner, this.#parts.now()),
+      followUps: () => [
+        ...(inherits ? inheritanceNotices(loser, winner, now()) : []),
+        ...(inquires ? inquiriesFor(loser.definition, now()) : []),
+      ],
     })
   }
 

@@ -52,8 +52,8 @@ export interface MeshRecordsHost<R extends Run> extends DraftsHost<R> {
   dropped?(range: number, life: number): void
   /** The record was dropped, as a copy shows that its task has ended. */
   endedElsewhere?(record: TaskRecord<R>): void
-  /** The other side of a partition may create a task again without any replica of this side: its cancel has to be remembered. */
-  keepsCancels?(): boolean
+  /** The other side of a partition may create a task again without any replica of this side: cancels and the ends of children have to be remembered. */
+  keepsEnds?(): boolean
   beforeCopy?(range: number, id: string): void
 }
 
@@ -115,7 +115,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   readonly #applying = new Map<number, Promise<void>>()
   /** By range: the version vector that all stores have, as last reported. */
   readonly #stable = new Map<number, VersionVector>()
-  readonly #withKeptCancels = new Set<number>()
+  readonly #withKeptEnds = new Set<number>()
   #settleAt = NONE
   #sweptAt = NONE
   #isStopped = false
@@ -536,8 +536,9 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     let lifeMax = NONE
     for (const record of records.ended.values()) {
       if (!isKnownToAll(record)) continue
-      if (record.cancelled && host.keepsCancels?.() === true) {
-        this.#withKeptCancels.add(range)
+      const isChild = !record.outbox && record.definition.extras?.parent !== undefined
+      if ((record.cancelled || isChild) && host.keepsEnds?.() === true) {
+        this.#withKeptEnds.add(range)
         continue
       }
       this.#drop(record)
@@ -559,7 +560,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   sweepEnded(now: number): void {
     const { memory } = this.#parts
     const { endedKeepMs, endedBytesMax } = this.#options
-    this.#dropKeptCancels()
+    this.#dropKeptEnds()
     if (memory.endedBytes > endedBytesMax) {
       for (const { record } of memory.ended()) {
         if (memory.endedBytes <= endedBytesMax) break
@@ -571,13 +572,13 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     for (const { record, endAt } of memory.ended()) if (endAt + endedKeepMs <= now) this.#dropEarly(record)
   }
 
-  #dropKeptCancels(): void {
-    if (this.#withKeptCancels.size === 0 || this.#parts.host.keepsCancels?.() === true) return
-    for (const range of this.#withKeptCancels) {
+  #dropKeptEnds(): void {
+    if (this.#withKeptEnds.size === 0 || this.#parts.host.keepsEnds?.() === true) return
+    for (const range of this.#withKeptEnds) {
       const stable = this.#stable.get(range)
       if (stable !== undefined) this.#dropStable(range, stable)
     }
-    this.#withKeptCancels.clear()
+    this.#withKeptEnds.clear()
   }
 
   #dropEarly(record: TaskRecord<R>): void {

@@ -12,9 +12,15 @@ import type { Skip } from './schedule/schedule.ts'
 
 /**
  * Users' names have no slash. `child`: a child task has ended. `cancel`: nobody waits for the task any more. `sweep`: pieces of a run may go.
- * `inherit`: see inheritance.ts.
+ * `inherit`: see inheritance.ts. `inquiry`: a parent asks a child to repeat its end.
  */
-const NAMES = { child: '/child', cancel: '/cancel', sweep: '/sweep', inherit: '/inherit' } as const
+const NAMES = {
+  child: '/child',
+  cancel: '/cancel',
+  sweep: '/sweep',
+  inherit: '/inherit',
+  inquiry: '/inquiry',
+} as const
 const SLASH = 47
 
 export interface ChildNotice {
@@ -26,6 +32,8 @@ export interface ChildNotice {
   readonly body?: string | undefined
   /** It has failed, and can be started again. */
   readonly isDead?: true
+  /** The notice answers an inquiry, so the parent may have this end already. */
+  readonly isAnswer?: true
 }
 
 /** A user's change of a superseded generation. */
@@ -52,6 +60,32 @@ export function writeInheritance(
 ): Uint8Array {
   const notice: InheritanceNotice = { parent: { task, life, instant: -1, child: '' }, ok: false, inheritance }
   return writeNotice('inherit', task, JSON.stringify(notice), now, notice)
+}
+
+export interface InquiryNotice extends ChildNotice {
+  readonly inquirer: ParentRun
+}
+
+export function isInquiry({ name }: Pick<Definition, 'name'>): boolean {
+  return name === NAMES.inquiry
+}
+
+/**
+ * Concurrent generations of an at-least-once parent share their children, and a child reports its end only once. A generation whose
+ * request for a child has had no effect therefore asks for that end. Returns nothing for a task without a parent.
+ *
+ * An owner of an earlier release reads the notice as the end of a child of no run, and drops it.
+ */
+export function inquiriesFor({ id, extras }: Definition, now: number): Uint8Array[] {
+  const inquirer = extras?.parent
+  // The retry of a failed child may have no end of its own.
+  if (inquirer === undefined || extras?.again !== undefined) return []
+  const notice: InquiryNotice = {
+    parent: { task: id, life: -1, instant: -1, child: '' },
+    ok: false,
+    inquirer,
+  }
+  return [writeNotice('inquiry', id, `${id} inquiry ${inquirer.life}`, now, notice)]
 }
 
 export function isNotice({ name }: Pick<Definition, 'name'>): boolean {

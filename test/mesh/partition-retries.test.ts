@@ -184,6 +184,41 @@ test('a parent that is created again receives the results of the children that h
   expect(received).toEqual([1])
 })
 
+describe.each([2, 4])('a parent that both sides of %i nodes create, and that one side completes', size => {
+  test.each([
+    ['are still waiting', 0, 60_000],
+    ['start after the partition', 60_000, 0],
+  ])('also ends if the children of the other side %s', async (_, sleepMs, workMs) => {
+    await start(size, 2)
+    for (const node of bed.nodes)
+      node.addWorker('extra', {
+        family: async run => {
+          const isSlow = run.payload === true
+          if (isSlow && sleepMs > 0) await run.sleep(sleepMs)
+          await run.all([{ name: 'member', payload: isSlow ? workMs : 0 }])
+        },
+        member: run => run.sleep(run.payload as number),
+      })
+    const sides = await split()
+    const at = BEGAN_AT + bed.now
+    const ids = Array.from({ length: 8 }, (_, i) => `family${i}`)
+    for (const [n, side] of sides.entries()) {
+      const parents = ids.map((id, i) => ({
+        id,
+        name: 'family',
+        at,
+        payload: i % 2 === n,
+        retry: { max: 1 },
+      }))
+      await on(side, node => node.schedule(parents))
+      await bed.advance(5000)
+    }
+    await heal()
+    await bed.advance(30_000)
+    for (const id of ids) expect(await task(id)).toBeNull()
+  })
+})
+
 describe('each message is consumed once', () => {
   const listen = (node: Node) => node.schedule({ id: 't', name: 'listen' }, { requestId: 'listen' })
   async function send(node: BedNode, ...values: string[]): Promise<void> {

@@ -7,9 +7,11 @@
  */
 
 import { utf8Of } from '../../lib/bytes.ts'
+import type { ParentRun } from '../../task/definition.ts'
 import { childrenHead, retryIdOf } from '../../task/derived-ids.ts'
 import { runIdOf } from '../../task/ids.ts'
 import { type ChildNotice, writeNotice } from '../../task/notices.ts'
+import { isStrict } from '../../task/policy.ts'
 import type { Run } from '../../task/record.ts'
 import type { RunEnd } from '../../task/states.ts'
 import {
@@ -60,6 +62,15 @@ export class Children {
     return [writeNotice('child', parent.task, from, this.#parts.now(), notice)]
   }
 
+  /** Repeats the end of a child for an inquiring parent. `dead`: the child's record, if it is retained. Without `run`, the end is lost. */
+  answer(parent: ParentRun, id: string, run: Run | undefined, dead: LiveRecord | undefined): Uint8Array {
+    const isDead =
+      run?.state === 'failed' && dead !== undefined && dead.definition.policy.guarantee !== 'at-most-once'
+    const end = childNotice(id, (run?.state ?? 'unknown') as RunEnd, run?.body ?? NO_BODY)
+    const notice: ChildNotice = { parent, id, ...end, ...(isDead ? { isDead } : {}), isAnswer: true }
+    return writeNotice('child', parent.task, `${id} answer ${parent.life}`, this.#parts.now(), notice)
+  }
+
   /** For each child of the run, or of one step, that has not ended. */
   cancelsOf({ steps }: LiveRun, all?: string): Uint8Array[] {
     const notices: Uint8Array[] = []
@@ -77,7 +88,9 @@ export class Children {
   }
 
   /** Records the end of a child in its parent. Returns false if the step that started the child may not have reached this node yet. */
-  ended(target: LiveRecord, { parent, id, ok, body, isDead }: ChildNotice): boolean {
+  ended(target: LiveRecord, { parent, id, ok, body, isDead, isAnswer }: ChildNotice): boolean {
+    // A strict parent has no concurrent generation, so it receives the original notice.
+    if (isAnswer && isStrict(target.definition.policy)) return true
     // A generation that was restored, or created concurrently, can wait for the same children. The child's id decides.
     if (target.life !== parent.life && id === undefined) return target.life > parent.life
     const run = target.findRun(parent.instant)
@@ -89,6 +102,8 @@ export class Children {
     const group = steps?.get('all', groupOfChild(key))
     if (steps === undefined || group === undefined) return false
     if (id !== undefined && !isChildOf(run, steps, group, key, id)) return false
+    if (isAnswer && (key !== parent.child || group.state !== 'open' || steps.get('child', key) !== undefined))
+      return true
     // One that has failed by its child needs no other one if that was tried again with success.
     const isMended = ok && isSetAside(group)
     if (!isMended && group.state !== 'open') return true

@@ -10,12 +10,15 @@ import { utf8Of } from '../../lib/bytes.ts'
 import {
   type ChildNotice,
   type InheritanceNotice,
+  type InquiryNotice,
   isCancel,
   isInheritance,
+  isInquiry,
   isSweep,
   targetOf,
 } from '../../task/notices.ts'
 import { isStrict } from '../../task/policy.ts'
+import { isOver } from '../../task/transitions.ts'
 import { type InheritanceParts, inherit } from '../inheritance.ts'
 import type { LifecycleParts } from '../lifecycle-parts.ts'
 import type { LiveRecord } from '../live-run.ts'
@@ -37,6 +40,8 @@ interface NoticesParts
 
 /** A notice without a target is retried after this share of its age, within these bounds. Each retry writes one change. */
 const RETRY = { share: 1 / 4, minMs: 1000, maxMs: 30_000 }
+/** An inquiry waits at least this long for an unknown child, ms. The parent then receives RUN_LOST instead of waiting for ever. */
+const END_LOST_MS = 60_000
 
 export class Notices {
   readonly #parts: NoticesParts
@@ -71,6 +76,7 @@ export class Notices {
       const { id, definition } = record
       const again = definition.extras?.again
       if (isSweep(definition)) this.#read(record, () => this.#sweep(record))
+      else if (isInquiry(definition)) this.#read(record, () => this.#answer(record))
       else if (again !== undefined) this.#read(record, () => this.#askAgain(record, again))
       else {
         const target = this.#parts.store.peek(targetOf(id))
@@ -165,6 +171,27 @@ export class Notices {
   async #sweep(record: LiveRecord): Promise<() => void> {
     await this.#parts.pieces.sweep(record, noticeIn(record).parent)
     return () => undefined
+  }
+
+  /** Answers an inquiry from the committed state of the child. A child that has not ended will report its end itself. */
+  async #answer(record: LiveRecord): Promise<() => void> {
+    const { store, lifecycle, children, mayLackChanges, now } = this.#parts
+    const id = targetOf(record.id)
+    const [child] = await store.loadStored([id])
+    const isPending = child !== undefined && !isOver(child)
+    const run = isPending ? undefined : (child?.runs.at(-1) ?? (await store.lastRuns([id]))[0]?.run)
+    return () => {
+      if (child !== undefined) store.release(child)
+      if (!this.#isOurs(record)) return
+      if (isPending) return lifecycle.drop(record)
+      const ageMs = now() - record.hlc / 1000
+      if (run === undefined && (ageMs < END_LOST_MS || mayLackChanges(record.range, ageMs)))
+        return this.#postpone(record, ageMs)
+      const { inquirer } = noticeIn(record) as InquiryNotice
+      lifecycle.writeWith({ record }, [children.answer(inquirer, id, run, child)], () =>
+        lifecycle.drop(record),
+      )
+    }
   }
 
   async #askAgain(record: LiveRecord, id: string): Promise<() => void> {
