@@ -166,10 +166,17 @@ export class Fold<R extends Run> {
     return record === base ? undefined : base
   }
 
-  #settle(record: TaskRecord<R>, over: ReadonlySet<R> | undefined): readonly R[] {
+  #settle(record: TaskRecord<R>, over: readonly R[]): readonly R[] {
     const { memory, history } = this.#parts
     if (record.gone) history.keepEarlierRuns(record)
-    const isEnded = (run: R): boolean => isRunEnd(run.state) && over?.has(run) !== true
+    // Runs keep their order, so an ended run is almost always the next entry of `over`.
+let next = 0
+const isEnded = (run: R): boolean => {
+if (!isRunEnd(run.state)) return false
+if (over[next] !== run) return !over.includes(run)
+next++
+return false
+}
     const ended = record.runs.length === 0 ? NONE : record.runs.filter(isEnded)
     record.pruneOldest(ENDED_RUNS_MAX)
     memory.prunes(record)
@@ -177,14 +184,8 @@ export class Fold<R extends Run> {
   }
 }
 
-function endedRunsOf<R extends Run>(record: TaskRecord<R> | undefined): ReadonlySet<R> | undefined {
-  let ended: Set<R> | undefined
-  for (const run of record?.runs ?? NONE) {
-    if (!isRunEnd(run.state)) continue
-    ended ??= new Set()
-    ended.add(run)
-  }
-  return ended
+function endedRunsOf<R extends Run>(record: TaskRecord<R> | undefined): readonly R[] {
+return record === undefined || record.runs.length === 0 ? NONE : record.runs.filter(run => isRunEnd(run.state))
 }
 
 /** Remembers the requests that a change carried out. */
