@@ -27,6 +27,8 @@ interface StrictRangesParts {
   readonly holder: string
   readonly service: Pick<EpochService, 'ask' | 'group'>
   readonly tenures: Tenures
+  /** The number of ranges in the mesh. */
+  readonly rangeCount: number
   readonly owns: (range: number) => boolean
   /** The unreachable voters, if the others are no majority. Otherwise empty. */
   readonly missed: () => readonly string[]
@@ -198,7 +200,12 @@ export class StrictRanges {
     this.#earliestTimer.stop()
   }
 
-  #want(range: number): void {
+  /** Otherwise the first call in each range would be rejected and repeated. */
+#wantAll(): void {
+for (let range = 0; range < this.#parts.rangeCount; range++) this.#want(range)
+}
+
+#want(range: number): void {
     if (this.#hasResigned || !this.#parts.owns(range)) return
     let known = this.#ranges.get(range)
     if (known === undefined) {
@@ -255,8 +262,9 @@ export class StrictRanges {
     }
     if (steps.length === 0) return
     service.ask(steps, answers => {
-      this.isInUse = true
-      for (const [i, answer] of answers.entries()) this.#acquired(steps[i] as EpochStep, answer)
+      if (!this.isInUse) this.#wantAll()
+ this.isInUse = true
+ for (const [i, answer] of answers.entries()) this.#acquired(steps[i] as EpochStep, answer)
       this.#parts.requestTurnEnd()
     })
   }
