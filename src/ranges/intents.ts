@@ -7,6 +7,7 @@
  */
 
 import { ByteReader } from '../lib/bytes.ts'
+import { compress, decompress } from '../lib/compression.ts'
 import { type ChangeBatch, changesOf } from '../replication/change-batch.ts'
 import type { RangeReplica } from '../replication/range/range-replica.ts'
 import { VersionVector } from '../replication/version-vector.ts'
@@ -23,10 +24,15 @@ interface Intent extends StagedItem<LiveRecord> {
   readonly actorName: string
   readonly n: number
   readonly count: number
+  readonly isCompressed: boolean
 }
 
 /** A proposal is replicated in batches of about this size. */
 const BATCH_BYTES = 48 * 1024
+/** Larger intents are compressed. Only a later owner ever reads them, and their changes resemble each other. */
+const PLAIN_BYTES_MAX = 8 * 1024
+/** The last part of the key of a compressed intent. */
+const COMPRESSED = 'br'
 
 export class Intents {
   readonly #store: TaskStore<LiveRun>
@@ -42,7 +48,11 @@ export class Intents {
   /** Stores a proposal, and returns the records that hold it. `now`: epoch ms. */
   write(range: number, epoch: number, { actor, n, count, bytes }: Changes, now: number): LiveRecord[] {
     const key = `${epoch}-${this.#store.actors.nameOf(actor)}-${keyPart(n)}-${count}`
-    return stage(this.#store, range, { kind: 'intent', key, bytes }, now)
+    const item =
+      bytes.length > PLAIN_BYTES_MAX
+        ? { key: `${key}-${COMPRESSED}`, bytes: compress(bytes) }
+        : { key, bytes }
+    return stage(this.#store, range, { kind: 'intent', ...item }, now)
   }
 
   /**
@@ -81,7 +91,9 @@ export class Intents {
     const intent = this.#nextCommitted(replica, marks)
     if (intent === undefined) return false
     const { mesh } = this.#store
-    const changes = { ...intent, actor: this.#actorNamed(intent.actorName), bytes: stagedBytes(intent) }
+    const stored = stagedBytes(intent)
+    const bytes = intent.isCompressed ? decompress(stored) : stored
+    const changes = { ...intent, actor: this.#actorNamed(intent.actorName), bytes }
     const ids = Array.from(changesOf(changes), ({ bytes }) => mesh.idOf(bytes))
     const publish = (): void => {
       if (this.#nextCommitted(replica, marks)?.key !== intent.key) return
@@ -127,8 +139,15 @@ export class Intents {
 
   #all(range: number): Intent[] {
     return staged(this.#store, range, 'intent').map(item => {
-      const [epoch, actorName = '', n, count] = item.key.split('-')
-      return { ...item, epoch: Number(epoch), actorName, n: Number(n), count: Number(count) }
+      const [epoch, actorName = '', n, count, encoding] = item.key.split('-')
+      return {
+        ...item,
+        epoch: Number(epoch),
+        actorName,
+        n: Number(n),
+        count: Number(count),
+        isCompressed: encoding === COMPRESSED,
+      }
     })
   }
 

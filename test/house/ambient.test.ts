@@ -7,6 +7,11 @@ import { filesUnder, ROOT } from './source.ts'
 /** All that is excepted. Each is a pure and synchronous function, or it stands here with its reason. */
 const EXCEPTIONS: readonly Exception[] = [
   { path: 'src/lib/checksum.ts', what: 'node:zlib crc32', why: 'pure and synchronous' },
+  ...['brotliCompressSync', 'brotliDecompressSync', 'constants'].map(name => ({
+    path: 'src/lib/compression.ts',
+    what: `node:zlib ${name}`,
+    why: 'pure and synchronous',
+  })),
   {
     path: 'src/task/derived-ids.ts',
     what: 'node:crypto createHash',

@@ -168,6 +168,18 @@ describe('an isolated owner', () => {
   })
 })
 
+test('the first strict task makes its owner acquire the epochs of all its ranges', async () => {
+  const { bed, owner } = await start({})
+  await bed.advance(1000)
+  const owned = new Set(
+    idsOf('n', 200)
+      .filter(id => bed.ownerOf(id) === owner)
+      .map(id => rangeOf(id, RANGES)),
+  )
+  expect(owned.size).toBeGreaterThan(1)
+  expect([...owned].filter(range => !owner.engine.mesh?.ranges.strict?.isHeld(range))).toEqual([])
+})
+
 /** Calls `answered` when Raft has accepted the node's next commit. The node learns of the commit only through `deliver`. */
 function interceptCommit(node: BedNode, answered: (deliver: () => void) => void): void {
   const strict = node.engine.mesh?.ranges.strict as StrictRanges
@@ -190,6 +202,19 @@ describe('a committed proposal', () => {
     expect(await bed.resultOf('t')).toBe(1)
     expect(bed.attemptsOf('t')).toEqual([1])
     expect(await bed.storedIds('intent')).toEqual([])
+  })
+
+  test('is published by the next owner from a compressed intent', async () => {
+    const result = 'a large result '.repeat(2000)
+    const { bed, owner } = await start({ work: (_, node) => node.sleep(200).then(() => result) })
+    await bed.done(bed.api.schedule(TASK))
+    await bed.until(() => bed.entered.length === 1)
+    interceptCommit(owner, () => undefined)
+    await bed.advance(1000)
+    expect(await bed.storedIds('intent')).toEqual([expect.stringContaining('-br.')])
+    owner.crash()
+    expect(await bed.resultOf('t')).toBe(result)
+    expect(bed.attemptsOf('t')).toEqual([1])
   })
 
   test('creates its task once although two owners publish it', async () => {

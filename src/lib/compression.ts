@@ -1,0 +1,13 @@
+/** Fast compression for bytes that are replicated and then soon dropped. The output depends only on the input. */
+
+import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib'
+
+const FASTEST = { params: { [constants.BROTLI_PARAM_QUALITY]: 0 } }
+
+export function compress(bytes: Uint8Array): Uint8Array {
+  return new Uint8Array(brotliCompressSync(bytes, FASTEST))
+}
+
+export function decompress(bytes: Uint8Array): Uint8Array {
+  return new Uint8Array(brotliDecompressSync(bytes))
+}
