@@ -3,7 +3,7 @@
  * other, and the runs beside it have to complete. So the starts of such runs are committed before their handlers are entered, at no cost
  * to others, and they begin one at a time (quarantine.ts). A run under which a process dies then is set aside.
  *
- * A quarantined attempt starts in two steps. Its start is committed first, which can take long, and a crash during that wait says nothing
+ * In a mesh, a quarantined attempt starts in two steps. Its start is committed first, which can take long, and a crash during that wait says nothing
  * about the handler. The mark that blames the run for the next crash is written afterwards, immediately before the run goes to its worker.
  *
  * Each run is looked at before it is offered; one that needs care waits at this gate, with its claim if its task is strict.
@@ -187,7 +187,9 @@ export class Recovery implements RunGate<LiveRun> {
     const isSuspect = counts && !this.#blamedOnEntry.has(run)
     startAttempt(run, this.#parts.now())
     run.journaledAttempts = run.attempt
-    const isMarkCommitted = isSuspect && run.roundAttempts >= COMMITTED_MARK_ATTEMPT
+    // On a standalone node the commit is one sync, which a separate mark would need too.
+    const isStandalone = !this.#parts.ownership().isShared
+    const isMarkCommitted = isSuspect && (isStandalone || run.roundAttempts >= COMMITTED_MARK_ATTEMPT)
     if (isMarkCommitted) this.#blame(run)
     else mark(run, false)
     this.#write(run)

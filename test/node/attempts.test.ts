@@ -150,6 +150,18 @@ describe('an attempt that fails', () => {
       return own
     }
 
+    test('and a standalone node syncs its start together with its crash mark', async () => {
+      const syncCounts: number[] = []
+      bed.handle('work', run => (run.attempt === 1 ? bed.sleep(10_000) : syncCounts.push(bed.disk.syncCount)))
+      await bed.done(bed.node.schedule(LOST.map(id => ({ id, name: 'work' }))))
+      await bed.clock.advanceBy(1000)
+      bed.crash()
+      await bed.start()
+      await bed.clock.advanceBy(100)
+      // One sync ends a run, and one starts the next.
+      expect(syncCounts.map(count => count - (syncCounts[0] as number))).toEqual([0, 2, 4])
+    })
+
     test('and keeps no room from what is new', async () => {
       const own = await lost()
       await own.clock.advanceBy(10)
