@@ -223,7 +223,8 @@ class Shrinking {
     this.tries++
     const { calls } = await this.#ports.run(this.best, true)
     if (calls === undefined) return
-    const { gapMs: _, recurringMax: __, ...rest } = this.best.tasks ?? {}
+    // `gapMs` stays, because it also paces the workloads whose calls are not recorded.
+    const { recurringMax: _, ...rest } = this.best.tasks ?? {}
     const isSame = await this.#try({ ...this.best, tasks: { ...rest, calls } })
     if (!isSame) this.#ports.tell('the calls, written down one by one, do not fail: they stay a draw')
   }

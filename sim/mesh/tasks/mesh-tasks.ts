@@ -44,7 +44,7 @@ const FLOW_CLIENTS = 2
 const FLOW_GAP_MS_MIN = 800
 /** The mean time between two of these, in those between two calls: each makes several calls. */
 const STEP_GAPS = 12
-/** Beside the drawn calls, the mean time between two audited tasks is at least this long. */
+/** Beside other calls, drawn or recorded, the mean time between two audited tasks is at least this long. */
 const AUDIT_GAP_MS_MIN = 1000
 
 export class MeshTasks {
@@ -105,7 +105,7 @@ export class MeshTasks {
       new AuditWorkload(
         { clock, random: random.fork('audit'), trace, history: audit, nodes },
         {
-          gapMs: plan.calls === undefined ? Math.max(AUDIT_GAP_MS_MIN, 2 * plan.gapMs) : plan.gapMs,
+          gapMs: plan.calls?.length === 0 ? plan.gapMs : Math.max(AUDIT_GAP_MS_MIN, 2 * plan.gapMs),
           hasStrict,
         },
       )
