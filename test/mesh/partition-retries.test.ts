@@ -219,6 +219,46 @@ describe.each([2, 4])('a parent that both sides of %i nodes create, and that one
   })
 })
 
+describe('a child has reported to another generation of its parent, and has left the recent results', () => {
+  async function requestChildAgain(size: number): Promise<void> {
+    await start(size, 2)
+    for (const node of bed.nodes)
+      node.addWorker('extra', {
+        family: async run => {
+          if (run.payload !== 'late') return void (await run.all([{ name: 'member' }]))
+          await run.waitFor('go')
+          received = await run.all([{ name: 'member' }]).catch(({ cause }: Error) => [cause])
+        },
+        member: () => bed.now,
+      })
+    const [one, other] = await split()
+    const parent = { id: 't', name: 'family', at: BEGAN_AT + bed.now }
+    await on(one, node => node.schedule(parent))
+    await bed.advance(1000)
+    await on(other, node => node.schedule({ ...parent, payload: 'late' }))
+    await heal()
+    await bed.call(node => node.schedule(Array.from({ length: 600 * size }, () => ({ name: 'member' }))))
+    await bed.advance(5000)
+    await bed.call(node => node.send('t', 'go'))
+  }
+
+  test('the parent receives the result from the retained record', async () => {
+    await requestChildAgain(4)
+    const requestedAt = bed.now
+    await bed.advance(5000)
+    expect(received?.[0]).toBeLessThan(requestedAt - 40_000)
+  })
+
+  test('the parent receives RUN_LOST after a minute if no record is retained', async () => {
+    await requestChildAgain(2)
+    await bed.advance(50_000)
+    expect(received).toBeUndefined()
+    await bed.advance(50_000)
+    expect(received).toMatchObject([{ code: 'RUN_LOST' }])
+    expect(await task()).toBeNull()
+  })
+})
+
 describe('each message is consumed once', () => {
   const listen = (node: Node) => node.schedule({ id: 't', name: 'listen' }, { requestId: 'listen' })
   async function send(node: BedNode, ...values: string[]): Promise<void> {

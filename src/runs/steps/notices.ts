@@ -179,7 +179,9 @@ export class Notices {
     const id = targetOf(record.id)
     const [child] = await store.loadStored([id])
     const isPending = child !== undefined && !isOver(child)
-    const run = isPending ? undefined : (child?.runs.at(-1) ?? (await store.lastRuns([id]))[0]?.run)
+    // An ended record can outlive its entry in the recent results.
+    const retained = child ?? store.stored(record.range, id)
+    const run = isPending ? undefined : (retained?.runs.at(-1) ?? (await store.lastRuns([id]))[0]?.run)
     return () => {
       if (child !== undefined) store.release(child)
       if (!this.#isOurs(record)) return
