@@ -25,6 +25,7 @@ import { NEVER, TaskRecord } from '../task/record.ts'
 import { isPast } from '../task/schedule/recurrence.ts'
 import type { Recurring } from '../task/schedule/schedule.ts'
 import { keyPart } from '../task/staged.ts'
+import { distinctGeneration } from '../task/strict-precedence.ts'
 import { firedUnder, maxOf } from '../task/transitions.ts'
 import type { ScheduleStatus } from '../wire/frame.ts'
 import { FOLLOW_UPS_BYTES_MAX } from '../wire/worker-protocol.ts'
@@ -413,7 +414,9 @@ export class ScheduleCalls {
     const floor = isOnce ? Number.NEGATIVE_INFINITY : ownership().lifeMin(range)
     // A call may wait for a failover. By the owner's clock, its generation is above any that the isolated former owner created meanwhile.
     const createdAt = isOnce || !ownership().isShared ? definition.madeAt : now()
-    const life = Math.max(Math.floor(createdAt), lifeMin, floor)
+    const earliest = Math.max(Math.floor(createdAt), lifeMin, floor)
+    const mayCollide = !isOnce && ownership().mayLackChanges(range, 0)
+    const life = mayCollide ? distinctGeneration(earliest, definition) : earliest
     const record = new TaskRecord<LiveRun>(definition.id, range, life, isFirstLife, definition)
     const stamp = hlc()
     record.hlc = definition.policy.inOrder === true ? Math.max(stamp, stampOf(definition) + 1) : stamp

@@ -4,15 +4,18 @@
  */
 
 import type { CopyVectors } from '../replication/replica-host.ts'
-import type { Change } from '../task/change.ts'
+import type { VersionVector } from '../replication/version-vector.ts'
+import { type Change, timeOf } from '../task/change.ts'
 import type { Definition } from '../task/definition.ts'
 import { requestNumberOf } from '../task/derived-ids.ts'
 import { applyChange, hasEnded, mergeRecords } from '../task/merge.ts'
 import { NEVER, type Run, type TaskRecord } from '../task/record.ts'
 import { isRunEnd } from '../task/states.ts'
+import { displaces, takesPrecedence } from '../task/strict-precedence.ts'
 import type { Actors } from '../task/versions.ts'
 import type { History } from './history/ended-runs.ts'
 import type { Memtable, UnspilledRecords } from './memtable.ts'
+import { decodeCopy, encodeCopy } from './record-codec.ts'
 import type { RequestDot, Requests } from './request-log.ts'
 import { SupersededGenerations } from './superseded.ts'
 
@@ -21,6 +24,9 @@ import { SupersededGenerations } from './superseded.ts'
  * records.
  */
 export const ENDED_RUNS_MAX = 100
+
+/** The memory for displaced records. Beyond this size the oldest record is forgotten. */
+const DISPLACED_BYTES_MAX = 8 * 1024 * 1024
 
 interface FoldParts<R extends Run> {
   readonly memory: Memtable<R>
@@ -52,8 +58,14 @@ const NOTHING: Applied<never> = Object.freeze({ record: undefined, ended: NONE, 
 export class Fold<R extends Run> {
   readonly #parts: FoldParts<R>
   readonly #superseded = new SupersededGenerations<R>()
-  /** Ranges where another store has created a task by a request that had created it here before, and whose record is gone. */
+  /**
+   * Ranges whose replicas may differ at equal version vectors. Another store has repeated the creation of a task whose record is gone
+   * here, or a strict task has taken precedence here and may have ended first elsewhere.
+   */
   readonly recreated = new Set<number>()
+  /** By id: copies of at-least-once records that the creation of a strict task has displaced. */
+  readonly #displaced = new Map<string, { readonly strictLife: number; readonly bytes: Uint8Array }>()
+  #displacedBytes = 0
 
   constructor(parts: FoldParts<R>) {
     this.#parts = parts
@@ -69,11 +81,17 @@ export class Fold<R extends Run> {
     learnRequests(requests, change, { range, actor, n }, isOutbox, now)
     const over = endedRunsOf(base)
     const options = { actor, n, range, makeRun, compareActors: actors.compare }
-    if (base !== undefined && change.life < base.life && !base.gone) {
+    if (base !== undefined && !isOutbox && takesPrecedence(base, change)) {
+      this.recreated.add(range)
+      return NOTHING
+    }
+    const isDisplaced = base !== undefined && !isOutbox && displaces(change, base)
+    if (isDisplaced) this.#displace(base, change.life)
+    else if (base !== undefined && change.life < base.life && !base.gone) {
       const loser = this.#superseded.apply(change, options, now)
       return { ...NOTHING, ignored: loser && { loser, winner: base } }
     }
-    const merged = applyChange(base, change, options)
+    const merged = applyChange(isDisplaced ? undefined : base, change, options)
     if (merged.kind === 'none') return NOTHING
     const { record } = merged
     const before = this.#place(base, record)
@@ -81,8 +99,48 @@ export class Fold<R extends Run> {
     return { record, before, ended: this.#settle(record, over), forgotten: NONE }
   }
 
-  /** Merges a copied record into the one that is here, if there is one. */
-  record(other: TaskRecord<R>): Applied<R> {
+  #displace(record: TaskRecord<R>, strictLife: number): void {
+    this.recreated.add(record.range)
+    if (record.gone) return
+    this.#forgetDisplaced(record.id)
+    const bytes = encodeCopy(record, this.#parts.actors)
+    this.#displaced.set(record.id, { strictLife, bytes })
+    this.#displacedBytes += bytes.length
+    for (const id of this.#displaced.keys()) {
+      if (this.#displacedBytes <= DISPLACED_BYTES_MAX) break
+      this.#forgetDisplaced(id)
+    }
+  }
+
+  #forgetDisplaced(id: string): void {
+    this.#displacedBytes -= this.#displaced.get(id)?.bytes.length ?? 0
+    this.#displaced.delete(id)
+  }
+
+  /** To be called after `change`. Restores a displaced record if the change shows that the strict task had ended before its creation. */
+  reinstate(range: number, change: Change): Applied<R> | undefined {
+    const displaced = this.#displaced.size === 0 ? undefined : this.#displaced.get(change.id)
+    if (displaced?.strictLife !== change.life || !change.dropped) return undefined
+    this.#forgetDisplaced(change.id)
+    const record = decodeCopy<R>(displaced.bytes, range, this.#parts.makeRun, this.#parts.actors)
+    const endedAt = timeOf(change)
+    return endedAt > 0 && endedAt <= record.life ? this.record(record, undefined) : undefined
+  }
+
+  /**
+   * True if the strict `record` wins against the greater generation `other`. `seen`: the version vector of the store that has `other`.
+   * If that store has seen the strict task, the task has finished and `record` is only a stale copy.
+   */
+  prefers(record: TaskRecord<R>, other: TaskRecord<R>, seen: VersionVector | undefined): boolean {
+    const { range, id, actor, definedN: n } = record
+    if (!takesPrecedence(record, other) || this.#parts.memory.isOutbox(range, id)) return false
+    if (seen?.coversAll(n === 0 ? record.dots : [{ actor, n }]) === true) return false
+    this.recreated.add(range)
+    return true
+  }
+
+  /** Merges a copied record into the one that is here, if there is one. `seen`: this store's version vector. */
+  record(other: TaskRecord<R>, seen: VersionVector | undefined): Applied<R> {
     const { memory, makeRun, actors, requests, history } = this.#parts
     const { range, id } = other
     const { definition } = other
@@ -98,7 +156,9 @@ export class Fold<R extends Run> {
     const over = endedRunsOf(base)
     const open = base?.runs.filter(run => !isRunEnd(run.state)) ?? NONE
     const record =
-      base === undefined ? other : mergeRecords(base, other, { makeRun, compareActors: actors.compare })
+      base === undefined || this.prefers(other, base, seen)
+        ? other
+        : mergeRecords(base, other, { makeRun, compareActors: actors.compare })
     const before = this.#place(base, record)
     const forgotten = record === base ? open.filter(run => !record.runs.includes(run)) : NONE
     const ended = this.#settle(record, over)

@@ -286,14 +286,13 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   /** Journals another actor's change, and applies it. Throws CorruptBytes; then nothing has happened. */
   apply(range: number, actor: number, n: number, bytes: Uint8Array): void {
-    const { journal, host } = this.#parts
+    const { journal } = this.#parts
     const change = this.#read(bytes)
     const out = journal.beginOther(range, n, this.#actors.startIdOf(actor))
     out.bytes(bytes)
     journal.endEntry()
 
-    const applied = this.#change(range, actor, n, change, journal.segment)
-    host.applied?.(applied)
+    this.#report(range, change, this.#change(range, actor, n, change, journal.segment), journal.segment)
   }
 
   /** Remembers the requests of a change that is never applied. Throws CorruptBytes. */
@@ -306,6 +305,16 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   #change(range: number, actor: number, n: number, change: Change, segment: number): Applied<R> {
     this.drafts.changedElsewhere(range, change.id)
     return this.#markUnspilled(this.#fold.change(range, actor, n, change, this.#parts.clock.now()), segment)
+  }
+
+  /** Notifies the host of an applied change, and of the record that the change reinstates. */
+  #report(range: number, change: Change, applied: Applied<R>, segment: number): void {
+    const { host } = this.#parts
+    host.applied?.(applied)
+    const reinstated = applied.record?.outbox === false ? this.#fold.reinstate(range, change) : undefined
+    if (reinstated === undefined) return
+    this.#markUnspilled(reinstated, segment)
+    host.applied?.(reinstated)
   }
 
   #read(bytes: Uint8Array): Change {
@@ -330,10 +339,11 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const { journal, host } = this.#parts
     const record = decodeCopy<R>(bytes, range, this.#makeRun, this.#actors)
     const known = this.#parts.memory.find(range, record.id)
+    if (known !== undefined && this.#fold.prefers(known, record, copy?.sender)) return
     if (!record.dots.every(({ actor, n }) => known?.includes(actor, n)))
       this.drafts.changedElsewhere(range, record.id)
     journal.append(ENTRY.record, range, bytes)
-    const applied = this.#markUnspilled(this.#fold.record(record), journal.segment)
+    const applied = this.#markUnspilled(this.#fold.record(record, copy?.receiver), journal.segment)
     host.applied?.({ ...applied, copy })
   }
 
@@ -449,9 +459,10 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     const { host } = this.#parts
     for (const deferred of this.#deferred.take(range, count)) {
       for (const { actor, n, bytes } of changesOf(deferred)) {
-        const applied = readable(() => this.#change(range, actor, n, this.#read(bytes), deferred.segment))
-        if (applied === undefined) host.unreadable?.(range, actor, n)
-        else host.applied?.(applied)
+        const change = readable(() => this.#read(bytes))
+        const applied = change && readable(() => this.#change(range, actor, n, change, deferred.segment))
+        if (change === undefined || applied === undefined) host.unreadable?.(range, actor, n)
+        else this.#report(range, change, applied, deferred.segment)
       }
     }
     const stable = this.#stable.get(range)

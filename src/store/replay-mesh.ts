@@ -13,6 +13,7 @@ import type { RangeState } from '../replication/replica-host.ts'
 import { decodeState } from '../replication/state-codec.ts'
 import { type Change, readChange, timeOf } from '../task/change.ts'
 import type { Run, TaskRecord } from '../task/record.ts'
+import { displaces } from '../task/strict-precedence.ts'
 import { START_ID_BYTES } from '../task/versions.ts'
 import { type Fold, learnRequests } from './fold.ts'
 import { ADOPTED_SEGMENT } from './journal.ts'
@@ -145,7 +146,7 @@ export class MeshReader<R extends Run> implements BlobReader {
       case 'unreadable':
         return this.states.unreadable(range, step.actor, step.n, this.#mayHaveHoles)
       case 'record':
-        this.#fold.record(step.record)
+        this.#fold.record(step.record, this.states.all.get(range)?.vector)
         this.baseless.delete(keyOf(range, step.record.id))
         return
       case 'state':
@@ -184,8 +185,10 @@ export class MeshReader<R extends Run> implements BlobReader {
       this.#fold.drop(base, ADOPTED_SEGMENT)
       base = undefined
     }
-    if (base === undefined && isCovered) return this.#learnOnly(change, { range, actor, n })
+    if (isCovered && (base === undefined || displaces(change, base)))
+      return this.#learnOnly(change, { range, actor, n })
     const { record } = this.#fold.change(range, actor, n, change, now)
+    if (record?.outbox === false) this.#fold.reinstate(range, change)
     if (record !== undefined || change.dropped) this.baseless.delete(key)
     else if (base === undefined && isOwn) this.baseless.add(key)
   }

@@ -15,6 +15,8 @@ export class ActiveCopies {
   #readsTree = false
   /** When an early comparison is considered; NaN: there is no reason for one. */
   #doubtAt = Number.NaN
+  /** The hash of the version vector at which a comparison last found a difference. */
+  #differedAt: Tree['at'] | undefined
 
   constructor(replica: Replica) {
     this.#replica = replica
@@ -159,7 +161,11 @@ export class ActiveCopies {
     if (synced.hash(actor => parts.host.records.nameOf(actor)) !== message.at) return
     this.#readTree(mine => {
       const buckets = differing(mine, message.buckets)
-      if (buckets.length > 0) this.begin(from, buckets, now)
+      if (buckets.length === 0) return
+      this.begin(from, buckets, now)
+      // A repair only fetches records. The sender may be the store that lacks one, so it receives this store's sums once.
+      if (this.#differedAt !== message.at) this.#doubtAt = now + parts.options.doubtMs
+      this.#differedAt = message.at
     })
   }
 

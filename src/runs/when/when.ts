@@ -323,8 +323,10 @@ export class When {
  * What was collected under that stamp is the record's. An owner that lacks the record of a task begins a new life when it is scheduled again, which
  * to its user is the same task: that life knows of none before it. One that follows a cancel or an end does, and begins anew.
  */
-function goesOnFrom({ life, firstLife }: LiveRecord, [collectedIn]: Stamp): boolean {
-  return collectedIn === life || (collectedIn < life && firstLife)
+function goesOnFrom({ life, firstLife, definition }: LiveRecord, [collectedIn]: Stamp): boolean {
+  // A greater generation has lost against this strict task (task/strict-precedence.ts), but its `waits` marks have the greater stamp.
+  if (collectedIn > life) return isStrict(definition.policy)
+  return collectedIn === life || firstLife
 }
 
 function isWish({ kind }: Mark): boolean {
