@@ -53,6 +53,7 @@ export interface MeshBedOptions {
   readonly isAdoptable?: boolean
   readonly forgetAfterMs?: number
   readonly segmentChangesMax?: number
+  readonly history?: Partial<typeof DEFAULT_OPTIONS.store.history>
   readonly engine?: Partial<typeof DEFAULT_OPTIONS>
   /** A node sends calls on to whoever acts, as it does for users; else it refuses what is not its own. */
   readonly routed?: boolean
@@ -122,6 +123,7 @@ export class BedNode {
         name,
         store: {
           ...DEFAULT_OPTIONS.store,
+          history: { ...DEFAULT_OPTIONS.store.history, ...options.history },
           ...{ endedKeepMs, ranges: RANGES, journal: { ...journal, segmentChangesMax } },
         },
         mesh: {

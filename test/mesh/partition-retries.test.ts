@@ -2,7 +2,7 @@
 
 import { afterEach, describe, expect, test } from 'vitest'
 import type { Node } from '../../src/api/types.ts'
-import { BEGAN_AT, type BedNode, MeshBed } from './bed.ts'
+import { BEGAN_AT, type BedNode, MeshBed, type MeshBedOptions } from './bed.ts'
 
 let bed: MeshBed
 
@@ -14,8 +14,8 @@ const task = (id = 't') => bed.call(node => node.task(id))
 const on = <T>({ api }: BedNode, call: (node: Node) => Promise<T>) => bed.done(call(api), 30_000)
 let received: unknown[] | undefined
 
-async function start(size: number, replicas = 3): Promise<void> {
-  bed = new MeshBed(size, { routed: true, replicas })
+async function start(size: number, replicas = 3, options: MeshBedOptions = {}): Promise<void> {
+  bed = new MeshBed(size, { routed: true, replicas, ...options })
   received = undefined
   bed.handle('work')
   bed.handle('child', (_, node) => node.sleep(40_000))
@@ -221,7 +221,7 @@ describe.each([2, 4])('a parent that both sides of %i nodes create, and that one
 
 describe('a child has reported to another generation of its parent, and has left the recent results', () => {
   async function requestChildAgain(size: number): Promise<void> {
-    await start(size, 2)
+    await start(size, 2, { history: { completedMax: 5 } })
     for (const node of bed.nodes)
       node.addWorker('extra', {
         family: async run => {
@@ -237,7 +237,7 @@ describe('a child has reported to another generation of its parent, and has left
     await bed.advance(1000)
     await on(other, node => node.schedule({ ...parent, payload: 'late' }))
     await heal()
-    await bed.call(node => node.schedule(Array.from({ length: 600 * size }, () => ({ name: 'member' }))))
+    await bed.call(node => node.schedule(Array.from({ length: 100 }, () => ({ name: 'member' }))))
     await bed.advance(5000)
     await bed.call(node => node.send('t', 'go'))
   }
