@@ -27,12 +27,13 @@ export class QuorumContact {
   readonly #options: QuorumContactOptions
   #view: ReplicationView | undefined
   #memberNodes: ReadonlySet<string> = new Set()
+  #replicas = 0
   #needsPeers = false
   #hasLiveQuorum = false
   /** Monotonic ms. */
   #receivedAt: number
   #viewChangedAt = 0
-  #quorumRejoinsUntil = 0
+  #rejoinsUntil = 0
 
   constructor(clock: Pick<Clock, 'monotonic' | 'now'>, options: QuorumContactOptions) {
     this.#clock = clock
@@ -40,9 +41,10 @@ export class QuorumContact {
     this.#receivedAt = clock.monotonic()
   }
 
-  viewChanged(view: ReplicationView, memberNodes: Iterable<string>): void {
-    if (this.#isQuorumUnreachable()) this.#quorumRejoinsUntil = this.#clock.monotonic() + REJOIN_MS
+  viewChanged(view: ReplicationView, memberNodes: Iterable<string>, replicas: number): void {
+    if (this.#missesOtherSide()) this.#rejoinsUntil = this.#clock.monotonic() + REJOIN_MS
     this.#view = view
+    this.#replicas = replicas
     this.#viewChangedAt = this.#clock.monotonic()
     this.#memberNodes = new Set(memberNodes)
     this.#needsPeers = view.quorum > 1 && defaultCopies(view.roster().length) === 'majority'
@@ -68,14 +70,17 @@ export class QuorumContact {
     return this.#unreachableCount(view) > 0
   }
 
-  /** Enough members for a write quorum are unreachable or have just returned. They may have formed replica sets that are unknown here. */
+  /** Members that are unreachable, or have just returned, may belong to replica sets that are unknown here. */
   get mayHaveSecondQuorum(): boolean {
-    return this.#isQuorumUnreachable() || this.#clock.monotonic() < this.#quorumRejoinsUntil
+    return this.#missesOtherSide() || this.#clock.monotonic() < this.#rejoinsUntil
   }
 
-  #isQuorumUnreachable(): boolean {
+  #missesOtherSide(): boolean {
     const view = this.#view
-    return view !== undefined && this.canDiverge && this.#unreachableCount(view) >= view.quorum
+    if (view === undefined || !this.canDiverge) return false
+    // One temporary replica is enough: the other members of its side may have returned without its changes.
+    const hasSpares = view.roster().length > this.#replicas
+    return this.#unreachableCount(view) >= (hasSpares ? 1 : view.quorum)
   }
 
   #unreachableCount(view: ReplicationView): number {

@@ -173,7 +173,7 @@ export class Ranges {
       this.#begin(isFounder)
     }
     const members = replicationView(view, placement, quorum, this.#gone)
-    this.contact.viewChanged(members, this.#nodes.values())
+    this.contact.viewChanged(members, this.#nodes.values(), view.replicas)
     this.#replication?.viewChanged(members)
     this.#epochs?.viewChanged()
     this.#strict?.viewChanged()
@@ -271,6 +271,7 @@ rangeCount: store.identity.meta.ranges,
     this.#strict = strict
     epochs.group.wake()
     store.sink = replication
+    store.requests.isLost = dot => replication.replica(dot.range)?.orphans.isLost(dot) === true
     replication.stepDown(this.#isAside)
     this.#arm()
   }

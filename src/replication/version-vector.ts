@@ -115,8 +115,12 @@ export class VersionVector {
     return new VersionVector(this.actors, this.ns, [...this.holes, { actor, n }], this.life)
   }
 
-  /** With a change whose predecessors may be missing: these become holes. */
+  /** With a change whose predecessors may be missing: these become holes. The change may itself be a hole. */
   withAlone(actor: number, n: number): VersionVector {
+    if (this.of(actor) >= n) {
+      const holes = this.holes.filter(hole => hole.actor !== actor || hole.n !== n)
+      return new VersionVector(this.actors, this.ns, holes, this.life)
+    }
     let vector: VersionVector = this
     while (vector.of(actor) < n - 1) vector = vector.withHole(actor, vector.of(actor) + 1)
     return vector.advance(actor, n)

@@ -31,6 +31,8 @@ interface RememberedRequest {
   readonly at: number
   answer: string | undefined
   dot: RequestDot | undefined
+  /** Another actor's execution of the request. It counts if the first change is lost. */
+  repeated?: KnownRequest | undefined
 }
 
 interface MeshClientSession {
@@ -84,6 +86,8 @@ export class MeshRequests implements Requests {
   /** Requests whose strict changes are proposed. They are known to `find`, and are neither stored nor copied. */
   proposed: { request(caller: string, n: number): KnownRequest | undefined } | undefined
 
+  isLost: (dot: RequestDot) => boolean = () => false
+
   constructor(windowMs: number) {
     this.#windowMs = windowMs
   }
@@ -102,13 +106,28 @@ export class MeshRequests implements Requests {
   }
 
   find(caller: string, n: number, madeAt: number, now: number): KnownRequest | undefined {
-    const entry = this.proposed?.request(caller, n) ?? this.peek(caller, n)
+    const entry = this.proposed?.request(caller, n) ?? this.#surviving(caller, n)
     if (entry !== undefined) return entry
     const known = this.#callers.get(caller)
     const isForgotten = known !== undefined && (n < known.mark || n <= known.forgotten)
     if (isForgotten || madeAt < now - this.#windowMs) throw tooOld(caller, n, this.#windowMs)
     if (this.#alone !== undefined) this.#alone.log.find(caller, n, madeAt, now)
     return undefined
+  }
+
+  /** The execution of the request whose change is not lost. */
+  #surviving(caller: string, n: number): KnownRequest | undefined {
+    const first = this.peek(caller, n)
+    if (first?.dot === undefined || !this.isLost(first.dot)) return first
+    const known = this.#callers.get(caller)
+    const entry = entryOf(known, n)
+    if (known === undefined || entry?.repeated === undefined) return undefined
+    entry.answer = entry.repeated.answer ?? entry.answer
+    entry.dot = entry.repeated.dot
+    entry.repeated = undefined
+    this.#unstored.push(entry)
+    this.#touched.add(known)
+    return entry
   }
 
   peek(caller: string, n: number): KnownRequest | undefined {
@@ -137,7 +156,7 @@ export class MeshRequests implements Requests {
     let before = entryOf(known, n)
     if (before === undefined) {
       const span = known.spans.find(n)
-      if (answer === undefined && (span !== undefined || dot !== undefined)) {
+      if (answer === undefined && (span === undefined ? dot !== undefined : !isRepetition(span, dot))) {
         if (span === undefined) this.#learnPlain(known, n, at, dot as RequestDot)
         return
       }
@@ -146,6 +165,7 @@ export class MeshRequests implements Requests {
         known.entries.set(n, before)
       }
     }
+    if (before?.dot !== undefined && isRepetition(before.dot, dot)) before.repeated = { answer, dot }
     if (before !== undefined && (before.answer !== undefined || answer === undefined)) {
       if (before.dot !== undefined || dot === undefined) return
     }
@@ -333,6 +353,10 @@ export class MeshRequests implements Requests {
 }
 
 const NO_DOT: [number, number, number] = [0, 0, 0]
+
+function isRepetition(first: Pick<RequestDot, 'range' | 'actor'>, dot: RequestDot | undefined): boolean {
+  return dot !== undefined && dot.actor !== first.actor && dot.range === first.range
+}
 
 /** Most callers have none. */
 function entryOf(caller: MeshClientSession | undefined, n: number): RememberedRequest | undefined {

@@ -27,6 +27,8 @@ export interface KnownRequest {
 
 /** The remembered requests, without a mesh or in one (mesh-request-log.ts). */
 export interface Requests {
+  /** Set in a mesh: no reachable replica has this change, so its request may be executed again. */
+  isLost?: (dot: RequestDot) => boolean
   /** The caller has all answers below `mark`. */
   raiseMark(caller: string, mark: number, now: number): void
   /**

@@ -153,6 +153,27 @@ describe.each([
   })
 })
 
+test('a cancel outlasts a retried creation whose only replica returns minutes after the partition', async () => {
+  await start(4, 2)
+  const [one, late] = await split()
+  const tasks = Array.from({ length: 40 }, (_, i) => ({ ...HOURLY, id: `t${i}` }))
+  const createAll = (node: Node) => node.schedule(tasks, { requestId: 'create' })
+  await on(one, createAll)
+  await on(one, node => Promise.all(tasks.map(({ id }) => node.cancel(id))))
+  const early = bed.nodes[3] as BedNode
+  early.pause(true)
+  createAll(late.api).catch(() => undefined)
+  await bed.advance(200)
+  for (const node of [early, late]) node.crash()
+  bed.switch.heal()
+  await bed.restart(early)
+  await bed.advance(120_000)
+  await bed.restart(late)
+  await heal()
+  for (const { id } of tasks) expect(await task(id)).toBeNull()
+  await bed.expectConverged()
+})
+
 test('a child reports to a parent that only the other side stores', async () => {
   await start(4, 2)
   const parents = Array.from({ length: 30 }, (_, i) => ({ id: `parent${i}`, name: 'parent' }))
