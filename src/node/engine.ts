@@ -268,7 +268,11 @@ export class Engine {
     const ownedBy = (store: string): number[] => this.#mesh?.ranges.replication?.ownedBy(store) ?? []
     this.#recovery = new Recovery({ ...common, clock, hasLivePeer, ownedBy, rearm, requestTurnEnd })
     this.#clockRewind = new ClockRewind({ ...common, clock, failed })
-    this.#reconciliation = new Reconciliation({ ...common, clock })
+    this.#reconciliation = new Reconciliation({
+      ...common,
+      clock,
+      requestWindowMs: storeOptions.requestWindowMs,
+    })
     this.#limits = new Limits({
       clock,
       mesh: () => this.#mesh?.forLimits,

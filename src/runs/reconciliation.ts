@@ -19,7 +19,7 @@ import type { Applied } from '../store/fold.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { runIdOf } from '../task/ids.ts'
-import { areConcurrent, inheritanceNotices } from '../task/inheritance.ts'
+import { areConcurrent, inheritanceNotices, revivesCancelled } from '../task/inheritance.ts'
 import { inquiriesFor } from '../task/notices.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
@@ -32,6 +32,7 @@ interface ReconciliationParts {
   readonly lifecycle: Pick<Lifecycle, 'when' | 'writeWith'>
   readonly ownership: () => Ownership
   readonly now: () => number
+  readonly requestWindowMs: number
 }
 
 interface Repair {
@@ -67,10 +68,12 @@ export class Reconciliation {
 
   /** `seen`: the version vector of the store that had the winner. If that store has seen the loser, the loser is only a stale copy. */
   #superseded(loser: LiveRecord, winner: LiveRecord, seen: VersionVector | undefined): void {
-    const { now } = this.#parts
+    const { now, requestWindowMs } = this.#parts
     const inherits = areConcurrent(loser, winner)
     const inquires = loser.definition.extras?.parent?.life !== winner.definition.extras?.parent?.life
-    if (!(inherits || inquires) || seen?.coversAll(loser.dots) === true) return
+    if (!(inherits || inquires)) return
+    // That store may have received the cancel without the creation, and could then not recognize the retry.
+    if (seen?.coversAll(loser.dots) === true && !revivesCancelled(loser, winner, requestWindowMs)) return
     this.#add(loser, {
       record: winner,
       followUps: () => [

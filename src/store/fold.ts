@@ -88,7 +88,7 @@ export class Fold<R extends Run> {
     const isDisplaced = base !== undefined && !isOutbox && displaces(change, base)
     if (isDisplaced) this.#displace(base, change.life)
     else if (base !== undefined && change.life < base.life && !base.gone) {
-      const loser = this.#superseded.apply(change, options, now)
+      const loser = this.#superseded.apply(change, base, options, now)
       return { ...NOTHING, ignored: loser && { loser, winner: base } }
     }
     const merged = applyChange(isDisplaced ? undefined : base, change, options)

@@ -14,6 +14,9 @@ import { isStrict } from './policy.ts'
 import type { Run, TaskRecord } from './record.ts'
 import { isInPieces } from './steps/pieces.ts'
 
+/** The revision of a loser whose definition is unknown. Its record borrows the winner's definition. */
+export const PARTIAL_REV = 0
+
 /** The winner was created without knowledge of the loser. */
 export function areConcurrent(loser: TaskRecord, winner: TaskRecord): boolean {
   if (winner.outbox || isStrict(winner.definition.policy) || hasEnded(winner)) return false
@@ -36,13 +39,18 @@ function inheritedFrom(loser: TaskRecord, winner: TaskRecord): Inheritance[] {
   const inherited = loser.runs.flatMap(run => messagesOf(run, repeatsRun(loser, winner, run)))
   if (pausedVersion !== undefined) inherited.push({ kind: 'pause', paused, hlc: pausedVersion.hlc })
   const { schedule } = loser.definition
-  if (schedule.kind !== 'at' && schedule.skips !== undefined)
+  if (loser.rev !== PARTIAL_REV && schedule.kind !== 'at' && schedule.skips !== undefined)
     inherited.push({ kind: 'skips', skips: schedule.skips })
   return inherited
 }
 
-function isSameRequest({ definition: a }: TaskRecord, { definition: b }: TaskRecord): boolean {
-  return a.requestNumber === b.requestNumber && a.caller === b.caller
+/** The winner repeats the request of a cancelled loser within the deduplication window, so it cannot be a deliberate successor. */
+export function revivesCancelled(loser: TaskRecord, winner: TaskRecord, requestWindowMs: number): boolean {
+  return loser.cancelled && isSameRequest(loser, winner) && winner.life - loser.life < requestWindowMs
+}
+
+function isSameRequest({ definition: a, rev }: TaskRecord, { definition: b }: TaskRecord): boolean {
+  return rev !== PARTIAL_REV && a.requestNumber === b.requestNumber && a.caller === b.caller
 }
 
 /** The winner is a one-shot task that executes this run of the loser again. */
