@@ -2,6 +2,7 @@
 
 import { isCarillonError } from '../errors.ts'
 import type { InheritanceNotice } from '../task/notices.ts'
+import { wasScheduledBefore } from '../task/overridden.ts'
 import type { Skip } from '../task/schedule/schedule.ts'
 import { nameOfKey } from '../task/steps/keys.ts'
 import { isOver, setPaused } from '../task/transitions.ts'
@@ -26,6 +27,7 @@ export function inherit(
   if (record.life !== parent.life || isOver(record)) return
   switch (inheritance.kind) {
     case 'cancel':
+      if (inheritance.hlc !== undefined && !wasScheduledBefore(record, inheritance.hlc)) return
       return lifecycle.cancelUnwanted(record)
     case 'pause': {
       const { paused, hlc } = inheritance

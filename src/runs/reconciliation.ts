@@ -3,6 +3,7 @@
  *
  * - The owner created a task that already existed on the other side. The surviving generation inherits the users' changes of the
  *   other generation (task/inheritance.ts).
+ * - Both sides changed the same generation. An overridden cancel or skip is written again (task/overridden.ts).
  * - Both sides created the same child for different generations of its parent. The parent of the superseded child asks for the end of
  *   the surviving child.
  * - The owner completed a run without knowing that a `when` task waits for it. The missing mark is written now.
@@ -21,6 +22,8 @@ import type { TaskStore } from '../store/task-store.ts'
 import { runIdOf } from '../task/ids.ts'
 import { areConcurrent, inheritanceNotices, revivesCancelled } from '../task/inheritance.ts'
 import { inquiriesFor } from '../task/notices.ts'
+import { type Conflict, overriddenNotices } from '../task/overridden.ts'
+import { isStrict } from '../task/policy.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import type { Ownership } from './ownership.ts'
@@ -37,6 +40,7 @@ interface ReconciliationParts {
 
 interface Repair {
   readonly record: LiveRecord
+  readonly conflict?: Conflict
   readonly followUps: () => readonly Uint8Array[]
 }
 
@@ -45,7 +49,7 @@ const RUNS_READ_MAX = 20
 
 export class Reconciliation {
   readonly #parts: ReconciliationParts
-  /** By the superseded generation, the completed run or the late mark. Repairs are written after the whole batch of remote changes is applied. */
+  /** By the superseded generation, the record with a conflict, the completed run or the late mark. Repairs are written after the whole batch of remote changes is applied. */
   #pending = new Map<LiveRecord | LiveRun, Repair>()
 
   constructor(parts: ReconciliationParts) {
@@ -53,11 +57,12 @@ export class Reconciliation {
   }
 
   /** A change or a copied record of another node has been merged. */
-  applied({ record, before, ignored, ended, copy }: Applied<LiveRun>): void {
+  applied({ record, before, ignored, ended, conflict, copy }: Applied<LiveRun>): void {
     if (ignored !== undefined) this.#superseded(ignored.loser, ignored.winner, copy?.receiver)
     if (record === undefined) return
     if (before !== undefined) this.#superseded(before, record, copy?.sender)
     if (isMark(record.definition)) return this.#markArrived(record, copy)
+    if (conflict !== undefined) this.#conflicted(record, conflict)
     const { when } = this.#parts.lifecycle
     if (ended.length === 0 || !when.isAwaited(record)) return
     for (const run of ended) {
@@ -80,6 +85,18 @@ export class Reconciliation {
         ...(inherits ? inheritanceNotices(loser, winner, now()) : []),
         ...(inquires ? inquiriesFor(loser.definition, now()) : []),
       ],
+    })
+  }
+
+  /** Within a batch, a side's last definition replaces its earlier ones. */
+  #conflicted(record: LiveRecord, { hasCancel, definitions }: Conflict): void {
+    if (record.gone || isStrict(record.definition.policy)) return
+    const earlier = this.#pending.get(record)?.conflict
+    const conflict = { hasCancel: hasCancel || earlier?.hasCancel === true, definitions }
+    this.#add(record, {
+      record,
+      conflict,
+      followUps: () => overriddenNotices(record, conflict, this.#parts.now()),
     })
   }
 

@@ -9,6 +9,7 @@ import { type Change, timeOf } from '../task/change.ts'
 import type { Definition } from '../task/definition.ts'
 import { requestNumberOf } from '../task/derived-ids.ts'
 import { applyChange, hasEnded, mergeRecords } from '../task/merge.ts'
+import { type Conflict, conflictWithChange, conflictWithCopy } from '../task/overridden.ts'
 import { NEVER, type Run, type TaskRecord } from '../task/record.ts'
 import { isRunEnd } from '../task/states.ts'
 import { displaces, takesPrecedence } from '../task/strict-precedence.ts'
@@ -49,6 +50,7 @@ export interface Applied<R extends Run> {
   readonly forgotten: readonly R[]
   /** The change or copy belongs to the generation `loser`, and was ignored because this store has a greater generation. */
   readonly ignored?: { readonly loser: TaskRecord<R>; readonly winner: TaskRecord<R> } | undefined
+  readonly conflict?: Conflict | undefined
   readonly copy?: CopyVectors | undefined
 }
 
@@ -91,12 +93,13 @@ export class Fold<R extends Run> {
       const loser = this.#superseded.apply(change, base, options, now)
       return { ...NOTHING, ignored: loser && { loser, winner: base } }
     }
+    const conflict = base && conflictWithChange(base, change)
     const merged = applyChange(isDisplaced ? undefined : base, change, options)
     if (merged.kind === 'none') return NOTHING
     const { record } = merged
     const before = this.#place(base, record)
     if (!record.outbox) keepRuns(this.#parts.history, record, change, actor, n, record !== base)
-    return { record, before, ended: this.#settle(record, over), forgotten: NONE }
+    return { record, before, ended: this.#settle(record, over), forgotten: NONE, conflict }
   }
 
   #displace(record: TaskRecord<R>, strictLife: number): void {
@@ -154,6 +157,7 @@ export class Fold<R extends Run> {
       requests.learn(definition.caller, number, definition.madeAt, undefined, { range, ...made })
     }
     const over = endedRunsOf(base)
+    const conflict = base && conflictWithCopy(base, other)
     const open = base?.runs.filter(run => !isRunEnd(run.state)) ?? NONE
     const record =
       base === undefined || this.prefers(other, base, seen)
@@ -168,7 +172,7 @@ export class Fold<R extends Run> {
       for (const run of ended) history.add(record, run, last && run === record.runs.at(-1), true)
     }
     const ignored = other.life < record.life ? { loser: other, winner: record } : undefined
-    return { record, before, ended, forgotten, ignored }
+    return { record, before, ended, forgotten, ignored, conflict }
   }
 
   #noteRecreated(
@@ -230,13 +234,13 @@ export class Fold<R extends Run> {
     const { memory, history } = this.#parts
     if (record.gone) history.keepEarlierRuns(record)
     // Runs keep their order, so an ended run is almost always the next entry of `over`.
-let next = 0
-const isEnded = (run: R): boolean => {
-if (!isRunEnd(run.state)) return false
-if (over[next] !== run) return !over.includes(run)
-next++
-return false
-}
+    let next = 0
+    const isEnded = (run: R): boolean => {
+      if (!isRunEnd(run.state)) return false
+      if (over[next] !== run) return !over.includes(run)
+      next++
+      return false
+    }
     const ended = record.runs.length === 0 ? NONE : record.runs.filter(isEnded)
     record.pruneOldest(ENDED_RUNS_MAX)
     memory.prunes(record)
@@ -245,7 +249,9 @@ return false
 }
 
 function endedRunsOf<R extends Run>(record: TaskRecord<R> | undefined): readonly R[] {
-return record === undefined || record.runs.length === 0 ? NONE : record.runs.filter(run => isRunEnd(run.state))
+  return record === undefined || record.runs.length === 0
+    ? NONE
+    : record.runs.filter(run => isRunEnd(run.state))
 }
 
 /** Remembers the requests that a change carried out. */

@@ -7,7 +7,7 @@
  */
 
 import { utf8Of } from '../lib/bytes.ts'
-import { DEFINITION_BYTES_MAX } from './definition.ts'
+import { DEFINITION_BYTES_MAX, type Definition } from './definition.ts'
 import { hasEnded } from './merge.ts'
 import { type Inheritance, writeInheritance, writeNotice } from './notices.ts'
 import { isStrict } from './policy.ts'
@@ -50,7 +50,11 @@ export function revivesCancelled(loser: TaskRecord, winner: TaskRecord, requestW
 }
 
 function isSameRequest({ definition: a, rev }: TaskRecord, { definition: b }: TaskRecord): boolean {
-  return rev !== PARTIAL_REV && a.requestNumber === b.requestNumber && a.caller === b.caller
+  return rev !== PARTIAL_REV && shareRequest(a, b)
+}
+
+export function shareRequest(a: Definition, b: Definition): boolean {
+  return a.requestNumber === b.requestNumber && a.caller === b.caller
 }
 
 /** The winner is a one-shot task that executes this run of the loser again. */

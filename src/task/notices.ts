@@ -36,11 +36,14 @@ export interface ChildNotice {
   readonly isAnswer?: true
 }
 
-/** A user's change of a superseded generation. */
+/**
+ * A user's change that a merge has lost. `against`: the hlc of the version that has overridden the change (overridden.ts). It makes the
+ * notice distinct if the same change is overridden again.
+ */
 export type Inheritance =
-  | { readonly kind: 'cancel' }
+  | { readonly kind: 'cancel'; readonly hlc?: number; readonly against?: number }
   | { readonly kind: 'pause'; readonly paused: boolean; readonly hlc: number }
-  | { readonly kind: 'skips'; readonly skips: readonly Skip[] }
+  | { readonly kind: 'skips'; readonly skips: readonly Skip[]; readonly against?: number }
   | { readonly kind: 'message'; readonly key: string; readonly json: string }
 
 export interface InheritanceNotice extends ChildNotice {
