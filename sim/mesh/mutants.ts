@@ -128,7 +128,11 @@ const STEPPED: readonly Mutant[] = [
     'a child task that has failed is begun anew by the retry of its parent, not behind its steps',
     Children.prototype,
     'askAgain',
-    () => () => false,
+    // If every retry started the child from scratch, its parent would retry until the simulation times out.
+    (askAgain, { random }) =>
+      function (this: unknown, ...args) {
+        return random.float() < 0.5 && askAgain.apply(this, args)
+      },
     'task-calm',
   ),
   patched(

@@ -3,33 +3,57 @@
 import { describe, expect, test } from 'vitest'
 import { MESH_MIXES } from '../../../sim/mesh/mixes.ts'
 import { MESH_MUTANTS } from '../../../sim/mesh/mutants.ts'
-import { runMesh } from '../../../sim/mesh/run.ts'
+import { meshBug } from '../../../sim/mesh/old-bugs.ts'
+import { runMesh, runPlan } from '../../../sim/mesh/run.ts'
+import { planOf } from '../../../sim/mesh/scenario.ts'
 import { hunt, type Runner } from '../../../sim/mutants/index.ts'
 
-const ofOneNode: Runner = run => runMesh({ ...run, nodes: 1 })
+/** Several checkers may report one mutant, in any order. Only the expected report counts as finding it. */
+function ofOneNode(expected: RegExp): Runner {
+  return async run => {
+    const { faults } = await runMesh({ ...run, nodes: 1 })
+    return { faults: run.mutant === undefined ? faults : faults.filter(fault => expected.test(fault)) }
+  }
+}
 
 describe('a known bug that one node shows is found within a few seeds', () => {
   test.each([
     ['early-fire', /^timeliness: .* before its instant/],
     ['no-sync', /^durability: .* (was not carried out|no store has it)/],
     ['follow-ups-dropped', /^durability: .* follows .* was not carried out/],
-    ['message-taken-twice', /^steps: .* (received|done again|gave)/],
-    ['child-end-untold', /^steps: .* has not ended/],
-    ['late-step-dropped', /^sagas: .* has not undone/],
-    ['failed-child-anew', /^sagas: .* has done item \d again/],
     ['freeze-forgotten', /^freeze: .* though the mesh was still/],
     ['skip-in-memory', /^skip: .* though it was skipped/],
     ['backfill-forgotten', /^backfill: .* after /],
     ['completion-reused', /^when: .* as run \d, after/],
     ['completion-told-later', /^when: .* has not run/],
-    ['requests-forgotten', /^(requests|cancel|duplicates|durability): /],
   ])('%s', async (name, by) => {
     const mutants = MESH_MUTANTS.filter(mutant => mutant.name === name && mutant.isLocal)
-    for await (const { found } of hunt({ seed: 1, seeds: 8, minutes: 2 }, mutants, ofOneNode)) {
+    for await (const { found } of hunt({ seed: 1, seeds: 8, minutes: 2 }, mutants, ofOneNode(by))) {
       expect(found?.by).toMatch(by)
       return
     }
     expect.unreachable()
+  })
+})
+
+describe('a workload with many steps, sagas and repeated calls', () => {
+  const run = { seed: 1, minutes: 0.5 }
+  const tasks = { gapMs: 80, repeatShare: 1, hasSteps: true, hasSagas: true }
+  const plan = planOf({ ...run, about: 'one node without faults', nodes: 1, strikes: [], tasks })
+
+  test('passes without a mutant', async () => {
+    expect((await runPlan(plan, run)).faults).toEqual([])
+  })
+
+  test.each([
+    ['message-taken-twice', /^steps: .* (received|done again|gave)/],
+    ['child-end-untold', /^steps: .* has not ended/],
+    ['late-step-dropped', /^sagas: .* has not undone/],
+    ['failed-child-anew', /^sagas: .* has done item \d again/],
+    ['requests-forgotten', /^(requests|cancel|duplicates|durability): /],
+  ])('exposes %s', async (name, by) => {
+    const { faults } = await runPlan(plan, { ...run, mutant: meshBug(name) })
+    expect(faults).toContainEqual(expect.stringMatching(by))
   })
 })
 
