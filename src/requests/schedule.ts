@@ -412,10 +412,11 @@ export class ScheduleCalls {
     // Ids that were made once for ever have one life, whoever makes the task: two who do so at once make the same.
     const isOnce = definition.isGenerated || isFollowUpId(definition.id)
     const floor = isOnce ? Number.NEGATIVE_INFINITY : ownership().lifeMin(range)
-    // A call may wait for a failover. By the owner's clock, its generation is above any that the isolated former owner created meanwhile.
-    const createdAt = isOnce || !ownership().isShared ? definition.madeAt : now()
-    const earliest = Math.max(Math.floor(createdAt), lifeMin, floor)
     const mayCollide = !isOnce && ownership().mayLackChanges(range, 0)
+    // A call may wait for a failover. By the owner's clock, its generation is above any that the isolated former owner created meanwhile.
+    // With only one possible owner, the retry of a lost creation gets the same generation, so an attempt at a client can continue.
+    const createdAt = mayCollide ? now() : definition.madeAt
+    const earliest = Math.max(Math.floor(createdAt), lifeMin, floor)
     const life = mayCollide ? distinctGeneration(earliest, definition) : earliest
     const record = new TaskRecord<LiveRun>(definition.id, range, life, isFirstLife, definition)
     const stamp = hlc()

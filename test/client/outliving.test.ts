@@ -145,3 +145,17 @@ test.each(SHAPES)('%s: a freeze waits for the runs of a client that no engine ha
   expect(world.entries.length).toBeGreaterThan(0)
   expect(world.entries.filter(({ endedAt }) => endedAt > stillAt)).toEqual([])
 })
+
+test('an attempt continues if its node loses the unacknowledged creation and the call is retried', async () => {
+  const world = new ClientWorld(1, 'lone')
+  await world.start(1)
+  // Whether an unsynced write survives a power cut is random.
+  for (let round = 0; round < 6; round++) {
+    world.schedule({ name: 'work', guarantee: 'at-least-once', ms: 9000 })
+    await world.bed.clock.runUntil(() => world.entries.length > round, 1000)
+    await world.strike('power-cut')
+  }
+  await world.rest()
+  expect(world.entries.map(({ task }) => task)).toEqual(world.tasks.map(({ id }) => id))
+  expect(await judge(world)).toEqual([])
+})
