@@ -1,64 +1,66 @@
-/** Reads YAML, of which JSON is a part. The parser is loaded when it is needed. */
+/** Reads YAML and JSON files: strictly if they were written for Carillon, leniently if they were written for another tool. */
 
 import { wrongUse } from './arguments.ts'
+import type { YamlDialect, YamlDocument, YamlProblem, YamlWarning } from './yaml-parser.ts'
 
-type ForeignDocument = { readonly value: unknown } | { readonly error: string }
+type ForeignDocument =
+  | { readonly value: unknown; readonly warnings: readonly YamlWarning[] }
+  | { readonly error: string }
 
-/** Of files that were written for other tools: each document, or its first error. Tags of CloudFormation get their long form: `!Sub x` is `{ 'Fn::Sub': x }`. */
-export async function foreignDocuments(text: string): Promise<ForeignDocument[]> {
-  const { isMap, isNode, parseAllDocuments, visit } = await import('yaml')
-  return parseAllDocuments(text, { merge: true, logLevel: 'error' }).map(document => {
-    const [first] = document.errors
-    if (first !== undefined) return { error: first.message.replace(/:?\n.*/s, '') }
-    visit(document, (_, node) => {
-      if (!isNode(node) || !node.tag?.startsWith('!')) return undefined
-      const name = node.tag === '!Ref' ? 'Ref' : `Fn::${node.tag.slice(1)}`
-      delete node.tag
-      const call = document.createNode({ [name]: node })
-      if (isMap(call) && 'anchor' in node && node.anchor !== undefined) {
-        call.anchor = node.anchor
-        delete node.anchor
-      }
-      return call
-    })
-    try {
-      // A value that contains itself throws here, and not where it is walked.
-      return { value: JSON.parse(JSON.stringify(document.toJS({ maxAliasCount: 10_000 }) ?? null)) }
-    } catch (error) {
-      return { error: (error as Error).message.replace(/\n.*/s, '') }
-    }
+/**
+ * Each document of another tool's file, or the document's first error. The last of two equal keys wins, an unquoted `{{ placeholder }}` stays a
+ * string, and CloudFormation tags get their long form.
+ */
+export async function foreignDocuments(text: string, dialect: YamlDialect = {}): Promise<ForeignDocument[]> {
+  return (await parse(text, { hasFunctionTags: true, ...dialect })).map(document =>
+    'error' in document ? { error: `${document.error.message} at line ${document.error.line}` } : document,
+  )
+}
+
+/**
+ * The value of each non-empty document. Throws at the first error or ambiguous value; `path` names the file in errors. `isUntyped` is true
+ * where no schema decides between a string and a number, so that `1.10` is ambiguous.
+ */
+export async function strictYamlDocuments(
+  text: string,
+  path: string,
+  isUntyped: (path: YamlWarning['path']) => boolean,
+): Promise<unknown[]> {
+  const rejection = ({ line, message }: YamlProblem, advice = ''): Error =>
+    wrongUse(`${path}:${line}: ${message}${advice}`)
+  // JSON quotes every string, so its numbers are never ambiguous.
+  const isYaml = !isJson(text)
+  const matters = ({ kind, path }: YamlWarning): boolean =>
+    kind === 'spelling' || kind === 'comment' ? isYaml && isUntyped(path) : true
+  return (await parse(text, {})).flatMap(document => {
+    if ('error' in document)
+      throw rejection(document.error, adviceFor(text.split(LINE_END)[document.error.line - 1] ?? ''))
+    const warning = document.warnings.find(matters)
+    if (warning !== undefined) throw rejection(warning)
+    return document.value === null ? [] : [document.value]
   })
 }
 
-/** The value of each document. Throws at the first fault or doubt; `path` names the text in errors. */
-export async function strictYamlDocuments(text: string, path: string): Promise<unknown[]> {
-  const { LineCounter, parseAllDocuments, visit } = await import('yaml')
-  const lineCounter = new LineCounter()
-  const fault = (offset: number | undefined, why: string): Error =>
-    wrongUse(`${path}:${lineCounter.linePos(offset ?? 0).line}: ${why}`)
-  return parseAllDocuments(text, { lineCounter, merge: true, prettyErrors: false }).map(document => {
-    const [error] = [...document.errors, ...document.warnings]
-    if (error !== undefined) {
-      const advice = /^[*@]/.test(text.slice(text.lastIndexOf(': ', error.pos[0]) + 2)) ? QUOTES : ''
-      throw fault(error.pos[0], `${error.message}${advice}`)
-    }
-    visit(document, {
-      Alias(_, alias) {
-        if (alias.resolve(document) === undefined)
-          throw fault(alias.range?.[0], `there is no anchor for *${alias.source}${QUOTES}`)
-      },
-      Scalar(_, { value, source = '', range }) {
-        if (typeof value === 'number' && /^[-+]?\d+$/.test(source) && !Number.isSafeInteger(value))
-          throw fault(range?.[0], `the number ${source} would lose digits: write it in quotes`)
-      },
-    })
-    try {
-      // Each task of a file may name the same anchor.
-      return document.toJS({ maxAliasCount: 10_000 })
-    } catch (error) {
-      throw wrongUse(`${path}: ${(error as Error).message}`)
-    }
-  })
+const LINE_END = /\r\n?|\n/g
+
+/** Loads the parser on first use. YAML allows CR as a line end, but the parser does not. */
+async function parse(text: string, dialect: YamlDialect): Promise<YamlDocument[]> {
+  const { parseYaml } = await import('./yaml-parser.ts')
+  return parseYaml(text.replace(LINE_END, '\n'), dialect)
 }
 
-const QUOTES = '; a pattern that begins with * or @ needs quotes'
+function isJson(text: string): boolean {
+  try {
+    JSON.parse(text)
+    return true
+  } catch {
+    return false
+  }
+}
+
+function adviceFor(line: string): string {
+  if (/: +(?:@|\*(?![a-z]))/i.test(line)) return '; a pattern that begins with * or @ needs quotes'
+  if (line.includes('{{')) return '; render a template first, or write the value in quotes'
+  if (/"[A-Z]:\\/.test(line)) return '; write a Windows path in single quotes'
+  return /^[ -]*\w+: [^'"{[]*: /.test(line) ? "; a value that contains ': ' needs quotes" : ''
+}

@@ -56,7 +56,7 @@ function refuseChanged(text: string, what: string): void {
 }
 
 /** Whether JSON.parse keeps the written number exactly. */
-function isHeld(written: string): boolean {
+export function isHeld(written: string): boolean {
   const value = Number(written)
   if (!Number.isFinite(value)) return false
   const wanted = decimalOf(written)

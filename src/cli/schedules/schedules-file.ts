@@ -54,7 +54,11 @@ async function contentOf(context: CommandContext, path: string): Promise<unknown
     const { name, tasks, default: main } = await loadModule(path, WHAT)
     return tasks === undefined && main !== undefined ? main : { name, tasks }
   }
-  const documents = await strictYamlDocuments(await context.read(path, WHAT), path)
+  const documents = await strictYamlDocuments(
+    await context.read(path, WHAT),
+    path,
+    keys => keys[0] === 'tasks' && keys.includes('payload'),
+  )
   if (documents.length > 1) throw wrongUse(`${path} has ${documents.length} documents: one is wanted`)
   return documents[0]
 }
@@ -62,8 +66,14 @@ async function contentOf(context: CommandContext, path: string): Promise<unknown
 function schedulesOf(content: unknown, now: number): SchedulesFile {
   if (!isObject(content)) throw invalid('its content', content, 'an object with name and tasks')
   const { name, tasks, ...others } = content as Record<string, unknown>
-  const [other] = Object.keys(others)
-  if (other !== undefined) throw invalid(other, others[other], 'nothing here: the file has name and tasks')
+  // As in Compose files, keys that begin with `x-` hold anchors for shared defaults.
+  const other = Object.keys(others).find(key => !key.startsWith('x-'))
+  if (other !== undefined)
+    throw invalid(
+      other,
+      others[other],
+      'nothing here: the file has name and tasks, and shared defaults go under a key that begins with x-',
+    )
   if (typeof name !== 'string' || !/^[\w.-]{1,60}$/.test(name))
     throw invalid(
       'name',

@@ -1,0 +1,305 @@
+/**
+ * Parses YAML into JSON values, and lists the places where a value may differ from what its author meant.
+ *
+ * The `yaml` package only builds the syntax tree. Its own alias resolution and duplicate key check take quadratic time, so both are done
+ * here, in time proportional to the expanded document.
+ */
+
+import {
+  type Alias,
+  type Document,
+  isAlias,
+  isMap,
+  isNode,
+  isScalar,
+  isSeq,
+  LineCounter,
+  type Node,
+  parseAllDocuments,
+  type Scalar,
+  visit,
+  type YAMLMap,
+} from 'yaml'
+import { isHeld, isObject } from '../lib/json.ts'
+
+export interface YamlProblem {
+  readonly line: number
+  readonly message: string
+}
+
+export interface YamlWarning extends YamlProblem {
+  /** `spelling`: a number such as 1.10 or +5, which is only wrong if a string was meant. `comment`: a `#` may have cut a value short. */
+  readonly kind: 'duplicate' | 'number' | 'spelling' | 'comment' | 'placeholder' | 'syntax'
+  /** The keys and indices that lead to the value, after aliases are expanded. */
+  readonly path: ReadonlyArray<string | number>
+}
+
+export type YamlDocument =
+  | { readonly value: unknown; readonly warnings: readonly YamlWarning[] }
+  | { readonly error: YamlProblem }
+
+export interface YamlDialect {
+  /** Reads CloudFormation tags as their long form: `!Sub x` is `{ 'Fn::Sub': x }`. */
+  readonly hasFunctionTags?: boolean
+  /** Reads `yes`, `no`, `on` and `off` as booleans and `0644` as octal, as Kubernetes does. */
+  readonly isYaml11?: boolean
+}
+
+/** Aliases may expand a file to this many values, plus `VALUES_PER_CHARACTER` for each of its characters. */
+const VALUES_MIN = 100_000
+const VALUES_PER_CHARACTER = 10
+const DEPTH_MAX = 200
+
+const INVISIBLE = '[\\u00a0\\u2000-\\u200b\\u202f\\u2060\\u3000\\ufeff]'
+/** An invisible character in a position where YAML expects a space. */
+const FALSE_SPACE = new RegExp(`(?:^[ -]*|: *)(${INVISIBLE})|(${INVISIBLE})(?:$|#)`, 'm')
+
+/** Lines must end with LF. */
+export function parseYaml(text: string, dialect: YamlDialect): YamlDocument[] {
+  const lineCounter = new LineCounter()
+  const file = { text, dialect, lineCounter, valuesLeft: VALUES_MIN + VALUES_PER_CHARACTER * text.length }
+  const options = { lineCounter, prettyErrors: false, uniqueKeys: false }
+  return parseAllDocuments(text, options).map(document => {
+    try {
+      return new DocumentReader(file).read(document)
+    } catch (error) {
+      if (!(error instanceof Unreadable)) throw error
+      return { error: { line: lineCounter.linePos(error.offset).line, message: error.message } }
+    }
+  })
+}
+
+interface SourceFile {
+  readonly text: string
+  readonly dialect: YamlDialect
+  readonly lineCounter: LineCounter
+  valuesLeft: number
+}
+
+class Unreadable extends Error {
+  readonly offset: number
+
+  constructor(offset: number, message: string) {
+    super(message)
+    this.offset = offset
+  }
+}
+
+class DocumentReader {
+  readonly #file: SourceFile
+  readonly #targets = new Map<Alias, Node>()
+  readonly #warnings: YamlWarning[] = []
+  readonly #path: Array<string | number> = []
+  #depth = 0
+
+  constructor(file: SourceFile) {
+    this.#file = file
+  }
+
+  read(document: Document.Parsed): YamlDocument {
+    const [error] = document.errors
+    if (error !== undefined)
+      throw this.#pasteError(document, error.pos[1]) ?? new Unreadable(error.pos[0], error.message)
+    for (const { code, pos, message } of document.warnings)
+      if (code !== 'TAG_RESOLVE_FAILED' || !this.#file.dialect.hasFunctionTags)
+        this.#warn('syntax', pos[0], message)
+    const anchors = new Map<string, Node>()
+    visit(document, {
+      Node: (_, node, ancestors) => {
+        if (ancestors.length > 2 * DEPTH_MAX) throw tooDeep(node)
+        if (isAlias(node)) {
+          const target = anchors.get(node.source)
+          if (target === undefined)
+            throw new Unreadable(startOf(node), `there is no anchor for *${node.source}`)
+          this.#targets.set(node, target)
+        } else if (node.anchor !== undefined) anchors.set(node.anchor, node)
+      },
+    })
+    return { value: this.#value(document.contents), warnings: this.#warnings }
+  }
+
+  /** Text pasted from a web page or a chat causes syntax errors that do not name their cause. */
+  #pasteError({ range: [start, , end] }: Document.Parsed, errorEnd: number): Unreadable | undefined {
+    const text = this.#file.text.slice(start, Math.max(end, errorEnd))
+    const fence = text.search(/^(?:```|~~~)/m)
+    if (fence >= 0)
+      return new Unreadable(
+        start + fence,
+        'this line is a Markdown code fence: keep only the YAML between the fences',
+      )
+    const space = FALSE_SPACE.exec(text)
+    return space === null ? undefined : new Unreadable(start + space.index, falseSpaceMessage(space))
+  }
+
+  #value(given: unknown): unknown {
+    const node = isAlias(given) ? this.#targets.get(given) : given
+    if (!isNode(node)) return null
+    if (--this.#file.valuesLeft < 0)
+      throw new Unreadable(startOf(node), 'the aliases in this file expand to too many values')
+    if (++this.#depth > DEPTH_MAX) throw tooDeep(node)
+    const { tag = '' } = node
+    if (/^tag:yaml.org,2002:(?:set|omap|pairs)$/.test(tag))
+      throw new Unreadable(startOf(node), `JSON has no equivalent of ${tag}: write a list or a map`)
+    let value: unknown
+    if (isMap(node)) value = this.#placeholder(node) ?? this.#map(node)
+    else if (isSeq(node)) value = node.items.map((item, index) => this.#child(index, item))
+    else value = this.#scalar(node as Scalar)
+    this.#depth--
+    if (!this.#file.dialect.hasFunctionTags || !/^!./.test(tag)) return value
+    return { [tag === '!Ref' ? 'Ref' : `Fn::${tag.slice(1)}`]: value }
+  }
+
+  #child(key: string | number, node: unknown): unknown {
+    this.#path.push(key)
+    const value = this.#value(node)
+    this.#path.pop()
+    return value
+  }
+
+  /** YAML reads an unquoted `{{ x }}` as nested maps. This returns the placeholder as it was written. */
+  #placeholder(node: YAMLMap): string | undefined {
+    if (!node.flow || !this.#file.text.startsWith('{{', startOf(node))) return undefined
+    const source = this.#sourceOf(node)
+    this.#warn(
+      'placeholder',
+      startOf(node),
+      `${source} is a template placeholder: render the file first, or write it in quotes`,
+    )
+    return source
+  }
+
+  #map(node: YAMLMap): Record<string, unknown> {
+    const entries = new Map<string, unknown>()
+    const ownKeys = new Set<string>()
+    for (const { key, value } of node.items) {
+      const name = this.#key(key)
+      if (name === '<<' && isScalar(key) && key.type === 'PLAIN') {
+        for (const source of [this.#value(value)].flat()) {
+          if (!isObject(source)) throw new Unreadable(startOf(key), '<< merges only maps, such as *defaults')
+          for (const [each, merged] of Object.entries(source))
+            if (!entries.has(each)) entries.set(each, merged)
+        }
+        continue
+      }
+      if (ownKeys.has(name))
+        this.#warn('duplicate', startOf(key), `Map keys must be unique: ${name} appears twice`)
+      if (value === null && node.flow)
+        this.#warn(
+          'syntax',
+          startOf(key),
+          `'${name}' is read as a key without a value: between { and }, write a value with a comma in quotes, and a space after each colon`,
+        )
+      ownKeys.add(name)
+      entries.set(name, this.#child(name, value))
+    }
+    return Object.fromEntries(entries)
+  }
+
+  /** JSON keys are strings, so `007` and `1.10` keep their spelling. */
+  #key(given: unknown): string {
+    const node = isAlias(given) ? this.#targets.get(given) : given
+    if (!isNode(node)) return ''
+    if (isScalar(node)) {
+      if (node.type === 'PLAIN') this.#checkCharacters(node)
+      return node.source ?? ''
+    }
+    this.#warn('syntax', startOf(node), 'a key must be a string: write it in quotes')
+    return this.#sourceOf(node)
+  }
+
+  #scalar(node: Scalar): unknown {
+    const { value, source = '' } = node
+    const isPlain = node.type === 'PLAIN' && node.tag === undefined
+    if (isPlain && this.#file.dialect.isYaml11) {
+      if (/^(?:[yY]|[yY]es|YES|[oO]n|ON)$/.test(source)) return true
+      if (/^(?:[nN]o?|NO|[oO]ff|OFF)$/.test(source)) return false
+      if (/^0[0-7]{1,17}$/.test(source)) return Number.parseInt(source, 8)
+    }
+    if (typeof value === 'number') {
+      this.#checkNumber(value, source, startOf(node))
+      return Number.isFinite(value) ? value : source
+    }
+    if (isPlain) {
+      this.#checkCharacters(node)
+      this.#checkComment(node)
+    }
+    // Timestamps and binary data stay strings, because JSON has neither.
+    return value === null || typeof value === 'boolean' ? value : source
+  }
+
+  #checkNumber(value: number, source: string, offset: number): void {
+    const isDecimal = /^[-+]?[\d.]+(?:e[-+]?\d+)?$/i.test(source)
+    const isExact =
+      /^[-+]?\d+$/.test(source) || !isDecimal
+        ? Number.isSafeInteger(value)
+        : isHeld(source.replace(/^\+/, ''))
+    // JavaScript prints 0.0000001 as 1e-7, which is not a change of spelling by YAML.
+    const isCanonical = String(value) === source || /^-?0\.\d*[1-9]$/.test(source)
+    if (!Number.isFinite(value))
+      this.#warn('number', offset, `${source} would be read as ${value}: write it in quotes`)
+    else if (!isExact)
+      this.#warn('number', offset, `the number ${source} would lose digits: write it in quotes`)
+    else if (!isCanonical)
+      this.#warn(
+        /^[-+]?0\d/.test(source) ? 'number' : 'spelling',
+        offset,
+        `${source} would be read as the number ${value}: write it in quotes to keep it as it is, or write ${value}`,
+      )
+  }
+
+  #checkCharacters(node: Scalar): void {
+    const source = this.#sourceOf(node)
+    const space = FALSE_SPACE.exec(source)
+    if (space !== null) this.#warn('syntax', startOf(node) + space.index, falseSpaceMessage(space))
+    else if (/^[‘“„][^‘“”]*[’”“]$/.test(source))
+      this.#warn(
+        'syntax',
+        startOf(node),
+        `the typographic quotes of ${source} would be part of the value: use straight quotes`,
+      )
+  }
+
+  /** `channel: #ops` is null, and `subject: Order #5` is 'Order'. */
+  #checkComment({ source, range }: Scalar): void {
+    const pattern = source === '' ? / *(#[^\s#]+)/y : / (#\d\S*)/y
+    pattern.lastIndex = range?.[1] ?? 0
+    const match = pattern.exec(this.#file.text)
+    if (match !== null)
+      this.#warn(
+        'comment',
+        match.index,
+        `${match[1]} is read as a comment: write the value in quotes, or a space after # for a comment`,
+      )
+  }
+
+  #sourceOf({ range }: Node): string {
+    return range ? this.#file.text.slice(range[0], range[1]) : ''
+  }
+
+  #warn(kind: YamlWarning['kind'], offset: number, message: string): void {
+    this.#warnings.push({
+      kind,
+      line: this.#file.lineCounter.linePos(offset).line,
+      message,
+      path: [...this.#path],
+    })
+  }
+}
+
+function startOf(node: unknown): number {
+  return (isNode(node) ? node.range?.[0] : undefined) ?? 0
+}
+
+function tooDeep(node: Node): Unreadable {
+  return new Unreadable(
+    startOf(node),
+    `a value contains itself, or is nested more than ${DEPTH_MAX} levels deep`,
+  )
+}
+
+function falseSpaceMessage([, before, after]: RegExpExecArray): string {
+  const code = (before ?? after ?? '').charCodeAt(0)
+  const name = code === 0xa0 || code === 0x202f ? 'a no-break space' : 'an invisible character'
+  const point = code.toString(16).toUpperCase().padStart(4, '0')
+  return `this line has ${name} (U+${point}), which YAML does not treat as a space: delete it, or type a normal space`
+}

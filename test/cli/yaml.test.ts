@@ -1,0 +1,102 @@
+/** Reading YAML: no value changes silently, and each rejection names its cause. */
+
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { stringify } from 'yaml'
+import { foreignDocuments, strictYamlDocuments } from '../../src/cli/yaml.ts'
+
+const read = (text: string) => strictYamlDocuments(text, 'f', path => path.includes('payload'))
+
+test.each([
+  '012345678901',
+  '+15550100',
+  '1.10',
+  '1.0',
+  '12e3',
+  '0x1F',
+  '0o17',
+  '.inf',
+  '.nan',
+  '1e999',
+  '0.12345678901234567891',
+  '#ops',
+  'Order #5',
+  '{ sum: 1,000 }',
+  '{{ name }}',
+  '“ann”',
+  'Re: hello',
+  '"C:\\data"',
+])('the ambiguous value %s is rejected with the advice to quote it', async value => {
+  await expect(read(`a: 1\npayload: ${value}\n`)).rejects.toThrow(/^f:2: .*quotes/)
+})
+
+test.each<[string, unknown]>([
+  [
+    'payload: [1.5, -3, 0, 0.0000001, no, 12:30, 2030-01-01]',
+    { payload: [1.5, -3, 0, 1e-7, 'no', '12:30', '2030-01-01'] },
+  ],
+  ['payload: { 007: a, 1.10: b, null: c }', { payload: { '007': 'a', '1.10': 'b', null: 'c' } }],
+  ['payload: 10\u00a0kg # weight', { payload: '10\u00a0kg' }],
+  ['{"payload": 1.0}', { payload: 1 }],
+  ['factor: 2.0', { factor: 2 }],
+  ['a: 1\rb: 2\r', { a: 1, b: 2 }],
+  ['---\n---\na: 1\n---\n# end\n', { a: 1 }],
+  ['[&a 1, *a, &a 2, *a]', [1, 1, 2, 2]],
+  ['{ a: 0, <<: [{ a: 1, b: 1, c: 1 }, { b: 2, d: 2 }], c: 0 }', { a: 0, b: 1, c: 0, d: 2 }],
+])('%j is read as written', async (text, value) => {
+  expect(await read(text)).toEqual([value])
+})
+
+test.each([
+  ['x: &v 1.10\npayload: *v', 'f:1: 1.10 would be read as'],
+  ['a:\n\u00a0\u00a0b: 1', 'f:2: this line has a no-break space'],
+  ['a: 1\nb:\u00a02\nc: 3', 'f:2: this line has a no-break space'],
+  ['a: b\u200b', 'f:1: this line has an invisible character (U+200B)'],
+  ['```yaml\na: 1\n```\n', 'f:1: this line is a Markdown code fence'],
+  ['a: &a [*a]', 'contains itself'],
+  ['a: &a { <<: *a }', 'contains itself'],
+  ['a: !secret b', 'Unresolved tag'],
+])('%j is rejected with its cause', async (text, cause) => {
+  await expect(read(text)).rejects.toThrow(cause)
+})
+
+test('an anchor may have any number of aliases, but may not expand exponentially', async () => {
+  expect((await read(`- &a { b: 1 }\n${'- *a\n'.repeat(12_000)}`))[0]).toHaveLength(12_001)
+  const levels = Array.from({ length: 40 }, (_, i) => `- &a${i + 1} [*a${i}, *a${i}]\n`)
+  await expect(read(`- &a0 x\n${levels.join('')}`)).rejects.toThrow('too many values')
+})
+
+test("another tool's file is read as that tool reads it", async () => {
+  const text = 'a: 1\na: yes\nb: {{ .Values.b }}\nc: &c !Sub x\nd: *c\ne: 0644'
+  expect(await foreignDocuments(text, { isYaml11: true })).toMatchObject([
+    {
+      value: { a: true, b: '{{ .Values.b }}', d: { 'Fn::Sub': 'x' }, e: 0o644 },
+      warnings: [
+        { kind: 'duplicate', line: 2 },
+        { kind: 'placeholder', path: ['b'] },
+      ],
+    },
+  ])
+})
+
+test('any JSON value survives being written as YAML', async () => {
+  await fc.assert(
+    fc.asyncProperty(fc.json(), async json => {
+      fc.pre(!json.includes('"<<"'))
+      const value: unknown = JSON.parse(json)
+      expect(await foreignDocuments(stringify(value))).toEqual([{ value, warnings: expect.any(Array) }])
+    }),
+  )
+})
+
+test('arbitrary text is either read or rejected with a line number', async () => {
+  const token = fc.constantFrom(
+    ...'a|: |- |\n|  |&a |*a|<<|{|}|[|]|,|? |---|!!set |!x |01|"|#|\u00a0'.split('|'),
+  )
+  await fc.assert(
+    fc.asyncProperty(fc.array(token, { maxLength: 20 }), async tokens => {
+      await read(tokens.join('')).catch(error => expect(error.message).toMatch(/^f:[1-9]\d*: /))
+    }),
+    { numRuns: 1000 },
+  )
+})
