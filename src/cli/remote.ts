@@ -10,6 +10,7 @@ export type RemoteAnswer = ScheduledBody | ErrorBody
 
 export interface RemoteNode
   extends CommonCalls,
+    Partial<Pick<HttpClient, 'caller' | 'each'>>,
     Pick<
       HttpClient,
       | 'keys'

@@ -3,20 +3,26 @@
  * end last, and only if all others were taken: a task that got another id never leaves a gap.
  */
 
-import { inParallel } from '../../http/route.ts'
+import { inParallel, refusedOf } from '../../http/route.ts'
+import type { Refused } from '../../http/schemas/shared.ts'
 import { printable } from '../../lib/text.ts'
 import { byName } from '../../task/schedule/calendars/calendar.ts'
 import { exactLength } from '../../task/schedule/duration.ts'
 import type { TaskView } from '../../task/views.ts'
+import { awaitedOf } from '../../task/when.ts'
 import { CliError, counted, EXIT } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { type RemoteNode, scheduleAll } from '../remote.ts'
-import { type Action, type Change, isOf, type PlannedTask, planSchedules } from './plan.ts'
+import { type Action, type Change, isOf, missingAwaited, type PlannedTask, planSchedules } from './plan.ts'
 import { readSchedules, type SchedulesFile, tagOf } from './schedules-file.ts'
 
-/** So many of the largest tasks fit into a request. */
-const CHUNK = 25
+/** Tasks per call. If the node rejects a call, its tasks are sent again one by one. */
+const CHUNK = 500
+/** Listing this many tasks costs about as much as fetching one by its id. */
+const LISTED_PER_LOOKUP = 20
+/** Fewer ids than this are always fetched one by one. */
+const LIST_FROM_IDS = 50
 
 interface Compared {
   readonly node: RemoteNode
@@ -59,10 +65,9 @@ async function compare(context: CommandContext, path: string): Promise<Compared>
     if (isOf(file.name, task)) known.set(task.id, task)
   const before = known.size
   const definitions = file.tasks.map(({ definition }) => definition)
-  await inParallel(definitions, async ({ id }) => {
-    const task = known.get(id) ?? (await node.task(id))
-    if (task !== null) known.set(id, task)
-  })
+  const ids = new Set(definitions.flatMap(({ id, schedule }) => [id, ...(awaitedOf(schedule) ?? [])]))
+  for (const id of known.keys()) ids.delete(id)
+  for (const task of await findTasks(node, ids)) known.set(task.id, task)
   const { handlers } = await node.status()
   // No refusal: a deploy may bring the handler next.
   for (const name of new Set(definitions.map(({ name }) => name)))
@@ -72,7 +77,29 @@ async function compare(context: CommandContext, path: string): Promise<Compared>
     file.tasks.length * 2 < before
       ? `${path} has ${counted(file.tasks.length, 'task')}, and ${before} came from it`
       : undefined
-  return { node, file, tasks: planSchedules(file, present, context.flags.has('--adopt')), doubt }
+  const tasks = planSchedules(file, present, context.flags.has('--adopt'))
+  // Only a warning, because a program or another file may create the awaited task later.
+  for (const warning of missingAwaited(file, present, tasks)) context.warn(`carillon: ${warning}`)
+  return { node, file, tasks, doubt }
+}
+
+/** The tasks that exist with these ids. Lists all tasks while that is cheaper than one request per id. */
+async function findTasks(node: RemoteNode, ids: ReadonlySet<string>): Promise<TaskView[]> {
+  const found: TaskView[] = []
+  const missing = new Set(ids)
+  if (ids.size >= LIST_FROM_IDS) {
+    let budget = ids.size * LISTED_PER_LOOKUP
+    for await (const task of node.tasks()) {
+      if (missing.delete(task.id)) found.push(task)
+      if (--budget === 0) break
+    }
+    if (budget > 0) return found
+  }
+  await inParallel([...missing], async id => {
+    const task = await node.task(id)
+    if (task !== null) found.push(task)
+  })
+  return found
 }
 
 /** Returns the plan as it has turned out. */
@@ -96,11 +123,20 @@ async function carryOut(
     }
   }
   const isWhole = ![...tasks.values()].some(hasError)
-  for (const task of planned.filter(({ action }) => action === 'end')) {
-    if (isWhole) await node.cancel(task.id)
-    else tasks.set(task.id, { ...task, error: 'it stays, as another task was refused' })
-  }
+  const ending = planned.filter(({ action }) => action === 'end').map(({ id }) => id)
+  const staying = isWhole
+    ? await cancelAll(node, ending)
+    : ending.map(id => ({ id, message: 'it stays, as another task was refused' }))
+  for (const { id, message } of staying) tasks.set(id, { ...tasks.get(id)!, error: message })
   return [...tasks.values()]
+}
+
+/** Returns the tasks that could not be cancelled. */
+async function cancelAll(node: RemoteNode, ids: readonly string[]): Promise<Refused> {
+  if (node.each === undefined) return refusedOf(ids, id => node.cancel(id), undefined)
+  const pages: Refused[] = []
+  for await (const { refused } of node.each('cancel', ids)) pages.push(refused)
+  return pages.flat()
 }
 
 function hasError({ error }: PlannedTask): boolean {

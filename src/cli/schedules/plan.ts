@@ -13,6 +13,7 @@ import { isPast, recurrenceOf } from '../../task/schedule/recurrence.ts'
 import type { RecurringSchedule } from '../../task/schedule/schedule.ts'
 import { TASK_ENDS } from '../../task/states.ts'
 import type { TaskView } from '../../task/views.ts'
+import { awaitedOf } from '../../task/when.ts'
 import { ownerIn, type SchedulesFile, type WantedTask } from './schedules-file.ts'
 
 /** `over`: it has had its `max`, or its `end` is past. */
@@ -33,7 +34,7 @@ export interface PlannedTask {
 }
 
 interface Present {
-  /** By id: those with the tag of the file, and those that have one of its ids. */
+  /** By id: those with the tag of the file, and those that have one of its ids or are named in a `when`. */
   readonly tasks: ReadonlyMap<string, TaskView>
   readonly calendars: CalendarsByName
   readonly now: number
@@ -61,6 +62,29 @@ export function planSchedules(file: SchedulesFile, present: Present, adopts: boo
   const ids = new Set(planned.map(({ id }) => id))
   const ending = [...live.values()].filter(task => !ids.has(task.id) && isOf(file.name, task))
   return [...planned, ...ending.map(({ id }) => ({ id, action: 'end' as const, changes: [] })).sort(byId)]
+}
+
+/** A warning for each id in a `when` that has no live task once the plan is applied. */
+export function missingAwaited(
+  file: SchedulesFile,
+  present: Present,
+  planned: readonly PlannedTask[],
+): string[] {
+  const actions = new Map(planned.map(({ id, action }) => [id, action]))
+  const problemOf = (id: string): string | undefined => {
+    const action = actions.get(id)
+    if (action === 'end') return 'which apply cancels because the file no longer has it'
+    if (action === 'over') return 'whose schedule has ended'
+    const task = present.tasks.get(id)
+    if (action !== undefined || (task !== undefined && !TASK_ENDS.includes(task.state))) return undefined
+    return 'which is neither in the file nor scheduled on the node'
+  }
+  return file.tasks.flatMap(({ definition: { id, schedule } }) =>
+    (awaitedOf(schedule) ?? []).flatMap(awaited => {
+      const problem = problemOf(awaited)
+      return problem === undefined ? [] : `'${id}' waits for '${awaited}', ${problem}: check its \`when\``
+    }),
+  )
 }
 
 /** The one-shots of a backfill have the tags of their task, and are not the file's. */

@@ -1,7 +1,7 @@
 /** `carillon plan` and `apply`, against a real node. */
 
 import { writeFileSync } from 'node:fs'
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { carillon } from '../fake-node.ts'
 import { fileOf, realNode } from './real-node.ts'
 
@@ -158,6 +158,29 @@ test.each([
   expect(await ids()).toEqual(['weekly'])
 })
 
+test('plan reports ids in when that are unknown or about to be cancelled', async () => {
+  const { node, cli } = await start()
+  await cli('apply', file('shop', NIGHTLY))
+  await node.schedule({ ...WEEKLY, id: 'own' })
+  const last = { id: 'last', name: 'mail', when: { all: ['own', 'weekly', 'wekly', 'nightly'] } }
+  const { err } = await cli('plan', file('shop', WEEKLY, last))
+  expect(err).toMatch(/^.*'wekly', which is neither.*\n.*'nightly', which apply cancels.*\n$/)
+})
+
+test('a long file with x- defaults is compared, applied and ended in a few requests', async () => {
+  const { node, cli, ids } = await start()
+  await node.schedule({ ...WEEKLY, id: 't7' })
+  const tasks = Array.from({ length: 200 }, (_, i) => `  - { <<: *usual, id: t${i} }\n`).join('')
+  const path = fileOf(`name: shop\nx-usual: &usual { name: mail, every: 7d }\ntasks:\n${tasks}---\n`)
+  const requests = vi.spyOn(globalThis, 'fetch')
+  onTestFinished(() => requests.mockRestore())
+  expect((await cli('plan', path)).out).toContain('! t7: it is there already')
+  expect((await cli('apply', path, '--adopt')).out).toContain('199 added, 1 changed')
+  expect((await cli('apply', file('shop'), '--anyway')).out).toContain('200 ended')
+  expect(await ids()).toEqual([])
+  expect(requests.mock.calls.length).toBeLessThan(40)
+})
+
 test('tasks share options by an anchor', async () => {
   const { cli, ids } = await start()
   const others = Array.from({ length: 120 }, (_, i) => `  - { <<: *first, id: t${i} }\n`).join('')
@@ -180,6 +203,7 @@ test.each([
   ['name: shop\ntasks: [{ id: a, name: mail, after: 1h }]', 'would repeat what runs once'],
   ['name: shop\ntasks: [&a { id: a, name: mail, every: 1h }, *a]', 'each id once'],
   ['name: shop\ntasks: [{ id: a, name: mail, every: 1h, tags: ["schedules:b"] }]', "don't begin with"],
+  ['name: shop\ntasks: [{ payload: { version: 1.10 } }]', ':2: 1.10 would be read as the number 1.1'],
   ['name: shop\ntasks: [null]', 'tasks[0]'],
 ])('a faulty file is refused whole: %j', async (text, why) => {
   const { code, err } = await carillon(['apply', fileOf(text), '--anyway'])
