@@ -40,7 +40,7 @@ What is wrong is one line on stderr, \`carillon: ...\`; with \`--json\` it is \`
 
 | variable | meaning |
 |---|---|
-| \`CARILLON_URL\`, \`CARILLON_TOKEN\`, \`CARILLON_DATA\` | the node, see above |
+| \`CARILLON_URL\`, \`CARILLON_TOKEN\`, \`CARILLON_DATA\` | the node, see above. \`carillon up\` uses \`CARILLON_TOKEN\` as the token of its API |
 | \`NO_COLOR\` | no colour, also in a terminal |
 | \`FORCE_COLOR\` | colour, also where there is no terminal |
 | \`CARILLON_STORE\` | the database, for \`carillon up\` without \`--data\` |

@@ -1,6 +1,7 @@
 /** The options of an alert in convenient forms, checked, and made exact. */
 
 import { Type } from '../lib/json-schema.ts'
+import { redact } from '../lib/redact.ts'
 import { NAME_PATTERN } from '../task/ids.ts'
 import type { Duration } from '../task/options/options.ts'
 import { checkerOf, invalid, NAME_TEXT } from '../task/options/schema.ts'
@@ -8,7 +9,7 @@ import { parseDuration } from '../task/schedule/duration.ts'
 import { ALERT_KINDS, type Alert, type AlertKind, DEFAULT_ALERT } from './alert.ts'
 
 export interface AlertOptions {
-  /** Where to send it: this URL gets a POST with JSON. Give it, or `command`. */
+  /** Where to send it: this URL gets a POST with JSON. `user:password@` is sent as Basic authentication. Give it, or `command`. */
   readonly url?: string | undefined
   /** A shell command, on a node that allows it (`commands`). What happened is in its environment: CARILLON_ALERT_TEXT and others. */
   readonly command?: string | undefined
@@ -108,7 +109,13 @@ export function alertView(name: string, alert: Alert): AlertView {
   const url = alert.url === undefined ? null : URL.parse(alert.url)
   const shown =
     url === null ? undefined : `${url.origin}${url.pathname.length > 1 || url.search !== '' ? '/…' : ''}`
-  return { name, ...DEFAULT_ALERT, ...alert, ...(shown === undefined ? {} : { url: shown }) }
+  return {
+    name,
+    ...DEFAULT_ALERT,
+    ...alert,
+    ...(shown === undefined ? {} : { url: shown }),
+    ...(alert.command !== undefined && { command: redact(alert.command) }),
+  }
 }
 
 function ms(value: Duration | undefined, field: string, otherwise: number): number {

@@ -8,8 +8,8 @@
 
 import { createHash, randomBytes } from 'node:crypto'
 import { CarillonError, isCarillonError } from '../errors.ts'
-import { type AccessKeyCalls, KEY_HEAD, OWNER } from '../http/access.ts'
-import { ROLES, type Role } from '../http/contract.ts'
+import { type AccessKeyCalls, OWNER } from '../http/access.ts'
+import { KEY_HEAD, ROLES, type Role } from '../http/contract.ts'
 import type { AccessKeyView, ApiCaller, NewAccessKey } from '../http/schemas/shared.ts'
 import { invalid } from '../task/options/invalid-input.ts'
 import { parseDuration } from '../task/schedule/duration.ts'

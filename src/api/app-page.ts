@@ -3,6 +3,7 @@
 import type { MountedApi, MountOptions } from '../http/mounted.ts'
 import { type Fields, Type } from '../lib/json-schema.ts'
 import { checkerOf, invalid, object } from '../task/options/schema.ts'
+import { apiTokenIn } from './environment.ts'
 import { TOKEN } from './options.ts'
 import type { PageHandler, PageOptions } from './types.ts'
 
@@ -32,8 +33,8 @@ export function pageHandler<AppRequest>(
       authorize,
       'a function that returns the role of a request, like request => request.user?.isAdmin && "admin"',
     )
-  const usual = authorize === undefined ? process.env.CARILLON_TOKEN?.trim() || ownToken : undefined
-  const token = options.token?.trim() ?? usual
+  const token =
+    options.token?.trim() ?? (authorize === undefined ? (apiTokenIn(process.env) ?? ownToken) : undefined)
   if (token !== undefined) checkShape({ token })
   let api: Promise<MountedApi> | undefined
   const handler = async (request: object, response?: object): Promise<Response | undefined> => {

@@ -3,13 +3,21 @@
 import type { Endpoint } from '../adapters/network/addresses.ts'
 import { shellHandler } from '../adapters/shell/shell.ts'
 import { portOfSlot, slotPath } from '../adapters/stores/slots.ts'
-import { announceApi, apiToken, freshToken, withdrawApi } from '../adapters/system/api-files.ts'
+import {
+  announceApi,
+  apiToken,
+  freshToken,
+  hasOtherToken,
+  withdrawApi,
+} from '../adapters/system/api-files.ts'
 import { instanceName, machineName, workerName } from '../adapters/system/process-identity.ts'
 import { SystemClock } from '../adapters/system/system-clock.ts'
 import { SystemRandom } from '../adapters/system/system-random.ts'
 import { startThreadPool, widenThreadPool } from '../adapters/threads/thread-pool.ts'
 import type { TlsFiles } from '../http/listener.ts'
+import { redact } from '../lib/redact.ts'
 import { invalid } from '../task/options/schema.ts'
+import { unusedTokenWarning, withEnvironment } from './environment.ts'
 import { placeOf } from './handlers/handler-at.ts'
 import { tracingLoaded } from './handlers/tracing.ts'
 import { LocalNode } from './local-node.ts'
@@ -46,6 +54,10 @@ export async function createNode<const H extends Handlers = NoHandlers>(
   options: CreateNodeOptions<H> = {},
 ): Promise<Node<H>> {
   checkOptions(options)
+  return (await startNode(withEnvironment(options, process.env))) as unknown as Node<H>
+}
+
+async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNode> {
   const store = storeUrl(options)
   const address = parseListen(options.http, 'http')
   const givenUrl = checkApiUrl(options.http)
@@ -99,15 +111,17 @@ export async function createNode<const H extends Handlers = NoHandlers>(
       )
     if (store === undefined && options.dataDir === undefined && Object.hasOwn(options, 'dataDir'))
       log('dataDir is given, and undefined: tasks are kept in memory only')
+    const warning = unusedTokenWarning(options, process.env)
+    if (warning !== undefined) log(warning)
   }
   if (node.placed !== undefined || address !== undefined)
     await node.handedOutAfter(
       placed(node).then(() =>
-        address === undefined ? undefined : openApi(node, address, givenUrl, options),
+        address === undefined ? undefined : openApi(node, address, givenUrl, options, log),
       ),
     )
   if (options.signals === true) closeOnSignals(node)
-  return node as unknown as Node<H>
+  return node
 }
 
 function checkOptions(options: CreateNodeOptions<Handlers>): void {
@@ -134,6 +148,7 @@ async function openApi(
   address: Endpoint,
   givenUrl: string | undefined,
   { http, dataDir: givenDir }: CreateNodeOptions<Handlers>,
+  log: Log | undefined,
 ): Promise<void> {
   const { slot } = node
   const dataDir = givenDir === undefined || slot === undefined ? givenDir : slotPath(givenDir, slot)
@@ -141,6 +156,12 @@ async function openApi(
   try {
     const given = typeof http === 'object' ? http.token?.trim() : undefined
     const token = given ?? (dataDir === undefined ? freshToken() : await apiToken(dataDir))
+    if (
+      dataDir !== undefined &&
+      token === process.env.CARILLON_TOKEN?.trim() &&
+      (await hasOtherToken(dataDir, token))
+    )
+      log?.(`the HTTP API uses the token in CARILLON_TOKEN and rejects the one in ${dataDir}/TOKEN`)
     const signIn = given === undefined && dataDir !== undefined ? 'file' : 'given'
     const { startHttp } = await import('../http/server.ts')
     const server = await startHttp(node, { ...address, port, token, tls: tlsOf(http), signIn })
@@ -163,6 +184,9 @@ async function openApi(
 function tlsOf(http: CreateNodeOptions<Handlers>['http']): TlsFiles | undefined {
   const { cert, key } = typeof http === 'object' ? http : {}
   if (cert === undefined && key === undefined) return undefined
+  for (const [field, path] of Object.entries({ 'http.cert': cert, 'http.key': key }))
+    if (path?.includes('-----BEGIN'))
+      throw invalid(field, 'the contents of a PEM file', 'the path of that file')
   if (cert !== undefined && key !== undefined) return { cert, key }
   const field = cert === undefined ? 'http.cert' : 'http.key'
   throw invalid(field, undefined, 'the path of a file, as the other of http.cert and http.key is given')
@@ -171,9 +195,9 @@ function tlsOf(http: CreateNodeOptions<Handlers>['http']): TlsFiles | undefined 
 /** Where warnings without a listener go. */
 function logOf({ log }: CreateNodeOptions<Handlers>): Log | undefined {
   if (log === false) return undefined
-  if (log === undefined) return line => void process.stderr.write(`carillon: ${line}\n`)
+  if (log === undefined) return line => void process.stderr.write(`carillon: ${redact(line)}\n`)
   if (typeof log !== 'function') throw invalid('log', log, 'false, or a function that takes a line')
-  return log
+  return line => log(redact(line))
 }
 
 /** It starts programs that may start others. */

@@ -7,6 +7,7 @@ import { invalid } from '../task/options/schema.ts'
 import { AlertCalls } from './alerts.ts'
 import { BaseClient, type BaseClientOptions, type BaseClientParts } from './base-client.ts'
 import { checkSignal } from './call-options.ts'
+import { withMeshSecret } from './environment.ts'
 import { CLIENT_EVENTS } from './listeners.ts'
 import { entrySettings } from './mesh-options.ts'
 import { checkedLimits, checkHandlers } from './node-options.ts'
@@ -34,8 +35,8 @@ export async function openClient<C extends LocalClient>(
   Class: new (parts: BaseClientParts, options: BaseClientOptions) => C,
 ): Promise<C> {
   checkOptions(options)
-  const { join, mesh = {}, waitMs = WAIT_MS, signal } = options
-  const entry = entrySettings(join, mesh)
+  const { join, waitMs = WAIT_MS, signal } = options
+  const entry = entrySettings(join, withMeshSecret(options, process.env))
   const started = await startThread('client-thread', port => ({ port, mesh: entry, waitMs }), { signal })
   const client = new Class(
     { ...started, random: new SystemRandom(), clock: new SystemClock() },

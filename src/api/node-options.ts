@@ -7,6 +7,7 @@ import type { MonitorSettings } from '../adapters/monitor/monitor.ts'
 import { dialable, type Endpoint } from '../adapters/network/addresses.ts'
 import { portOfSlot } from '../adapters/stores/slots.ts'
 import { CarillonError } from '../errors.ts'
+import { redactUrl } from '../lib/redact.ts'
 import { PAST_RUNS_DEFAULTS, type PastRunsOptions } from '../store/history/options.ts'
 import { type HandlerLimit, handlerLimitOf } from '../task/limits.ts'
 import { invalid } from '../task/options/schema.ts'
@@ -150,6 +151,7 @@ export function parseListen(
 
 /** Throws INVALID. */
 export function parseAddress(text: string, field: string): Endpoint {
+  if (text.includes('@')) throw invalid(field, redactUrl(text), ADDRESS_ALLOWED)
   if (/^\[?[0-9a-f:.]*:[0-9a-f:.]*%/i.test(text))
     throw invalid(
       field,

@@ -52,6 +52,7 @@ export interface CreateNodeOptions<H> {
   /**
    * Encrypts all that the node keeps of tasks and runs, in a data directory or a database. `keys`: random texts of at least 32 characters
    * (`openssl rand -base64 32`), the newest first. A store that is plain, or of another of them, is encrypted by the first at the start.
+   * Default: the comma-separated keys in CARILLON_ENCRYPTION_KEYS, else no encryption.
    */
   readonly encryption?: { readonly keys: readonly string[] } | undefined
   /** Set broken parts of the data directory aside, and start without them. Use it once, after STORE_CORRUPT. */
@@ -59,8 +60,8 @@ export interface CreateNodeOptions<H> {
   /** Close the node on SIGINT and SIGTERM, then end the process; a second signal ends it at once. Default: false. */
   readonly signals?: boolean | undefined
   /**
-   * Opens the HTTP API: the address it listens at ('127.0.0.1:7410'; port 0 takes any), and its token. Without a token, that
-   * in the data directory's file TOKEN, which is made at the first start. With `cert` and `key`, the paths of PEM files, it speaks TLS; they are read again when they change.
+   * Opens the HTTP API: the address it listens at ('127.0.0.1:7410'; port 0 takes any), and its token. The token defaults to
+   * CARILLON_TOKEN, else to the data directory's file TOKEN, which is made at the first start. With `cert` and `key`, the paths of PEM files, it speaks TLS; they are read again when they change.
    * `url` is how browsers and programs elsewhere call it, if that is not where it listens; the pages of the mesh use it. In a mesh the token of
    * one node opens the others, too; with `ownTokenOnly` this one takes its own alone, which opens no other. Default: no API.
    */
@@ -77,7 +78,7 @@ export interface CreateNodeOptions<H> {
     | undefined
   /**
    * The address of `/healthz`, `/readyz` and `/metrics` ('0.0.0.0:7411'), which answer also while a handler blocks this thread. The
-   * metrics need a token: without one, that in the data directory's file METRICS_TOKEN, which is made at the first start; `false`:
+   * metrics need a token: by default CARILLON_METRICS_TOKEN, else the data directory's file METRICS_TOKEN, which is made at the first start; `false`:
    * anybody may read them. Default: no such address.
    */
   readonly monitor?:
@@ -132,7 +133,7 @@ export interface MeshOptions {
   readonly name?: string | undefined
   /**
    * The secret admits a node to the mesh: 16 characters to 256 bytes, the same on all nodes; while it is changed, the new
-   * one and the old one. Left out (not undefined): that in the data directory's file MESH_SECRET, made at the first start of
+   * one and the old one. Left out (not undefined): CARILLON_SECRET, else the data directory's file MESH_SECRET, made at the first start of
    * a node that joins no other.
    */
   readonly secret?: string | readonly string[] | undefined
@@ -168,7 +169,7 @@ export interface CreateClientOptions<H> {
    * token, good for one start.
    */
   readonly join: readonly string[]
-  /** The mesh's name and secret, as its nodes have them; left out with a join token, which brings them. */
+  /** The mesh's name and secret, as its nodes have them; left out with a join token, which brings them. The secret defaults to CARILLON_SECRET. */
   readonly mesh?: Pick<MeshOptions, 'name' | 'secret'> | undefined
   /** A client may run handlers like any node. */
   readonly handlers?: (H & Handlers) | undefined
@@ -191,7 +192,7 @@ export interface CreateClientOptions<H> {
 // --- What is allowed.
 
 export const API_URL_TEXT =
-  "the address by which others call the API, like 'https://a.example.com:7410', without a path"
+  "the address by which others call the API, like 'https://a.example.com:7410', without a path, a user or a password"
 const MESH_ADDRESS_TEXT = "an address like '10.0.0.2:7400', '[::1]:7400' or 'host' (port 7400)"
 const ADDRESS_TEXT = "an address to listen on, like '127.0.0.1:7410', '[::1]:7410', or with port 0 for any"
 const TOKEN_TEXT = 'a secret of 16 to 512 printable characters without spaces'

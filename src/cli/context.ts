@@ -7,6 +7,7 @@
 import { readFile } from 'node:fs/promises'
 import { styleText } from 'node:util'
 import { isCarillonError } from '../errors.ts'
+import { redact } from '../lib/redact.ts'
 import { printable, textOfFile } from '../lib/text.ts'
 import { CliError, EXIT, wrongUse } from './arguments.ts'
 import { type Flag, Flags } from './flags.ts'
@@ -126,7 +127,7 @@ export class CommandContext {
 
   /** A line on stderr. */
   warn(text: string): void {
-    this.world.stderr.write(`${printable(text)}\n`)
+    this.world.stderr.write(`${printable(redact(text))}\n`)
   }
 
   paint(style: Style, text: string): string {
@@ -142,7 +143,7 @@ export class CommandContext {
       const name = this.#errColour ? styleText('red', 'carillon:', { validateStream: false }) : 'carillon:'
       stderr.write(`${name} ${message}\n`)
     }
-    if (env.CARILLON_DEBUG === '1' && error instanceof Error) stderr.write(`${error.stack}\n`)
+    if (env.CARILLON_DEBUG === '1' && error instanceof Error) stderr.write(`${redact(error.stack ?? '')}\n`)
     return exit
   }
 
@@ -173,6 +174,11 @@ export class CommandContext {
 /** The error for a file that can't be read, with advice. */
 export function unreadable(error: unknown, path: string, what: string): CliError {
   const { code, message } = error as NodeJS.ErrnoException
+  const looksLikeSecret = /^[\w+,-]{24,}$|^[\w+/,=]{24,}=$/.test(path)
+  if (code === 'ENOENT' && /key|token/.test(what) && looksLikeSecret)
+    return wrongUse(
+      `${what} is not there, and its name looks like a secret: give the path of a file that contains the secret`,
+    )
   const named = `${what} ${path}`
   if (code === 'ENOENT') return wrongUse(`${named} is not there: check the path`)
   if (code === 'EISDIR') return wrongUse(`${named} is a directory: name a file`)
@@ -202,7 +208,11 @@ export function faultOf(error: unknown): Fault {
 }
 
 function oneLine(text: string): string {
-  return printable(text.trim().replace(/\s*\n\s*/g, ' '))
+  return printable(
+    redact(text)
+      .trim()
+      .replace(/\s*\n\s*/g, ' '),
+  )
 }
 
 export function shellWord(text: string): string {

@@ -10,6 +10,7 @@ import { readdir, readFile, stat } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { slotPath } from '../adapters/stores/slots.ts'
+import { redactUrl } from '../lib/redact.ts'
 import { textOfFile } from '../lib/text.ts'
 import { CliError, EXIT, wrongUse } from './arguments.ts'
 import { type CommandContext, unreadable } from './context.ts'
@@ -69,7 +70,7 @@ async function throughMesh(context: CommandContext, join: readonly string[]): Pr
 }
 
 /** Name and secret of the mesh. The secret comes from the environment, as all users of the machine can see the command line. */
-export function accessOf(
+function accessOf(
   name: string | undefined,
   env: Readonly<Record<string, string | undefined>>,
 ): { readonly name?: string; readonly secret?: string } {
@@ -95,7 +96,9 @@ function checkUrl(url: string, from: string): void {
       `${from} has a user or a password in it: a node wants its token, by --token-file or CARILLON_TOKEN`,
     )
   if (isAddress && parsed.search === '' && parsed.hash === '') return
-  throw wrongUse(`${from} is '${url}': allowed is the address of a node, like http://127.0.0.1:7410`)
+  throw wrongUse(
+    `${from} is '${redactUrl(url)}': allowed is the address of a node, like http://127.0.0.1:7410`,
+  )
 }
 
 async function tokenFor(context: CommandContext, url: string): Promise<string | undefined> {

@@ -6,7 +6,7 @@
 import { timingSafeEqual } from 'node:crypto'
 import { bearerToken, tokenDigest } from '../adapters/system/http-server.ts'
 import { CarillonError } from '../errors.ts'
-import { ROLES, type Role, type SignInKind } from './contract.ts'
+import { hasRole, KEY_HEAD, type Role, type SignInKind } from './contract.ts'
 import type { AccessKeyView, ApiCaller, MemberApi, NewAccessKey } from './schemas/shared.ts'
 
 /** The access keys of the mesh. */
@@ -19,8 +19,6 @@ export interface AccessKeyCalls {
   revoke(name: string): Promise<boolean>
 }
 
-/** Access keys begin with it. */
-export const KEY_HEAD = 'crk_'
 /** The name of who has the token of a node. */
 export const OWNER = 'token'
 
@@ -52,7 +50,7 @@ export function unauthorized(header: string | undefined, signIn: SignInKind): Ca
   const where =
     signIn === 'mounted'
       ? 'the app has given (token of node.page(), or CARILLON_TOKEN)'
-      : 'the node was given (http.token, or CARILLON_TOKEN of `carillon up`), else it is in the file TOKEN of the data directory'
+      : 'the node was given (http.token, or CARILLON_TOKEN at its start), else it is in the file TOKEN of the data directory'
   const what = bearerToken(header) === undefined ? 'there is no token' : 'the token is not the right one'
   return new CarillonError(
     'UNAUTHORIZED',
@@ -60,19 +58,10 @@ export function unauthorized(header: string | undefined, signIn: SignInKind): Ca
   )
 }
 
-interface GuardedRoute {
-  readonly method: string
-  readonly path: string
-  readonly role: Role | 'anyone'
-}
-
-/** Throws FORBIDDEN. */
-export function checkRole({ name, role }: ApiCaller, route: GuardedRoute): void {
-  if (route.role === 'anyone' || ROLES.indexOf(role) >= ROLES.indexOf(route.role)) return
-  throw new CarillonError(
-    'FORBIDDEN',
-    `the key ${name} has the role ${role}: ${route.method} ${route.path} needs ${route.role}`,
-  )
+/** Throws FORBIDDEN. `request` names the request in the error. */
+export function checkRole({ name, role }: ApiCaller, needed: Role | 'anyone', request: string): void {
+  if (!hasRole(role, needed))
+    throw new CarillonError('FORBIDDEN', `the key ${name} has the role ${role}: ${request} needs ${needed}`)
 }
 
 // --- The HTTP APIs of the members of a mesh, and the pages that may call them (CORS). A browser lets a page that one

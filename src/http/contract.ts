@@ -27,6 +27,18 @@ export const MADE_KEY = 'made-'
 export const ROLES = ['viewer', 'worker', 'operator', 'admin'] as const
 export type Role = (typeof ROLES)[number]
 
+/** An exported task carries state. Importing it can pause a task, retry a failed run and set the results of steps. */
+export const IMPORT_ROLE: Role = 'operator'
+/** The role that may write past runs into the history. */
+export const HISTORY_ROLE: Role = 'admin'
+
+/** The prefix of access keys. */
+export const KEY_HEAD = 'crk_'
+
+export function hasRole(role: Role, needed: Role | 'anyone'): boolean {
+  return needed === 'anyone' || ROLES.indexOf(role) >= ROLES.indexOf(needed)
+}
+
 /**
  * How one gets into a page, as its server writes into it. By the token in the data directory (`file`), or the one that the node was `given`. Within
  * an app by the token that this gave (`mounted`), or by its login (`app`).

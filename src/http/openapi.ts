@@ -78,7 +78,8 @@ export function openApiOf(routes: readonly Route[]): OpenApiDocument {
 }
 
 function operationOf(route: Route): object {
-  const { call, summary, role, body, answer, otherStatus, events } = route
+  const { call, summary, role, elevated, body, answer, otherStatus, events } = route
+  const exception = elevated === undefined ? '' : ` A request ${elevated.condition} needs ${elevated.role}.`
   const parameters = [...idOf(route), ...queryOf(route), ...(route.isRepeatable === true ? [REQUEST_ID] : [])]
   const content =
     events === undefined
@@ -89,7 +90,9 @@ function operationOf(route: Route): object {
   return {
     operationId: call,
     summary,
-    ...(role === 'anyone' ? { security: [] } : { description: `For the role ${role}, and those above it.` }),
+    ...(role === 'anyone'
+      ? { security: [] }
+      : { description: `For the role ${role}, and those above it.${exception}` }),
     ...(parameters.length === 0 ? {} : { parameters }),
     ...(body === undefined
       ? {}

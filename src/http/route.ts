@@ -82,6 +82,8 @@ export interface RouteRequest<Query = unknown, Body = unknown> {
 interface RouteSpec<Query extends Properties, Body, Told, Answer> {
   /** The least role that may call it; `anyone`: without a token. */
   readonly role: Role | 'anyone'
+  /** A higher role for bodies that have the effect of a more privileged route. `applies` receives the body before validation. */
+  readonly elevated?: { readonly role: Role; readonly condition: string; applies(body: unknown): boolean }
   readonly summary: string
   /** Workers call it all the time: that is told by no `changed`. */
   readonly isWork?: true

@@ -231,7 +231,7 @@ interface Parts {
 async function handle(parts: Parts, route: Route, context: AppContext): Promise<Response> {
   const { node, closing } = parts
   const caller = context.get('caller') as ApiCaller | undefined
-  if (caller !== undefined) checkRole(caller, route)
+  if (caller !== undefined) checkRole(caller, route.role, route.at)
   const [id = ''] = Object.values(context.req.param())
   const request: RouteRequest = {
     id,
@@ -242,6 +242,9 @@ async function handle(parts: Parts, route: Route, context: AppContext): Promise<
     origin: originOf(context),
     caller,
   }
+  const { elevated } = route
+  if (caller !== undefined && elevated?.applies(request.body) === true)
+    checkRole(caller, elevated.role, `${route.at} ${elevated.condition}`)
   const body = await route.handle(node, request)
   if (route.events !== undefined) return openStream(parts, context, body)
   if (caller !== undefined && isChange(route)) {

@@ -33,6 +33,28 @@ describe('access keys', () => {
     }
   })
 
+  test.each([{ paused: true }, { paused: false }, { occurrences: 0 }, { record: '' }])(
+    'a worker cannot import a task with %j, and nothing else in the request is scheduled',
+    async state => {
+      const task = { id: 'imported', name: 'double', every: '1h' }
+      for (const body of [{ ...task, ...state }, [task, { ...task, ...state }]])
+        expect((await as(keys.get('worker') ?? '', 'POST', '/v1/tasks', body)).status).toBe(403)
+      expect(await bed.node.task('imported')).toBeNull()
+    },
+  )
+
+  test('a worker cannot resume a task by replacing it', async () => {
+    const task = { id: 'paused', name: 'double', every: '1h' }
+    await as(keys.get('operator') ?? '', 'POST', '/v1/tasks', { ...task, paused: true })
+    for (const body of [
+      { ...task, every: '2h' },
+      { id: 'paused', name: 'double', after: '1h' },
+    ]) {
+      await as(keys.get('worker') ?? '', 'POST', '/v1/tasks', body)
+      expect((await bed.node.task('paused'))?.state).toBe('paused')
+    }
+  })
+
   test('are told whose they are', async () => {
     for (const role of ROLES)
       expect((await as(keys.get(role) ?? '', 'GET', '/v1/caller')).body).toEqual({

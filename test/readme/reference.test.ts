@@ -1,6 +1,7 @@
 /** The pages of docs are a reference: what the code has, they have. */
 
 import { expect, test } from 'vitest'
+import { roleTable } from '../../scripts/role-table.ts'
 import { ROUTES } from '../../src/http/routes.ts'
 import { PAGES, textOf } from './pages.ts'
 
@@ -43,6 +44,10 @@ test('each dependency has its reason', () => {
 test('each route of the HTTP API has its line', () => {
   const routes = listed('docs/http.md').map(route => route.replace(/\?.*/, ''))
   expect(routes).toEqual(ROUTES.map(({ method, path }) => `${method} ${path}`))
+})
+
+test('the role table matches the routes (`node scripts/role-table.ts` updates it)', () => {
+  expect(textOf('docs/http.md')).toContain(roleTable())
 })
 
 test.each([

@@ -4,7 +4,9 @@
  */
 
 import { hostname } from 'node:os'
+import { unescape as percentDecode } from 'node:querystring'
 import type { Alert, AlertMessage } from '../../alerts/alert.ts'
+import { redact } from '../../lib/redact.ts'
 import { shellHandler } from '../shell/shell.ts'
 
 interface SentMessage extends AlertMessage {
@@ -23,19 +25,26 @@ export async function deliverAlert(
   message: AlertMessage,
   commands: boolean | readonly string[],
 ): Promise<void> {
-  const sent = { ...message, text: message.text.slice(0, TEXT_MAX).toWellFormed(), host: hostname() }
+  const sent = { ...message, text: redact(message.text).slice(0, TEXT_MAX).toWellFormed(), host: hostname() }
   if (url !== undefined) await post(url, sent)
   if (command !== undefined) await run(command, sent, commands)
 }
 
 async function post(url: string, message: SentMessage): Promise<void> {
+  const { target, authorization } = splitCredentials(url)
   let status: number
   try {
-    const response = await fetch(url, {
+    const response = await fetch(target, {
       method: 'POST',
-      headers: { 'content-type': 'application/json', 'user-agent': 'carillon' },
+      headers: {
+        'content-type': 'application/json',
+        'user-agent': 'carillon',
+        ...(authorization && { authorization }),
+      },
       // Slack, Mattermost and others show `text`, and leave the rest; programs read `plain`.
-      body: JSON.stringify({ ...message, text: forChat(message.text), plain: message.text }),
+      body: JSON.stringify({ ...message, text: forChat(message.text), plain: message.text }, (_, value) =>
+        typeof value === 'string' ? redact(value) : value,
+      ),
       signal: AbortSignal.timeout(LIMIT_MS),
       // The address was given by an operator; where it leads on was not.
       redirect: 'error',
@@ -45,9 +54,19 @@ async function post(url: string, message: SentMessage): Promise<void> {
   } catch (error) {
     const { cause, message: why } = error as Error
     // The path of a webhook is its secret.
-    throw new Error(`no answer from ${new URL(url).origin}: ${cause instanceof Error ? cause.message : why}`)
+    throw new Error(`no answer from ${target.origin}: ${cause instanceof Error ? cause.message : why}`)
   }
-  if (status < 200 || status > 299) throw new Error(`${new URL(url).origin} answered with HTTP ${status}`)
+  if (status < 200 || status > 299) throw new Error(`${target.origin} answered with HTTP ${status}`)
+}
+
+/** fetch rejects a URL with `user:password@`, so the credentials become a Basic Authorization header. */
+function splitCredentials(url: string): { readonly target: URL; readonly authorization?: string } {
+  const target = new URL(url)
+  if (target.username === '' && target.password === '') return { target }
+  const credentials = percentDecode(`${target.username}:${target.password}`)
+  target.username = ''
+  target.password = ''
+  return { target, authorization: `Basic ${Buffer.from(credentials).toString('base64')}` }
 }
 
 /** Slack would call everybody for `<!channel>`, and takes `<...|...>` for a link with another text. It asks for these three, and no others. */

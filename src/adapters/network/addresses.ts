@@ -15,6 +15,7 @@ import { lookup } from 'node:dns/promises'
 import { isIP, isIPv6 } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { CarillonError } from '../../errors.ts'
+import { redactUrl } from '../../lib/redact.ts'
 
 /** A socket's address: an IP address and a port. */
 export interface Endpoint {
@@ -39,6 +40,8 @@ export const LOOPBACK = '127.0.0.1'
 
 /** The host may be a name. Throws INVALID for `field`. */
 export function parseAddress(text: string, field: string): Endpoint {
+  if (text.includes('@'))
+    throw invalid(field, `${JSON.stringify(redactUrl(text).slice(0, 100))}: allowed is ${ALLOWED}`)
   checkScope(text, field)
   const [, six, host = six, digits = String(DEFAULT_PORT)] =
     /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:[\]/]+))(?::(\d{1,5}))?$/.exec(text) ?? []

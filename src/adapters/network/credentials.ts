@@ -70,9 +70,11 @@ export class MeshFiles implements Credentials {
     try {
       return accessIn(text)
     } catch (error) {
+      // A JSON syntax error quotes the text around it.
+      const why = error instanceof SyntaxError ? 'it is not JSON' : (error as Error).message
       throw new CarillonError(
         'INVALID',
-        `the file ${join(this.#directory, SECRET_FILE)} can't be used (${(error as Error).message}): restore it, or delete it and give mesh.secret`,
+        `the file ${join(this.#directory, SECRET_FILE)} can't be used (${why}): restore it, or delete it and give mesh.secret`,
       )
     }
   }

@@ -60,6 +60,12 @@ export async function accessToken(
   }
 }
 
+/** Whether the data directory has a TOKEN file with a different token. */
+export async function hasOtherToken(dataDir: string, token: string): Promise<boolean> {
+  const stored = await readIfThere(join(resolve(dataDir), TOKEN_FILE)).catch(() => undefined)
+  return stored !== undefined && stored.trim() !== token
+}
+
 /** Writes where the API listens from now on. */
 export async function announceApi(dataDir: string, api: ApiAccess): Promise<void> {
   await writeWhole(

@@ -4,6 +4,7 @@
  * call it as it is.
  */
 
+import { redactUrl } from '../../lib/redact.ts'
 import { invalid } from '../../task/options/schema.ts'
 import { HandlerWorkers } from '../thread.ts'
 import type { Handler } from '../types.ts'
@@ -95,7 +96,11 @@ function containerPlace(at: URL | string, given: ContainerOptions): Place {
 function httpPlace(url: URL | string, given: HttpOptions): Place {
   const { options, target } = checkedHttpPlace(given)
   if (!(url instanceof URL) || !/^https?:$/.test(url.protocol))
-    throw invalid('handler', url, 'the address of a service: new URL("https://example.com/resize")')
+    throw invalid(
+      'handler',
+      redactUrl(String(url)),
+      'the address of a service: new URL("https://example.com/resize")',
+    )
   const handler = new HttpHandler({ url, ...target })
   return { options, load: async () => handler.handle, close: () => handler.close() }
 }

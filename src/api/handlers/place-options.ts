@@ -138,7 +138,8 @@ export function checkedHttpPlace(given: HttpOptions): CheckedHttpPlace {
   const options = handlerOptionsOf(rest)
   if (secret !== undefined && (typeof secret !== 'string' || secret === ''))
     throw invalid('secret', undefined, 'a text that the service knows, too')
-  if (typeof headers !== 'object' || headers === null) throw invalid('headers', headers, 'an object of texts')
+  if (typeof headers !== 'object' || headers === null)
+    throw invalid('headers', headers && typeof headers, 'an object of texts')
   const { validateHeaderName, validateHeaderValue } = process.getBuiltinModule('node:http')
   for (const [name, value] of Object.entries(headers)) {
     try {
@@ -193,7 +194,7 @@ export function checkedContainerPlace(at: unknown, given: ContainerOptions): Che
   const isNetwork = typeof network === 'boolean' || (typeof network === 'string' && !isRunc && network !== '')
   if (!isNetwork)
     throw invalid('network', network, isRunc ? 'true or false' : 'true, false, or the name of a network')
-  if (typeof env !== 'object' || env === null) throw invalid('env', env, 'an object of texts')
+  if (typeof env !== 'object' || env === null) throw invalid('env', env && typeof env, 'an object of texts')
   for (const [name, value] of Object.entries(env)) {
     // Its value may be a secret.
     if (typeof value !== 'string' || value.includes('\0') || !VARIABLE.test(name))

@@ -5,10 +5,12 @@
  * restore can be repeated. And nothing runs before all tasks are there, or a child task could end before its parent has come.
  */
 
-import { isCarillonError } from '../../errors.ts'
+import { CarillonError, isCarillonError } from '../../errors.ts'
+import { HISTORY_ROLE, IMPORT_ROLE } from '../../http/contract.ts'
 import { printable } from '../../lib/text.ts'
 import { TASK_ENDS, type TaskState } from '../../task/states.ts'
 import type { Inbox } from '../../wire/backup.ts'
+import type { CopiedRuns } from '../../wire/history.ts'
 import { counted, EXIT } from '../arguments.ts'
 import { warnIfFrozen } from '../commands/freeze.ts'
 import { addCalendars, type CalendarLine } from '../commands/schedule.ts'
@@ -16,6 +18,7 @@ import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { ProgressBar } from '../progress.ts'
 import { type RemoteNode, scheduleAll } from '../remote.ts'
+import { requireRole } from '../require-role.ts'
 import { tableLines } from '../table.ts'
 import { instantText, relativeText } from '../texts.ts'
 import { contentText, firstOf, namesOf, warnOfGaps } from './backup.ts'
@@ -29,6 +32,7 @@ interface Plan {
   readonly unpaused: readonly string[]
   /** Pending messages, each with the id of its task. */
   readonly inboxes: ReadonlyArray<{ readonly inbox: Inbox; readonly of: string }>
+  readonly hasHistory: boolean
   /** Of the others. */
   readonly states: Partial<Record<TaskState, number>>
   /** The longest overdue first. */
@@ -66,6 +70,17 @@ export async function restore(context: CommandContext, [path = '']: readonly str
       `carillon: paused in the backup, but here already and not paused: ${firstOf(unpaused)}; \`carillon pause\` holds them`,
     )
   const isDry = flags.has('--dry-run')
+  const hasHistory = plan.hasHistory && !flags.has('--without-history')
+  if (!isDry) {
+    await requireRole(node, IMPORT_ROLE, 'restoring tasks')
+    if (hasHistory)
+      await requireRole(
+        node,
+        HISTORY_ROLE,
+        'restoring past runs',
+        '. Pass --without-history to restore only the tasks',
+      )
+  }
   if (isDry || (atOnce.length > 0 && !flags.has('--yes'))) {
     if (context.json) await context.data({ ...told, restored: null })
     if (isDry) return EXIT.done
@@ -74,13 +89,11 @@ export async function restore(context: CommandContext, [path = '']: readonly str
   }
   await addCalendars(context, node, plan.calendars)
   const refused = await restoreTasks(context, node, backup, plan)
-  const hasHistory = !flags.has('--without-history')
-  if (hasHistory)
-    for await (const line of backup.lines()) if ('history' in line) await node.restoreHistory(line.history)
   const restored = {
     tasks: summary.tasks - known.size - new Set(refused.map(({ id }) => id)).size,
     runs: hasHistory ? summary.runs : 0,
   }
+  if (hasHistory) await restoreHistory(node, backup, restored.tasks)
   if (context.json) await context.data({ ...told, restored, refused })
   await context.tell(`restored ${counted(restored.tasks, 'task')} and ${counted(restored.runs, 'past run')}`)
   for (const { id, message } of refused.slice(0, SHOWN_MAX))
@@ -89,6 +102,21 @@ export async function restore(context: CommandContext, [path = '']: readonly str
     context.warn(`carillon: so are ${refused.length - SHOWN_MAX} others: --json tells of each`)
   await warnOfMissing(context, node, backup)
   return refused.length === 0 ? EXIT.done : EXIT.failed
+}
+
+/** The tasks are already running, so an error must not read as if nothing had changed. */
+async function restoreHistory(node: RemoteNode, { lines }: Backup, taskCount: number): Promise<void> {
+  try {
+    for await (const line of lines()) if ('history' in line) await node.restoreHistory(line.history)
+  } catch (cause) {
+    if (!isCarillonError(cause)) throw cause
+    const message = `restored ${counted(taskCount, 'task')}, but not all past runs: ${cause.message}. Repeat the restore to add the rest`
+    throw new CarillonError(cause.code, message, { cause })
+  }
+}
+
+function isEmpty({ runs, counts, successes = [] }: CopiedRuns): boolean {
+  return runs.length + counts.length + successes.length === 0
 }
 
 async function planOf({ summary, lines }: Backup, node: RemoteNode, now: number): Promise<Plan> {
@@ -106,7 +134,9 @@ async function planOf({ summary, lines }: Backup, node: RemoteNode, now: number)
   const atOnce: Array<Plan['atOnce'][number]> = []
   const inboxes: Array<Plan['inboxes'][number]> = []
   const waiting = new Map<string, { readonly name: string; readonly awaited: number | undefined }>()
+  let hasHistory = false
   for await (const line of lines()) {
+    if ('history' in line && !isEmpty(line.history)) hasHistory = true
     if ('calendar' in line) calendars.push(line)
     if ('inbox' in line) inboxes.push(line)
     if (!('task' in line)) continue
@@ -131,7 +161,15 @@ async function planOf({ summary, lines }: Backup, node: RemoteNode, now: number)
     atOnce.push({ id, name: task.name, why: 'wakes', at: summary.at })
     waiting.delete(id)
   }
-  return { inboxes, calendars, known, unpaused, states, atOnce: atOnce.sort((a, b) => a.at - b.at) }
+  return {
+    hasHistory,
+    inboxes,
+    calendars,
+    known,
+    unpaused,
+    states,
+    atOnce: atOnce.sort((a, b) => a.at - b.at),
+  }
 }
 
 /** `awaited`: the number of tasks in the task's `when`. */

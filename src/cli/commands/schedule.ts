@@ -22,6 +22,7 @@ import { type Flag, type Flags, longFlag } from '../flags.ts'
 import { instantOf, isOfZone } from '../instants.ts'
 import { ProgressBar, waitForEnd, waitMaxOf } from '../progress.ts'
 import { type RemoteNode, scheduleAll } from '../remote.ts'
+import { requireImportRole } from '../require-role.ts'
 import { NODE } from '../specs/options.ts'
 import { instantText } from '../texts.ts'
 import { warnIfFrozen } from './freeze.ts'
@@ -255,6 +256,7 @@ async function scheduleFile(context: CommandContext, path: string): Promise<numb
       node,
       namesOf(tasks).filter(name => name !== PIECE_NAME),
     )
+  await requireImportRole(node, tasks)
   if (calendars.length > 0) await addCalendars(context, node, calendars)
   const bar = new ProgressBar(context, 'scheduling', tasks.length)
   const counts = { created: 0, replaced: 0, exists: 0, refused: 0 }

@@ -8,6 +8,7 @@ import { readFile, stat, writeFile } from 'node:fs/promises'
 import { dirname, extname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { TOKEN_PREFIX } from '../../api/mesh-options.ts'
+import { redact } from '../../lib/redact.ts'
 import { CliError, EXIT, wrongUse } from '../arguments.ts'
 import { type CommandContext, unreadable } from '../context.ts'
 import type { Flag, Flags } from '../flags.ts'
@@ -56,6 +57,11 @@ export async function installService(context: CommandContext): Promise<number> {
   if (flags.list('--join')?.some(each => each.trim().startsWith(TOKEN_PREFIX)))
     throw wrongUse(
       `a join token serves one start, and everybody can read a unit: give the address of a node, and CARILLON_SECRET in ${variablesOf(name)}`,
+    )
+  const exposed = upWords(flags).find(word => redact(word) !== word)
+  if (exposed !== undefined)
+    throw wrongUse(
+      `${exposed.split('=')[0]} contains a password or a token, and everybody can read a unit: put the secret into a variable in ${variablesOf(name)}`,
     )
   const files = await filesOf(flags)
   const program = [process.execPath, mainFile()]

@@ -11,6 +11,7 @@ import { checkCommands, nodeIfAny } from '../crontab/import.ts'
 import { findNode } from '../find-node.ts'
 import { ProgressBar } from '../progress.ts'
 import { type RemoteNode, scheduleAll } from '../remote.ts'
+import { requireImportRole } from '../require-role.ts'
 import type { Action } from '../specs/command.ts'
 import { tableLines } from '../table.ts'
 import { commandOfTask, instantText, scheduleText } from '../texts.ts'
@@ -77,6 +78,10 @@ async function carryOut(
 ): Promise<PlannedTask[]> {
   const taken = new Set(tasks)
   const todo = tasks.filter(({ verdict }) => verdict === 'added' || verdict === 'changed')
+  await requireImportRole(
+    node,
+    todo.map(({ options }) => options),
+  )
   const bar = new ProgressBar(context, 'importing', todo.length)
   for (let at = 0; at < todo.length; at += CHUNK) {
     const chunk = todo.slice(at, at + CHUNK)

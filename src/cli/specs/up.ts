@@ -33,9 +33,10 @@ founds a mesh, unless --expect says how many do. Give all of them one CARILLON_S
 
 With --store there is no data directory. Nodes with one database and --listen are a mesh:
 they find each other and the secret there; with --listen database they also need no way to
-each other. CARILLON_STORE hides the password from those who list processes. The token of
-the HTTP API is then that of CARILLON_TOKEN, which other commands read as well; without it
-nobody can call the API.
+each other. CARILLON_STORE hides the password from those who list processes.
+
+The token of the HTTP API is CARILLON_TOKEN, or else the file TOKEN in the data directory.
+With neither, nobody can call the API.
 
 /metrics takes the token of the file METRICS_TOKEN in the data directory, which is made at
 the first start, or that of CARILLON_METRICS_TOKEN.

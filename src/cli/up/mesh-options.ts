@@ -3,13 +3,13 @@
 import { DATABASE, endpointText, isLocal, LOOPBACK, parseAddress } from '../../adapters/network/addresses.ts'
 import { portOfSlot } from '../../adapters/stores/slots.ts'
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
+import { withMeshSecret } from '../../api/environment.ts'
 import type { CreateNodeOptions } from '../../api/options.ts'
 import type { Handlers, Node } from '../../api/types.ts'
 import { isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
 import { sleep } from '../../lib/try-again.ts'
 import { wrongUse } from '../arguments.ts'
-import { accessOf } from '../find-node.ts'
 import type { Flags } from '../flags.ts'
 import type { UpReport } from './up-report.ts'
 
@@ -37,7 +37,7 @@ export function meshOptions(
   }
   // createNode chooses the address of a node that joins on this host only.
   const isOpen = listen === undefined && !isLocalOnly(join)
-  return { ...(isOpen && { listen: LISTEN }), mesh: { ...mesh, ...accessOf(mesh?.name, env) } }
+  return { ...(isOpen && { listen: LISTEN }), mesh: withMeshSecret({ mesh, join }, env) }
 }
 
 /** Whether all `join` addresses are on this host. */

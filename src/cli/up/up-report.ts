@@ -1,6 +1,7 @@
 /** The output of `carillon up`: a line for each run, or JSON objects for programs. */
 
 import { OWNER } from '../../http/access.ts'
+import { redact, redactField } from '../../lib/redact.ts'
 import { nodeText, printable } from '../../lib/text.ts'
 import type { RunView } from '../../task/views.ts'
 import type { EngineEvent } from '../../wire/calls.ts'
@@ -36,7 +37,7 @@ export class UpReport {
 
   /** Shows runs of these tasks by their commands. */
   name(tasks: Iterable<{ readonly id: string; readonly command: string }>): void {
-    for (const { id, command } of tasks) this.#commands.set(id, command)
+    for (const { id, command } of tasks) this.#commands.set(id, redact(command))
   }
 
   /** Prints a line for people at once. */
@@ -60,7 +61,7 @@ export class UpReport {
   warn(text: string): void {
     const { log } = this.#options
     if (log === undefined) this.#context.warn(`carillon: ${text}`)
-    else log.warn(text)
+    else log.warn(redact(text))
   }
 
   /** Reports the error that ends the program, and returns the exit code. */
@@ -79,7 +80,8 @@ export class UpReport {
     for (const line of held) this.#print(line)
   }
 
-  event(event: EngineEvent): void {
+  event(given: EngineEvent): void {
+    const event = withRedactedError(given)
     const { type, ...fields } = event
     if (type === 'no-worker' && (event.waiting === 0 || this.#options.own.has(event.name))) return
     const { log } = this.#options
@@ -145,7 +147,7 @@ export class UpReport {
   #runLine(run: RunView): string {
     const isFirst = run.startedAt !== null && run.attempt <= 1 && run.backfillOf === undefined
     const late = isFirst ? latenessOf((run.startedAt as number) - run.scheduledAt) : ''
-    const outcome = outcomeText(run, 120)
+    const outcome = redact(outcomeText(run, 120))
     const isText = run.error !== undefined || (run.name === 'command' && outcome !== '')
     const state = `${paintState(this.#context, run.state)}${this.#failureOf(run)}${isText ? ':' : ''}`
     const time = wallText(run.scheduledAt, this.#context.zone)
@@ -169,6 +171,12 @@ export class UpReport {
     if (!isWell(run)) return `${shown}${command === undefined ? ' ' : ''}(${printable(task)})`
     return name === 'command' && command === undefined ? `command ${printable(task)}` : shown
   }
+}
+
+/** Errors of database drivers and of fetch often quote a URL with its password. */
+function withRedactedError(event: EngineEvent): EngineEvent {
+  if ((event.type !== 'run' && event.type !== 'retry') || event.run.error === undefined) return event
+  return { ...event, run: { ...event.run, error: JSON.parse(JSON.stringify(event.run.error, redactField)) } }
 }
 
 function isWell({ state }: RunView): boolean {

@@ -1,5 +1,9 @@
 /** What the flags and the environment of `carillon up` mean for its node. */
 
+import { parseAddress } from '../../adapters/network/addresses.ts'
+import { parseKeys, withEnvironment } from '../../api/environment.ts'
+import { meshSettings } from '../../api/mesh-options.ts'
+import { checkApiUrl, parseListen } from '../../api/node-options.ts'
 import type { CreateNodeOptions } from '../../api/options.ts'
 import type { Handlers, LimitOptions, NamedLimits } from '../../api/types.ts'
 import { given, wrongUse } from '../arguments.ts'
@@ -45,8 +49,7 @@ export async function settingsOf(context: CommandContext): Promise<Settings> {
     throw wrongUse(`--for is '${flags.text('--for')}': at most 24d`)
   const options = flags.options<CreateNodeOptions<Handlers>>()
   const listen = httpOf(flags, isLocalOnly(options.join) ? LOCAL_HTTP : HTTP)
-  const monitor = monitorOf(flags, context.world.env)
-  const token = dataDir !== undefined ? undefined : context.world.env.CARILLON_TOKEN?.trim() || undefined
+  const monitor = monitorOf(flags)
 
   const handlers: Record<string, (run: never) => unknown> = {}
   const tasks: { path: string; tasks: readonly object[] }[] = []
@@ -71,16 +74,17 @@ export async function settingsOf(context: CommandContext): Promise<Settings> {
   const log = await logOf(context)
   const own = new Set([...Object.keys(handlers), ...(runsCommands ? ['command'] : [])])
   const limits = flags.list('--limit')
-  const node: CreateNodeOptions<Handlers> = given({
+  const fromFlags: CreateNodeOptions<Handlers> = given({
     ...{ ...options, dataDir, store, handlers, monitor },
     encryption: await encryptionOf(context),
     commands: runsCommands ? all || allowed : undefined,
     ...labelsOf(flags.list('--label'), machine),
     limits: limits && limitsOf(limits),
-    http: listen && given({ listen, token, ...(options.http as object) }),
+    http: listen && given({ listen, ...(options.http as object) }),
     log: log && ((line: string) => log.warn(line)),
     ...meshOptions(flags, context.world.env),
   })
+  const node = withEnvironment(fromFlags, context.world.env)
   const report = new UpReport(context, { quiet: flags.has('--quiet'), own, log })
   // Tasks from the last start may run before the import.
   for (const { lines, reboots } of read) report.name([...lines, ...reboots])
@@ -95,7 +99,7 @@ export async function settingsOf(context: CommandContext): Promise<Settings> {
     crontabChoices,
     tasks,
     graceMs,
-    isApiOpen: dataDir !== undefined || token !== undefined,
+    isApiOpen: dataDir !== undefined || (typeof node.http === 'object' && node.http.token !== undefined),
     forMs,
     allowed: allowedList,
   }
@@ -111,19 +115,12 @@ function storeOf({ world, flags }: CommandContext): string | undefined {
   return store
 }
 
-/** A variable that is set and empty is refused: the keys were to come from somewhere. */
 async function encryptionOf(context: CommandContext): Promise<CreateNodeOptions<Handlers>['encryption']> {
   const path = context.flags.text('--encryption-keys')
-  const text =
-    path === undefined ? context.world.env.CARILLON_ENCRYPTION_KEYS : await context.read(path, 'the key file')
-  if (text === undefined) return undefined
+  if (path === undefined) return undefined
+  const text = await context.read(path, 'the key file')
   // A long comment would pass for a key, and a weak one. Random texts have no blanks.
-  const lines = path === undefined ? text : text.replace(/^\s*#.*[ \t]\S.*$/gm, '')
-  const keys = lines.split(/[,\r\n]/).filter(key => key.trim() !== '')
-  if (keys.length > 0) return { keys }
-  throw wrongUse(
-    `${path ?? 'CARILLON_ENCRYPTION_KEYS'} is empty: it holds the keys, the newest first, with commas or line breaks between them`,
-  )
+  return parseKeys(text.replace(/^\s*#.*[ \t]\S.*$/gm, ''), path)
 }
 
 /** Undefined: text, or the objects of --json. */
@@ -134,10 +131,7 @@ async function logOf({ world, json, flags }: CommandContext): Promise<UpLog | un
   return new UpLog({ quiet: flags.has('--quiet'), write: line => void world.stdout.write(line) })
 }
 
-function monitorOf(
-  flags: Flags,
-  env: CommandContext['world']['env'],
-): CreateNodeOptions<Handlers>['monitor'] {
+function monitorOf(flags: Flags): CreateNodeOptions<Handlers>['monitor'] {
   const monitor = flags.text('--monitor')
   if (monitor === undefined) {
     if (flags.has('--public-metrics'))
@@ -146,16 +140,20 @@ function monitorOf(
   }
   const listen = listenOf('--monitor', monitor, MONITOR)
   if (listen === undefined) return undefined
-  const token = flags.has('--public-metrics') ? false : env.CARILLON_METRICS_TOKEN?.trim() || undefined
+  const token = flags.has('--public-metrics') ? false : undefined
   return { listen, token }
 }
 
 /** Throws for what `up` would refuse, as far as that needs neither files nor variables. */
 export function checkUpFlags(flags: Flags): void {
-  meshOptions(flags, {})
+  const options = { ...flags.options<CreateNodeOptions<Handlers>>(), ...meshOptions(flags, {}) }
+  const mesh = meshSettings(options)
+  if (mesh?.listen !== undefined) parseAddress(mesh.listen, '--listen')
+  if (mesh?.advertise !== undefined) parseAddress(mesh.advertise, '--advertise')
+  checkApiUrl(options.http)
   limitsOf(flags.list('--limit') ?? [])
-  httpOf(flags, HTTP)
-  monitorOf(flags, {})
+  parseListen(httpOf(flags, HTTP), '--http')
+  parseListen(monitorOf(flags), '--monitor')
 }
 
 /** Undefined: `off`. */

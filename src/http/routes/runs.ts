@@ -10,7 +10,7 @@ import type { RunView } from '../../task/views.ts'
 import type { CallAnswers } from '../../wire/calls.ts'
 import { EVENT_TYPES, type EventType } from '../../wire/events.ts'
 import type { CopiedRuns } from '../../wire/history.ts'
-import { WAIT_MS_MAX } from '../contract.ts'
+import { HISTORY_ROLE, WAIT_MS_MAX } from '../contract.ts'
 import * as failures from '../failures.ts'
 import { checkedFilter, type NodeCalls, route } from '../route.ts'
 import { after, BY_NAME, BY_TAG, CURSOR, EVENT, limit, orNull, PAGE_MAX, text } from '../schemas/shared.ts'
@@ -79,7 +79,7 @@ export const RUN_ROUTES = [
     handle: (node, { query, signal }) => node.copyHistory(query.after, { signal }),
   }),
   route('POST /v1/runs/copy', 'restoreHistory', {
-    role: 'admin',
+    role: HISTORY_ROLE,
     summary: 'take such a page in, for `carillon restore`; what is there already stays',
     body: Type.Closed(COPY),
     answer: Type.Object({}),

@@ -2,13 +2,14 @@
 
 import { CarillonError } from '../../errors.ts'
 import { Type } from '../../lib/json-schema.ts'
+import { isExported } from '../../task/options/export.ts'
 import { optionHint } from '../../task/options/hints.ts'
 import { TASK_SCHEMA, type TaskOptions } from '../../task/options/options.ts'
 import { BACKFILL_SCHEMA, invalid } from '../../task/options/schema.ts'
 import type { OccurrenceSpec } from '../../task/schedule/recurrence.ts'
 import { TASK_STATES } from '../../task/states.ts'
 import type { BackfillOptions } from '../common-calls.ts'
-import { IDS_MAX, type Role, TASKS_MAX } from '../contract.ts'
+import { IDS_MAX, IMPORT_ROLE, type Role, TASKS_MAX } from '../contract.ts'
 import { errorBody } from '../error-answers.ts'
 import { RETRY_CHANGE } from '../failures.ts'
 import { type EachCall, refusedOf, route } from '../route.ts'
@@ -34,6 +35,11 @@ const STARTED_RUN = Type.Object({ id: Type.String(), run: Type.String() })
 export const TASK_ROUTES = [
   route('POST /v1/tasks', 'schedule', {
     role: 'worker',
+    elevated: {
+      role: IMPORT_ROLE,
+      condition: 'with exported state (`paused`, `occurrences` or `record`)',
+      applies: body => (Array.isArray(body) ? body.some(isExported) : isExported(body as object)),
+    },
     summary: 'schedule a task, or many at once',
     isRepeatable: true,
     body: Type.Union([TASK_SCHEMA, Type.Array(TASK_SCHEMA, { minItems: 1, maxItems: TASKS_MAX })]),

@@ -5,24 +5,35 @@
 
 import { CarillonError } from '../../errors.ts'
 import { nearest } from '../../lib/nearest.ts'
+import { redact, redactField, redactUrl } from '../../lib/redact.ts'
 import { jsonText } from '../json-value.ts'
 
 /** The error for an invalid value. */
 export function invalid(field: string, value: unknown, allowed: string, cause?: unknown): CarillonError {
-  return new CarillonError('INVALID', `${field} is ${shown(value)}: allowed is ${allowed}`, { field, cause })
+  const safe = /(?:^|\.)url$/.test(field) ? withRedactedUrls(value) : value
+  return new CarillonError('INVALID', `${field} is ${shown(safe)}: allowed is ${allowed}`, { field, cause })
 }
 
-/** A value for an error message: short, and never throwing. */
+function withRedactedUrls(value: unknown): unknown {
+  const redacted = (url: unknown): unknown =>
+    typeof url === 'string' || url instanceof URL ? redactUrl(String(url)) : url
+  return Array.isArray(value) ? value.slice(0, SHOWN_LENGTH_MAX).map(redacted) : redacted(value)
+}
+
+/** A value for an error message: short, without credentials, and never throwing. */
 export function shown(value: unknown): string {
   if (typeof value === 'function') return 'a function'
   if (typeof value === 'number') return String(value)
   if (typeof value === 'bigint') return cut(`${value}n`)
   if (typeof value === 'symbol') return 'a symbol'
   if (value instanceof Date) return Number.isNaN(value.getTime()) ? 'an invalid Date' : value.toISOString()
-  if (typeof value === 'string') return cut(JSON.stringify(value.slice(0, SHOWN_LENGTH_MAX)))
+  if (typeof value === 'string') return cut(JSON.stringify(redact(value.slice(0, SCANNED_LENGTH_MAX))))
   let text: string
   try {
-    text = JSON.stringify(value) ?? String(value)
+    text =
+      JSON.stringify(value, (name, each) =>
+        redactField(name, typeof each === 'string' ? each.slice(0, SCANNED_LENGTH_MAX) : each),
+      ) ?? String(value)
   } catch {
     text = Object.prototype.toString.call(value)
   }
@@ -41,6 +52,8 @@ function nameOfKind(value: object): string | undefined {
 }
 
 const SHOWN_LENGTH_MAX = 100
+/** A password that begins in the shown part of a string may end far behind it. */
+const SCANNED_LENGTH_MAX = 2500
 
 function cut(text: string): string {
   return text.length <= SHOWN_LENGTH_MAX ? text : `${text.slice(0, SHOWN_LENGTH_MAX - 3)}...`

@@ -106,10 +106,11 @@ export function checkerOf(schema: Schema, advice?: Advice): (value: unknown, at?
 
 /** Messages are logged, so a secret is shown by its length only. */
 function refusalOf(field: string, value: unknown, allowed: string): CarillonError {
-  const isList = Array.isArray(value)
-  if ((typeof value !== 'string' && !isList) || !/(?:^|\.)(?:secret(?:\[\d\])?|token)$/.test(field))
+  const isSecret = /(?:^|[._])(?:secret(?:\[\d\])?|token|http\.key)$/i.test(field)
+  if (!isSecret || value === undefined || value === null || typeof value === 'boolean')
     return invalid(field, value, allowed)
-  const what = isList ? 'an array' : `a text of ${value.length} characters`
+  const kind = Array.isArray(value) ? 'an array' : `of type ${typeof value}`
+  const what = typeof value === 'string' ? `a text of ${value.length} characters` : kind
   return new CarillonError('INVALID', `${field} is ${what} (it is not shown): allowed is ${allowed}`, {
     field,
   })

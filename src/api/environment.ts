@@ -1,0 +1,80 @@
+/**
+ * The environment variables that concern security. The library and `carillon up` both read them here, so they behave alike: an explicit
+ * option wins, and a variable that cannot be used fails the start or causes a warning.
+ */
+
+import { CarillonError } from '../errors.ts'
+import { KEY_HEAD } from '../http/contract.ts'
+import { checkerOf } from '../task/options/schema.ts'
+import { TOKEN_PREFIX } from './mesh-options.ts'
+import { encryptionKeys } from './node-options.ts'
+import { type CreateNodeOptions, type MeshOptions, TOKEN } from './options.ts'
+import type { Handlers } from './types.ts'
+
+type Environment = Readonly<Record<string, string | undefined>>
+type Options = CreateNodeOptions<Handlers>
+
+/** Fills in the credentials that the options omit. Throws INVALID. */
+export function withEnvironment(options: Options, env: Environment): Options {
+  const { encryption, listen, join = [] } = options
+  const http = typeof options.http === 'string' ? { listen: options.http } : options.http
+  const monitor = typeof options.monitor === 'string' ? { listen: options.monitor } : options.monitor
+  const apiToken = http && http.token === undefined && apiTokenIn(env)
+  const metricsToken = monitor && monitor.token === undefined && tokenIn(env, 'CARILLON_METRICS_TOKEN')
+  const keys = encryption === undefined ? env.CARILLON_ENCRYPTION_KEYS : undefined
+  return {
+    ...options,
+    ...(apiToken && { http: { ...http, token: apiToken } }),
+    ...(metricsToken && { monitor: { ...monitor, token: metricsToken } }),
+    ...(keys !== undefined && { encryption: parseKeys(keys, 'CARILLON_ENCRYPTION_KEYS') }),
+    ...((listen !== undefined || join.length > 0) && { mesh: withMeshSecret(options, env) }),
+  }
+}
+
+/** A join token brings the secret with it, so the variable does not apply then. */
+export function withMeshSecret(
+  { mesh = {}, join = [] }: Pick<Options, 'mesh' | 'join'>,
+  env: Environment,
+): MeshOptions {
+  const isGiven = 'secret' in mesh || join.some(each => each.trim().startsWith(TOKEN_PREFIX))
+  return isGiven || !env.CARILLON_SECRET ? mesh : { ...mesh, secret: env.CARILLON_SECRET }
+}
+
+/** Clients also put access keys into CARILLON_TOKEN. As the node's own token, such a key would become an admin that cannot be revoked. */
+export function apiTokenIn(env: Environment): string | undefined {
+  return holdsAccessKey(env) ? undefined : tokenIn(env, 'CARILLON_TOKEN')
+}
+
+/** Parses the keys of a variable or a file, which `source` names. An empty list is an error, because encryption was intended. */
+export function parseKeys(text: string, source: string): NonNullable<Options['encryption']> {
+  const keys = text.split(/[,\r\n]/).filter(key => key.trim() !== '')
+  const rejection = (why: string): Error =>
+    new CarillonError('INVALID', `${source}${why}`, { field: 'encryption' })
+  if (keys.length === 0)
+    throw rejection(' is empty: it holds the keys, the newest first, with commas or line breaks between them')
+  try {
+    encryptionKeys({ encryption: { keys } })
+  } catch (error) {
+    throw rejection(`: ${(error as Error).message}`)
+  }
+  return { keys }
+}
+
+/** A warning if the node needs a token and cannot use the one in the environment. */
+export function unusedTokenWarning({ http }: Options, env: Environment): string | undefined {
+  const needsToken = http !== undefined && (typeof http === 'string' || http.token === undefined)
+  if (!needsToken || !holdsAccessKey(env)) return undefined
+  return 'CARILLON_TOKEN holds an access key, so this node does not use it as its own token. The key keeps its role'
+}
+
+function holdsAccessKey(env: Environment): boolean {
+  return env.CARILLON_TOKEN?.trim().startsWith(KEY_HEAD) === true
+}
+
+const checkToken = checkerOf(TOKEN)
+
+function tokenIn(env: Environment, variable: string): string | undefined {
+  const token = env[variable]?.trim() || undefined
+  if (token !== undefined) checkToken(token, variable)
+  return token
+}

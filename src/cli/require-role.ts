@@ -1,0 +1,25 @@
+/** Checks the caller's role before a command makes several changes, so that a missing right cannot stop the command halfway. */
+
+import { CarillonError, isCarillonError } from '../errors.ts'
+import { hasRole, IMPORT_ROLE, type Role } from '../http/contract.ts'
+import { isExported } from '../task/options/export.ts'
+import type { RemoteNode } from './remote.ts'
+
+/** Rejects with FORBIDDEN. A client that joined the mesh has every right. */
+export async function requireRole(node: RemoteNode, role: Role, action: string, advice = ''): Promise<void> {
+  const caller = await node.caller?.().catch((error: unknown) => {
+    // A node without this route has no access keys either.
+    if (isCarillonError(error, 'NOT_FOUND')) return undefined
+    throw error
+  })
+  if (caller === undefined || hasRole(caller.role, role)) return
+  throw new CarillonError(
+    'FORBIDDEN',
+    `nothing was changed: ${action} needs the role ${role}, and the key ${caller.name} has the role ${caller.role}${advice}`,
+  )
+}
+
+/** Checks a list of tasks that will be sent in several requests. */
+export async function requireImportRole(node: RemoteNode, tasks: readonly object[]): Promise<void> {
+  if (tasks.some(isExported)) await requireRole(node, IMPORT_ROLE, 'importing paused or exported tasks')
+}
