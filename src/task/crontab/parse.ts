@@ -220,6 +220,8 @@ class CrontabReader {
     if (name === 'RANDOM_DELAY') this.#setDelay(line, text, value)
     if (name === 'MAILTO' && value !== '')
       this.#warn(line, text, 'is only passed on to the command: no mail is sent')
+    if (name === 'CRON_WITHIN' && value !== '')
+      this.#warn(line, text, 'is only passed on to the command: a late run still starts')
     if (name === 'TZ')
       this.#warn(line, text, 'is for the command only, as in cron; CRON_TZ is for the schedule')
     if (/^(?:PATH|HOME|SHELL)$/.test(name) && value.includes('$')) {
@@ -308,8 +310,10 @@ class CrontabReader {
     return { user: first, rest }
   }
 
-  #checkCommand(line: number, text: string, { command }: CronCommand): void {
+  #checkCommand(line: number, text: string, { command, flags }: CronCommand): void {
     if (command.trim() === '') throw new RefusedLine('has no command')
+    if (/[nq]/.test(flags))
+      this.#warn(line, text, 'has -n or -q, which is not carried: every run is recorded, and no mail is sent')
     if (this.#form === 'user' && command.startsWith('root ')) {
       this.#warn(line, text, "begins its command with 'root': is this a file of the system form?")
     }

@@ -49,9 +49,11 @@ const USER = [
 test.each(SYSTEM)('an account and its command: %s', rest => {
   const { form, entries, warnings } = read(`*/5 * * * * ${rest}\n`)
   expect([form, `${entries[0]?.user} ${entries[0]?.command}`]).toEqual(['system', rest.replace(' -q ', ' ')])
-  expect(warnings.every(({ reason }) => /account.*name the form: 'user' \(--form user\)/.test(reason))).toBe(
-    true,
-  )
+  expect(
+    warnings.every(({ reason }) =>
+      /^has -n or -q|account.*name the form: 'user' \(--form user\)/.test(reason),
+    ),
+  ).toBe(true)
 })
 
 test.each(USER)('a command alone: %s', rest => {
