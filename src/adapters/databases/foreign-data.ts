@@ -4,6 +4,10 @@ import { CarillonError, isCarillonError } from '../../errors.ts'
 import { databaseName } from './database-server.ts'
 
 export interface RedisReader {
+  /** Whether the server is one of several shards of a cluster. `keys` then finds only the keys of this shard. */
+  isShard(): Promise<boolean>
+  /** The number of members of a sorted set. */
+  count(key: string): Promise<number>
   keys(pattern: string): Promise<string[]>
   hash(key: string): Promise<Record<string, string>>
   list(key: string): Promise<string[]>
@@ -20,6 +24,7 @@ type Use<Reader> = (reader: Reader, name: string) => Promise<void>
 
 const CONNECT_MS = 10_000
 const SILENCE_MS = 120_000
+const INSUFFICIENT_PRIVILEGE = '42501'
 
 export async function readRedis(url: string, use: Use<RedisReader>): Promise<void> {
   checkUrl(url, /^rediss?:$/, 'redis://HOST:6379')
@@ -38,7 +43,20 @@ export async function readRedis(url: string, use: Use<RedisReader>): Promise<voi
         for (const key of some) found.add(key)
       return [...found]
     }
+    const isShard = async (): Promise<boolean> => {
+      // An account or a hosted server may forbid any of these commands. A cluster also reveals itself by rejecting keys of different slots.
+      const reply = (...words: string[]): Promise<string> =>
+        client.sendCommand(words).then(value => JSON.stringify(value), String)
+      const size = /cluster_size:(\d+)/.exec(await reply('CLUSTER', 'INFO'))?.[1]
+      if (size !== undefined) return size !== '1'
+      const mode = /"mode"[:,]"(\w+)"/.exec(await reply('HELLO'))?.[1]
+      return mode === undefined
+        ? /CROSSSLOT|CLUSTERDOWN/.test(await reply('EXISTS', 'a', 'b'))
+        : mode === 'cluster'
+    }
     const reader: RedisReader = {
+      isShard,
+      count: key => asked(() => client.zCard(key)),
       keys: pattern => asked(() => keys(pattern)),
       hash: key => asked(() => client.hGetAll(key)),
       list: key => asked(() => client.lRange(key, 0, -1)),
@@ -50,8 +68,12 @@ export async function readRedis(url: string, use: Use<RedisReader>): Promise<voi
   }
 }
 
-/** All tables are read as they were at one moment. */
-export async function readPostgres(url: string, use: Use<PostgresReader>): Promise<void> {
+/** All tables are read as they were at one moment. `parse` decodes the JSON of a row. */
+export async function readPostgres(
+  url: string,
+  parse: (json: string) => unknown,
+  use: Use<PostgresReader>,
+): Promise<void> {
   checkUrl(url, /^postgres(?:ql)?:$/, 'postgres://USER@HOST/DATABASE')
   const { postgresDriver } = await import('./postgres/database.ts')
   const { Client } = await postgresDriver('the source')
@@ -62,13 +84,15 @@ export async function readPostgres(url: string, use: Use<PostgresReader>): Promi
   try {
     await asked(() => client.connect())
     await asked(() => client.query('BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY'))
+    // With this setting, a query that row-level security would filter fails instead of returning fewer rows.
+    await asked(() => client.query('SET LOCAL row_security = off'))
     const rows: PostgresReader['rows'] = (schema, table, where = 'true') =>
       asked(async () => {
         const name = `${client.escapeIdentifier(schema)}.${client.escapeIdentifier(table)}`
         const known = await client.query('SELECT to_regclass($1) AS found', [name])
         if (known.rows[0].found === null) return undefined
-        const result = await client.query(`SELECT row_to_json(t) AS row FROM ${name} t WHERE ${where}`)
-        return result.rows.map(({ row }) => row)
+        const result = await client.query(`SELECT row_to_json(t)::text AS row FROM ${name} t WHERE ${where}`)
+        return result.rows.map(({ row }) => parse(row) as Record<string, unknown>)
       })
     await use({ rows }, databaseName(url))
   } finally {
@@ -87,8 +111,16 @@ function askerOf(url: string): <T>(ask: () => Promise<T>) => Promise<T> {
     ask().catch((cause: unknown) => {
       if (isCarillonError(cause)) throw cause
       const { message, code } = cause as NodeJS.ErrnoException
-      throw new CarillonError('UNREACHABLE', `${databaseName(url)} can't be read: ${message || code}`, {
-        cause,
-      })
+      const advice =
+        code === INSUFFICIENT_PRIVILEGE
+          ? '. Connect as the owner of the tables, or as a role with SELECT and BYPASSRLS'
+          : ''
+      throw new CarillonError(
+        'UNREACHABLE',
+        `${databaseName(url)} can't be read: ${message || code}${advice}`,
+        {
+          cause,
+        },
+      )
     })
 }

@@ -3,7 +3,9 @@
 import { isObject } from '../../lib/json.ts'
 import type { TaskOptions } from '../../task/options/options.ts'
 import { cronParserTimes } from './dialects.ts'
-import { type Draft, Fields, handlerOf, type Importer, jsonValues, NotTaken, priorityOf } from './reading.ts'
+import { Fields, handlerOf, priorityOf } from './fields.ts'
+import { exactNumber, jsonValues, stringifyExact } from './json.ts'
+import { type Draft, type Importer, NotTaken } from './reading.ts'
 
 const UNIT_SECONDS = new Map(
   Object.entries({
@@ -19,15 +21,20 @@ const UNIT_SECONDS = new Map(
 const NUMBERS = 'zero one two three four five six seven eight nine ten eleven twelve'.split(' ')
 const TENS = 'twenty thirty forty fifty sixty seventy eighty ninety'.split(' ')
 const TEENS = 'thirteen fourteen fifteen sixteen seventeen eighteen nineteen'.split(' ')
+const BSON_TYPE = /(?<=\{")\$(?:oid|date|numberDecimal|binary|uuid|regex|regularExpression|timestamp)(?=":)/g
 
 export const readAgenda: Importer = async (context, files, reading) => {
   let ended = 0
   for (const from of files) {
     const text = await context.read(from, 'the export')
-    for (const document of reading.attempt({ from, name: '' }, () =>
-      jsonValues(text, withAllDigits).flat(),
-    ) ?? []) {
+    for (const document of reading.attempt({ from, name: '' }, () => jsonValues(text).flat()) ?? []) {
       const fields = new Fields(plainJson(document))
+      const types = isObject(document) ? stringifyExact(document.data ?? null).match(BSON_TYPE) : null
+      if (types !== null)
+        fields.remark(
+          'data',
+          `has BSON values (${[...new Set(types)].join(', ')}), which the handler receives as strings or plain objects`,
+        )
       const [id, name = ''] = [fields.text('_id'), fields.text('name')]
       const isRepeated = fields.has('repeatInterval') || fields.has('repeatAt')
       if (!isRepeated && context.flags.has('--schedules-only')) continue
@@ -36,7 +43,8 @@ export const readAgenda: Importer = async (context, files, reading) => {
         continue
       }
       // `every` keeps one job of a name; `repeatEvery` any number.
-      const own = fields.text('type') === 'single' && isRepeated ? name : `${name}:${id}`
+      const own =
+        fields.choice('type', ['single', 'normal']) === 'single' && isRepeated ? name : `${name}:${id}`
       reading.take({ from, name: name === '' ? (id ?? '') : own }, () => {
         if (name === '' || id === undefined)
           throw new NotTaken('a document has no name or no _id: it is no job of Agenda')
@@ -59,6 +67,8 @@ function draftOf(fields: Fields, isRepeated: boolean, zoneOr: (tz: string | unde
     'failReason',
     'failedAt',
   )
+  if (!isRepeated) fields.drop('a worker had claimed the job, so it may also run in Agenda', 'lockedAt')
+  fields.ignoreDefaults({ fork: false })
   fields.ignore('progress', 'result', 'shouldSaveResult')
   const { times, ...when } = isRepeated ? repeatOf(fields, nextAt, zoneOr) : { at: nextAt, times: undefined }
   const isStopped = isRepeated && nextAt === undefined
@@ -74,7 +84,9 @@ function draftOf(fields: Fields, isRepeated: boolean, zoneOr: (tz: string | unde
     times,
     storedNextAt: nextAt,
     isJob: !isRepeated,
-    isPaused: fields.flag('disabled') === true || isStopped,
+    consumer: fields.text('name'),
+    isPaused:
+      (fields.has('disabled') && fields.flag('disabled', 'the task is paused') !== false) || isStopped,
     remarks: fields.remarks(),
   }
 }
@@ -85,13 +97,14 @@ function repeatOf(
   zoneOr: (tz: string | undefined) => string,
 ): Omit<TaskOptions, 'name'> & Pick<Draft, 'times'> {
   const tz = fields.text('repeatTimezone')
-  // A job is locked while it runs.
+  // A job is locked while it runs. If it becomes due meanwhile, it runs again when the lock is released.
   const shared = {
     start: fields.instant('startDate'),
     end: fields.instant('endDate'),
-    overlap: 'skip',
+    overlap: 'queue-one',
   } as const
   const text = fields.text('repeatInterval')?.trim()
+  if (text === undefined) fields.drop('does not apply to repeatAt, as in Agenda', 'repeatTimezone')
   if (text === undefined)
     return { ...shared, times: [cronParserTimes(dailyAt(fields.text('repeatAt') ?? ''), zoneOr(undefined))] }
   const every = intervalOf(text)
@@ -121,24 +134,15 @@ function dailyAt(text: string): string {
   return `${minute} ${half === undefined ? hour : (Number(hour) % 12) + (half === 'pm' ? 12 : 0)} * * *`
 }
 
-/** mongoexport writes a number of 64 bits as it is, unless it is told otherwise. */
-function withAllDigits(
-  _name: string,
-  value: unknown,
-  { source = '' }: { readonly source?: string } = {},
-): unknown {
-  return /^-?\d+$/.test(source) && !Number.isSafeInteger(value) ? source : value
-}
-
-/** MongoDB's extended JSON as plain values: a date is its ISO text, an ObjectId its digits, and so is a number that JSON can't hold. */
+/** MongoDB's extended JSON as plain values: dates, ObjectIds and decimals become strings. */
 function plainJson(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(plainJson)
   if (!isObject(value)) return value
   const entries = Object.entries(value).map(([name, each]) => [name, plainJson(each)] as const)
   const [name, inner] = (entries.length === 1 && entries[0]) || []
   if (name === '$oid' || name === '$numberDecimal') return inner
-  if (name === '$date') return new Date(inner as string | number).toJSON() ?? inner
+  if (name === '$date') return new Date(typeof inner === 'string' ? inner : Number(inner)).toJSON() ?? inner
   if (name === '$numberInt' || name === '$numberLong' || name === '$numberDouble')
-    return Math.abs(Number(inner)) <= Number.MAX_SAFE_INTEGER ? Number(inner) : inner
+    return exactNumber(String(inner))
   return Object.fromEntries(entries)
 }

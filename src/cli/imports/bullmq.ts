@@ -6,8 +6,11 @@
 import { type RedisReader, readRedis } from '../../adapters/databases/foreign-data.ts'
 import { isObject } from '../../lib/json.ts'
 import type { TaskOptions } from '../../task/options/options.ts'
+import { DAY_MS } from '../../task/schedule/zone.ts'
 import { cronParserTimes } from './dialects.ts'
-import { attemptsOf, type Draft, Fields, handlerOf, type Importer, NotTaken, priorityOf } from './reading.ts'
+import { attemptsOf, Fields, handlerOf, priorityOf } from './fields.ts'
+import { parseExact } from './json.ts'
+import { type Draft, type Importer, NotTaken, type Origin, type Reading } from './reading.ts'
 
 type Hash = Readonly<Record<string, string>>
 
@@ -29,24 +32,60 @@ const SHORT_OPTIONS: Hash = {
   idof: 'ignoreDependencyOnFailure',
   rdof: 'removeDependencyOnFailure',
 }
+/** Fields of a job that record its past, or that repeat one of its options. */
+const JOB_HISTORY =
+  'timestamp delay progress processedOn finishedOn failedReason stacktrace returnvalue ats stc pb rjk nrjid parent'.split(
+    ' ',
+  )
 
 export const readBullmq: Importer = (context, [url = ''], reading) =>
   readRedis(url, async (redis, from) => {
     const { flags } = context
     const prefix = `${flags.text('--prefix') ?? 'bull'}:`
-    const metas = await redis.keys(`${prefix.replace(/[*?[\]\\]/g, '\\$&')}*:meta`)
-    const known = metas
-      .map(key => key.slice(prefix.length, -':meta'.length))
-      .filter(name => !name.includes(':'))
-    if (known.length === 0)
+    const wanted = flags.list('--queue')
+    const isShard = await redis.isShard()
+    if (isShard && wanted === undefined)
+      return reading.refuse(
+        { from, name: '' },
+        'it is one shard of a Redis Cluster and lists only its own queues: import each queue with --queue, from the shard that holds it',
+      )
+    const namesWith = async (suffix: string): Promise<string[]> =>
+      (await redis.keys(`${prefix.replace(/[*?[\]\\]/g, '\\$&')}*${suffix}`)).map(key =>
+        key.slice(prefix.length, -suffix.length),
+      )
+    const metas = await namesWith(':meta')
+    const known = metas.filter(name => !name.includes(':'))
+    const all = new Set(metas)
+    for (const suffix of [':id', ':delayed', ':repeat', ':wait'])
+      for (const name of await namesWith(suffix)) all.add(name)
+    if (wanted === undefined && known.length === 0)
       reading.refuse({ from, name: '' }, `it has no queue with the prefix ${prefix} (--prefix)`)
-    for (const queue of flags.list('--queue') ?? known.sort()) {
-      if (!known.includes(queue)) reading.refuse({ from, name: queue }, 'there is no such queue')
+    for (const name of wanted === undefined ? [...all].filter(each => !known.includes(each)) : [])
+      reading.omissions.add(
+        metas.includes(name)
+          ? `${prefix}${name} is not imported, because it may belong to a longer prefix: select it with --queue or --prefix`
+          : `${prefix}${name} is not imported: it has no meta key, so it may be a queue of Bull instead of BullMQ`,
+      )
+    for (const queue of wanted ?? known.sort()) {
+      if (!metas.includes(queue)) {
+        reading.refuse(
+          { from, name: queue },
+          `there is no such queue${isShard ? ' on this shard of the Redis Cluster' : ''}`,
+        )
+        continue
+      }
       const base = `${prefix}${queue}:`
-      const meta = await redis.hash(`${base}meta`)
-      const isPaused = meta.paused !== undefined
-      if ((meta.concurrency ?? meta.max) !== undefined)
-        reading.notes.add(`the limits of the queue ${queue} are not carried: give its handlers a limit`)
+      const meta = new Fields(await redis.hash(`${base}meta`), 'queue')
+      const isPaused = meta.value('paused') !== undefined
+      meta.ignore('version', 'opts.maxLenEvents')
+      meta.drop('not carried: give the handlers of the queue a limit', 'concurrency', 'max', 'duration')
+      const inQueue = (draft: Draft): Draft => ({
+        ...draft,
+        queue,
+        consumer: `${draft.consumer} in ${queue}`,
+        isPaused,
+        remarks: [...draft.remarks, ...meta.remarks()],
+      })
       const jobs = await waitingJobs(redis, base)
       const repeats = await redis.scores(`${base}repeat`)
       for (const { value: key, score } of repeats) {
@@ -54,10 +93,9 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
         const next = jobs.find(job => job.hash.rjk === key)
         const zoneOr = (tz: string | undefined): string =>
           reading.zoneOr(tz, context, 'the machine of the workers')
-        reading.take({ from, name: `${queue}:${key}` }, () => ({
-          ...schedulerOf(Object.keys(hash).length > 0 ? hash : fieldsOfKey(key), score, next, zoneOr),
-          isPaused,
-        }))
+        reading.take({ from, name: `${queue}:${key}` }, () =>
+          inQueue(schedulerOf(Object.keys(hash).length > 0 ? hash : fieldsOfKey(key), score, next, zoneOr)),
+        )
       }
       if (flags.has('--schedules-only')) continue
       for (const job of jobs) {
@@ -66,14 +104,28 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
           continue
         // Ids begin anew in a queue that was emptied.
         const name = `${queue}:${job.id}:${job.hash.timestamp}`
-        reading.take({ from, name }, () => ({ ...jobOf(job), isPaused }))
+        reading.take({ from, name }, () => inQueue(jobOf(job)))
       }
-      for (const id of await redis.list(`${base}active`))
-        reading.refuse({ from, name: `${queue}:${id}` }, 'it runs now: let it end, then import again')
-      for (const { value } of await redis.scores(`${base}waiting-children`))
-        reading.refuse({ from, name: `${queue}:${value}` }, 'it waits for the children of its flow')
+      await reportOtherJobs(redis, base, { from, name: queue }, reading)
     }
   })
+
+/** Reports the jobs of a queue that cannot be imported. */
+async function reportOtherJobs(
+  redis: RedisReader,
+  base: string,
+  { from, name }: Origin,
+  reading: Reading,
+): Promise<void> {
+  for (const id of await redis.list(`${base}active`))
+    reading.refuse({ from, name: `${name}:${id}` }, 'it runs now: let it end, then import again')
+  for (const { value } of await redis.scores(`${base}waiting-children`))
+    reading.refuse({ from, name: `${name}:${value}` }, 'it waits for the children of its flow')
+  if ((await redis.count(`${base}groups`)) > 0)
+    reading.refuse({ from, name }, 'the jobs in its BullMQ Pro groups cannot be read')
+  const failed = await redis.count(`${base}failed`)
+  if (failed > 0) reading.notes.add(`failed jobs stay in the queue ${name}: ${failed}`)
+}
 
 async function waitingJobs(redis: RedisReader, base: string): Promise<Job[]> {
   const instants = new Map<string, number | undefined>()
@@ -90,7 +142,7 @@ async function waitingJobs(redis: RedisReader, base: string): Promise<Job[]> {
     }),
   )
   // Markers in the lists are no jobs.
-  return jobs.filter(({ hash }) => hash.name !== undefined).sort((a, b) => a.at - b.at)
+  return jobs.filter(({ hash }) => Object.keys(hash).length > 0).sort((a, b) => a.at - b.at)
 }
 
 /** Before version 5.10 the key was all: `name:id:endDate:tz:pattern`. */
@@ -114,12 +166,20 @@ function schedulerOf(
   const every = fields.number('every', 1)
   if (pattern === undefined && every === undefined)
     throw new NotTaken('it has neither a pattern nor an interval')
-  const tz = fields.text('tz') || (repeat.flag('utc') === true ? 'UTC' : undefined)
+  const tz = fields.text('tz') || repeat.text('tz') || (repeat.flag('utc') === true ? 'UTC' : undefined)
   const limit = fields.number('limit') ?? repeat.number('limit')
   const made = fields.number('ic') ?? repeat.number('count') ?? 1
   const max = limit === undefined ? undefined : limit - made + (next === undefined ? 0 : 1)
   const start = fields.instant('startDate') ?? repeat.instant('startDate')
-  const end = fields.instant('endDate')
+  const end = fields.instant('endDate') ?? repeat.instant('endDate')
+  // The next job repeats these fields of its scheduler. `immediately` affects only the first job.
+  repeat.ignore('pattern', 'cron', 'every', 'utc', 'limit', 'count', 'startDate', 'endDate', 'tz')
+  repeat.ignore('offset', 'key', 'jobId', 'immediately', 'prevMillis')
+  if (next === undefined && !fields.has('data') && !fields.has('ic'))
+    fields.remark(
+      'data',
+      'not carried: only the next job stores the data and options, and that job was not found',
+    )
   fields.ignore('data', 'offset')
   return {
     options: {
@@ -133,18 +193,21 @@ function schedulerOf(
     },
     times: pattern === undefined ? undefined : [cronParserTimes(pattern, zoneOr(tz))],
     storedNextAt: nextAt,
-    remarks: fields.remarks(),
+    consumer: hash.name,
+    remarks: [...fields.remarks(), ...repeat.remarks()],
   }
 }
 
 function jobOf({ hash, at }: Job): Draft {
-  const { name, opts, data, priority, parentKey } = hash
-  const fields = new Fields({ name, parentKey, opts: optionsOf(jsonOf(opts), priority) })
+  const { opts, data, priority, ...rest } = hash
+  const fields = new Fields({ ...rest, opts: optionsOf(jsonOf(opts), priority) })
+  fields.ignore(...JOB_HISTORY, 'attemptsMade')
   fields.drop('not carried: its parent goes on waiting', 'parentKey')
-  const policy = policyOf(fields.at('opts'), Number(hash.atm ?? hash.attemptsMade ?? 0))
+  const policy = policyOf(fields.at('opts'), fields.number('atm') ?? fields.number('attemptsMade') ?? 0)
   return {
     options: { name: handlerOf(fields, 'name'), payload: jsonOf(data), at, ...policy },
     isJob: true,
+    consumer: hash.name,
     remarks: fields.remarks(),
   }
 }
@@ -153,6 +216,7 @@ function jobOf({ hash, at }: Job): Draft {
 function optionsOf(stored: unknown, priority?: string): object {
   const entries = Object.entries(isObject(stored) ? stored : {})
   const options = Object.fromEntries(entries.map(([name, value]) => [SHORT_OPTIONS[name] ?? name, value]))
+  if (typeof options.backoff === 'number') options.backoff = { delay: options.backoff }
   return priority === undefined ? options : { ...options, priority }
 }
 
@@ -161,26 +225,34 @@ function policyOf(options: Fields, attemptsMade: number): Pick<TaskOptions, 'ret
   options.drop('runs are kept as the node keeps them', 'removeOnComplete', 'removeOnFail')
   const max = attemptsOf(options, 'attempts', (options.number('attempts') ?? 1) - attemptsMade)
   const backoff = options.at('backoff')
-  const written = options.value('backoff')
-  const base = typeof written === 'number' ? written : (backoff.number('delay') ?? 0)
+  options.ignoreDefaults({
+    lifo: false,
+    ...Object.fromEntries(Object.values(SHORT_OPTIONS).map(name => [name, false])),
+  })
+  const delay = backoff.number('delay') ?? 0
   const type = backoff.text('type') ?? 'fixed'
   if (type !== 'fixed' && type !== 'exponential')
     backoff.remark('type', 'is a function of yours: the delay is fixed here')
-  const kind = base === 0 ? 'immediate' : type === 'exponential' ? type : 'fixed'
+  const kind = delay === 0 ? 'immediate' : type === 'exponential' ? type : 'fixed'
+  const maxDelay = Math.max(delay, DAY_MS)
+  // The backoff continues from the attempts that the job has already used.
+  const base = kind === 'exponential' ? Math.min(maxDelay, delay * 2 ** attemptsMade) : delay
+  if (kind === 'exponential' && max > 1 && delay * 2 ** (attemptsMade + max - 2) > maxDelay)
+    backoff.remark('delay', 'stops doubling at one day here')
   return {
     // BullMQ takes the lower number first, and jobs without one before all.
     priority: priorityOf(options, -(options.number('priority') ?? 0)),
     retry: max > 1 && {
       kind,
       max,
-      ...(base > 0 && { base, maxDelay: Math.max(base, 86_400_000), jitter: false }),
+      ...(base > 0 && { base, maxDelay, jitter: false }),
     },
   }
 }
 
 function jsonOf(text: string | undefined): unknown {
   try {
-    return text === undefined ? undefined : JSON.parse(text)
+    return text === undefined ? undefined : parseExact(text)
   } catch {
     throw new NotTaken('its data or its options are no JSON')
   }

@@ -4,6 +4,8 @@
  */
 
 import { isObject } from '../../lib/json.ts'
+import { stringifyExact } from './json.ts'
+import { isOpen } from './terraform.ts'
 
 /** Variables that stand for each other end here. */
 const DEPTH_MAX = 8
@@ -11,7 +13,11 @@ const DEPTH_MAX = 8
 export function filledIn(template: unknown): unknown {
   const at = (...path: readonly unknown[]): unknown =>
     path.reduce((value, name) => (isObject(value) ? value[String(name)] : undefined), template)
-  const parameter = (name: string): string => String(at('Parameters', name, 'Default') ?? `\${${name}}`)
+  const parameter = (name: string): string => {
+    // The default of an SSM parameter is the key of the value, not the value.
+    const isKey = String(at('Parameters', name, 'Type')).startsWith('AWS::SSM::Parameter::Value')
+    return textOr(isKey ? undefined : at('Parameters', name, 'Default'), `\${${name}}`)
+  }
 
   /** `${self:custom.rate}`, `${opt:stage, 'dev'}`. */
   const variable = (expression: string, depth: number): unknown => {
@@ -19,6 +25,8 @@ export function filledIn(template: unknown): unknown {
       if (/^['"]/.test(choice)) return choice.slice(1, -1)
       if (/^(?:true|false|\d+)$/.test(choice)) return JSON.parse(choice)
       const path = choice === 'sls:stage' ? 'provider.stage' : /^self:(.+)/.exec(choice)?.[1]
+      // The fallback of a value from another file or from AWS is no evidence of the deployed value.
+      if (/^(?:file\(|ssm|s3:|cf[:(.]|param:)/.test(choice)) return undefined
       const value = path === undefined ? undefined : at(...path.split('.'))
       if (value !== undefined) return filled(value, depth + 1)
     }
@@ -29,12 +37,18 @@ export function filledIn(template: unknown): unknown {
     const [first, second, third] = [given].flat()
     if (name === 'Ref') return first === 'AWS::NoValue' ? null : parameter(String(first))
     if (name === 'Fn::GetAtt') return `\${${[given].flat().join('.')}}`
-    if (name === 'Fn::Join' && Array.isArray(second)) return second.join(String(first))
-    if (name === 'Fn::ToJsonString') return JSON.stringify(given)
+    if (name === 'Fn::Join' && Array.isArray(second))
+      return second.some(isObject) ? undefined : second.filter(each => each !== null).join(String(first))
+    if (name === 'Fn::Equals')
+      return [first, second].some(each => isOpen(each) || typeof each === 'object')
+        ? undefined
+        : String(first) === String(second)
+    if (name === 'Fn::Not') return typeof first === 'boolean' ? !first : undefined
+    if (name === 'Fn::ToJsonString') return stringifyExact(given)
     if (name === 'Fn::FindInMap') return at('Mappings', first, second, third)
     if (name !== 'Fn::Sub') return undefined
     return String(first).replace(/\$\{([\w:.]+)\}/g, (_, key: string) =>
-      String((isObject(second) ? second[key] : undefined) ?? parameter(key)),
+      textOr(isObject(second) ? second[key] : undefined, parameter(key)),
     )
   }
 
@@ -44,7 +58,7 @@ export function filledIn(template: unknown): unknown {
       const whole = /^\$\{([^{}]+)\}$/.exec(value)?.[1]
       if (whole !== undefined) return variable(whole, depth) ?? value
       const text = value.replace(/\$\{([^{}]+)\}/g, (all, inner: string) =>
-        String(variable(inner, depth) ?? all),
+        textOr(variable(inner, depth), all),
       )
       return text === value ? text : filled(text, depth + 1)
     }
@@ -57,4 +71,8 @@ export function filledIn(template: unknown): unknown {
     return result === undefined ? `\${${name}}` : result
   }
   return filled(template, 0)
+}
+
+function textOr(value: unknown, placeholder: string): string {
+  return value === undefined || typeof value === 'object' ? placeholder : String(value)
 }

@@ -1,19 +1,57 @@
-/** The documents of a file of YAML or JSON, for importers. One that can't be read is named with its line; the others of its file count. */
+/** Reads the documents of a YAML or JSON file for an importer. An unreadable document is reported with its line, and the other documents are imported. */
 
 import { foreignDocuments } from '../yaml.ts'
-import { jsonValues, type Reading } from './reading.ts'
+import type { YamlDialect, YamlWarning } from '../yaml-parser.ts'
+import { jsonValues } from './json.ts'
+import { NotTaken, type Reading } from './reading.ts'
+import { withIndentedContinuations } from './yaml-continuations.ts'
 
-export async function documentsOf(text: string, from: string, reading: Reading): Promise<unknown[]> {
-  const origin = { from, name: '' }
-  if (/^\s*(?:\{\s*"|\[\s*\{)/.test(text)) return reading.attempt(origin, () => jsonValues(text)) ?? []
-  return (await foreignDocuments(text)).flatMap(document => {
-    if (!('error' in document)) return [document.value]
-    const advice = text.includes('{{')
-      ? '; a template has to be rendered first, as by helm template'
-      : /: +[*@]\S* /.test(text)
-        ? '; a pattern that begins with * or @ needs quotes'
-        : ''
-    reading.refuse(origin, `it is no valid YAML: ${document.error}${advice}`)
-    return []
+export interface DocumentFormat extends YamlDialect {
+  /** Whether a doubtful value at `path` can affect a task. */
+  readonly isRelevant: (path: YamlWarning['path'], document: unknown) => boolean
+}
+
+export async function documentsOf(
+  text: string,
+  from: string,
+  reading: Reading,
+  { isRelevant, ...dialect }: DocumentFormat,
+): Promise<unknown[]> {
+  let jsonError: string | undefined
+  try {
+    if (/^\s*(?:\{\s*"|\[\s*\{)/.test(text)) return jsonValues(text)
+  } catch (error) {
+    if (!(error instanceof NotTaken)) throw error
+    // YAML in flow style starts like JSON.
+    jsonError = error.message
+  }
+  let documents = await foreignDocuments(text, dialect)
+  if (documents.some(document => 'error' in document)) {
+    const repaired = await foreignDocuments(withIndentedContinuations(text), dialect)
+    if (repaired.length === documents.length)
+      documents = documents.map((document, i) => ('error' in document ? (repaired[i] ?? document) : document))
+  }
+  return documents.flatMap(document => {
+    if ('error' in document) {
+      reading.refuse(
+        { from, name: '' },
+        jsonError ?? `it is not valid YAML: ${document.error}${adviceFor(text)}`,
+      )
+      return []
+    }
+    for (const { kind, line, message, path } of document.warnings) {
+      // Placeholders are reported with their fields. A problem at the top level can hide a whole resource.
+      if (kind === 'placeholder' || (path.length > 0 && !isRelevant(path, document.value))) continue
+      const hint = path.length === 0 ? ' (is a --- missing?)' : ''
+      reading.omissions.add(
+        `${from}:${line}: ${message}${kind === 'duplicate' ? `, and only the last value is used${hint}` : ''}`,
+      )
+    }
+    return document.value === null ? [] : [document.value]
   })
+}
+
+function adviceFor(text: string): string {
+  if (text.includes('{{')) return '; a template has to be rendered first, as by helm template'
+  return /: +[*@]\S* /.test(text) ? '; a pattern that begins with * or @ needs quotes' : ''
 }

@@ -4,28 +4,22 @@
  * handler, and its input the payload.
  */
 
-import { dirname } from 'node:path'
+import { dirname, resolve } from 'node:path'
 import { isObject } from '../../lib/json.ts'
 import type { TaskOptions } from '../../task/options/options.ts'
-import { filledIn } from './cloud-formation.ts'
+import { calledModules, isDeployed, stacksOf } from './deployment.ts'
 import { eventBridgeTimes } from './dialects.ts'
-import { documentsOf } from './documents.ts'
-import {
-  attemptsOf,
-  type Draft,
-  Fields,
-  handlerOf,
-  type Importer,
-  NotTaken,
-  plainName,
-  safeName,
-} from './reading.ts'
-import { isOpen, parseTerraform, type TerraformFile, terraformValues } from './terraform.ts'
+import { attemptsOf, Fields, handlerOf, plainName } from './fields.ts'
+import { parseExact, stringifyExact } from './json.ts'
+import { type Draft, type Importer, NotTaken, type Reading, safeName } from './reading.ts'
+import { isOpen, isVariableFile } from './terraform.ts'
 
 interface Found {
   readonly from: string
   /** The names that lead to its object, without the indexes of lists. */
   readonly path: readonly string[]
+  /** The objects that enclose `object`, outermost first. */
+  readonly parents: readonly unknown[]
   readonly object: Record<string, unknown>
   /** The field with the expression. */
   readonly key: string
@@ -51,6 +45,9 @@ const FILLERS = [
   'locals',
   'custom',
 ]
+/** Paths whose value can hold whole schedules. */
+const CONTAINER =
+  /^(?:functions(?:\.[^.]+(?:\.events)?)?|resources|Resources(?:\..+\.Events(?:\.[^.]+)?)?|module\.[^.]+\.(?:schedules|rules))$/
 const UNIT_MS = new Map([
   ['minute', 60_000],
   ['hour', 3_600_000],
@@ -58,29 +55,22 @@ const UNIT_MS = new Map([
 ])
 
 export const readEventBridge: Importer = async (context, files, reading) => {
-  const documents: { from: string; value: unknown }[] = []
-  const terraform: TerraformFile[] = []
-  for (const from of files) {
-    const text = await context.read(from, 'the file')
-    const isTerraform =
-      /\.(?:tf|tfvars|tofu|hcl)$/.test(from) ||
-      (!/\.(?:ya?ml|json)$/.test(from) && /^\s*(?:resource|module)\s+"/m.test(text))
-    if (isTerraform) reading.attempt({ from, name: '' }, () => terraform.push(parseTerraform(from, text)))
-    else
-      for (const value of await documentsOf(text, from, reading))
-        documents.push({ from, value: filledIn(value) })
-  }
-  for (const module of Map.groupBy(terraform, ({ from }) => dirname(from)).values())
-    for (const [i, value] of terraformValues(module).entries())
-      documents.push({ from: module[i]?.from ?? '', value })
-
-  const all = documents.flatMap(({ from, value }) => foundIn(value, from, [], undefined))
-  const isValue = ({ from, path }: Found): boolean =>
-    from.endsWith('.tfvars') || VALUES.includes(path[0] ?? '')
+  const documents = await stacksOf(context, files, reading)
+  const modules = calledModules(documents)
+  const all = documents.flatMap(({ from, value }) =>
+    foundIn(value, { from, path: [], parents: [], type: undefined }, reading),
+  )
   const used = new Set(all.filter(found => !isValue(found)).map(({ expression }) => expression))
+  const isResolved = used.size > 0 && ![...used].some(isOpen)
   const counts = new Map<string, number>()
   for (const found of all) {
     if (isValue(found) && (used.has(found.expression) || !EXPRESSION.test(found.expression))) continue
+    if (isValue(found) && isResolved) {
+      reading.omissions.add(
+        `${found.from}: ${[...found.path, found.key].join('.')} is not imported: no schedule was found that uses ${found.expression}`,
+      )
+      continue
+    }
     const beside = documents
       .filter(({ from }) => dirname(from) === dirname(found.from))
       .map(({ value }) => value)
@@ -89,36 +79,65 @@ export const readEventBridge: Importer = async (context, files, reading) => {
       const count = (counts.get(`${found.from}\0${own}`) ?? 0) + 1
       counts.set(`${found.from}\0${own}`, count)
       reading.take({ from: found.from, name: count === 1 ? own : `${own}:${count}` }, () =>
-        draftOf(found, target),
+        draftOf(found, target, modules.has(resolve(dirname(found.from)))),
       )
     }
   }
-  if (reading.drafts.length > 0)
-    reading.notes.add(
-      'no target in AWS is called: each task runs the handler that is named after its target, with the input as payload',
+  if (reading.drafts.length + reading.notTaken.length === 0)
+    reading.omissions.add(
+      'the input has no schedule expression: `aws scheduler list-schedules` omits them, and `get-schedule` prints them',
     )
+  if (reading.drafts.length === 0) return
+  reading.notes.add(
+    'no target in AWS is called: each task runs the handler that is named after its target, with the input as payload',
+  )
+  reading.notes.add(
+    'variables and parameters have the values in these files: a deployment may have overridden them',
+  )
 }
 
-function foundIn(value: unknown, from: string, path: readonly string[], type: string | undefined): Found[] {
-  if (Array.isArray(value)) return value.flatMap(each => foundIn(each, from, path, type))
-  if (!isObject(value)) return []
+function isValue({ from, path }: Found): boolean {
+  return isVariableFile(from) || VALUES.includes(path[0] ?? '')
+}
+
+function foundIn(
+  value: unknown,
+  place: Pick<Found, 'from' | 'path' | 'parents' | 'type'>,
+  reading: Reading,
+): Found[] {
+  const { from, path, parents, type } = place
+  if (Array.isArray(value)) return value.flatMap(each => foundIn(each, place, reading))
+  if (isOpen(value) && CONTAINER.test(path.join('.')))
+    reading.omissions.add(
+      `${from}: ${path.join('.')} is ${value}, which is not evaluated and may contain schedules`,
+    )
+  if (!isObject(value) || value.for_each === false) return []
+  const hasNames =
+    path[0] === 'resource'
+      ? path.length === 2
+      : /^(?:Resources|functions|Events|module|schedules|rules)$/.test(path.at(-1) ?? '')
   const said =
     path[0] === 'resource'
       ? path[1]
       : (value.Type ?? (/^aws_/.test(String(value.type)) ? value.type : undefined))
   const own = typeof said === 'string' && !VALUES.includes(path[0] ?? '') ? said : type
   return Object.entries(value).flatMap(([key, each]) => {
-    if (/^(?:description|tags|input|environment|for_?each)$/i.test(key)) return []
+    if (!hasNames && /^(?:description|tags|input|environment|for_?each)$/i.test(key)) return []
     const isNamed =
       plainName(key) === 'scheduleexpression' ||
       (/^(?:schedule|rate)$/i.test(key) && (path.includes('events') || IS_OURS.test(own ?? '')))
     const expressions = [each]
       .flat()
       .filter(text => typeof text === 'string' && (isNamed ? text !== '' : EXPRESSION.test(text)))
-    if (expressions.length === 0) return foundIn(each, from, [...path, key], own)
+    if (expressions.length === 0) {
+      if (plainName(key) === 'scheduleexpression' && isObject(each) && IS_OURS.test(own ?? ''))
+        reading.refuse({ from, name: path.join('.') }, `${key} is not a string: render the template first`)
+      return foundIn(each, { from, path: [...path, key], parents: [...parents, value], type: own }, reading)
+    }
     return expressions.map(expression => ({
       from,
       path,
+      parents,
       object: value,
       key,
       expression: String(expression),
@@ -137,17 +156,23 @@ function nameOf({ object, path, key }: Found): string {
 }
 
 /** A task is made for each. Terraform has the targets of a rule as resources of their own. */
-function targetsOf({ object, path }: Found, documents: readonly unknown[]): unknown[] {
+function targetsOf({ object, path, parents }: Found, documents: readonly unknown[]): unknown[] {
   const fields = new Fields(object)
-  const own = [fields.value('target') ?? fields.value('targets') ?? []].flat()
+  // The EventBridge module for Terraform lists targets under the name of their rule.
+  const listed =
+    path.at(-2) === 'rules' ? new Fields(parents.at(-2)).at('targets').value(path.at(-1) ?? '') : undefined
+  const own = [fields.value('target') ?? fields.value('targets') ?? listed ?? []]
+    .flat()
+    .filter(each => each !== null)
   const [label, key] = path[1] === 'aws_cloudwatch_event_rule' ? (path[2] ?? '').split(/:(.*)/s) : []
   const others = documents
     .flatMap(each =>
       Object.entries(new Fields(each).at('resource').value('aws_cloudwatch_event_target') ?? {}),
     )
-    .filter(([name, { rule }]) => {
+    .filter(([name, target]) => {
+      const rule = new Fields(target).text('rule')
       const named = /aws_cloudwatch_event_rule\.([\w-]+)/.exec(String(rule))?.[1]
-      if (named === undefined) return label !== undefined && rule === object.name
+      if (named === undefined) return label !== undefined && rule !== undefined && rule === object.name
       return (
         named === label &&
         (key === undefined || name.endsWith(`:${key}`) || String(rule).includes(`"${key}"`))
@@ -157,7 +182,7 @@ function targetsOf({ object, path }: Found, documents: readonly unknown[]): unkn
   return all.length === 0 ? [undefined] : all
 }
 
-function draftOf(found: Found, given: unknown): Draft {
+function draftOf(found: Found, given: unknown, isInModule: boolean): Draft {
   const { object, key, expression, type, path } = found
   if (type !== undefined && !IS_OURS.test(type))
     throw new NotTaken(`it is of ${type}, and no schedule of EventBridge`)
@@ -167,54 +192,93 @@ function draftOf(found: Found, given: unknown): Draft {
   // SAM, the Serverless Framework and modules write the fields of the target beside those of the schedule.
   const target = given === undefined ? fields : new Fields(given, 'target')
   fields.ignore(key, 'target', 'targets', 'name', 'namePrefix', 'groupName', 'description', 'tags', 'method')
-  fields.ignore('dependsOn', 'provider', 'lifecycle', 'creationDate', 'lastModificationDate', 'eventBusName')
+  fields.ignore('dependsOn', 'provider', 'lifecycle', 'creationDate', 'lastModificationDate')
   if (target !== fields) fields.ignore('arn')
-  target.ignore('id', 'targetId', 'rule', 'dependsOn', 'provider', 'count', 'eventBusName')
-  for (const each of new Set([fields, target]))
+  target.ignore('id', 'name', 'targetId', 'rule', 'dependsOn', 'provider', 'lifecycle')
+  for (const each of new Set([fields, target])) {
     each.drop('not carried: the handler has the rights of its process', 'roleArn')
-  fields.drop('is not known from these files: one task is made', 'forEach')
+    each.ignoreDefaults({ eventBusName: 'default', forceDestroy: false })
+  }
   fields.ignore('actionAfterCompletion')
 
-  let isPaused = false
-  for (const name of ['state', 'enabled', 'isEnabled', 'count'].filter(each => fields.has(each))) {
-    const isOn = fields.flag(name)
-    if (isOn === undefined) fields.remark(name, 'is not known from these files, so the task is paused')
-    isPaused ||= isOn !== true
-  }
+  const arn = target.text('arn')
+  const handler = handlerName(arn, path)
+  const isPaused = !isActive(found, given, fields, target) || isInModule
+  if (isInModule)
+    fields.remark(
+      'module',
+      'the arguments and count of the module call are not applied, so the task is paused',
+    )
+  // In the output of `aws events list-rules`, the ARN belongs to the rule.
+  if (handler === undefined || /^arn:[\w-]+:events:.*:rule\//.test(arn ?? ''))
+    fields.remark('target', 'is not known from these files: the handler is named after the schedule')
   const retries = target.at('retryPolicy').number('maximumRetryAttempts')
   const age = target.at('retryPolicy').number('maximumEventAgeInSeconds', 1)
+  if (age !== undefined)
+    target
+      .at('retryPolicy')
+      .remark('maximumEventAgeInSeconds', 'limits the wait for the first attempt here, not the retries')
   const { times, ...when } = whenOf(expression, fields)
   return {
     options: {
-      name: handlerOf(target, 'arn', handlerName(target.text('arn'), path) ?? safeName(nameOf(found))),
+      name: handlerOf(target, 'arn', handler ?? safeName(nameOf(found))),
       payload: payloadOf(target),
       ...when,
       retry: retries === undefined ? undefined : attemptsOf(target, 'retryPolicy', retries + 1),
       startWithin: age === undefined ? undefined : `${age}s`,
     },
     times,
+    consumer: arn,
     isPaused,
     remarks: [...new Set([fields, target])].flatMap(each => each.remarks()),
   }
+}
+
+/** Whether the schedule and its target are deployed and enabled. Every check runs, so that every doubt is reported. */
+function isActive(found: Found, given: unknown, fields: Fields, target: Fields): boolean {
+  const isIdle =
+    given === undefined
+      ? /^(?:aws_cloudwatch_event_rule|AWS::Events::Rule)$/.test(found.type ?? '')
+      : !isObject(given)
+  if (isIdle)
+    fields.remark('targets', 'these files deploy no known target for the rule, so the task is paused')
+  if (isValue(found))
+    fields.remark(found.key, 'is only a value: no resource was found that deploys it, so the task is paused')
+  return [
+    !isIdle && !isValue(found),
+    isDeployed([...found.parents, found.object], fields),
+    isDeployed([given], target),
+    ...['state', 'enabled', 'isEnabled'].map(
+      name => !fields.has(name) || fields.flag(name, 'the task is paused') === true,
+    ),
+  ].every(Boolean)
 }
 
 function whenOf(expression: string, fields: Fields): Omit<TaskOptions, 'name'> & Pick<Draft, 'times'> {
   const [, kind, inner = ''] = EXPRESSION.exec(expression) ?? []
   if (kind === undefined)
     throw new NotTaken(`its schedule '${expression}' is none of cron(…), rate(…) and at(…)`)
-  const tz = fields.text('scheduleExpressionTimezone') ?? fields.text('timezone') ?? 'UTC'
+  const tz = fields.string('scheduleExpressionTimezone') ?? fields.string('timezone') ?? 'UTC'
   if (isOpen(tz) && kind !== 'rate')
     throw new NotTaken(`its zone is '${tz}': name the file that has the value, or fill it in`)
   const window = fields.has('flexibleTimeWindow') ? fields.at('flexibleTimeWindow') : fields
   const minutes = window.number('maximumWindowInMinutes', 1)
-  const isFlexible = minutes !== undefined && window.flag('useFlexibleTimeWindow') !== false
-  const jitter = window.flag('mode') !== false && isFlexible ? `${minutes}m` : undefined
+  const isFlexible = window.flag('useFlexibleTimeWindow') !== false && minutes !== undefined
+  const mode = window.value('mode') === false ? 'OFF' : window.choice('mode', ['OFF', 'FLEXIBLE'])
+  const jitter = mode !== 'OFF' && isFlexible ? `${minutes}m` : undefined
   if (kind === 'at') {
+    if (jitter !== undefined)
+      window.remark('maximumWindowInMinutes', 'not carried: the task runs at the start of the window')
+    // EventBridge ignores these dates for a one-time schedule.
     fields.ignore('startDate', 'endDate')
     return { at: inner.trim(), tz }
   }
   if (jitter !== undefined) window.remark('maximumWindowInMinutes', 'is jitter: the same delay each time')
-  const bounds = { start: fields.instant('startDate'), end: fields.instant('endDate'), jitter }
+  const bounds = {
+    start: fields.instant('startDate', 'seconds'),
+    end: fields.instant('endDate', 'seconds'),
+    jitter,
+  }
   if (kind === 'cron') return { ...bounds, times: [eventBridgeTimes(inner, tz)] }
   const [, count, unit = ''] = /^\s*(\d+)\s+([a-z]+?)s?\s*$/i.exec(inner) ?? []
   const unitMs = UNIT_MS.get(unit.toLowerCase())
@@ -240,10 +304,10 @@ function handlerName(arn: string | undefined, path: readonly string[]): string |
 
 function payloadOf(target: Fields): unknown {
   const input = target.value('input')
-  if (/\$\{|<aws\.scheduler\./.test(JSON.stringify(input ?? '')))
+  if (/[$%{]\{|<aws\.scheduler\./.test(stringifyExact(input ?? '')))
     target.remark('input', 'has placeholders, which are not filled in')
   try {
-    return typeof input === 'string' ? JSON.parse(input) : input
+    return typeof input === 'string' ? parseExact(input) : input
   } catch {
     // A queue takes any text.
     return input

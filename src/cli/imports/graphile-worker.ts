@@ -3,8 +3,10 @@
 import { type PostgresReader, readPostgres } from '../../adapters/databases/foreign-data.ts'
 import type { TaskOptions } from '../../task/options/options.ts'
 import { graphileTimes } from './dialects.ts'
+import { attemptsOf, Fields, handlerOf, priorityOf } from './fields.ts'
+import { exactNumber, parseExact } from './json.ts'
 import { timeSpan } from './on-calendar.ts'
-import { attemptsOf, type Draft, Fields, handlerOf, type Importer, NotTaken, priorityOf } from './reading.ts'
+import { type Draft, type Importer, NotTaken } from './reading.ts'
 
 type Row = Record<string, unknown>
 
@@ -14,7 +16,7 @@ export const readGraphileWorker: Importer = async (context, sources, reading) =>
   for (const source of sources) {
     if (source.includes('://')) {
       const schema = context.flags.text('--schema') ?? 'graphile_worker'
-      await readPostgres(source, async (database, from) => {
+      await readPostgres(source, parseExact, async (database, from) => {
         const jobs = await jobsIn(database, schema)
         if (jobs === undefined)
           reading.refuse({ from, name: '' }, `it has no table of jobs in ${schema} (--schema)`)
@@ -22,19 +24,26 @@ export const readGraphileWorker: Importer = async (context, sources, reading) =>
       })
       continue
     }
-    const lines = (await context.read(source, 'the crontab')).split('\n').map(line => line.trim())
+    const lines = (await context.read(source, 'the crontab')).split(/\r\n?|\n/).map(line => line.trim())
     for (const [i, line] of lines.entries()) {
       if (line === '' || line.startsWith('#')) continue
       const [, pattern, task = '', query, payload] = LINE.exec(line) ?? []
-      const options = Object.fromEntries(new URLSearchParams(query))
+      const parameters = new URLSearchParams(query)
+      const options = Object.fromEntries(parameters)
       reading.take({ from: `${source}:${i + 1}`, name: options.id ?? task }, () => {
         if (pattern === undefined)
           throw new NotTaken('a line is five fields, a task, maybe ?options, and maybe a {payload}')
         reading.notes.add('payloads have no _cron: its ts is run.scheduledAt')
-        return lineOf(pattern, new Fields({ ...options, task }), payload)
+        const fields = new Fields({ ...options, task }, '', { isCaseSensitive: true })
+        for (const name of parameters.keys())
+          if (parameters.getAll(name).length > 1)
+            fields.remark(name, 'is given more than once: the last value is used')
+        return lineOf(pattern, fields, payload)
       })
     }
   }
+  if (reading.drafts.length > 0)
+    reading.notes.add('retry delays double from 3 s here, whereas graphile-worker multiplies them by 2.7')
 }
 
 function lineOf(pattern: string, fields: Fields, payload: string | undefined): Draft {
@@ -50,6 +59,7 @@ function lineOf(pattern: string, fields: Fields, payload: string | undefined): D
       ...(fillMs > 0 ? { misfire: { kind: 'all', max: 1000 }, startWithin: fillMs } : { misfire: 'skip' }),
       ...policyOf(fields, 'queue', attemptsOf(fields, 'max', fields.number('max') ?? 25)),
     },
+    consumer: fields.text('task'),
     times: [graphileTimes(pattern)],
     remarks: fields.remarks(),
   }
@@ -69,19 +79,21 @@ async function jobsIn(database: PostgresReader, schema: string): Promise<Row[] |
 }
 
 function jobOf(row: Row): Draft {
-  const { task_identifier, queue_name, run_at, priority, key, flags, payload } = row
   const left = Number(row.max_attempts) - Number(row.attempts)
   if (row.locked_at) throw new NotTaken('it runs now: let it end, then import again')
   if (left <= 0) throw new NotTaken('it has failed for good')
-  const fields = new Fields({ task_identifier, queue_name, run_at, priority, key, flags })
+  const fields = new Fields(row)
+  fields.ignore('id', 'task_id', 'job_queue_id', 'attempts', 'max_attempts', 'is_available')
+  fields.ignore('created_at', 'updated_at', 'last_error', 'revision', 'locked_by')
   return {
     options: {
       name: handlerOf(fields, 'task_identifier'),
-      payload,
+      payload: fields.value('payload'),
       at: fields.instant('run_at'),
       ...policyOf(fields, 'queue_name', attemptsOf(fields, 'max_attempts', left)),
     },
     isJob: true,
+    consumer: fields.text('task_identifier'),
     remarks: fields.remarks(),
   }
 }
@@ -118,11 +130,11 @@ function json5(text: string): unknown {
     if (/^["']/.test(token)) return `"${token.slice(1, -1).replace(/\\x(..)|\\(.)|"/g, escaped)}"`
     if (/^[/,]/.test(token)) return ''
     return /^[-+.\d]/.test(token)
-      ? `${token.startsWith('-') ? '-' : ''}${Number(token.replace(/^[-+]/, ''))}`
+      ? `${token.startsWith('-') ? '-' : ''}${exactNumber(token.replace(/^[-+]/, ''))}`
       : `"${token}"`
   })
   try {
-    return JSON.parse(json)
+    return parseExact(json)
   } catch {
     throw new NotTaken('its payload is no JSON5, or has a value that JSON has not')
   }

@@ -44,7 +44,8 @@ export function importCommand(source: string, importer: Importer): Action {
     if (node !== undefined) await checkHandlers(context, node, tasks, reading, isDryRun)
 
     const isFaulty = (): boolean => reading.notTaken.length > 0
-    const isHeld = flags.has('--strict') && (isFaulty() || tasks.some(({ remarks }) => remarks.length > 0))
+    const isLossy = reading.omissions.size > 0 || tasks.some(({ remarks }) => remarks.length > 0)
+    const isHeld = flags.has('--strict') && (isFaulty() || isLossy)
     if (node !== undefined && !isDryRun && !isHeld) tasks = await carryOut(context, node, tasks, reading)
     await report(context, reading, tasks, { isChanged: !isDryRun && !isHeld, isCompared: node !== undefined })
     return isHeld || isFaulty() ? EXIT.failed : EXIT.done
@@ -104,7 +105,7 @@ async function carryOut(
 
 async function report(
   context: CommandContext,
-  { notTaken, notes }: Reading,
+  { notTaken, notes, omissions }: Reading,
   tasks: readonly PlannedTask[],
   { isChanged, isCompared }: { readonly isChanged: boolean; readonly isCompared: boolean },
 ): Promise<void> {
@@ -115,7 +116,7 @@ async function report(
       compared: isCompared,
       tasks: listed,
       notTaken,
-      notes: [...notes],
+      notes: [...omissions, ...notes],
     })
     return
   }
@@ -143,7 +144,7 @@ async function report(
     await context.say(`and ${counted(jobs.length - JOBS_SHOWN_MAX, 'more job')}`)
   for (const line of remarkLines(tasks)) context.warn(line)
   for (const each of notTaken) context.warn(`${originText(each)} is not taken: ${each.reason}`)
-  for (const note of notes) context.warn(note)
+  for (const note of [...omissions, ...notes]) context.warn(note)
   await context.say(`${isChanged ? '' : 'nothing was changed: '}${summary(tasks, notTaken.length)}`)
 }
 

@@ -7,59 +7,102 @@ import { isObject } from '../../lib/json.ts'
 import type { Overlap } from '../../task/policy.ts'
 import type { CommandContext } from '../context.ts'
 import { kubernetesTimes } from './dialects.ts'
-import { documentsOf } from './documents.ts'
+import { type DocumentFormat, documentsOf } from './documents.ts'
+import { attemptsOf, Fields } from './fields.ts'
+import { stringifyExact } from './json.ts'
 import { timeSpan } from './on-calendar.ts'
-import { attemptsOf, type Draft, Fields, type Importer, NotTaken, quoted, type Reading } from './reading.ts'
+import { type ConfigMaps, commandOf, PLACEHOLDER } from './pod-command.ts'
+import { type Draft, type Importer, NotTaken, type Reading } from './reading.ts'
 
 type Manifest = Record<string, unknown>
-/** The data of a ConfigMap among the files, by its name. */
-type ConfigMaps = (name: string | undefined) => Record<string, unknown> | undefined
 
 const OVERLAPS = new Map<string, Overlap>([
   ['Allow', 'allow'],
-  ['Forbid', 'skip'],
+  // The controller starts the job that was due as soon as the running job has finished.
+  ['Forbid', 'queue-one'],
   ['Replace', 'cancel-old'],
 ])
-const PLACEHOLDER = /\$\{|\{\{|\$[A-Z_]{2}|<[A-Z_]+>/
+const FORMAT: DocumentFormat = {
+  isYaml11: true,
+  isRelevant: (path, document) =>
+    /^(?:CronJob|ScheduledJob|ConfigMap|Template|\w*List|)$/.test(
+      String(isObject(document) ? (document.kind ?? '') : ''),
+    ) && !path.some(name => name === 'labels' || name === 'annotations'),
+}
+const SYNTAX = { isCaseSensitive: true, placeholder: /\{\{[^{}]*\}\}|<no value>|%!\w\(|<path:[^<>]*>/ }
+/** Other annotations can change how a pod runs, for example by injecting secrets or a cloud role. */
+const BOOKKEEPING =
+  /^(?:kubectl\.kubernetes\.io\/|meta\.helm\.sh\/|checksum\/|argocd\.argoproj\.io\/tracking-id$|(?:kubernetes\.io\/)?description$)/
 
 export const readKubernetes: Importer = async (context, files, reading) => {
   const all: { from: string; manifest: Manifest }[] = []
+  let isEmpty = true
   for (const from of files)
-    for (const document of await documentsOf(await context.read(from, 'the manifest'), from, reading))
-      for (const manifest of manifestsOf(document)) all.push({ from, manifest })
-  const maps = new Map(
-    all.flatMap(({ manifest }) =>
-      manifest.kind === 'ConfigMap' && isObject(manifest.data) ? [[nameOf(manifest), manifest.data]] : [],
-    ),
+    for (const document of await documentsOf(
+      await context.read(from, 'the manifest'),
+      from,
+      reading,
+      FORMAT,
+    )) {
+      isEmpty = false
+      for (const manifest of manifestsOf(document, reason => reading.omissions.add(`${from}: ${reason}`)))
+        all.push({ from, manifest })
+    }
+  if (isEmpty && reading.notTaken.length === 0) reading.omissions.add('the input contains no manifest')
+  const maps = Map.groupBy(
+    all.map(({ manifest }) => manifest).filter(({ kind }) => kind === 'ConfigMap'),
+    manifest => nameOf(manifest),
   )
   for (const { from, manifest } of all) {
-    if (manifest.kind !== 'CronJob' && manifest.kind !== 'ScheduledJob') continue
-    const configMaps: ConfigMaps = name => maps.get(nameOf(manifest, name ?? ''))
-    reading.take({ from, name: nameOf(manifest) }, () => draftOf(manifest, configMaps, context, reading))
+    const { kind, spec } = manifest
+    const configMaps: ConfigMaps = name => {
+      const found = maps.get(nameOf(manifest, name ?? ''))?.map(({ data }) => (isObject(data) ? data : {}))
+      if (new Set(found?.map(stringifyExact)).size > 1)
+        reading.omissions.add(`the files have different versions of the ConfigMap ${name}: the last is used`)
+      return found?.at(-1)
+    }
+    if (kind === 'CronJob' || kind === 'ScheduledJob')
+      reading.take({ from, name: nameOf(manifest) }, () => draftOf(manifest, configMaps, context, reading))
+    else if (kind === 'Kustomization' || kind === 'HelmRelease')
+      reading.omissions.add(`${from}: a ${kind} is not applied: import its rendered output`)
+    else if (/cron/i.test(String(kind)) || (isObject(spec) && 'schedule' in spec))
+      reading.omissions.add(
+        `${from}: ${nameOf(manifest)} is not imported: its kind is '${kind}', not CronJob`,
+      )
   }
 }
 
-function manifestsOf(document: unknown): Manifest[] {
-  if (Array.isArray(document)) return document.flatMap(manifestsOf)
-  if (!isObject(document)) return []
-  if (document.kind === 'Template') return manifestsOf(withParameters(document))
+function manifestsOf(document: unknown, omit: (reason: string) => void): Manifest[] {
+  if (Array.isArray(document)) return document.flatMap(each => manifestsOf(each, omit))
+  if (!isObject(document) || (typeof document.kind !== 'string' && !Array.isArray(document.items))) {
+    omit('a document is not imported: it has no kind, so it is not a Kubernetes manifest')
+    return []
+  }
+  if (document.kind === 'Template') return manifestsOf(withParameters(document, omit), omit)
   if (!Array.isArray(document.items)) return [document]
+  if (new Fields(document).at('metadata').text('continue'))
+    omit('the list is only one page of a longer reply (metadata.continue is set)')
   // The API leaves out the kind of the items of a CronJobList.
   const kind = String(document.kind).replace(/List$/, '')
-  return manifestsOf(document.items.map(item => (isObject(item) ? { kind, ...item } : item)))
+  return manifestsOf(
+    document.items.map(item => (isObject(item) ? { kind, ...item } : item)),
+    omit,
+  )
 }
 
 /** The objects of a template, with the default values of its parameters. */
-function withParameters({ objects = [], parameters }: Manifest): unknown {
+function withParameters({ objects = [], parameters }: Manifest, omit: (reason: string) => void): unknown {
   const values = new Map(
     new Fields({ parameters }).list('parameters').map(each => [each.text('name'), each.text('value')]),
   )
-  return JSON.parse(JSON.stringify(objects), (_, value: unknown) =>
+  return JSON.parse(stringifyExact(objects), (_, value: unknown) =>
     typeof value === 'string'
-      ? value.replace(
-          /\$\{\{(\w+)\}\}|\$\{(\w+)\}/g,
-          (whole, typed, name) => values.get(typed ?? name) ?? whole,
-        )
+      ? value.replace(/\$\{\{(\w+)\}\}|\$\{(\w+)\}/g, (whole, typed, name) => {
+          const given = values.get(typed ?? name)
+          if (given === undefined && values.has(typed ?? name))
+            omit(`the parameter ${whole} has no value: render the template with oc process`)
+          return given ?? whole
+        })
       : value,
   )
 }
@@ -75,18 +118,20 @@ function nameOf(manifest: Manifest, name?: string): string {
 function draftOf(manifest: Manifest, maps: ConfigMaps, context: CommandContext, reading: Reading): Draft {
   if (nameOf(manifest) === nameOf(manifest, ''))
     throw new NotTaken('a CronJob has no name, or is a template that has to be rendered first')
-  const spec = new Fields(manifest.spec)
+  const root = new Fields(manifest, '', SYNTAX)
+  const spec = root.at('spec', '')
   const template = spec.at('jobTemplate')
-  const job = new Fields(template.value('spec'), 'job')
-  const pod = new Fields(job.at('template').value('spec'), 'pod')
-  template.ignore('metadata')
-  job.at('template').ignore('metadata')
+  const job = template.at('spec', 'job')
+  const pod = job.at('template').at('spec', 'pod')
+  root.ignore('kind', 'status')
+  root.choice('apiVersion', ['batch/v1', 'batch/v1beta1', 'batch/v2alpha1'])
+  for (const each of [root, template, job.at('template')]) checkMetadata(each.at('metadata'))
 
   const written = spec.text('schedule')?.trim() ?? ''
   if (written === '') throw new NotTaken('it has no schedule, or is a template that has to be rendered first')
   if (PLACEHOLDER.test(written)) throw new NotTaken(`its schedule is '${written}': fill that in first`)
   const [, inline, pattern = ''] = /^(?:(?:CRON_)?TZ=(\S+)\s+)?(.*)$/s.exec(written) ?? []
-  const zone = spec.text('timeZone')
+  const zone = spec.string('timeZone')
   if (inline !== undefined) spec.drop('not carried: the schedule names a zone itself', 'timeZone')
   const every = pattern.startsWith('@every ') ? timeSpan(pattern.slice(7)) : undefined
   if (every !== undefined)
@@ -101,7 +146,13 @@ function draftOf(manifest: Manifest, maps: ConfigMaps, context: CommandContext, 
       'concurrencyPolicy',
       `is '${policy}', which Kubernetes refuses: overlap is '${overlap ?? 'allow'}'`,
     )
-  const isPaused = spec.has('suspend') && spec.flag('suspend') !== false
+  const stops = [
+    ...[spec, job].map(
+      fields => fields.has('suspend') && fields.flag('suspend', 'the task is paused') !== false,
+    ),
+    ...['parallelism', 'completions'].map(name => job.number(name) === 0),
+    root.at('metadata').has('deletionTimestamp'),
+  ]
   const attempts = attemptsOf(job, 'backoffLimit', (job.number('backoffLimit') ?? 6) + 1)
   const [whole, each] = [job, pod].map(fields => fields.number('activeDeadlineSeconds', 1))
   if (whole !== undefined && attempts > 1)
@@ -111,10 +162,7 @@ function draftOf(manifest: Manifest, maps: ConfigMaps, context: CommandContext, 
   spec.drop('runs are kept as the node keeps them', 'successfulJobsHistoryLimit', 'failedJobsHistoryLimit')
   for (const name of ['parallelism', 'completions'])
     if ((job.number(name) ?? 1) !== 1) job.remark(name, 'not carried: a run starts its containers once')
-  pod.ignore('restartPolicy')
-  pod.drop('not carried: the container has no access to the cluster', 'serviceAccountName', 'serviceAccount')
-  pod.drop('not carried: the container runs without them', 'volumes')
-  pod.drop('not carried: log in to the registry where the node runs', 'imagePullSecrets')
+  job.ignoreDefaults({ completionMode: 'NonIndexed', manualSelector: false })
   const command = commandOf(pod, maps, context.flags.text('--runtime') ?? 'docker')
   return {
     options: {
@@ -127,113 +175,17 @@ function draftOf(manifest: Manifest, maps: ConfigMaps, context: CommandContext, 
       startWithin: deadline === undefined ? undefined : `${Math.max(1, deadline)}s`,
     },
     times,
-    isPaused,
-    remarks: [spec, job, pod].flatMap(fields => fields.remarks()),
+    isPaused: stops.includes(true),
+    remarks: root.remarks(),
   }
 }
 
-/** The init containers one after the other, then the others side by side: it fails if one of them does. */
-function commandOf(pod: Fields, maps: ConfigMaps, runtime: string): string {
-  const run = (container: Fields): string =>
-    `${runtime} run --rm --init ${runWords(container, pod, maps).join(' ')}`
-  const first = pod.list('initContainers').flatMap(container => {
-    if (container.text('restartPolicy') !== 'Always') return [run(container)]
-    container.remark('restartPolicy', 'makes it a sidecar, which is not started')
-    return []
-  })
-  const main = pod.list('containers').map(run)
-  if (main.length === 0) throw new NotTaken('it has no container')
-  if (main.length === 1) return [...first, ...main].join(' && ')
-  pod.remark('containers', 'run side by side, but share no network')
-  const starts = main.map((command, i) => `${command} & p${i}=$!; `).join('')
-  const waits = main.map((_, i) => `wait $p${i} || e=$?; `).join('')
-  return [...first, `{ e=0; ${starts}${waits}exit $e; }`].join(' && ')
-}
-
-function runWords(container: Fields, pod: Fields, maps: ConfigMaps): string[] {
-  const image = container.text('image') ?? ''
-  if (!/^[^\s-]/.test(image)) throw new NotTaken('a container has no image')
-  if (PLACEHOLDER.test(image)) container.remark('image', `is '${image}': fill that in`)
-  container.ignore('name', 'terminationMessagePath', 'terminationMessagePolicy')
-  container.drop('not carried: the container runs without them', 'volumeMounts')
-  const variables = variablesOf(container, maps)
-  const [command, args] = ['command', 'args'].map(name =>
-    [container.value(name) ?? []].flat().map(word => expanded(String(word ?? ''), variables)),
-  )
-  const [entrypoint, ...rest] = command ?? []
-  const [user, group] = ['runAsUser', 'runAsGroup'].map(name => {
-    const [own, shared] = [container, pod].map(fields => fields.at('securityContext').number(name))
-    return own ?? shared
-  })
-  const limits = container.at('resources').at('limits')
-  const flags = {
-    pull: { Always: 'always', Never: 'never' }[container.text('imagePullPolicy') ?? ''],
-    workdir: container.text('workingDir'),
-    user: user === undefined ? undefined : group === undefined ? user : `${user}:${group}`,
-    memory: quantityOf(limits, 'memory'),
-    cpus: quantityOf(limits, 'cpu'),
-  }
-  return [
-    ...Object.entries(flags).flatMap(([flag, value]) =>
-      value === undefined ? [] : [`--${flag}`, quoted(`${value}`)],
-    ),
-    ...[...variables].map(([name, word]) => `-e ${quoted(name)}${word === undefined ? '' : `=${word}`}`),
-    ...(entrypoint === undefined ? [] : ['--entrypoint', entrypoint]),
-    quoted(image),
-    ...rest,
-    ...(args ?? []),
-  ]
-}
-
-/** Each as a word for sh; undefined: it comes from the node's environment. */
-function variablesOf(container: Fields, maps: ConfigMaps): Map<string, string | undefined> {
-  const variables = new Map<string, string | undefined>()
-  for (const source of container.list('envFrom')) {
-    const data = maps(source.at('configMapRef').text('name'))
-    const prefix = source.text('prefix') ?? ''
-    for (const [name, value] of Object.entries(data ?? {}))
-      variables.set(prefix + name, quoted(String(value)))
-    if (data === undefined)
-      source.drop('not carried: the container lacks its variables', 'configMapRef', 'secretRef')
-  }
-  for (const variable of container.list('env')) {
-    const name = variable.text('name') ?? ''
-    if (!variable.has('valueFrom')) {
-      variables.set(name, expanded(variable.text('value') ?? '', variables))
-      continue
-    }
-    const reference = new Fields(variable.value('valueFrom')).at('configMapKeyRef')
-    const value = maps(reference.text('name'))?.[reference.text('key') ?? '']
-    variables.set(name, value === undefined ? undefined : quoted(String(value)))
-    if (value === undefined)
-      container.remark(`env.${name}`, "is handed on from the node's environment: set it there")
-  }
-  return variables
-}
-
-/** A word for sh. Kubernetes replaces `$(NAME)` by a variable that the container has, and `$$` by `$`. */
-function expanded(text: string, variables: ReadonlyMap<string, string | undefined>): string {
-  let [word, literal] = ['', '']
-  for (const part of text.split(/(\$\$|\$\([A-Za-z_]\w*\))/)) {
-    const name = part.slice(2, -1)
-    if (/^\$\(\w+\)$/.test(part) && variables.has(name)) {
-      word += `${literal === '' ? '' : quoted(literal)}${variables.get(name) ?? `"$${name}"`}`
-      literal = ''
-    } else literal += part === '$$' ? '$' : part
-  }
-  return literal === '' && word !== '' ? word : word + quoted(literal)
-}
-
-/** `512Mi`, `1G`, `250m` as a plain number. */
-function quantityOf(limits: Fields, name: string): number | undefined {
-  const text = limits.text(name)
-  if (text === undefined) return undefined
-  const [, count, unit = '', binary] = /^(\d*\.?\d+)(?:(m|[kKMGT])(i)?)?$/.exec(text) ?? []
-  if (count === undefined) {
-    limits.remark(name, `is '${text}', which is no quantity`)
-    return undefined
-  }
-  const power = unit === '' ? 0 : 'KMGT'.indexOf(unit.toUpperCase()) + 1
-  const value = unit === 'm' ? Number(count) / 1000 : Number(count) * (binary ? 1024 : 1000) ** power
-  return name === 'memory' ? Math.ceil(value) : value
+function checkMetadata(metadata: Fields): void {
+  // Reading the names reports their placeholders.
+  for (const name of ['name', 'generateName', 'namespace']) metadata.text(name)
+  metadata.ignore('labels', 'uid', 'resourceVersion', 'generation', 'creationTimestamp', 'selfLink')
+  metadata.ignore('managedFields', 'ownerReferences', 'finalizers')
+  metadata.drop('the CronJob is being deleted, so the task is paused', 'deletionTimestamp')
+  const annotations = metadata.at('annotations')
+  annotations.ignore(...annotations.names().filter(name => BOOKKEEPING.test(name)))
 }

@@ -23,6 +23,7 @@ const TIME = /^([\d*.,/]+):([\d*.,/]+)(?::([\d*.,/]+))?$/
 /** `zoneOr`: gives the zone, also if the event names none. */
 export function onCalendarTimes(event: string, zoneOr: (named: string | undefined) => string): Times {
   const wrong = (why: string): NotTaken => new NotTaken(`OnCalendar=${event} ${why}`)
+  if (/[#;"']/.test(event)) throw wrong('has quotes or a trailing comment, which systemd does not allow here')
   const stamp = /^@(\d{1,10})$/.exec(event)
   const text =
     stamp === null ? event : new Date(Number(stamp[1]) * 1000).toISOString().replace(/T(.{8}).*/, ' $1 UTC')

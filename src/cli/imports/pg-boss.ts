@@ -2,17 +2,25 @@
 
 import { readPostgres } from '../../adapters/databases/foreign-data.ts'
 import type { TaskOptions } from '../../task/options/options.ts'
+import { DAY_MS } from '../../task/schedule/zone.ts'
 import { cronParserTimes } from './dialects.ts'
-import { attemptsOf, type Draft, Fields, handlerOf, type Importer, NotTaken, priorityOf } from './reading.ts'
+import { attemptsOf, Fields, handlerOf, priorityOf } from './fields.ts'
+import { parseExact } from './json.ts'
+import { type Draft, type Importer, NotTaken } from './reading.ts'
 
 type Row = Record<string, unknown>
 
-/** The columns of a job that say how it runs; the others are what pg-boss has noted about it. */
-const JOB_COLUMNS =
-  /^(?:name|data|priority|retry_?(?:limit|count|delay|backoff|delay_max)|expire_?(?:seconds|in)|start_?after|singleton_?key|group_id|dead_letter)$/
+/** Columns that record the past of a row. */
+const HISTORY =
+  /^(?:(?:created|updated|started|completed|heartbeat|sent)_?on|last_job_id|output|source_\w+|trace_context)$/
+/** Columns of a queue that hold statistics or describe its storage. */
+const QUEUE_STATE =
+  /_(?:count|on|delta|bins)$|^(?:ready_\w+|delta_seconds|warning_queued|singletons_active|partition(?:_name)?|table_name|notify)$/
+const RETENTION_DAYS = 14
+const DEFAULTS = { retentionSeconds: RETENTION_DAYS * 86_400, deletionSeconds: 7 * 86_400 }
 
 export const readPgBoss: Importer = (context, [url = ''], reading) =>
-  readPostgres(url, async (database, from) => {
+  readPostgres(url, parseExact, async (database, from) => {
     const { flags } = context
     const schema = flags.text('--schema') ?? 'pgboss'
     const schedules = await database.rows(schema, 'schedule')
@@ -27,24 +35,46 @@ export const readPgBoss: Importer = (context, [url = ''], reading) =>
         ...scheduleOf(row, queues.get(row.name) ?? {}),
         isPaused: isPaused(row),
       }))
+    // Before version 10, pg-boss had no table of queues.
+    for (const name of queues.size > 0 ? (flags.list('--queue') ?? []) : [])
+      if (!queues.has(name)) reading.refuse({ from, name }, 'there is no such queue')
     if (flags.has('--schedules-only')) return
+    for (const { name, event } of (await database.rows(schema, 'subscription'))?.filter(isWanted) ?? [])
+      reading.omissions.add(`the subscription of the queue ${name} to the event ${event} is not carried`)
     const jobs = await database.rows(schema, 'job', "state::text IN ('created', 'retry', 'active')")
+    if (jobs === undefined) reading.refuse({ from, name: '' }, `it has no table ${schema}.job`)
     for (const row of jobs?.filter(isWanted) ?? [])
       reading.take({ from, name: String(row.id) }, () => ({ ...jobOf(row), isPaused: isPaused(row) }))
   })
 
-function scheduleOf({ name, cron, timezone, data, options }: Row, queue: Row): Draft {
-  const { retry_limit, retry_delay, retry_backoff, retry_delay_max, expire_seconds, dead_letter, policy } =
-    queue
-  const ofQueue = { retry_limit, retry_delay, retry_backoff, retry_delay_max, dead_letter }
-  // Of two spellings of a name the later one counts.
-  const fields = new Fields({ ...ofQueue, expireInSeconds: expire_seconds, ...(options as object), name })
-  fields.ignore('tz', 'key')
-  if ((policy ?? 'standard') !== 'standard')
+function fieldsOf(row: Row): Fields {
+  const fields = new Fields(row)
+  fields.ignore(...fields.names().filter(name => HISTORY.test(name)))
+  fields.ignoreDefaults(DEFAULTS)
+  const policy = fields.text('policy') ?? 'standard'
+  if (policy !== 'standard')
     fields.remark('policy', `is ${policy}, which is not carried: see overlap, key and limit`)
+  return fields
+}
+
+function scheduleOf({ cron, timezone, data, options, ...row }: Row, queue: Row): Draft {
+  const own = new Fields(options)
+  const inherited = Object.entries(queue)
+    // In version 10, a queue without a retry limit retries twice.
+    .map(
+      ([name, value]) =>
+        [
+          name === 'expire_seconds' ? 'expireInSeconds' : name,
+          name === 'retry_limit' ? (value ?? 2) : value,
+        ] as const,
+    )
+    .filter(([name]) => !QUEUE_STATE.test(name) && !own.has(name))
+  const fields = fieldsOf({ ...Object.fromEntries(inherited), ...(options as object), ...row })
+  fields.ignore('tz', 'key')
+  fields.choice('kind', ['cron', 'rrule'])
   const [pattern, tz] = [String(cron), String(timezone || 'UTC')]
   const isRule = pattern.includes('=')
-  const isBySecond = fields.text('precision') === 'second'
+  const isBySecond = fields.choice('precision', ['minute', 'second']) === 'second'
   // It sends no job for a time that a night lacks, and one in a minute at most.
   const times = isRule ? undefined : cronParserTimes(pattern, tz, 'skip')
   return {
@@ -52,11 +82,12 @@ function scheduleOf({ name, cron, timezone, data, options }: Row, queue: Row): D
       name: handlerOf(fields, 'name'),
       payload: data ?? undefined,
       ...(isRule && { rrule: pattern, tz: /DTSTART;TZID/i.test(pattern) ? undefined : tz }),
-      misfire: fields.text('missed') === 'once' ? 'once' : 'skip',
+      misfire: fields.choice('missed', ['once', 'skip']) ?? 'skip',
       ...policyOf(fields, fields.number('expireInSeconds', 1)),
       tenant: fields.at('group').text('id'),
     },
     times: times && [isBySecond ? times : { ...times, seconds: times.seconds.slice(0, 1) }],
+    consumer: fields.text('name'),
     remarks: fields.remarks(),
   }
 }
@@ -64,20 +95,25 @@ function scheduleOf({ name, cron, timezone, data, options }: Row, queue: Row): D
 function jobOf(row: Row): Draft {
   if (row.state === 'active') throw new NotTaken('it runs now: let it end, then import again')
   if (row.blocked === true) throw new NotTaken('it waits for other jobs')
-  const fields = new Fields(
-    Object.fromEntries(Object.entries(row).filter(([name]) => JOB_COLUMNS.test(name))),
-  )
+  const fields = fieldsOf(row)
+  fields.ignore('id', 'state', 'blocked')
+  fields.ignoreDefaults({ blocking: false, pendingDependencies: 0, upsertByKey: false, onComplete: false })
+  const at = fields.instant('startAfter')
+  // A retention shorter than the default acts as a deadline. One day of slack allows for retries, which move the start.
+  if (Date.parse(fields.text('keepUntil') ?? '') - (at ?? 0) < (RETENTION_DAYS - 1) * DAY_MS)
+    fields.remark('keepUntil', 'not carried: the job still runs after that time')
   // The count goes up when a retry begins.
   const made = (fields.number('retryCount') ?? 0) + (row.state === 'retry' ? 1 : 0)
   return {
     options: {
       name: handlerOf(fields, 'name'),
       payload: fields.value('data'),
-      at: fields.instant('startAfter'),
+      at,
       ...policyOf(fields, fields.number('expireSeconds', 1), made),
       tenant: fields.text('groupId'),
     },
     isJob: true,
+    consumer: fields.text('name'),
     remarks: fields.remarks(),
   }
 }
@@ -91,6 +127,8 @@ function policyOf(
   const isGrowing = fields.flag('retryBackoff') === true
   const delay = Math.max(fields.number('retryDelay') ?? 0, isGrowing ? 1 : 0)
   const maxDelay = `${Math.max(delay, fields.number('retryDelayMax') ?? 86_400)}s`
+  if (isGrowing && max > 1)
+    fields.remark('retryBackoff', 'doubles from retryDelay here, without random variation')
   const waits = {
     kind: isGrowing ? 'exponential' : 'fixed',
     base: `${delay}s`,

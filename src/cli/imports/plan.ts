@@ -16,6 +16,8 @@ import { checkZone, DAY_MS, instantOfLocal } from '../../task/schedule/zone.ts'
 import type { TaskView } from '../../task/views.ts'
 import { bareDefaults, plain } from '../task-plans.ts'
 import { utcText } from '../texts.ts'
+import { HandlerNames, queueTag } from './handlers.ts'
+import { exactPayload } from './json.ts'
 import { type Draft, NotTaken, type Origin, type Reading, type Remark, safeName } from './reading.ts'
 import { firstDifference, joined, optionsOf, type Times } from './times.ts'
 
@@ -52,6 +54,7 @@ interface PlanOptions {
 /** What can't be a task is refused in `reading`. */
 export function planTasks(reading: Reading, options: PlanOptions): PlannedTask[] {
   const origins = new Map<string, string>()
+  const handlers = new HandlerNames(reading.drafts, options.existing.values())
   return reading.drafts.flatMap(
     draft =>
       reading.attempt(draft, () => {
@@ -59,7 +62,16 @@ export function planTasks(reading: Reading, options: PlanOptions): PlannedTask[]
         if (origins.has(id))
           throw new NotTaken(`${origins.get(id)} has one of that name: import it with another --name`)
         const parts = draft.times === undefined ? [undefined] : joined(draft.times)
-        const tasks = parts.map((times, i) => planned(draft, i === 0 ? id : `${id}:${i + 1}`, times, options))
+        const handler = handlers.of(draft, options.existing.get(id))
+        const { payload, remarks } = exactPayload(draft.options.payload)
+        const checked = {
+          ...draft,
+          options: { ...draft.options, name: handler.name, payload },
+          remarks: [...draft.remarks, ...handler.remarks, ...remarks],
+        }
+        const tasks = parts.map((times, i) =>
+          planned(checked, i === 0 ? id : `${id}:${i + 1}`, times, options),
+        )
         origins.set(id, draft.from)
         const coming = tasks.filter(({ verdict }) => verdict !== 'past')
         if (coming.length < 2) return coming.length === 0 ? tasks.slice(0, 1) : coming
@@ -91,7 +103,7 @@ function planned(
     ...draft.options,
     ...(times !== undefined && { ...optionsOf(times), ...boundsOf(draft, times) }),
     ...(isJob && { keyTtl: JOB_KEY_TTL }),
-    tags: [`import:${plan.name}`],
+    tags: [`import:${plan.name}`, ...(draft.queue === undefined ? [] : [queueTag(draft.queue)])],
   }) as PlannedTask['options']
   const task = { from, name, isJob, options: isPaused ? { ...options, paused: true } : options }
   const past = {

@@ -3,34 +3,16 @@
  * the service, which keeps its account and its sandbox.
  */
 
-import { existsSync, readdirSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import type { TaskOptions } from '../../task/options/options.ts'
 import type { CommandContext } from '../context.ts'
-import { onCalendarTimes, timeSpan } from './on-calendar.ts'
-import { type Draft, Fields, type Importer, NotTaken, quoted, type Reading } from './reading.ts'
-import { shellLine, withSpecifiers, wordsOf } from './unit-commands.ts'
-
-/** By section and name; settings that add up have a list. */
-type Unit = Record<string, Record<string, string | string[]>>
-
-const TRIGGERS = [
-  'OnCalendar',
-  'OnActiveSec',
-  'OnBootSec',
-  'OnStartupSec',
-  'OnUnitActiveSec',
-  'OnUnitInactiveSec',
-]
-const LISTS = [
-  ...TRIGGERS,
-  'Environment',
-  'EnvironmentFile',
-  'ExecCondition',
-  'ExecStartPre',
-  'ExecStart',
-  'ExecStartPost',
-]
+import { Fields } from './fields.ts'
+import { onCalendarTimes } from './on-calendar.ts'
+import { type Draft, type Importer, NotTaken, quoted, type Reading } from './reading.ts'
+import type { Times } from './times.ts'
+import { withSpecifiers } from './unit-commands.ts'
+import { isDisabled, isUserUnit, templateOf, type Unit, unitAt } from './unit-files.ts'
+import { spanOf, workOf } from './unit-service.ts'
 
 export const readSystemd: Importer = async (context, files, reading) => {
   /** The files that were named for each timer, by its path. */
@@ -45,15 +27,45 @@ export const readSystemd: Importer = async (context, files, reading) => {
   for (const [path, named] of timers) {
     const timer = await unitAt(context, path, named)
     const name = basename(path, '.timer')
-    const serviceName = withSpecifiers(String(timer?.Timer?.Unit ?? `${name}.service`), basename(path))
-    const beside =
-      files.find(file => basename(file) === serviceName) ?? join(dirname(path), basename(serviceName))
-    const service = context.flags.has('--systemctl') ? undefined : await unitAt(context, beside, [])
+    const serviceName = withSpecifiers(
+      String(timer?.sections.Timer?.Unit ?? `${name}.service`),
+      basename(path),
+    )
+    const service = context.flags.has('--systemctl')
+      ? undefined
+      : await serviceOf(context, basename(serviceName), path, files)
     reading.take({ from: named[0] ?? path, name }, () => {
-      if (timer?.Timer === undefined) throw new NotTaken('it has no section [Timer]')
-      return draftOf(timer, service, serviceName, context, reading)
+      const fault = timer?.fault ?? service?.fault
+      if (fault !== undefined) throw new NotTaken(fault)
+      if (timer?.sections.Timer === undefined) throw incomplete('it has no section [Timer]', timer)
+      if (!Object.keys(timer.sections.Timer).some(key => key.startsWith('On')))
+        throw incomplete('it has no OnCalendar and no other trigger (names are case-sensitive)', timer)
+      if (service !== undefined && service.sections.Service?.ExecStart === undefined)
+        throw incomplete(`${serviceName} has no ExecStart`, service)
+      return draftOf(path, timer, service, serviceName, context, reading)
     })
   }
+}
+
+/** Adds the first damaged line, which is the likely cause. */
+function incomplete(reason: string, unit: Unit | undefined): NotTaken {
+  const [first] = unit?.remarks ?? []
+  return new NotTaken(first === undefined ? reason : `${reason}: ${first.field} ${first.reason}`)
+}
+
+/** Prefers the service in the timer's folder to a file of the same name elsewhere. */
+async function serviceOf(
+  context: CommandContext,
+  name: string,
+  timer: string,
+  files: readonly string[],
+): Promise<Unit | undefined> {
+  const names = [name, templateOf(name)]
+  const folders = names.flatMap(each => files.filter(file => basename(file) === each).map(dirname))
+  const path = join(folders.find(folder => folder === dirname(timer)) ?? folders[0] ?? dirname(timer), name)
+  const dropIns = files.filter(file => names.some(each => basename(dirname(file)) === `${each}.d`))
+  const unit = await unitAt(context, path, [])
+  return unit === undefined || dropIns.length === 0 ? unit : unitAt(context, path, dropIns)
 }
 
 /** A drop-in belongs to the timer of its folder; one that lies elsewhere is named after its timer. */
@@ -64,61 +76,32 @@ function timerOf(file: string): string {
   return join(dirname(file), `${name}.timer`)
 }
 
-/** The unit or its template, then its drop-ins by their names, then the other files that were named. Undefined without any. */
-async function unitAt(
-  context: CommandContext,
-  path: string,
-  named: readonly string[],
-): Promise<Unit | undefined> {
-  const template = path.replace(/@[^@\\/]+(\.\w+)$/, '@$1')
-  const main = [path, template].find(existsSync) ?? named.find(file => file === path)
-  const dropIns = new Map<string, string>()
-  for (const folder of [`${template}.d`, `${path}.d`].filter(existsSync))
-    for (const name of readdirSync(folder)) if (name.endsWith('.conf')) dropIns.set(name, join(folder, name))
-  const ordered = [...dropIns.keys()].sort().map(name => dropIns.get(name) as string)
-  const others = named.filter(file => file !== path && !dropIns.has(basename(file)))
-  if (main === undefined && named.length === 0) return undefined
-  const unit: Unit = Object.create(null)
-  for (const file of [...(main === undefined ? [] : [main]), ...ordered, ...others])
-    readInto(unit, await context.read(file, 'the unit'))
-  return unit
-}
-
-function readInto(unit: Unit, text: string): void {
-  let section: Unit[string] = {}
-  const lines = text.split(/\r?\n/).filter(line => !/^\s*[#;]/.test(line))
-  for (const line of lines.join('\n').replace(/\\\n/g, ' ').split('\n')) {
-    const title = /^\s*\[(.+)\]\s*$/.exec(line)?.[1]
-    if (title !== undefined) section = unit[title] ??= Object.create(null)
-    const [, name, value = ''] = /^\s*([\w-]+)\s*=(.*)$/.exec(line.trimEnd()) ?? []
-    if (name === undefined) continue
-    // An empty trigger takes away those of all kinds.
-    if (value === '') for (const each of TRIGGERS.includes(name) ? TRIGGERS : [name]) delete section[each]
-    else section[name] = LISTS.includes(name) ? [...(section[name] ?? []), value.trim()] : value.trim()
-  }
+function fieldsOf(unit: Unit | undefined): Fields {
+  // Units in repositories are often templates for Ansible, Chef or a build system.
+  const placeholder = /\{\{[^{}]*\}\}|<%=|@[A-Za-z_]{3,}@/
+  const fields = new Fields(unit?.sections, '', { isCaseSensitive: true, placeholder })
+  fields.ignore('Install')
+  fields.at('Unit').ignore('Documentation')
+  return fields
 }
 
 function draftOf(
+  path: string,
   timerUnit: Unit,
   serviceUnit: Unit | undefined,
   serviceName: string,
   context: CommandContext,
   reading: Reading,
 ): Draft {
-  const timer = new Fields(timerUnit.Timer, 'Timer')
-  const service = new Fields(serviceUnit?.Service, 'Service')
-  const about = new Fields(timerUnit.Unit, 'Unit')
-  const aboutService = new Fields(serviceUnit?.Unit, 'Unit')
-  for (const each of [about, aboutService]) each.ignore('Description', 'Documentation')
+  const [timerFile, serviceFile] = [fieldsOf(timerUnit), fieldsOf(serviceUnit)]
+  const timer = timerFile.at('Timer')
+  const service = serviceFile.at('Service')
   // A task is on time, which any accuracy allows.
   timer.ignore('Unit', 'AccuracySec', 'RemainAfterElapse')
 
-  const events = listOf(timer, 'OnCalendar')
-  const times = events.map(event =>
-    onCalendarTimes(event, zone => reading.zoneOr(zone, context, 'their machine')),
-  )
-  const interval = events.length === 0 ? intervalOf(timer) : {}
-  if (events.length > 0)
+  const times = calendarOf(timer, zone => reading.zoneOr(zone, context, 'their machine'))
+  const interval = times.length === 0 ? intervalOf(timer) : {}
+  if (times.length > 0)
     timer.drop('not carried: the task goes by OnCalendar alone', 'OnUnitActiveSec', 'OnUnitInactiveSec')
   timer.drop(
     'not carried: a task knows no boot, and no start of its timer',
@@ -137,22 +120,45 @@ function draftOf(
   if (isTemplate) timer.remark('Unit', 'is a template, so the task is paused: import NAME@INSTANCE.timer')
   if (serviceUnit === undefined && !context.flags.has('--systemctl'))
     timer.remark('Unit', `${serviceName} is not among the files: the task starts it by systemctl`)
+  const isOff = !isTemplate && isDisabled(path)
+  if (isOff)
+    timerFile.remark(
+      'Install',
+      'the timer is not enabled (no .wants folder links to it), so the task is paused',
+    )
+  if (service.has('EnvironmentFile'))
+    reading.notes.add(
+      "environment files are not copied: each run reads them, so the node's user needs access",
+    )
+  const isUser = isUserUnit(path)
   const work =
     serviceUnit === undefined
-      ? { payload: { command: `systemctl start -- ${quoted(serviceName)}` }, retry: false }
-      : workOf(service, serviceName)
+      ? {
+          payload: { command: `systemctl ${isUser ? '--user ' : ''}start -- ${quoted(serviceName)}` },
+          retry: false,
+        }
+      : workOf(service, serviceName, isUser)
   return {
     options: {
       name: 'command',
       ...work,
       ...interval,
       jitter: delay + offset || undefined,
-      misfire: isPersistent && events.length > 0 ? 'once' : 'skip',
-      overlap: 'skip',
+      misfire: isPersistent && times.length > 0 ? 'once' : 'skip',
+      // A timer that elapses while its service runs starts the service again as soon as it has finished.
+      overlap:
+        (timer.flag('DeferReactivation') === true && times.length > 0) || interval.from === 'completion'
+          ? 'skip'
+          : 'queue-one',
     },
-    times: events.length === 0 ? undefined : times,
-    isPaused: isTemplate,
-    remarks: [timer, about, aboutService, service].flatMap(fields => fields.remarks()),
+    times: times.length === 0 ? undefined : times,
+    isPaused: isTemplate || isOff,
+    remarks: [
+      timerUnit.remarks,
+      timerFile.remarks(),
+      serviceUnit?.remarks ?? [],
+      serviceFile.remarks(),
+    ].flat(),
   }
 }
 
@@ -163,68 +169,23 @@ function intervalOf(timer: Fields): Pick<TaskOptions, 'every' | 'from'> {
       'it has neither a calendar nor an interval; what runs once after a start is @reboot of `carillon up --crontab`',
     )
   const every = spanOf(timer, name)
+  if (every === undefined) throw new NotTaken(`${name} is '${timer.value(name)}', which is not a time span`)
   if (name === 'OnUnitInactiveSec') return { every, from: 'completion' }
   timer.remark(name, 'counts from 1970 here, not from the last start of the service')
   return { every }
 }
 
-function listOf(fields: Fields, name: string): readonly string[] {
-  return (fields.value(name) ?? []) as readonly string[]
-}
-
-/** Of several the shortest, which elapses first. */
-function spanOf(fields: Fields, name: string): number | undefined {
-  const spans = [fields.value(name) ?? []].flat().flatMap(text => {
-    const ms = timeSpan(String(text))
-    if (ms === undefined && text !== 'infinity') fields.remark(name, `is '${text}', which is no time span`)
-    return ms ?? []
+/** Like systemd, skips an invalid event if the timer has a valid event too. */
+function calendarOf(timer: Fields, zoneOr: (named: string | undefined) => string): Times[] {
+  const events = timer.strings('OnCalendar')
+  let invalid = 0
+  return events.flatMap(event => {
+    try {
+      return onCalendarTimes(event, zoneOr)
+    } catch (error) {
+      if (!(error instanceof NotTaken) || ++invalid === events.length) throw error
+      timer.remark('OnCalendar', `not carried: ${error.message}`)
+      return []
+    }
   })
-  if (spans.length === 0 && TRIGGERS.includes(name)) throw new NotTaken(`its ${name} is no time span`)
-  return spans.length === 0 ? undefined : Math.min(...spans)
-}
-
-function workOf(service: Fields, unit: string): Pick<TaskOptions, 'payload' | 'retry' | 'timeout'> {
-  const lines = (name: string): string[] =>
-    listOf(service, name).map(line => shellLine(line, unit, reason => service.remark(name, reason)))
-  if (!service.has('ExecStart')) throw new NotTaken(`${unit} has no ExecStart`)
-  const command = [
-    ...listOf(service, 'EnvironmentFile').map(file => {
-      const path = wordsOf(JSON.stringify(file.replace(/^-/, '')), unit, () => undefined)[0]
-      return `{ set -a; ${file.startsWith('-') ? `[ ! -e ${path} ] || ` : ''}. ${path}; }`
-    }),
-    ...lines('ExecCondition').map(line => `{ ${line} || exit 0; }`),
-    ...['ExecStartPre', 'ExecStart', 'ExecStartPost'].flatMap(lines),
-  ].join(' && ')
-  service.drop('is read by sh at each run: values with blanks need quotes', 'EnvironmentFile')
-  const env = listOf(service, 'Environment')
-    .flatMap(line => wordsOf(line, unit, reason => service.remark('Environment', reason), 'values'))
-    .filter(word => /^'?[A-Za-z_]\w*=/.test(word))
-  const folder = service.text('WorkingDirectory')?.replace(/^-/, '').replace(/^~/, '%h') ?? '/'
-  const [cwd] = wordsOf(
-    JSON.stringify(folder),
-    unit,
-    reason => service.remark('WorkingDirectory', reason),
-    'values',
-  )
-  service.drop(
-    'not carried: it runs as the user of the node, unless you import with --systemctl',
-    'User',
-    'Group',
-    'DynamicUser',
-  )
-  for (const name of ['StandardOutput', 'StandardError'])
-    if (!/^(?:journal|syslog|inherit)/.test(service.text(name) ?? 'journal'))
-      service.remark(name, 'not carried: `carillon logs` shows what it printed')
-  const type = service.text('Type') ?? 'simple'
-  if (!['simple', 'exec', 'oneshot', 'idle'].includes(type))
-    service.remark('Type', 'not carried: a run lasts until all its processes have closed their output')
-  const limits = type === 'oneshot' ? ['TimeoutStartSec', 'TimeoutSec'] : ['RuntimeMaxSec']
-  const isRetried = /^(?:on-failure|always)$/.test(service.text('Restart') ?? '')
-  if (!isRetried && (service.text('Restart') ?? 'no') !== 'no') service.remark('Restart', 'not carried')
-  if (isRetried) service.remark('Restart', 'is 5 attempts at most here')
-  return {
-    payload: { command: [`cd ${cwd}`, ...env.map(word => `export ${word}`), command].join(' && ') },
-    timeout: limits.map(name => spanOf(service, name)).find(ms => ms !== undefined) || undefined,
-    retry: isRetried && { kind: 'fixed', base: spanOf(service, 'RestartSec') ?? 100 },
-  }
 }

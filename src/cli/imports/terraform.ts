@@ -4,6 +4,7 @@
  */
 
 import { isObject } from '../../lib/json.ts'
+import { exactNumber, stringifyExact } from './json.ts'
 import { NotTaken } from './reading.ts'
 
 type Scope = Readonly<Record<string, unknown>>
@@ -26,7 +27,7 @@ const DEPTH_MAX = 100
 
 /** The value is not known, or a part of it. */
 export function isOpen(value: unknown): boolean {
-  return typeof value === 'string' && value.includes('${')
+  return typeof value === 'string' && /[$%{]\{/.test(value)
 }
 
 /** Throws NotTaken, with the line. */
@@ -34,9 +35,22 @@ export function parseTerraform(from: string, text: string): TerraformFile {
   return { from, body: new Parser(text).body(false) }
 }
 
+export function isVariableFile(from: string): boolean {
+  return /\.tfvars(?:\.json)?$/.test(from)
+}
+
+/** Wraps the parsed content of a `.tfvars.json` file. */
+export function variableFile(from: string, values: unknown): TerraformFile {
+  const entries = Object.entries(isObject(values) ? values : {})
+  return {
+    from,
+    body: { attributes: new Map(entries.map(([name, value]) => [name, () => value])), blocks: [] },
+  }
+}
+
 /**
  * The values of the files of one module, in their order. A block is an object under its words, like `resource.TYPE.NAME`; with `for_each` the name is
- * `NAME:KEY`.
+ * `NAME:KEY`. A block with an empty `for_each` keeps its name and has `for_each: false`. Later variable files override earlier files.
  */
 export function terraformValues(files: readonly TerraformFile[]): Record<string, unknown>[] {
   const scope = { var: {} as Record<string, unknown>, local: {} }
@@ -58,9 +72,16 @@ export function terraformValues(files: readonly TerraformFile[]): Record<string,
       Object.defineProperty(scope.local, local, { get, configurable: true })
     }
   }
-  for (const { from, body } of files)
-    if (from.endsWith('.tfvars')) Object.assign(scope.var, valuesOf(body, {}))
-  return files.map(({ body }) => valuesOf(body, scope))
+  const assigned = Object.assign(
+    {},
+    ...files.filter(({ from }) => isVariableFile(from)).map(({ body }) => valuesOf(body, {})),
+  )
+  Object.assign(scope.var, assigned)
+  const isOverridden = ([kind, name = '']: readonly string[]): boolean =>
+    kind === 'variable' && Object.hasOwn(assigned, name)
+  return files.map(({ body }) =>
+    valuesOf({ ...body, blocks: body.blocks.filter(({ words }) => !isOverridden(words)) }, scope),
+  )
 }
 
 function valuesOf({ attributes, blocks }: Body, scope: Scope): Record<string, unknown> {
@@ -76,12 +97,13 @@ function valuesOf({ attributes, blocks }: Body, scope: Scope): Record<string, un
     const each = words[0] === 'dynamic' ? undefined : body.attributes.get('for_each')?.(scope)
     if (typeof each !== 'object' || each === null)
       parent[name] = { ...(parent[name] as object), ...valuesOf(body, scope) }
+    else if (Object.keys(each).length === 0) parent[name] = { ...valuesOf(body, scope), for_each: false }
     else
       for (const [index, value] of Object.entries(each)) {
-        const key = Array.isArray(each) ? value : index
+        const key = Array.isArray(each) && typeof value !== 'object' ? value : index
         parent[`${name}:${key}`] = {
           ...valuesOf(body, { ...scope, each: { key, value } }),
-          for_each: undefined,
+          for_each: isOpen(key) ? key : undefined,
         }
       }
   }
@@ -95,16 +117,39 @@ function partOf(value: unknown, key: unknown): unknown {
 
 /** Undefined: not known. */
 function called(name: string, [first, ...rest]: readonly unknown[]): unknown {
-  if (name === 'jsonencode') return JSON.stringify(first)
+  if (name === 'jsonencode') return stringifyExact(first)
   if (isOpen(first)) return undefined
-  if (['toset', 'tolist', 'tomap', 'tostring'].includes(name)) return first
-  if (name === 'lookup') return partOf(first, rest[0]) ?? rest[1]
-  if (name === 'format') return String(first).replace(/%[sdv]/g, () => String(rest.shift()))
-  return undefined
+  if (['toset', 'tolist', 'tomap'].includes(name)) return first
+  if (name === 'tostring') return typeof first === 'object' ? undefined : String(first)
+  if (name === 'lookup') return isOpen(rest[0]) ? undefined : (partOf(first, rest[0]) ?? rest[1])
+  if (name !== 'format' || typeof first !== 'string' || rest.some(each => typeof each === 'object'))
+    return undefined
+  const verbs = /%%|%[sv]|%(?:0(\d))?d/g
+  if (first.replace(verbs, '').includes('%')) return undefined
+  return first.replace(verbs, (verb, width = 0) =>
+    verb === '%%' ? '%' : String(rest.shift()).padStart(Number(width), '0'),
+  )
+}
+
+/** Removes the common indentation of a `<<-` heredoc. */
+function dedented(text: unknown): unknown {
+  if (typeof text !== 'string') return text
+  const width = (text.match(/^[ \t]*(?=\S)/gm) ?? ['']).reduce(
+    (least, { length }) => Math.min(least, length),
+    text.length,
+  )
+  return text.replace(/^[ \t]+/gm, blanks => blanks.slice(width))
 }
 
 function operated(operator: string, a: unknown, b: unknown): unknown {
   if (isOpen(a) || isOpen(b)) return undefined
+  if ([a, b].every(each => typeof each === 'object' && each !== null)) return undefined
+  // A variable's declared type may convert "true" or "1", and types are not evaluated.
+  if (
+    typeof a !== typeof b &&
+    stringifyExact(a)?.replaceAll('"', '') === stringifyExact(b)?.replaceAll('"', '')
+  )
+    return undefined
   if (operator === '==' || operator === '!=') return (a === b) === (operator === '==')
   if (typeof a !== 'boolean' || typeof b !== 'boolean') return undefined
   return operator === '&&' ? a && b : operator === '||' ? a || b : undefined
@@ -175,16 +220,19 @@ class Parser {
 
   #term(): Expression {
     const number = this.#take(/-?\d+(?:\.\d+)?(?:e[-+]?\d+)?/iy)
-    if (number !== undefined) return () => Number(number)
+    if (number !== undefined) return () => exactNumber(number)
     const sign = this.#take(/[!-]/y)
     if (sign !== undefined) {
       const value = this.#within(this.#blanks, () => this.#path())
       return scope => (sign === '!' ? operated('==', value(scope) ?? '${', false) : undefined)
     }
     if (this.#take(/"/y)) return this.#template(/"/y, true)
-    const heredoc = this.#take(/<<-?[\w-]+\r?\n/y)?.replace(/^<<-?|\s/g, '')
-    if (heredoc !== undefined)
-      return this.#template(new RegExp(`(?<=\\n)[ \\t]*${heredoc}(?=\\s|$)`, 'y'), false)
+    const heredoc = this.#take(/<<-?[\w-]+\r?\n/y)
+    if (heredoc !== undefined) {
+      const end = new RegExp(`(?<=\\n)[ \\t]*${heredoc.replace(/^<<-?|\s/g, '')}(?=[ \\t\\r]*(?:\\n|$))`, 'y')
+      const text = this.#template(end, false)
+      return heredoc.startsWith('<<-') ? scope => dedented(text(scope)) : text
+    }
     if (this.#take(/\(/y)) return this.#list(/\)/y)[0] ?? (() => undefined)
     if (this.#take(/[[{]\s*for\s/y)) return this.#loop()
     if (this.#take(/\[/y)) {
@@ -242,13 +290,23 @@ class Parser {
         parts.push(...this.#list(/~?\}/y))
         continue
       }
+      // A directive is not evaluated, and can contain quotes.
+      const directive = this.#match(/%\{~?\s*(?:if|for)\b[^{}\n]*\}/y)
+      if (directive !== undefined) {
+        parts.push(() => directive)
+        continue
+      }
       const escaped = hasEscapes ? this.#match(/\\(?:u[0-9a-fA-F]{4}|[nrt"\\])/y) : undefined
       const text =
-        escaped === undefined ? this.#match(/\$\$\{|[^"\\$\n]+|[\s\S]/y) : JSON.parse(`"${escaped}"`)
+        escaped === undefined ? this.#match(/\$\$\{|[^"\\$%\n]+|[\s\S]/y) : JSON.parse(`"${escaped}"`)
       if (text === undefined) throw this.#fault()
       parts.push(() => (text === '$${' ? '${' : text))
     }
-    return scope => (parts.length === 1 ? parts[0]?.(scope) : parts.map(part => part(scope)).join(''))
+    return scope => {
+      const values = parts.map(part => part(scope))
+      if (values.length === 1) return values[0]
+      return values.some(value => typeof value === 'object') ? undefined : values.join('')
+    }
   }
 
   /** A value that is not known is the text that `read` has read. */

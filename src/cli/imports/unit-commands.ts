@@ -4,6 +4,26 @@
  */
 
 import { NotTaken, quoted } from './reading.ts'
+import { appendWords } from './unit-environment.ts'
+
+/** The setting that is being converted. */
+export interface Setting {
+  readonly unit: string
+  readonly remark: (reason: string) => void
+}
+
+interface UnitEnvironment {
+  /** The variables of `Environment=`. */
+  readonly variables: ReadonlyMap<string, string>
+  /** The commands that read the environment files. systemd reads the files again for each process. */
+  readonly loads: readonly string[]
+}
+
+interface UnitWord {
+  readonly written: string
+  /** Without quotes and escapes. */
+  readonly text: string
+}
 
 /** Specifiers of the account and the machine, as sh finds them when the task runs. */
 const AT_RUN: Readonly<Record<string, string>> = {
@@ -27,15 +47,15 @@ const ESCAPES: Readonly<Record<string, string>> = {
   t: '\t',
   v: '\v',
 }
-const WORD = /(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\\.|[^\s"'\\])+|\S/g
+const WORD = /(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|\\.?|[^ \t"'\\])+(["'])?|(["'])/gs
+const ESCAPE = /(?:\\x[\da-fA-F]{2}|\\[0-3][0-7]{2})+|\\u[\da-fA-F]{4}|\\U000[\da-fA-F]{5}|\\.|["']/gs
+const VARIABLE = /^[A-Za-z_]\w*$/
 
 /** With the specifiers that follow from the unit's name; the others stay. */
 export function withSpecifiers(text: string, unit: string): string {
   const [, whole = '', prefix = '', instance = ''] = /^(([^@]*)(?:@(.*))?)\.\w+$/.exec(unit) ?? []
   const unescaped = (name: string): string =>
-    name
-      .replaceAll('-', '/')
-      .replace(/\\x([0-9a-f]{2})/gi, (_, hex) => String.fromCharCode(Number.parseInt(hex, 16)))
+    name.replaceAll('-', '/').replace(/(?:\\x[\da-fA-F]{2})+/g, decodedBytes)
   const values: Readonly<Record<string, string>> = {
     ...{ n: unit, N: whole, p: prefix, P: unescaped(prefix), i: instance, I: unescaped(instance) },
     f: `/${unescaped(instance || prefix)}`,
@@ -43,61 +63,138 @@ export function withSpecifiers(text: string, unit: string): string {
   return text.replace(/%(.)/g, (specifier, letter: string) => values[letter] ?? specifier)
 }
 
-/** One `Exec…=` line. */
-export function shellLine(line: string, unit: string, remark: (reason: string) => void): string {
-  const [, prefixes = '', rest = ''] = /^([-@:+!|]*)(.*)$/s.exec(line) ?? []
-  if (/[+!]/.test(prefixes)) remark('has no other privileges than the node')
-  const words = wordsOf(rest, unit, remark, prefixes.includes(':') ? 'values' : 'command')
-  if (prefixes.includes('@')) {
-    remark('the name that @ gives the process is not carried')
-    words.splice(1, 1)
-  }
-  if (words.length === 0) throw new NotTaken(`${unit} has an empty command`)
-  const commands = prefixes.includes('|') ? `sh -c ${quoted(rest)}` : words.join(' ')
-  return prefixes.includes('-') ? `{ ${commands} || true; }` : commands
+/** The shell commands for one `Exec…=` line, in which a lone `;` separates commands. */
+export function shellCommands(line: string, setting: Setting, environment: UnitEnvironment): string[] {
+  const { words, isClosed } = wordsOf(line)
+  if (!isClosed) throw new NotTaken(`${setting.unit} has a quote that is not closed`)
+  if (words.some(({ written }) => written === '#'))
+    setting.remark(
+      'has a #, which starts no comment: the rest of the line is passed as arguments, as in systemd',
+    )
+  const commands: string[][] = [[]]
+  for (const { written, text } of words)
+    if (written === ';') commands.push([])
+    else commands.at(-1)?.push(text)
+  if (commands.at(-1)?.length === 0) commands.pop()
+  return commands.map(([first = '', ...args]) => {
+    const [, prefixes = '', program = ''] = /^([-@:+!|]*)(.*)$/s.exec(first) ?? []
+    if (program === '') throw new NotTaken(`${setting.unit} has an empty command`)
+    if (/[+!]/.test(prefixes)) setting.remark('has no other privileges than the node')
+    if (prefixes.includes('@')) {
+      setting.remark('the name that @ gives the process is not carried')
+      args.shift()
+    }
+    const isShell = prefixes.includes('|')
+    if (isShell) setting.remark("runs in /bin/sh here, not in the user's login shell")
+    const argv = isShell ? ['/bin/sh', '-c', [program, ...args].join(' ')] : [program, ...args]
+    const command = processCommand(argv, isShell || prefixes.includes(':'), setting, environment)
+    return prefixes.includes('-') ? `{ ${command} || true; }` : command
+  })
 }
 
-/** Words for sh. In `values` a `$` and a `;` are plain characters. */
-export function wordsOf(
-  text: string,
-  unit: string,
-  remark: (reason: string) => void,
-  kind: 'command' | 'values' = 'command',
-): string[] {
-  return (text.match(WORD) ?? []).map(written => {
-    if (written === '"' || written === "'") throw new NotTaken(`${unit} has a quote that is not closed`)
-    if (kind === 'command' && written === ';') return '&&'
-    const word = unquoted(written)
-    // Alone, a variable is split into words.
-    if (kind === 'command' && /^\$[A-Za-z_]\w*$/.test(word)) return word
-    let [result, literal] = ['', '']
-    const parts = word.split(kind === 'command' ? /(%.|\$\$|\$\{[A-Za-z_]\w*\})/ : /(%.)/)
-    for (const [i, part] of parts.entries()) {
-      const atRun = i % 2 === 0 ? undefined : part.startsWith('${') ? `"${part}"` : AT_RUN[part.slice(1)]
-      if (atRun !== undefined) {
-        result += `${literal === '' ? '' : quoted(literal)}${atRun}`
-        literal = ''
-      } else if (i % 2 === 0) literal += part
-      else if (part === '%%' || part === '$$') literal += part[0]
-      else {
-        const value = withSpecifiers(part, unit)
-        if (value === part) remark(`${part} is not filled in`)
-        literal += value
-      }
+/** `isLiteral` turns variable expansion off. */
+function processCommand(
+  [program = '', ...args]: readonly string[],
+  isLiteral: boolean,
+  setting: Setting,
+  { variables, loads }: UnitEnvironment,
+): string {
+  if (/^\$|\$\{/.test(program))
+    throw new NotTaken(
+      `the program of ${setting.unit} is '${program}', but systemd expands no variables there`,
+    )
+  if (!/^[/%]/.test(program) && variables.has('PATH'))
+    setting.remark(`${program} is looked up in the unit's PATH here, not in systemd's fixed search path`)
+  const isUsable = (name: string): boolean => {
+    if (!VARIABLE.test(name))
+      setting.remark(`'${name}' is not a variable name: it expands to nothing, as in systemd`)
+    else if (loads.length === 0 && !variables.has(name))
+      setting.remark(`the unit does not set ${name}: its value comes from the node's environment`)
+    return VARIABLE.test(name)
+  }
+  const expanded = (part: string, i: number): string => {
+    if (i % 2 === 0) return part && valueWord(part, setting)
+    if (part === '$$') return quoted('$')
+    const name = withSpecifiers(part.slice(2, -1), setting.unit)
+    return isUsable(name) ? `"\${${name}}"` : ''
+  }
+  const steps = [...loads]
+  let words = [valueWord(program, setting)]
+  for (const arg of args) {
+    const name = withSpecifiers(arg.slice(1), setting.unit)
+    if (isLiteral) words.push(valueWord(arg, setting))
+    else if (!/^\$(?![{$])/.test(arg))
+      words.push(
+        arg
+          .split(/(\$\$|\$\{[^}:]*\})/)
+          .map(expanded)
+          .join('') || "''",
+      )
+    else if (isUsable(name)) {
+      steps.push(`set -- ${words.join(' ')}`, appendWords(name))
+      words = ['"$@"']
     }
-    return literal === '' && result !== '' ? result : result + quoted(literal)
-  })
+  }
+  if (steps.length === 0 && program.startsWith('/')) return words.join(' ')
+  // Without exec, sh could take the program for a builtin, a keyword or an assignment.
+  return `(${[...steps, `exec ${words.join(' ')}`].join(' && ')})`
+}
+
+/** One shell word, in which only specifiers are expanded. */
+export function valueWord(text: string, { unit, remark }: Setting): string {
+  let [word, literal] = ['', '']
+  for (const [i, part] of text.split(/(%.)/).entries()) {
+    const atRun = AT_RUN[part.slice(1)]
+    if (i % 2 === 0) literal += part
+    else if (part === '%%') literal += '%'
+    else if (atRun !== undefined) [word, literal] = [`${word}${literal && quoted(literal)}${atRun}`, '']
+    else {
+      const value = withSpecifiers(part, unit)
+      if (value === part) remark(`${part} is not filled in`)
+      literal += value
+    }
+  }
+  return literal === '' && word !== '' ? word : word + quoted(literal)
+}
+
+/** Like `valueWord`, but wildcards match files, as they do in `EnvironmentFile=`. */
+export function pathWord(text: string, setting: Setting): string {
+  return text
+    .split(/([*?]|\[!?[\w.-]+\])/)
+    .map((part, i) => (i % 2 === 1 ? part : part && valueWord(part, setting)))
+    .join('')
+}
+
+/** The words of a setting, up to the first unclosed quote. */
+export function wordsOf(line: string): { words: UnitWord[]; isClosed: boolean } {
+  const words: UnitWord[] = []
+  for (const [written, inside, alone] of line.matchAll(WORD)) {
+    if ((inside ?? alone) !== undefined) return { words, isClosed: false }
+    words.push({ written, text: written === '\\;' ? ';' : unquoted(written) })
+  }
+  return { words, isClosed: true }
 }
 
 function unquoted(written: string): string {
   let quote = ''
-  return written.replace(/\\(?:x([0-9a-f]{2})|([0-7]{3})|(.))|["']/gi, (token, hex, octal, letter) => {
-    if (hex !== undefined || octal !== undefined)
-      return String.fromCharCode(Number.parseInt(hex ?? octal, hex === undefined ? 8 : 16))
-    if (letter !== undefined)
-      return ESCAPES[letter] ?? (`\\"'`.includes(letter) || written === '\\;' ? letter : token)
+  return written.replace(ESCAPE, token => {
+    const letter = token.charAt(1)
+    if (token.length > 2)
+      return /u/i.test(letter)
+        ? String.fromCodePoint(Number.parseInt(token.slice(2), 16))
+        : decodedBytes(token)
+    if (letter !== '') return ESCAPES[letter] ?? (`\\"'`.includes(letter) ? letter : token)
     if (quote !== '' && quote !== token) return token
     quote = quote === '' ? token : ''
     return ''
   })
+}
+
+/** Decodes a run of hexadecimal or octal escapes as UTF-8. */
+function decodedBytes(escapes: string): string {
+  const bytes = escapes
+    .split('\\')
+    .slice(1)
+    .map(each => Number(each.startsWith('x') ? `0${each}` : `0o${each}`))
+  return Buffer.from(bytes).toString()
 }

@@ -3,6 +3,7 @@ import pg from 'pg'
 import { PgBoss } from 'pg-boss'
 import { createClient } from 'redis'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
+import { freePort } from '../../support/free-port.ts'
 import { hasPostgres, PostgresServer } from '../../support/postgres-server.ts'
 import { hasRedis, RedisServer } from '../../support/redis-server.ts'
 import { carillon, NOW } from '../fake-node.ts'
@@ -64,6 +65,19 @@ describe.runIf(hasPostgres)('with PostgreSQL', { timeout: 120_000 }, () => {
     expect(notTaken).toMatchObject([{ name: running }])
     expect((await dryRun('pg-boss', url, '--queue', 'mail', '--schedules-only')).tasks).toEqual([])
     expect((await dryRun('pg-boss', url, '--schema', 'a"b')).notTaken[0]?.reason).toContain('no table')
+    expect((await dryRun('pg-boss', url, '--queue', 'mial')).notTaken).toMatchObject([{ name: 'mial' }])
+
+    await boss.createQueue('single', { policy: 'singleton' })
+    await boss.send('single', {}, { retentionSeconds: 60 })
+    await boss.subscribe('signup', 'single')
+    server.sql(
+      `alter table pgboss.job add future int default 1; update pgboss.job set data = '{"id":9007199254740993}'`,
+      new URL(url).pathname.slice(1),
+    )
+    const single = await dryRun('pg-boss', url, '--queue', 'single')
+    expect(remarked(single.tasks[0])).toEqual(['future', 'keep_until', 'payload', 'policy'])
+    expect(single.tasks[0]?.options.payload).toEqual({ id: '9007199254740993' })
+    expect(single.notes[0]).toContain('signup')
   })
 
   test('import graphile-worker reads the jobs that it has written', async () => {
@@ -88,6 +102,15 @@ describe.runIf(hasPostgres)('with PostgreSQL', { timeout: 120_000 }, () => {
     ])
     expect(remarked(tasks[0])).toEqual(['key', 'queue_name'])
     expect(notTaken).toMatchObject([{ reason: 'it has failed for good' }])
+
+    server.sql('create role reader login; grant pg_read_all_data to reader')
+    const hidden = await carillon([
+      'import',
+      'graphile-worker',
+      server.url(new URL(url).pathname.slice(1), 'reader'),
+      '--dry-run',
+    ])
+    expect([hidden.code, hidden.err]).toEqual([3, expect.stringMatching(/row-level security.*BYPASSRLS/s)])
   })
 
   test('names a database that cannot be read, without its password', async () => {
@@ -155,17 +178,46 @@ test.runIf(hasRedis)(
         priority: -2,
         retry: { kind: 'exponential', base: 500, max: 3 },
       },
-      { name: 'mail', at: LATER, retry: { kind: 'fixed', base: 100, max: 3 } },
-      { name: 'mail', payload: 7, paused: true },
+      { name: 'chores.mail', at: LATER, retry: { kind: 'fixed', base: 100, max: 3 } },
+      { name: 'held.mail', payload: 7, paused: true },
     ])
     expect(tasks.slice(0, 3).map(({ next }) => next[0])).toEqual([
       NOW + 7000,
       NOW + 3_600_000,
       Date.UTC(2026, 10, 28, 2),
     ])
-    expect(tasks.flatMap(remarked)).toEqual(['opts.keepLogs'])
+    expect(tasks.flatMap(remarked)).toEqual(['opts.keepLogs', 'handler', 'handler'])
     expect(notTaken).toMatchObject([{ name: 'chores:2' }])
     expect(JSON.stringify(tasks)).not.toContain('word')
     expect((await dryRun('bullmq', url, '--prefix', '*')).notTaken[0]?.reason).toContain('no queue')
+
+    server.cli('hset', 'bull:held:meta', 'concurrency', '1')
+    server.cli('hset', 'bull:held:1', 'future', '1')
+    server.cli('set', 'bull:legacy:id', '1')
+    server.cli('hset', 'bull:eu:mail:meta', 'version', 'bullmq:5')
+    const more = await dryRun('bullmq', url)
+    expect(remarked(more.tasks.at(-1))).toEqual(['future', 'handler', 'queue.concurrency'])
+    expect(more.notes.join()).toMatch(/bull:eu:mail is not imported.*bull:legacy is not imported/)
+  },
+)
+
+test.runIf(hasRedis)(
+  'import bullmq recognizes a cluster, whichever commands the account may use',
+  { timeout: 120_000 },
+  async () => {
+    const server = await RedisServer.start({
+      'cluster-enabled': 'yes',
+      'cluster-port': `${await freePort()}`,
+    })
+    onTestFinished(() => server.stop())
+    // A cluster with a single shard is read completely. Without slots, the server stands for an incomplete view.
+    expect((await dryRun('bullmq', server.url)).notTaken[0]?.reason).toContain('no queue')
+    server.cli('cluster', 'flushslots')
+    await expect.poll(() => server.cli('cluster', 'info')).toContain('cluster_size:0')
+    server.cli('acl', 'setuser', 'reader', 'on', '>word', '~*', '+@read', '+@connection')
+    for (const url of [server.url, server.url.replace('//', '//reader:word@')])
+      expect((await dryRun('bullmq', url)).notTaken).toMatchObject([
+        { reason: expect.stringContaining('Redis Cluster') },
+      ])
   },
 )

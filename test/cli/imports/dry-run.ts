@@ -1,6 +1,7 @@
 /** Imports of files that a test has written. */
 
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { spawnSync } from 'node:child_process'
+import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { onTestFinished } from 'vitest'
@@ -45,4 +46,29 @@ export function remarked(task: PlannedTask | undefined): string[] {
 
 export function commandOf(task: PlannedTask | undefined): string {
   return (task?.options.payload as { command: string } | undefined)?.command ?? ''
+}
+
+/** Runs a command in which `docker` and `show` only print their words, and fail for the word `fail`. */
+export function shell(
+  command: string,
+  env: Record<string, string> = {},
+): { status: number | null; lines: string[] } {
+  const script = `#!/bin/sh\nline=$(printf '[%s]' "$@")\nprintf '%s\\n' "$line"\ncase "$line" in *fail*) exit 3; esac\n`
+  const paths = filesOf({ docker: script, show: script })
+  for (const path of paths) chmodSync(path, 0o755)
+  const PATH = `${dirname(paths[0] ?? '')}:/usr/bin:/bin`
+  const { status, stdout } = spawnSync('/bin/sh', ['-c', command], {
+    encoding: 'utf8',
+    env: { ...env, PATH },
+  })
+  return { status, lines: stdout.trimEnd().split('\n') }
+}
+
+/** The exit code and the warnings of a dry run with `--strict`. */
+export async function strictRun(
+  source: string,
+  texts: Readonly<Record<string, string>>,
+): Promise<[number, string]> {
+  const { code, err } = await carillon(['import', source, ...filesOf(texts), '--dry-run', '--strict'])
+  return [code, err]
 }

@@ -1,25 +1,6 @@
-import { spawnSync } from 'node:child_process'
-import { chmodSync } from 'node:fs'
-import { dirname } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { NOW } from '../fake-node.ts'
-import { commandOf, dryRun, filesOf, minutesOf, remarked } from './dry-run.ts'
-
-/** Runs a command in which `docker` and `show` only print their words, and fail for the word `fail`. */
-function shell(
-  command: string,
-  env: Record<string, string> = {},
-): { status: number | null; lines: string[] } {
-  const script = `#!/bin/sh\nline=$(printf '[%s]' "$@")\nprintf '%s\\n' "$line"\ncase "$line" in *fail*) exit 3; esac\n`
-  const paths = filesOf({ docker: script, show: script })
-  for (const path of paths) chmodSync(path, 0o755)
-  const PATH = `${dirname(paths[0] ?? '')}:/usr/bin:/bin`
-  const { status, stdout } = spawnSync('/bin/sh', ['-c', command], {
-    encoding: 'utf8',
-    env: { ...env, PATH },
-  })
-  return { status, lines: stdout.trimEnd().split('\n') }
-}
+import { commandOf, dryRun, filesOf, minutesOf, remarked, shell } from './dry-run.ts'
 
 describe('import kubernetes', () => {
   const cronJob = (name: string, spec: string, pod = 'containers: [{ image: tool }]') => `
@@ -60,7 +41,9 @@ spec:
       ...{ id: 'kubernetes:shop:report', cron: '0 9 * * 1-5', tz: 'Europe/Paris', overlap: 'cancel-old' },
       ...{ startWithin: '300s', timeout: '60s', retry: false, paused: true },
     })
-    expect(commandOf(tasks[0])).toBe('docker run --rm --init --memory 1048576 --cpus 0.25 reports')
+    expect(commandOf(tasks[0])).toBe(
+      'docker run --rm --init --pull always --memory 1048576 --cpus 0.25 reports',
+    )
     expect(minutesOf(tasks[0], 1)).toEqual(['2026-11-30T08:00'])
     expect(tasks[0]?.sameTimes).toBe(true)
     expect(remarked(tasks[0])).toEqual([
@@ -83,7 +66,7 @@ spec:
     })
     expect(JSON.stringify(tasks)).not.toContain('hush')
     expect(shell(commandOf(tasks[0]), { KEY: 'a b' }).lines).toEqual([
-      "[run][--rm][--init][-e][A=it's; *][-e][KEY][-e][M=1][--entrypoint][sh][tool][-c][it's; *-a b][$(A) $(date) $HOME][]",
+      "[run][--rm][--init][--pull][always][-e][A=it's; *][-e][KEY][-e][M=1][--entrypoint][sh][tool][-c][it's; *-a b][$(A) $(date) $HOME][]",
     ])
   })
 
@@ -91,7 +74,7 @@ spec:
     const pod = 'initContainers: [{ image: first }], containers: [{ image: fail }, { image: other }]'
     const { tasks } = await dryRun('kubernetes', { 'a.yaml': cronJob('a', 'schedule: "@hourly"', pod) })
     const { status, lines } = shell(commandOf(tasks[0]))
-    expect([status, lines.length, lines[0]]).toEqual([3, 3, '[run][--rm][--init][first]'])
+    expect([status, lines.length, lines[0]]).toEqual([3, 3, '[run][--rm][--init][--pull][always][first]'])
   })
 
   test('reads lists and the defaults of templates, and a zone within the schedule', async () => {
@@ -304,7 +287,7 @@ ExecStart=show $TWO \${TWO} "x \\"y\\"" \\
         tz: 'Asia/Tokyo',
         jitter: 90_000,
         misfire: 'once',
-        overlap: 'skip',
+        overlap: 'queue-one',
         timeout: 120_000,
       },
     })
@@ -314,6 +297,7 @@ ExecStart=show $TWO \${TWO} "x \\"y\\"" \\
     })
     expect(remarked(tasks[0])).toEqual([
       'Service.PrivateTmp',
+      'Service.TimeoutStartSec',
       'Service.User',
       'Timer.RandomizedDelaySec',
       'Unit.ConditionACPower',
@@ -388,7 +372,7 @@ test('import agenda keeps all digits of a long number, and asks for no run of a 
     paused: true,
     payload: { account: '9007199254740993', size: 2 ** 40, far: 1e300 },
   })
-  expect(remarked(tasks[0])).toEqual([])
+  expect(remarked(tasks[0])).toEqual(['payload'])
 })
 
 test('import agenda reads patterns, intervals and single jobs of an export', async () => {
@@ -423,7 +407,7 @@ test('import agenda reads patterns, intervals and single jobs of an export', asy
     'jobs.json': documents.map(each => JSON.stringify(each)).join('\n'),
   })
   expect(lines.tasks.map(({ options }) => options)).toMatchObject([
-    { id: 'agenda:report', cron: '0 9 * * *', tz: 'Asia/Tokyo', overlap: 'skip', retry: false },
+    { id: 'agenda:report', cron: '0 9 * * *', tz: 'Asia/Tokyo', overlap: 'queue-one', retry: false },
     { id: 'agenda:poll', every: 5_400_000 },
     { id: 'agenda:tea:02', cron: '30 16 * * *', priority: -10, paused: true },
     { name: 'send-mail', at: NOW - 1000, payload: { user: 'ab' }, paused: true },

@@ -1,0 +1,241 @@
+/**
+ * Enforces the rule of all importers: every field of the source is either carried over with the same meaning or reported.
+ *
+ * An importer wraps each whole source record in `Fields`. A field that the importer never reads produces a remark, and so does a value of the wrong
+ * type. Leaving a field out of the report takes an explicit `ignore` or `ignoreDefaults`.
+ */
+
+import { isObject } from '../../lib/json.ts'
+import { NotTaken, type Remark, safeName } from './reading.ts'
+
+export interface Syntax {
+  /** Names must match exactly. By default, case and underscores are ignored, because formats spell the same field in several ways. */
+  readonly isCaseSensitive?: boolean
+  /** Matches a template placeholder. A string that contains a placeholder is reported when it is read. */
+  readonly placeholder?: RegExp
+}
+
+const ISO_DATE = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|[-+]\d\d:?\d\d)?)?$/i
+
+export class Fields {
+  readonly #path: string
+  readonly #syntax: Syntax
+  readonly #entries = new Map<string, { readonly name: string; readonly value: unknown }>()
+  /** The fields that were read, with their nested objects. A field that was consumed whole has an empty list. */
+  readonly #read = new Map<string, readonly Fields[]>()
+  readonly #remarks: Remark[] = []
+
+  constructor(value: unknown, path = '', syntax: Syntax = {}) {
+    this.#path = path
+    this.#syntax = syntax
+    if (!isObject(value) && !isEmpty(value))
+      this.#remarks.push({ field: path, reason: 'not carried: it is not an object' })
+    for (const [name, each] of Object.entries(isObject(value) ? value : {})) {
+      if (each === null || each === undefined) continue
+      if (this.has(name))
+        this.#remarks.push({ field: this.#pathOf(name), reason: `not carried: ${name} replaces it` })
+      this.#entries.set(this.#keyOf(name), { name, value: each })
+    }
+  }
+
+  names(): string[] {
+    return [...this.#entries.values()].map(({ name }) => name)
+  }
+
+  has(name: string): boolean {
+    return this.#entries.has(this.#keyOf(name))
+  }
+
+  /** Consumes the field whole. The caller is responsible for everything inside the value. */
+  value(name: string): unknown {
+    this.ignore(name)
+    return this.#peek(name)
+  }
+
+  text(name: string): string | undefined {
+    const value = this.value(name)
+    if (value === undefined) return undefined
+    if (typeof value !== 'object') return this.#checked(name, value)
+    this.remark(name, 'not carried: it is a list or an object instead of a string')
+    return undefined
+  }
+
+  /** A string that the task cannot do without, such as a part of its command. Throws NotTaken for a list or an object. */
+  string(name: string, value = this.value(name)): string | undefined {
+    if (value === undefined || value === null) return undefined
+    if (typeof value === 'object')
+      throw new NotTaken(
+        `${this.#pathOf(name)} has a list or an object where a string belongs: quote the value, or render the template first`,
+      )
+    if (typeof value !== 'string')
+      this.remark(name, `has an unquoted value, which is read as '${value}': put it in quotes`)
+    return this.#checked(name, value)
+  }
+
+  /** A list of values that `string` accepts. */
+  strings(name: string): string[] {
+    const value = this.value(name) ?? []
+    if (!Array.isArray(value)) this.remark(name, 'is not a list: it is read as a single item')
+    return [value].flat().map(each => this.string(name, each) ?? '')
+  }
+
+  choice<const T extends string>(name: string, choices: readonly T[]): T | undefined {
+    const text = this.text(name)
+    const found = choices.find(choice => choice === text)
+    if (text && found === undefined)
+      this.remark(name, `not carried: it is '${text}' instead of ${choices.join(' or ')}`)
+    return found
+  }
+
+  /** An integer of at least `least`. */
+  number(name: string, least = 0): number | undefined {
+    const text = this.text(name)
+    if (text === undefined || text === '') return undefined
+    if (/^-?\d+$/.test(text) && Number(text) >= least) return Number(text)
+    this.remark(name, `not carried: '${text}' is not an integer of at least ${least}`)
+    return undefined
+  }
+
+  /** A boolean. Any other value is reported with `consequence`, and returns undefined. */
+  flag(name: string, consequence = 'it is not carried'): boolean | undefined {
+    const text = this.text(name)
+    if (text === undefined) return undefined
+    if (/^(?:true|yes|on|[ty1]|enabled\w*)$/i.test(text)) return true
+    if (/^(?:false|no|off|[fn0]|disabled)$/i.test(text)) return false
+    this.remark(name, `is '${text}' instead of true or false, so ${consequence}`)
+    return undefined
+  }
+
+  /** Epoch milliseconds, from ISO 8601 or from a number in the source's `unit`. Throws NotTaken for an ambiguous date. */
+  instant(name: string, unit: 'seconds' | 'milliseconds' = 'milliseconds'): number | undefined {
+    const value = this.value(name)
+    if (value === undefined || value === '') return undefined
+    const text = typeof value === 'object' ? 'an object' : String(value)
+    const wrong = (why: string): NotTaken =>
+      new NotTaken(`${this.#pathOf(name)} is '${text}', which ${why}: write it like 2030-01-31T09:00:00Z`)
+    if (/^\d+(?:\.\d+)?$/.test(text)) {
+      const at = Math.round(Number(text) * (unit === 'seconds' ? 1000 : 1))
+      // A date in the wrong unit, or written as 20300131, lands before 1974 or after 5000. The first second of 1970 means "long ago".
+      if ((at > 1000 && at < 1e11) || at >= 1e14) throw wrong(`is not a plausible date in epoch ${unit}`)
+      return at
+    }
+    const [, day = '', time = '00:00', offset] = ISO_DATE.exec(text) ?? []
+    const at = Date.parse(`${day}T${time}${offset ?? 'Z'}`)
+    if (Number.isNaN(at) || !new Date(day).toJSON()?.startsWith(day)) throw wrong('is not an ISO 8601 date')
+    if (offset === undefined) this.remark(name, 'has no time zone: it is read as UTC')
+    return at
+  }
+
+  /** The objects of a list. A single object counts as a list. `path` names the field in remarks. */
+  list(name: string, path = this.#pathOf(name)): readonly Fields[] {
+    const value = this.#peek(name) ?? []
+    const parts =
+      this.#read.get(this.#keyOf(name)) ??
+      (Array.isArray(value)
+        ? value.map((each, i) => new Fields(each, `${path}[${i}]`, this.#syntax))
+        : [new Fields(value, path, this.#syntax)])
+    this.#read.set(this.#keyOf(name), parts)
+    return parts
+  }
+
+  /** A nested object, which is empty if the field is missing. */
+  at(name: string, path = this.#pathOf(name)): Fields {
+    const [first] = this.list(name, path)
+    if (first !== undefined) return first
+    const empty = new Fields({}, path, this.#syntax)
+    this.#read.set(this.#keyOf(name), [empty])
+    return empty
+  }
+
+  /** Only for fields that have no effect on whether, when and how a task runs. */
+  ignore(...names: readonly string[]): void {
+    for (const key of names.map(name => this.#keyOf(name))) if (!this.#read.has(key)) this.#read.set(key, [])
+  }
+
+  /** Ignores each field only if it has the given value. */
+  ignoreDefaults(defaults: Readonly<Record<string, string | number | boolean>>): void {
+    for (const [name, value] of Object.entries(defaults)) if (this.#peek(name) === value) this.ignore(name)
+  }
+
+  remark(name: string, reason: string): void {
+    this.ignore(name)
+    const field = this.#pathOf(name)
+    if (!this.#remarks.some(each => each.field === field && each.reason === reason))
+      this.#remarks.push({ field, reason })
+  }
+
+  /** Reports each of the fields, unless it is empty or false. */
+  drop(reason: string, ...names: readonly string[]): void {
+    for (const name of names)
+      if (!isEmpty(this.value(name)) && this.value(name) !== false) this.remark(name, reason)
+  }
+
+  /** The explicit remarks and a remark for each unread field, including the fields of nested objects. */
+  remarks(): Remark[] {
+    const unread = [...this.#entries].filter(([key, { value }]) => !this.#read.has(key) && !isEmpty(value))
+    return [
+      ...this.#remarks,
+      ...[...this.#read.values()].flat().flatMap(part => part.remarks()),
+      ...unread.map(([, { name }]) => ({ field: this.#pathOf(name), reason: this.#whyUnread(name) })),
+    ]
+  }
+
+  #whyUnread(name: string): string {
+    const meant = [...this.#read.keys()].find(key => plainName(key) === plainName(name))
+    return meant === undefined
+      ? 'not carried'
+      : `not carried: the source only recognizes the spelling ${meant}`
+  }
+
+  #checked(name: string, value: unknown): string {
+    const found = this.#syntax.placeholder?.exec(String(value))?.[0]
+    if (found !== undefined)
+      this.remark(
+        name,
+        `contains ${found}, which is not filled in: if the file is a template, render it first`,
+      )
+    return String(value)
+  }
+
+  #peek(name: string): unknown {
+    return this.#entries.get(this.#keyOf(name))?.value
+  }
+
+  #keyOf(name: string): string {
+    return this.#syntax.isCaseSensitive === true ? name : plainName(name)
+  }
+
+  #pathOf(name: string): string {
+    const written = this.#entries.get(this.#keyOf(name))?.name ?? name
+    return this.#path === '' ? written : `${this.#path}.${written}`
+  }
+}
+
+export function plainName(name: string): string {
+  return name.replaceAll('_', '').toLowerCase()
+}
+
+function isEmpty(value: unknown): boolean {
+  if (typeof value === 'object' && value !== null) return Object.keys(value).length === 0
+  return value === undefined || value === null || value === ''
+}
+
+/** The name of the handler for what the source calls `name`, in the field `field`. */
+export function handlerOf(fields: Fields, field: string, name = fields.text(field) ?? ''): string {
+  // The handler `command` is a shell: data of a queue must not become its input.
+  const handler = name === 'command' ? 'command-job' : safeName(name)
+  if (handler !== name) fields.remark(field, `can't be the name of a handler: it is ${handler} here`)
+  return handler
+}
+
+/** `priority`: the source's, with the higher one first. */
+export function priorityOf(fields: Fields, priority: number): number | undefined {
+  if (Math.abs(priority) > 100) fields.remark('priority', 'is cut to the range from -100 to 100')
+  return Math.max(-100, Math.min(100, priority)) || undefined
+}
+
+/** `count`: the attempts in all, of the field `field`. */
+export function attemptsOf(fields: Fields, field: string, count: number): number {
+  if (count > 1000) fields.remark(field, 'is cut to 1000 attempts')
+  return Math.max(1, Math.min(1000, count))
+}

@@ -1,0 +1,48 @@
+/** Detects jobs that different code processes at the source, but that would share a handler after the import. */
+
+import type { TaskView } from '../../task/views.ts'
+import { type Draft, type Remark, safeName } from './reading.ts'
+
+const QUEUE_TAG = 'queue:'
+
+export function queueTag(queue: string): string {
+  return `${QUEUE_TAG}${safeName(queue)}`.slice(0, 64)
+}
+
+export class HandlerNames {
+  readonly #consumers = new Map<string, Set<string>>()
+  /** Queue tags by handler. Earlier imports count too, because queues can be imported one at a time. */
+  readonly #queues = new Map<string, Set<string>>()
+
+  constructor(drafts: readonly Draft[], existing: Iterable<TaskView>) {
+    for (const { options, consumer, queue } of drafts) {
+      if (consumer !== undefined) add(this.#consumers, options.name, consumer)
+      if (queue !== undefined) add(this.#queues, options.name, queueTag(queue))
+    }
+    for (const { name, policy } of existing)
+      for (const tag of policy.tags ?? []) if (tag.startsWith(QUEUE_TAG)) add(this.#queues, name, tag)
+  }
+
+  /** `known` is the task of an earlier import. It keeps its handler, whichever queues have jobs now. */
+  of({ options, queue }: Draft, known: TaskView | undefined): { name: string; remarks: Remark[] } {
+    const { name } = options
+    const remarks = (reason: string): Remark[] => [{ field: 'handler', reason }]
+    const queues = [...(this.#queues.get(name) ?? [])].map(tag => tag.slice(QUEUE_TAG.length))
+    if (queue !== undefined) {
+      const qualified = safeName(`${queue.replace(/[{}]/g, '')}.${name}`)
+      if (known?.name === qualified) return { name: qualified, remarks: [] }
+      if (queues.length > 1) {
+        const own = known?.name === name ? name : qualified
+        const reason = `is ${own}: the queues ${queues.join(', ')} each have jobs named ${name}`
+        return { name: own, remarks: remarks(reason) }
+      }
+    }
+    const consumers = [...(this.#consumers.get(name) ?? [])]
+    const reason = `${name} receives the runs of different sources: ${consumers.join(', ')}`
+    return { name, remarks: consumers.length > 1 ? remarks(reason) : [] }
+  }
+}
+
+function add(sets: Map<string, Set<string>>, key: string, value: string): void {
+  sets.set(key, (sets.get(key) ?? new Set<string>()).add(value))
+}

@@ -1,0 +1,157 @@
+/** Converts a Kubernetes pod into a shell command that runs its containers. Every word that comes from the manifest is quoted. */
+
+import type { Fields } from './fields.ts'
+import { NotTaken, quoted } from './reading.ts'
+
+/** Looks up the data of a ConfigMap among the imported files. */
+export type ConfigMaps = (name: string | undefined) => Record<string, unknown> | undefined
+
+/** For fields that can never contain a script, such as an image or a schedule. */
+export const PLACEHOLDER = /\$\{|\{\{|\$[A-Z_]{2}|<[A-Z_]+>/
+
+/** The init containers one after the other, then the others side by side: it fails if one of them does. */
+export function commandOf(pod: Fields, maps: ConfigMaps, runtime: string): string {
+  pod.choice('restartPolicy', ['Never', 'OnFailure'])
+  pod.ignoreDefaults({ hostNetwork: false, hostPID: false, hostIPC: false, shareProcessNamespace: false })
+  pod.ignoreDefaults({ automountServiceAccountToken: false, enableServiceLinks: false })
+  pod.drop('not carried: the container has no access to the cluster', 'serviceAccountName', 'serviceAccount')
+  pod.drop('not carried: the container runs without them', 'volumes')
+  pod.drop('not carried: log in to the registry where the node runs', 'imagePullSecrets')
+  const run = (container: Fields): string =>
+    `${runtime} run --rm --init ${runWords(container, pod, maps).join(' ')}`
+  const first = pod.list('initContainers').flatMap(container => {
+    if (container.choice('restartPolicy', ['Always']) !== 'Always') return [run(container)]
+    container.remark('restartPolicy', 'makes it a sidecar, which is not started')
+    return []
+  })
+  const main = pod.list('containers').map(run)
+  if (main.length === 0) throw new NotTaken('it has no container')
+  if (main.length === 1) return [...first, ...main].join(' && ')
+  pod.remark('containers', 'run side by side, but share no network')
+  const starts = main.map((command, i) => `${command} & p${i}=$!; `).join('')
+  const waits = main.map((_, i) => `wait $p${i} || e=$?; `).join('')
+  return [...first, `{ e=0; ${starts}${waits}exit $e; }`].join(' && ')
+}
+
+function runWords(container: Fields, pod: Fields, maps: ConfigMaps): string[] {
+  const image = container.string('image') ?? ''
+  if (!/^[^\s-]/.test(image)) throw new NotTaken('a container has no image')
+  if (PLACEHOLDER.test(image)) container.remark('image', `is '${image}': fill that in`)
+  else if (/[^\w./:@[\]-]|[:/]$/.test(image))
+    container.remark('image', `is '${image}', which is not a valid image name`)
+  container.ignoreDefaults({ stdin: false, tty: false })
+  container.at('securityContext').ignoreDefaults({ privileged: false, readOnlyRootFilesystem: false })
+  container.ignore('name', 'terminationMessagePath', 'terminationMessagePolicy')
+  container.drop('not carried: the container runs without them', 'volumeMounts')
+  const variables = variablesOf(container, maps)
+  const [command, args] = ['command', 'args'].map(name =>
+    container.strings(name).map(word => expanded(word, variables)),
+  )
+  const isScript = [...(command ?? []), ...(args ?? [])].some(word => /^-[a-z]*c[a-z]*$/.test(word))
+  for (const name of isScript ? ['workingDir'] : ['workingDir', 'command', 'args'])
+    checkSubstitution(container, name)
+  const [entrypoint, ...rest] = command ?? []
+  const [user, group] = ['runAsUser', 'runAsGroup'].map(name => {
+    const [own, shared] = [container, pod].map(fields => fields.at('securityContext').number(name))
+    return own ?? shared
+  })
+  if (user === undefined && group !== undefined)
+    container
+      .at('securityContext')
+      .remark('runAsGroup', 'not carried: the runtime needs runAsUser to set a group')
+  const limits = container.at('resources').at('limits')
+  const flags = {
+    pull: pullPolicyOf(container, image),
+    workdir: container.string('workingDir') || undefined,
+    user: user === undefined ? undefined : group === undefined ? user : `${user}:${group}`,
+    memory: quantityOf(limits, 'memory'),
+    cpus: quantityOf(limits, 'cpu'),
+  }
+  return [
+    ...Object.entries(flags).flatMap(([flag, value]) =>
+      value === undefined ? [] : [`--${flag}`, quoted(`${value}`)],
+    ),
+    ...[...variables].map(([name, word]) => `-e ${quoted(name)}${word === undefined ? '' : `=${word}`}`),
+    ...(entrypoint === undefined ? [] : ['--entrypoint', entrypoint]),
+    quoted(image),
+    ...rest,
+    ...(args ?? []),
+  ]
+}
+
+/** By default, Kubernetes pulls an image for each run if its tag is `latest`, or if it has neither a tag nor a digest. */
+function pullPolicyOf(container: Fields, image: string): string | undefined {
+  const isLatest = /^[^:@]+$|:latest(?:@|$)/.test(image.slice(image.lastIndexOf('/') + 1))
+  const policy =
+    container.choice('imagePullPolicy', ['Always', 'IfNotPresent', 'Never']) ??
+    (isLatest ? 'Always' : 'IfNotPresent')
+  return policy === 'IfNotPresent' ? undefined : policy.toLowerCase()
+}
+
+/** Kubernetes does not expand `${NAME}`. Outside a script, it is usually meant for envsubst or Flux. */
+function checkSubstitution(fields: Fields, name: string): void {
+  const found = /\$\{[^{}]+\}|^\$[A-Z_]{2,}$|<[A-Z_]{2,}>/m.exec([fields.value(name)].flat().join('\n'))?.[0]
+  if (found !== undefined)
+    fields.remark(name, `contains ${found}, which is passed literally: if it is a placeholder, fill it in`)
+}
+
+/** Each as a word for sh; undefined: it comes from the node's environment. */
+function variablesOf(container: Fields, maps: ConfigMaps): Map<string, string | undefined> {
+  const variables = new Map<string, string | undefined>()
+  for (const source of container.list('envFrom')) {
+    const data = maps(source.at('configMapRef').text('name'))
+    const prefix = source.string('prefix') ?? ''
+    source.at('configMapRef').ignore('optional')
+    for (const [name, value] of Object.entries(data ?? {}))
+      variables.set(prefix + name, quoted(source.string(`configMapRef.${name}`, value) ?? ''))
+    if (data === undefined)
+      source.drop('not carried: the container lacks its variables', 'configMapRef', 'secretRef')
+  }
+  for (const variable of container.list('env')) {
+    const name = variable.string('name') ?? ''
+    if (!/^[^=]+$/.test(name)) throw new NotTaken('a variable of a container has no name, or a name with =')
+    if (!variable.has('valueFrom')) {
+      variables.set(name, expanded(variable.string('value') ?? '', variables))
+      checkSubstitution(variable, 'value')
+      continue
+    }
+    const source = variable.at('valueFrom')
+    source.ignore('secretKeyRef', 'fieldRef', 'resourceFieldRef')
+    const reference = source.at('configMapKeyRef')
+    reference.ignore('optional')
+    const [data = {}, key = ''] = [maps(reference.text('name')), reference.text('key')]
+    const value = Object.hasOwn(data, key) ? (container.string(`env.${name}`, data[key]) ?? '') : undefined
+    variables.set(name, value === undefined ? undefined : quoted(value))
+    if (value === undefined)
+      container.remark(`env.${name}`, "is handed on from the node's environment: set it there")
+  }
+  return variables
+}
+
+/** A word for sh. Kubernetes replaces `$(NAME)` by a variable that the container has, and `$$` by `$`. */
+function expanded(text: string, variables: ReadonlyMap<string, string | undefined>): string {
+  let [word, literal] = ['', '']
+  for (const part of text.split(/(\$\$|\$\([^)]*\))/)) {
+    const name = part.slice(2, -1)
+    if (/^\$\(.+\)$/.test(part) && variables.has(name)) {
+      const inherited = /^[A-Za-z_]\w*$/.test(name) ? `"$${name}"` : `"$(printenv -- ${quoted(name)})"`
+      word += `${literal === '' ? '' : quoted(literal)}${variables.get(name) ?? inherited}`
+      literal = ''
+    } else literal += part === '$$' ? '$' : part
+  }
+  return literal === '' && word !== '' ? word : word + quoted(literal)
+}
+
+/** `512Mi`, `1G`, `250m` as a plain number. */
+function quantityOf(limits: Fields, name: string): number | undefined {
+  const text = limits.text(name)
+  if (text === undefined) return undefined
+  const [, count, unit = '', binary] = /^(\d*\.?\d+(?:[eE][-+]?\d+)?)(?:(m|[kKMGT])(i)?)?$/.exec(text) ?? []
+  if (count === undefined) {
+    limits.remark(name, `is '${text}', which is no quantity`)
+    return undefined
+  }
+  const power = unit === '' ? 0 : 'KMGT'.indexOf(unit.toUpperCase()) + 1
+  const value = unit === 'm' ? Number(count) / 1000 : Number(count) * (binary ? 1024 : 1000) ** power
+  return name === 'memory' ? Math.ceil(value) : value
+}
