@@ -47,8 +47,8 @@ export async function readRedis(url: string, use: Use<RedisReader>): Promise<voi
       // An account or a hosted server may forbid any of these commands. A cluster also reveals itself by rejecting keys of different slots.
       const reply = (...words: string[]): Promise<string> =>
         client.sendCommand(words).then(value => JSON.stringify(value), String)
-      const size = /cluster_size:(\d+)/.exec(await reply('CLUSTER', 'INFO'))?.[1]
-      if (size !== undefined) return size !== '1'
+      const nodes = await reply('CLUSTER', 'NODES')
+      if (nodes.includes('myself')) return !/myself[^\\]* 0-16383/.test(nodes)
       const mode = /"mode"[:,]"(\w+)"/.exec(await reply('HELLO'))?.[1]
       return mode === undefined
         ? /CROSSSLOT|CLUSTERDOWN/.test(await reply('EXISTS', 'a', 'b'))

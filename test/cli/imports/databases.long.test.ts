@@ -210,10 +210,10 @@ test.runIf(hasRedis)(
       'cluster-port': `${await freePort()}`,
     })
     onTestFinished(() => server.stop())
-    // A cluster with a single shard is read completely. Without slots, the server stands for an incomplete view.
+    // A server that owns all slots can be read completely.
+    server.cli('cluster', 'addslotsrange', '0', '16383')
     expect((await dryRun('bullmq', server.url)).notTaken[0]?.reason).toContain('no queue')
-    server.cli('cluster', 'flushslots')
-    await expect.poll(() => server.cli('cluster', 'info')).toContain('cluster_size:0')
+    server.cli('cluster', 'delslots', '0')
     server.cli('acl', 'setuser', 'reader', 'on', '>word', '~*', '+@read', '+@connection')
     for (const url of [server.url, server.url.replace('//', '//reader:word@')])
       expect((await dryRun('bullmq', url)).notTaken).toMatchObject([
