@@ -20,7 +20,10 @@ export function withEnvironment(options: Options, env: Environment): Options {
   const http = typeof options.http === 'string' ? { listen: options.http } : options.http
   const monitor = typeof options.monitor === 'string' ? { listen: options.monitor } : options.monitor
   const apiToken = http && http.token === undefined && apiTokenIn(env)
-  const metricsToken = monitor && monitor.token === undefined && tokenIn(env, 'CARILLON_METRICS_TOKEN')
+  const metricsToken =
+    monitor &&
+    monitor.token === undefined &&
+    checkedToken(env.CARILLON_METRICS_TOKEN, 'CARILLON_METRICS_TOKEN')
   const keys = encryption === undefined ? env.CARILLON_ENCRYPTION_KEYS : undefined
   return {
     ...options,
@@ -42,7 +45,7 @@ export function withMeshSecret(
 
 /** Clients also put access keys into CARILLON_TOKEN. As the node's own token, such a key would become an admin that cannot be revoked. */
 export function apiTokenIn(env: Environment): string | undefined {
-  return holdsAccessKey(env) ? undefined : tokenIn(env, 'CARILLON_TOKEN')
+  return holdsAccessKey(env) ? undefined : checkedToken(env.CARILLON_TOKEN, 'CARILLON_TOKEN')
 }
 
 /** Parses the keys of a variable or a file, which `source` names. An empty list is an error, because encryption was intended. */
@@ -73,8 +76,8 @@ function holdsAccessKey(env: Environment): boolean {
 
 const checkToken = checkerOf(TOKEN)
 
-function tokenIn(env: Environment, variable: string): string | undefined {
-  const token = env[variable]?.trim() || undefined
+function checkedToken(value: string | undefined, variable: string): string | undefined {
+  const token = value?.trim() || undefined
   if (token !== undefined) checkToken(token, variable)
   return token
 }
