@@ -53,11 +53,23 @@ const DEPTH_MAX = 200
 const INVISIBLE = '[\\u00a0\\u2000-\\u200b\\u202f\\u2060\\u3000\\ufeff]'
 /** An invisible character in a position where YAML expects a space. */
 const FALSE_SPACE = new RegExp(`(?:^[ -]*|: *)(${INVISIBLE})|(${INVISIBLE})(?:$|#)`, 'm')
+const SLASH_COMMENT = /(?:^|\s)(?=\/\/ |\/\* \w)/
+const SLASH_COMMENT_MESSAGE =
+  'neither YAML nor JSON has // or /* comments: remove the comment, or begin it with #'
+/** What Python and JavaScript print for values that JSON lacks. YAML reads these words as strings. */
+const NOT_JSON = /^(?:NaN|-?Infinity|None|undefined)$/
 
 /** Lines must end with LF. */
 export function parseYaml(text: string, dialect: YamlDialect): YamlDocument[] {
   const lineCounter = new LineCounter()
-  const file = { text, dialect, lineCounter, valuesLeft: VALUES_MIN + VALUES_PER_CHARACTER * text.length }
+  const looksLikeJson = /^\s*\{/.test(text)
+  const file = {
+    text,
+    dialect,
+    looksLikeJson,
+    lineCounter,
+    valuesLeft: VALUES_MIN + VALUES_PER_CHARACTER * text.length,
+  }
   const options = { lineCounter, prettyErrors: false, uniqueKeys: false }
   return parseAllDocuments(text, options).map(document => {
     try {
@@ -73,6 +85,7 @@ interface SourceFile {
   readonly text: string
   readonly dialect: YamlDialect
   readonly lineCounter: LineCounter
+  readonly looksLikeJson: boolean
   valuesLeft: number
 }
 
@@ -127,6 +140,8 @@ class DocumentReader {
         start + fence,
         'this line is a Markdown code fence: keep only the YAML between the fences',
       )
+    const comment = text.search(SLASH_COMMENT)
+    if (comment >= 0) return new Unreadable(start + comment + 1, SLASH_COMMENT_MESSAGE)
     const space = FALSE_SPACE.exec(text)
     return space === null ? undefined : new Unreadable(start + space.index, falseSpaceMessage(space))
   }
@@ -251,6 +266,14 @@ class DocumentReader {
     const source = this.#sourceOf(node)
     const space = FALSE_SPACE.exec(source)
     if (space !== null) this.#warn('syntax', startOf(node) + space.index, falseSpaceMessage(space))
+    else if (this.#file.looksLikeJson && SLASH_COMMENT.test(source))
+      this.#warn('syntax', startOf(node), SLASH_COMMENT_MESSAGE)
+    else if (this.#file.looksLikeJson && NOT_JSON.test(source))
+      this.#warn(
+        'syntax',
+        startOf(node),
+        `${source} is not a JSON value: write null, a number, or a string in quotes`,
+      )
     else if (/^[‘“„][^‘“”]*[’”“]$/.test(source))
       this.#warn(
         'syntax',

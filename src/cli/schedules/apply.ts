@@ -19,6 +19,8 @@ import { readSchedules, type SchedulesFile, tagOf } from './schedules-file.ts'
 
 /** Tasks per call. If the node rejects a call, its tasks are sent again one by one. */
 const CHUNK = 500
+/** Concurrent batches of cancellations, which share their disk syncs. */
+const CANCEL_LANES = 8
 /** Listing this many tasks costs about as much as fetching one by its id. */
 const LISTED_PER_LOOKUP = 20
 /** Fewer ids than this are always fetched one by one. */
@@ -133,6 +135,11 @@ async function carryOut(
 
 /** Returns the tasks that could not be cancelled. */
 async function cancelAll(node: RemoteNode, ids: readonly string[]): Promise<Refused> {
+  const lanes = Map.groupBy(ids, (_, index) => Math.floor(index / CHUNK) % CANCEL_LANES)
+  return (await Promise.all(Array.from(lanes.values(), lane => cancelInBatches(node, lane)))).flat()
+}
+
+async function cancelInBatches(node: RemoteNode, ids: readonly string[]): Promise<Refused> {
   if (node.each === undefined) return refusedOf(ids, id => node.cancel(id), undefined)
   const pages: Refused[] = []
   for await (const { refused } of node.each('cancel', ids)) pages.push(refused)

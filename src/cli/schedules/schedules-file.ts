@@ -59,6 +59,7 @@ async function contentOf(context: CommandContext, path: string): Promise<unknown
     path,
     keys => keys[0] === 'tasks' && keys.includes('payload'),
   )
+  if (documents.length === 0) throw wrongUse(`${path} is empty: write an object with name and tasks`)
   if (documents.length > 1) throw wrongUse(`${path} has ${documents.length} documents: one is wanted`)
   return documents[0]
 }
