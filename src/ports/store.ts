@@ -36,7 +36,10 @@ export interface CursorOptions extends KeyRange {
 }
 
 export interface StoreCursor {
-  /** At most `max` (>= 1) next entries; an empty array at the end. Not to be called again before it resolved. */
+  /**
+   * The next `max` (>= 1) entries, or an empty array at the end. A page is shorter only if the range ends, or if its keys and values already
+   * take 256 KiB or more. The readers of the due index rely on this. Must not be called again before it has resolved.
+   */
   next(max: number): Promise<Array<[key: Uint8Array, value: Uint8Array]>>
   /** Frees what it holds. Safe to call twice. */
   close(): Promise<void>

@@ -5,7 +5,18 @@ import { randomBytes } from 'node:crypto'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
+import cassandra, { type QueryOptions } from 'cassandra-driver'
+import {
+  afterAll,
+  afterEach,
+  beforeAll,
+  beforeEach,
+  describe,
+  expect,
+  onTestFinished,
+  test,
+  vi,
+} from 'vitest'
 import { cassandraDatabase } from '../../src/adapters/databases/cassandra/database.ts'
 import { DatabaseStore, type DatabaseStoreOptions } from '../../src/adapters/databases/database-store.ts'
 import type { Message } from '../../src/adapters/network/database/messages.ts'
@@ -41,6 +52,25 @@ describe.runIf(hasCassandra)('on a server that syncs each write', () => {
   afterAll(() => server?.stop())
 
   databaseConformance('Cassandra', async () => cassandraDatabase(await server.empty()), { runs: 10 })
+
+  describe('with short pages', () => {
+    beforeEach(() => {
+      const { prototype } = cassandra.Client
+      const execute: (query: string, params: unknown[], options: QueryOptions) => unknown = prototype.execute
+      // The server then ends the first page after one row, and later pages after 50.
+      const spy = vi.spyOn(prototype, 'execute').mockImplementation(function (
+        this: unknown,
+        query: string,
+        params: unknown[],
+        options?: QueryOptions,
+      ) {
+        return execute.call(this, query, params, { ...options, fetchSize: options?.pageState ? 50 : 1 })
+      } as never)
+      return () => spy.mockRestore()
+    })
+
+    databaseConformance('Cassandra', async () => cassandraDatabase(await server.empty()), { runs: 2 })
+  })
 
   test('holds a value and a batch that are larger than any mutation', async () => {
     const url = await server.empty()

@@ -1,4 +1,6 @@
+import { recordDatabase } from '../../src/adapters/databases/records/database.ts'
 import { MemoryDatabase } from '../support/memory-driver.ts'
+import { databaseConformance } from './database.ts'
 import { recordDriverConformance } from './record-driver.ts'
 
 for (const clearsRanges of [true, false])
@@ -13,3 +15,11 @@ for (const clearsRanges of [true, false])
     },
     { runs: 30 },
   )
+
+databaseConformance('a database in memory that returns half of each page', async () => {
+  const database = new MemoryDatabase({ valueBytes: 20_000, parts: 2000, bytes: 50_000 }, false)
+  return recordDatabase(async () => {
+    const driver = database.driver()
+    return { ...driver, page: (slot, area, range, max) => driver.page(slot, area, range, Math.ceil(max / 2)) }
+  })
+})

@@ -164,6 +164,24 @@ export function storeConformance(
       ])
     })
 
+    test.each([false, true])(
+      'fills each page of small entries until the range ends (reverse: %s)',
+      async reverse => {
+        const keys = Array.from({ length: 700 }, (_, at) => `k${1000 + at}`)
+        await settle(
+          store.write(
+            keys.map(key => put(key, '')),
+            { sync: true },
+          ),
+        )
+        if (reverse) keys.reverse()
+        const cursor = store.cursor({ ...everything, reverse, values: false })
+        for (const expected of [keys.slice(0, 500), keys.slice(500), []])
+          expect((await settle(cursor.next(500))).map(([key]) => text(key))).toEqual(expected)
+        await settle(cursor.close())
+      },
+    )
+
     test('reads to the end although pages come back short', async () => {
       const value = new Uint8Array(300_000)
       const ops = Array.from(

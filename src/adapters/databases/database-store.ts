@@ -152,15 +152,26 @@ export class DatabaseStore implements Store {
   }
 
   cursor(options: CursorOptions): StoreCursor {
-    const { reverse = false, values = true } = options
-    let { gte, lt } = options
     const { entries } = this.#opened()
+    const { gte, lt, reverse = false, values = true } = options
+    let unread: Required<CursorOptions> | undefined = { gte, lt, reverse, values }
     return {
+      // A database may return fewer entries than requested, but the Store contract promises full pages.
       next: async max => {
-        const page = await entries.page({ gte, lt, reverse, values }, max)
-        const last = page.at(-1)?.[0]
-        if (last !== undefined && reverse) lt = last.slice()
-        else if (last !== undefined) gte = keyAfter(last)
+        const page: Entry[] = []
+        let rest = unread
+        for (let bytes = 0; rest !== undefined && page.length < max && bytes < PAGE_BYTES; ) {
+          const reply: Entry[] = await entries.page(rest, max - page.length)
+          for (const entry of reply) {
+            page.push(entry)
+            bytes += entry[0].length + entry[1].length
+          }
+          const last = reply.at(-1)?.[0]
+          if (last === undefined) rest = undefined
+          else rest = reverse ? { ...rest, lt: last.slice() } : { ...rest, gte: keyAfter(last) }
+        }
+        // The cursor moves only now, so a failed call can be repeated.
+        unread = rest
         return page
       },
       close: async () => undefined,

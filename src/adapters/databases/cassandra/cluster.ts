@@ -86,12 +86,11 @@ export class Cluster {
 
   /** `serial`: a read that first settles a conditional write whose end is open. `everywhere`: a conditional write that all datacenters agree on. */
   async rows<Row>({ query, params }: Statement, how?: 'serial' | 'everywhere'): Promise<Row[]> {
-    // No pages of the driver's: partitions are small.
+    // Partitions are small, so one page is enough unless the server ends it early.
     const options = { ...this.#options, prepare: true, fetchSize: 2 ** 31 - 1 }
     if (how === 'serial') options.consistency = options.serialConsistency as number
     if (how === 'everywhere') options.serialConsistency = this.#driver.types.consistencies.serial
-    const { rows } = await this.#carryOut(() => this.#client.execute(query, params.map(parameterOf), options))
-    return (rows ?? []) as Row[]
+    return this.#allRows(query, params.map(parameterOf), options)
   }
 
   /** Of a statement with IF: whether its condition held. */
@@ -131,8 +130,7 @@ export class Cluster {
   /** A statement of a start, which is made once: about the schema, or a table that each member has for itself. */
   async setUp<Row>(query: string, params: readonly string[] = []): Promise<Row[]> {
     const options = { consistency: this.#driver.types.consistencies.one, readTimeout: SETUP_MS }
-    return ((await this.#carryOut(() => this.#client.execute(query, [...params], options))).rows ??
-      []) as Row[]
+    return this.#allRows(query, [...params], options)
   }
 
   /** The rows of each member of the datacenter that answers, by its address; none if they refuse. Rejects if none says either. */
@@ -142,8 +140,7 @@ export class Cluster {
     const hosts = this.#client.hosts.values().filter(host => host.datacenter === datacenter)
     const ends = await Promise.allSettled(
       hosts.map(async host => {
-        const { rows } = await this.#carryOut(() => this.#client.execute(query, [], { host, consistency }))
-        answers.set(host.address, rows as Row[])
+        answers.set(host.address, await this.#allRows<Row>(query, [], { host, consistency }))
       }),
     )
     const errors = ends.flatMap(end => (end.status === 'rejected' ? [end.reason] : []))
@@ -155,6 +152,17 @@ export class Cluster {
   async close(): Promise<void> {
     this.#isClosed = true
     await this.#client.shutdown()
+  }
+
+  /** A server may end a page at any size, even with no rows. Only a reply without a paging state is the last one. */
+  async #allRows<Row>(query: string, params: unknown[], options: QueryOptions): Promise<Row[]> {
+    const all: Row[] = []
+    for (let next = options; ; ) {
+      const { rows, pageState } = await this.#carryOut(() => this.#client.execute(query, params, next))
+      for (const row of rows ?? []) all.push(row as Row)
+      if (!pageState) return all
+      next = { ...options, pageState }
+    }
   }
 
   async #carryOut<T>(work: () => Promise<T>): Promise<T> {

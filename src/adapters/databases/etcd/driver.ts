@@ -5,7 +5,9 @@
  * prefix has an @, so one may lie within another. The numbers of fields are those of etcd's rpc.proto and kv.proto.
  */
 
+import { CarillonError } from '../../../errors.ts'
 import type { CursorOptions, Space } from '../../../ports/store.ts'
+import { keyAfter } from '../database-store.ts'
 import type { Area, Entry, Limits, Part, RecordDriver, RecordName, Versioned } from '../records/driver.ts'
 import { addressOf } from './address.ts'
 import { Cluster } from './cluster.ts'
@@ -22,13 +24,14 @@ const PAGE_MAX = 256
 const SPACE_MS = 2000
 const UNBOUNDED: Space = { freeBytes: Number.POSITIVE_INFINITY, totalBytes: Number.POSITIVE_INFINITY }
 
-const RANGE = { key: 1, end: 2, limit: 3, order: 5, keysOnly: 8 }
+const RANGE = { key: 1, end: 2, limit: 3, revision: 4, order: 5, keysOnly: 8 }
 const DESCENDING = 2
 const TXN = { compare: 1, success: 2 }
 const OPERATION = { range: 1, put: 2, delete: 3, txn: 4 }
 const COMPARE = { target: 2, key: 3, version: 4, value: 7 }
 const TARGET_VALUE = 3
-const ANSWER = { header: 1, entries: 2, succeeded: 2, operations: 3 }
+const ANSWER = { header: 1, entries: 2, more: 3, succeeded: 2, operations: 3 }
+const HEADER_REVISION = 3
 
 const decoder = new TextDecoder()
 
@@ -113,14 +116,14 @@ class EtcdDriver implements RecordDriver {
         ),
       ),
     )
-    return answers.flatMap(answer =>
-      answer.messages(ANSWER.operations).map(each => entriesOf(each.message(OPERATION.range))[0]?.[1]),
-    )
+    const replies = answers.flatMap(answer => answer.messages(ANSWER.operations))
+    if (replies.length !== keys.length) throw this.#incomplete()
+    return replies.map(each => entriesOf(each.message(OPERATION.range))[0]?.[1])
   }
 
   async page(slot: number, area: Area, range: Required<CursorOptions>, max: number): Promise<Entry[]> {
     const key = this.#key(slot, area, range.gte)
-    const entries = await this.#range([
+    const { entries } = await this.#range([
       [RANGE.key, key],
       [RANGE.end, this.#key(slot, area, range.lt)],
       [RANGE.limit, Math.min(max, PAGE_MAX)],
@@ -153,10 +156,7 @@ class EtcdDriver implements RecordDriver {
 
   /** By their ids. `folder`: of one record, or of all of a kind. */
   async #records(folder: string): Promise<ReadonlyMap<number, Versioned>> {
-    const entries = await this.#range([
-      [RANGE.key, `${this.#prefix}${folder}/`],
-      [RANGE.end, `${this.#prefix}${folder}0`],
-    ])
+    const entries = await this.#wholeRange(`${this.#prefix}${folder}/`, `${this.#prefix}${folder}0`)
     const records = new Map<number, Versioned>()
     for (const [i, [key, value]] of entries.entries()) {
       const [id, what] = decoder.decode(key).split('/').slice(-2)
@@ -167,8 +167,35 @@ class EtcdDriver implements RecordDriver {
     return records
   }
 
-  async #range(request: readonly Field[]): Promise<Entry[]> {
-    return entriesOf(await this.#cluster.call('KV/Range', request))
+  /** Reads every page at the revision of the first, so that the version and the body of a record match. */
+  async #wholeRange(from: string, end: string): Promise<Entry[]> {
+    const entries: Entry[] = []
+    for (let revision = 0; ; ) {
+      const last = entries.at(-1)?.[0]
+      const answer = await this.#range([
+        [RANGE.key, last === undefined ? from : keyAfter(last)],
+        [RANGE.end, end],
+        [RANGE.revision, revision],
+      ])
+      entries.push(...answer.entries)
+      if (!answer.hasMore) return entries
+      revision ||= answer.revision
+    }
+  }
+
+  async #range(request: readonly Field[]): Promise<{ entries: Entry[]; hasMore: boolean; revision: number }> {
+    const answer = await this.#cluster.call('KV/Range', request)
+    const entries = entriesOf(answer)
+    const hasMore = answer.number(ANSWER.more) === 1
+    if (hasMore && entries.length === 0) throw this.#incomplete()
+    return { entries, hasMore, revision: answer.message(ANSWER.header).number(HEADER_REVISION) }
+  }
+
+  #incomplete(): CarillonError {
+    return new CarillonError(
+      'STORE_UNREACHABLE',
+      `the store in ${this.name}: the server sent an incomplete reply`,
+    )
   }
 
   #operations(slot: number, parts: readonly Part[]): Field[] {

@@ -130,20 +130,23 @@ class MongoDriver implements RecordDriver {
     max: number,
   ): Promise<Entry[]> {
     const limit = Math.min(max, this.limits.parts)
-    const found = await this.#server.run(({ collection }) =>
-      collection
-        .find(
-          { _id: { $gte: entryId(slot, area, gte), $lt: entryId(slot, area, lt) } },
-          {
-            sort: { _id: reverse ? -1 : 1 },
-            limit,
-            batchSize: limit + 1,
-            singleBatch: true,
-            ...(values ? {} : { projection: { _id: 1 } }),
-          },
-        )
-        .toArray(),
-    )
+    const found = await this.#server.run(async ({ collection }) => {
+      const cursor = collection.find(
+        { _id: { $gte: entryId(slot, area, gte), $lt: entryId(slot, area, lt) } },
+        {
+          sort: { _id: reverse ? -1 : 1 },
+          limit,
+          batchSize: limit + 1,
+          ...(values ? {} : { projection: { _id: 1 } }),
+        },
+      )
+      try {
+        // One batch bounds the memory. `hasNext` skips empty batches, which do not mean that the range has ended.
+        return (await cursor.hasNext()) ? cursor.readBufferedDocuments() : []
+      } finally {
+        await cursor.close()
+      }
+    })
     const from = `${slot} ${area} `.length
     return found.map(({ _id, value = NO_BYTES }) => [
       new Uint8Array(Buffer.from(_id.slice(from), 'hex')),
