@@ -69,6 +69,23 @@ describe.runIf(hasMongo)('on a replica set of one', () => {
 
   afterAll(() => server?.stop())
 
+  test.each([
+    'minPoolSize=20',
+    'minPoolSize=5&maxPoolSize=0',
+    'maxPoolSize=1&waitQueueTimeoutMS=5000',
+    'w=0&retryWrites=false&retryReads=false',
+    'readPreference=secondary&maxStalenessSeconds=90&readPreferenceTags=dc:east',
+    'readConcernLevel=linearizable&timeoutMS=20000&socketTimeoutMS=20000',
+    'raw=true&promoteValues=false&promoteLongs=false',
+    'useBigInt64=true&compressors=zlib',
+  ])('works with the URL options %s', async options => {
+    const url = server.database()
+    const store = await opened(`${url}${url.includes('?') ? '&' : '?'}${options}`)
+    await store.write([put('a', '1'), put('b', '2')], { sync: true })
+    expect(await textAt(store, 'b')).toBe('2')
+    expect(await store.cursor({ gte: Buffer.from('a'), lt: Buffer.from('c') }).next(5)).toHaveLength(2)
+  })
+
   recordDriverConformance('MongoDB', async () => {
     const url = server.database()
     return { connect: () => connect(url) }

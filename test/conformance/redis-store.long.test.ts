@@ -127,6 +127,10 @@ describe.runIf(hasRedis)('on a server', () => {
 describe.runIf(hasRedis)('a server that would lose tasks is refused', () => {
   test.each([
     [{ appendonly: 'no' }, /appendonly/],
+    [
+      { appendonly: 'no', maxmemory: '100mb', 'maxmemory-policy': 'volatile-lru' },
+      /ElastiCache.*another database/,
+    ],
     [{ appendfsync: 'everysec' }, /appendfsync to always/],
     [{ 'no-appendfsync-on-rewrite': 'yes' }, /no-appendfsync-on-rewrite to no/],
     [{ maxmemory: '100mb', 'maxmemory-policy': 'allkeys-lru' }, /noeviction/],
@@ -139,6 +143,29 @@ describe.runIf(hasRedis)('a server that would lose tasks is refused', () => {
       await store.close()
     }
     await server.stop()
+  })
+
+  test('a user without INFO is told ACL rules that are sufficient on their own', async ({
+    onTestFinished,
+  }) => {
+    const server = await RedisServer.start()
+    onTestFinished(() => server.stop())
+    server.cli('acl', 'setuser', 'app', 'on', '>secret', '~*', '+@all', '-@dangerous')
+    const database = redisDatabase(`redis://app:secret@127.0.0.1:${server.port}`)
+    const error = await new DatabaseStore(database).open().catch(each => each)
+    const [, rules = ''] = error.message.split('ACL SETUSER <user> ')
+    server.cli('acl', 'setuser', 'app', 'reset', 'on', '>secret', ...rules.split(' '))
+    const store = new DatabaseStore(database)
+    await store.open()
+    const range = { gte: Buffer.from('a'), lt: Buffer.from('b') }
+    await store.write([{ type: 'put', key: range.gte, value: range.lt }], { sync: true })
+    expect(await store.cursor(range).next(5)).toHaveLength(1)
+    await store.clear(range)
+    const messages = await store.shared.messages()
+    await messages.send([{ to: messages.box, bytes: range.gte }])
+    expect(await messages.receive()).toHaveLength(1)
+    await messages.close()
+    await store.close()
   })
 
   test('a full one takes nothing more, and goes on once there is memory', async () => {

@@ -23,6 +23,8 @@ const ANSWER_MS = 2000
 const PAUSE_MS = 100
 /** Of gRPC: no leader, a new one, or a member that stops. */
 const UNAVAILABLE = 14
+/** Rejections that concern only the member that was asked. Since etcd 3.5 their status is FAILED_PRECONDITION. */
+const WRONG_MEMBER = /not supported for learner|not leader|not capable/
 const STALE_TOKEN = /invalid auth token|revision (?:of auth store|in header) is old|user name is empty/
 
 export class Cluster {
@@ -67,7 +69,8 @@ export class Cluster {
           mayLogIn = false
           continue
         }
-        if (error instanceof Refusal && error.status !== UNAVAILABLE) throw this.#translate(error)
+        if (error instanceof Refusal && error.status !== UNAVAILABLE && !WRONG_MEMBER.test(error.message))
+          throw this.#translate(error)
         const isLate = error instanceof NoAnswer
         // A member that has answered other calls meanwhile lives.
         if (!isLate || connection.heardAt < sentAt + answerMs / 2) this.#leave(connection)

@@ -22,6 +22,17 @@ const DEFAULTS = {
   maxPoolSize: 16,
   maxIdleTimeMS: 60_000,
 }
+/** These override the URL, which is often the application's own and tuned for the application's pool and documents. */
+const FIXED = {
+  minPoolSize: 0,
+  raw: false,
+  promoteBuffers: true,
+  promoteValues: true,
+  promoteLongs: true,
+  useBigInt64: false,
+} satisfies MongoClientOptions
+/** A write that waits for a lock must leave connections free to renew the lease and to end the session that holds the lock. */
+const POOL_SIZE_MIN = 4
 /** A server that is silent does not hold up the end. */
 const CLOSE_MS = 1000
 /** After so long a command is slow, and a question on the connections of the pool is put on a new one too. */
@@ -139,9 +150,11 @@ export class Server {
     const options: MongoClientOptions = Object.fromEntries(
       Object.entries(DEFAULTS).filter(([name]) => !given.has(name.toLowerCase())),
     )
+    const poolSize = Number(given.get('maxpoolsize'))
+    if (poolSize > 0 && poolSize < POOL_SIZE_MIN) options.maxPoolSize = POOL_SIZE_MIN
     let client: MongoClient
     try {
-      client = new this.#driver.MongoClient(this.#url, { ...options, promoteBuffers: true })
+      client = new this.#driver.MongoClient(this.#url, { ...options, ...FIXED })
     } catch (error) {
       // Its other messages repeat the URL, or a part that may be of the password.
       const { message } = error as Error

@@ -159,12 +159,17 @@ async function checkServer(server: Server, isLax: boolean): Promise<void> {
       field: 'store',
     })
   }
+  // This check comes first, because on some services no setting can satisfy it.
+  if ((await infoOf(server, 'persistence')).get('aof_enabled') !== '1')
+    refuse(
+      'it has no append-only file (AOF). Set appendonly to yes. If the service does not offer AOF, as with Amazon ElastiCache, ' +
+        'it cannot be the store: use a Redis with AOF, another database such as PostgreSQL, or a data directory',
+    )
   const memory = await infoOf(server, 'memory')
   const policy = memory.get('maxmemory_policy') ?? 'noeviction'
   if (policy !== 'noeviction' && memory.get('maxmemory') !== '0')
     refuse(`it evicts keys when its memory is full. Set maxmemory-policy to noeviction (it is ${policy})`)
-  if ((await infoOf(server, 'persistence')).get('aof_enabled') !== '1')
-    refuse('it keeps no log of what is written. Set appendonly to yes')
+
   const sync = await settingOf(server, 'appendfsync')
   if (sync === 'no')
     refuse(

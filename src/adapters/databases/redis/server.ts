@@ -255,8 +255,22 @@ export function serverError(refusal: Error, name: string, isServing: boolean): C
   const options = { cause: refusal }
   if (FULL.test(message)) return new CarillonError('STORE_FULL', text, options)
   const setting = isServing ? undefined : SETTINGS.find(([words]) => words.test(message))
-  if (setting !== undefined) return new StartRefusal(setting[1], text, options)
+  if (setting !== undefined) return new StartRefusal(setting[1], text + adviceFor(message), options)
   return new CarillonError('STORE_UNREACHABLE', text, options)
+}
+
+/** The keys and commands that the store uses, including those in its scripts. */
+const ACL_RULES =
+  '~{carillon:* +@connection +@transaction +@string +@hash +@sortedset +@stream +eval +del +exists +pexpire +time +info'
+
+function adviceFor(rejection: string): string {
+  if (/\bNOPERM\b|permission|can't run this command/.test(rejection))
+    return `. Grant the missing rights with: ACL SETUSER <user> ${ACL_RULES}`
+  if (/unknown command/.test(rejection))
+    return '. Carillon needs this command. Enable it on the server (see rename-command), or connect without the proxy that blocks it'
+  if (/\b(?:MOVED|CROSSSLOT)\b|cluster mode/.test(rejection))
+    return '. Redis Cluster is not supported. Use a server with cluster mode disabled'
+  return ''
 }
 
 /** The server itself has refused something: its refusals begin with a code in capitals. Not every version of the client gives their class away. */
