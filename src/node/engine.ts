@@ -464,7 +464,7 @@ export class Engine {
     this.requestTurnEnd()
   }
 
-  /** Why no work is taken through this node now; undefined if it is. */
+  /** Why the readiness probe fails; undefined if the node is ready. */
   get missing(): string | undefined {
     if (this.#state === 'new') return 'the node is starting'
     return this.#notForNewcomers()?.message ?? this.#mesh?.missing

@@ -563,9 +563,12 @@ export class Mesh implements MeshCalls {
     return this.membership.view.stores.flatMap(({ state, addresses }) => (state === 'live' ? addresses : []))
   }
 
-  /** Why the mesh takes no work through this node; undefined if it does. */
+  /** Why the readiness probe fails. Calls are accepted earlier, while the node is still catching up. */
   get missing(): string | undefined {
-    return this.#readiness.missing
+    const { missing } = this.#readiness
+    if (missing !== undefined) return missing
+    const { behind } = this.ranges
+    return behind === 0 ? undefined : `the node is catching up on ${behind} of its ranges`
   }
 
   status(): MeshView {

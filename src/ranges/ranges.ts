@@ -13,6 +13,7 @@ import type { Clock } from '../ports/clock.ts'
 import type { Network } from '../ports/network.ts'
 import type { Random } from '../ports/random.ts'
 import { defaultCopies } from '../replication/acknowledgements.ts'
+import { CatchUp } from '../replication/catch-up.ts'
 import type { ReplicationOptions } from '../replication/options.ts'
 import type { WithdrawalView } from '../replication/range/quorum-round.ts'
 import type { RangeReplica } from '../replication/range/range-replica.ts'
@@ -87,6 +88,7 @@ export class Ranges {
   readonly #gone: GoneSince
   readonly #endedStarts: EndedStarts
   #replication: Replication | undefined
+  readonly #catchUp = new CatchUp()
   #commits: Commits | undefined
   #epochs: EpochService | undefined
   #strict: StrictRanges | undefined
@@ -470,6 +472,11 @@ rangeCount: store.identity.meta.ranges,
   /** Copies of ranges that come here, or go out from here. */
   get copying(): number {
     return this.#sum(({ activeCopies }) => activeCopies.underWay)
+  }
+
+  /** Ranges that still lack changes from before this node started. */
+  get behind(): number {
+    return this.#replication === undefined ? 0 : this.#catchUp.rangesBehind(this.#replication.replicas())
   }
 
   #sum(of: (replica: RangeReplica) => number): number {

@@ -2,7 +2,7 @@
  * The monitor: a small HTTP server in the engine's thread, at an address of its own, which answers while the user's thread is blocked.
  *
  *     /healthz   200 while the engine lives. No token: it says nothing else
- *     /readyz    200 if new work is taken, else 503. No token; with it, the reason is said
+ *     /readyz    200 if the node accepts work and has caught up with its mesh, else 503. No token; with it, the reason is said
  *     /metrics   the metrics in the text format of Prometheus, with the token, unless the user has opened them
  *
  * A request has no body, costs little, and none before its token was right costs more than a comparison.
@@ -125,7 +125,7 @@ interface MonitorOptions {
 }
 
 export interface MonitorHost {
-  /** Why no work is taken; undefined if it is. */
+  /** Why the node is not ready; undefined if it is. */
   missing(): string | undefined
   metrics(): Promise<{ readonly type: string; readonly text: string }>
 }

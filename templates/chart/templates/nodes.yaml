@@ -11,7 +11,7 @@ metadata:
   labels: {{- include "carillon.labels" . | nindent 4 }}
 spec:
   replicas: {{ .Values.replicas }}
-  # A node that has come back gets what it missed before the next one goes.
+  # Only a margin: /readyz itself fails until a restarted node has caught up.
   minReadySeconds: 10
   {{- if $hasDisk }}
   serviceName: {{ .Release.Name }}-mesh

@@ -1,0 +1,65 @@
+/** The readiness probe of a node that has restarted. */
+
+import { afterEach, expect, test } from 'vitest'
+import { type BedNode, MeshBed, RANGES } from './bed.ts'
+
+let bed: MeshBed
+
+afterEach(() => bed.stop())
+
+async function founded(size: number): Promise<[BedNode, BedNode, ...BedNode[]]> {
+  bed = new MeshBed(size, { routed: true })
+  bed.handle('work')
+  await bed.found()
+  return bed.nodes as [BedNode, BedNode]
+}
+
+async function untilReady(node: BedNode): Promise<void> {
+  await bed.clock.runUntil(() => node.engine.missing === undefined, 60_000)
+  expect(node.engine.missing).toBeUndefined()
+}
+
+test.each(['its disk', 'an empty disk'])(
+  'a node that restarts with %s has every task once it is ready',
+  async disk => {
+    const [first, second] = await founded(3)
+    const { store } = second
+    await second.stop()
+    await bed.settled()
+    if (disk === 'an empty disk') {
+      second.wipe()
+      await bed.done(first.api.forget(store))
+    }
+    const tasks = Array.from({ length: 300 }, (_, i) => ({ id: `t${i}`, name: 'work', after: '1d' }))
+    await bed.done(first.api.schedule(tasks), 20_000)
+    await bed.restart(second)
+    await untilReady(second)
+    for (const node of bed.nodes) node.crash({ powerCut: true })
+    await bed.restart(second)
+    let count = 0
+    for (let range = 0; range < RANGES; range++)
+      count += (await bed.done(second.engine.mesh!.ranges.inspect(range))).records.size
+    expect(count).toBe(tasks.length)
+  },
+)
+
+test('a node becomes ready while every range is written to', async () => {
+  const [first, second] = await founded(3)
+  await bed.done(
+    first.api.schedule(
+      Array.from({ length: 3 * RANGES }, (_, i) => ({ id: `t${i}`, name: 'work', every: '200ms' })),
+    ),
+  )
+  await second.stop()
+  await bed.advance(1000)
+  await bed.restart(second)
+  await untilReady(second)
+})
+
+test.each([2, 3, 5])('a node becomes ready although one of %i nodes stays down', async size => {
+  const [first, second] = await founded(size)
+  await second.stop()
+  first.crash()
+  await bed.restart(second)
+  await untilReady(second)
+})
