@@ -4,6 +4,7 @@
  */
 
 import { CarillonError } from '../src/errors.ts'
+import { readJson } from '../src/lib/json.ts'
 import type { DefinitionInput } from '../src/task/definition.ts'
 import { exportedTask } from '../src/task/options/export.ts'
 import type { TaskOptions } from '../src/task/options/options.ts'
@@ -228,14 +229,16 @@ function some(text: string): string | undefined {
   return text.trim() === '' ? undefined : text.trim()
 }
 
-/** Throws INVALID. */
-export function payloadOf(text: string): unknown {
+/** Throws INVALID, also for a number that parsing would round. */
+export function payloadOf(text: string, field = 'payload'): unknown {
   if (text.trim() === '') return undefined
   try {
-    return JSON.parse(text)
+    return readJson(text, field)
   } catch (error) {
-    const message = `payload is no JSON: ${(error as Error).message}. A text needs quotes: "yes"`
-    throw new CarillonError('INVALID', message, { field: 'payload' })
+    if (!((error as Error).cause instanceof SyntaxError))
+      throw new CarillonError('INVALID', (error as Error).message, { field })
+    const message = `${(error as Error).message}. A text needs quotes: "yes"`
+    throw new CarillonError('INVALID', message, { field })
   }
 }
 

@@ -4,6 +4,7 @@ import type { ApiAccess } from '../adapters/system/api-files.ts'
 import { isCarillonError } from '../errors.ts'
 import type { HttpClient } from '../http/client.ts'
 import type { CommonCalls } from '../http/common-calls.ts'
+import { RequestTooLarge } from '../http/foreign-answers.ts'
 import type { ErrorBody, ScheduledBody } from '../http/schemas/shared.ts'
 
 export type RemoteAnswer = ScheduledBody | ErrorBody
@@ -36,7 +37,7 @@ export interface RemoteNode
 
 /**
  * Schedules the tasks, and returns the answer for each. A node refuses a whole list for one invalid task: then they are sent
- * one by one, so that the others are scheduled and each refusal has its task.
+ * one by one, so that the others are scheduled and each refusal has its task. A list that is too large for a proxy is sent in halves.
  */
 export async function scheduleAll(
   node: Pick<RemoteNode, 'scheduleTasks'>,
@@ -48,6 +49,11 @@ export async function scheduleAll(
   } catch (error) {
     if (!isCarillonError(error, 'INVALID')) throw error
     if (tasks.length === 1) return [{ error: { code: error.code, message: withoutIndex(error.message) } }]
+    if (error instanceof RequestTooLarge) {
+      const half = tasks.length >> 1
+      const first = await scheduleAll(node, tasks.slice(0, half), isByHand)
+      return [...first, ...(await scheduleAll(node, tasks.slice(half), isByHand))]
+    }
   }
   const answers: RemoteAnswer[] = []
   for (const task of tasks) answers.push(...(await scheduleAll(node, [task], isByHand)))

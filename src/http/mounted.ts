@@ -10,6 +10,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { CarillonError } from '../errors.ts'
 import { shown } from '../task/options/schema.ts'
 import { ROLES } from './contract.ts'
+import { type ParsedRequest, parsedBody } from './parsed-body.ts'
 import type { NodeCalls } from './route.ts'
 import type { ApiCaller } from './schemas/shared.ts'
 import { apiOf, type Body, listenerOf } from './server.ts'
@@ -29,11 +30,9 @@ export interface MountedApi {
 }
 
 /** What Fastify has around the objects of node:http, and Hono around a Request. */
-interface Wrapped {
+interface Wrapped extends ParsedRequest {
   readonly raw?: object
   readonly req?: { readonly raw?: object }
-  /** Where a parser of the app has read it. */
-  readonly body?: unknown
   hijack?(): void
 }
 
@@ -73,8 +72,8 @@ export function mountApi(
       }
       const incoming = (given.raw ?? given) as IncomingMessage
       response?.hijack?.()
-      const body = incoming.readableEnded ? parsedBody(given.body) : incoming
       const listener = listenerOf(async each => {
+        const body = incoming.readableEnded ? parsedBody(given, each.headers) : incoming
         const answered = await answer(given, each, body)
         // A server that closes would wait for the idle connection of a stream that has ended.
         if (incoming.httpVersionMajor === 1 && answered.headers.get('content-type') === 'text/event-stream')
@@ -85,11 +84,6 @@ export function mountApi(
       return undefined
     },
   }
-}
-
-function parsedBody(body: unknown): Body {
-  if (body === undefined) return []
-  return [body instanceof Uint8Array ? body : Buffer.from(JSON.stringify(body))]
 }
 
 async function userOf(

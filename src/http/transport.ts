@@ -11,6 +11,7 @@ import { backoffMs, sleep } from '../lib/try-again.ts'
 import { invalid } from '../task/options/invalid-input.ts'
 import type { Origin } from '../task/policy-text.ts'
 import { MADE_KEY, ORIGIN_HEADER, type PROGRAM } from './contract.ts'
+import { foreignError } from './foreign-answers.ts'
 
 export interface TransportOptions {
   /** One node, or several of one mesh. */
@@ -239,9 +240,7 @@ function answerOf<T>(
   return {
     // A proxy before the node answers so while that is away.
     isPassing: status === 429 || status >= 500,
-    error: unreachable(
-      `what answers at ${url} is no node of Carillon (HTTP ${status}): is this the right address?`,
-    ),
+    error: foreignError(url, status),
   }
 }
 

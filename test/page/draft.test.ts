@@ -1,7 +1,7 @@
 /** The form of a task: what it makes of texts, and what it says of nights on which clocks change. */
 
 import { expect, test } from 'vitest'
-import { checked, draftOf, emptyDraft, fieldOf, optionsOf } from '../../page/draft.ts'
+import { checked, draftOf, emptyDraft, fieldOf, optionsOf, payloadOf } from '../../page/draft.ts'
 import { idOfKey } from '../../src/task/derived-ids.ts'
 import { defineTask } from '../../src/task/options/validate.ts'
 import { DEFAULT_POLICY } from '../../src/task/policy.ts'
@@ -92,4 +92,8 @@ test('each night on which clocks change is told as it will be', () => {
     '02:00, 02:20 and 1 more come twice: they run both times',
   ])
   expect(nightsOf('0 9 * * *')).toEqual([undefined, undefined])
+})
+
+test('a payload with a 64-bit id is rejected instead of rounded', () => {
+  expect(() => payloadOf('{"customer":1234567890123456789}')).toThrow('would become 1234567890123456800')
 })

@@ -5,7 +5,7 @@
  * restore can be repeated. And nothing runs before all tasks are there, or a child task could end before its parent has come.
  */
 
-import { CarillonError, isCarillonError } from '../../errors.ts'
+import { isCarillonError } from '../../errors.ts'
 import { HISTORY_ROLE, IMPORT_ROLE } from '../../http/contract.ts'
 import { printable } from '../../lib/text.ts'
 import { TASK_ENDS, type TaskState } from '../../task/states.ts'
@@ -23,6 +23,7 @@ import { tableLines } from '../table.ts'
 import { instantText, relativeText } from '../texts.ts'
 import { contentText, firstOf, namesOf, warnOfGaps } from './backup.ts'
 import { type Backup, openBackup, type TaskLine } from './backup-file.ts'
+import { restoreHistory } from './restore-history.ts'
 
 interface Plan {
   readonly calendars: readonly CalendarLine[]
@@ -89,30 +90,21 @@ export async function restore(context: CommandContext, [path = '']: readonly str
   }
   await addCalendars(context, node, plan.calendars)
   const refused = await restoreTasks(context, node, backup, plan)
-  const restored = {
-    tasks: summary.tasks - known.size - new Set(refused.map(({ id }) => id)).size,
-    runs: hasHistory ? summary.runs : 0,
-  }
-  if (hasHistory) await restoreHistory(node, backup, restored.tasks)
+  const tasks = summary.tasks - known.size - new Set(refused.map(({ id }) => id)).size
+  const omitted = hasHistory ? await restoreHistory(node, backup, tasks) : { runs: summary.runs }
+  const restored = { tasks, runs: Math.max(0, summary.runs - omitted.runs) }
   if (context.json) await context.data({ ...told, restored, refused })
   await context.tell(`restored ${counted(restored.tasks, 'task')} and ${counted(restored.runs, 'past run')}`)
   for (const { id, message } of refused.slice(0, SHOWN_MAX))
     context.warn(`carillon: ${id} is not taken: ${message}`)
   if (refused.length > SHOWN_MAX)
     context.warn(`carillon: so are ${refused.length - SHOWN_MAX} others: --json tells of each`)
+  if (omitted.reason !== undefined)
+    context.warn(
+      `carillon: part of the run history was not restored: ${omitted.reason}. Then repeat the restore`,
+    )
   await warnOfMissing(context, node, backup)
-  return refused.length === 0 ? EXIT.done : EXIT.failed
-}
-
-/** The tasks are already running, so an error must not read as if nothing had changed. */
-async function restoreHistory(node: RemoteNode, { lines }: Backup, taskCount: number): Promise<void> {
-  try {
-    for await (const line of lines()) if ('history' in line) await node.restoreHistory(line.history)
-  } catch (cause) {
-    if (!isCarillonError(cause)) throw cause
-    const message = `restored ${counted(taskCount, 'task')}, but not all past runs: ${cause.message}. Repeat the restore to add the rest`
-    throw new CarillonError(cause.code, message, { cause })
-  }
+  return refused.length === 0 && omitted.reason === undefined ? EXIT.done : EXIT.failed
 }
 
 function isEmpty({ runs, counts, successes = [] }: CopiedRuns): boolean {

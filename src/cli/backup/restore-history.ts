@@ -1,0 +1,72 @@
+/** Restores the run history of a backup. A page that is too large for a body parser or proxy is split until its parts fit. */
+
+import { CarillonError, isCarillonError } from '../../errors.ts'
+import { RequestTooLarge } from '../../http/foreign-answers.ts'
+import type { CopiedRuns } from '../../wire/history.ts'
+import { counted } from '../arguments.ts'
+import type { RemoteNode } from '../remote.ts'
+import type { Backup } from './backup-file.ts'
+
+interface Omitted {
+  runs: number
+  /** Set if any part of the history was too large even on its own. */
+  reason?: string
+}
+
+/** A part of a page that cannot be split further. */
+type Unit = Partial<Pick<CopiedRuns, 'runs' | 'counts' | 'successes'>>
+
+export async function restoreHistory(
+  node: RemoteNode,
+  { lines }: Backup,
+  taskCount: number,
+): Promise<Omitted> {
+  const omitted: Omitted = { runs: 0 }
+  const send = async (page: CopiedRuns): Promise<void> => {
+    try {
+      await node.restoreHistory(page)
+    } catch (error) {
+      if (!(error instanceof RequestTooLarge)) throw error
+      const units = unitsOf(page)
+      if (units.length <= 1) {
+        omitted.runs += page.runs.length
+        omitted.reason = error.message
+        return
+      }
+      const half = units.length >> 1
+      await send(pageOf(page, units.slice(0, half)))
+      await send(pageOf(page, units.slice(half)))
+    }
+  }
+  try {
+    for await (const line of lines()) if ('history' in line) await send(line.history)
+  } catch (cause) {
+    if (!isCarillonError(cause)) throw cause
+    // The tasks are already running, so the error must not read as if nothing had changed.
+    const message = `restored ${counted(taskCount, 'task')}, but not all past runs: ${cause.message}. Repeat the restore to add the rest`
+    throw new CarillonError(cause.code, message, { cause })
+  }
+  return omitted
+}
+
+/** The counts of one hour and handler stay together: a node sums them within a request, but takes the maximum across requests. */
+function unitsOf({ runs, counts, successes = [] }: CopiedRuns): Unit[] {
+  const byHandler = counts.flatMap(([hour, range, all]) =>
+    Object.entries(all).map(([name, states]) => [hour, range, { [name]: states }] as const),
+  )
+  const groups = Map.groupBy(byHandler, ([hour, , one]) => `${hour} ${Object.keys(one)}`)
+  return [
+    ...Array.from(groups.values(), group => ({ counts: group })),
+    ...successes.map(success => ({ successes: [success] })),
+    ...runs.map(run => ({ runs: [run] })),
+  ]
+}
+
+function pageOf(whole: CopiedRuns, units: readonly Unit[]): CopiedRuns {
+  return {
+    ...whole,
+    runs: units.flatMap(({ runs = [] }) => runs),
+    counts: units.flatMap(({ counts = [] }) => counts),
+    successes: units.flatMap(({ successes = [] }) => successes),
+  }
+}

@@ -1,0 +1,33 @@
+/** Errors for responses that come from a proxy, from the application's middleware, or from an unrelated server instead of a node. */
+
+import { CarillonError } from '../errors.ts'
+
+/** The request did not reach the node, so its content can be sent again in smaller requests. */
+export class RequestTooLarge extends CarillonError {}
+
+/** The response body is never quoted, because it may echo the request and its token. */
+export function foreignError(url: string, status: number): CarillonError {
+  if (status === 413)
+    return new RequestTooLarge(
+      'INVALID',
+      `the request is too large for the body parser or proxy at ${url} (HTTP 413). Raise its limit to 8 MB, or mount node.page() before the body parser`,
+    )
+  const advice = adviceFor(status)
+  return new CarillonError(
+    'UNREACHABLE',
+    advice === undefined
+      ? `what answers at ${url} is no node of Carillon (HTTP ${status}): is this the right address?`
+      : `an application or proxy at ${url} answered HTTP ${status} instead of the node. ${advice}`,
+  )
+}
+
+function adviceFor(status: number): string | undefined {
+  if (status < 400 || status === 404) return undefined
+  if (status === 401 || status === 403) return 'Let the request pass its login, CSRF check or firewall'
+  if (status === 405) return 'It must forward GET, POST and DELETE requests to the node'
+  if (status === 429) return 'Its rate limit was reached: try again later, or raise the limit'
+  if (status === 408 || status === 504)
+    return 'It timed out: check that the node runs, and allow requests of over a minute'
+  if (status === 502 || status === 503) return 'Check that the node behind it runs'
+  return 'Check the address, and look for the cause in its log'
+}

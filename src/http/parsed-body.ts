@@ -1,0 +1,44 @@
+/**
+ * Recovers a request body that the application's body parser has already read.
+ *
+ * The API rejects numbers that JSON.parse would round (lib/json.ts). After a parser the original digits are gone, so every number outside the
+ * range of safe integers is rejected, unless the parser has kept the raw body.
+ */
+
+import { CarillonError } from '../errors.ts'
+import { MADE_KEY } from './contract.ts'
+
+export interface ParsedRequest {
+  readonly body?: unknown
+  /** Set by NestJS with `rawBody: true`, and by convention in the `verify` hook of `express.json()`. */
+  readonly rawBody?: unknown
+}
+
+/** Throws INVALID only when the route reads the body, which is after the caller has been authorised. */
+export function* parsedBody({ body, rawBody }: ParsedRequest, headers: Headers): Generator<Uint8Array> {
+  const raw = [rawBody, body].find(each => typeof each === 'string' || each instanceof Uint8Array)
+  if (raw !== undefined) yield typeof raw === 'string' ? Buffer.from(raw) : raw
+  else if (body !== undefined) {
+    // Carillon's JavaScript client serialises doubles, which parsing restores exactly.
+    if (headers.get('idempotency-key')?.startsWith(MADE_KEY) !== true) rejectUnsafeNumbers(body)
+    yield Buffer.from(JSON.stringify(body))
+  }
+}
+
+function rejectUnsafeNumbers(body: unknown): void {
+  const pending: Array<readonly [value: unknown, path: string]> = [[body, '']]
+  for (const [value, path] of pending) {
+    const isNumber = typeof value === 'number' || typeof value === 'bigint'
+    if (isNumber && Math.abs(Number(value)) > Number.MAX_SAFE_INTEGER) {
+      const field = path.replace(/^\./, '') || 'the body'
+      throw new CarillonError(
+        'INVALID',
+        `${field} is too large for an exact JavaScript integer, and the application's body parser may have rounded it (to ${Number(value)}). Send it as a string`,
+        { field },
+      )
+    }
+    if (typeof value !== 'object' || value === null) continue
+    for (const [name, each] of Object.entries(value))
+      pending.push([each, Array.isArray(value) ? `${path}[${name}]` : `${path}.${name}`])
+  }
+}
