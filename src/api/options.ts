@@ -45,7 +45,13 @@ export interface CreateNodeOptions<H> {
   readonly labels?: readonly string[] | undefined
   /** Limits of handlers in the whole mesh, by their names: `{ mail: { rate: '100/m' } }`, as `limit` of handle(). */
   readonly limits?: NamedLimits | undefined
-  /** Defaults for tasks. Default: `balanced`. */
+  /**
+   * The default `guarantee` and `precision` of the tasks that are scheduled here.
+   * - `balanced`: at-least-once, normal precision.
+   * - `performance`: exactly-once, high precision. In a mesh, these tasks run only while a majority of the voters is reachable.
+   * - `economy`: **at-most-once**, low precision. A run that fails or is interrupted by a crash is never retried.
+   * @default 'balanced'
+   */
   readonly profile?: Profile | undefined
   /** `sync` (default): a task is acknowledged once it is synced to the disk. `interval`: when it is written; a power cut may take the last second. */
   readonly durability?: 'sync' | 'interval' | undefined
@@ -181,7 +187,13 @@ export interface CreateClientOptions<H> {
   readonly labels?: readonly string[] | undefined
   /** Limits of handlers in the whole mesh, by their names: `{ mail: { rate: '100/m' } }`, as `limit` of handle(). */
   readonly limits?: NamedLimits | undefined
-  /** Defaults for tasks. Default: `balanced`. */
+  /**
+   * The default `guarantee` and `precision` of the tasks that are scheduled here.
+   * - `balanced`: at-least-once, normal precision.
+   * - `performance`: exactly-once, high precision. In a mesh, these tasks run only while a majority of the voters is reachable.
+   * - `economy`: **at-most-once**, low precision. A run that fails or is interrupted by a crash is never retried.
+   * @default 'balanced'
+   */
   readonly profile?: Profile | undefined
   /** How long to wait for a first node, ms, before createClient rejects. Default: 10,000. */
   readonly waitMs?: number | undefined

@@ -14,7 +14,7 @@ import { findNode } from './find-node.ts'
 import { type Completion, Flags, longFlag, type OptionSpec } from './flags.ts'
 import type { RemoteNode } from './remote.ts'
 import type { CommandSpec } from './specs/command.ts'
-import { COMMANDS } from './specs/commands.ts'
+import { COMMANDS, groupSummary } from './specs/commands.ts'
 import { NODE } from './specs/options.ts'
 
 const LIMIT_MS = 300
@@ -79,7 +79,7 @@ function firstWords(before: readonly string[], typed: string): Candidates {
   const values = new Map<string, string>()
   for (const { name, summary } of COMMANDS) {
     const [first = '', second] = name.split(' ')
-    if (group === undefined) values.set(first, summary)
+    if (group === undefined) values.set(first, second === undefined ? summary : groupSummary(first))
     else if (group === first && second !== undefined && before.length === 1) values.set(second, summary)
   }
   if (group === undefined) {

@@ -11,7 +11,7 @@ import { instead, plainLine } from './command-names.ts'
 import { CommandContext, hasColour, type World } from './context.ts'
 import { Flags, flagOf, longFlag, type OptionSpec, type Values } from './flags.ts'
 import type { CommandSpec } from './specs/command.ts'
-import { COMMANDS } from './specs/commands.ts'
+import { COMMANDS, groupSummary } from './specs/commands.ts'
 
 const WIDTH = 100
 const ABOUT = `Schedule tasks, run crontabs, and see what became of them.
@@ -114,7 +114,7 @@ function programOf(world: Pick<World, 'stdout' | 'stderr' | 'env'>, call: RunCom
     const [first = '', second] = spec.name.split(' ')
     let parent = program
     if (second !== undefined) {
-      parent = groups.get(first) ?? settle(program.command(first)).description(spec.summary)
+      parent = groups.get(first) ?? settle(program.command(first)).description(groupSummary(first))
       groups.set(first, parent)
     }
     const command = settle(parent.command(second ?? first))

@@ -22,3 +22,18 @@ export const COMMANDS: readonly CommandSpec[] = [
   ...MESH_COMMANDS,
   ...DEPLOY_COMMANDS,
 ]
+
+const GROUPS: Readonly<Record<string, string>> = {
+  import: 'import from another scheduler',
+  calendar: 'manage holidays and office hours',
+  keys: 'manage access keys to the HTTP API',
+  alert: 'manage alerts by webhook or command',
+}
+
+/** Describes a command group, such as `import`, and names all of its subcommands. */
+export function groupSummary(group: string): string {
+  const names = COMMANDS.flatMap(({ name }) =>
+    name.startsWith(`${group} `) ? name.slice(group.length + 1) : [],
+  )
+  return `${GROUPS[group] ?? 'subcommands'}: ${names.join(', ')}`
+}

@@ -134,7 +134,10 @@ the process at once (130, 143). A handler that blocks the thread delays signals.
         text: "in the whole mesh: mail=5 at a time, mail=100/m, 'mail=99 waiting', 'mail=2 per tenant'",
         many: true,
       },
-      nodeFlag('--profile <profile>', 'what tasks are that say nothing else'),
+      nodeFlag(
+        '--profile <profile>',
+        'task defaults: balanced is at-least-once, performance is exactly-once, economy is at-most-once (a failed or interrupted run is never retried)',
+      ),
       nodeFlag('--durability <kind>', 'sync each task, or each second'),
       nodeFlag('--repair', 'set broken parts of the data directory aside; once, after STORE_CORRUPT'),
       { flags: '--for <duration>', text: 'end by itself after that long' },
