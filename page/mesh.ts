@@ -5,6 +5,7 @@ import { useContext, useEffect, useRef, useState } from 'preact/hooks'
 import { CarillonError, isCarillonError, PASSING_THERE } from '../src/errors.ts'
 import { HttpClient } from '../src/http/client.ts'
 import { Transport } from '../src/http/transport.ts'
+import { isHiddenAsEnded } from '../src/task/pending.ts'
 import type { TaskState } from '../src/task/states.ts'
 import type { RunCount, RunView, TaskView } from '../src/task/views.ts'
 import type { MeshEvent } from '../src/wire/events.ts'
@@ -89,7 +90,7 @@ export class Mesh {
       },
     )
     await learnCalendars(this.calls, page.tasks)
-    return { items: page.tasks, after: page.after }
+    return { items: page.tasks.filter(task => !isHiddenAsEnded(task, filter)), after: page.after }
   }
 
   /** Ended runs of all tasks, newest first. */

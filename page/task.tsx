@@ -2,12 +2,14 @@
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
+import { isPendingOneShot } from '../src/task/pending.ts'
 import type { RunView, TaskView } from '../src/task/views.ts'
 import { isWhen } from '../src/task/when.ts'
 import { Backfill, mayBackfill } from './backfill.tsx'
 import { learnCalendars } from './calendars.ts'
 import { Coming } from './coming.tsx'
 import { Dialog } from './dialog.tsx'
+import { payloadOf } from './draft.ts'
 import { labelOf } from './labels.ts'
 import { nextInstants } from './lines.ts'
 import { errorOf, useLoaded, useMesh } from './mesh.ts'
@@ -149,7 +151,7 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
   const { calls } = useMesh()
   const { id, state, open } = task
   const mayWork = useMay('worker')
-  const [asked, setAsked] = useState<'cancel' | 'message' | 'backfill' | undefined>()
+  const [asked, setAsked] = useState<'trigger' | 'cancel' | 'message' | 'backfill' | undefined>()
   const mayOperate = useMay('operator')
   const message = open.map(awaitedMessage).find(name => name !== undefined)
   const hasSteps = open.some(({ state }) => state === 'waiting')
@@ -166,6 +168,12 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
         >
           Run again
         </CallButton>
+      ) : isPendingOneShot(task) ? (
+        mayWork && (
+          <button type="button" class="main" onClick={() => setAsked('trigger')}>
+            Run now
+          </button>
+        )
       ) : (
         <CallButton
           needs="worker"
@@ -207,6 +215,31 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
         <button type="button" onClick={() => setAsked('cancel')}>
           Cancel
         </button>
+      )}
+      {asked === 'trigger' && (
+        <Dialog title={`Run ${id} twice?`} closed={close}>
+          <p>
+            This one-shot task is still {state}. Running it now starts a second run from the beginning, and
+            does not replace the first.
+          </p>
+          <div class="acts">
+            <CallButton
+              needs="worker"
+              class="main"
+              call={() => calls.trigger(id)}
+              done="A second run has started"
+              then={() => {
+                close()
+                again()
+              }}
+            >
+              Start a second run
+            </CallButton>
+            <button type="button" onClick={close}>
+              Leave it
+            </button>
+          </div>
+        </Dialog>
       )}
       {asked === 'cancel' && (
         <Dialog title={`Cancel ${id}?`} closed={close}>
@@ -259,9 +292,9 @@ function Message({
     const text = String(form.get('value')).trim()
     let value: unknown
     try {
-      value = text === '' ? undefined : JSON.parse(text)
-    } catch {
-      setProblem('The value is no JSON. A text needs quotes: "yes"')
+      value = payloadOf(text, 'The value')
+    } catch (error) {
+      setProblem(errorOf(error).message)
       return
     }
     try {

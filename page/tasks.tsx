@@ -1,5 +1,6 @@
 /** All tasks: found by filters that are in the URL, and paused, resumed, triggered or cancelled many at once. */
 
+import { isPendingOneShot } from '../src/task/pending.ts'
 import type { JSX, RefObject } from 'preact'
 import { useEffect, useReducer, useRef, useState } from 'preact/hooks'
 import type { EachCall } from '../src/http/route.ts'
@@ -151,7 +152,7 @@ export function Tasks({ place }: { place: Place }): JSX.Element {
         at={known?.at}
         again={() => setVersion(version + 1)}
       />
-      <Bulk picked={picked} done={() => setPicked(new Set())} again={() => setVersion(version + 1)} />
+      <Bulk rows={rows} picked={picked} done={() => setPicked(new Set())} again={() => setVersion(version + 1)} />
       {list.current === undefined && <Loading error={error === undefined ? undefined : errorOf(error)} />}
       {rows.length === 0 && list.current !== undefined && error === undefined && (
         <p class="soft nothing">
@@ -359,11 +360,8 @@ const ACTIONS: readonly Action[] = [
   { needs: 'worker', word: 'Cancel', done: 'cancelled', call: 'cancel' },
 ]
 
-function Bulk({
-  picked,
-  done,
-  again,
-}: {
+function Bulk({ rows, picked, done, again }: {
+rows: readonly TaskRow[]
   picked: ReadonlySet<string>
   done: () => void
   again: () => void
@@ -374,6 +372,8 @@ function Bulk({
   const [moved, setMoved] = useState<number | undefined>()
   const [asked, setAsked] = useState<Action | undefined>()
   if (picked.size === 0) return null
+const secondRuns = ({ call }: Action): number =>
+call === 'trigger' ? rows.filter(row => picked.has(row.id) && isPendingOneShot(row)).length : 0
   const carryOut = async (action: Action): Promise<void> => {
     setAsked(undefined)
     setMoved(0)
@@ -411,7 +411,7 @@ function Bulk({
           onClick={() => {
             if (moved !== undefined) return
             // One click for a few; what can't be taken back, or is much, is asked.
-            if (action.word === 'Cancel' || picked.size > 20) setAsked(action)
+            if (action.word === 'Cancel' || picked.size > 20 || secondRuns(action) > 0) setAsked(action)
             else void carryOut(action)
           }}
         >
@@ -425,6 +425,7 @@ function Bulk({
             {picked.size > 5 && ` and ${numberText(picked.size - 5)} more`}
           </p>
           {asked.word === 'Cancel' && <p>They will not run again. That can not be undone.</p>}
+{secondRuns(asked) > 0 && <p>{counted(secondRuns(asked), 'one-shot task')} will run twice: the new run does not replace the pending one.</p>}
           <div class="acts">
             <button type="button" class="main" onClick={() => void carryOut(asked)}>
               {asked.word === 'Cancel' ? 'Cancel the tasks' : asked.word}

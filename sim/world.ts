@@ -8,6 +8,7 @@ import { hash32 } from '../src/lib/hash.ts'
 import type { EngineOptions } from '../src/node/config.ts'
 import { DEFAULT_OPTIONS } from '../src/node/config.ts'
 import type { Random } from '../src/ports/random.ts'
+import { isHiddenAsEnded } from '../src/task/pending.ts'
 import type { TaskView } from '../src/task/views.ts'
 import { CHECKERS } from './checkers/index.ts'
 import { SimulatedClient } from './client.ts'
@@ -215,11 +216,22 @@ class NodeWorld implements World {
     await this.#wait('the last stop', this.#node.stop(0))
   }
 
+  /** The default list, and the ended tasks with a key that it hides. */
   async #tasks(client: SimulatedClient): Promise<TaskView[]> {
+    const tasks = await this.#allPages(client, {})
+    const ids = new Set(tasks.map(({ id }) => id))
+    const all = await this.#allPages(client, { whole: true })
+    return [
+      ...tasks,
+      ...all.filter(task => task.keyTtlMs !== undefined && isHiddenAsEnded(task, {}) && !ids.has(task.id)),
+    ]
+  }
+
+  async #allPages(client: SimulatedClient, filter: { whole?: true }): Promise<TaskView[]> {
     const tasks: TaskView[] = []
     let after: string | undefined
     do {
-      const query = client.query({ method: 'tasks', filter: {}, after, limit: 100 })
+      const query = client.query({ method: 'tasks', filter, after, limit: 100 })
       const page = await this.#wait('a page of tasks', query)
       tasks.push(...page.tasks)
       after = page.after ?? undefined

@@ -25,7 +25,7 @@ interface Output {
 export interface World {
   readonly stdout: Output
   readonly stderr: Output
-  readonly stdin: AsyncIterable<string | Uint8Array>
+  readonly stdin: AsyncIterable<string | Uint8Array> & { readonly isTTY?: boolean | undefined }
   readonly env: Readonly<Record<string, string | undefined>>
   readonly now: () => number
   /** This machine's IANA zone, in which times are shown. */
@@ -155,6 +155,20 @@ export class CommandContext {
     if (path === '-') return decode(await this.readInput(what), `${what} on stdin`)
     const bytes = await readFile(path).catch(error => Promise.reject(unreadable(error, path, what)))
     return decode(bytes, `${what} ${path}`)
+  }
+
+  /** A person can answer questions: no stream is redirected, and neither `--json` nor the variable CI is set. */
+  get isInteractive(): boolean {
+    const { stdin, stdout, stderr, env } = this.world
+    return !this.json && !env.CI && [stdin, stdout, stderr].every(({ isTTY }) => isTTY === true)
+  }
+
+  /** Asks a question whose default answer is no. It closes stdin, so a command can ask only once. */
+  async confirm(question: string): Promise<boolean> {
+    this.world.stderr.write(`${question} [y/N] `)
+    // A terminal delivers its input line by line.
+    for await (const line of this.world.stdin) return /^y(?:es)?$/i.test(Buffer.from(line).toString().trim())
+    return false
   }
 
   /** All of stdin. */

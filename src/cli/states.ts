@@ -1,6 +1,7 @@
 /** The states of tasks and runs by the words that people have for them: those that lists and the page show, and those of other tools. */
 
 import type { TasksFilter } from '../http/common-calls.ts'
+import { isHiddenAsEnded } from '../task/pending.ts'
 import { RUN_ENDS, type RunState, TASK_STATES, type TaskState } from '../task/states.ts'
 import type { TaskView } from '../task/views.ts'
 import type { OptionSpec } from './flags.ts'
@@ -45,8 +46,9 @@ export async function* tasksShown(
   node: RemoteNode,
   { state, ...filter }: ShownFilter,
 ): AsyncGenerator<TaskView> {
-  if (state === undefined || isOwn(state)) return yield* node.tasks({ ...filter, ...(state && { state }) })
-  for await (const task of node.tasks(filter)) if (isShown(task, state)) yield task
+  if (state !== undefined && isOwn(state)) return yield* node.tasks({ ...filter, state })
+  for await (const task of node.tasks(filter))
+    if (state === undefined ? !isHiddenAsEnded(task, filter) : isShown(task, state)) yield task
 }
 
 function isOwn(state: ShownState): state is TaskState {

@@ -10,6 +10,8 @@ import { endedView, openView, taskView } from '../runs/views.ts'
 import type { RecordKey } from '../store/index-reader.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { parseRunId } from '../task/ids.ts'
+import { KEY_TTL_MS } from '../task/options/validate.ts'
+import { isHiddenAsEnded } from '../task/pending.ts'
 import { isStrict } from '../task/policy.ts'
 import { isRunEnd } from '../task/states.ts'
 import { isOnlyRemembered } from '../task/transitions.ts'
@@ -368,10 +370,12 @@ function waits({ open }: TaskView): boolean {
 
 function fitting({ state, name, tag, tenant, key, whole }: TaskFilter): (task: TaskView) => boolean {
   const isKeyed = key === undefined ? undefined : ofKey(key)
-  // Their records stay for a year.
-  const isDone = (task: TaskView): boolean => task.policy.backfill !== undefined && task.state === 'completed'
+  // Ended tasks keep their records for their keys. Released versions list those with a long `keyTtl`, and callers may depend on that.
+  const isDone = (task: TaskView): boolean =>
+    isHiddenAsEnded(task, { state, tag, key }) &&
+    (task.policy.backfill !== undefined || (task.keyTtlMs !== undefined && task.keyTtlMs <= KEY_TTL_MS))
   return task =>
-    ((state ?? tag) !== undefined || whole === true || !isDone(task)) &&
+    (whole === true || !isDone(task)) &&
     (state === undefined ||
       task.state === state ||
       (state === 'waiting' && waits(task)) ||

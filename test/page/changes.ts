@@ -45,6 +45,7 @@ try {
   await driving(browser, node)
   await skipping(browser, node)
   await backfilling(browser, node)
+  await runningTwice(browser, node)
   // Chromium tells that the id of a new task is free, and that tasks which have ended are no longer there.
   const expected = /404 \(Not Found\).*\/v1\/tasks\/(?:night|payday|mail-\d)"/
   assert.deepEqual(
@@ -145,6 +146,18 @@ async function backfilling(page: Chromium, node: Node<Handlers>): Promise<void> 
   await click(page, 'main', 'Thaw now')
   await holds(page, `!text('main').includes('the database moves')`)
   assert.equal((await node.status()).freeze, undefined)
+}
+
+async function runningTwice(page: Chromium, node: Node<Handlers>): Promise<void> {
+  await node.schedule({ id: 'reminder', name: 'report', after: '30d' })
+  await page.evaluate(`location.hash = '#/tasks/reminder'`)
+  await holds(page, `text('.top').includes('reminder') && text('.top').includes('Run now')`)
+  await click(page, '.top', 'Run now')
+  await holds(page, `text('dialog').includes('starts a second run')`)
+  assert.deepEqual(await node.runs('reminder'), [])
+  await click(page, 'dialog', 'Start a second run')
+  await holds(page, `text('.said').includes('A second run has started')`)
+  assert.equal((await node.runs('reminder')).length, 1)
 }
 
 async function spreading(page: Chromium, node: Node<Handlers>): Promise<void> {

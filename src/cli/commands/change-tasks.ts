@@ -3,6 +3,7 @@
 import type { TasksFilter } from '../../http/common-calls.ts'
 import type { RetryFilter } from '../../http/failures.ts'
 import { printable } from '../../lib/text.ts'
+import { isPendingOneShot } from '../../task/pending.ts'
 import { TASK_ENDS } from '../../task/states.ts'
 import { CliError, counted, EXIT, given, jsonOf, wrongUse } from '../arguments.ts'
 import { type CommandContext, faultOf } from '../context.ts'
@@ -174,7 +175,7 @@ export function resume(context: CommandContext, ids: readonly string[]): Promise
 }
 
 export function trigger(context: CommandContext, ids: readonly string[]): Promise<number> {
-  return runNow(context, ids, 'triggered', async (node, id) => {
+  const call = async (node: RemoteNode, id: string): Promise<string> => {
     try {
       return await node.trigger(id)
     } catch (error) {
@@ -183,7 +184,29 @@ export function trigger(context: CommandContext, ids: readonly string[]): Promis
       const text = `no task '${id}', which is a handler: \`carillon schedule ${id}\` makes a task for it`
       throw new CliError(EXIT.failed, 'NOT_FOUND', text)
     }
-  })
+  }
+  return runNow(context, ids, 'triggered', call, node => confirmSecondRuns(context, node, ids))
+}
+
+/** Asks before a one-shot task gets a second run. A script cannot answer, so it only gets the warning. */
+async function confirmSecondRuns(
+  context: CommandContext,
+  node: RemoteNode,
+  ids: readonly string[],
+): Promise<void> {
+  if (context.flags.has('--yes') || context.json) return
+  let isSecondRun = false
+  for await (const { id, done: task, error } of together(ids, id => node.task(taskOf(id)))) {
+    if (error !== undefined && (context.isInteractive || faultOf(error).exit === EXIT.unreachable))
+      throw error
+    if (!task || !isPendingOneShot(task)) continue
+    isSecondRun = true
+    context.warn(
+      `carillon: ${id} is a one-shot task that is still ${task.state}. A trigger starts a second run and does not replace the first`,
+    )
+  }
+  if (isSecondRun && context.isInteractive && !(await context.confirm('Start a second run?')))
+    throw new CliError(EXIT.failed, 'ABORTED', 'nothing was triggered. Pass --yes to skip this question')
 }
 
 export async function retry(context: CommandContext, ids: readonly string[]): Promise<number> {
@@ -254,9 +277,11 @@ async function runNow(
   ids: readonly string[],
   did: string,
   call: (node: RemoteNode, id: string) => Promise<string>,
+  confirm?: (node: RemoteNode) => Promise<void>,
 ): Promise<number> {
   const maxMs = waitMaxOf(context.flags)
   const node = await findNode(context)
+  await confirm?.(node)
   const frozen = freezeOf(node)
   const started: string[] = []
   const exit = await each(context, ids, async id => {

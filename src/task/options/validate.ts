@@ -50,7 +50,7 @@ export interface TaskDefaults {
 }
 
 const EVERY_MS_MIN = 100
-const KEY_TTL_MS = 86_400_000
+export const KEY_TTL_MS = 86_400_000
 /** A definition's policy can be 8 KiB; only tags make it long. */
 const POLICY_BYTES_MAX = 8000
 /** A smaller number may be in seconds, a greater one in microseconds: the long path decides. */

@@ -1,0 +1,22 @@
+/** Rules about finished and unfinished tasks that the node, the CLI and the dashboard share. */
+
+import { TASK_ENDS } from './states.ts'
+import type { TaskView } from './views.ts'
+
+/** Triggering such a task runs it twice, because a trigger neither moves nor wakes the run that is pending. */
+export function isPendingOneShot({ schedule, state }: Pick<TaskView, 'schedule' | 'state'>): boolean {
+  return schedule.kind === 'at' && !TASK_ENDS.includes(state)
+}
+
+interface ListFilter {
+  readonly state?: string | undefined
+  readonly tag?: string | undefined
+  readonly key?: string | undefined
+}
+
+/** The task has ended, needs no attention, and was not asked for by its state, tag or key. */
+export function isHiddenAsEnded({ state }: Pick<TaskView, 'state'>, filter: ListFilter): boolean {
+  return (
+    state !== 'dead' && TASK_ENDS.includes(state) && (filter.state ?? filter.tag ?? filter.key) === undefined
+  )
+}
