@@ -3,6 +3,9 @@
 import { TASK_ENDS } from './states.ts'
 import type { TaskView } from './views.ts'
 
+/** The default `keyTtl`: how long an ended task is retained for its key, ms. */
+export const KEY_TTL_MS = 86_400_000
+
 /** Triggering such a task runs it twice, because a trigger neither moves nor wakes the run that is pending. */
 export function isPendingOneShot({ schedule, state }: Pick<TaskView, 'schedule' | 'state'>): boolean {
   return schedule.kind === 'at' && !TASK_ENDS.includes(state)

@@ -10,6 +10,7 @@ import { CarillonError } from '../../errors.ts'
 import type { DefinitionInput } from '../definition.ts'
 import { inOrderKey, isAt, keyedIdAt, NAME_PATTERN, placeOf } from '../ids.ts'
 import { jsonText, PAYLOAD_BYTES_MAX } from '../json-value.ts'
+import { KEY_TTL_MS } from '../pending.ts'
 import { DEFAULT_POLICY, type Policy, policyText } from '../policy.ts'
 import { withTenant } from '../policy-text.ts'
 import { withAutoJitter } from '../schedule/auto-jitter.ts'
@@ -50,7 +51,6 @@ export interface TaskDefaults {
 }
 
 const EVERY_MS_MIN = 100
-export const KEY_TTL_MS = 86_400_000
 /** A definition's policy can be 8 KiB; only tags make it long. */
 const POLICY_BYTES_MAX = 8000
 /** A smaller number may be in seconds, a greater one in microseconds: the long path decides. */
