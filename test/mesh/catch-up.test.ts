@@ -63,3 +63,22 @@ test.each([2, 3, 5])('a node becomes ready although one of %i nodes stays down',
   await bed.restart(second)
   await untilReady(second)
 })
+
+test.each([3, 5])(
+  'each of %i idle nodes becomes ready: at bootstrap, restarted, and replaced',
+  async size => {
+    const nodes = await founded(size)
+    for (const node of nodes) await untilReady(node)
+    for (const node of nodes.slice(0, 2)) {
+      await node.stop()
+      await bed.restart(node)
+      await untilReady(node)
+      await bed.done(node.api.drain())
+      await bed.done(node.engine.stopped, 60_000)
+      node.crash()
+      node.wipe()
+      await bed.restart(node)
+      await untilReady(node)
+    }
+  },
+)
