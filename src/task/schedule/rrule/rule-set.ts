@@ -8,9 +8,10 @@
 
 import { CarillonError, isCarillonError } from '../../../errors.ts'
 import type { CronSchedule } from '../schedule.ts'
-import { checkZone, DAY_MS, localToInstant, zoneOf } from '../zone.ts'
+import { DAY_MS, localToInstant, zoneOf } from '../zone.ts'
 import { parseRule, parseStamp, type Rule, refusal, type Stamp } from './rule.ts'
-import { RuleStepper } from './stepper.ts'
+import { propertiesIn } from './rule-text.ts'
+import { RuleStepper, SLOT_S } from './stepper.ts'
 
 /** It has to fit into a definition, beside calendars and skips. */
 export const RRULE_LENGTH_MAX = 4000
@@ -71,7 +72,7 @@ function readLines(given: string): Lines {
   const texts: string[] = []
   const rules: Rule[] = []
   const stamps = { DTSTART: [] as Stamp[], RDATE: [] as Stamp[], EXDATE: [] as Stamp[] }
-  for (const line of linesIn(given)) {
+  for (const line of propertiesIn(given)) {
     const [, written = 'RRULE', parameters = '', value = line] =
       /^([A-Z-]+)((?:;[^:]*)?):(.*)$/i.exec(line) ?? []
     const name = written.toUpperCase()
@@ -83,8 +84,7 @@ function readLines(given: string): Lines {
     }
     if (!Object.hasOwn(stamps, name))
       throw refusal(`has the line ${name.slice(0, 40)}`, 'allowed are DTSTART, RRULE, RDATE and EXDATE')
-    const tz = /;TZID="?([^;"]*)/i.exec(parameters)?.[1]
-    if (tz !== undefined) checkTzid(tz)
+    const tz = /;TZID=([^;]*)/i.exec(parameters)?.[1]
     // Of a period its beginning counts.
     const values = value.split(',').map(each => each.replace(/\/.*/, '').toUpperCase())
     stamps[name as keyof typeof stamps].push(...values.map(each => parseStamp(each, tz, name)))
@@ -101,25 +101,10 @@ function readLines(given: string): Lines {
   return { text, rule: rules[0], start: stamps.DTSTART[0], added: stamps.RDATE, excluded: stamps.EXDATE }
 }
 
-/** On a command line a blank or `\n` stands for the end of a line; some libraries write dates as parts of the rule. */
-function linesIn(text: string): string[] {
-  const dates: string[] = []
-  const rest = text
-    .replace(/\\n/g, '\n')
-    .replace(/\s*([;,])[ \t]*/g, '$1')
-    .replace(/(?<=^|[;\s])(DTSTART|RDATE|EXDATE)=([^;\s]*);?/gi, (_, name: string, value: string) => {
-      dates.push(`${name}:${value}`)
-      return ''
-    })
-  return [...dates, ...rest.split(/\s+/)].filter(line => line !== '')
-}
-
-function checkTzid(tz: string): void {
-  try {
-    checkZone(tz)
-  } catch (error) {
-    throw refusal('has a TZID that is none', (error as Error).message)
-  }
+/** Only a rule that fires at least once an hour keeps its pace when a missing hour is skipped and a repeated hour runs twice. */
+function isEveryHour({ FREQ, INTERVAL, BYHOUR, BYMINUTE }: Rule): boolean {
+  const stepSeconds = (SLOT_S[FREQ] ?? NONE) * INTERVAL
+  return BYHOUR === undefined ? stepSeconds <= 3600 : stepSeconds < 3600 && BYMINUTE === undefined
 }
 
 const sets = new Map<string, RuleSet>()
@@ -154,11 +139,8 @@ export class RuleSet {
     const given = start === undefined ? undefined : isHere(start) ? start.local : localOf(instantOf(start))
     const first = given ?? (taskStart === undefined ? 0 : localOf(taskStart))
     this.#from = first - DAY_MS
-    const { FREQ = 'DAILY', BYHOUR, BYMINUTE, UNTIL } = rule ?? {}
-    const isMinutes = FREQ === 'SECONDLY' || FREQ === 'MINUTELY'
-    this.everyHour = isMinutes
-      ? BYHOUR === undefined || BYMINUTE === undefined
-      : FREQ === 'HOURLY' && BYHOUR === undefined
+    const UNTIL = rule?.UNTIL
+    this.everyHour = rule !== undefined && isEveryHour(rule)
     this.#stepper = rule && new RuleStepper(rule, first)
     if (UNTIL !== undefined)
       this.#until = UNTIL.isDate ? localToInstant(UNTIL.local + DAY_MS, tz) - 1 : instantOf(UNTIL)

@@ -41,7 +41,7 @@ export interface Rule extends Readonly<Partial<Record<ListName, readonly number[
 }
 
 const WEEKDAYS = ['SU', 'MO', 'TU', 'WE', 'TH', 'FR', 'SA']
-const NAMES = ['FREQ', 'INTERVAL', 'COUNT', 'UNTIL', 'WKST', 'BYDAY', ...Object.keys(LISTS)]
+export const PART_NAMES = ['FREQ', 'INTERVAL', 'COUNT', 'UNTIL', 'WKST', 'BYDAY', ...Object.keys(LISTS)]
 /** The instants of a COUNT are walked through once, to find the last. */
 const COUNT_MAX = 10_000
 const INTERVAL_MAX = 1_000_000
@@ -94,8 +94,8 @@ function partOf(name: string, value: string): unknown {
       })
   }
   if (!Object.hasOwn(LISTS, name)) {
-    const near = nearest(name.slice(0, 40), NAMES)
-    const hint = near === undefined ? `its parts are ${NAMES.join(', ')}` : `did you mean ${near}?`
+    const near = nearest(name.slice(0, 40), PART_NAMES)
+    const hint = near === undefined ? `its parts are ${PART_NAMES.join(', ')}` : `did you mean ${near}?`
     throw refusal(`has the unknown part '${name.slice(0, 40)}'`, hint)
   }
   const [least, most] = LISTS[name as ListName]

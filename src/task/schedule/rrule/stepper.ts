@@ -16,7 +16,11 @@ const DAY_S = 86_400
 const SEARCH_DAYS = 60 * 366
 /** A COUNT that is not reached by then ends there. */
 const COUNTED_MS = 200 * 366 * DAY_MS
-const SLOT_S: Readonly<Partial<Record<Frequency, number>>> = { SECONDLY: 1, MINUTELY: 60, HOURLY: 3600 }
+export const SLOT_S: Readonly<Partial<Record<Frequency, number>>> = {
+  SECONDLY: 1,
+  MINUTELY: 60,
+  HOURLY: 3600,
+}
 const NONE = Number.POSITIVE_INFINITY
 
 export class RuleStepper {
@@ -33,6 +37,8 @@ export class RuleStepper {
   /** The period that was computed last, and its days that fit. */
   #period = Number.NaN
   #days: readonly number[] = []
+  /** Days tested so far, so that a caller with many rules can bound its work. */
+  daysTested = 0
 
   /** `start`: DTSTART as a local time. UNTIL is left to the caller, who knows the zone. */
   constructor(rule: Rule, start: number) {
@@ -163,6 +169,7 @@ export class RuleStepper {
   }
 
   #fits(day: number): boolean {
+    this.daysTested++
     const { FREQ, WKST, BYMONTH, BYMONTHDAY, BYYEARDAY, BYWEEKNO, BYDAY } = this.#rule
     const weekday = weekdayOf(day)
     if (BYDAY?.some(each => each.weekday === weekday) === false) return false

@@ -118,7 +118,7 @@ const ALIKE = [
   ['FREQ=WEEKLY;BYDAY=MO,TU,WE,TH,FR,SA,SU;BYHOUR=1;BYMINUTE=45', '45 1 * * *'],
   ['FREQ=HOURLY;BYHOUR=3', '0 3 * * *'],
   ['FREQ=HOURLY;BYMINUTE=15', '15 * * * *'],
-  ['FREQ=HOURLY;INTERVAL=2', '0 */2 * * *'],
+  ['FREQ=HOURLY;INTERVAL=2', '0 0,2,4,6,8,10,12,14,16,18,20,22 * * *'],
   ['FREQ=MINUTELY;INTERVAL=15;BYHOUR=2', '*/15 2 * * *'],
   ['FREQ=MINUTELY;INTERVAL=20', '*/20 * * * *'],
 ] as const
@@ -180,4 +180,19 @@ test('any text is refused as INVALID, or is a rule whose instants grow and whose
     { numRuns: 4000 },
   )
   expect(read).toBeGreaterThan(200)
+})
+
+test.each([
+  ['HOURLY;INTERVAL=24', 24],
+  ['HOURLY;INTERVAL=6', 6],
+  ['MINUTELY;INTERVAL=720', 12],
+  ['SECONDLY;INTERVAL=86400', 24],
+  ['MINUTELY;INTERVAL=60;BYHOUR=2', 24],
+])('FREQ=%s neither drops nor repeats an occurrence at a daylight saving transition', (rule, hours) => {
+  for (const day of ['20300330', '20301026']) {
+    const rrule = `DTSTART;TZID=Europe/Berlin:${day}T023000 FREQ=${rule}`
+    const times = occurrences({ rrule }, { from: FROM, count: 8 })
+    const deviations = times.slice(1).map((at, i) => Math.abs((at - times[i]!) / HOUR_MS - hours))
+    expect(Math.max(...deviations)).toBe(1)
+  }
 })
