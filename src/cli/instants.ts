@@ -6,8 +6,8 @@
 
 import { isCarillonError } from '../errors.ts'
 import { parseDuration } from '../task/schedule/duration.ts'
-import { isLocalTime, noSuchDay, readInstant } from '../task/schedule/instant.ts'
-import { instantOfLocal, localFields } from '../task/schedule/zone.ts'
+import { endOfDay, isLocalTime, noSuchDay, readInstant } from '../task/schedule/instant.ts'
+import { DAY_MS, localFields } from '../task/schedule/zone.ts'
 import { wrongUse } from './arguments.ts'
 
 interface InstantReference {
@@ -55,9 +55,9 @@ export function instantOf(text: string, flag: string, reference: InstantReferenc
 /** The same for the end of a period that includes it: a day means all of it. */
 export function lastInstantOf(text: string, flag: string, reference: InstantReference): number {
   const at = instantOf(text, flag, reference)
-  if (!new RegExp(`^${DAY}$`, 'i').test(text.trim())) return at
-  const { year, month, day } = localFields(reference.zone, at)
-  return instantOfLocal(reference.zone, year, month, day, 23, 59, 59, 999)
+  const [, day, hour, , , , offset, tz = reference.zone] = NAMED.exec(text.trim().replace(/\s+/g, ' ')) ?? []
+  if (day === undefined || hour !== undefined) return at
+  return offset === undefined ? endOfDay(at, tz) : at + DAY_MS - 1
 }
 
 /** '2030-01-31' of a text that names a whole day; undefined: it names something else. A weekday may be today. */

@@ -75,7 +75,7 @@ zone. It may have DTSTART, RDATE and EXDATE: 'FREQ=DAILY;BYHOUR=9 EXDATE:2030122
       ),
       ...CALENDARS,
       taskFlag('--start <instant>', 'not before'),
-      taskFlag('--end <instant>', 'not after'),
+      taskFlag('--end <instant>', 'not after; a date includes that whole day'),
       taskFlag('--max <n>', 'at most that many times'),
       {
         flags: '--jitter <duration>',

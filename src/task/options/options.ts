@@ -17,7 +17,7 @@ import {
 import type { RetryPolicy } from '../retry.ts'
 import { CALENDAR_NAME_TEXT, EXCEPT_MAX } from '../schedule/calendars/names.ts'
 import { type Duration, parseDuration } from '../schedule/duration.ts'
-import { type Instant, type InstantContext, readInstant } from '../schedule/instant.ts'
+import { type Instant, type InstantContext, readInstant, readLastInstant } from '../schedule/instant.ts'
 import { RRULE_LENGTH_MAX } from '../schedule/rrule/rule-set.ts'
 import type { Recurring } from '../schedule/schedule.ts'
 import type { WhenOptions } from '../when.ts'
@@ -115,7 +115,7 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
     | undefined
   /** Recurring: no occurrence before this instant. */
   readonly start?: Instant | undefined
-  /** Recurring: no occurrence after this instant. */
+  /** Recurring: no occurrence after this instant. A date without a time, like `'2030-12-31'`, includes that whole day in `tz`. */
   readonly end?: Instant | undefined
   /** Recurring: at most this many occurrences. */
   readonly max?: number | undefined
@@ -311,7 +311,7 @@ export const RECURRING_OPTIONS: KeptOptions<Omit<Recurring, 'autoJitter'>> = {
   start: { option: 'start', keep: readInstant, export: exportedInstant },
   end: {
     option: 'end',
-    keep: (end, field, context) => readInstant(end, field, { ...context, phaseOfMs: undefined }),
+    keep: (end, field, context) => readLastInstant(end, field, { ...context, phaseOfMs: undefined }),
     export: exportedInstant,
   },
   max: { option: 'max' },

@@ -8,7 +8,16 @@
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { invalid } from '../options/invalid-input.ts'
 import { type Duration, parseDuration } from './duration.ts'
-import { civilFromDays, DAY_MS, daysFromCivil, instantOfLocal, isZone, weekdayOf, zoneOf } from './zone.ts'
+import {
+  civilFromDays,
+  DAY_MS,
+  daysFromCivil,
+  instantOfLocal,
+  isZone,
+  localFields,
+  weekdayOf,
+  zoneOf,
+} from './zone.ts'
 
 /** A Date, epoch milliseconds, or ISO 8601; without an offset a text needs `tz`. */
 export type Instant = Date | number | string
@@ -49,6 +58,22 @@ export function readInstant(value: Instant, field: string, context: InstantConte
   if (unit !== undefined) throw wrongUnit(value, at, unit, field)
   if (!Number.isFinite(at) || Math.abs(at) > INSTANT_MAX) throw refused(value, field)
   return Math.round(at)
+}
+
+/** Reads the inclusive end of a period. A date without a time means the last millisecond of that day. Throws INVALID. */
+export function readLastInstant(value: Instant, field: string, context: InstantContext = {}): number {
+  const at = readInstant(value, field, context)
+  return isDateOnly(value) ? endOfDay(at, context.tz ?? 'UTC') : at
+}
+
+export function isDateOnly(value: Instant): boolean {
+  return typeof value === 'string' && /^\d{4}-\d\d-\d\d$/.test(value.trim())
+}
+
+/** The last millisecond of the local day that contains `at`. In some zones, 23:59 occurs twice when daylight saving time ends. */
+export function endOfDay(at: number, tz: string): number {
+  const { year, month, day } = localFields(tz, at)
+  return instantOfLocal(tz, year, month, day + 1) - 1
 }
 
 /** True for a text without an offset, which is a local time. */

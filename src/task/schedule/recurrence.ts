@@ -20,7 +20,7 @@ import { Exceptions } from './calendars/exceptions.ts'
 import { keptCalendars, missingCalendar } from './calendars/names.ts'
 import { parseCron } from './cron.ts'
 import { checkCron, parseInterval } from './cron-advice.ts'
-import { type InstantContext, isLocalTime, readInstant } from './instant.ts'
+import { type InstantContext, isDateOnly, isLocalTime, readInstant, readLastInstant } from './instant.ts'
 import { keptRrule, RuleSet, ruleSetOf } from './rrule/rule-set.ts'
 import {
   type CronSchedule,
@@ -290,7 +290,7 @@ export function scheduleOf(spec: OccurrenceSpec, from: number): RecurringSchedul
   const calendars = keptCalendars(spec, '')
   const bounds = (context: InstantContext): Recurring => ({
     ...(start === undefined ? {} : { start: instantOf(start, 'start', context) }),
-    ...(end === undefined ? {} : { end: instantOf(end, 'end', { tz: context.tz }) }),
+    ...(end === undefined ? {} : { end: instantOf(end, 'end', { tz: context.tz }, readLastInstant) }),
     ...(max === undefined ? {} : { max }),
     ...calendars,
   })
@@ -336,9 +336,11 @@ function dstOf(dst: Partial<DstPolicy>): DstPolicy {
   return { gap, overlap }
 }
 
-function instantOf(value: Instant, field: string, context: InstantContext = {}): number {
-  const instant = readInstant(value, field, context)
-  if (instant >= INSTANT_MIN && instant <= INSTANT_MAX) return instant
+function instantOf(value: Instant, field: string, context: InstantContext = {}, read = readInstant): number {
+  const instant = read(value, field, context)
+  // West of Greenwich, 9999-12-31 ends after the last instant.
+  if (instant >= INSTANT_MIN && (instant <= INSTANT_MAX || isDateOnly(value)))
+    return Math.min(instant, INSTANT_MAX)
   throw invalid(field, value, 'an instant in the years 1 to 9999')
 }
 

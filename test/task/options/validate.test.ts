@@ -113,7 +113,7 @@ describe('recurring schedules', () => {
       dst: { gap: 'skip', overlap: 'auto' },
       max: 3,
       jitterMs: 60_000,
-      end: Date.UTC(2030, 11, 31, 23),
+      end: Date.UTC(2031, 0, 1, 23) - 1,
     })
   })
 })
