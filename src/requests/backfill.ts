@@ -2,7 +2,7 @@
  * Backfill: the instants of a past range run as they would have. Each becomes a one-shot of its own in the range of its task, with a copy of the
  * task's definition. So nothing is left to the caller once it is answered, and the task's own record, with its `closed`, stays as it is.
  *
- * Invariant: an instant runs once, however often and wherever it is asked for. Its id follows from the task and the instant, it has the same life
+ * Invariant: an instant runs once, however often and wherever it is asked for. Its id follows from the task and the instant without jitter, it has the same life
  * whoever makes it, and its record stays for a year after its end, as that of a task with a key does. Only a cancel lets it be made again.
  * The order, and how many go on at a time, are those of tasks in order (runs/in-order.ts).
  */
@@ -17,13 +17,14 @@ import type { Ownership } from '../runs/ownership.ts'
 import { stateOf } from '../runs/views.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { Definition, writeDefinition } from '../task/definition.ts'
-import { BACKFILLED_ID_MAX, backfillIdOf, callerOf } from '../task/derived-ids.ts'
+import { BACKFILLED_ID_MAX, backfillIdsOf, callerOf } from '../task/derived-ids.ts'
 import { invalid } from '../task/options/invalid-input.ts'
 import { policyText } from '../task/policy.ts'
 import { withTenant } from '../task/policy-text.ts'
 import { TaskRecord } from '../task/record.ts'
 import type { Exceptions } from '../task/schedule/calendars/exceptions.ts'
-import { readPastInstant } from '../task/schedule/instant.ts'
+import { endOfDay, isDateOnly, readPastInstant } from '../task/schedule/instant.ts'
+import { Jitter } from '../task/schedule/jitter.ts'
 import { type Recurrence, type RecurringSchedule, zoneNameOf } from '../task/schedule/schedule.ts'
 import { DAY_MS } from '../task/schedule/zone.ts'
 import { type BackfillView, backfillTagOf } from '../task/views.ts'
@@ -73,16 +74,19 @@ export async function backfill(parts: BackfillParts, request: Request, round: Ro
   const { id, key, concurrency, dryRun } = request
   const task = await taskOf(parts, request, round)
   if (hasCalendars(task)) await parts.lifecycle.exceptions.calendars.refresh()
-  const span = spanOf(parts, task, request)
   const exceptions = exceptionsOf(parts, task)
   const own = parts.lifecycle.occurrences.recurrence({ definition: task }) as Recurrence
+  const jitter = new Jitter(task, exceptions)
+  const span = spanOf(parts, task, request, jitter, exceptions?.unskipped() ?? own)
   const instants = instantsOf(exceptions?.recurrence() ?? own, span, task)
   const leftOut = exceptions === undefined ? [] : leftOutOf(exceptions, own, span)
   const older = dryRun === true ? [] : await parts.freeze.older()
   if (older.length > 0) throw olderNodes(older, 'backfills', 'would tell no handler that it runs one')
   const all: Instant[] = []
   for (let from = 0; from < instants.length; from += BATCH) {
-    const batch = instants.slice(from, from + BATCH).map(at => ({ at, id: backfillIdOf(id, key, at) }))
+    const batch = instants
+      .slice(from, from + BATCH)
+      .map(at => ({ at, ids: backfillIdsOf(id, key, jitter.nominalOf(at), at) }))
     all.push(...(await makeAll(parts, task, batch, request, round)))
   }
   return { task: id, concurrency, instants: all, ...(leftOut.length > 0 && { leftOut }) }
@@ -126,18 +130,32 @@ function exceptionsOf({ lifecycle }: BackfillParts, task: Definition): Exception
   )
 }
 
-/** Throws INVALID. */
-function spanOf({ now }: BackfillParts, { schedule }: Definition, request: Request): Span {
+/** The due times of the occurrences whose nominal times are in the requested range. Throws INVALID. */
+function spanOf(
+  { now }: BackfillParts,
+  { schedule }: Definition,
+  request: Request,
+  jitter: Jitter,
+  occurrences: Recurrence,
+): Span {
   const context = { tz: zoneNameOf(schedule as RecurringSchedule), now: request.madeAt }
   const since = readPastInstant(request.since, 'since', context)
   const { until: end = now() } = request
-  // Who names the last day means all of it.
-  const isDay = typeof end === 'string' && /^\d{4}-\d\d-\d\d$/.test(end)
-  const until = readPastInstant(isDay ? `${end}T23:59:59.999` : end, 'until', context)
+  const endAt = readPastInstant(end, 'until', context)
+  const until = isDateOnly(end) ? endOfDay(endAt, context.tz) : endAt
   if (since > now())
     throw invalid('since', request.since, 'an instant of the past: the schedule runs the others')
   if (until < since) throw invalid('until', request.until, 'an instant that is not before since')
-  return { since, last: Math.min(until, now()) }
+  // A bound that was copied from a list of runs already includes the jitter. Lists show whole seconds.
+  const listedAt = (at: number): number | undefined => {
+    if (jitter.delayMs === 0 || at < 0) return undefined
+    if ([at - 1, at].some(each => endOfDay(each, context.tz) === each)) return undefined
+    if (occurrences.next(at + jitter.delayMs - 1) === at + jitter.delayMs) return undefined
+    const dueAt = occurrences.next(at - 1)
+    return dueAt !== undefined && dueAt < at + 1000 ? dueAt : undefined
+  }
+  const last = until >= now() ? until : (listedAt(until) ?? jitter.boundaryOf(until + 1, occurrences) - 1)
+  return { since: listedAt(since) ?? jitter.boundaryOf(since, occurrences), last: Math.min(last, now()) }
 }
 
 /** Oldest first. Throws TOO_MANY. */
@@ -172,17 +190,25 @@ function leftOutOf(exceptions: Exceptions, own: Recurrence, { since, last }: Spa
 async function makeAll(
   parts: BackfillParts,
   task: Definition,
-  batch: ReadonlyArray<Omit<Instant, 'state'>>,
+  batch: ReadonlyArray<{ readonly at: number; readonly ids: readonly string[] }>,
   request: Request,
   round: Round,
 ): Promise<Instant[]> {
   const { store, ownership, commitLog } = parts
   const range = store.rangeOf(task.id)
-  await store.load(batch.map(({ id }) => id))
-  const records = batch.map(({ id }) => store.peek(id)).map(found => (found === 'absent' ? undefined : found))
-  const found = batch.map((instant, i): Instant => {
-    const record = records[i]
-    return { ...instant, state: record === undefined ? 'new' : stateOf(record) }
+  const allIds = [...new Set(batch.flatMap(({ ids }) => ids))]
+  await store.load(allIds)
+  const recordOf = (id: string): LiveRecord | undefined => {
+    const record = store.peek(id)
+    return record === 'absent' ? undefined : record
+  }
+  const records = allIds.map(recordOf)
+  const found = batch.map(({ at, ids }): Instant => {
+    // The due time of one occurrence can be the nominal time of another, so the older id counts only with a matching time.
+    const record = ids
+      .map(recordOf)
+      .find((each, i) => each !== undefined && (i === 0 || each.definition.at === at))
+    return { at, id: record?.id ?? ids[0]!, state: record === undefined ? 'new' : stateOf(record) }
   })
   const position = commitLog().position()
   const owned = { range, definition: task }

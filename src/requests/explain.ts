@@ -15,7 +15,7 @@ import { ATTEMPTS_MAX } from '../store/history/attempt-notes.ts'
 import type { PastRun } from '../store/history/past-run.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { Definition } from '../task/definition.ts'
-import { BACKFILLED_ID_MAX, backfillIdOf } from '../task/derived-ids.ts'
+import { BACKFILLED_ID_MAX, backfillIdsOf } from '../task/derived-ids.ts'
 import { frozenText, unheardText, wasFrozenText, wasHeldBy } from '../task/freeze.ts'
 import { type HangingRun, hangingAdvice, hangingReason, hangingTitle } from '../task/hanging.ts'
 import { heldAdvice } from '../task/held.ts'
@@ -23,6 +23,7 @@ import { parseRunId, runIdOf } from '../task/ids.ts'
 import { PRECISION_MS } from '../task/policy.ts'
 import { NEVER, NOT_YET } from '../task/record.ts'
 import { exactLength } from '../task/schedule/duration.ts'
+import { Jitter } from '../task/schedule/jitter.ts'
 import { type Recurrence, recurrenceOf } from '../task/schedule/recurrence.ts'
 import type { RecurringSchedule, Schedule } from '../task/schedule/schedule.ts'
 import { zoneOf } from '../task/schedule/zone.ts'
@@ -127,8 +128,14 @@ export class Explainer {
     const { freeze } = this.#parts
     const isHeld = (freeze.view !== undefined || freeze.waitsForWord) && record?.hasOpenRun === false
     const heldAt = !isHeld ? NEVER : record.definition.isVeiled && !record.paused ? nextAt : record.dueAt
+    const isRun =
+      past.some(({ ended }) => ended.run.instant === given) || record?.runs.some(run => run.instant === given)
+    const asked =
+      given === undefined || isRun === true || definition.schedule.kind === 'at'
+        ? given
+        : new Jitter(definition).dueOf(given, recurrenceOf(definition.schedule, taskId))
     const at =
-      given ?? named?.instant ?? (heldAt <= now() ? heldAt : defaultInstant(record, definition, past, nextAt))
+      asked ?? named?.instant ?? (heldAt <= now() ? heldAt : defaultInstant(record, definition, past, nextAt))
     const known: Known = {
       id: taskId,
       at,
@@ -256,9 +263,12 @@ export class Explainer {
       id.length > BACKFILLED_ID_MAX
     )
       return []
-    const [record] = await store.loadStored([backfillIdOf(id, undefined, at)])
+    const nominalAt = new Jitter(definition, this.#parts.exceptions.of(definition)).nominalOf(at)
+    const loaded = await store.loadStored(backfillIdsOf(id, undefined, nominalAt, at))
+    const records = loaded.filter(each => each !== undefined)
+    for (const each of records) store.release(each)
+    const [record] = records
     if (record === undefined) return []
-    store.release(record)
     return [{ code, text: `it is backfilled by task "${record.id}", which is ${stateOf(record)}` }]
   }
 

@@ -15,7 +15,8 @@ import type { TaskStore } from '../store/task-store.ts'
 import { invalid } from '../task/options/invalid-input.ts'
 import { NEVER } from '../task/record.ts'
 import { readInstant } from '../task/schedule/instant.ts'
-import { type Recurrence, stableJitter } from '../task/schedule/recurrence.ts'
+import { Jitter } from '../task/schedule/jitter.ts'
+import type { Recurrence } from '../task/schedule/recurrence.ts'
 import { type RecurringSchedule, type Skip, zoneNameOf } from '../task/schedule/schedule.ts'
 import { checkZone, DAY_MS, INSTANT_MAX, localToInstant } from '../task/schedule/zone.ts'
 import type { Skipped } from '../task/views.ts'
@@ -51,15 +52,10 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
   const instants = unskippedOf(parts, record)
   const next = definition.isVeiled ? exceptions.upcoming(record) : record.nextAt
   let span = at === undefined ? undefined : spanOf(at, tz ?? zoneNameOf(schedule), parts.now())
-  // People know a task by its pattern, without its jitter.
-  const jittered = (span?.from ?? 0) + stableJitter(id, schedule.jitterMs ?? 0)
-  if (
-    span?.from === span?.to &&
-    span !== undefined &&
-    within(instants, span, undo === true ? 0 : done).length === 0 &&
-    instants.next(jittered - 1) === jittered
-  )
-    span = { from: jittered, to: jittered }
+  // Earlier releases stored skipped days without the jitter.
+  const isStored = undo === true && before.some(({ from, to }) => from === span?.from && to === span.to)
+  if (span !== undefined && !isStored)
+    span = dueSpanOf(span, new Jitter(definition, exceptions.of(definition)), instants)
   let changed: readonly Skip[]
   let skips: readonly Skip[]
   if (undo === true) {
@@ -127,6 +123,14 @@ function spanOf(at: number | string, tz: string, now: number): Skip {
     throw invalid('at', at, 'an instant in the years 1970 to 9999')
   if (lastAt < from) throw invalid('at', at, 'days of which the first is not after the last')
   return { from, to: last === undefined ? from : localToInstant(Date.parse(last) + DAY_MS, tz) - 1 }
+}
+
+/** Users name occurrences by their nominal times. A skip stores due times. */
+function dueSpanOf({ from, to }: Skip, jitter: Jitter, instants: Recurrence): Skip {
+  if (from < to)
+    return { from: jitter.boundaryOf(from, instants), to: jitter.boundaryOf(to + 1, instants) - 1 }
+  const at = jitter.dueOf(from, instants)
+  return { from: at, to: at }
 }
 
 function within(instants: Recurrence, { from, to }: Skip, done: number): number[] {

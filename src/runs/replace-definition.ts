@@ -6,13 +6,16 @@
  * - If the instants are the same, the next one stays as it is.
  * - A one-shot is moved: it runs once, at its new time. Only a run that is in a handler already goes on beside that.
  * - What was skipped by hand stays skipped.
+ * - A change of the jitter neither repeats nor drops an occurrence.
  * - `max` counts on, from the first definition that had one.
  */
 
 import type { TaskStore } from '../store/task-store.ts'
 import { type Definition, withSchedule } from '../task/definition.ts'
-import { NEVER } from '../task/record.ts'
+import { NEVER, NOT_YET } from '../task/record.ts'
 import { staysPut } from '../task/schedule/auto-jitter.ts'
+import type { Exceptions } from '../task/schedule/calendars/exceptions.ts'
+import { Jitter } from '../task/schedule/jitter.ts'
 import { stableJitter } from '../task/schedule/recurrence.ts'
 import type { RecurringSchedule, Schedule } from '../task/schedule/schedule.ts'
 import { isRunEnd } from '../task/states.ts'
@@ -34,7 +37,7 @@ interface ReplaceParts {
 export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Definition): boolean {
   const { store, lifecycle, hlc, now } = parts
   const before = record.definition
-  const definition = withSkipsOf(record, given)
+  const definition = withSkipsOf(record, given, before.isVeiled ? lifecycle.exceptions.of(before) : undefined)
   const goesOn = isContinued(record, definition)
   const isMoved = !goesOn && !before.recurring && !definition.recurring
   if (!goesOn && !isMoved && !record.paused && record.nextAt <= now()) {
@@ -48,11 +51,13 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
   const messages = lifecycle.steps.earlyMessages(record)
   lifecycle.steps.keepPayloads(record)
   const due = Number.isFinite(record.next) ? record.next : Math.floor(now())
-  const next = nextOf(parts, record, definition, goesOn, fired)
+  const changedAt = Math.min(goesOn ? doneUpTo(record) : Math.floor(definition.madeAt), Math.floor(now()))
+  const moved = progressWithNewJitter(lifecycle, record, definition, changedAt)
+  const next = nextOf(parts, record, definition, goesOn, fired, moved?.since)
   lifecycle.leavesOrder(record)
-  const since = Math.min(goesOn ? doneUpTo(record) : Math.floor(definition.madeAt), Math.floor(now()))
   replaceDefinition(record, definition, next, fired, hlc(), store.actorOf(record))
-  if (definition.isVeiled) lifecycle.exceptions.begin(record, since)
+  if (moved !== undefined) record.lastAt = moved.lastAt
+  if (definition.isVeiled) lifecycle.exceptions.begin(record, moved?.since ?? changedAt)
   store.created(record)
   const isSameLine =
     before.name === definition.name &&
@@ -81,13 +86,49 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
 const PAST_SKIPS_MS = 30 * 86_400_000
 
 /** The definition with the skips of the record. Past ones do not take the place of those that it brings, as from a backup. */
-export function withSkipsOf(record: LiveRecord, definition: Definition): Definition {
+export function withSkipsOf(record: LiveRecord, definition: Definition, exceptions?: Exceptions): Definition {
   if (!record.definition.isVeiled || !definition.recurring) return definition
   const schedule = definition.schedule as RecurringSchedule
   if (awaitedOf(schedule) !== undefined) return definition
   const since = doneUpTo(record) - (schedule.skips === undefined ? PAST_SKIPS_MS : 0)
   const skips = (record.definition.schedule as RecurringSchedule).skips?.filter(({ to }) => to > since) ?? []
-  return skips.length === 0 ? definition : withSchedule(definition, { ...schedule, skips })
+  if (skips.length === 0) return definition
+  const jitter = new Jitter(record.definition, exceptions)
+  const byMs = new Jitter(definition).delayMs - jitter.delayMs
+  const moved = skips.map(({ from, to }) =>
+    from === to && !jitter.appliesTo(from) ? { from, to } : { from: from + byMs, to: to + byMs },
+  )
+  return withSchedule(definition, { ...schedule, skips: moved.sort((a, b) => a.from - b.from) })
+}
+
+/**
+ * Converts the task's progress to the jitter of its new definition: the occurrences up to `since` are handled. Otherwise a longer delay
+ * would repeat the occurrence that has just run, and a shorter delay would drop the pending occurrence. Undefined: nothing to convert.
+ */
+function progressWithNewJitter(
+  { exceptions, occurrences }: Lifecycle,
+  { definition: before, lastAt, paused }: LiveRecord,
+  after: Definition,
+  changedAt: number,
+): { readonly since: number; readonly lastAt: number } | undefined {
+  if ([before, after].some(({ schedule }) => schedule.kind === 'at' || isFromCompletion(schedule)))
+    return undefined
+  const byMs = new Jitter(after).delayMs - new Jitter(before).delayMs
+  if (byMs === 0) return undefined
+  const nextAfter = (definition: Definition, at: number): number =>
+    (exceptions.of(definition)?.unskipped() ?? occurrences.recurrence({ definition }))?.next(at) ?? NEVER
+  const handled = Math.max(changedAt, lastAt)
+  const pending = nextAfter(before, handled)
+  const isFixed = pending === NEVER || !new Jitter(before, exceptions.of(before)).appliesTo(pending)
+  const pendingAt = isFixed ? pending : pending + byMs
+  if (byMs < 0) {
+    const isOverdue = !paused && pendingAt <= handled && nextAfter(after, pendingAt - 1) === pendingAt
+    return isOverdue ? { since: pendingAt - 1, lastAt } : undefined
+  }
+  if (lastAt === NOT_YET || lastAt + byMs <= changedAt) return undefined
+  // Moving `lastAt` also keeps a resume, a skip or another replacement from returning to that occurrence.
+  const since = Math.min(lastAt + byMs, pendingAt - 1)
+  return { since, lastAt: since }
 }
 
 /** The given definition, with the delay that `jitter: 'auto'` gave the task, if that stays. */
@@ -161,6 +202,7 @@ function nextOf(
   definition: Definition,
   goesOn: boolean,
   fired: number,
+  movedSince: number | undefined,
 ): number {
   const recurrence = lifecycle.occurrences.recurrence({ definition })
   if (recurrence === undefined) return goesOn ? record.next : freeInstant(record, definition.at)
@@ -177,7 +219,7 @@ function nextOf(
   if (isFromCompletion(schedule) && record.runs.some(run => !run.manual && record.isOpen(run)))
     return record.lastAt
   // The clock of the caller may be ahead: no instant is passed over for that.
-  const since = Math.min(Math.floor(definition.madeAt), Math.floor(now()))
+  const since = movedSince ?? Math.min(Math.floor(definition.madeAt), Math.floor(now()))
   return recurrence.next(Math.max(since, record.lastAt)) ?? NEVER
 }
 

@@ -64,6 +64,16 @@ export function backfillIdOf(task: string, key: string | undefined, at: number):
   return idAt(placeOfId(task), n => `${task}/backfill${key === undefined ? '' : `.${key}`}/${at}.${n}`)
 }
 
+/** The ids that the backfill of an occurrence may have. New backfills use the first. Earlier releases included the jitter in the id. */
+export function backfillIdsOf(
+  task: string,
+  key: string | undefined,
+  nominalAt: number,
+  dueAt: number,
+): string[] {
+  return [...new Set([nominalAt, dueAt])].map(at => backfillIdOf(task, key, at))
+}
+
 /** Users' ids have no slash. */
 export function isFollowUpId(id: string): boolean {
   return id.includes('/')

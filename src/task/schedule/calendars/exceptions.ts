@@ -127,6 +127,14 @@ export class Exceptions {
     return this.#reach(Math.max(this.#edgeBefore(at - 1), at - MOVE_MS_MAX), -1)
   }
 
+  /** Whether `otherwise` moved the occurrence at `at` to the edge of closed hours. */
+  isMovedToEdge(at: number): boolean {
+    const { otherwise } = this.#schedule
+    if (otherwise === undefined || this.#own(at - 1) === at) return false
+    const edge = otherwise === 'next' ? at : at + MINUTE_MS
+    return this.#closed(edge - 1).isIn !== this.#closed(edge).isIn
+  }
+
   skipAt(at: number): Skip | undefined {
     return this.#schedule.skips?.find(({ from, to }) => at >= from && at <= to)
   }

@@ -1,7 +1,7 @@
 /** The exceptions of a schedule in words, for the command line and the page. */
 
 import { type RecurringSchedule, type Skip, zoneNameOf } from '../schedule.ts'
-import { zoneOf } from '../zone.ts'
+import { DAY_MS, localToInstant, zoneOf } from '../zone.ts'
 
 const SKIPS_SHOWN = 3
 
@@ -9,7 +9,9 @@ const SKIPS_SHOWN = 3
 export function exceptionsText(schedule: RecurringSchedule): string {
   const { except, only, otherwise, skips = [] } = schedule
   const more = skips.length > SKIPS_SHOWN ? ` and ${skips.length - SKIPS_SHOWN} more` : ''
-  const skipped = skips.slice(0, SKIPS_SHOWN).map(skip => skipText(skip, zoneNameOf(schedule)))
+  const skipped = skips
+    .slice(0, SKIPS_SHOWN)
+    .map(skip => skipText(withoutJitter(skip, schedule), zoneNameOf(schedule)))
   const parts = [
     except && `except ${except.join(' and ')}`,
     only && `only ${only}`,
@@ -17,6 +19,17 @@ export function exceptionsText(schedule: RecurringSchedule): string {
     skips.length > 0 && `skips ${skipped.join(', ')}${more}`,
   ]
   return parts.map(part => (part ? `, ${part}` : '')).join('')
+}
+
+/** Skipped days are stored with the task's jitter added to both ends. */
+function withoutJitter(skip: Skip, schedule: RecurringSchedule): Skip {
+  const { jitterMs = 0 } = schedule
+  const zone = zoneOf(zoneNameOf(schedule))
+  const sinceMidnight = (at: number): number =>
+    at - localToInstant(Math.floor((at + zone.segmentAt(at).offset) / DAY_MS) * DAY_MS, zone)
+  const delayMs = sinceMidnight(skip.from)
+  const isDays = delayMs < jitterMs && jitterMs <= DAY_MS && sinceMidnight(skip.to + 1) === delayMs
+  return isDays ? { from: skip.from - delayMs, to: skip.to - delayMs } : skip
 }
 
 /** Days, an instant, or what is left of a day; in the task's zone. */

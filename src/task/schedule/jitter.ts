@@ -1,0 +1,46 @@
+/**
+ * Converts between the two times of an occurrence. The nominal time comes from the pattern and identifies the occurrence. The due time
+ * is the nominal time plus the task's jitter. Records and skips store due times, as every release expects.
+ */
+
+import type { Exceptions } from './calendars/exceptions.ts'
+import { stableJitter } from './recurrence.ts'
+import type { Recurrence, Schedule } from './schedule.ts'
+
+export class Jitter {
+  /** Zero for a one-shot and for an interval that counts from completion, which have no nominal times. */
+  readonly delayMs: number
+  readonly #exceptions: Exceptions | undefined
+
+  constructor(
+    { id, schedule }: { readonly id: string; readonly schedule: Schedule },
+    exceptions?: Exceptions,
+  ) {
+    const hasPattern = schedule.kind === 'cron' || (schedule.kind === 'every' && schedule.from === 'phase')
+    this.delayMs = hasPattern ? stableJitter(id, schedule.jitterMs ?? 0) : 0
+    this.#exceptions = exceptions
+  }
+
+  /** False for an occurrence that a calendar moved to the edge of its closed hours, where no jitter is added. */
+  appliesTo(dueAt: number): boolean {
+    return this.#exceptions?.isMovedToEdge(dueAt) !== true
+  }
+
+  nominalOf(dueAt: number): number {
+    return this.delayMs > 0 && this.appliesTo(dueAt) ? dueAt - this.delayMs : dueAt
+  }
+
+  /** The due time of the occurrence that `at` names by either of its times. Returns `at` if there is no such occurrence. */
+  dueOf(at: number, occurrences: Recurrence): number {
+    if (this.delayMs === 0) return at
+    return [at, at + this.delayMs].find(each => occurrences.next(each - 1) === each) ?? at
+  }
+
+  /** The due time that separates the occurrences whose nominal time is before `at` from all later occurrences. */
+  boundaryOf(at: number, occurrences: Recurrence): number {
+    const first = this.delayMs === 0 ? undefined : occurrences.next(at - 1)
+    return first === undefined || this.appliesTo(first)
+      ? at + this.delayMs
+      : Math.min(first, at + this.delayMs)
+  }
+}
