@@ -85,6 +85,7 @@ export type { RunHistory, RunsFilter } from './task/options/run-filter.ts'
 export type { Guarantee, Overlap, Policy, Precision, Profile } from './task/policy.ts'
 export type { CalendarView } from './task/schedule/calendars/calendar.ts'
 export type { CalendarOptions } from './task/schedule/calendars/options.ts'
+export type { CalendarReport, CalendarResult } from './task/schedule/calendars/report.ts'
 export {
   type CronOccurrences,
   type EveryOccurrences,

@@ -6,6 +6,8 @@ import { invalid } from '../task/options/invalid-input.ts'
 import { type Calendar, type CalendarView, calendarView } from '../task/schedule/calendars/calendar.ts'
 import { CALENDAR_NAME, CALENDAR_NAME_TEXT } from '../task/schedule/calendars/names.ts'
 import type { CalendarOptions } from '../task/schedule/calendars/options.ts'
+import type { ReadCalendar } from '../task/schedule/calendars/read.ts'
+import type { CalendarResult } from '../task/schedule/calendars/report.ts'
 import { calendarsOf } from '../task/schedule/schedule.ts'
 import { TASK_ENDS } from '../task/states.ts'
 import type { TaskView } from '../task/views.ts'
@@ -36,20 +38,24 @@ export class CalendarCalls implements Calendars {
       .sort((a, b) => (a.name < b.name ? -1 : 1))
   }
 
-  async set(name: string, calendar: CalendarOptions, options?: CallOptions): Promise<CalendarView> {
+  async set(name: string, calendar: CalendarOptions, options?: CallOptions): Promise<CalendarResult> {
     const { readCalendar } = await import('../task/schedule/calendars/read.ts')
     return this.keep(name, readCalendar(calendar, this.now()), options)
   }
 
   /** The same of one that is read. */
-  async keep(name: string, value: Calendar, options?: CallOptions): Promise<CalendarView> {
+  async keep(
+    name: string,
+    { report, ...value }: ReadCalendar,
+    options?: CallOptions,
+  ): Promise<CalendarResult> {
     const { settings } = this.#parts
     checkCalendarName(name)
     // A program sets it at each start.
     const known = (await settings.read('calendars', options)).get(name)
     if (JSON.stringify(known?.value) !== JSON.stringify(value))
       await settings.update('calendars', name, () => value, options)
-    return calendarView(name, value)
+    return { ...calendarView(name, value), ...(report !== undefined && { report }) }
   }
 
   /** A task that is made meanwhile waits until the calendar is there again (runs/exceptions.ts). */

@@ -9,6 +9,7 @@ import type { Duration, Instant } from '../task/options/options.ts'
 import type { RunHistory, RunsFilter } from '../task/options/run-filter.ts'
 import type { CalendarView } from '../task/schedule/calendars/calendar.ts'
 import type { CalendarOptions } from '../task/schedule/calendars/options.ts'
+import type { CalendarResult } from '../task/schedule/calendars/report.ts'
 import type { TaskState } from '../task/states.ts'
 import type {
   BackfillView,
@@ -146,7 +147,7 @@ export interface Calendars {
   /** All calendars, by their names. */
   list(options?: CallOptions): Promise<readonly CalendarView[]>
   /** Makes the calendar, or replaces it; the same again changes nothing. Tasks go by it within seconds. */
-  set(name: string, calendar: CalendarOptions, options?: CallOptions): Promise<CalendarView>
+  set(name: string, calendar: CalendarOptions, options?: CallOptions): Promise<CalendarResult>
   /** False: there was none. Rejects with CONFLICT while tasks name it, for which it reads all tasks. */
   remove(name: string, options?: CallOptions): Promise<boolean>
 }

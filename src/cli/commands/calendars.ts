@@ -5,8 +5,10 @@ import { nearest } from '../../lib/nearest.ts'
 import { printable, textOfFile } from '../../lib/text.ts'
 import { type CalendarView, endingText, isIcs, spanOf } from '../../task/schedule/calendars/calendar.ts'
 import type { CalendarOptions } from '../../task/schedule/calendars/options.ts'
+import type { CalendarResult } from '../../task/schedule/calendars/report.ts'
 import { checkZone, DAY_MS } from '../../task/schedule/zone.ts'
 import { CliError, counted, EXIT, given, jsonOf, wrongUse } from '../arguments.ts'
+import { reportLines } from '../calendar-report.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { dayOf, instantOf } from '../instants.ts'
@@ -89,6 +91,8 @@ export async function setCalendar(
       typeof read.dates === 'string' ? [read.dates, ...dates].join('\n') : [read.dates ?? [], dates].flat(),
     hours: [read.hours ?? [], hours].flat(),
     tz: flags.text('--tz') ?? read.tz,
+    include: flags.list('--include') ?? read.include,
+    exclude: flags.list('--exclude') ?? read.exclude,
   })
   const view = await (await findNode(context)).calendars.set(name, calendar).catch((error: unknown) => {
     if (!isCarillonError(error, 'INVALID')) throw error
@@ -98,7 +102,8 @@ export async function setCalendar(
         .replace(/^(line \d+ of )?(?:ics|dates(?!\[))/, (all, line = '') =>
           source === undefined ? all : `${line}${source}`,
         )
-        .replace(/^dates\[\d+\] is/, 'a date is'),
+        .replace(/^dates\[\d+\] is/, 'a date is')
+        .replace(/^(?:in|ex)clude/, '--$&'),
     )
   })
   if (context.json) await context.data(view)
@@ -108,7 +113,15 @@ export async function setCalendar(
     )
     const coming = comingOf(view, now)
     if (coming.length > 0) await context.say(`next ${printable(coming.slice(0, NAMED_MAX).join('; '))}`)
+    if (view.report !== undefined) for (const line of reportLines(view.report)) await context.say(line)
+    if (
+      path !== undefined &&
+      view.report !== undefined &&
+      (calendar.include ?? calendar.exclude) === undefined
+    )
+      await context.tell(context.paint('dim', '--include and --exclude choose events by title or category'))
   }
+  for (const warning of view.report?.warnings ?? []) context.warn(`carillon: ${printable(warning)}`)
   const ending = endingText(view, now)
   if (ending !== undefined) context.warn(`carillon: ${ending}`)
   return EXIT.done
@@ -139,9 +152,9 @@ function optionsIn(text: string, path: string): CalendarOptions {
   if (/^\s*<[!?a-z]/i.test(text))
     throw wrongUse(`${path} is a web page, not a calendar: save the .ics file that it links to`)
   if (!/^\s*[[{]/.test(text)) return { dates: text }
-  const json = jsonOf(text, path) as CalendarView | string[]
+  const json = jsonOf(text, path) as CalendarResult | string[]
   if (Array.isArray(json)) return { dates: json }
-  const { name: _, endsAt: _end, ...calendar } = json
+  const { name: _, endsAt: _end, report: _report, ...calendar } = json
   return calendar
 }
 

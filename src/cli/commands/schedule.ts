@@ -16,10 +16,11 @@ import type { RecurringSchedule } from '../../task/schedule/schedule.ts'
 import { PIECE_NAME } from '../../task/steps/pieces.ts'
 import { awaitedOf, whenText } from '../../task/when.ts'
 import { CliError, durationOf, EXIT, given, jsonOf, wrongUse } from '../arguments.ts'
+import { reportLines } from '../calendar-report.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { type Flag, type Flags, longFlag } from '../flags.ts'
-import { instantOf, isOfZone } from '../instants.ts'
+import { instantOf, isOfZone, lastInstantOf } from '../instants.ts'
 import { ProgressBar, waitForEnd, waitMaxOf } from '../progress.ts'
 import { type RemoteNode, scheduleAll } from '../remote.ts'
 import { requireImportRole } from '../require-role.ts'
@@ -144,7 +145,8 @@ async function taskOf(context: CommandContext, name: string | undefined): Promis
       // The node knows which numbers can be the phase of an interval.
       if (/^\d{9,}$/.test(text)) return Number(text)
       const since = flag === '--end' ? instant('--start') : undefined
-      return instantOf(text, flag, { now, zone: tz ?? zone, side: 'future', since })
+      const read = flag === '--end' ? lastInstantOf : instantOf
+      return read(text, flag, { now, zone: tz ?? zone, side: 'future', since })
     })
   const after = flags.text('--after') ?? ''
   if (/^[a-z][\w.:,-]*$/i.test(after) && !/\d/.test(after))
@@ -298,8 +300,11 @@ export async function addCalendars(
   for (const { calendar: name, ...calendar } of lines) {
     const there = known.get(name)
     if (there === undefined) {
-      await node.calendars.set(name, calendar)
+      const { report } = await node.calendars.set(name, calendar)
       await context.tell(`the calendar ${name} is set`)
+      if (report === undefined) continue
+      for (const line of reportLines(report)) await context.tell(line)
+      for (const warning of report.warnings) context.warn(`carillon: ${warning}`)
     } else if (textOf(there) !== textOf(calendar))
       context.warn(
         `carillon: the calendar ${name} is another one here than in the file, and stays: \`carillon calendar set\` changes it`,

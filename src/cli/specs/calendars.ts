@@ -42,6 +42,8 @@ deploys, and \`carillon ls\` shows it. For holidays there is \`carillon calendar
 names it: carillon schedule --except NAME, or --only NAME.
 
 --file is an iCalendar file (.ics), or has a date on each line, as a spreadsheet saves it.
+The command lists the events that it took and left out. Events that the file marks as
+observances or working days are left out, unless --include names them exactly.
 Days and hours are read in the zone of each task, unless --tz gives the calendar its own.
 An alert tells of a calendar whose last date is less than 60 days away.`,
     words: [
@@ -61,6 +63,16 @@ An alert tells of a calendar whose last date is less than 60 days away.`,
         once: 'make a calendar of each file; a task may have --except for several',
       },
       {
+        flags: '--include <name>',
+        text: 'take only events with this title or category; * is any text; repeatable',
+        many: true,
+      },
+      {
+        flags: '--exclude <name>',
+        text: 'leave out events with this title or category; repeatable',
+        many: true,
+      },
+      {
         flags: '--hours <hours>',
         text: "of each week: 'mon-fri 09:00-17:00', or sat,sun; may be given again",
         many: true,
@@ -70,6 +82,7 @@ An alert tells of a calendar whose last date is less than 60 days away.`,
     ],
     examples: [
       'carillon calendar set france --file holidays.ics',
+      "carillon calendar set us --file us.ics --include 'Public holiday' --exclude 'Columbus*'",
       'carillon calendar set closed 2030-12-24..2031-01-01 --hours sat,sun',
       "carillon calendar set office-hours --hours 'mon-fri 09:00-17:00' --tz Europe/Paris",
     ],

@@ -4,6 +4,11 @@ import { type Fields, Type } from '../../lib/json-schema.ts'
 import { type Instant, TASK_SCHEMA } from '../../task/options/options.ts'
 import type { CalendarView } from '../../task/schedule/calendars/calendar.ts'
 import { CALENDAR_OPTIONS } from '../../task/schedule/calendars/options.ts'
+import {
+  type CalendarReport,
+  type EventGroup,
+  LEFT_OUT_REASONS,
+} from '../../task/schedule/calendars/report.ts'
 import type { Skipped } from '../../task/views.ts'
 import type { SkipOptions } from '../common-calls.ts'
 import { route } from '../route.ts'
@@ -19,6 +24,19 @@ const CALENDAR = Type.Object({
   hours: Type.Array(Type.String(), "of each week: 'mon-fri 09:00-17:00'"),
   endsAt: orNull(instant('when the last of its dates is over')),
 } satisfies Fields<CalendarView>)
+
+const EVENT_GROUP = {
+  title: Type.String(),
+  count: Type.Number('number of events with this title'),
+  line: Type.Number('line of the first event'),
+  categories: Type.Array(Type.String()),
+} satisfies Fields<EventGroup>
+
+const REPORT = Type.Object({
+  taken: Type.Array(Type.Object(EVENT_GROUP)),
+  leftOut: Type.Array(Type.Object({ ...EVENT_GROUP, reason: Type.Enum(LEFT_OUT_REASONS) })),
+  warnings: Type.Array(Type.String()),
+} satisfies Fields<CalendarReport>)
 
 const { at, tz } = TASK_SCHEMA.properties
 
@@ -51,7 +69,7 @@ export const CALENDAR_ROUTES = [
     summary: 'make the calendar of that name, or replace it',
     body: CALENDAR_OPTIONS,
     isCheckedByCall: true,
-    answer: CALENDAR,
+    answer: Type.Object({ ...CALENDAR.properties, report: Type.Optional(REPORT) }),
     handle: (node, { id, body, signal }) => node.calendars.set(id, body, { signal }),
   }),
   route('DELETE /v1/calendars/{name}', 'removeCalendar', {

@@ -171,3 +171,29 @@ test('a rule that has ended says why its task is not made', async () => {
     /does not begin again: over\n.*no instant that is still to come/,
   )
 })
+
+test('calendar set chooses events, and reports what it took and left out', async () => {
+  const words = ['calendar', 'set', 'chosen', '--file', '-']
+  const list = '2050-01-17,"King, Jr.",Federal\n2050-02-14,Valentine,Observance\n2050-12-25,Christmas,Federal'
+  expect((await said([...words, '--exclude', 'King, Jr.'], list)).split('\n').slice(2, -1)).toEqual([
+    'took 1 event: Christmas',
+    'left out 1 event excluded: King, Jr.',
+    'left out 1 event marked as an observance: Valentine',
+    'categories: Federal; Observance',
+  ])
+  expect(await said([...words, '--include', 'Christ'], list)).toMatch(/^2 .*--include 'Christ' matches no/)
+  expect(await said(words, await said([...words, '--json'], list))).toContain('2 dates')
+  expect(await said('calendar show chosen --json')).not.toContain('report')
+  const lines = [
+    { calendar: 'inline', dates: list, include: 'Christmas' },
+    { name: 'double', payload: 1, after: '1d' },
+  ]
+  expect(await said('schedule --file -', JSON.stringify(lines))).toContain('took 1 event: Christmas')
+})
+
+test('--end with a date includes that day', async () => {
+  await said(
+    'schedule double --id ending --rrule FREQ=DAILY --start 2050-12-30T09:00 --end 2050-12-31 --tz UTC',
+  )
+  expect(await said('preview ending')).toContain('2050-12-31')
+})

@@ -6,31 +6,28 @@
  * tasks run. All else in a file may be as broken as it likes.
  */
 
-import { CarillonError, isCarillonError } from '../../../errors.ts'
+import { CarillonError } from '../../../errors.ts'
 import { parseRule, parseStamp, type Stamp } from '../rrule/rule.ts'
 import { RuleStepper } from '../rrule/stepper.ts'
-import { civilFromDays, DAY_MS, daysFromCivil, isZone, localToInstant } from '../zone.ts'
-
-/** From `from` up to `to`, without that: local times, or instants if it is in UTC. */
-export interface DatedEvent {
-  readonly from: number
-  readonly to: number
-  readonly kind: 'days' | 'local' | 'utc'
-  readonly title: string
-}
-
-interface Property {
-  readonly parameters: string
-  readonly value: string
-  readonly line: number
-}
-
-interface Component {
-  readonly name: string
-  readonly line: number
-  readonly properties: Map<string, Property[]>
-  readonly parts: Component[]
-}
+import { ianaZoneOf, zoneInPath } from '../windows-zones.ts'
+import { civilFromDays, DAY_MS, daysFromCivil, localToInstant } from '../zone.ts'
+import type { DatedEvent } from './event.ts'
+import { dayMeantBy, hasAllDayFlag, midnightOf, nearestMidnight, offsetOfAuthor } from './ics-days.ts'
+import { labelOf } from './ics-labels.ts'
+import {
+  all,
+  type Component,
+  checked,
+  componentsOf,
+  durationOf,
+  first,
+  type Property,
+  stampsOf,
+  unescaped,
+  wrong,
+} from './ics-syntax.ts'
+import type { CalendarOptions } from './options.ts'
+import type { EventLabel, Selection } from './selection.ts'
 
 /** Years after this one for which events that recur are written out. */
 const YEARS = 10
@@ -39,87 +36,87 @@ const EVENTS_MAX = 1500
 /** Times of rules that are looked at in one file. */
 const STEPS_MAX = 200_000
 const RULES_MAX = 2000
+const RULE_LENGTH_MAX = 2000
+/** Days that all rules of a file may test. RULES_MAX yearly rules need about 11 million. */
+const DAYS_TESTED_MAX = 15_000_000
+/** Changed instances, counted once for each series with their UID. */
+const CHANGES_MAX = 200_000
+/** Combinations of a zone and a year. Each costs up to a millisecond (zone.ts). */
+const ZONE_YEARS_MAX = 2000
+const YEAR_MS = 366 * DAY_MS
+const HOUR_MS = 3_600_000
 const NONE = Number.POSITIVE_INFINITY
 const END = daysFromCivil(9999, 12, 30) * DAY_MS
 
 /** The events from the year before `now` on; of a file that has ended its last one, so that its end is known. Throws INVALID. */
-export function eventsOf(text: string, now: number): DatedEvent[] {
+export function eventsOf(
+  text: string,
+  now: number,
+  options: CalendarOptions,
+  selection: Selection,
+): DatedEvent[] {
   const { year } = civilFromDays(Math.floor(now / DAY_MS))
   const [from, to] = [year - 1, year + YEARS + 1].map(each => daysFromCivil(each, 1, 1) * DAY_MS) as [
     number,
     number,
   ]
-  const components = latestOf(componentsOf(text))
-  const reader = new EventReader(components, from, to)
-  const all = components.filter(({ name }) => name === 'VEVENT').flatMap(event => reader.read(event))
-  if (all.length === 0)
-    throw new CarillonError('INVALID', 'ics has no event that takes any time, from last year on', {
-      field: 'ics',
-    })
-  const sorted = all.sort((a, b) => a.from - b.from)
+  const parsed = componentsOf(text)
+  const components = latestOf(parsed)
+  const reader = new EventReader(components, from, to, options.tz)
+  const latest = new Set(components)
+  const read = selection.choose(labelled(parsed), options).flatMap(label => {
+    if (!latest.has(label.event)) selection.record(label, 'superseded')
+    else if (/^CANCELL?ED$/i.test(first(label.event, 'STATUS')?.value ?? ''))
+      selection.record(label, 'cancelled')
+    else {
+      const dates = reader.read(label.event, label.title)
+      const lasting = dates.filter(date => date.to > date.from)
+      if (lasting.length > 0) return [{ label, dates: lasting }]
+      selection.record(label, dates.length > 0 ? 'no-duration' : 'cancelled')
+    }
+    return []
+  })
+  if (read.length === 0) throw selection.emptyError('ics')
+  const dates = read.flatMap(each => each.dates)
+  const stored = storedOf(dates, from, now, reader.cutAt)
+  const isStored = new Set(stored)
+  for (const each of read)
+    selection.record(each.label, each.dates.some(date => isStored.has(date)) ? 'taken' : 'out-of-range')
+  if (reader.cutAt < NONE || dates.some(date => date.to > now && !isStored.has(date))) {
+    const lastDay = new Date(stored.at(-1)!.from).toISOString().slice(0, 10)
+    selection.warnings.push(
+      `the file has too many dates, so the calendar ends on ${lastDay}: set it again before then, or choose fewer events`,
+    )
+  }
+  return stored
+}
+
+function labelled(components: readonly Component[]): Array<EventLabel & { readonly event: Component }> {
+  const events = components.filter(({ name }) => name === 'VEVENT')
+  const series = new Map(events.filter(isSeries).map(event => [first(event, 'UID')?.value, labelOf(event)]))
+  return events.map(event => ({
+    ...labelOf(event, first(event, 'RECURRENCE-ID') && series.get(first(event, 'UID')?.value)),
+    event,
+  }))
+}
+
+function isSeries({ properties }: Component): boolean {
+  return !properties.has('RECURRENCE-ID') && (properties.has('RRULE') || properties.has('RDATE'))
+}
+
+/** The dates that fit into a calendar, in order. Rules were expanded only up to `cutAt`. */
+function storedOf(dates: readonly DatedEvent[], from: number, now: number, cutAt: number): DatedEvent[] {
+  const sorted = dates.toSorted((a, b) => a.from - b.from)
   const recent = sorted.filter(event => event.to > from)
-  if (recent.length <= EVENTS_MAX && reader.cutAt === NONE)
-    return recent.length === 0 ? sorted.slice(-1) : recent
-  const coming = recent.filter(event => event.to > now - DAY_MS && event.from <= reader.cutAt)
+  if (recent.length <= EVENTS_MAX && cutAt === NONE) return recent.length === 0 ? sorted.slice(-1) : recent
+  const coming = recent.filter(event => event.to > now - DAY_MS && event.from <= cutAt)
   if (coming.length > 0) return coming.slice(0, EVENTS_MAX)
-  if (reader.cutAt === NONE) return recent.slice(-EVENTS_MAX)
+  if (cutAt === NONE) return recent.slice(-EVENTS_MAX)
   throw new CarillonError(
     'INVALID',
     'ics has an event that recurs too often: write hours for what comes each day',
     { field: 'ics' },
   )
-}
-
-function wrong(line: number, why: string, cause?: unknown): CarillonError {
-  return new CarillonError('INVALID', `line ${line} of ics ${why}`, { field: 'ics', cause })
-}
-
-/** The events and zones of all calendars in the text. */
-function componentsOf(text: string): Component[] {
-  const found: Component[] = []
-  const open: Component[] = []
-  for (const { line, content } of linesOf(text)) {
-    const [, written = '', parameters = '', value = ''] =
-      /^([\w-]+) *((?:;(?:"[^"]*"|[^":])*)?):(.*)$/s.exec(content) ?? []
-    const name = written.toUpperCase()
-    const inner = open.at(-1)
-    if (name === 'BEGIN') {
-      const component: Component = {
-        name: value.trim().toUpperCase(),
-        line,
-        properties: new Map(),
-        parts: [],
-      }
-      if (inner?.name === 'VEVENT' && component.name === 'VEVENT')
-        throw wrong(inner.line, 'begins an event that has no END')
-      inner?.parts.push(component)
-      open.push(component)
-      if (component.name === 'VEVENT' || component.name === 'VTIMEZONE') found.push(component)
-    } else if (name === 'END' && /^VEVENT/i.test(value) && !open.some(each => each.name === 'VEVENT'))
-      throw wrong(line, 'ends an event that has no BEGIN')
-    else if (name === 'END') open.length = Math.max(0, endedAt(open, value.trim().toUpperCase()))
-    // Some services write every property, also those that an event lacks.
-    else if (name !== '' && value.trim() === '') continue
-    else if (name !== '')
-      inner?.properties.set(name, [
-        ...(inner.properties.get(name) ?? []),
-        { parameters, value: value.trim(), line },
-      ])
-    else if (inner?.name === 'VEVENT' && /^(?:DTSTART|DTEND|DURATION|RRULE|RDATE|EXDATE)\b/i.test(content))
-      throw wrong(line, `can't be read: '${content.slice(0, 60)}'`)
-  }
-  if (found.length === 0 && !/BEGIN:VCALENDAR/i.test(text))
-    throw new CarillonError(
-      'INVALID',
-      'ics is no iCalendar text, which begins with BEGIN:VCALENDAR: give the content of the file, not its name',
-      { field: 'ics' },
-    )
-  if (open.length > 0)
-    throw wrong(
-      open.at(-1)!.line,
-      `begins a ${open.at(-1)!.name.slice(0, 40)} that has no END: the file is cut off`,
-    )
-  return found
 }
 
 /** An event that was edited may be there in several versions. Some files give all their events one UID: so only a higher SEQUENCE counts. */
@@ -133,26 +130,10 @@ function latestOf(components: readonly Component[]): Component[] {
   return components.filter(each => sequenceOf(each) >= (latest.get(keyOf(each)) ?? 0))
 }
 
-/** How many stay open; an END without its BEGIN ends nothing. */
-function endedAt(open: readonly Component[], name: string): number {
-  const at = open.findLastIndex(each => each.name === name)
-  return at < 0 ? open.length : at
-}
-
-/** A line that begins with a blank goes on with the one before, unless the whole file is indented, as one in a program's text is. */
-function linesOf(text: string): Array<{ readonly line: number; content: string }> {
-  const all = text.replaceAll('\ufeff', '').split(/\r*\n|\r/)
-  const indent = /^[ \t]*/.exec(all.findLast(each => /^\s*END:/i.test(each)) ?? '')?.[0] ?? ''
-  const lines: Array<{ readonly line: number; content: string }> = []
-  for (const [i, each] of all.entries()) {
-    const content = each.startsWith(indent) ? each.slice(indent.length) : each
-    const before = lines.at(-1)
-    if (content.trim() === '') continue
-    if (before !== undefined && /^[ \t]/.test(content) && !/^\s+(?:BEGIN|END):[A-Z]+\s*$/.test(content))
-      before.content += content.slice(1)
-    else lines.push({ line: i + 1, content: content.trimStart() })
-  }
-  return lines
+/** Days follow the clock, and `ms` is elapsed time. */
+interface Length {
+  readonly days: number
+  readonly ms: number
 }
 
 class EventReader {
@@ -163,13 +144,22 @@ class EventReader {
   readonly #clocks = new Map<string, (local: number) => number>()
   /** By UID: the instants of a recurring event that are changed by events of their own. */
   readonly #changed = new Map<string, Stamp[]>()
+  /** The zone of the calendar, or else the zone that the file declares. */
+  readonly #tz: string | undefined
+  readonly #offsetMs: number | undefined
+  readonly #zoneYears = new Set<string>()
+  #changes = 0
+  #daysTested = 0
   #steps = 0
   #rules = 0
   #counted = 0
   /** From here on a rule was not written out. */
   cutAt = NONE
 
-  constructor(components: readonly Component[], from: number, to: number) {
+  constructor(components: readonly Component[], from: number, to: number, tz: string | undefined) {
+    const declared = components[0] && first(components[0], 'X-WR-TIMEZONE')
+    this.#tz = tz ?? (declared && ianaZoneOf(declared.value))
+    this.#offsetMs = offsetOfAuthor(this.#tz, from)
     this.#from = from
     this.#to = to
     for (const component of components) {
@@ -180,37 +170,44 @@ class EventReader {
       if (/THISANDFUTURE/i.test(id.parameters))
         throw wrong(id.line, 'changes an event and all after it (RANGE): split the event in two')
       const uid = first(component, 'UID')?.value ?? ''
-      this.#changed.set(uid, [...(this.#changed.get(uid) ?? []), ...stampsOf(id, 'RECURRENCE-ID')])
+      if (!this.#changed.has(uid)) this.#changed.set(uid, [])
+      for (const stamp of stampsOf(id, 'RECURRENCE-ID')) this.#changed.get(uid)?.push(stamp)
     }
   }
 
-  read(event: Component): DatedEvent[] {
-    if (/^CANCELL?ED$/i.test(first(event, 'STATUS')?.value ?? '')) return []
+  /** The dates of the event, including those without a duration. */
+  read(event: Component, title: string): DatedEvent[] {
     const begin = first(event, 'DTSTART')
     if (begin === undefined) throw wrong(event.line, 'begins an event without DTSTART')
-    const [start] = stampsOf(begin, 'DTSTART')
-    if (start === undefined) throw wrong(begin.line, 'has an empty DTSTART')
-    const title = unescaped(first(event, 'SUMMARY')?.value ?? '')
-    const { days, ms } = this.#lengthOf(event, start)
+    const [written] = stampsOf(begin, 'DTSTART')
+    if (written === undefined) throw wrong(begin.line, 'has an empty DTSTART')
+    const exrule = first(event, 'EXRULE')
+    if (exrule !== undefined)
+      throw wrong(exrule.line, 'has an EXRULE, which is not supported: list the exceptions as EXDATE')
+    const { start, days, ms } = this.#extentOf(event, written)
     const isChange = first(event, 'RECURRENCE-ID') !== undefined
-    const excluded = [
-      ...all(event, 'EXDATE').flatMap(each => stampsOf(each, 'EXDATE')),
-      ...(isChange ? [] : (this.#changed.get(first(event, 'UID')?.value ?? '') ?? [])),
-    ]
+    const changed = isChange ? [] : (this.#changed.get(first(event, 'UID')?.value ?? '') ?? [])
+    this.#changes += changed.length
+    if (this.#changes > CHANGES_MAX)
+      throw wrong(event.line, 'shares its UID with too many events: give each series its own UID')
+    const excluded = [...all(event, 'EXDATE').flatMap(each => stampsOf(each, 'EXDATE')), ...changed]
     const at = (stamp: Stamp): number => this.#instantOf({ ...stamp, tz: stamp.tz ?? start.tz }, begin.line)
+    // A time without a zone is compared with other times in the calendar's zone.
+    const comparable = (stamp: Stamp): number => at({ ...stamp, tz: stamp.tz ?? start.tz ?? this.#tz })
     const isDay = (stamp: Stamp): boolean => stamp.isDate || start.isDate
-    const excludedDays = new Set(excluded.filter(isDay).map(({ local }) => Math.floor(local / DAY_MS)))
-    const excludedTimes = new Set(excluded.filter(stamp => !isDay(stamp)).map(at))
+    // An instance with the same time of day as DTSTART moves to its day in the same way.
+    const dayOf = (stamp: Stamp): number =>
+      start.isDate && stamp.tz === written.tz && (stamp.local - written.local) % DAY_MS === 0
+        ? stamp.local + start.local - written.local
+        : dayMeantBy(stamp, this.#offsetMs)
+    const excludedDays = new Set(excluded.filter(isDay).map(dayOf))
+    const excludedTimes = new Set(excluded.filter(stamp => !isDay(stamp)).map(comparable))
     const dated = (
       stamp: Stamp,
       end = at({ ...stamp, local: stamp.local + days * DAY_MS }) + ms,
     ): DatedEvent[] => {
-      if (
-        excludedDays.has(Math.floor(stamp.local / DAY_MS)) ||
-        excludedTimes.has(at(stamp)) ||
-        end <= at(stamp)
-      )
-        return []
+      if (excludedDays.has(midnightOf(stamp.local))) return []
+      if (excludedTimes.size > 0 && excludedTimes.has(comparable(stamp))) return []
       // Outlook writes whole days as from midnight to midnight in a zone.
       const wholeDays = Math.round((end - at(stamp)) / DAY_MS)
       const isDays =
@@ -224,12 +221,16 @@ class EventReader {
       ]
     }
     const since = this.#from - days * DAY_MS - ms - DAY_MS
-    const locals = isChange ? [] : all(event, 'RRULE').flatMap(rule => this.#timesOf(rule, start, since, at))
+    const isAfter = (local: number, until: Stamp): boolean =>
+      isDay(until) ? midnightOf(local) > dayOf(until) : comparable({ ...start, local }) > comparable(until)
+    const locals = isChange
+      ? []
+      : all(event, 'RRULE').flatMap(rule => this.#timesOf(rule, start, since, isAfter))
     const added = all(event, 'RDATE').flatMap(property =>
       stampsOf(property, 'RDATE').flatMap(({ rest, ...stamp }) => {
         const own =
           start.isDate || stamp.isDate
-            ? { ...start, local: dayOf(stamp.local) + start.local - dayOf(start.local) }
+            ? { ...start, local: dayOf(stamp) + start.local - midnightOf(start.local) }
             : stamp
         if (rest === undefined || start.isDate) return dated(own)
         const length = durationOf(rest)
@@ -244,8 +245,38 @@ class EventReader {
     return [...[...new Set([start.local, ...locals])].flatMap(local => dated({ ...start, local })), ...added]
   }
 
-  /** Days go by the clock, the rest by the time that passes. */
-  #lengthOf(event: Component, start: Stamp): { readonly days: number; readonly ms: number } {
+  /** The start and length of an event. Recognises the ways in which programs write whole days as times. */
+  #extentOf(event: Component, start: Stamp): Length & { readonly start: Stamp } {
+    const length = this.#lengthOf(event, start)
+    const hasHours = all(event, 'RRULE').some(({ value }) => /HOURLY|MINUTELY|SECONDLY|BYHOUR/i.test(value))
+    if (start.isDate || hasHours) return { start, ...length }
+    const ms = length.days * DAY_MS + length.ms
+    const days = Math.max(1, Math.round(ms / DAY_MS))
+    const asDays = (local: number, count = days) => ({
+      start: { local, isDate: true, tz: undefined },
+      days: count,
+      ms: 0,
+    })
+    const midnight = midnightOf(start.local)
+    if (hasAllDayFlag(event)) {
+      // A daylight saving transition changes the length by an hour.
+      const isWhole = Math.abs(ms - days * DAY_MS) <= HOUR_MS + 60_000
+      if (isWhole || (ms === 0 && start.tz === 'UTC'))
+        return asDays(nearestMidnight(start.local, start.tz === 'UTC' ? this.#offsetMs : 0))
+      return asDays(midnight, Math.max(1, Math.ceil((start.local + ms - midnight) / DAY_MS)))
+    }
+    if (ms === 0 && start.tz === 'UTC') {
+      const day = nearestMidnight(start.local, this.#offsetMs)
+      const here = this.#instantOf({ ...start, local: day, tz: this.#tz }, event.line)
+      if (start.local === day || start.local === here) return asDays(day)
+    }
+    if (start.local !== midnight || start.tz === 'UTC' || length.ms % DAY_MS !== 0)
+      return { start, ...length }
+    if (start.tz === undefined && !event.properties.has('RDATE')) return asDays(midnight)
+    return ms === 0 ? { start, days, ms } : { start, ...length }
+  }
+
+  #lengthOf(event: Component, start: Stamp): Length {
     const [last, duration] = [first(event, 'DTEND'), first(event, 'DURATION')]
     const [end] = last === undefined ? [] : stampsOf(last, 'DTEND')
     let length = { days: 0, ms: 0 }
@@ -253,10 +284,11 @@ class EventReader {
       const at = (stamp: Stamp): number =>
         start.isDate ? stamp.local : this.#instantOf({ ...stamp, tz: stamp.tz ?? start.tz }, last.line)
       if (at(end) < at(start)) throw wrong(last.line, 'ends an event before it begins')
-      const isDays =
-        start.local % DAY_MS === 0 && end.local % DAY_MS === 0 && (end.tz ?? start.tz) === start.tz
+      // An end at 23:59 or 23:59:59 stands for midnight.
+      const endDay = midnightOf(end.local + (start.tz === 'UTC' ? 0 : 60_000))
+      const isDays = start.local % DAY_MS === 0 && endDay >= end.local && (end.tz ?? start.tz) === start.tz
       length = isDays
-        ? { days: (end.local - start.local) / DAY_MS, ms: 0 }
+        ? { days: (endDay - start.local) / DAY_MS, ms: 0 }
         : { days: 0, ms: at(end) - at(start) }
     } else if (duration !== undefined) {
       const read = durationOf(duration.value)
@@ -272,15 +304,25 @@ class EventReader {
   }
 
   /** The local times of a rule from `since` to the end of the years that count. */
-  #timesOf(property: Property, start: Stamp, since: number, at: (stamp: Stamp) => number): number[] {
+  #timesOf(
+    property: Property,
+    start: Stamp,
+    since: number,
+    isAfter: (local: number, until: Stamp) => boolean,
+  ): number[] {
     if (++this.#rules > RULES_MAX)
       throw wrong(property.line, `has one rule too many: at most ${RULES_MAX} are read`)
+    if (property.value.length > RULE_LENGTH_MAX)
+      throw wrong(property.line, `has a rule of more than ${RULE_LENGTH_MAX} characters`)
     const read = checked(property, () => parseRule(property.value.replace(/\s/g, '')))
     // A day has no hours.
     const { BYHOUR: _, BYMINUTE: _m, BYSECOND: _s, ...ofDays } = read
     const { UNTIL, COUNT, ...rule } = start.isDate ? ofDays : read
-    const firstTime = new RuleStepper(rule, start.local).nextLocal(start.local)
-    if (firstTime === NONE) throw wrong(property.line, 'has a rule that no day and time fits')
+    const uncounted = new RuleStepper(rule, start.local)
+    const firstTime = uncounted.nextLocal(start.local)
+    // Rules for Easter step by 19 years, and may first match beyond the stepper's search.
+    const isSparse = rule.FREQ === 'YEARLY' && rule.INTERVAL > 1
+    if (firstTime === NONE && !isSparse) throw wrong(property.line, 'has a rule that no day and time fits')
     const isFirst = firstTime === start.local
     this.#counted += COUNT ?? 0
     if (this.#counted > STEPS_MAX)
@@ -290,9 +332,7 @@ class EventReader {
       { ...rule, ...(COUNT !== undefined && { COUNT: COUNT - Number(!isFirst) }) },
       start.local,
     )
-    const isOver = (local: number): boolean =>
-      UNTIL !== undefined &&
-      (UNTIL.isDate ? local >= UNTIL.local + DAY_MS : at({ ...start, local }) > at(UNTIL))
+    const isOver = (local: number): boolean => UNTIL !== undefined && isAfter(local, UNTIL)
     const times: number[] = []
     for (
       let local = stepper.nextLocal(since);
@@ -303,14 +343,24 @@ class EventReader {
         this.cutAt = Math.min(this.cutAt, local - DAY_MS)
         break
       }
-      times.push(start.isDate ? dayOf(local) : local)
+      times.push(start.isDate ? midnightOf(local) : local)
     }
+    this.#daysTested += uncounted.daysTested + stepper.daysTested
+    if (this.#daysTested > DAYS_TESTED_MAX)
+      throw wrong(property.line, 'has one rule too many: the rules of this file take too long to expand')
     return times
   }
 
   /** Of a local time without a zone: that time itself. */
   #instantOf({ local, tz }: Stamp, line: number): number {
     if (tz === undefined || tz === 'UTC' || !(Math.abs(local) < END)) return local
+    // A zone caches about a century of offsets, so every time outside the current century counts.
+    const isNear = Math.abs(local - this.#from) < 50 * YEAR_MS
+    if (
+      this.#zoneYears.add(`${tz} ${isNear ? Math.floor(local / YEAR_MS) : `${line} ${local}`}`).size >
+      ZONE_YEARS_MAX
+    )
+      throw wrong(line, `exceeds the limit of ${ZONE_YEARS_MAX} combinations of a time zone and a year`)
     let clock = this.#clocks.get(tz)
     if (clock === undefined) {
       clock = this.#clockOf(tz, line)
@@ -319,10 +369,9 @@ class EventReader {
     return clock(local)
   }
 
-  /** The rules of Node are newer than those in a file. Names of Windows are known by these only. */
+  /** An IANA name follows Node's rules, which are newer than the file's. A Windows name follows the file's VTIMEZONE, if there is one. */
   #clockOf(tzid: string, line: number): (local: number) => number {
-    // Some programs write a path of their own before the name.
-    const name = [tzid, ...[3, 2].map(count => tzid.split('/').slice(-count).join('/'))].find(isZone)
+    const name = this.#zones.has(tzid) ? zoneInPath(tzid) : ianaZoneOf(tzid)
     if (name !== undefined) return local => localToInstant(local, name)
     const changes = (this.#zones.get(tzid)?.parts ?? [])
       .flatMap(part => this.#changesOf(part))
@@ -332,7 +381,15 @@ class EventReader {
         line,
         `has the TZID '${tzid.slice(0, 60)}', which is no IANA time zone, and no VTIMEZONE says what it is`,
       )
-    return local => local - (changes.findLast(change => change.local <= local)?.offset ?? changes[0]!.before)
+    return local => {
+      let low = 0
+      for (let high = changes.length; low < high; ) {
+        const middle = (low + high) >>> 1
+        if (changes[middle]!.local <= local) low = middle + 1
+        else high = middle
+      }
+      return local - (changes[low - 1]?.offset ?? changes[0]!.before)
+    }
   }
 
   /** From which local time on an offset holds: behind a gap, and behind the first of two equal hours. */
@@ -346,64 +403,16 @@ class EventReader {
     }) as [number, number]
     const stamps = ['DTSTART', 'RDATE'].flatMap(name => all(part, name).flatMap(each => stampsOf(each, name)))
     const [start] = stamps
-    const at = ({ local, tz }: Stamp): number => (tz === 'UTC' ? local : local - before)
+    const isAfter = (local: number, until: Stamp): boolean =>
+      (until.isDate ? midnightOf(local) : until.tz === 'UTC' ? local - before : local) > until.local
     const ruled =
       start === undefined
         ? []
-        : all(part, 'RRULE').flatMap(rule => this.#timesOf(rule, start, this.#from - 2 * 366 * DAY_MS, at))
+        : all(part, 'RRULE').flatMap(rule => this.#timesOf(rule, start, this.#from - 2 * YEAR_MS, isAfter))
     return [...stamps.map(({ local }) => local), ...ruled].map(local => ({
       local: local + Math.max(0, offset - before),
       offset,
       before,
     }))
   }
-}
-
-function all({ properties }: Component, name: string): readonly Property[] {
-  return properties.get(name) ?? []
-}
-
-function first(component: Component, name: string): Property | undefined {
-  return all(component, name)[0]
-}
-
-/** `rest`: the end of a period, or its length. */
-function stampsOf(property: Property, name: string): Array<Stamp & { readonly rest?: string | undefined }> {
-  const [, quoted, plain] = /; *TZID *= *(?:"([^"]*)"|([^;]*))/i.exec(property.parameters) ?? []
-  const tz = (quoted ?? plain)?.trim()
-  const isDate = /VALUE=DATE(?!-)/i.test(property.parameters)
-  const values = property.value.split(',').flatMap(each => each.trim() || [])
-  return values.map(value => {
-    const [text = '', rest] = value.split('/')
-    return {
-      ...checked(property, () => parseStamp(isDate ? text.replace(/T000000Z?$|Z$/, '') : text, tz, name)),
-      rest,
-    }
-  })
-}
-
-function checked<T>({ line }: Property, read: () => T): T {
-  try {
-    return read()
-  } catch (error) {
-    throw isCarillonError(error) ? wrong(line, error.message, error) : error
-  }
-}
-
-function durationOf(text: string): { days: number; ms: number } | undefined {
-  const parts =
-    /^\+?P(?!$)(?:(\d{1,5})W)?(?:(\d{1,6})D)?(?:T(?:(\d{1,6})H)?(?:(\d{1,6})M)?(?:(\d{1,8})S)?)?$/i.exec(text)
-  if (parts === null) return undefined
-  const [weeks = 0, days = 0, hours = 0, minutes = 0, seconds = 0] = parts
-    .slice(1)
-    .map(each => Number(each ?? 0))
-  return { days: weeks * 7 + days, ms: ((hours * 60 + minutes) * 60 + seconds) * 1000 }
-}
-
-function dayOf(local: number): number {
-  return Math.floor(local / DAY_MS) * DAY_MS
-}
-
-function unescaped(text: string): string {
-  return text.replace(/\\(.)/g, (_, letter: string) => (/n/i.test(letter) ? ' ' : letter))
 }

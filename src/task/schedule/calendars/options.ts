@@ -15,6 +15,14 @@ export interface CalendarOptions {
   readonly ics?: string | undefined
   /** The zone of its days and hours. Default: that of each task. */
   readonly tz?: string | undefined
+  /**
+   * Takes only the events whose whole title or category matches one of these patterns. Case is ignored, and `*` matches any text.
+   * Applies to `ics`, or to `dates` if there is no `ics`. A pattern that matches nothing is rejected.
+   * @default all events except those that the file marks as observances or working days
+   */
+  readonly include?: string | readonly string[] | undefined
+  /** Leaves out the events whose title or category matches one of these patterns, even if `include` matches too. */
+  readonly exclude?: string | readonly string[] | undefined
 }
 
 const TEXT_MAX = 4 * 1024 * 1024
@@ -30,6 +38,15 @@ const texts = (description: string) =>
     ),
   )
 
+const PATTERN = Type.String({ maxLength: 300 })
+const patterns = (purpose: string) =>
+  Type.Optional(
+    Type.Union(
+      [PATTERN, Type.Array(PATTERN, { maxItems: 100 })],
+      `up to 100 titles or categories of the events to ${purpose}, like 'Christmas*'`,
+    ),
+  )
+
 export const CALENDAR_OPTIONS = Type.Closed(
   {
     dates: texts("texts of days, like ['2030-12-25 Christmas', '2030-12-27..2030-12-31']"),
@@ -40,6 +57,8 @@ export const CALENDAR_OPTIONS = Type.Closed(
     tz: Type.Optional(
       Type.String({ maxLength: 100, description: "an IANA time zone such as 'Europe/Paris'" }),
     ),
+    include: patterns('take'),
+    exclude: patterns('leave out'),
   } satisfies Fields<CalendarOptions>,
-  'an object { dates, hours, ics, tz }',
+  'an object { dates, hours, ics, tz, include, exclude }',
 )

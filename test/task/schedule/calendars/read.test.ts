@@ -7,7 +7,10 @@ import { readCalendar } from '../../../../src/task/schedule/calendars/read.ts'
 import { calendarOf, event, FILES } from './files.ts'
 
 const NOW = Date.UTC(2026, 5, 1)
-const read = (options: CalendarOptions) => readCalendar(options, NOW)
+const read = (options: CalendarOptions) => {
+  const { report: _, ...calendar } = readCalendar(options, NOW)
+  return calendar
+}
 const refusal = (message: RegExp) =>
   expect.objectContaining({ code: 'INVALID', message: expect.stringMatching(message) })
 
@@ -191,7 +194,7 @@ describe('any text', () => {
   const kinds = {
     dates: edited(
       ['2026-12-25 Noël', '24.12.2026 - 01.01.2027;x', '2026-12-24T12:00Z..18:00Z', 'May 1, 2026'],
-      '..|-|/|T|Z|9999|0000|24:00|31|\n|,|"| |pm',
+      '..|-|/|T|Z|9999|0000|24:00|31|\n|,|"| |pm| & 26|25 and ',
     ),
     hours: edited(
       ['mon-fri 09:00-17:00', 'sat,sun; tue 9am-1pm, 22-6'],
@@ -199,7 +202,7 @@ describe('any text', () => {
     ),
     ics: edited(
       Object.values(FILES),
-      '\r\n|\r\n |:|;|,|/|"|9999|0001|T000000|Z|BEGIN:VEVENT\n|END:VEVENT\n|;COUNT=1|;INTERVAL=999999|\nDURATION:P99999W\n|\nRDATE;VALUE=PERIOD:20260101T000000Z/P1D\n',
+      '\r\n|\r\n |:|;|,|/|"|9999|0001|T000000|Z|BEGIN:VEVENT\n|END:VEVENT\n|;COUNT=1|\nX-MICROSOFT-CDO-ALLDAYEVENT:TRUE\n|\nCATEGORIES:Observance,|;UNTIL=20301230T230000Z|;INTERVAL=999999|\nDURATION:P99999W\n|\nRDATE;VALUE=PERIOD:20260101T000000Z/P1D\n',
     ),
   }
 
