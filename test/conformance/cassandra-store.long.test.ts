@@ -57,14 +57,14 @@ describe.runIf(hasCassandra)('on a server that syncs each write', () => {
     beforeEach(() => {
       const { prototype } = cassandra.Client
       const execute: (query: string, params: unknown[], options: QueryOptions) => unknown = prototype.execute
-      // The server then ends the first page after one row, and later pages after 50.
+      // Every page must have the same size: Cassandra ignores the paging state once the page size reaches the query's limit.
       const spy = vi.spyOn(prototype, 'execute').mockImplementation(function (
         this: unknown,
         query: string,
         params: unknown[],
         options?: QueryOptions,
       ) {
-        return execute.call(this, query, params, { ...options, fetchSize: options?.pageState ? 50 : 1 })
+        return execute.call(this, query, params, { ...options, fetchSize: 2 })
       } as never)
       return () => spy.mockRestore()
     })
