@@ -225,7 +225,7 @@ export class RunLog {
 
   /** While a handler awaits a step it waits for the mesh. The step's own work holds time as a handler does, also once that has ended. */
   #watchSteps(run: HandlerRun, invocation: Invocation): void {
-    const { step, sleep, waitFor, all } = run
+    const { step, sleep, sleepUntil, waitFor, all } = run
     const works = new Set<Invocation>()
     const watched =
       <Args extends unknown[]>(fn: (...args: Args) => unknown) =>
@@ -248,6 +248,7 @@ export class RunLog {
       ) as never
     }
     run.sleep = (duration, options) => this.waits(sleep.call(run, duration, options))
+    run.sleepUntil = (time, options) => this.waits(sleepUntil.call(run, time, options))
     run.waitFor = (name, options) => this.waits(waitFor.call(run, name, options))
     run.all = ((tasks: never, options: never) => this.waits(all.call(run, tasks, options))) as never
     run.onEnd = () => {

@@ -619,6 +619,10 @@ export class BaseClient implements Omit<Client, 'schedule' | 'alerts' | 'on' | '
     this.#worker.announce(this.listeners.wantRuns)
   }
 
+  protected onHandlerWarning(listener: (line: string) => void): void {
+    this.#worker.onWarning = listener
+  }
+
   close(options?: { readonly graceMs?: number | undefined }): Promise<void> {
     let graceMs: number
     try {
@@ -650,6 +654,7 @@ export class BaseClient implements Omit<Client, 'schedule' | 'alerts' | 'on' | '
     const ended = new Promise<void>(resolve => this.#thread.once('exit', () => resolve()))
     // Runs that wait here go back first: an at-most-once run that was not started must not count as lost.
     this.#worker.drain()
+    if (!this.#kind.isAlone) this.#worker.handOverSteps()
     try {
       await this.#engineCalls.call({ method: 'close', graceMs })
     } catch (error) {

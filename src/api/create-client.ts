@@ -1,6 +1,7 @@
 /** createClient with its public types. The class LocalClient is not named here, as its declaration would become public. */
 
 import { LocalClient, openClient } from './local-client.ts'
+import { substituteFor } from './node-substitute.ts'
 import type { CreateClientOptions } from './options.ts'
 import type { Client, Handlers, NoHandlers } from './types.ts'
 
@@ -12,5 +13,5 @@ import type { Client, Handlers, NoHandlers } from './types.ts'
 export async function createClient<const H extends Handlers = NoHandlers>(
   options: CreateClientOptions<H>,
 ): Promise<Client<H>> {
-  return (await openClient(options, LocalClient)) as unknown as Client<H>
+  return (substituteFor(options) ?? (await openClient(options, LocalClient))) as Client<H>
 }

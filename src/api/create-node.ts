@@ -35,6 +35,7 @@ import {
   storeUrl,
   urlOfSlot,
 } from './node-options.ts'
+import { substituteFor } from './node-substitute.ts'
 import { type CreateNodeOptions, checkNodeShape } from './options.ts'
 import { closeOnSignals } from './process-signals.ts'
 import { HandlerWorkers, startThread } from './thread.ts'
@@ -54,6 +55,8 @@ export async function createNode<const H extends Handlers = NoHandlers>(
   options: CreateNodeOptions<H> = {},
 ): Promise<Node<H>> {
   checkOptions(options)
+  const substitute = substituteFor(options)
+  if (substitute !== undefined) return substitute as Node<H>
   return (await startNode(withEnvironment(options, process.env))) as unknown as Node<H>
 }
 

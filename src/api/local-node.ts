@@ -124,6 +124,7 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
       later: (act, ms) => void setTimeout(act, ms).unref(),
     })
     this.listeners.tellAlso(event => warnings.event(event))
+    this.onHandlerWarning(line => warnings.ofHandler(line))
     warnings.lookForMesh()
     warnings.lookForLimits(() => BaseClient.handlersMissing(this))
     const duplicateScheduleCheck = new DuplicateScheduleCheck({

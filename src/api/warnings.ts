@@ -38,6 +38,7 @@ export class Warnings {
   /** Names without a handler, and how many runs wait for each. */
   readonly #withoutHandler = new Map<string, number>()
   readonly #refusals = new Set<string>()
+  readonly #handlerWarnings = new Set<string>()
   #looksForCopies = false
   #copiesMissing = false
   readonly #copies = new CopiesWatch()
@@ -53,7 +54,7 @@ export class Warnings {
     else if (event.type === 'failing' && !hasListener('run')) log(failureText(event))
     else if (event.type === 'held')
       log(
-        `run ${short(event.run)} of ${short(event.name)} is held ${short(event.text)}: ${heldAdvice(short(event.run))}`,
+        `run ${short(event.run)} of ${short(event.name)} is held ${printable(event.text)}: ${heldAdvice(short(event.run))}`,
       )
     else if (event.type === 'member') this.#lookForCopies()
     else if (event.type === 'store-full')
@@ -87,6 +88,13 @@ export class Warnings {
           `\`limits\` has a limit of handler "${printable(name)}", which this process does not have: it holds for nothing`,
         )
     }, HANDLER_MS)
+  }
+
+  /** Logs each distinct warning once. */
+  ofHandler(line: string): void {
+    if (this.#handlerWarnings.has(line) || this.#handlerWarnings.size > 100) return
+    this.#handlerWarnings.add(line)
+    this.#parts.log(printable(line))
   }
 
   #noWorker(name: string, waiting: number): void {

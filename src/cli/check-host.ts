@@ -13,7 +13,7 @@ import { loadHandlers } from './up/handlers-file.ts'
 /** The first answer says that the handlers are loaded, each further one is to a list of tasks. */
 export type CheckAnswer = { readonly runs: readonly CheckedRun[] } | { readonly error: string }
 
-const [, , path = '', guard] = process.argv
+const [, , path = '', guard, mode] = process.argv
 const answer = (message: CheckAnswer): void => void process.send?.(message)
 const failed = (error: unknown): void =>
   answer({ error: error instanceof Error ? error.message : String(error) })
@@ -36,7 +36,11 @@ process.on('uncaughtException', () => undefined)
 process.on('disconnect', () => process.exit())
 
 try {
-  const rehearsal = new Rehearsal((await loadHandlers(path)).handlers, new SystemClock())
+  const handlers =
+    mode === 'app'
+      ? await (await import('./check-app.ts')).handlersOfApp(path)
+      : (await loadHandlers(path)).handlers
+  const rehearsal = new Rehearsal(handlers, new SystemClock())
   process.on('message', (tasks: readonly StoredTask[]) => {
     Promise.all(tasks.map(task => rehearsal.of(task))).then(runs => answer({ runs: runs.flat() }), failed)
   })

@@ -20,6 +20,7 @@ import type { StoredSeat } from '../store/meta.ts'
 import { handlerOf } from '../task/policy-text.ts'
 import { TimingWheel } from '../timers/timing-wheel.ts'
 import { parseKept, type Question } from '../wire/roll-call.ts'
+import { handOverNews } from '../wire/steps.ts'
 import { type AbortReason, bareOutcome, deathIn, type OutcomeMessage } from '../wire/worker-protocol.ts'
 import type { ClaimAnswer, DispatcherHost, DueRun, OwnRunsHost, RunGate } from './due-run.ts'
 import { LEFT_MS, type Offer, RollCall } from './roll-call.ts'
@@ -98,6 +99,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   #isFrozen = false
   /** Only other engines get runs. */
   #isLeaving = false
+  #handsOverSteps = false
   /** Clients are sent to other gateways. */
   #isClosing = false
   #stopped = false
@@ -199,7 +201,21 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
 
   /** Tells the handler of a run about its steps (wire/steps), if the run is with a worker. */
   news(run: R, bytes: Uint8Array): void {
-    if (run.place === 'sent') this.workers.holderOf(run.handle)?.news(run.handle, bytes)
+    const holder = run.place === 'sent' ? this.workers.holderOf(run.handle) : undefined
+    // Attempts at clients outlive this engine, and so do those that another node keeps for this engine's successor.
+    if (this.#handsOverSteps && holder?.isRemote === true && !this.#isLeaving) {
+      const attempt = holder.attempts.get(run.handle)
+      if (attempt !== undefined && holder.seatOf(attempt) === undefined)
+        holder.news(run.handle, handOverNews())
+    }
+    holder?.news(run.handle, bytes)
+  }
+
+  /** Attempts that depend on this engine stop before their next step. Workers of other nodes learn that with the next commit of a step. */
+  handOverSteps(): void {
+    if (this.#handsOverSteps) return
+    this.#handsOverSteps = true
+    for (const worker of this.workers) worker.handOverSteps()
   }
 
   /** The limit of a tenant of the handler lets runs start again; undefined: that of runs without a tenant. */

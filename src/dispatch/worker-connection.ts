@@ -156,6 +156,7 @@ export class WorkerConnection<R extends DueRun> {
   #hasResumes = false
   #strayCount = 0
   #tellsStarts = false
+  #handsOver = false
   #graceMs: number | undefined
   /** For who has the channel: a run has gone on for too long after its abort, so the connection is to be closed. */
   onStuck: () => void = () => undefined
@@ -313,6 +314,11 @@ export class WorkerConnection<R extends DueRun> {
     if (this.#open) this.#aborts.push({ handle: LEAVES, reason: 'elsewhere' })
   }
 
+  /** Tells a worker of this node to start no further steps. */
+  handOverSteps(): void {
+    if (this.#handsOver && !this.isRemote && !this.isClient) this.leave()
+  }
+
   /** The attempt goes on, and is no longer of this connection. */
   detach(attempt: Attempt<R>): void {
     attempt.over = ''
@@ -462,6 +468,7 @@ export class WorkerConnection<R extends DueRun> {
     this.#wantsTraces = hello.traces === true
     this.#wantsTenants = hello.tenants === true
     this.#tellsStarts = hello.tellsStarts === true
+    this.#handsOver = hello.handsOver === true
     this.#graceMs = hello.graceMs
     this.#seats = hello.seats ?? []
     this.#host.announced(this)

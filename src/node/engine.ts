@@ -829,6 +829,7 @@ export class Engine {
     this.#state = 'leaving'
     const from = this.#clock.monotonic()
     this.#dispatcher.leaveWorkers()
+    this.#handOverSteps()
     this.forwardedRuns.close()
     const isIdle = (): boolean => this.#dispatcher.runningHere + this.forwardedRuns.left.size === 0
     await this.#until(() => isIdle() && isAnswered(), until)
@@ -854,9 +855,17 @@ export class Engine {
 
   /** Nothing is started from here on; what runs goes on. */
   #pause(): void {
+    this.#handOverSteps()
     this.#dispatcher.pause()
     this.#recovery.pause()
     this.forwardedRuns.close()
+  }
+
+  /** A standalone node without a durable store has no successor, so its runs may use the grace period to finish. */
+  #handOverSteps(): void {
+    if (this.#mesh === undefined && !this.#ports.store.durable) return
+    this.#dispatcher.handOverSteps()
+    this.requestTurnEnd()
   }
 
   #quit(): void {

@@ -488,6 +488,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   #unstarted(run: LiveRun): void {
     // Else it would count as lost after the next start, though no handler was entered.
     const isWritten = run.journaledAttempts >= run.attempt
+    if (isWritten && (run.steps?.enteredAt ?? 0) > 0) this.steps.continues(run)
     returnUnstarted(run, isWritten)
     if (isWritten) this.journal(run.record, { times: true, runs: [run] })
     this.settle(run.record)
@@ -569,6 +570,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
     if (run.record.definition.policy.guarantee === 'at-most-once') return this.lost(run)
     if (run.record.tenure !== undefined && this.#parts.diverts(run, { kind: 'interrupted' })) return
     this.#attemptLog.attemptEnded(run, 'returned', this.#parts.now())
+    if (run.steps !== undefined && run.steps.version > 0) run.steps.enteredAt = run.startedAt
     this.#unstarted(run)
   }
 

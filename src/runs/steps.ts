@@ -11,6 +11,7 @@ import { parseRunId, runIdOf } from '../task/ids.ts'
 import { isNotice } from '../task/notices.ts'
 import { NEVER } from '../task/record.ts'
 import { isRunEnd, type RunEnd } from '../task/states.ts'
+import { progressNote, storeStart } from '../task/steps/continuation.ts'
 import { STEP_ENTRY, type StepEntry } from '../task/steps/entries.ts'
 import { type Hold, holdOf, NOTE, noted, noteOf } from '../task/steps/notes.ts'
 import { RECORD_BYTES_MAX } from '../task/steps/pieces.ts'
@@ -236,11 +237,21 @@ export class StepRecorder {
     const hold = noteOf<Hold>(run.steps, NOTE.hold)
     const endsAt = timeoutMs > 0 && hold === undefined ? run.startedAt + timeoutMs : NEVER
     const wakeAt = Math.min(run.steps.wakeAt(now), endsAt)
+    if (run.steps.open().some(({ kind }) => kind === 'step'))
+      storeStart(run.steps, run.attempt, run.startedAt)
     const { runs = [] } = suspend(run, wakeAt)
     this.#lifecycle.writeRun(runs[0] as LiveRun)
     // Who looks on is not told of each look at a held run.
     if (hold === undefined || now - hold.since < AGAIN_MS) this.#events.waits(run)
     return run.record
+  }
+
+  /** The attempt is about to be requeued. It continues after its stored steps, so it keeps its start time and progress. */
+  continues({ steps, attempt, startedAt, progress }: LiveRun): void {
+    if (steps === undefined || steps.version === 0) return
+    storeStart(steps, attempt, startedAt)
+    const note = progressNote(steps, progress)
+    if (note !== undefined) steps.add(note)
   }
 
   /** What the run waits for has come: it goes on, in the same attempt. False: its time is over. */

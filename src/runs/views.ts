@@ -8,6 +8,7 @@ import { backfilledOf, runIdOf } from '../task/ids.ts'
 import { DEFAULT_POLICY } from '../task/policy.ts'
 import { NEVER, type Run, type TaskRecord } from '../task/record.ts'
 import { isRunEnd, type TaskState } from '../task/states.ts'
+import { storedProgress } from '../task/steps/continuation.ts'
 import {
   durationOf,
   isSetAside,
@@ -105,7 +106,8 @@ export function endedTaskView(ended: EndedRun): TaskView {
 
 export function runView(record: LiveRecord, run: LiveRun, id: string): RunView {
   const view = viewOf(record.id, record.definition.name, id, run)
-  return run.progress === undefined ? view : { ...view, progress: parsed(Buffer.from(run.progress)) }
+  const progress = run.progress ?? (isRunEnd(run.state) ? undefined : storedProgress(run.steps))
+  return progress === undefined ? view : { ...view, progress: parsed(Buffer.from(progress)) }
 }
 
 export function endedView(ended: EndedRun): RunView {
@@ -163,8 +165,8 @@ function viewOf(task: string, name: string, id: string, run: Run): RunView {
   }
 }
 
-function holdView({ by: _, ...hold }: Hold): HoldView {
-  return { ...hold, text: holdText(hold) }
+function holdView({ by: _, isDoubtful, ...hold }: Hold): HoldView {
+  return { ...hold, text: holdText({ ...hold, isDoubtful }) }
 }
 
 function stepViews(steps: Steps, hasEnded: boolean, hold: Hold | undefined): StepView[] {

@@ -26,7 +26,7 @@ import {
   writeEntries,
 } from './steps/entries.ts'
 import { groupOfChild, nameOfKey } from './steps/keys.ts'
-import { NOTE, noted, noteOf } from './steps/notes.ts'
+import { MATCHING, NOTE, noted, noteOf } from './steps/notes.ts'
 import { bytesOfBody, isInPieces } from './steps/pieces.ts'
 import { consumedNote, hasReceipt, RETAINED_BYTES_MAX, Receipts, receiptOf } from './steps/receipts.ts'
 
@@ -405,6 +405,7 @@ export class Steps {
     for (const entry of this.values()) {
       if (summary.size >= SHOWN_MAX) break
       if (entry.kind === 'message' || entry.kind === 'child') continue
+      if (entry.kind === 'begin' && entry.key.startsWith(MATCHING)) continue
       const isSmall = entry.body.length <= SHOWN_BYTES_MAX
       summary.add(isSmall ? entry : { ...entry, body: shortened(entry) })
     }

@@ -12,6 +12,7 @@ import type { Definition } from './definition.ts'
 import { NEVER, NO_BYTES, type Run, type TaskRecord } from './record.ts'
 import type { Schedule } from './schedule/schedule.ts'
 import { checkMove, isRunEnd, type RunEnd, type RunState } from './states.ts'
+import { storedStart } from './steps/continuation.ts'
 import { readyForRetry } from './steps/retry.ts'
 
 /** No run of the task is open, and none will follow. */
@@ -54,6 +55,7 @@ export function addManualRun<R extends Run>(record: TaskRecord<R>, run: R): Upda
 export function startAttempt(run: Run, at: number): void {
   move(run, 'running')
   run.attempt++
+  if (run.steps !== undefined) run.steps.enteredAt ||= storedStart(run.steps, run.attempt)
   // One that goes on after a wait began before it.
   run.startedAt = run.steps?.enteredAt || at
 }

@@ -13,7 +13,7 @@ import { ByteReader, ByteWriter, CorruptBytes } from '../lib/bytes.ts'
 import { CLOCKS_APART_MS } from '../ports/clock.ts'
 import { DEFINITION_BYTES_MAX } from '../task/definition.ts'
 import { readEntries, STEPS_RECORD_BYTES_MAX, type StepEntry, writeEntries } from '../task/steps/entries.ts'
-import { isCleanUp } from '../task/steps/notes.ts'
+import { isCleanUp, NOTE, noted } from '../task/steps/notes.ts'
 import { readSteps, Steps } from '../task/steps.ts'
 import { FOLLOW_UPS_MAX } from './worker-protocol.ts'
 
@@ -107,6 +107,11 @@ export function encodeNews({ committed, entries, fetched }: NewsMessage): Uint8A
   writeEntries(scratch, entries, entries.length)
   if (fetched !== undefined) writeEntries(scratch, fetched, fetched.length)
   return taken()
+}
+
+/** Asks a worker to hand the run over before its next step. Earlier releases ignore the note. */
+export function handOverNews(): Uint8Array {
+  return encodeNews({ committed: 0, entries: [noted(new Steps(), NOTE.handOver, true)] })
 }
 
 export function decodeNews(bytes: Uint8Array): NewsMessage {

@@ -34,6 +34,8 @@ export interface Hello {
   readonly traces?: true | undefined
   /** The worker wants to know whom runs are for. */
   readonly tenants?: true | undefined
+  /** The worker wants an abort of the handle LEAVES when its node closes. It then hands runs over between their steps. */
+  readonly handsOver?: true | undefined
   /**
    * The worker says `started` of each run before it enters the handler. So if it dies, what it has not said that of was never begun.
    */

@@ -8,6 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test, vi } from 'vitest'
 import { createNode, type Node, type Run } from '../../src/index.ts'
+import { renameText } from '../support/hold-texts.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'carillon-check-'))
 const main = join(import.meta.dirname, '../../src/cli/main.ts')
@@ -74,7 +75,7 @@ test('check tells what new handlers would do, of a node and of its export', asyn
     const held = await cli('check', renamed, ...from)
     expect([held.code, held.out.split('\n')[0]]).toEqual([
       1,
-      "3 runs wait: 0 go on, 3 would be held at 'charge card' (was 'charge'?)",
+      `3 runs wait: 0 go on, 3 would be held ${renameText('charge card', 'charge')}`,
     ])
     expect(await cli('check', told, ...from)).toEqual({ code: 0, out: '3 runs wait: 3 go on\n' })
   }
@@ -86,6 +87,33 @@ test('check tells what new handlers would do, of a node and of its export', asyn
     out: expect.stringContaining('broken.ts'),
   })
   expect((await cli('check', handlers('exits', 'process.exit(7)'))).out).toContain('with code 7')
+})
+
+test('check --app finds the handlers that an application registers, and leaves its store and port alone', async () => {
+  const app = (steps: string) =>
+    file(
+      'app.ts',
+      `import { createServer } from 'node:http'
+      import { CarillonModule } from '${new URL('../../src/frameworks/nest.ts', import.meta.url)}'
+      class Orders {
+        async order(run: any) { ${steps}; await run.waitFor('packed') }
+      }
+      async function bootstrap() {
+        const node = await CarillonModule.forRoot({ dataDir: ${JSON.stringify(join(folder, 'data'))} }).providers[0].useFactory()
+        await node.schedule({ id: 'daily', name: 'order', cron: '0 9 * * *' })
+        node.closed.catch(() => process.exit(1))
+        await new Promise(resolve => createServer(node.page({})).listen(${new URL(node.http?.url ?? '').port}, '127.0.0.1', resolve))
+        node.handle('order', (run: any) => new Orders().order(run), { version: 2 })
+      }
+      bootstrap()`,
+    )
+  const inserted = app("await run.step('screen', () => 1); await run.step('charge', () => 1)")
+  expect(await cli('check', inserted, '--app')).toEqual({ code: 0, out: '3 runs wait: 3 go on\n' })
+  expect(await cli('check', app("await run.step('pay', () => 1)"), '--app')).toEqual({
+    code: 1,
+    out: expect.stringContaining(renameText('pay', 'charge')),
+  })
+  expect(await node.task('daily')).toBeNull()
 })
 
 test('no effect of a handler leaves it, within steps or outside', async () => {
@@ -144,7 +172,7 @@ test('held runs are in the log and the commands, and go on as they are', async (
   node.handle('order', order('charge card'))
   for (const id of ['a', 'b', 'c']) await node.send(id, 'packed')
   await expect.poll(async () => (await node.status()).held?.[0]?.count).toBe(3)
-  const text = "at 'charge card' (was 'charge'?)"
+  const text = renameText('charge card', 'charge')
   expect(lines.filter(line => line.includes(text))).toHaveLength(1)
   for (const command of [['status'], ['doctor'], ['steps', 'a'], ['show', 'a'], ['explain', 'a']])
     expect((await cli(...command)).out.replace(/\s+/g, ' '), command[0]).toContain(text)

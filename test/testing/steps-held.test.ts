@@ -3,6 +3,7 @@
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
 import type { TaskOptions } from '../../src/task/options/options.ts'
+import { renameText } from '../support/hold-texts.ts'
 import { meshOf } from './meshes.ts'
 
 type Work = (run: Run) => unknown
@@ -39,7 +40,7 @@ describe('a renamed step', () => {
     for (const node of mesh.nodes) node.on('held', event => events.push(event))
     use(order(did, 'charge card'))
     await mesh.advance('3h')
-    const text = "at 'charge card' (was 'charge'?)"
+    const text = renameText('charge card', 'charge')
     expect(await last()).toMatchObject({
       ...{ state: 'waiting', attempt: 1, held: { why: 'step', at: 'charge card', left: ['charge'], text } },
       steps: [{ name: 'charge', unasked: true }],
@@ -108,7 +109,7 @@ describe('a renamed step', () => {
     expect((await mesh.node.explain('a')).reasons.map(({ code }) => code)).toContain('unasked')
     use(work('pay'))
     await mesh.advance('2 days')
-    expect((await last())?.held?.text).toBe("at 'pay' (was 'charge card'?)")
+    expect((await last())?.held?.text).toBe(renameText('pay', 'charge card'))
   })
 
   test('in a loop has the results of its former name, and new runs have their own', async () => {
@@ -216,7 +217,7 @@ test('a wait for a message that was received under another name is held, and `wa
   await mesh.advance('1m')
   use(asks('approved'))
   await mesh.advance('2h')
-  expect((await last())?.held?.text).toBe("at 'approved' (was 'ok'?)")
+  expect((await last())?.held?.text).toBe(renameText('approved', 'ok'))
   use(asks('approved', { was: 'ok' }))
   await mesh.advance('1m')
   expect((await last())?.result).toBe('by Ann')
@@ -396,7 +397,7 @@ test('a check tells once of handlers that share a renamed step', async () => {
   await mesh.advance('1m')
   const { text, findings } = await mesh.check(handlers('pay'))
   expect([text, findings.length]).toEqual([
-    "2 runs wait: 0 go on, 2 would be held at 'pay' (was 'charge'?)",
+    `2 runs wait: 0 go on, 2 would be held ${renameText('pay', 'charge')}`,
     2,
   ])
 })

@@ -165,7 +165,14 @@ const noSteps = (): never => {
     'a run that came in a batch has no steps: leave `batch` out of this handler',
   )
 }
-const WITHOUT_STEPS = { step: noSteps, sleep: noSteps, waitFor: noSteps, all: noSteps, restart: noSteps }
+const WITHOUT_STEPS = {
+  step: noSteps,
+  sleep: noSteps,
+  sleepUntil: noSteps,
+  waitFor: noSteps,
+  all: noSteps,
+  restart: noSteps,
+}
 
 function resultsOf(results: unknown, count: number): readonly unknown[] {
   if (results === undefined) return []

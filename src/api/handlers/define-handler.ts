@@ -57,6 +57,9 @@ interface Defined {
   readonly batches: Batches | undefined
 }
 
+/** The argument of a defined handler. Tests may pass their own object, which must keep compiling when `Run` gains a method. */
+type RunArgument<Payload> = Run<Payload> | Pick<Run<Payload>, 'payload'>
+
 type OneByOne = HandlerOptions & { readonly batch?: undefined }
 type InBatches = HandlerOptions & { readonly batch: number | BatchOptions }
 
@@ -67,20 +70,20 @@ const DEFINED = Symbol.for('carillon.handler')
 export function defineHandler<S extends PayloadSchema>(
   options: InBatches & { readonly payload: S },
   handler: (runs: ReadonlyArray<Run<OutputOf<S>>>) => unknown,
-): (run: Run<InputOf<S>>) => Promise<unknown>
+): (run: RunArgument<InputOf<S>>) => Promise<unknown>
 export function defineHandler<Payload = unknown>(
   options: InBatches & { readonly payload?: undefined },
   handler: (runs: ReadonlyArray<Run<Payload>>) => unknown,
-): (run: Run<Payload>) => Promise<unknown>
+): (run: RunArgument<Payload>) => Promise<unknown>
 /** Gets what the schema makes of the payload. */
 export function defineHandler<S extends PayloadSchema, Result>(
   options: OneByOne & { readonly payload: S },
   handler: (run: Run<OutputOf<S>>) => Result,
-): (run: Run<InputOf<S>>) => Result
+): (run: RunArgument<InputOf<S>>) => Result
 export function defineHandler<Payload = unknown, Result = unknown>(
   options: OneByOne & { readonly payload?: undefined },
   handler: (run: Run<Payload>) => Result,
-): (run: Run<Payload>) => Result
+): (run: RunArgument<Payload>) => Result
 /** The same with options of the type HandlerOptions, which leaves open whether they have a `batch`. */
 export function defineHandler<
   Payload = unknown,
@@ -89,7 +92,7 @@ export function defineHandler<
 >(
   options: Options & AnyHandlerOptions<Options>,
   handler: (run: Run<Payload>) => Result,
-): (run: Run<Payload>) => Result
+): (run: RunArgument<Payload>) => Result
 export function defineHandler(options: HandlerOptions, handler: (of: never) => unknown): AnyHandler {
   return defined(handlerOptionsOf(options), handler as (of: unknown) => unknown)
 }

@@ -10,6 +10,7 @@
  */
 
 import type { CommandOptions, Duration, TaskOptions } from '../../task/options/options.ts'
+import type { Instant } from '../../task/schedule/instant.ts'
 import type {
   ChildrenOptions,
   IfChanged,
@@ -79,6 +80,12 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
   step<T>(name: string, fn: (context: StepContext) => T | Promise<T>, options?: StepOptions<T>): Promise<T>
   /** Waits so long. Longer waits hold no place and no memory: the handler is left, and later entered again. */
   sleep(duration: Duration, options?: SleepOptions): Promise<void>
+  /**
+   * Sleeps until a time: a `Date`, epoch milliseconds, or an ISO 8601 string with an offset. A time in the past ends the sleep immediately.
+   *
+   * @example await run.sleepUntil(run.payload.appointment)
+   */
+  sleepUntil(time: Instant, options?: SleepOptions): Promise<void>
   /** Waits for a message of that name: `node.send(taskId, name, value)`. One that was sent before is kept. */
   waitFor<const Name extends keyof Messages & string>(
     name: Name,

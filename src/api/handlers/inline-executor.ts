@@ -1,6 +1,7 @@
 /** Calls a handler in the user's thread, and makes an outcome of what it returns or throws. */
 
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { invokeHandler } from '../../adapters/system/call-stack.ts'
 import { CarillonError } from '../../errors.ts'
 import { lostPart } from '../../task/json-value.ts'
 import { shownName } from '../../task/steps/keys.ts'
@@ -30,7 +31,7 @@ export class InlineExecutor implements Executor {
     let result: unknown
     let promise: Promise<unknown> | undefined
     try {
-      result = handle(run)
+      result = invokeHandler(handle, run)
       promise = promiseOf(result)
     } catch (error) {
       return failed(run, host, error, false)
@@ -79,7 +80,7 @@ function tellLost(run: HandlerRun, result: unknown, text: string): void {
 function withSteps(run: HandlerRun, host: ExecutorHost, result: unknown): void {
   const { steps } = run
   steps.whenIdle(() => {
-    if (steps.hasEnded || steps.undo()) return
+    if (steps.hasEnded || steps.undo() || steps.leaveIfPostponed()) return
     const forgotten = steps.forgotten()
     if (forgotten.length === 0) {
       steps.complete()

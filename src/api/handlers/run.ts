@@ -10,6 +10,7 @@ import type { Timer } from '../../ports/clock.ts'
 import { hashText } from '../../task/derived-ids.ts'
 import { backfilledOf, runIdOf } from '../../task/ids.ts'
 import type { Duration, TaskOptions } from '../../task/options/options.ts'
+import type { Instant } from '../../task/schedule/instant.ts'
 import { decodeKnown } from '../../wire/steps.ts'
 import {
   type AbortReason,
@@ -54,6 +55,9 @@ export interface StepsOfRuns {
   child(run: HandlerRun, task: TaskOptions, id: string, child: string, again?: string): Uint8Array
   leave(run: HandlerRun): void
   failed(run: HandlerRun, error: string): void
+  /** Whether the run must stop before its next step. `isRequested` is true if the task's owner has asked for that. */
+  handsOver?(run: HandlerRun, isRequested: boolean): boolean
+  warn?(line: string): void
   /** Uniform in [0, 1). */
   random(): number
   defer(callback: () => void): void
@@ -181,6 +185,10 @@ export class HandlerRun implements Run {
     return this.#ended ? NEVER_SETTLED : this.steps.sleep(duration, options)
   }
 
+  sleepUntil(time: Instant, options?: SleepOptions): Promise<void> {
+    return this.#ended ? NEVER_SETTLED : this.steps.sleepUntil(time, options)
+  }
+
   waitFor(name: string, options?: WaitOptions): Promise<never> {
     return this.#ended ? NEVER_SETTLED : this.steps.waitFor<never>(name, options)
   }
@@ -249,6 +257,7 @@ export class HandlerRun implements Run {
         field: 'progress',
       })
     this.#host.progress(this.message.handle, json)
+    latestProgress.set(this, json)
   }
 
   log(...values: unknown[]): void {
@@ -307,6 +316,9 @@ export class HandlerRun implements Run {
   }
 }
 
+/** JSON. Not a field, because most runs report no progress. */
+const latestProgress = new WeakMap<HandlerRun, string>()
+
 /** Of the few runs that are clean-ups: the controller of the signal that the handler sees. */
 const cancels = new WeakMap<HandlerRun, AbortController>()
 
@@ -346,6 +358,24 @@ class HostOfSteps implements StepsHost {
 
   get isRehearsal(): boolean {
     return this.#host.steps.isRehearsal === true
+  }
+
+  get scheduledAt(): number {
+    return this.#run.scheduledAt
+  }
+
+  get progress(): string | undefined {
+    return latestProgress.get(this.#run)
+  }
+
+  handsOver(isRequested: boolean): boolean {
+    return this.#host.steps.handsOver?.(this.#run, isRequested) === true
+  }
+
+  warn(text: string): void {
+    const { name, message } = this.#run
+    this.#host.log(message.handle, JSON.stringify({ at: this.now(), line: `carillon: ${text}` }))
+    this.#host.steps.warn?.(`handler "${name}": ${text}`)
   }
 
   cancel(reason: Error): void {

@@ -6,6 +6,7 @@
  * did not write that: theirs are known by their places.
  */
 
+import { callersOf, captureStack } from '../../adapters/system/call-stack.ts'
 import { CarillonError } from '../../errors.ts'
 import { childrenHead, hashText, retryIdOf } from '../../task/derived-ids.ts'
 import type { TaskOptions } from '../../task/options/options.ts'
@@ -26,6 +27,7 @@ import { againNote, noted } from '../../task/steps/notes.ts'
 import type { Steps } from '../../task/steps.ts'
 import { FOLLOW_UPS_MAX } from '../../wire/worker-protocol.ts'
 import { optionsOf } from '../call-options.ts'
+import { startsChildren } from './handler-source.ts'
 import { type ChildrenOptions, changeOf, checkStepName, type StepsHost } from './step-options.ts'
 import { errorIn } from './step-values.ts'
 
@@ -42,6 +44,8 @@ interface GroupMembers {
   readonly at?: readonly number[]
   /** Which handler asked for them, with which payload. */
   readonly by: string
+  /** The hash of the function that called `run.all()`, if the registered handler only wraps that function. */
+  readonly caller?: string | undefined
   /** By their numbers: the keys under which tasks that are started again were begun first. */
   readonly again?: Readonly<Record<number, string>>
 }
@@ -76,7 +80,7 @@ export function childrenPlan(
   return { name, until, detached, added: changeOf(checked).added }
 }
 
-type GroupsHost = Pick<StepsHost, 'id' | 'child' | 'askedBy'>
+type GroupsHost = Pick<StepsHost, 'id' | 'child' | 'askedBy' | 'source'>
 
 export class ChildGroups {
   readonly #steps: Steps
@@ -88,6 +92,8 @@ export class ChildGroups {
   /** Of tasks that have failed for good, by what they are: the keys under which they were begun first. */
   readonly #dead = new Map<string, string>()
   readonly #given = new Set<string>()
+  /** By group. */
+  readonly #callers = new Map<string, string | undefined>()
   /** How many of a kind were asked for. */
   readonly #counts = new Map<string, number>()
 
@@ -107,9 +113,16 @@ export class ChildGroups {
       return child
     }
     const found = ids.map(id => take(known.get(id)))
+    const caller = found.includes(undefined) ? this.#caller() : undefined
+    const ofSameCaller = (child: Child | undefined): Child | undefined =>
+      child === undefined || caller === undefined || (this.#callers.get(child.all) ?? caller) === caller
+        ? child
+        : undefined
     const children = found.map(
       (child, i) =>
-        child ?? take(known.get(placeOf(call, i, ids[i] as string))) ?? take(this.#unnamed(call, i)),
+        child ??
+        take(ofSameCaller(known.get(placeOf(call, i, ids[i] as string)))) ??
+        take(this.#unnamed(call, i)),
     )
     const keys = new Set(children.flatMap(child => (child === undefined ? [] : [child.all])))
     const groups = [...keys].map(all => this.#steps.get('all', all) as StepEntry).filter(isCounted)
@@ -120,7 +133,16 @@ export class ChildGroups {
     const asked = isKept
       ? { children: children as Child[], groups: groups.map(({ key }) => key), until }
       : undefined
-    return { call, ids, children, groups, newCount, asked }
+    return { call, ids, children, groups, newCount, asked, caller }
+  }
+
+  /** A deploy does not change the source of a wrapper, so `askedBy` alone would miss the change. */
+  #caller(): string | undefined {
+    if (startsChildren(this.#host.source)) return undefined
+    const caller = callersOf(captureStack()).find(
+      ({ source, call }) => /^all\b/.test(call) && startsChildren(source),
+    )
+    return caller && hashText(caller.source).slice(0, 12)
   }
 
   /** How many kept children have new ones of their handler in their places, and were not asked for. */
@@ -135,7 +157,7 @@ export class ChildGroups {
 
   /** A group of the children that are not kept: its entries, and the definitions of their tasks. */
   begin(
-    { call, ids, children, groups }: FoundChildren,
+    { call, ids, children, groups, caller }: FoundChildren,
     tasks: readonly TaskOptions[],
     { until: mode, detached }: ChildrenPlan,
   ): GroupBegun {
@@ -165,6 +187,7 @@ export class ChildGroups {
       of: at.map(i => ids[i] as string),
       ...(at.length < tasks.length ? { at } : {}),
       by: this.#host.askedBy,
+      caller,
       ...(notes.length > 0 ? { again: firstKeys } : {}),
     }
     let n = 0
@@ -289,7 +312,8 @@ export class ChildGroups {
     for (const entry of [...this.#steps.values()]) {
       const members = entry.kind === 'all' ? this.#membersOf(entry.key) : undefined
       if (members === undefined) continue
-      const { of, at, by, again } = members
+      const { of, at, by, again, caller } = members
+      this.#callers.set(entry.key, caller)
       for (const [i, id] of of.entries()) {
         const child = { all: entry.key, n: i + 1 }
         if (!this.#isKept(child)) {
@@ -334,6 +358,7 @@ interface FoundChildren {
   /** Those that they are in. */
   readonly groups: readonly StepEntry[]
   readonly newCount: number
+  readonly caller: string | undefined
   /** Undefined: something is to begin. */
   readonly asked: AskedChildren | undefined
 }

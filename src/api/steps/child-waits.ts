@@ -9,7 +9,7 @@ import { errorBody, stepError } from './step-values.ts'
 import type { Waits } from './waits.ts'
 
 interface ChildWaitsParts {
-  readonly host: Pick<StepsHost, 'id' | 'child' | 'askedBy'>
+  readonly host: Pick<StepsHost, 'id' | 'child' | 'askedBy' | 'source'>
   readonly log: StepLog
   readonly kept: KeptSteps
   readonly waits: Waits

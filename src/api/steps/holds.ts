@@ -9,22 +9,24 @@
 
 import type { Timer } from '../../ports/clock.ts'
 import type { StepEntry, StepKind } from '../../task/steps/entries.ts'
-import { shownName } from '../../task/steps/keys.ts'
+import { numbered, shownName } from '../../task/steps/keys.ts'
 import { droppedNote, type Hold, holdNote, NOTE, noted, noteOf } from '../../task/steps/notes.ts'
 import type { KeptSteps } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
-import type { StepsAttempt, StepsHost } from './step-options.ts'
+import { NOTHING, type StepsAttempt, type StepsHost } from './step-options.ts'
 import type { Waits } from './waits.ts'
 
 interface HoldsParts {
-  readonly host: Pick<StepsHost, 'now' | 'defer' | 'setTimer' | 'edition' | 'handlerVersion'>
+  readonly host: Pick<StepsHost, 'now' | 'defer' | 'setTimer' | 'edition' | 'source' | 'handlerVersion'>
   readonly attempt: StepsAttempt
   readonly log: StepLog
   readonly kept: KeptSteps
   readonly waits: Waits
+  /** Captures the current call stack. The returned function reads the sources of its functions, which is slow. */
+  captureSources(): () => readonly string[]
 }
 
-export type HoldReason = Pick<Hold, 'why' | 'at' | 'left' | 'count' | 'version'>
+export type HoldReason = Pick<Hold, 'why' | 'at' | 'left' | 'count' | 'version' | 'isDoubtful'>
 
 /** A new step waits at least and at most so long for the kept ones to be asked for, ms. More: a held run has its place for longer. */
 const PATIENCE_MS_MIN = 1000
@@ -40,7 +42,8 @@ export class Holds {
   readonly #parts: HoldsParts
   /** That at which the run stood when this attempt began. */
   readonly #before: Hold | undefined
-  readonly #isAsItIs: boolean
+  /** A user has retried the run with `asItIs`. */
+  readonly isAsItIs: boolean
   /** New steps that wait. */
   #waiting = 0
   #isLooking = false
@@ -48,7 +51,7 @@ export class Holds {
   constructor(parts: HoldsParts) {
     this.#parts = parts
     this.#before = noteOf<Hold>(parts.log.steps, NOTE.hold)
-    this.#isAsItIs = noteOf(parts.log.steps, NOTE.asItIs) === true
+    this.isAsItIs = noteOf(parts.log.steps, NOTE.asItIs) === true
   }
 
   /** Before the handler is entered. False: the run is held. */
@@ -56,14 +59,14 @@ export class Holds {
     const { host, log } = this.#parts
     const { steps } = log
     const before = this.#before
-    if (before?.by.includes(host.edition) === true && before.why !== 'pieces' && !this.#isAsItIs)
+    if (before?.by.includes(host.edition) === true && before.why !== 'pieces' && !this.isAsItIs)
       return this.hold(before)
     if (before !== undefined) log.take(holdNote(steps, undefined))
-    if (this.#isAsItIs) log.take(noted(steps, NOTE.asItIs, undefined))
+    if (this.isAsItIs) log.take(noted(steps, NOTE.asItIs, undefined))
     const { version } = steps
     const older = droppedNote({ kind: 'begin', key: '' })
     if (version <= host.handlerVersion || noteOf(steps, older) === true) return true
-    if (!this.#isAsItIs) return this.hold({ why: 'version', at: '', left: [], count: 0, version })
+    if (!this.isAsItIs) return this.hold({ why: 'version', at: '', left: [], count: 0, version })
     log.take(noted(steps, older, true))
     return true
   }
@@ -76,7 +79,7 @@ export class Holds {
 
   /** True if a person has said that the run goes on without these: that is noted with them. */
   drops(entries: readonly StepEntry[]): boolean {
-    if (!this.#isAsItIs) return false
+    if (!this.isAsItIs) return false
     const { log, kept } = this.#parts
     for (const entry of entries) {
       log.take(noted(log.steps, droppedNote(entry), true))
@@ -87,16 +90,38 @@ export class Holds {
 
   /** Begins a new step or wait, once nothing is left that it may have taken the place of. */
   beforeNew<T>(kind: StepKind, name: string, begin: () => Promise<T>): Promise<T> {
-    const sets = this.#parts.kept.leftOver.replacedBy(kind, name)
-    const left = (): StepEntry[] => sets.flatMap(set => [...set])
-    if (sets.length === 0 || (this.#isAsItIs && this.drops(left()))) return begin()
-    const isFree = (): boolean => sets.every(({ size }) => size === 0)
+    const { host, kept, captureSources } = this.#parts
+    const candidates = kept.leftOver.replacedBy(kind, name, [host.source])
+    if (candidates.length === 0) return begin()
+    // The registered function may be a wrapper. The callers are read only if no parallel branch requests the candidates in this turn.
+    const sources = captureSources()
+    let sets: typeof candidates | undefined
+    const replaced = (): typeof candidates => (sets ??= kept.leftOver.replacedBy(kind, name, sources()))
+    const left = (): StepEntry[] => replaced().flatMap(set => [...set])
+    if (this.isAsItIs && this.drops(left())) return begin()
+    const isFree = (): boolean =>
+      candidates.every(({ size }) => size === 0) || replaced().every(({ size }) => size === 0)
     return this.#until(isFree, () => reasonOf('step', name, left()), begin)
+  }
+
+  /** Holds the run, once no step is in flight, because the entry may belong to another call. */
+  doubt(entry: StepEntry): Promise<never> {
+    return this.#until(
+      () => false,
+      () => doubtOf(entry),
+      () => NOTHING,
+    )
+  }
+
+  /** How long a parallel branch may take to request its stored steps, ms. */
+  get patienceMs(): number {
+    const slowMs = noteOf<number>(this.#parts.log.steps, NOTE.slow) ?? 0
+    return Math.min(PATIENCE_MS_MAX, PATIENCE_MS_MIN + 4 * slowMs)
   }
 
   /** The same of child tasks. `left`: how many kept ones they stand in place of. */
   beforeTasks<T>(name: string, left: () => number, begin: () => Promise<T>): Promise<T> {
-    if (this.#isAsItIs || left() === 0) return begin()
+    if (this.isAsItIs || left() === 0) return begin()
     const reason = (): HoldReason => ({ why: 'tasks', at: name, left: [], count: left() })
     return this.#until(() => left() === 0, reason, begin)
   }
@@ -113,7 +138,6 @@ export class Holds {
 
   #until<T>(isFree: () => boolean, reason: () => HoldReason, begin: () => Promise<T>): Promise<T> {
     const { host, attempt, log, waits } = this.#parts
-    const slowMs = noteOf<number>(log.steps, NOTE.slow) ?? 0
     let timer: Timer | undefined
     const end = (): void => {
       if (timer === undefined) return
@@ -122,7 +146,7 @@ export class Holds {
       attempt.ended()
     }
     attempt.began()
-    timer = host.setTimer(Math.min(PATIENCE_MS_MAX, PATIENCE_MS_MIN + 4 * slowMs), end)
+    timer = host.setTimer(this.patienceMs, end)
     this.#waiting++
     return new Promise((resolve, reject) => {
       const look = (): boolean => {
@@ -139,7 +163,7 @@ export class Holds {
     })
   }
 
-  #noteOf({ why, at, left, count, version }: HoldReason): StepEntry {
+  #noteOf({ why, at, left, count, version, isDoubtful }: HoldReason): StepEntry {
     const { host, log } = this.#parts
     const now = host.now()
     const { since = Math.floor(now), by = [] } = this.#before ?? {}
@@ -150,6 +174,7 @@ export class Holds {
       left,
       count,
       ...(version === undefined ? {} : { version }),
+      isDoubtful,
       since,
       by: editions,
     }
@@ -158,6 +183,10 @@ export class Holds {
     const grid = ms === LOOK_MS_MAX ? LOOK_MS_MAX / 2 : LOOK_MS_MIN / 2
     return holdNote(log.steps, hold, Math.floor((now + ms) / grid) * grid)
   }
+}
+
+export function doubtOf(entry: StepEntry): HoldReason {
+  return { ...reasonOf('step', numbered(entry.key)[0], [entry]), isDoubtful: true }
 }
 
 export function reasonOf(why: Hold['why'], at: string, entries: readonly StepEntry[]): HoldReason {

@@ -1,44 +1,37 @@
 /**
- * Kept steps that the handler has not asked for yet. When it comes to a new one, a deploy has either put that before them, or renamed or
- * removed them; and only in the first case may it begin. The handler can't be run ahead to find out, as nobody knows the new step's result.
+ * Stored steps that the handler has not requested yet. When the handler reaches a new step, a deploy has either inserted that step, or renamed
+ * or removed the stored ones. Only an inserted step may start. The handler cannot be run ahead to find out, because that would need the new
+ * step's result.
  *
- * So its text is read: a step that a call there still names is yet to come. In doubt (a helper, a variable, another branch) it is not, and the
- * run is held: that is told, and costs no effect.
+ * A stored step is therefore expected later if one of the calling functions still names it (handler-source.ts). Otherwise the run is held.
  */
 
 import type { StepEntry, StepKind } from '../../task/steps/entries.ts'
 import { numbered } from '../../task/steps/keys.ts'
+import { FunctionSource, type NamedCall } from './handler-source.ts'
 
-/** A call of `step` or `waitFor` whose name is written out. */
-interface Call {
-  readonly kind: StepKind
-  readonly name: RegExp
-  readonly at: number
-  /** It stands right behind `?` or `:`. */
-  readonly isChoice: boolean
-}
-
-/** Entries of one kind that the same calls may ask for. */
+/** Entries of one kind that the same calls may request. */
 interface Group {
   readonly kind: StepKind
-  readonly calls: readonly Call[]
+  /** For each function. */
+  readonly calls: ReadonlyArray<readonly NamedCall[]>
+  /** The entries are not the first of their names. */
+  readonly isRepeat: boolean
   readonly entries: Set<StepEntry>
 }
 
-const COMMENTS = /\/\*.*?\*\/|\/\/[^\n]*/gs
-const CALLS = /\b(step|waitFor)\s*(?:<[^()]{0,200}>\s*)?\(\s*(['"`])((?:(?!\2)[^\\\n]){1,400})\2\s*[,)]/g
-const CHOICE = /[?:]\s*(?:await\s+)?[\w.]*$/
-const PLACEHOLDER = /\$\{[^}]*\}/
+interface Analysis {
+  readonly functions: readonly FunctionSource[]
+  readonly groups: readonly Group[]
+}
 
 export class LeftOver {
-  readonly #source: string
   /** By kind and key. */
   readonly #entries = new Map<string, StepEntry>()
-  /** Made when a new step comes while something is left, as few ever do. */
-  #read: { readonly text: string; readonly calls: readonly Call[]; readonly groups: Group[] } | undefined
+  /** By the sources that were analysed. Most runs need none. */
+  readonly #analyses = new Map<string, Analysis>()
 
-  constructor(entries: readonly StepEntry[], source: string) {
-    this.#source = source
+  constructor(entries: readonly StepEntry[]) {
     for (const entry of entries) this.#entries.set(`${entry.kind} ${entry.key}`, entry)
   }
 
@@ -50,61 +43,46 @@ export class LeftOver {
     const entry = this.#entries.get(`${kind} ${key}`)
     if (entry === undefined) return
     this.#entries.delete(`${kind} ${key}`)
-    for (const { entries } of this.#read?.groups ?? []) entries.delete(entry)
+    for (const { groups } of this.#analyses.values()) for (const { entries } of groups) entries.delete(entry)
   }
 
-  /** Those that the new step may have taken the place of, in sets that shrink as they are asked for. */
-  replacedBy(kind: StepKind, name: string): Array<ReadonlySet<StepEntry>> {
+  /** The entries that the new step may have replaced, in sets that shrink as the entries are requested. */
+  replacedBy(kind: StepKind, name: string, sources: readonly string[]): Array<ReadonlySet<StepEntry>> {
     if (this.#entries.size === 0) return []
-    const { text, calls, groups } = this.#groups()
-    const own = calls.filter(call => call.kind === kind && call.name.test(name))
-    const isBeside = (call: Call, other: Call): boolean =>
-      other !== call &&
-      !call.isChoice &&
-      !/\belse\b/.test(text.slice(Math.min(call.at, other.at), Math.max(call.at, other.at)))
-    const isToCome = (call: Call): boolean =>
-      own.length === 0 ? !call.isChoice : own.some(other => isBeside(call, other))
+    const { functions, groups } = this.#analyse(sources)
+    const isExpected = ({ calls, isRepeat }: Group): boolean =>
+      functions.some((each, i) =>
+        calls[i]?.some(call => each.mayFollow(call, each.callsOf(kind, name), isRepeat)),
+      )
     return groups
-      .filter(group => group.kind === kind && group.entries.size > 0 && !group.calls.some(isToCome))
+      .filter(group => group.kind === kind && group.entries.size > 0 && !isExpected(group))
       .map(({ entries }) => entries)
   }
 
-  /** Those that no call names. */
-  unnamed(): StepEntry[] {
+  /** The entries that no call names. */
+  unnamed(sources: readonly string[]): StepEntry[] {
     if (this.#entries.size === 0) return []
-    return this.#groups().groups.flatMap(({ calls, entries }) => (calls.length === 0 ? [...entries] : []))
+    return this.#analyse(sources).groups.flatMap(({ calls, entries }) =>
+      calls.flat().length === 0 ? [...entries] : [],
+    )
   }
 
-  #groups(): { readonly text: string; readonly calls: readonly Call[]; readonly groups: Group[] } {
-    if (this.#read !== undefined) return this.#read
-    const text = this.#source.replace(COMMENTS, '')
-    const calls = callsIn(text)
+  #analyse(sources: readonly string[]): Analysis {
+    const known = this.#analyses.get(sources.join())
+    if (known !== undefined) return known
+    const functions = sources.map(source => new FunctionSource(source))
     const groups = new Map<string, Group>()
     for (const entry of this.#entries.values()) {
       const { kind, key } = entry
-      const [name] = numbered(key)
-      const naming = calls.filter(call => call.kind === kind && call.name.test(name))
-      const id = `${kind} ${naming.map(({ at }) => at)}`
-      const group = groups.get(id) ?? { kind, calls: naming, entries: new Set() }
+      const [name, count] = numbered(key)
+      const calls = functions.map(each => each.callsOf(kind, name))
+      const id = `${kind} ${count > 1} ${calls.map(each => each.map(({ at }) => at)).join(';')}`
+      const group = groups.get(id) ?? { kind, calls, isRepeat: count > 1, entries: new Set() }
       groups.set(id, group)
       group.entries.add(entry)
     }
-    this.#read = { text, calls, groups: [...groups.values()] }
-    return this.#read
+    const analysis = { functions, groups: [...groups.values()] }
+    this.#analyses.set(sources.join(), analysis)
+    return analysis
   }
-}
-
-function callsIn(text: string): Call[] {
-  return [...text.matchAll(CALLS)].flatMap(({ 1: method, 2: quote, 3: name = '', index: at }) => {
-    const parts = quote === '`' ? name.split(PLACEHOLDER) : [name]
-    // One that is all placeholders could be any; many would make the pattern slow.
-    if (!parts.some(part => /\w/.test(part)) || parts.length > 4) return []
-    const pattern = parts.map(part => part.replace(/[^\w\s]/g, '\\$&')).join('.*')
-    return {
-      kind: method === 'step' ? 'step' : 'wait',
-      name: new RegExp(`^${pattern}$`, 's'),
-      at,
-      isChoice: CHOICE.test(text.slice(Math.max(0, at - 60), at)),
-    }
-  })
 }

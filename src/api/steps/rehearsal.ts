@@ -19,7 +19,7 @@ import { definedIn, sourceOf } from '../handlers/define-handler.ts'
 import { placeOf } from '../handlers/handler-at.ts'
 import { type AnyHandler, InlineExecutor } from '../handlers/inline-executor.ts'
 import { type AddedHandler, HandlerRun, type RunHost } from '../handlers/run.ts'
-import { reasonOf } from './holds.ts'
+import { doubtOf, reasonOf } from './holds.ts'
 
 /** A task with its record, as an export has it; `pieces`: the payloads of those that it names, by their ids. */
 export interface StoredTask {
@@ -200,7 +200,8 @@ const GOES_ON: Found = { verdict: 'goes-on', text: '' }
 
 /** The handler has stopped. What it has not asked for by then, and does not name further on, holds the run later. */
 function outlookOf(run: HandlerRun): Found {
-  const { at, isNew, left } = run.steps.outlook
+  const { at, isNew, left, doubtful } = run.steps.outlook
+  if (doubtful !== undefined) return { verdict: 'held', text: holdText(doubtOf(doubtful)) }
   if (left.length === 0 || at === '') return GOES_ON
   const names = namesText(reasonOf('end', at, left))
   if (!isNew) return { verdict: 'held', text: `after '${at}' (without ${names})` }

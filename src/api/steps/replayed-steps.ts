@@ -6,6 +6,7 @@ import { ASKED, isSetAside, type StepEntry, type StepKind } from '../../task/ste
 import { firstKey, keyOf } from '../../task/steps/keys.ts'
 import { droppedNote, noteOf } from '../../task/steps/notes.ts'
 import type { Steps } from '../../task/steps.ts'
+import type { CallNumbers } from './call-numbers.ts'
 import { LeftOver } from './left-over.ts'
 
 const NONE: readonly StepEntry[] = Object.freeze([])
@@ -15,7 +16,7 @@ const SILENT: readonly StepKind[] = ['begin', 'child', 'message', 'undo', 'failu
 const LASTING: readonly StepKind[] = ['step', 'wait', 'all']
 
 const NO_NAMES: readonly string[] = Object.freeze([])
-const NOTHING_LEFT = new LeftOver(NONE, '')
+const NOTHING_LEFT = new LeftOver(NONE)
 
 /** What a handler asks for: where it is kept, and what is known of it. */
 export interface Asked {
@@ -42,8 +43,7 @@ export class KeptSteps {
   #late: Heap<Late> | undefined
   /** The handler has got a result, and not gone on yet. */
   #hasGiven = false
-  /** How often each name was asked for. */
-  #counts: Map<string, number> | undefined
+  readonly numbers: CallNumbers
   readonly leftOver: LeftOver
   /** The calls of `run.all()` so far: each may have begun several groups. */
   #calls: Set<string> | undefined
@@ -53,7 +53,13 @@ export class KeptSteps {
   readonly #defer: (callback: () => void) => void
 
   /** `source`: the text of the handler. */
-  constructor(known: Steps | undefined, source: string, defer: (callback: () => void) => void) {
+  constructor(
+    known: Steps | undefined,
+    source: string,
+    numbers: CallNumbers,
+    defer: (callback: () => void) => void,
+  ) {
+    this.numbers = numbers
     this.#defer = defer
     this.#known = known
     this.#isBeforeWait = known !== undefined && standsAtWait(known)
@@ -70,7 +76,17 @@ export class KeptSteps {
       handler ??= hashText(source)
       return dropped !== handler
     }
-    this.leftOver = this.#kept.length === 0 ? NOTHING_LEFT : new LeftOver(this.#kept.filter(isLeft), source)
+    this.leftOver = this.#kept.length === 0 ? NOTHING_LEFT : new LeftOver(this.#kept.filter(isLeft))
+  }
+
+  /** The stored results, in the order in which they were settled. */
+  get results(): readonly StepEntry[] {
+    return this.#kept
+  }
+
+  /** The handler will never receive this result. */
+  skip(entry: StepEntry): void {
+    if (entry.state !== 'open') this.#passed(entry)
   }
 
   get isEmpty(): boolean {
@@ -126,7 +142,7 @@ export class KeptSteps {
 
   /** What is kept under a former name is counted among those that still have that. */
   #former(own: Asked, kind: StepKind, name: string, label: string): Asked {
-    const count = (this.#counts?.get(likeOf(kind, name, label)) ?? 0) + 1
+    const count = this.numbers.peek(this.numbers.seriesOf(kind, name, label))
     const found = find(this.#known as Steps, kind, name, count, label)
     if (found.isNew) return own
     this.count(kind, name, label)
@@ -135,11 +151,7 @@ export class KeptSteps {
 
   /** The number of what the handler asks for, among its like. */
   count(kind: StepKind, name: string, label = ''): number {
-    this.#counts ??= new Map()
-    const id = likeOf(kind, name, label)
-    const count = (this.#counts.get(id) ?? 0) + 1
-    this.#counts.set(id, count)
-    return count
+    return this.numbers.take(this.numbers.seriesOf(kind, name, label))
   }
 
   /** A call of `run.all()` has asked for children of these groups. */
@@ -206,10 +218,6 @@ function find(steps: Steps, kind: StepKind, name: string, count: number, label: 
     if (known === undefined && left.order === 0) return { key, known: { ...left, key, state: 'open' }, isNew }
   }
   return { key, known, isNew }
-}
-
-function likeOf(kind: StepKind, name: string, label: string): string {
-  return kind === 'step' ? name : `${kind} ${name}${label === '' ? '' : `#${label}`}`
 }
 
 function isSame(kept: StepEntry | undefined, { kind, key }: StepEntry): boolean {

@@ -6,40 +6,44 @@
 import { CarillonError } from '../../errors.ts'
 import type { TaskOptions } from '../../task/options/options.ts'
 import { invalid } from '../../task/options/schema.ts'
-import { parseDuration } from '../../task/schedule/duration.ts'
+import type { Instant } from '../../task/schedule/instant.ts'
 import { STEP_ENTRY, type StepEntry, type StepKind } from '../../task/steps/entries.ts'
-import { firstKey, keyOf, nameOfKey, shownName } from '../../task/steps/keys.ts'
+import { firstKey, keyOf, nameOfKey, numbered, shownName } from '../../task/steps/keys.ts'
 import { droppedNote, isCleanUp, NOTE, noted, noteOf } from '../../task/steps/notes.ts'
 import { isInPieces } from '../../task/steps/pieces.ts'
 import { Steps } from '../../task/steps.ts'
 import { decodeNews } from '../../wire/steps.ts'
 import { RESULT_BYTES_MAX } from '../../wire/worker-protocol.ts'
-import { optionsOf } from '../call-options.ts'
 import { Attempt } from './attempt.ts'
+import { CallOrder, type TrackedCall } from './call-order.ts'
+import { CallSite } from './call-site.ts'
 import { childrenPlan } from './child-groups.ts'
 import { ChildWaits } from './child-waits.ts'
 import { CleanUp } from './clean-up.ts'
 import { FetchedPieces } from './fetched-pieces.ts'
 import { Holds, reasonOf } from './holds.ts'
+import { type Outlook, predict, type Stop } from './outlook.ts'
 import { type Asked, KeptSteps } from './replayed-steps.ts'
 import { StepCalls, type StepFunction, type StepUnderWay } from './step-calls.ts'
 import { StepLog } from './step-log.ts'
 import {
   type ChildrenOptions,
-  changeOf,
   checkStepName,
   NOTHING,
   planOf,
   type SleepOptions,
   type StepOptions,
+  type StepPlan,
   type StepsHost,
   type WaitOptions,
+  withLimits,
 } from './step-options.ts'
 import { resultOf } from './step-values.ts'
 import { UndoSteps } from './undo-steps.ts'
+import { deadlineOf, type ParsedWait, sleepCall, sleepUntilCall, waitCall } from './wait-calls.ts'
+import { WaitIdentity } from './wait-identity.ts'
 import type { Waits } from './waits.ts'
 
-const NEVER = Number.POSITIVE_INFINITY
 /** A handler that asks for something so long after it got its latest result has worked outside of steps, ms. */
 const SLOW_MS = 20
 /** Sleeps that a rehearsal passes over, to find out whether kept steps come behind them. */
@@ -54,26 +58,31 @@ export class RunSteps {
   readonly #cleanUp: CleanUp | undefined
   #pieces: FetchedPieces | undefined
   /** In a rehearsal: what the handler has stopped at, and how many sleeps it has passed. */
-  #stop: { readonly name: string; readonly isNew: boolean } | undefined
+  #stop: Stop | undefined
   #passed = 0
   readonly #log: StepLog
   readonly #waits: Waits
   readonly #attempt: Attempt
   readonly #calls: StepCalls
+  readonly #order: CallOrder
+  readonly #site: CallSite
+  #madeIdentity: WaitIdentity | undefined
   #madeChildren: ChildWaits | undefined
   #madeUndo: UndoSteps | undefined
 
   constructor(host: StepsHost, known: Steps | undefined) {
     this.#host = host
-    this.#kept = new KeptSteps(known, host.source, callback => host.defer(callback))
     this.#log = new StepLog(host, known ?? new Steps(), known !== undefined)
+    this.#order = new CallOrder(received => known && this.#identity.received(received))
+    this.#site = new CallSite(host, this.#log, this.#order)
+    this.#kept = new KeptSteps(known, host.source, this.#site.numbers, callback => host.defer(callback))
     this.#attempt = new Attempt(host, this.#log, this.#kept)
     this.#waits = this.#attempt.waits
     const parts = this.#parts
     this.#calls = new StepCalls({ ...parts, mayUndo: (entry, undo) => this.#undo.add(entry, undo) })
     this.#enteredAt = this.#waits.gaveAt
     if (known === undefined) return
-    this.#holds = new Holds(parts)
+    this.#holds = new Holds({ ...parts, captureSources: () => this.#site.captureSources() })
     if (isCleanUp(known)) this.#cleanUp = new CleanUp({ ...parts, undo: () => this.undo() })
   }
 
@@ -115,13 +124,8 @@ export class RunSteps {
     this.#holds?.hold(reasonOf('end', '', forgotten))
   }
 
-  /** Where a rehearsal has stopped, and what is kept that the handler's text does not name either. */
-  get outlook(): { readonly at: string; readonly isNew: boolean; readonly left: readonly StepEntry[] } {
-    const { name = '', isNew = false } = this.#stop ?? {}
-    const left = this.#kept.unasked(this.#kept.leftOver.unnamed())
-    // Calls of `all` mostly have no names.
-    const hasAll = isNew && /(?<!Promise)\.all\s*[(<]/.test(this.#host.source)
-    return { at: name, isNew, left: hasAll ? left.filter(({ kind }) => kind !== 'all') : left }
+  get outlook(): Outlook {
+    return predict(this.#stop, this.#log.steps, this.#kept, this.#identity)
   }
 
   /** The step that calls this. */
@@ -148,33 +152,61 @@ export class RunSteps {
     if (typeof fn !== 'function') throw invalid('fn', fn, 'a function that does the step')
     const plan = planOf(options)
     if (plan.always) this.#cleanUp?.cleansUp()
-    const asked = this.#ask('step', name, '', plan.was)
+    return this.#inBranch('step', name, '', () => {
+      this.#site.checkOverlap(name)
+      const asked = this.#ask('step', name, '', plan.was)
+      const { key, known } = asked
+      return this.#tracked({ kind: 'step', key, known, added: plan.added }, () =>
+        this.#step(name, asked, fn, plan, options),
+      )
+    })
+  }
+
+  #step<T>(
+    name: string,
+    asked: Asked,
+    fn: StepFunction<T>,
+    plan: StepPlan,
+    options?: StepOptions<T>,
+  ): Promise<T> {
     const { key, known } = asked
     if (known !== undefined && known.state !== 'open') {
       if (plan.undo !== undefined && known.state === 'done') this.#undo.add(known, plan.undo)
       return this.#again(known)
     }
-    const carryOut = (): Promise<T> => this.#calls.carryOut(key, fn, plan, known)
+    const limited = withLimits(plan, options)
+    const carryOut = (): Promise<T> => this.#calls.carryOut(key, fn, limited, known)
     if (plan.always && this.isCleanUp && !this.#attempt.isAborted && this.#madeUndo?.hasBegun !== true)
       return carryOut()
     return this.#unlessHeld('step', name, asked, plan.added, () => {
-      const hindrance = this.#hindrance(name, known)
+      const hindrance = this.#hindrance(name, known, 1, plan.added)
       return hindrance ?? (this.#log.isOwed || this.#kept.isBehind ? this.#afterAll(carryOut) : carryOut())
     })
   }
 
   sleep(duration: string | number, options?: SleepOptions): Promise<void> {
-    const { name = 'sleep' } = optionsOf(options, ['name'])
-    const ms = parseDuration(duration, 'duration')
-    // A step that is done is not entered again: its sleeps are counted apart.
+    return this.#anySleep(sleepCall(duration, options))
+  }
+
+  sleepUntil(time: Instant, options?: SleepOptions): Promise<void> {
+    return this.#anySleep(sleepUntilCall(time, options))
+  }
+
+  #anySleep(call: ParsedWait): Promise<void> {
     const within = this.#calls.current
-    const { key, known } = this.#ask('sleep', checkStepName(name, 'name'), within && firstKey(within.key))
+    if (within === undefined) return this.#verified(call, asked => this.#sleep(call, asked))
+    // A finished step is not invoked again, so its sleeps are numbered separately.
+    this.#site.numbers.branch = ''
+    return this.#sleep(call, this.#ask('sleep', call.name, firstKey(within.key)))
+  }
+
+  #sleep(call: ParsedWait, { key, known }: Asked): Promise<void> {
     if (known !== undefined && known.state !== 'open') return this.#again(known)
+    const at = this.#deadlineOf(call, known)
     if (this.#host.isRehearsal && this.#kept.unasked().length > 0 && ++this.#passed < PASSED_MAX)
       return this.#passOver()
-    const hindrance = this.#hindrance(name, known)
+    const hindrance = this.#hindrance(call.name, known)
     if (hindrance !== undefined) return hindrance
-    const at = known?.at ?? this.#host.now() + ms
     const entry: StepEntry = { ...STEP_ENTRY, kind: 'sleep', key, state: 'open', at }
     return this.#waits.until(entry, () => this.#log.settle(entry, 'done'))
   }
@@ -194,23 +226,23 @@ export class RunSteps {
 
   waitFor<T>(name: string, options?: WaitOptions): Promise<T> {
     this.#checkOutside('the wait for ', name)
-    const checked = optionsOf(options, ['timeout', 'name', 'was', 'added'])
-    const { timeout, name: label } = checked
-    const { was, added } = changeOf(checked)
-    const timeoutMs = timeout === undefined ? NEVER : parseDuration(timeout, 'timeout')
-    checkStepName(name, 'name')
-    const asked = this.#ask('wait', name, label && checkStepName(label, 'options.name'), was)
+    const call = waitCall(name, options)
+    return this.#verified(call, asked => this.#wait<T>(call, asked))
+  }
+
+  #wait<T>(call: ParsedWait, asked: Asked): Promise<T> {
+    const { name, was, added } = call
     const { known } = asked
     if (known !== undefined && known.state !== 'open') return this.#again(known)
+    const at = this.#deadlineOf(call, known)
     // Its key says which message wakes the run.
     const key = nameOfKey(asked.key) === name ? asked.key : (asked.ownKey ?? asked.key)
     return this.#unlessHeld('wait', name, asked, added, () => {
-      const at = known?.at ?? this.#host.now() + timeoutMs
       // With a name of its own `was` is of that.
-      const names = label === undefined ? [...was, name] : [name]
+      const names = call.isNamed ? [name] : [...was, name]
       // It takes the room of a message that is there.
       const room = this.#log.firstMessage(names) === undefined ? 1 : 0
-      const hindrance = this.#hindrance(name, known, room)
+      const hindrance = this.#hindrance(name, known, room, added)
       if (hindrance !== undefined) return hindrance
       // It goes on under another key: no later wait is to find its instant.
       if (known !== undefined && known.key !== key) this.#log.settle(known, 'failed')
@@ -221,6 +253,7 @@ export class RunSteps {
   all(tasks: readonly TaskOptions[], options?: ChildrenOptions): Promise<unknown[]> {
     this.#checkOutside('run.all()')
     const plan = childrenPlan(tasks, options)
+    this.#site.enter()
     const call = keyOf('all', plan.name, this.#kept.count('all', plan.name))
     const found = this.#children.groups.find(call, tasks, plan)
     const { asked, groups } = found
@@ -228,17 +261,83 @@ export class RunSteps {
     for (const { key } of groups) this.#log.asked('all', key)
     this.#noteAsking()
     const last = groups.toSorted((a, b) => a.order - b.order).at(-1)
-    if (asked !== undefined && last !== undefined && groups.every(({ state }) => state !== 'open'))
-      return this.#again(last, () => this.#children.groups.results(asked))
-    const begin = (): Promise<unknown[]> =>
-      this.#hindrance(plan.name, asked && last, 1 + found.newCount) ??
-      this.#children.wait(asked ?? this.#children.begin(found, tasks, plan))
-    if (this.#holds === undefined || plan.added || this.#isStopping) return begin()
-    return this.#holds.beforeTasks(
-      shownName({ key: call }),
-      () => this.#children.groups.replaced(found),
-      begin,
-    )
+    // The earliest group identifies the call even if another call was inserted before it.
+    const [key = call] = groups
+      .map(each => firstKey(each.key))
+      .sort((a, b) => numbered(a)[1] - numbered(b)[1])
+    return this.#tracked({ kind: 'all', key, known: asked && last, added: plan.added }, () => {
+      if (asked !== undefined && last !== undefined && groups.every(({ state }) => state !== 'open'))
+        return this.#again(last, () => this.#children.groups.results(asked))
+      const begin = (): Promise<unknown[]> =>
+        this.#hindrance(plan.name, asked && last, 1 + found.newCount, plan.added) ??
+        this.#children.wait(asked ?? this.#children.begin(found, tasks, plan))
+      if (this.#holds === undefined || plan.added || this.#isStopping) return begin()
+      return this.#holds.beforeTasks(
+        shownName({ key: call }),
+        () => this.#children.groups.replaced(found),
+        begin,
+      )
+    })
+  }
+
+  // --- matching calls to entries
+
+  /** Makes the call. If its stored entry may belong to a slower branch, that branch first gets time to request the entry. */
+  #inBranch<T>(kind: StepKind, name: string, label: string, call: () => Promise<T>): Promise<T> {
+    const site = this.#site
+    site.enter()
+    if (this.#holds === undefined || !site.numbers.isAmbiguous(site.numbers.seriesOf(kind, name, label)))
+      return call()
+    const { patienceMs } = this.#holds
+    const ms = Math.min(patienceMs, Math.ceil(this.#enteredAt + patienceMs - this.#host.now()))
+    if (ms <= 0) return call()
+    const { stack } = site
+    this.#attempt.began()
+    return new Promise<void>(resolve => this.#host.setTimer(ms, resolve)).then(() => {
+      this.#host.defer(() => this.#attempt.ended())
+      site.resume(stack)
+      // This delay must not count as slow work, which would lengthen the next delay.
+      this.#waits.gave()
+      return this.hasEnded ? NOTHING : call()
+    })
+  }
+
+  /** Finds the entry of a sleep or wait, and skips entries whose calls were removed. */
+  #verified<T>(call: ParsedWait, start: (asked: Asked) => Promise<T>): Promise<T> {
+    const { kind, name, label, was, added } = call
+    const identity = this.#identity
+    // A wait with a name of its own needs no verification, and a run that is being compensated is never held.
+    const holds = label !== '' || this.#isStopping ? undefined : this.#holds
+    return this.#inBranch(kind, name, label, () => {
+      const displaced = holds && identity.displaced(call)
+      if (holds && displaced) {
+        if (!holds.isAsItIs) return holds.doubt(displaced)
+        identity.reassign(displaced)
+      }
+      for (;;) {
+        const asked = this.#ask(kind, name, label, was)
+        const { key, known } = asked
+        const isSkipped = label === '' && this.#holds !== undefined && identity.isSkipped({ kind, key })
+        const verdict = isSkipped ? 'removed' : holds && known ? identity.verify(call, known) : 'same'
+        if (verdict === 'same') {
+          if (label === '') identity.accept(call, asked)
+          return this.#tracked({ kind, key, known, added }, () => start(asked))
+        }
+        if (verdict === 'doubtful' && holds && known && !holds.isAsItIs) return holds.doubt(known)
+        identity.skip({ kind, key })
+        if (known !== undefined) this.#kept.skip(known)
+      }
+    })
+  }
+
+  #tracked<T>(call: TrackedCall, start: () => Promise<T>): Promise<T> {
+    if (this.#holds !== undefined) this.#identity.called(call)
+    return this.#order.track(call, start())
+  }
+
+  /** A run that is stopping starts no wait. Its arguments are not validated, because a clean-up has lost the open entries. */
+  #deadlineOf(call: ParsedWait, known: StepEntry | undefined): number {
+    return known?.at ?? (this.#isStopping ? 0 : deadlineOf(call, this.#host.now()))
   }
 
   #ask(kind: StepKind, name: string, label?: string, was?: readonly string[]): Asked {
@@ -308,7 +407,12 @@ export class RunSteps {
   }
 
   /** What a handler awaits that may not go beyond its kept steps. Throws if there is no room for so many entries. */
-  #hindrance(name: string, known: StepEntry | undefined, room = 1): Promise<never> | undefined {
+  #hindrance(
+    name: string,
+    known: StepEntry | undefined,
+    room = 1,
+    added = false,
+  ): Promise<never> | undefined {
     if (this.#attempt.isAborted) return this.#attempt.refusal()
     if (this.#cleanUp !== undefined)
       return this.#madeUndo?.hasBegun === true ? NOTHING : this.#cleanUp.refusal(name)
@@ -318,7 +422,8 @@ export class RunSteps {
       return NOTHING
     }
     if (this.#host.isRehearsal) {
-      if (this.#stop?.isNew !== true) this.#stop = { name, isNew: known === undefined }
+      if (this.#stop?.isNew !== true)
+        this.#stop = { name, isNew: known === undefined, added, sources: this.#site.captureSources() }
       return this.#waits.forever()
     }
     this.#log.goOn()
@@ -357,10 +462,17 @@ export class RunSteps {
   news(bytes: Uint8Array): void {
     const { committed, entries, fetched } = decodeNews(bytes)
     if (fetched !== undefined) return this.#pieces?.came(fetched)
+    if (entries[0]?.kind === 'begin' && entries[0].key === NOTE.handOver)
+      this.#waits.isHandOverRequested = true
     this.#log.committed(committed)
     if (entries.some(isInPieces)) return this.#fetched.take(entries, () => this.#waits.look())
     for (const entry of entries) this.#log.steps.take(entry)
     if (entries.length > 0) this.#waits.look()
+  }
+
+  /** Hands the run over if the handler has returned while one of its steps was postponed. */
+  leaveIfPostponed(): boolean {
+    return this.#waits.leaveIfPostponed()
   }
 
   /** The attempt no longer counts. */
@@ -406,6 +518,15 @@ export class RunSteps {
   get #undo(): UndoSteps {
     this.#madeUndo ??= new UndoSteps({ ...this.#parts, calls: this.#calls, cleanUp: this.#cleanUp })
     return this.#madeUndo
+  }
+
+  get #identity(): WaitIdentity {
+    this.#madeIdentity ??= new WaitIdentity({
+      ...this.#parts,
+      order: this.#order,
+      isConstant: () => this.#site.isConstantSleep(),
+    })
+    return this.#madeIdentity
   }
 
   get #children(): ChildWaits {

@@ -61,7 +61,7 @@ export class StepCalls {
 
   /** `known`: the step has been tried before. */
   carryOut<T>(key: string, fn: StepFunction<T>, plan: StepPlan, known: StepEntry | undefined): Promise<T> {
-    const isPlain = plan === PLAIN && known === undefined
+    const isPlain = plan === PLAIN && known === undefined && !this.#parts.waits.handsOver
     return isPlain ? this.#once(key, fn) : this.#retried(key, fn, plan, known)
   }
 
@@ -147,6 +147,7 @@ export class StepCalls {
       if (again !== undefined && attemptNumber > 1) await waits.until(again)
       const refusal = attempt.hasEnded ? NOTHING : attempt.refusal()
       if (refusal !== undefined) return refusal
+      if (waits.handsOver) return waits.postpone(again ?? { ...entryOf(key, 0, 0, false), at: host.now() })
       const startedAt = host.now()
       attempt.began()
       const step = this.#begin(key)

@@ -11,6 +11,7 @@ import { checkStepShape, retryOf, type TaskOptions } from '../../task/options/op
 import { invalid } from '../../task/options/schema.ts'
 import type { RetryPolicy } from '../../task/retry.ts'
 import { parseDuration } from '../../task/schedule/duration.ts'
+import type { Instant } from '../../task/schedule/instant.ts'
 import { optionsOf } from '../call-options.ts'
 import type { Turns } from './turns.ts'
 
@@ -63,7 +64,7 @@ export interface StepOptions<T> extends DeployOptions {
   readonly always?: boolean | undefined
 }
 
-export interface SleepOptions {
+export interface SleepOptions extends Pick<DeployOptions, 'was'> {
   /** By which the run knows it again, if its handler changes. Default: its number among those without a name. */
   readonly name?: string | undefined
 }
@@ -71,9 +72,11 @@ export interface SleepOptions {
 export interface WaitOptions extends SleepOptions, DeployOptions {
   /** After that the wait throws TIMEOUT. Default: it waits for ever. */
   readonly timeout?: string | number | undefined
+  /** The time at which the wait throws TIMEOUT: a `Date`, epoch milliseconds, or an ISO 8601 string with an offset. Excludes `timeout`. */
+  readonly deadline?: Instant | undefined
 }
 
-export interface ChildrenOptions extends SleepOptions, Pick<DeployOptions, 'added'> {
+export interface ChildrenOptions extends Pick<SleepOptions, 'name'>, Pick<DeployOptions, 'added'> {
   /**
    * `all` (default): waits for all, and throws RUN_FAILED if any has failed. `first-failure`: throws as soon as one has, and cancels the
    * others. `settled`: waits for all, and resolves with what `Promise.allSettled` would.
@@ -107,22 +110,31 @@ export const PLAIN: StepPlan = {
   added: false,
 }
 
+/** The options that also apply to a stored step. `withLimits` adds the others. */
 export function planOf<T>(options: StepOptions<T> | undefined): StepPlan {
   if (options === undefined) return PLAIN
   const checked = optionsOf(options, ['retry', 'timeout', 'undo', 'always', 'was', 'added'])
-  const { retry, timeout, undo, always } = checked
+  const { undo, always } = checked
   if (undo !== undefined && typeof undo !== 'function') throw invalid('undo', undo, 'a function')
-  checkStepShape({ retry, timeout })
-  const timeoutMs = timeout === undefined ? 0 : parseDuration(timeout, 'timeout')
-  if (timeout !== undefined && (timeoutMs < 1 || timeoutMs > TIMEOUT_MS_MAX))
-    throw invalid('timeout', timeout, 'a duration from 1 ms to 24 days')
   return {
-    retry: retry === undefined ? ONCE : retryOf(retry, 'retry'),
-    timeoutMs,
+    retry: ONCE,
+    timeoutMs: 0,
     undo: undo as StepPlan['undo'],
     always: flagOf(always, 'always'),
     ...changeOf(checked),
   }
+}
+
+/** Validates `retry` and `timeout` of a step that is about to execute. Values computed from the clock may be invalid on replay. */
+export function withLimits<T>(plan: StepPlan, options: StepOptions<T> | undefined): StepPlan {
+  const retry = options?.retry
+  const timeout = options?.timeout
+  if (retry === undefined && timeout === undefined) return plan
+  checkStepShape({ retry, timeout })
+  const timeoutMs = timeout === undefined ? 0 : parseDuration(timeout, 'timeout')
+  if (timeout !== undefined && (timeoutMs < 1 || timeoutMs > TIMEOUT_MS_MAX))
+    throw invalid('timeout', timeout, 'a duration from 1 ms to 24 days')
+  return { ...plan, retry: retry === undefined ? ONCE : retryOf(retry, 'retry'), timeoutMs }
 }
 
 export function changeOf({ was = [], added }: DeployOptions): Change {
@@ -150,6 +162,14 @@ export interface StepsHost {
   readonly edition: string
   /** The handler is only tried with what is kept: nothing begins. */
   readonly isRehearsal: boolean
+  /** When the run was due, epoch ms. */
+  readonly scheduledAt: number
+  /** The latest progress of this invocation, as JSON. */
+  readonly progress: string | undefined
+  /** Whether the run must stop before its next step. `isRequested` is true if the task's owner has asked for that. */
+  handsOver(isRequested: boolean): boolean
+  /** Writes to the logs of the run and of the node. */
+  warn(text: string): void
   now(): number
   /** Uniform in [0, 1). */
   random(): number

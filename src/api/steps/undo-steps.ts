@@ -25,7 +25,7 @@ interface Done {
 }
 
 interface UndoParts {
-  readonly host: Pick<StepsHost, 'setTimer' | 'failed'>
+  readonly host: Pick<StepsHost, 'now' | 'setTimer' | 'failed'>
   readonly attempt: StepsAttempt
   readonly log: StepLog
   readonly kept: KeptSteps
@@ -68,7 +68,7 @@ export class UndoSteps {
 
   /** Ends the run with its error, and with what could not be undone. */
   async #undoAll(error: string): Promise<void> {
-    const { host, attempt, log, kept, cleanUp } = this.#parts
+    const { host, attempt, log, kept, waits, cleanUp } = this.#parts
     const { steps } = log
     if (!steps.isUndone) {
       log.keepErrors()
@@ -88,6 +88,9 @@ export class UndoSteps {
     }
     const problems = untold.map(({ key }) => `step "${key}" could not be undone: ${UNTOLD}`)
     for (const each of this.#done.sort((a, b) => b.order - a.order)) {
+      // The next process would not know the problems, and an open wait would delay it.
+      const now = host.now()
+      if (waits.handsOver && problems.length === 0 && steps.wakeAt(now) <= now) return attempt.leave()
       const problem = await this.#undoOne(each)
       if (problem !== undefined) problems.push(`step "${each.key}" could not be undone: ${problem}`)
     }

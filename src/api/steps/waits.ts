@@ -4,8 +4,9 @@
  */
 
 import type { Timer } from '../../ports/clock.ts'
+import { progressNote } from '../../task/steps/continuation.ts'
 import { ASKED, NO_BODY, STEP_ENTRY, type StepEntry, valueIn } from '../../task/steps/entries.ts'
-import { NOTE } from '../../task/steps/notes.ts'
+import { isCleanUp, NOTE } from '../../task/steps/notes.ts'
 import { pausedGroup } from './child-groups.ts'
 import type { KeptSteps } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
@@ -19,6 +20,8 @@ const STAY_MS = 1000
  * such waits hold their places longer. Less: slower work between steps is cut off.
  */
 const WORK_MS = 60_000
+/** Replaces WORK_MS while the run is being handed over. A higher value delays the node's close. */
+const HAND_OVER_WORK_MS = 250
 /**
  * A run that has kept so much stays for STAY_MS at a wait that may be over at any time: each entry goes through all that is kept, so a
  * stream of messages would cost the square of their number. Less: more runs hold their places for a second.
@@ -37,7 +40,7 @@ interface Wait {
 }
 
 interface WaitsParts {
-  readonly host: Pick<StepsHost, 'now' | 'defer' | 'setTimer'>
+  readonly host: Pick<StepsHost, 'now' | 'defer' | 'setTimer' | 'handsOver' | 'progress'>
   readonly attempt: StepsAttempt
   readonly log: StepLog
   readonly kept: KeptSteps
@@ -56,10 +59,38 @@ export class Waits {
   #workTimer: Timer | undefined
   /** When the handler got a result last, epoch ms. */
   gaveAt: number
+  /** The task's owner is closing. */
+  isHandOverRequested = false
+  /** A step or a short sleep is left to the next process. */
+  #hasPostponed = false
 
   constructor(parts: WaitsParts) {
     this.#parts = parts
     this.gaveAt = parts.host.now()
+  }
+
+  /** No further step may start in this invocation. The clean-up of a cancelled run is exempt, because it has its own time limit. */
+  get handsOver(): boolean {
+    const { host, log } = this.#parts
+    return host.handsOver(this.isHandOverRequested) && !isCleanUp(log.steps)
+  }
+
+  /** Leaves the step to the next process. Its open entry is already due, so any owner resumes the run immediately. */
+  postpone(step: StepEntry): Promise<never> {
+    this.#hasPostponed = true
+    this.add(
+      { ...step, at: NEVER },
+      () => false,
+      () => [step],
+    )
+    return NOTHING
+  }
+
+  /** Leaves the handler if it has returned without awaiting a postponed step. */
+  leaveIfPostponed(): boolean {
+    const isPending = this.#hasPostponed && [...this.#waits].some(({ entry }) => entry.kind === 'step')
+    if (isPending) this.#leave()
+    return isPending
   }
 
   /** Resolves at the instant of the entry: in this handler if that is soon, else when it is entered again. */
@@ -73,7 +104,9 @@ export class Waits {
         resolve()
         this.gave()
       }
-      if (leftMs > STAY_MS) {
+      const isPostponed = leftMs > 0 && this.handsOver
+      if (isPostponed) this.#hasPostponed = true
+      if (leftMs > STAY_MS || isPostponed) {
         this.add(entry, () => {
           if (host.now() < entry.at) return false
           end()
@@ -192,8 +225,9 @@ export class Waits {
       this.#mayLeave = false
       if (attempt.hasEnded || attempt.isBusy || this.#waits.size === 0) return
       const soon = host.now() + STAY_MS
-      for (const { entry } of this.#waits) if (entry.at <= soon) return
-      const stayMs = this.#mayWork ? WORK_MS : this.#stayMs()
+      if (!this.#hasPostponed) for (const { entry } of this.#waits) if (entry.at <= soon) return
+      const workMs = this.#hasPostponed ? HAND_OVER_WORK_MS : WORK_MS
+      const stayMs = this.#mayWork ? workMs : this.#stayMs()
       if (stayMs <= 0) return this.#leave()
       this.#workTimer ??= host.setTimer(stayMs, () => {
         this.gave(false)
@@ -227,7 +261,9 @@ export class Waits {
   }
 
   #leaveFor(awaited: readonly StepEntry[]): void {
-    const { attempt, log } = this.#parts
+    const { host, attempt, log } = this.#parts
+    const progress = progressNote(log.steps, host.progress)
+    if (progress !== undefined) log.take(progress)
     // It has gone on after the errors that it got.
     log.goOn()
     for (const each of awaited) if (log.steps.get(each.kind, each.key) !== each) log.take(each)

@@ -24,6 +24,7 @@ import {
   ABORT_REASONS,
   type AbortReason,
   type Hello,
+  LEAVES,
   type OutcomeKind,
   type RunMessage,
   readRun,
@@ -100,6 +101,9 @@ export class Worker implements LinkUser, ExecutorHost {
   #events = false
   /** Runs that come go back at once. */
   #draining = false
+  #handsOver = false
+  /** Receives warnings about handlers. They also appear in the log of the run. */
+  onWarning: ((line: string) => void) | undefined
   #window: number
   #sliceFrom = Number.NEGATIVE_INFINITY
   #deferred = false
@@ -135,6 +139,8 @@ export class Worker implements LinkUser, ExecutorHost {
         child: (...child) => tasks.child(...child),
         leave: run => this.ended(run, 'waiting', undefined, true),
         failed: (run, error) => this.ended(run, 'fatal', error, true),
+        handsOver: (run, isRequested) => (this.#handsOver || isRequested) && !this.#isBroadcast(run),
+        warn: line => this.onWarning?.(line),
         random: () => ports.random.float(),
         defer: callback => ports.clock.defer(callback),
         setTimer: (ms, callback) => ports.clock.setTimer(ms, callback),
@@ -223,6 +229,16 @@ export class Worker implements LinkUser, ExecutorHost {
       this.#returnWaiting(handler)
       handler.added.executor.release?.()
     }
+  }
+
+  /** Runs start no further step here, and continue in another process. */
+  handOverSteps(): void {
+    this.#handsOver = true
+  }
+
+  /** No other process could continue the run. */
+  #isBroadcast({ name, message }: HandlerRun): boolean {
+    return this.#names[message.handler]?.name === labelled(name, processLabel(this.#options.worker))
   }
 
   /** Resolves once no run is here. */
@@ -361,6 +377,7 @@ export class Worker implements LinkUser, ExecutorHost {
       events: this.#events,
       ...(this.#spans.areMade ? { traces: true } : {}),
       tenants: true,
+      handsOver: true,
     }
   }
 
@@ -473,6 +490,7 @@ export class Worker implements LinkUser, ExecutorHost {
   }
 
   #abort(handle: number, reason: AbortReason): void {
+    if (handle === LEAVES) return this.handOverSteps()
     const run = this.#runs.get(handle)
     if (run !== undefined) return run.handler.executor.abort(run, reason)
     for (const handler of this.#handlers) {

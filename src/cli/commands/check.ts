@@ -21,7 +21,7 @@ const BATCH_LENGTH = 32 * 1024 * 1024
 export async function check(context: CommandContext, [path = '']: readonly string[]): Promise<number> {
   const { flags } = context
   const [file, name] = [flags.text('--file'), flags.text('--name')]
-  const host = startHost(path, !flags.has('--with-effects'))
+  const host = startHost(path, !flags.has('--with-effects'), flags.has('--app'))
   const tally = new CheckTally()
   try {
     await answerOf(host)
@@ -45,15 +45,17 @@ export async function check(context: CommandContext, [path = '']: readonly strin
   return report.ok ? EXIT.done : EXIT.failed
 }
 
-function startHost(path: string, isGuarded: boolean): ChildProcess {
+function startHost(path: string, isGuarded: boolean, isApp: boolean): ChildProcess {
   const permission = process.allowedNodeEnvironmentFlags.has('--permission')
     ? '--permission'
     : '--experimental-permission'
+  // The inspector provides the source of wrapped handlers.
+  const inspector = ['--allow-inspector'].filter(flag => process.allowedNodeEnvironmentFlags.has(flag))
   return fork(
     new URL(`../check-host${extname(import.meta.url)}`, import.meta.url),
-    [path, isGuarded ? 'guarded' : ''],
+    [path, isGuarded ? 'guarded' : '', isApp ? 'app' : ''],
     {
-      execArgv: [...plainFlags(), ...(isGuarded ? [permission, '--allow-fs-read=*'] : [])],
+      execArgv: [...plainFlags(), ...(isGuarded ? [permission, '--allow-fs-read=*', ...inspector] : [])],
       stdio: ['ignore', 'ignore', 'ignore', 'ipc'],
     },
   )

@@ -5,6 +5,7 @@
 
 import type { HoldView } from '../views.ts'
 import { jsonBody, NO_BODY, STEP_ENTRY, type StepEntry, type StepKind, valueIn } from './entries.ts'
+import { shownName } from './keys.ts'
 
 /** The steps of a run, as far as notes need them. */
 interface Entries {
@@ -28,9 +29,30 @@ export const NOTE = {
   cleanUp: '/clean-up',
   /** Of a clean-up: the cancelled run had come beyond its last result, to a wait. */
   waited: '/waited',
+  /** Entries from this `order` on may not be in the order of the handler's code (api/steps/wait-identity.ts). */
+  reordered: '/reordered',
+  /** The start time and the progress of an attempt that continues elsewhere (continuation.ts). */
+  started: '/started',
+  progress: '/progress',
+  /** Sent to a worker and never stored: a node that this attempt depends on is closing. */
+  handOver: '/hand-over',
 } as const
 
 export const DROPPED = '/dropped '
+/** Prefix of the notes that match calls to entries. */
+export const MATCHING = '/call '
+/** Prefix of the notes that store the parallel branch of a call (api/steps/call-numbers.ts). */
+export const BRANCH = `${MATCHING}branch `
+
+/** Stores the length and the position of the call that created a sleep or wait. */
+export function originNote(entry: Pick<StepEntry, 'kind' | 'key'>): string {
+  return `${MATCHING}origin ${entry.kind} ${shownName(entry)}`
+}
+
+/** Marks a sleep or wait whose call was removed. Later calls ignore its number. */
+export function skippedNote(entry: Pick<StepEntry, 'kind' | 'key'>): string {
+  return `${MATCHING}skipped ${entry.kind} ${shownName(entry)}`
+}
 
 /**
  * The entry is kept, and its handler no longer asks for it. Of `begin`: an earlier version of the handler may go on with the run. A
@@ -49,6 +71,8 @@ export function againNote(child: string): string {
 export interface Hold extends Omit<HoldView, 'text'> {
   /** Handlers that it is held with: they need not be entered again. */
   readonly by: readonly string[]
+  /** With `why: 'step'`: the stored sleep or wait may belong to a different call. */
+  readonly isDoubtful?: true | undefined
 }
 
 export function noteOf<T>(steps: Entries | undefined, key: string): T | undefined {
@@ -87,13 +111,16 @@ export function isCleanUp(steps: Entries | undefined): boolean {
 }
 
 /** What differs, for people: the same in the log, in `explain`, on the page, in alerts and in `check`. */
-export function holdText({ why, at, left, count, version }: Omit<Hold, 'by' | 'since'>): string {
+export function holdText({ why, at, left, count, version, isDoubtful }: Omit<Hold, 'by' | 'since'>): string {
   if (why === 'version') return `for version ${version} of its handler, which began it`
   if (why === 'pieces') return `as the result of '${at}' is not in the store`
   const names = namesText({ left, count })
   if (why === 'end') return `at its end (without ${names})`
   if (why === 'tasks') return `at '${at}' (other tasks in place of ${count} that it has begun)`
-  return `at '${at}' (was ${names}?)`
+  const was = `{ was: '${left[0]?.replace(/#\d+$/, '')}' }`
+  if (isDoubtful === true)
+    return `at '${at}' (the stored ${names} may belong to another call: if it is the same call, ${was} reuses it; if a call was inserted, give that call a name; if a call was removed, a retry with --as-it-is starts a new wait)`
+  return `at '${at}' (${names} is stored but was not requested: if renamed, ${was} reuses the stored result and skips '${at}'; if inserted, { added: true } executes '${at}')`
 }
 
 export function namesText({ left, count }: Pick<Hold, 'left' | 'count'>): string {

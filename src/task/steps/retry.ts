@@ -7,7 +7,7 @@ import type { Run } from '../record.ts'
 import type { Steps } from '../steps.ts'
 import { ASKED, isSetAside, NO_BODY, STEP_ENTRY, type StepEntry, wantedOf } from './entries.ts'
 import { firstKey, groupOfChild, nameOfKey, shownName } from './keys.ts'
-import { DROPPED, holdNote, holdOf, isCleanUp, NOTE, noted, noteOf } from './notes.ts'
+import { DROPPED, holdNote, holdOf, isCleanUp, MATCHING, NOTE, noted, noteOf } from './notes.ts'
 
 const GENERATIONS_MAX = 999_999_999_999
 
@@ -99,6 +99,7 @@ function goBack(steps: Steps, first: StepEntry): void {
     const { kind, key } = entry
     if (kind === 'child') return hasStayed(groupOfChild(key))
     if (kind === 'all') return hasStayed(key)
+    if (kind === 'begin' && (key.startsWith(MATCHING) || key === NOTE.reordered)) return true
     if (kind === 'begin') return key === '' || key === NOTE.slow || key.startsWith(DROPPED) || hasStayed(key)
     // One that was set aside leads to the key of its next beginning.
     return isSetAside(entry) ? stayed.has(`${kind} ${firstKey(key)}`) : isBefore(entry)

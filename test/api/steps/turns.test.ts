@@ -5,6 +5,7 @@ import { expect, test } from 'vitest'
 import { RunSteps } from '../../../src/api/steps/run-steps.ts'
 import type { StepsHost } from '../../../src/api/steps/step-options.ts'
 import { jsonBody, STEP_ENTRY, type StepEntry } from '../../../src/task/steps/entries.ts'
+import { MATCHING } from '../../../src/task/steps/notes.ts'
 import { decodeSteps, encodeNews } from '../../../src/wire/steps.ts'
 
 function attempt() {
@@ -15,6 +16,8 @@ function attempt() {
     signal: new AbortController().signal,
     handlerVersion: 1,
     source: '',
+    handsOver: () => false,
+    warn: () => undefined,
     now: () => 0,
     random: () => 0,
     defer: callback => void setImmediate(callback),
@@ -26,7 +29,7 @@ function attempt() {
     say(bytes) {
       const { number, entries } = decodeSteps(bytes)
       state.number = Math.max(state.number, number)
-      said.push(...entries)
+      said.push(...entries.filter(({ key }) => !key.startsWith(MATCHING)))
     },
     leave: () => void Object.assign(state, { hasLeft: true }),
   } satisfies Partial<StepsHost>

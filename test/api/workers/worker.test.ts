@@ -86,6 +86,7 @@ describe('hello', () => {
       running: [],
       events: false,
       tenants: true,
+      handsOver: true,
     }
     expect(engine.of('hello').map(each => each.hello)).toEqual([hello])
     worker.announce(true)

@@ -1,0 +1,159 @@
+/**
+ * Numbers the calls that share a kind and a name. Calls are normally numbered in order of arrival. Parallel branches that work outside of
+ * steps may arrive in a different order on replay, so a note stores the branch of each such call, and replay returns the number to that branch.
+ *
+ * Entries keep their keys, so releases that ignore the notes still replay the run in order of arrival.
+ */
+
+import { hashText } from '../../task/derived-ids.ts'
+import { type StepKind, valueIn } from '../../task/steps/entries.ts'
+import { keyOf } from '../../task/steps/keys.ts'
+import { BRANCH, noted } from '../../task/steps/notes.ts'
+import type { StepLog } from './step-log.ts'
+
+/** The calls of one kind, name and label. */
+export interface Series {
+  readonly kind: StepKind
+  readonly name: string
+  readonly label: string
+  /** The lowest free number. */
+  next: number
+  /** Numbers above `next` that are taken. */
+  taken: Set<number> | undefined
+  readonly stored: StoredBranches | undefined
+}
+
+class StoredBranches {
+  readonly byNumber = new Map<number, string>()
+  /** The numbers of each branch, highest first. Numbers are removed once they are taken. */
+  readonly byBranch = new Map<string, number[]>()
+  lowest = 0
+  /** Every free number below this one belongs to a branch. */
+  unassigned = 1
+  /** A stored branch has made a call in this invocation. */
+  isConfirmed = false
+  /** The new index of the only stored branch, after the list of branches was reordered. */
+  movedTo: string | undefined
+}
+
+export class CallNumbers {
+  /** The branch of the current call. Empty if it is unknown. */
+  branch = ''
+  readonly #log: StepLog
+  readonly #warn: (name: string) => void
+  readonly #series = new Map<string, Series>()
+  /** By the hash of the series. */
+  #stored: Map<string, StoredBranches> | undefined
+  #hasNoted = false
+
+  /** `warn` is called with the name of a call that may receive the result of another branch. */
+  constructor(log: StepLog, warn: (name: string) => void) {
+    this.#log = log
+    this.#warn = warn
+    if (log.steps.size > 0) this.#readNotes()
+  }
+
+  /** Some branch of this run has worked outside of steps. */
+  get hasBranches(): boolean {
+    return this.#hasNoted || this.#stored !== undefined
+  }
+
+  seriesOf(kind: StepKind, name: string, label = ''): Series {
+    const id = idOf(kind, name, label)
+    let series = this.#series.get(id)
+    if (series === undefined) {
+      series = { kind, name, label, next: 1, taken: undefined, stored: this.#stored?.get(hashOf(id)) }
+      this.#series.set(id, series)
+    }
+    return series
+  }
+
+  /** Exactly one other branch has used the name. Either that branch has yet to arrive, or it is the current branch with a new index. */
+  isAmbiguous({ stored }: Series): boolean {
+    if (stored === undefined || this.branch === '' || stored.isConfirmed) return false
+    return stored.byBranch.size === 1 && !stored.byBranch.has(this.branch)
+  }
+
+  /** The number that the current call would get. */
+  peek(series: Series): number {
+    const { kind, stored, next } = series
+    if (stored === undefined || this.branch === '' || this.isAmbiguous(series)) return next
+    if (!stored.byNumber.has(next) && this.#isStored(series, next)) return next
+    // A worker pool starts several steps synchronously. Its later items belong to whichever worker arrives first.
+    if (kind === 'step' && stored.lowest > 2) return next
+    const own = stored.byBranch.get(this.branch) ?? []
+    while (own.length > 0 && isTaken(series, own.at(-1) as number)) own.pop()
+    while (isTaken(series, stored.unassigned) || stored.byNumber.has(stored.unassigned)) stored.unassigned++
+    return own.at(-1) ?? stored.unassigned
+  }
+
+  take(series: Series): number {
+    const number = this.peek(series)
+    if (series.kind !== 'all' && (this.branch !== '' || series.stored !== undefined))
+      this.#assign(series, number)
+    if (number === series.next) {
+      do series.next++
+      while (series.taken?.delete(series.next) === true)
+    } else {
+      series.taken ??= new Set()
+      series.taken.add(number)
+    }
+    return number
+  }
+
+  #assign(series: Series, number: number): void {
+    const { kind, name, label, stored } = series
+    let { branch } = this
+    if (stored !== undefined) {
+      if (this.isAmbiguous(series)) stored.movedTo ??= branch
+      else if (stored.byBranch.has(branch)) stored.isConfirmed = true
+      if (kind !== 'sleep' && this.#isUncertain(series, stored, number)) this.#warn(name)
+      if (branch === stored.movedTo) branch = stored.byNumber.get(stored.lowest) as string
+    }
+    if (branch === '' || stored?.byNumber.has(number) === true || this.#isStored(series, number)) return
+    this.#hasNoted = true
+    this.#log.take(noted(this.#log.steps, `${BRANCH}${hashOf(idOf(kind, name, label))} ${number}`, branch))
+  }
+
+  #isUncertain({ next }: Series, { byNumber, byBranch, movedTo }: StoredBranches, number: number): boolean {
+    if (movedTo !== undefined) return this.branch !== '' && this.branch !== movedTo
+    if (byBranch.size < 2) return false
+    // Branches that repeat a name may take their items from a shared queue.
+    if (number !== next) return byNumber.size > byBranch.size
+    return (byNumber.get(number) ?? this.branch) !== this.branch
+  }
+
+  #isStored({ kind, name, label }: Series, number: number): boolean {
+    return this.#log.steps.get(kind, keyOf(kind, name, number, 1, label)) !== undefined
+  }
+
+  #readNotes(): void {
+    for (const { kind, key, body } of this.#log.steps.values()) {
+      if (kind !== 'begin' || !key.startsWith(BRANCH)) continue
+      const [hash = '', number] = key.slice(BRANCH.length).split(' ')
+      this.#stored ??= new Map()
+      const stored = this.#stored.get(hash) ?? new StoredBranches()
+      this.#stored.set(hash, stored)
+      stored.byNumber.set(Number(number), valueIn(body) as string)
+    }
+    for (const stored of this.#stored?.values() ?? [])
+      for (const [number, branch] of [...stored.byNumber].sort(([a], [b]) => b - a)) {
+        const numbers = stored.byBranch.get(branch) ?? []
+        stored.byBranch.set(branch, numbers)
+        numbers.push(number)
+        stored.lowest = number
+      }
+  }
+}
+
+function isTaken({ next, taken }: Series, number: number): boolean {
+  return number < next || taken?.has(number) === true
+}
+
+function idOf(kind: StepKind, name: string, label: string): string {
+  return kind === 'step' ? name : `${kind} ${name}${label === '' ? '' : `#${label}`}`
+}
+
+function hashOf(id: string): string {
+  return hashText(id).slice(0, 12)
+}

@@ -1,0 +1,87 @@
+/**
+ * Tracks the order in which a handler makes its calls and receives their results during one invocation.
+ *
+ * Replay delivers results in their original order. A call that directly follows a result therefore has the same predecessor in each
+ * invocation. A call that follows I/O or a timer outside of steps may not.
+ */
+
+import type { StepEntry, StepKind } from '../../task/steps/entries.ts'
+
+export interface TrackedCall {
+  readonly kind: StepKind
+  readonly key: string
+  /** The entry that was stored when the call was made. */
+  readonly known: StepEntry | undefined
+  /** The call has the option `added`. */
+  readonly added: boolean
+}
+
+export interface ReceivedCall {
+  readonly call: TrackedCall
+  /** The number of results that the handler had received when it made the call. */
+  readonly madeAfter: number
+  readonly hasFailed: boolean
+}
+
+/** A call follows a result directly if it comes within this many microtasks. No timer or I/O callback can run in between. */
+const MICROTASKS_AFTER_RESULT = 48
+/** The same for further calls that follow the same result. */
+const MICROTASKS_AFTER_CALL = 4
+const RESOLVED = Promise.resolve()
+
+export class CallOrder {
+  /** The latest result. */
+  last: ReceivedCall | undefined
+  /** The current call is the first one, or follows a result directly. */
+  isDirect = true
+  /** All calls so far were direct. */
+  isDeterministic = true
+  /** The current call is the first after a timer or I/O outside of steps. */
+  startsTurn = false
+  callCount = 0
+  resultCount = 0
+  #microtasksLeft = 0
+  readonly #onResult: (received: ReceivedCall) => void
+
+  constructor(onResult: (received: ReceivedCall) => void) {
+    this.#onResult = onResult
+  }
+
+  /** Registers the start of a call. */
+  called(): void {
+    this.startsTurn = this.callCount++ > 0 && this.#microtasksLeft === 0
+    if (this.startsTurn) this.isDirect = this.isDeterministic = false
+    this.#countDown(MICROTASKS_AFTER_CALL)
+  }
+
+  track<T>(call: TrackedCall, result: Promise<T>): Promise<T> {
+    const madeAfter = this.resultCount
+    return result.then(
+      value => {
+        this.#received({ call, madeAfter, hasFailed: false })
+        return value
+      },
+      (error: unknown) => {
+        this.#received({ call, madeAfter, hasFailed: true })
+        throw error
+      },
+    )
+  }
+
+  #received(received: ReceivedCall): void {
+    this.resultCount++
+    this.last = received
+    this.isDirect = true
+    this.#onResult(received)
+    this.#countDown(MICROTASKS_AFTER_RESULT)
+  }
+
+  #countDown(microtasks: number): void {
+    if (this.#microtasksLeft === 0) void RESOLVED.then(this.#tick)
+    this.#microtasksLeft = microtasks
+  }
+
+  readonly #tick = (): void => {
+    if (--this.#microtasksLeft > 0) void RESOLVED.then(this.#tick)
+  }
+}

@@ -1,0 +1,83 @@
+/** Locates the current call of a handler: its parallel branch, and the functions that make it. Stacks are captured only where the order of calls may vary. */
+
+import {
+  branchOf,
+  type CallStack,
+  captureStack,
+  isHandlerStarting,
+} from '../../adapters/system/call-stack.ts'
+import { keyOf } from '../../task/steps/keys.ts'
+import { CallNumbers } from './call-numbers.ts'
+import type { CallOrder } from './call-order.ts'
+import { isConstantSleep, sourcesOn } from './handler-source.ts'
+import type { StepLog } from './step-log.ts'
+import type { StepsHost } from './step-options.ts'
+
+const NO_STACK: CallStack = []
+
+export class CallSite {
+  readonly numbers: CallNumbers
+  readonly #host: Pick<StepsHost, 'source' | 'warn'>
+  readonly #order: CallOrder
+  readonly #log: StepLog
+  readonly #isReplay: boolean
+  #stack: CallStack | undefined
+  #firstStack = NO_STACK
+  #warned: Set<string> | undefined
+
+  constructor(host: Pick<StepsHost, 'source' | 'warn'>, log: StepLog, order: CallOrder) {
+    this.#host = host
+    this.#order = order
+    this.#log = log
+    this.#isReplay = log.steps.size > 0
+    this.numbers = new CallNumbers(log, name => this.#warn(name))
+  }
+
+  /** Registers the start of a call. Must be called synchronously from the handler's code. */
+  enter(): void {
+    const order = this.#order
+    order.called()
+    this.#stack = undefined
+    const isFirst = order.callCount === 1
+    if (isFirst && this.#isReplay) this.#firstStack = this.stack
+    const mayVary = !isHandlerStarting() && (isFirst || !order.isDirect || this.numbers.hasBranches)
+    this.numbers.branch = mayVary ? branchOf(this.stack) : ''
+  }
+
+  /** Continues a call that was delayed. */
+  resume(stack: CallStack): void {
+    this.#order.called()
+    this.#stack = stack
+    this.numbers.branch = branchOf(stack)
+  }
+
+  get stack(): CallStack {
+    this.#stack ??= captureStack()
+    return this.#stack
+  }
+
+  captureSources(): () => readonly string[] {
+    const { stack } = this
+    return () => [this.#host.source, ...sourcesOn(stack, this.#firstStack)]
+  }
+
+  isConstantSleep(): boolean {
+    return isConstantSleep(this.stack)
+  }
+
+  /** Warns if a step in an unknown branch follows outside work while the previous step of its name is still in flight. */
+  checkOverlap(name: string): void {
+    if (!this.#order.startsTurn || this.numbers.branch !== '') return
+    const { next } = this.numbers.seriesOf('step', name)
+    if (next > 1 && this.#log.steps.get('step', keyOf('step', name, next - 1)) === undefined) this.#warn(name)
+  }
+
+  #warn(name: string): void {
+    this.#warned ??= new Set()
+    if (this.#warned.has(name)) return
+    this.#warned.add(name)
+    this.#host.warn(
+      `parallel branches share the step name '${name}', so a replay may give one branch the result of another. Add the item's id to the name`,
+    )
+  }
+}

@@ -1,0 +1,96 @@
+/**
+ * Finds calls in the source of a handler's functions. Only names and durations that are written as literals are recognised. A call that is not
+ * recognised can hold a run, but never lets a step start.
+ */
+
+import { type CallStack, callersOf } from '../../adapters/system/call-stack.ts'
+import type { StepKind } from '../../task/steps/entries.ts'
+
+/** A name in a call of `step` or `waitFor`, or in the option `was`. */
+export interface NamedCall {
+  /** Undefined for `was`, which applies to every kind. */
+  readonly kind: StepKind | undefined
+  readonly name: RegExp
+  readonly at: number
+  /** The call directly follows `?` or `:`. */
+  readonly isChoice: boolean
+}
+
+const STRINGS_AND_COMMENTS = /((['"`])(?:(?!\2)[^\\\n]){0,400}\2)|\/\*.*?(?:\*\/|$)|\/\/[^\n]*/gs
+const CALLS = /\b(step|waitFor)\s*(?:<[^()]{0,200}>\s*)?\(\s*(['"`])((?:(?!\2)[^\\\n]){1,400})\2\s*[,)]/g
+const FORMER_NAMES = /\bwas\s*:\s*(\[[^\]]{0,2000}\]|(['"`])(?:(?!\2)[^\\\n]){1,400}\2)\s*[,}]/g
+const STRINGS = /(['"`])((?:(?!\1)[^\\\n]){1,400})\1/g
+const CHOICE = /[?:]\s*(?:await\s+)?[\w.]*$/
+const PLACEHOLDER = /\$\{[^}]*\}/
+const LOOP = /\b(?:for|while|do|map|flatMap|forEach|reduce|from)\b/
+const UNNAMED_SLEEPS = /\.sleep\(\s*(['"`])([^'"`$]{1,64})\1\s*\)/g
+/** A string literal, or arithmetic on numbers and UPPER_CASE constants. */
+const CONSTANT_SLEEP = /^sleep\(\s*(?:(['"`])[^'"`$]{1,64}\1|(?:[A-Z\d_.*+/\s]|(?<=\d)e){1,80})\s*[,)]/
+const STARTS_CHILDREN = /(?<!Promise|steps)\.all\s*[(<]/
+
+export class FunctionSource {
+  readonly #text: string
+  readonly #calls: NamedCall[]
+  readonly #hasLoop: boolean
+
+  constructor(source: string) {
+    const text = source.replace(STRINGS_AND_COMMENTS, '$1')
+    this.#text = text
+    this.#hasLoop = LOOP.test(text)
+    this.#calls = [...text.matchAll(CALLS)].flatMap(({ 1: method, 2: quote, 3: literal = '', index: at }) =>
+      patternOf(quote, literal).map(name => ({
+        kind: method === 'step' ? 'step' : 'wait',
+        name,
+        at,
+        isChoice: CHOICE.test(text.slice(Math.max(0, at - 60), at)),
+      })),
+    )
+    for (const { 1: names = '', index: at } of text.matchAll(FORMER_NAMES))
+      for (const { 1: quote, 2: literal = '' } of names.matchAll(STRINGS))
+        for (const name of patternOf(quote, literal))
+          this.#calls.push({ kind: undefined, name, at, isChoice: false })
+  }
+
+  callsOf(kind: StepKind, name: string): NamedCall[] {
+    return this.#calls.filter(call => (call.kind ?? kind) === kind && call.name.test(name))
+  }
+
+  /** Whether `call` can still be made after one of the calls `current`. `isRepeat` is true if the name of `call` has been used before. */
+  mayFollow(call: NamedCall, current: readonly NamedCall[], isRepeat: boolean): boolean {
+    if (call.isChoice) return false
+    const follows = (other: NamedCall): boolean =>
+      other !== call &&
+      (call.at > other.at || !isRepeat || this.#hasLoop) &&
+      !/\belse\b/.test(this.#text.slice(Math.min(call.at, other.at), Math.max(call.at, other.at)))
+    return current.length === 0 || current.some(follows)
+  }
+
+  /** The durations of the sleeps that have a string literal and no options, in source order. */
+  get unnamedSleeps(): string[] {
+    return Array.from(this.#text.matchAll(UNNAMED_SLEEPS), ({ 2: duration = '' }) => duration)
+  }
+}
+
+/** The functions on the stack, and those on the stack of the handler's first call that enclose one of them, such as a `then` callback. */
+export function sourcesOn(stack: CallStack, first: CallStack): string[] {
+  const current = callersOf(stack).map(({ source }) => source)
+  const enclosing = callersOf(first).flatMap(({ source }) =>
+    current.some(each => source.includes(each)) ? source : [],
+  )
+  return [...new Set([...current, ...enclosing])]
+}
+
+export function isConstantSleep(stack: CallStack): boolean {
+  return callersOf(stack).some(({ call }) => CONSTANT_SLEEP.test(call))
+}
+
+export function startsChildren(source: string): boolean {
+  return STARTS_CHILDREN.test(source)
+}
+
+function patternOf(quote: string | undefined, literal: string): RegExp[] {
+  const parts = quote === '`' ? literal.split(PLACEHOLDER) : [literal]
+  // A name that consists of placeholders matches anything, and many placeholders make the pattern slow.
+  if (!parts.some(part => /[\p{L}\d_]/u.test(part)) || parts.length > 4) return []
+  return [new RegExp(`^${parts.map(part => part.replace(/[^\w\s]/g, '\\$&')).join('.*')}$`, 's')]
+}

@@ -1,0 +1,86 @@
+/**
+ * Parses the arguments of `sleep`, `sleepUntil` and `waitFor`. An invalid duration or time is an error only if the call is new: on replay,
+ * an expression such as `deadline - Date.now()` may have become negative.
+ */
+
+import { invalid } from '../../task/options/schema.ts'
+import { type Duration, parseDuration } from '../../task/schedule/duration.ts'
+import { type Instant, readInstant } from '../../task/schedule/instant.ts'
+import { optionsOf } from '../call-options.ts'
+import { changeOf, checkStepName, type SleepOptions, type WaitOptions } from './step-options.ts'
+import type { WaitCall } from './wait-identity.ts'
+
+export interface ParsedWait extends WaitCall {
+  readonly added: boolean
+  /** Why `length` is undefined. */
+  readonly error?: unknown
+}
+
+type End = Pick<ParsedWait, 'form' | 'length' | 'error'>
+
+const NO_END: End = { form: 'none', length: 0 }
+
+export function sleepCall(duration: Duration, options?: SleepOptions): ParsedWait {
+  return sleepOf(endAfter(duration, 'duration'), options)
+}
+
+export function sleepUntilCall(time: Instant, options?: SleepOptions): ParsedWait {
+  return sleepOf(endAt(time, 'time'), options)
+}
+
+export function waitCall(name: string, options?: WaitOptions): ParsedWait {
+  const checked = optionsOf(options, ['timeout', 'deadline', 'name', 'was', 'added'])
+  const { timeout, deadline, name: label } = checked
+  if (timeout !== undefined && deadline !== undefined)
+    throw invalid('deadline', deadline, 'either timeout or deadline, not both')
+  const end =
+    timeout !== undefined
+      ? endAfter(timeout, 'timeout')
+      : deadline !== undefined
+        ? endAt(deadline, 'deadline')
+        : NO_END
+  return {
+    kind: 'wait',
+    name: checkStepName(name, 'name'),
+    label: label ? checkStepName(label, 'options.name') : '',
+    isNamed: label !== undefined,
+    ...changeOf(checked),
+    ...end,
+  }
+}
+
+/** When a new sleep or wait ends, epoch ms. Throws INVALID. */
+export function deadlineOf({ form, length, error }: ParsedWait, now: number): number {
+  if (length === undefined) throw error
+  if (form === 'none') return Number.POSITIVE_INFINITY
+  return form === 'time' ? Math.max(now, length) : now + length
+}
+
+function sleepOf(end: End, options: SleepOptions | undefined): ParsedWait {
+  const checked = optionsOf(options, ['name', 'was'])
+  const { name = 'sleep' } = checked
+  return {
+    kind: 'sleep',
+    name: checkStepName(name, 'name'),
+    label: '',
+    isNamed: name !== 'sleep',
+    ...changeOf(checked),
+    ...end,
+  }
+}
+
+function endAfter(duration: Duration, field: string): End {
+  return endOf(typeof duration === 'string' ? 'string' : 'number', () => parseDuration(duration, field))
+}
+
+function endAt(time: Instant, field: string): End {
+  return endOf('time', () => readInstant(time, field))
+}
+
+function endOf(form: End['form'], parse: () => number): End {
+  try {
+    return { form, length: parse() }
+  } catch (error) {
+    return { form, length: undefined, error }
+  }
+}

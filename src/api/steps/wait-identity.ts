@@ -1,0 +1,269 @@
+/**
+ * Verifies that a stored sleep or wait belongs to the call that finds it. Calls of one name are numbered, so adding or removing a call
+ * shifts the later ones onto the wrong entries.
+ *
+ * A note stores two pieces of evidence for each entry: the requested length, and the result that preceded the call. Neither is proof, because
+ * lengths may be computed and steps may be inserted. An entry is skipped if both show that its call is gone. Conflicting evidence holds the
+ * run. Entries of earlier releases have no note, and are verified by their order and their end time.
+ */
+
+import type { StepEntry, StepKind } from '../../task/steps/entries.ts'
+import { firstKey, keyOf, numbered, shownName } from '../../task/steps/keys.ts'
+import { NOTE, noted, noteOf, originNote, skippedNote } from '../../task/steps/notes.ts'
+import type { CallOrder, ReceivedCall, TrackedCall } from './call-order.ts'
+import type { Asked, KeptSteps } from './replayed-steps.ts'
+import type { StepLog } from './step-log.ts'
+import type { StepsHost } from './step-options.ts'
+
+export interface WaitCall {
+  readonly kind: 'sleep' | 'wait'
+  readonly name: string
+  readonly label: string
+  readonly was: readonly string[]
+  /** The call has the option `name`. */
+  readonly isNamed: boolean
+  /** How the handler specified the end: a duration as a string or a number, a time, or not at all. */
+  readonly form: 'string' | 'number' | 'time' | 'none'
+  /** Milliseconds, or epoch ms for a time. 0 if there is no end. Undefined if the argument is invalid. */
+  readonly length: number | undefined
+}
+
+export type Verdict = 'same' | 'removed' | 'doubtful'
+
+/** Stored. `certainty` is 2 if all calls up to this one were direct (call-order.ts), 1 if this one was, and otherwise 0. */
+type Origin = readonly [length: number, predecessor: string, certainty: number]
+
+interface WaitIdentityParts {
+  readonly host: Pick<StepsHost, 'now' | 'scheduledAt'>
+  readonly log: StepLog
+  readonly kept: KeptSteps
+  readonly order: CallOrder
+  /** The source shows that the duration of the current sleep is a constant. Slow. */
+  isConstant(): boolean
+}
+
+/** Only this many sleeps and waits of a run get a note. A change to a longer loop shows in its first iterations. */
+const VERIFIED_MAX = 200
+/** Deadlines this close count as equal, ms. */
+const TOLERANCE_MS = 5000
+/** A step that started later than this after a wait ended may have been inserted by a deploy, ms. */
+const SUCCESSOR_MS = 1000
+const FAILED = '!'
+
+export class WaitIdentity {
+  readonly #parts: WaitIdentityParts
+  #count = 0
+  /** By call id: the position of its result among those received. The start of the handler has the empty id. */
+  readonly #receivedAt = new Map([['', 0]])
+  #lastNotAdded = ''
+  /** By `order`: the index of each stored result. */
+  readonly #indexes = new Map<number, number>()
+  #lastIndex = -1
+  /** By kind and key: finished sleeps and waits that no call has requested yet. */
+  readonly #pending = new Set<string>()
+  /** By kind and key: pending entries whose predecessor and successor were received one after the other, with that successor. */
+  readonly #bypassed = new Map<string, StepEntry>()
+  /** By kind and name: the entry that answered the latest call, if it differed from that call. */
+  readonly #inexact = new Map<string, { readonly entry: StepEntry; readonly taker: Origin }>()
+
+  constructor(parts: WaitIdentityParts) {
+    this.#parts = parts
+    for (const [index, entry] of parts.kept.results.entries()) {
+      this.#indexes.set(entry.order, index)
+      if (entry.kind === 'sleep' || entry.kind === 'wait') this.#pending.add(entryId(entry))
+    }
+  }
+
+  /** Registers any call. Results from the first inserted or repeated call on are no longer stored in the order of the code. */
+  called(call: TrackedCall): void {
+    const { log } = this.#parts
+    if (this.#pending.size === 0) return
+    this.#pending.delete(entryId(call))
+    if (this.#pending.size > 0 && !isInOrder(call) && noteOf(log.steps, NOTE.reordered) === undefined)
+      log.take(noted(log.steps, NOTE.reordered, log.steps.nextOrder))
+  }
+
+  received(received: ReceivedCall): void {
+    if (this.#count >= VERIFIED_MAX) return
+    const { log, kept, order } = this.#parts
+    const { call } = received
+    const id = resultId(received)
+    this.#receivedAt.set(id, order.resultCount)
+    if (!call.added) this.#lastNotAdded = id
+    if (this.#pending.size === 0 || call.known === undefined || !isInOrder(call)) return
+    const reordered = noteOf<number>(log.steps, NOTE.reordered) ?? Number.POSITIVE_INFINITY
+    if ((call.known.order || log.steps.nextOrder) >= reordered) return
+    const index = this.#indexes.get(call.known.order) ?? kept.results.length
+    const between = kept.results.slice(this.#lastIndex + 1, index).map(entryId)
+    if (between.every(each => this.#pending.has(each)))
+      for (const each of between) this.#bypassed.set(each, call.known)
+    this.#lastIndex = Math.max(this.#lastIndex, index)
+  }
+
+  /** Decides whether the entry belongs to the call. */
+  verify(call: WaitCall, entry: StepEntry): Verdict {
+    if (this.#count >= VERIFIED_MAX || call.was.length > 0) return 'same'
+    const origin = this.#originOf(entry)
+    if (origin === undefined) return this.#verifyWithoutNote(call, entry)
+    const { order, isConstant } = this.#parts
+    const [, predecessor, certainty] = origin
+    const isOpen = entry.state === 'open'
+    const isDeterministic = order.isDeterministic && certainty === 2
+    const differs = this.#differs(call, entry)
+    if (!this.#hasMoved(predecessor))
+      return differs && !call.isNamed && this.#mayBeNeighbour(call, entry) ? 'doubtful' : 'same'
+    const isLater = this.#isAfter(predecessor)
+    const isBypassed = isLater && this.#bypassed.has(entryId(entry))
+    if (call.isNamed) return isBypassed && differs && isDeterministic ? 'doubtful' : 'same'
+    if (differs && ((isDeterministic && (call.form !== 'number' || isBypassed)) || isConstant())) {
+      // The entry belongs to a `catch` block whose error did not recur.
+      const wasInCatch = predecessor.startsWith(FAILED) && this.#receivedAt.has(predecessor.slice(1))
+      const isGone = isOpen ? isLater : call.kind === 'sleep' && (isBypassed || wasInCatch)
+      return isGone ? 'removed' : 'doubtful'
+    }
+    if (isBypassed && order.isDirect && certainty > 0) return 'doubtful'
+    const mayEndEarly =
+      differs || (call.kind === 'sleep' && call.form !== 'time' && call.length === origin[0])
+    return isOpen && isLater && isDeterministic && mayEndEarly ? 'doubtful' : 'same'
+  }
+
+  #verifyWithoutNote(call: WaitCall, entry: StepEntry): Verdict {
+    const { order, isConstant } = this.#parts
+    if (call.isNamed) return 'same'
+    const successor = this.#bypassed.get(entryId(entry))
+    if (call.kind === 'sleep' && this.#differs(call, entry) && isConstant()) {
+      const isOpen = entry.state === 'open'
+      const followsNewCall = order.last !== undefined && order.last.call.known === undefined
+      if (successor !== undefined || (isOpen && followsNewCall)) return 'removed'
+      if (isOpen) return 'doubtful'
+    }
+    if (successor === undefined || !order.isDeterministic) return 'same'
+    const isRepeated = firstKey(successor.key) !== successor.key
+    const startedLate = successor.at - successor.ms - entry.at > SUCCESSOR_MS
+    return successor.kind === 'step' && (isRepeated || startedLate) ? 'same' : 'doubtful'
+  }
+
+  /** Returns the entry that belongs to this call, if an inserted call has taken it. */
+  displaced(call: WaitCall): StepEntry | undefined {
+    const { order, isConstant } = this.#parts
+    const { entry, taker } = this.#inexact.get(seriesId(call)) ?? {}
+    const origin = entry && this.#originOf(entry)
+    if (entry === undefined || origin === undefined || call.was.length > 0) return undefined
+    const isAtItsPlace = !this.#hasMoved(origin[1]) && this.#isAfter(callId(entry))
+    if (isAtItsPlace && order.isDeterministic && origin[2] === 2) return entry
+    const isAdjacent = resultId(order.last) === callId(entry)
+    return isAdjacent && call.length === origin[0] && taker?.[0] !== origin[0] && isConstant()
+      ? entry
+      : undefined
+  }
+
+  /** The call uses this entry. A new entry gets its note. */
+  accept(call: WaitCall, { key, known }: Asked): void {
+    const { log, order } = this.#parts
+    if (this.#count++ >= VERIFIED_MAX) return this.#inexact.clear()
+    this.#inexact.delete(seriesId(call))
+    const own: Origin = [
+      call.length ?? 0,
+      resultId(order.last),
+      Number(order.isDirect) + Number(order.isDeterministic),
+    ]
+    if (known === undefined) return log.take(noted(log.steps, originNote({ kind: call.kind, key }), own))
+    const origin = call.isNamed || call.was.length > 0 ? undefined : this.#originOf(known)
+    if (origin !== undefined && (origin[0] !== call.length || this.#hasMoved(origin[1])))
+      this.#inexact.set(seriesId(call), { entry: known, taker: own })
+  }
+
+  /** A displaced entry stays with the inserted call that has taken it. */
+  reassign(displaced: StepEntry): void {
+    const { log } = this.#parts
+    for (const { entry, taker } of this.#inexact.values())
+      if (entry === displaced) log.take(noted(log.steps, originNote(entry), taker))
+  }
+
+  isSkipped(entry: Pick<StepEntry, 'kind' | 'key'>): boolean {
+    return this.#parts.log.steps.get('begin', skippedNote(entry)) !== undefined
+  }
+
+  /** From now on, calls ignore the number of this entry. */
+  skip(entry: Pick<StepEntry, 'kind' | 'key'>): void {
+    const { log } = this.#parts
+    this.#pending.delete(entryId(entry))
+    if (!this.isSkipped(entry)) log.take(noted(log.steps, skippedNote(entry), true))
+  }
+
+  /** Predicts whether a later call would hold the run. `next` describes the call at which the replay check has stopped. */
+  wouldDoubt(call: WaitCall, entry: StepEntry, next: 'stored' | 'new' | 'added'): boolean {
+    const { order, kept } = this.#parts
+    if (this.#count >= VERIFIED_MAX || !order.isDeterministic || this.isSkipped(entry)) return false
+    if (call.kind === 'sleep' && this.#differs(call, entry)) return false
+    // Stopping the check has superseded the open entries, but they still have no order.
+    if (entry.order === 0)
+      return (
+        call.kind === 'sleep' && next === 'new' && this.#receivedAt.has(this.#originOf(entry)?.[1] ?? FAILED)
+      )
+    const isNext = kept.results[this.#lastIndex + 1]?.order === entry.order
+    return (
+      this.#bypassed.has(entryId(entry)) ||
+      (isNext &&
+        next === 'stored' &&
+        noteOf(this.#parts.log.steps, NOTE.reordered) === undefined &&
+        kept.results.at(-1)?.order === entry.order)
+    )
+  }
+
+  #differs({ kind, form, length }: WaitCall, entry: StepEntry): boolean {
+    const { host } = this.#parts
+    if (length === undefined || (kind === 'wait' && entry.state === 'done')) return false
+    const origin = this.#originOf(entry)
+    // No sleep started before its run was due.
+    if (origin === undefined) return form !== 'time' && length > entry.at - host.scheduledAt + TOLERANCE_MS
+    const hasSameDeadline = form === 'number' && Math.abs(host.now() + length - entry.at) < TOLERANCE_MS
+    return length !== origin[0] && !hasSameDeadline
+  }
+
+  /** If the first of two consecutive sleeps is removed, the second one has the position of the first. */
+  #mayBeNeighbour({ kind, name, form, length = 0 }: WaitCall, entry: StepEntry): boolean {
+    if (kind !== 'sleep') return false
+    const { isConstant } = this.#parts
+    if (entry.state === 'open')
+      return length > (this.#originOf(entry)?.[0] ?? 0) && form !== 'time' && isConstant()
+    const next = this.#originOf({ kind, key: keyOf(kind, name, numbered(entry.key)[1] + 1) })
+    return next?.[0] === length && (form === 'time' || isConstant())
+  }
+
+  #hasMoved(predecessor: string): boolean {
+    return predecessor !== resultId(this.#parts.order.last) && predecessor !== this.#lastNotAdded
+  }
+
+  /** The latest result comes from a call that was made after this result had been received. Calls that run in parallel do not qualify. */
+  #isAfter(id: string): boolean {
+    return (this.#parts.order.last?.madeAfter ?? -1) >= (this.#receivedAt.get(id) ?? Number.POSITIVE_INFINITY)
+  }
+
+  #originOf(entry: Pick<StepEntry, 'kind' | 'key'>): Origin | undefined {
+    return noteOf<Origin>(this.#parts.log.steps, originNote(entry))
+  }
+}
+
+/** The call was made in an earlier invocation, and is not being repeated. */
+function isInOrder({ kind, key, known }: TrackedCall): boolean {
+  if (known === undefined) return false
+  return known.state !== 'open' || kind === 'all' || (known.tries === 0 && firstKey(key) === key)
+}
+
+function entryId({ kind, key }: { readonly kind: StepKind; readonly key: string }): string {
+  return `${kind} ${key}`
+}
+
+/** Unlike the key, this id stays the same when a call is repeated. */
+function callId(call: Pick<StepEntry, 'kind' | 'key'>): string {
+  return `${call.kind} ${shownName(call)}`
+}
+
+function resultId(received: ReceivedCall | undefined): string {
+  return received === undefined ? '' : `${received.hasFailed ? FAILED : ''}${callId(received.call)}`
+}
+
+function seriesId({ kind, name }: WaitCall): string {
+  return `${kind} ${name}`
+}

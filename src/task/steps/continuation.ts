@@ -1,0 +1,28 @@
+/** The start time and progress of an attempt that continues in another process. Both are stored as notes of the run's steps. */
+
+import type { Steps } from '../steps.ts'
+import type { StepEntry } from './entries.ts'
+import { NOTE, noted, noteOf } from './notes.ts'
+
+type Start = readonly [attempt: number, startedAt: number]
+
+/** When the attempt first started, epoch ms. 0 if no start is stored for it. */
+export function storedStart(steps: Steps, attempt: number): number {
+  const start = noteOf<Start>(steps, NOTE.started)
+  return start?.[0] === attempt ? start[1] : 0
+}
+
+export function storeStart(steps: Steps, attempt: number, startedAt: number): void {
+  if (storedStart(steps, attempt) !== startedAt)
+    steps.add(noted(steps, NOTE.started, [attempt, startedAt] satisfies Start))
+}
+
+/** The stored progress, as JSON. */
+export function storedProgress(steps: Steps | undefined): string | undefined {
+  return noteOf(steps, NOTE.progress)
+}
+
+/** The note that stores this progress. Undefined if there is nothing new to store. */
+export function progressNote(steps: Steps, json: string | undefined): StepEntry | undefined {
+  return json === undefined || json === storedProgress(steps) ? undefined : noted(steps, NOTE.progress, json)
+}
