@@ -488,7 +488,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   #unstarted(run: LiveRun): void {
     // Else it would count as lost after the next start, though no handler was entered.
     const isWritten = run.journaledAttempts >= run.attempt
-    if (isWritten && (run.steps?.enteredAt ?? 0) > 0) this.steps.continues(run)
+    if (isWritten) this.steps.continues(run)
     returnUnstarted(run, isWritten)
     if (isWritten) this.journal(run.record, { times: true, runs: [run] })
     this.settle(run.record)

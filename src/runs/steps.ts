@@ -247,8 +247,11 @@ export class StepRecorder {
   }
 
   /** The attempt is about to be requeued. It continues after its stored steps, so it keeps its start time and progress. */
-  continues({ steps, attempt, startedAt, progress }: LiveRun): void {
+  continues(run: LiveRun): void {
+    const { steps, attempt, startedAt, progress } = run
     if (steps === undefined || steps.version === 0) return
+    // A closing client returns its attempts as unstarted, so only the steps show that this one has started.
+    if (steps.enteredAt === 0 && !gotFurther(run)) return
     storeStart(steps, attempt, startedAt)
     const note = progressNote(steps, progress)
     if (note !== undefined) steps.add(note)
