@@ -12,6 +12,7 @@ import { invariant } from '../errors.ts'
 import { ByteWriter } from '../lib/bytes.ts'
 import { ChurnMap, RecentMap } from '../lib/fast-maps.ts'
 import { type ChangeWriter, type Update, writeCreated, writeUpdate } from '../task/change.ts'
+import type { Definition } from '../task/definition.ts'
 import { requestNumberOf } from '../task/derived-ids.ts'
 import { isStrict, type Policy } from '../task/policy.ts'
 import type { Fate, Run, TaskRecord, Tenure } from '../task/record.ts'
@@ -35,7 +36,8 @@ interface Waiter {
 export class Proposal {
   /** The number of the first change. */
   readonly n: number
-  count = 0
+  /** For each change, the definition of its task. Publishing reuses these objects instead of decoding them. */
+  readonly definitions: Definition[] = []
   /** The changes, each after its length. */
   readonly out = new ByteWriter(256)
   waiters: Waiter[] = []
@@ -45,6 +47,10 @@ export class Proposal {
 
   constructor(n: number) {
     this.n = n
+  }
+
+  get count(): number {
+    return this.definitions.length
   }
 }
 
@@ -293,7 +299,7 @@ export class Drafts<R extends Run> {
   #append(drafts: RangeDrafts<R>, record: TaskRecord<R>): void {
     record.include(drafts.writer.actor, drafts.nextN)
     drafts.current.out.lenBytes(this.#scratch.view())
-    if (++drafts.current.count === 1) this.touch(drafts)
+    if (drafts.current.definitions.push(record.definition) === 1) this.touch(drafts)
   }
 
   #noteRequest(drafts: RangeDrafts<R>, caller: string, n: number, answer: string | undefined): void {
@@ -303,6 +309,12 @@ export class Drafts<R extends Run> {
     const known = this.#requests.get(caller)
     if (known === undefined) this.#requests.set(caller, new Map([[n, request]]))
     else known.set(n, request)
+  }
+
+  /** The proposal that is published next, if this node has made it under `actor`. */
+  nextProposal(range: number, actor: number): Proposal | undefined {
+    const drafts = this.in(range)
+    return drafts?.writer.actor === actor ? drafts.sealed[0] : undefined
   }
 
   /** The proposal was published or discarded. */

@@ -10,6 +10,7 @@ import type { Definition } from '../task/definition.ts'
 import { requestNumberOf } from '../task/derived-ids.ts'
 import { applyChange, hasEnded, mergeRecords } from '../task/merge.ts'
 import { type Conflict, conflictWithChange, conflictWithCopy } from '../task/overridden.ts'
+import { isStrict } from '../task/policy.ts'
 import { NEVER, type Run, type TaskRecord } from '../task/record.ts'
 import { isRunEnd } from '../task/states.ts'
 import { displaces, takesPrecedence } from '../task/strict-precedence.ts'
@@ -272,6 +273,11 @@ export function learnRequests(
   }
 }
 
+/** The id cannot have ended runs yet. Searching for them would force the history to index all recent results. */
+function isCreatedOnce({ definition, firstLife }: TaskRecord): boolean {
+  return firstLife && definition.isGenerated && isStrict(definition.policy)
+}
+
 /** Keeps the ended runs that a change brought. */
 export function keepRuns(
   history: History,
@@ -282,7 +288,7 @@ export function keepRuns(
   isNew: boolean,
 ): void {
   // A new life of an id replaces the ended runs of the previous one.
-  if (change.definition !== undefined && isNew) history.remove(record.id)
+  if (change.definition !== undefined && isNew && !isCreatedOnce(record)) history.remove(record.id)
   // The task was dead and is forgotten, or its key is free again.
   if (change.dropped && change.runs.length === 0) history.remove(record.id)
   const isOver = change.dropped || (record.nextAt === NEVER && !record.hasOpenRun)

@@ -11,6 +11,7 @@ import type { CopyVectors, RangeState, RecordHead, ReplicaRecords } from '../rep
 import { encodeState } from '../replication/state-codec.ts'
 import type { VersionVector } from '../replication/version-vector.ts'
 import { type Change, changeIdOf, definesTask, readChange, readMade, type Update } from '../task/change.ts'
+import type { Definition } from '../task/definition.ts'
 import { requestNumberOf } from '../task/derived-ids.ts'
 import { takeRun } from '../task/merge.ts'
 import { NO_BYTES, Run, type TaskRecord } from '../task/record.ts'
@@ -176,8 +177,13 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     journal.endEntry()
     const reader = new ByteReader(bytes)
     const now = this.#parts.clock.now()
-    for (let next = n; reader.remaining > 0; next++)
-      this.#publish(range, actor, next, this.#read(reader.lenBytes(bytes.length)), now)
+    const own = this.drafts.nextProposal(range, actor)
+    for (let next = n; reader.remaining > 0; next++) {
+      const known = own?.definitions[next - own.n]
+      // The memtable remembers the range, and need not hash the id again.
+      if (known !== undefined) this.#parts.memory.rangeOf(known.id, known.range)
+      this.#publish(range, actor, next, this.#read(reader.lenBytes(bytes.length), known), now)
+    }
   }
 
   #publish(range: number, actor: number, n: number, change: Change, now: number): void {
@@ -317,15 +323,15 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     host.applied?.(reinstated)
   }
 
-  #read(bytes: Uint8Array): Change {
+  #read(bytes: Uint8Array, known?: Definition): Change {
     // A record refers to the bytes of its definition and of its results: these must not keep a whole frame in memory.
-    const isDefinition = definesTask(bytes)
+    const isCopied = known === undefined && definesTask(bytes)
     const change: Change = readChange(
-      new ByteReader(isDefinition ? this.#copies.of(bytes) : bytes),
+      new ByteReader(isCopied ? this.#copies.of(bytes) : bytes),
       this.#actors.learning,
+      known,
     )
-    if (!isDefinition)
-      for (const run of change.runs) run.body = run.body.length > 0 ? run.body.slice() : NO_BYTES
+    if (!isCopied) for (const run of change.runs) run.body = run.body.length > 0 ? run.body.slice() : NO_BYTES
     return change
   }
 

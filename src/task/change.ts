@@ -216,8 +216,8 @@ export interface Times {
   readonly closed: number
 }
 
-/** Reads a change from all remaining bytes; throws CorruptBytes. */
-export function readChange(reader: ByteReader, actors: ActorCodec): Change {
+/** Reads a change from all remaining bytes. Throws CorruptBytes. `known`: the definition that the task had when the change was written. */
+export function readChange(reader: ByteReader, actors: ActorCodec, known?: Definition): Change {
   const flags = reader.u8()
   let definition: Definition | undefined
   let version: Version | undefined
@@ -229,10 +229,12 @@ export function readChange(reader: ByteReader, actors: ActorCodec): Change {
     life = reader.f64()
     firstLife = reader.u8() === 1
     version = { rev: reader.varuint(), hlc: readHlc(reader), actor: WRITER }
-    definition = readDefinition(reader, reader.varuint())
+    const length = reader.varuint()
+    if (known !== undefined) reader.skip(length)
+    definition = known ?? readDefinition(reader, length)
     id = definition.id
   } else {
-    id = reader.ascii()
+    id = known === undefined ? reader.ascii() : reader.asciiLike(known.id)
     life = reader.f64()
   }
   if ((flags & VERSION) !== 0) {
@@ -242,10 +244,9 @@ export function readChange(reader: ByteReader, actors: ActorCodec): Change {
   } else if ((flags & FOREIGN) !== 0) throw new CorruptBytes(`unknown flags ${flags} of a change`)
   const register = (flags & REGISTER) === 0 ? undefined : readRegister(reader)
   const times = (flags & TIMES) === 0 ? undefined : readTimes(reader)
-  const news = new Set<Run>()
-  const make: MakeRun<Run> = (instant, manual) => new Run(instant, manual)
-  const all = (flags & RUNS) === 0 ? [] : readRuns(reader, make, actors, undefined, news)
-  const runs = news.size === 0 ? all : all.filter(run => !news.has(run))
+  const news: Run[] = []
+  const all = (flags & RUNS) === 0 ? [] : readRuns(reader, plainRun, actors, undefined, news)
+  const runs = news.length === 0 ? all : without(all, new Set(news))
   let request: RequestMark | undefined
   if ((flags & REQUEST) !== 0) {
     const caller = hexOf(reader.bytes(CALLER_BYTES))
@@ -262,11 +263,17 @@ export function readChange(reader: ByteReader, actors: ActorCodec): Change {
     register,
     times,
     runs,
-    news: [...news],
+    news,
     request,
     dropped,
   }
 }
+
+function without(runs: readonly Run[], others: ReadonlySet<Run>): Run[] {
+  return runs.filter(run => !others.has(run))
+}
+
+const plainRun: MakeRun<Run> = (instant, manual) => new Run(instant, manual)
 
 /** When it was made, as far as it says so, epoch ms; else 0. */
 export function timeOf({ version, register, runs }: Change): number {
@@ -394,7 +401,7 @@ function readRunState<R extends Run>(
   reader: ByteReader,
   make: MakeRun<R>,
   actors: ActorCodec | undefined,
-  news: Set<R> | undefined,
+  news: R[] | undefined,
 ): R {
   const bits = reader.u8()
   const hasSteps = (bits & STATE) === STEPPED
@@ -402,7 +409,7 @@ function readRunState<R extends Run>(
   if (code === NEWS && news !== undefined) {
     const run = make(instantIn(reader), (bits & MANUAL) !== 0)
     run.steps = readSteps(reader)
-    news.add(run)
+    news.push(run)
     return run
   }
   const state: RunState | undefined = RUN_STATES[code]
@@ -444,7 +451,7 @@ export function readRuns<R extends Run>(
   make: MakeRun<R>,
   actors?: ActorCodec,
   after?: (run: R) => void,
-  news?: Set<R>,
+  news?: R[],
 ): R[] {
   const count = reader.varuint()
   if (count > RUNS_MAX) throw new CorruptBytes(`${count} runs`)

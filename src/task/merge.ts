@@ -50,7 +50,10 @@ export function applyChange<R extends Run>(
   if (definition !== undefined && (record === undefined || change.life > record.life)) {
     record = new TaskRecord<R>(change.id, range, change.life, change.firstLife, definition)
     const { rev, hlc } = change.version as Version
-    Object.assign(record, { rev, hlc, actor, definedN: n })
+    record.rev = rev
+    record.hlc = hlc
+    record.actor = actor
+    record.definedN = n
   } else if (record === undefined || change.life !== record.life) return NONE
   const version = versionOf(change, record, actor)
   // Two actors created the same life, and only one knew of an earlier life: the runs must not share ids with those of that
