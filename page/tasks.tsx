@@ -1,9 +1,9 @@
 /** All tasks: found by filters that are in the URL, and paused, resumed, triggered or cancelled many at once. */
 
-import { isPendingOneShot } from '../src/task/pending.ts'
 import type { JSX, RefObject } from 'preact'
 import { useEffect, useReducer, useRef, useState } from 'preact/hooks'
 import type { EachCall } from '../src/http/route.ts'
+import { isPendingOneShot } from '../src/task/pending.ts'
 import { TASK_STATES, type TaskState } from '../src/task/states.ts'
 import type { MeshEvent } from '../src/wire/events.ts'
 import { callEach } from './bulk.ts'
@@ -152,7 +152,12 @@ export function Tasks({ place }: { place: Place }): JSX.Element {
         at={known?.at}
         again={() => setVersion(version + 1)}
       />
-      <Bulk rows={rows} picked={picked} done={() => setPicked(new Set())} again={() => setVersion(version + 1)} />
+      <Bulk
+        rows={rows}
+        picked={picked}
+        done={() => setPicked(new Set())}
+        again={() => setVersion(version + 1)}
+      />
       {list.current === undefined && <Loading error={error === undefined ? undefined : errorOf(error)} />}
       {rows.length === 0 && list.current !== undefined && error === undefined && (
         <p class="soft nothing">
@@ -360,8 +365,13 @@ const ACTIONS: readonly Action[] = [
   { needs: 'worker', word: 'Cancel', done: 'cancelled', call: 'cancel' },
 ]
 
-function Bulk({ rows, picked, done, again }: {
-rows: readonly TaskRow[]
+function Bulk({
+  rows,
+  picked,
+  done,
+  again,
+}: {
+  rows: readonly TaskRow[]
   picked: ReadonlySet<string>
   done: () => void
   again: () => void
@@ -372,8 +382,8 @@ rows: readonly TaskRow[]
   const [moved, setMoved] = useState<number | undefined>()
   const [asked, setAsked] = useState<Action | undefined>()
   if (picked.size === 0) return null
-const secondRuns = ({ call }: Action): number =>
-call === 'trigger' ? rows.filter(row => picked.has(row.id) && isPendingOneShot(row)).length : 0
+  const secondRuns = ({ call }: Action): number =>
+    call === 'trigger' ? rows.filter(row => picked.has(row.id) && isPendingOneShot(row)).length : 0
   const carryOut = async (action: Action): Promise<void> => {
     setAsked(undefined)
     setMoved(0)
@@ -425,7 +435,12 @@ call === 'trigger' ? rows.filter(row => picked.has(row.id) && isPendingOneShot(r
             {picked.size > 5 && ` and ${numberText(picked.size - 5)} more`}
           </p>
           {asked.word === 'Cancel' && <p>They will not run again. That can not be undone.</p>}
-{secondRuns(asked) > 0 && <p>{counted(secondRuns(asked), 'one-shot task')} will run twice: the new run does not replace the pending one.</p>}
+          {secondRuns(asked) > 0 && (
+            <p>
+              {counted(secondRuns(asked), 'one-shot task')} will run twice: the new run does not replace the
+              pending one.
+            </p>
+          )}
           <div class="acts">
             <button type="button" class="main" onClick={() => void carryOut(asked)}>
               {asked.word === 'Cancel' ? 'Cancel the tasks' : asked.word}

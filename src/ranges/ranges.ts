@@ -259,7 +259,7 @@ export class Ranges {
       holder: Buffer.from(store.identity.actor.startId).toString('hex'),
       service: epochs,
       tenures: proposals,
-rangeCount: store.identity.meta.ranges,
+      rangeCount: store.identity.meta.ranges,
       owns: range => owners.owns(range),
       missed: () => this.#missed(),
       seesAll: () => this.#view?.stores.every(({ state }) => state === 'live') === true,

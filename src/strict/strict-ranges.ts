@@ -201,11 +201,11 @@ export class StrictRanges {
   }
 
   /** Otherwise the first call in each range would be rejected and repeated. */
-#wantAll(): void {
-for (let range = 0; range < this.#parts.rangeCount; range++) this.#want(range)
-}
+  #wantAll(): void {
+    for (let range = 0; range < this.#parts.rangeCount; range++) this.#want(range)
+  }
 
-#want(range: number): void {
+  #want(range: number): void {
     if (this.#hasResigned || !this.#parts.owns(range)) return
     let known = this.#ranges.get(range)
     if (known === undefined) {
@@ -263,8 +263,8 @@ for (let range = 0; range < this.#parts.rangeCount; range++) this.#want(range)
     if (steps.length === 0) return
     service.ask(steps, answers => {
       if (!this.isInUse) this.#wantAll()
- this.isInUse = true
- for (const [i, answer] of answers.entries()) this.#acquired(steps[i] as EpochStep, answer)
+      this.isInUse = true
+      for (const [i, answer] of answers.entries()) this.#acquired(steps[i] as EpochStep, answer)
       this.#parts.requestTurnEnd()
     })
   }
