@@ -68,6 +68,7 @@ test('all that a node can do has a route, or a reason why not', () => {
     'closeRest',
     'announceListeners',
     'tellOfUnnamed',
+    'onHandlerWarning',
   ])
   const ofRoutes = new Set(['scheduleEach', 'taskPage', 'end', 'missing', 'waitsFor', 'redrive'])
   const places = new Set(['http', 'slot', 'address'])
