@@ -8,7 +8,7 @@ import { expect, onTestFinished, test, vi } from 'vitest'
 import { createNode, handlerAt, type Run } from '../../src/index.ts'
 
 test.each(['thread', 'process'] as const)(
-  'an at-most-once run in a %s continues after the next start',
+  'an exactly-once run in a %s continues after the next start',
   async place => {
     const folder = mkdtempSync(join(tmpdir(), 'carillon-steps-close-'))
     onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
@@ -27,7 +27,7 @@ test.each(['thread', 'process'] as const)(
       ...options,
       handlers: { walk: handlerAt(pathToFileURL(file), { run: place, concurrency: 1 }) },
     })
-    await first.schedule({ id: 'a', name: 'walk', guarantee: 'at-most-once' })
+    await first.schedule({ id: 'a', name: 'walk', guarantee: 'exactly-once' })
     await vi.waitUntil(() => readFileSync(pages).length >= 2, 60_000)
     await first.close({ graceMs: 30_000 })
 

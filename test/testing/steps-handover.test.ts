@@ -31,7 +31,7 @@ async function walking(nodes: number) {
   return { mesh, pages, page, walk, close }
 }
 
-describe.each(['at-least-once', 'exactly-once', 'at-most-once'] as const)('%s', guarantee => {
+describe.each(['at-least-once', 'exactly-once'] as const)('%s', guarantee => {
   test.each([
     ['a standalone node', 1, 0],
     ['the mesh node that runs the handler', 3, 0],
@@ -99,6 +99,29 @@ test.each<[string, (run: Run, page: (run: Run, number: number) => Promise<void>)
   ;(await mesh.restart(0)).handle('work', run => work(run, page))
   await mesh.advance('1m')
   expect([pages, (await mesh.node.runs('a'))[0]?.state]).toEqual([['a 0', 'a 1', 'a 2'], 'completed'])
+})
+
+test.each([
+  ['a standalone node', 1, 0],
+  ['the mesh node that runs the handler', 3, 0],
+  ['a mesh node that only owns tasks', 3, 1],
+])('an at-most-once handler is not invoked again when %s closes', async (_, nodes, closing) => {
+  const { mesh, walk, close } = await walking(nodes)
+  const ids = Array.from({ length: 8 }, (_, i) => `walk-${i}`)
+  const invoked: string[] = []
+  const counted = (run: Run) => {
+    invoked.push(run.taskId)
+    return walk(run)
+  }
+  mesh.node.handle('walk', counted)
+  await mesh.node.schedule(ids.map(id => ({ id, name: 'walk', guarantee: 'at-most-once' as const })))
+  await mesh.advance('30s')
+  await close(closing)
+  const next = await mesh.restart(closing)
+  next.handle('walk', counted)
+  await mesh.advance('1m')
+  expect(invoked.sort()).toEqual(ids)
+  for (const id of ids) expect(await next.runs(id)).toMatchObject([{ state: 'completed' }])
 })
 
 test('a failed run is handed over between two compensations', async () => {

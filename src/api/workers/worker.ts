@@ -139,7 +139,9 @@ export class Worker implements LinkUser, ExecutorHost {
         child: (...child) => tasks.child(...child),
         leave: run => this.ended(run, 'waiting', undefined, true),
         failed: (run, error) => this.ended(run, 'fatal', error, true),
-        handsOver: (run, isRequested) => (this.#handsOver || isRequested) && !this.#isBroadcast(run),
+        // A handover replays the handler, which would repeat the code of an at-most-once run outside its steps.
+        handsOver: (run, isRequested) =>
+          (this.#handsOver || isRequested) && run.message.isOnce !== true && !this.#isBroadcast(run),
         warn: line => this.onWarning?.(line),
         random: () => ports.random.float(),
         defer: callback => ports.clock.defer(callback),
