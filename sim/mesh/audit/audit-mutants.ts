@@ -68,7 +68,7 @@ export const AUDIT_MUTANTS: readonly Mutant[] = [
       function (this: unknown, replica) {
         return catchUp.call(this, replica, new Map())
       },
-    MIX,
+    'strict-partition',
   ),
   patched(
     'pause-not-inherited',
