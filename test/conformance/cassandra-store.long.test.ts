@@ -69,7 +69,8 @@ describe.runIf(hasCassandra)('on a server that syncs each write', () => {
       return () => spy.mockRestore()
     })
 
-    databaseConformance('Cassandra', async () => cassandraDatabase(await server.empty()), { runs: 2 })
+    // The suite needs its own keyspace, because a conditional write of the suite above can reappear after a truncate.
+    databaseConformance('Cassandra', async () => cassandraDatabase(await server.empty('paged')), { runs: 2 })
   })
 
   test('holds a value and a batch that are larger than any mutation', async () => {

@@ -112,13 +112,13 @@ export class CassandraServer {
   }
 
   /** The URL of the same keyspace each time, emptied: quicker than a new one. */
-  async empty(): Promise<string> {
+  async empty(keyspace = 'emptied'): Promise<string> {
     const tables = await this.cql(
-      "select table_name from system_schema.tables where keyspace_name = 'emptied'",
+      `select table_name from system_schema.tables where keyspace_name = '${keyspace}'`,
     )
-    if (tables.length === 0) await this.#make('emptied')
-    await this.cql(...tables.map(({ table_name }) => `truncate emptied.${table_name}`))
-    return this.urlOf('emptied')
+    if (tables.length === 0) await this.#make(keyspace)
+    await this.cql(...tables.map(({ table_name }) => `truncate ${keyspace}.${table_name}`))
+    return this.urlOf(keyspace)
   }
 
   urlOf(keyspace: string): string {

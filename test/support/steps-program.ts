@@ -44,7 +44,9 @@ const ids = Array.from({ length: tasks }, (_, i) => `t${i}`)
 await node.schedule(ids.map(id => ({ id, name: 'work', retry: RETRY })))
 await Promise.all(ids.map((id, i) => node.send(id, 'go', i)))
 console.log('{}')
-setInterval(async () => {
+// Polls must not overlap, or both would retry the same dead task.
+for (;;) {
+  await sleep(250)
   let open = 0
   for await (const { id, state } of node.tasks()) {
     // Two processes have died under its run, and it is not to blame.
@@ -52,4 +54,4 @@ setInterval(async () => {
     open++
   }
   console.log(JSON.stringify({ open }))
-}, 250)
+}
