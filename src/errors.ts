@@ -4,48 +4,202 @@
  */
 
 export type ErrorCode =
-  | 'INVALID' // an argument is not allowed; the message names the field, the value and what is allowed
-  | 'NOT_FOUND' // no task (or run) has that id
-  | 'CONFLICT' // the state of the task does not permit this call
-  | 'TOO_OLD' // a repeated request came after its window: whether it was carried out is no longer known
-  | 'TOO_MANY' // a queue is full; try again later
-  | 'QUEUE_FULL' // as many runs of the handler wait as its limit allows: the task was not taken
-  | 'NOT_OWNER' // another node owns the task, or none does now: nothing was done; ask there, or again
-  | 'UNCONFIRMED' // run.assertOwned(): nobody who knows has said whether the attempt still counts; freeze(): a node is silent
-  | 'NOT_DURABLE' // written, or sent to the owner, but not confirmed in time: repeat the call to know
-  | 'STORE_FULL' // no space on the disk, or no file descriptors, for now; nothing acknowledged is lost
-  | 'STORE_UNREACHABLE' // the database does not answer, for now; nothing acknowledged is lost
-  | 'STORE_LOCKED' // another process has the data directory, or the place in the database
-  | 'STORE_FORMAT' // the data directory was written by an unknown version
-  | 'STORE_ENCRYPTED' // the store is encrypted by a key that the node was not given; nothing was changed
-  | 'MESH_STORE' // the data directory belongs to a mesh: the node has to be started with its network
-  | 'STORE_CORRUPT' // a record or journal blob on disk does not match its checksum
-  | 'STORE_ROLLED_BACK' // the data directory or the database is an older copy of itself: the next start goes on with what it has
-  | 'STORE_FAILED' // the disk failed (a failed fsync): the engine stops
-  | 'ENGINE_STOPPED' // the engine has stopped; calls are no longer possible
-  | 'CLOSED' // close() was called
-  | 'ABORTED' // the caller's signal aborted the call
-  | 'ALERT_FAILED' // alerts.test(): the message did not arrive
-  | 'RUN_FAILED' // task.result(): the run failed for good; `cause` has the handler's error
-  | 'RUN_CANCELLED' // task.result(): the task was cancelled before it completed
-  | 'RUN_MISSED' // task.result(): the run was missed or skipped by policy
-  | 'RUN_LOST' // an at-most-once run was started, and its end is not known
-  | 'TIMEOUT' // a step of a handler, or what it waits for, takes longer than allowed
-  | 'STEPS_CHANGED' // a run has kept steps that its handler, which has changed since, does not have
-  | 'NO_RESULT' // task.result(): the task ended, and its result is no longer kept
-  | 'LEASE_LOST' // the end of a fetched run was refused: its attempt no longer counts
-  | 'UNSUPPORTED' // this Node or platform can't do it
-  | 'UNAUTHORIZED' // the HTTP API: no token, or a wrong one
-  | 'FORBIDDEN' // the HTTP API: the access key has a role that may not do that
-  | 'LISTEN_FAILED' // the address of the HTTP API, or of the mesh, can't be had
-  | 'SECRET_DIFFERS' // a node was not let in: it knows another secret for the mesh
-  | 'OTHER_MESH' // a node was not let in: it belongs to a mesh of another name
-  | 'OTHER_VERSION' // a node was not let in: it speaks another version of the mesh's protocol
-  | 'TOKEN_REFUSED' // a node was not let in: its join token is used, expired or unknown
-  | 'REMOVED' // the mesh has forgotten the store of a node with `forgetAfter`: its next start joins as a new one
-  | 'NOT_CONNECTED' // a client has no connection to any node; the message says which addresses were tried, and why each failed
-  | 'STUCK' // carillon/testing: a handler hangs in real time, or what until() waits for does not come
-  | 'UNREACHABLE' // no node answers there (the HTTP client, the CLI, a question to the owner), or can be found that way
+  // Call errors
+  /**
+   * An argument or option is invalid, so the call had no effect. `error.field` names the argument, and the message lists
+   * the allowed values.
+   */
+  | 'INVALID'
+  /**
+   * No task or run has the given ID. Check the ID. A finished task is also not found after its retention period has
+   * passed.
+   */
+  | 'NOT_FOUND'
+  /**
+   * The task's state does not allow the call. Examples are retrying a task that has not failed and changing the guarantee
+   * of an active task. Check the state with `node.task(id)`.
+   */
+  | 'CONFLICT'
+  /**
+   * The call reached the engine more than a minute after it was made, or its `requestId` was first used more than a minute
+   * ago. A blocked thread or a clock change can cause this. Check whether an earlier call took effect, then call again
+   * with a new `requestId`.
+   */
+  | 'TOO_OLD'
+  /** An internal queue is full. Wait for earlier calls to finish, then try again. */
+  | 'TOO_MANY'
+  /**
+   * The handler has reached its limit of waiting runs, so the task was not created. Try again later, or set `whenFull:
+   * 'wait'`.
+   */
+  | 'QUEUE_FULL'
+  /** The node or client was closed with `close()`. Create a new node or client to make more calls. */
+  | 'CLOSED'
+  /**
+   * Your `signal` aborted the call. The call may still have taken effect, unless the message says otherwise. An aborted
+   * `run.signal` also uses this code in its reason.
+   */
+  | 'ABORTED'
+  /**
+   * The scheduler's engine thread has stopped, and `node.closed` rejects too. Your process keeps running. Check
+   * `error.cause`, then create a new node.
+   */
+  | 'ENGINE_STOPPED'
+  /**
+   * This version of Carillon, Node.js or the operating system does not support the feature. Remove the option that the
+   * message names, or upgrade.
+   */
+  | 'UNSUPPORTED'
+  /**
+   * `alerts.test()` could not deliver its test message. Check the webhook URL, or check the command and whether the node
+   * allows commands.
+   */
+  | 'ALERT_FAILED'
+  // Run and workflow errors
+  /**
+   * The run failed permanently, and `error.cause` holds the handler's error. Thrown by `task.result()`, and by `run.all()`
+   * for a failed child task. Fix the cause, then call `node.retry(id)`.
+   */
+  | 'RUN_FAILED'
+  /** The task was cancelled or replaced before it completed. Thrown by `task.result()`. */
+  | 'RUN_CANCELLED'
+  /** The task's `misfire` or `overlap` policy skipped the run. Thrown by `task.result()`. */
+  | 'RUN_MISSED'
+  /**
+   * An at-most-once run started, but its outcome is unknown. Check whether its side effects happened, and schedule a new
+   * task if they did not.
+   */
+  | 'RUN_LOST'
+  /**
+   * The task has finished, but its result is no longer stored. Thrown by `task.result()`. Use the `keep` option to store
+   * results for longer.
+   */
+  | 'NO_RESULT'
+  /**
+   * A workflow step, or a wait for a message or a child task, exceeded its `timeout`. Catch the error in the handler, or
+   * let the run fail.
+   */
+  | 'TIMEOUT'
+  /**
+   * On its last attempt, the workflow handler finished without calling steps that the run had already recorded. Restore
+   * those steps and call `node.retry(id)`, or call `node.retry(id, { ignoreStepChanges: true })`.
+   */
+  | 'STEPS_CHANGED'
+  // Storage errors
+  /**
+   * The disk is full, or too many files are open. No acknowledged data is lost. The message says whether the call was
+   * rejected or is still waiting to be written. Free disk space or file descriptors, and the node resumes automatically.
+   */
+  | 'STORE_FULL'
+  /**
+   * The database does not respond, or it rejects a required operation. No acknowledged data is lost. The message says
+   * whether the call was rejected or is still waiting to be written. Restore access to the database, and the node resumes
+   * automatically.
+   */
+  | 'STORE_UNREACHABLE'
+  /**
+   * Another process is using the data directory or database, or took over this node's data while the node was suspended.
+   * Stop the other process, or use a different directory.
+   */
+  | 'STORE_LOCKED'
+  /**
+   * The directory is not a Carillon data directory, or an incompatible version wrote it. Use a different directory, or use
+   * the version that wrote the data.
+   */
+  | 'STORE_FORMAT'
+  /** The data is encrypted with a key that this node does not have. No data was changed. Add the key to `encryption.keys`. */
+  | 'STORE_ENCRYPTED'
+  /**
+   * Stored data does not match its checksum. Restore a backup, or start once with `repair: true` to discard the damaged
+   * records.
+   */
+  | 'STORE_CORRUPT'
+  /**
+   * The data directory or database was reverted to an older state, and the node cannot rewrite the missing changes.
+   * Restart the node to continue with the remaining data. In a mesh, the node rejoins as a new member.
+   */
+  | 'STORE_ROLLED_BACK'
+  /**
+   * A disk operation such as fsync failed, or permission was denied, so the engine stopped. Check the disk and the
+   * permissions, then restart the node.
+   */
+  | 'STORE_FAILED'
+  /**
+   * The data directory belongs to a mesh, but the node was started standalone. Start the node with `listen` or `join`, or
+   * use a different directory.
+   */
+  | 'MESH_STORE'
+  // Mesh errors
+  /**
+   * The call had no effect because no node could accept it within 10 seconds. Either the task has no reachable owner, the
+   * owner cannot reach enough replicas, or this node has not been admitted to the mesh. Fix the cause that the message
+   * names, then try again. From `run.assertOwned()`, this code means that the attempt no longer owns the run.
+   */
+  | 'NOT_OWNER'
+  /**
+   * The outcome of the call is unknown. Too few replicas confirmed the write within 5 seconds, or the task's owner did not
+   * respond within 10 seconds. Repeat the call with the same task ID or key. Carillon treats a prompt repeat from the same
+   * node or client as the same request.
+   */
+  | 'NOT_DURABLE'
+  /**
+   * Too few nodes responded. If `run.assertOwned()` throws this error, avoid irreversible side effects and let the attempt
+   * fail. If `freeze()` throws it, call `freeze()` again when the unreachable node is back.
+   */
+  | 'UNCONFIRMED'
+  /**
+   * The client cannot reach any node. The message lists each address and why the connection failed. The call may still
+   * have taken effect. Check that a node is running and reachable, then try again.
+   */
+  | 'NOT_CONNECTED'
+  /**
+   * No node responds at the given address, or discovery through `local` or `mdns` failed. Start a node, or use a different
+   * address.
+   */
+  | 'UNREACHABLE'
+  /**
+   * The node cannot listen on its mesh address or HTTP address. Choose a different port, or stop the process that uses the
+   * port.
+   */
+  | 'LISTEN_FAILED'
+  /**
+   * The mesh has removed this member, for example because it was unreachable for longer than `forgetAfter`. Restart the
+   * node. It rejoins as a new member and keeps its data.
+   */
+  | 'REMOVED'
+  /** A node could not join because its mesh secret is different. Start all nodes with the same secret. */
+  | 'SECRET_DIFFERS'
+  /**
+   * A node could not join because it belongs to a different mesh. Meshes that have different names, or that were created
+   * separately, never merge. Check the mesh name and the join address.
+   */
+  | 'OTHER_MESH'
+  /** A node could not join because it uses an incompatible protocol version. Run the same release on both nodes. */
+  | 'OTHER_VERSION'
+  /**
+   * A node could not join because its join token is already used, expired or unknown. Create a new token on a member of
+   * the mesh.
+   */
+  | 'TOKEN_REFUSED'
+  // HTTP errors
+  /**
+   * The HTTP request has a missing or incorrect token. Send an access key, or the token from the `TOKEN` file in the
+   * node's data directory.
+   */
+  | 'UNAUTHORIZED'
+  /** The role of the access key does not allow this request. Use a key with a higher role. */
+  | 'FORBIDDEN'
+  /**
+   * An HTTP worker reported on an attempt whose lease is no longer valid. Stop working on the attempt. The run has
+   * finished or continues on another worker.
+   */
+  | 'LEASE_LOST'
+  // Testing errors
+  /**
+   * In `carillon/testing`, a handler is blocked in real time, or the condition passed to `until()` was never met. Use
+   * `mesh.sleep()` or `mesh.meanwhile()`, or increase `handlerMs`.
+   */
+  | 'STUCK'
 
 export class CarillonError extends Error {
   override readonly name = 'CarillonError'
