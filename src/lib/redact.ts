@@ -2,11 +2,34 @@
 
 const MASK = '***'
 
-/** The first group of each pattern is kept. Placeholders in advice, such as `user:password@` or `token=$TOKEN`, do not match. */
+/** A reference to a secret, such as `$TOKEN`, `${token}` or `$(cat file)`, or a value that is already masked. */
+const PLACEHOLDER = /^(?:\$[A-Z_][A-Z\d_]*|\$\{\w+\}|\$\(.*|\*+|…)[.,;)]?$/
+const SECRET_NAME = '(?:password|passwd|passphrase|secret|token|(?:api|access|secret)[_-]?key)'
+const HOST = String.raw`(?:[a-z_[]|\d+[a-z-]|\d+\.\d+\.\d)`
+const URL_USER = String.raw`:\/\/[^\s:/[]{0,200}:`
+
+/** The first group of each pattern is kept, and the rest of the match is masked unless it is a placeholder. */
 const CREDENTIALS: readonly RegExp[] = [
-  // A password may contain an unescaped / or @, so it extends to the last @. A port is not a password.
-  /(:\/\/[^\s:/[]{0,200}:)(?!password@|\$\{?[A-Z_]+\}?@|\d{1,5}[/?"',])\S{1,2000}(?=@)/g,
-  /((?:password|passwd|secret|token|api[_-]?key)=)(?![$*…])[^\s&'"`]+/gi,
+  // A password may contain an unescaped /, @ or space, so it extends to the last @ of its last word. A port is not a password.
+  new RegExp(String.raw`(${URL_USER})(?!password@|\d{1,5}[/?"',])\S{1,2000}(?=@)`, 'g'),
+  new RegExp(
+    String.raw`(${URL_USER})(?! |\d{1,5}\b)(?:(?!:\/\/)[^@\n]){1,100} (?:(?!:\/\/)\S){0,200}(?=@${HOST})`,
+    'gi',
+  ),
+  // Digits begin a password if a host follows the @, unless the URL is clearly an address with a path.
+  new RegExp(
+    String.raw`((?!:\/\/(?:localhost|[\d.]+):)${URL_USER})(?!\d+\/(?:v\d\/|[#@]))\d{1,5}[/?"',](?:(?!:\/\/|",")\S){0,2000}(?=@${HOST})`,
+    'gi',
+  ),
+  // A user name is a token if it stands alone where the protocol has no login without a password, or if it is long and has a digit.
+  /((?:https?|wss?|rediss?|nats):\/\/)[^\s:/?#@"']{1,2000}(?=:?@)/gi,
+  /(:\/\/)(?=[\w.~%+=-]{0,200}\d)[\w.~%+=-]{20,2000}(?=(?::[^\s/@]{0,200})?@)/g,
+  new RegExp(String.raw`(${SECRET_NAME}(?: ?= ?|": ?)")(?:\\.|[^"\\\n])+`, 'gi'),
+  new RegExp(String.raw`(${SECRET_NAME} ?= ?')(?:\\.|[^'\\\n])+`, 'gi'),
+  // A quoted value inside a JSON string.
+  new RegExp(String.raw`(${SECRET_NAME}=\\")(?:(?!\\").)+`, 'gi'),
+  new RegExp(String.raw`(${SECRET_NAME}=)(?!\\")(?:\\ |[^\s&'"\x60])+`, 'gi'),
+  /(\bcurl\b[^\n|;]{0,500} (?:-u ?|--user[ =])["']?[^\s:]{0,200}:)[^\s"']+/g,
   /(authorization: (?:bearer|basic) )[\w.~+/=-]{8,}/gi,
   // Access keys and join tokens.
   /\b(crk_|crl1\.)[\w.-]{16,}/g,
@@ -14,7 +37,9 @@ const CREDENTIALS: readonly RegExp[] = [
 ]
 
 export function redact(text: string): string {
-  return CREDENTIALS.reduce((rest, pattern) => rest.replace(pattern, `$1${MASK}`), text)
+  const masked = (match: string, kept: string): string =>
+    PLACEHOLDER.test(match.slice(kept.length)) ? match : kept + MASK
+  return CREDENTIALS.reduce((rest, pattern) => rest.replace(pattern, masked), text)
 }
 
 /** Keeps only the scheme and host of a URL, even of a malformed one. The path of a webhook is a secret too. */

@@ -17,6 +17,21 @@ const SECRET_URL = 'https://ops:hunter2@jobs.invalid'
 test.each([
   ['no postgres://ann:a/b@c@db/jobs here', 'no postgres://ann:***@db/jobs here'],
   ['redis://:123456@db', 'redis://:***@db'],
+  ['git pull https://ghp_abc@git.invalid/a', 'git pull https://***@git.invalid/a'],
+  ['https://sk_live:@api.invalid', 'https://***:@api.invalid'],
+  [`https://${'a1'.repeat(12)}:x-oauth-basic@git.invalid`, 'https://***:***@git.invalid'],
+  ['postgres://u:12/abc@db/jobs', 'postgres://u:***@db/jobs'],
+  ['https://u:12?abc@10.0.0.1', 'https://u:***@10.0.0.1'],
+  ['postgres://u:two more words@db is down', 'postgres://u:***@db is down'],
+  ['password="a \\" b" host=db', 'password="***" host=db'],
+  ["PGPASSWORD='a b' psql", "PGPASSWORD='***' psql"],
+  ['"run password=\\"a b\\""', '"run password=\\"***\\""'],
+  ['password=a\\ b c', 'password=*** c'],
+  ['password=$x', 'password=***'],
+  ['password=$Ecret!', 'password=***'],
+  ['password=*x', 'password=***'],
+  ['{"password":"a b"}', '{"password":"***"}'],
+  ['curl -s -u ann:abc api.invalid', 'curl -s -u ann:*** api.invalid'],
   ['postgres://db?password=abc&ssl=1', 'postgres://db?password=***&ssl=1'],
   [`key crk_${'a'.repeat(43)}`, 'key crk_***'],
 ])('%s is redacted', (text, expected) => {
@@ -28,6 +43,14 @@ test.each([
   'http://[::1]:7410/#a@17',
   'etcd://user:password@host',
   'token=$TOKEN',
+  'password="$DB_PASSWORD"',
+  'token=$(cat file)',
+  'https://$TOKEN@git.invalid',
+  'postgres://app:$PASSWORD@db',
+  'postgres://app@db:5432/jobs',
+  'http://host:7410/v1/tasks/ann@example.com',
+  'http://host:7410 rejected ann@example.com',
+  'http://host: no mail for ann@example.com',
 ])('%s is not a secret', text => {
   expect(redact(text)).toBe(text)
 })
@@ -61,6 +84,19 @@ test.each([
 ])('carillon %s is rejected without showing the secret', async line => {
   const { code, out, err } = await carillon(line.split(' '))
   expect(out + err).not.toContain('hunter2')
+  expect(code).toBe(2)
+})
+
+test.each([
+  'git pull https://hunter2@git.invalid',
+  'psql postgres://u:12/hunter2@db',
+  'psql "postgres://u:my hunter2@db"',
+  'sync --password="hunter2"',
+  'sync --password=$hunter2',
+])('install-service does not write the command %s into a unit', async command => {
+  const { code, out, err } = await carillon(['install-service', '--print', '--commands', command])
+  expect(out + err).not.toContain('hunter2')
+  expect(err).toContain('--commands contains a password or a token')
   expect(code).toBe(2)
 })
 
