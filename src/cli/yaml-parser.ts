@@ -282,9 +282,10 @@ class DocumentReader {
       )
   }
 
-  /** `channel: #ops` is null, and `subject: Order #5` is 'Order'. */
-  #checkComment({ source, range }: Scalar): void {
-    const pattern = source === '' ? / *(#[^\s#]+)/y : / (#\d\S*)/y
+  /** `channel: #ops` is null, and `subject: Order #5` is 'Order'. Quotes inside a plain value do not protect a `#`. */
+  #checkComment({ source = '', range }: Scalar): void {
+    const isInQuotes = /(?:^|[ =])["']/.test(source.replace(/"[^"]*"|'[^']*'/g, '_'))
+    const pattern = source === '' ? / *(#[^\s#]+)/y : isInQuotes ? / +(#.*["'])/y : / (#\d\S*)/y
     pattern.lastIndex = range?.[1] ?? 0
     const match = pattern.exec(this.#file.text)
     if (match !== null)

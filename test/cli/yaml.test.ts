@@ -4,6 +4,8 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { stringify } from 'yaml'
 import { foreignDocuments, strictYamlDocuments } from '../../src/cli/yaml.ts'
+import { fileOf } from './commands/real-node.ts'
+import { carillon } from './fake-node.ts'
 
 const read = (text: string) => strictYamlDocuments(text, 'f', path => path.includes('payload'))
 
@@ -21,6 +23,7 @@ test.each([
   '0.12345678901234567891',
   '#ops',
   'Order #5',
+  'notify "see #ops"',
   '{ sum: 1,000 }',
   '{{ name }}',
   '“ann”',
@@ -38,6 +41,7 @@ test.each<[string, unknown]>([
   ['payload: { 007: a, 1.10: b, null: c }', { payload: { '007': 'a', '1.10': 'b', null: 'c' } }],
   ['payload: 10\u00a0kg # weight', { payload: '10\u00a0kg' }],
   ['{"payload": 1.0}', { payload: 1 }],
+  [`payload: echo "a" # says "a"`, { payload: 'echo "a"' }],
   ['factor: 2.0', { factor: 2 }],
   ['a: 1\rb: 2\r', { a: 1, b: 2 }],
   ['---\n---\na: 1\n---\n# end\n', { a: 1 }],
@@ -102,4 +106,13 @@ test('arbitrary text is either read or rejected with a line number', async () =>
     }),
     { numRuns: 1000 },
   )
+})
+
+test('a command in a schedule file is not cut off at a #', async () => {
+  const { code, err } = await carillon([
+    'plan',
+    fileOf('name: a\ntasks:\n- id: b\n  every: 1h\n  command: notify "see #ops"\n'),
+  ])
+  expect(err).toContain(':5: #ops" is read as a comment')
+  expect(code).toBe(2)
 })

@@ -88,9 +88,10 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
       })
       const jobs = await waitingJobs(redis, base)
       const repeats = await redis.scores(`${base}repeat`)
+      const jobsByScheduler = Map.groupBy(jobs, job => job.hash.rjk)
       for (const { value: key, score } of repeats) {
         const hash = await redis.hash(`${base}repeat:${key}`)
-        const next = jobs.find(job => job.hash.rjk === key)
+        const next = jobsByScheduler.get(key)?.[0]
         const zoneOr = (tz: string | undefined): string =>
           reading.zoneOr(tz, context, 'the machine of the workers')
         reading.take({ from, name: `${queue}:${key}` }, () =>
@@ -98,10 +99,10 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
         )
       }
       if (flags.has('--schedules-only')) continue
+      const scores = new Map<string | undefined, number>(repeats.map(({ value, score }) => [value, score]))
       for (const job of jobs) {
         // The next job of a scheduler is the next run of its task.
-        if (repeats.some(({ value, score }) => value === job.hash.rjk && job.id.endsWith(`:${score}`)))
-          continue
+        if (scores.has(job.hash.rjk) && job.id.endsWith(`:${scores.get(job.hash.rjk)}`)) continue
         // Ids begin anew in a queue that was emptied.
         const name = `${queue}:${job.id}:${job.hash.timestamp}`
         reading.take({ from, name }, () => inQueue(jobOf(job)))

@@ -4,7 +4,7 @@
  */
 
 import { isObject } from '../../lib/json.ts'
-import { stringifyExact } from './json.ts'
+import { exactNumber, stringifyExact } from './json.ts'
 import { isOpen } from './terraform.ts'
 
 /** Variables that stand for each other end here. */
@@ -23,7 +23,8 @@ export function filledIn(template: unknown): unknown {
   const variable = (expression: string, depth: number): unknown => {
     for (const choice of expression.split(/,(?=(?:[^'"]*['"][^'"]*['"])*[^'"]*$)/).map(each => each.trim())) {
       if (/^['"]/.test(choice)) return choice.slice(1, -1)
-      if (/^(?:true|false|\d+)$/.test(choice)) return JSON.parse(choice)
+      if (/^(?:true|false)$/.test(choice)) return choice === 'true'
+      if (/^\d+$/.test(choice)) return /^0./.test(choice) ? choice : exactNumber(choice)
       const path = choice === 'sls:stage' ? 'provider.stage' : /^self:(.+)/.exec(choice)?.[1]
       // The fallback of a value from another file or from AWS is no evidence of the deployed value.
       if (/^(?:file\(|ssm|s3:|cf[:(.]|param:)/.test(choice)) return undefined

@@ -57,7 +57,7 @@ async function contentOf(context: CommandContext, path: string): Promise<unknown
   const documents = await strictYamlDocuments(
     await context.read(path, WHAT),
     path,
-    keys => keys[0] === 'tasks' && keys.includes('payload'),
+    keys => keys[0] === 'tasks' && (keys.includes('payload') || keys.includes('command')),
   )
   if (documents.length === 0) throw wrongUse(`${path} is empty: write an object with name and tasks`)
   if (documents.length > 1) throw wrongUse(`${path} has ${documents.length} documents: one is wanted`)

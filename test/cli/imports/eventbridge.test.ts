@@ -83,3 +83,10 @@ test.each([
 ])('--strict fails and names %s', async (cause, text) => {
   expect(await strictRun('eventbridge', { 'a.yaml': text })).toEqual([1, expect.stringContaining(cause)])
 })
+
+test.each(['007', '12345678901234567891'])('keeps the digits of the Serverless fallback %s', async digits => {
+  const { tasks } = await dryRun('eventbridge', {
+    'a.yml': `functions: { a: { events: [{ schedule: { rate: "${CRON}", input: { id: "\${opt:id, ${digits}}" } } }] } }`,
+  })
+  expect(tasks[0]?.options.payload).toEqual({ id: digits })
+})
