@@ -107,7 +107,7 @@ export class TaskExceptions {
     const schedule = scheduleOf(definition)
     if (isFromCompletion(schedule)) return afterCompletion(exceptions, schedule, next)
     const isFirst = schedule.first !== undefined && lastAt === NOT_YET && next <= definition.madeAt
-    if (isFirst && exceptions.against(next) === undefined) return next
+    if (isFirst && exceptions.opensAt(next) === next && exceptions.skipAt(next) === undefined) return next
     return exceptions.recurrence(ranAt(times)).next(doneUpTo(times)) ?? NEVER
   }
 

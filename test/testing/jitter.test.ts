@@ -61,6 +61,36 @@ describe('a backfill', () => {
   })
 })
 
+describe('a calendar', () => {
+  test.each([
+    [{ except: 'holiday' }, '11T00:10 13T00:10'],
+    [{ only: 'holiday' }, '12T00:10'],
+    [{ cron: '50 23 11 * *', except: 'holiday', otherwise: 'next' }, '13T00:10'],
+    [{ cron: '50 23 11 * *', except: 'holiday', otherwise: 'previous' }, '11T00:10'],
+    [{ except: 'maintenance' }, '12T00:10 13T00:10'],
+    [{ except: ['evening', 'holiday'] }, '13T00:10'],
+  ] as const)(
+    'applies days to the nominal time, and hours to the start of the run: %j',
+    async (options, expected) => {
+      const mesh = await meshOf(OPTIONS)
+      await mesh.node.calendars.set('holiday', { dates: '2030-02-11' })
+      await mesh.node.calendars.set('maintenance', { dates: '2030-02-11T00:00..01:00' })
+      await mesh.node.calendars.set('evening', { dates: '2030-02-10T18:00..24:00' })
+      await mesh.node.schedule(delayed(20, { ...LATE, ...options }))
+      await mesh.advance('3d')
+      expect(ran(mesh)).toBe(expected)
+    },
+  )
+
+  test("prevents first: 'now' from the first minute of a closed day", async () => {
+    const mesh = await meshOf({ ...OPTIONS, startAt: '2030-02-11T00:05:00Z' })
+    await mesh.node.calendars.set('holiday', { dates: '2030-02-11' })
+    await mesh.node.schedule(delayed(20, { cron: '0 9 * * *', except: 'holiday', first: 'now' }))
+    await mesh.advance('2d')
+    expect(ran(mesh)).toBe('12T09:20')
+  })
+})
+
 describe('a skip', () => {
   test('of a day drops the occurrence of that day, and is shown and undone as that day', async () => {
     const mesh = await meshOf(OPTIONS)

@@ -42,7 +42,7 @@ export function withAutoJitter(schedule: Schedule, now: number, field: string): 
   return { ...schedule, jitterMs: windowMs, autoJitter: {} }
 }
 
-/** Its window, cut so that a delay takes no instant into another day, or over an edge of its calendars, which judge it with its delay. */
+/** Its window, cut so that a delay takes no instant into another day, or over an edge of its calendars. */
 export function windowWithin(schedule: RecurringSchedule, calendars: CalendarsByName, now: number): number {
   let { jitterMs: windowMs = 0 } = schedule
   if (calendarsOf(schedule).length === 0 || missingCalendar(schedule, calendars) !== undefined)

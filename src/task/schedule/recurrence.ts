@@ -93,6 +93,7 @@ export function recurrenceOf(schedule: RecurringSchedule, taskId: string, zones:
   const before = afterCompletion ? 0 : jitter
   const { start = INSTANT_MIN, end = INSTANT_MAX } = schedule
   return {
+    delayMs: before,
     next(after) {
       invariant(!Number.isNaN(after), 'an occurrence is asked for after an instant')
       const found = afterCompletion ? Math.max(base(after), start) : base(Math.max(after - before, start - 1))

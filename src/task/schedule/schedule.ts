@@ -82,6 +82,8 @@ export type RecurringSchedule = EverySchedule | CronSchedule
 export type Schedule = AtSchedule | RecurringSchedule
 
 export interface Recurrence {
+  /** The jitter that each occurrence includes, in ms. */
+  readonly delayMs?: number
   /**
    * The first occurrence after `after`, or undefined if there is none. Within `start` and `end`, which bound the schedule
    * before its jitter; the caller counts `max`. With `from: 'completion'`, `after` is the instant at which the run before

@@ -77,10 +77,16 @@ const HOURS = /^([a-z]{3})(?:-([a-z]{3}))?(?: (\d\d):(\d\d)-(\d\d):(\d\d))?$/
 
 /** Of a stored date. Throws STORE_FORMAT. */
 export function spanOf(text: string): DateSpan {
+  const span = parseSpan(text)
+  if (span === undefined) throw unreadable(text)
+  return span
+}
+
+export function parseSpan(text: string): DateSpan | undefined {
   const [, day, time, utc, lastDay = day, lastTime, , title = ''] = DATES.exec(text) ?? []
   const from = Date.parse(`${day}${time ?? 'T00:00'}Z`)
   const to = Date.parse(`${lastDay}${lastTime ?? 'T00:00'}Z`) + (lastTime === undefined ? DAY_MS : 0)
-  if (!(from < to)) throw unreadable(text)
+  if (!(from < to)) return undefined
   return { from, to, isDays: time === undefined && lastTime === undefined, isUtc: utc === 'Z', title }
 }
 
@@ -138,6 +144,16 @@ export function outside(cover: Cover): Cover {
   }
 }
 
+export function intersection(covers: readonly Cover[]): Cover {
+  return outside(union(covers.map(outside)))
+}
+
+export function delayed(cover: Cover, delayMs: number): Cover {
+  return delayMs === 0
+    ? cover
+    : at => shifted(cover, at, -delayMs, Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY)
+}
+
 function ofSpans(spans: readonly Span[]): Cover {
   // Beginnings and ends in turn.
   const edges: number[] = []
@@ -183,6 +199,7 @@ export class CalendarTimes {
   readonly isDays: boolean
   readonly #dates: readonly DateSpan[]
   readonly #days: Cover
+  readonly #hours: Cover
   readonly #local: Cover
   readonly #utc: Cover
 
@@ -194,6 +211,8 @@ export class CalendarTimes {
     const isDays = (span: Span): boolean => span.isDays
     this.isDays = week.every(isDays) && this.#dates.every(isDays)
     this.#days = union([ofSpans(local.filter(isDays)), ...weekly(week.filter(isDays))])
+    const isHours = (span: Span): boolean => !span.isDays
+    this.#hours = union([ofSpans(local.filter(isHours)), ...weekly(week.filter(isHours))])
     this.#local = union([ofSpans(local), ...weekly(week)])
     this.#utc = ofSpans(this.#dates.filter(({ isUtc }) => isUtc))
   }
@@ -201,6 +220,11 @@ export class CalendarTimes {
   /** Its whole days. */
   days(zone: ZoneRules): Cover {
     return inZone(this.#days, zone)
+  }
+
+  /** The entries that have a time of day. */
+  hours(zone: ZoneRules): Cover {
+    return union([inZone(this.#hours, zone), this.#utc])
   }
 
   all(zone: ZoneRules): Cover {

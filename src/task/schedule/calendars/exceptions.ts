@@ -8,6 +8,8 @@
  * 1. Off closed days it goes by whole days, and keeps its time of day: the payroll of the 25th at nine comes on the 24th at nine.
  * 2. Out of closed hours it goes to their edge: the first moment after them, or the last minute before.
  *
+ * With jitter, whole days apply to the nominal time of an occurrence, as skipped days do. Hours apply to the time at which the run starts.
+ *
  * Instants that meet are one. Skips come last, so they name instants as lists show them.
  *
  * Each search goes from edge to edge of what is closed, and no further than SEARCH_MS and STEPS_MAX: a schedule of each second that is
@@ -16,7 +18,16 @@
 
 import { calendarsOf, type Recurrence, type RecurringSchedule, type Skip, zoneNameOf } from '../schedule.ts'
 import { DAY_MS, localToInstant, type ZoneRules, type Zones, zoneOf } from '../zone.ts'
-import { type CalendarsByName, type CalendarTimes, type Cover, outside, timesOf, union } from './calendar.ts'
+import {
+  type CalendarsByName,
+  type CalendarTimes,
+  type Cover,
+  delayed,
+  intersection,
+  outside,
+  timesOf,
+  union,
+} from './calendar.ts'
 import { checkCalendars } from './names.ts'
 
 /** An instant that would be moved further is left out. */
@@ -54,6 +65,9 @@ export class Exceptions {
   }>
   readonly #closed: Cover
   readonly #closedDays: Cover
+  /** Closed time on the clock, regardless of jitter. */
+  readonly #closedNow: Cover
+  readonly #delayMs: number
   #stepsLeft = 0
   /** Where the search at hand ends. */
   #until = 0
@@ -70,17 +84,46 @@ export class Exceptions {
     this.#own = after => own.next(after) ?? NONE
     const tz = zoneNameOf(schedule)
     this.#zone = zones(tz)
-    const days: Cover[] = []
-    this.#calendars = calendarsOf(schedule).map(name => {
+    const { delayMs = 0 } = own
+    this.#delayMs = delayMs
+    const named = calendarsOf(schedule).map(name => {
       const times = timesOf(calendars.get(name)!)
       const zone = zones(times.tz ?? tz)
-      const isOnly = name === schedule.only
-      if (!isOnly) days.push(times.days(zone))
-      else if (times.isDays) days.push(outside(times.days(zone)))
-      return { name, times, zone, closed: isOnly ? outside(times.all(zone)) : times.all(zone) }
+      if (name !== schedule.only)
+        return {
+          name,
+          times,
+          zone,
+          all: times.all(zone),
+          days: [times.days(zone)],
+          hours: [times.hours(zone)],
+        }
+      const all = outside(times.all(zone))
+      return {
+        name,
+        times,
+        zone,
+        all,
+        days: times.isDays ? [outside(times.days(zone))] : [],
+        hours: times.isDays ? [] : [all],
+      }
     })
+    const closedNow = union(named.map(({ all }) => all))
+    this.#calendars = named.map(({ all, days, hours, ...calendar }) => ({
+      ...calendar,
+      // The intersection closes an occurrence that its jitter moves from closed hours into a closed day.
+      closed:
+        delayMs === 0
+          ? all
+          : union([
+              delayed(union(days), delayMs),
+              ...hours,
+              intersection([delayed(all, delayMs), closedNow]),
+            ]),
+    }))
+    this.#closedNow = this.#counted(closedNow)
     this.#closed = this.#counted(union(this.#calendars.map(({ closed }) => closed)))
-    this.#closedDays = this.#counted(union(days))
+    this.#closedDays = this.#counted(delayed(union(named.flatMap(({ days }) => days)), delayMs))
   }
 
   /** The instants that are run. `lastAt`: the latest one that was, by calendars that may have changed since. */
@@ -101,7 +144,7 @@ export class Exceptions {
   /** The first moment from there on that no calendar closes; Infinity: none for years. */
   opensAt(at: number): number {
     this.#begin(at)
-    return this.#edge(this.#closed, at, SEARCH_MS)
+    return this.#edge(this.#closedNow, at, SEARCH_MS)
   }
 
   /** Up to when the calendars say the same as of that instant, at least; its day ends then at the latest, as further dates may come. */
@@ -132,7 +175,9 @@ export class Exceptions {
     const { otherwise } = this.#schedule
     if (otherwise === undefined || this.#own(at - 1) === at) return false
     const edge = otherwise === 'next' ? at : at + MINUTE_MS
-    return this.#closed(edge - 1).isIn !== this.#closed(edge).isIn
+    const isEdgeOf = (cover: Cover): boolean => cover(edge - 1).isIn !== cover(edge).isIn
+    // The edges of closed days include the jitter.
+    return isEdgeOf(this.#closed) && !isEdgeOf(this.#closedDays)
   }
 
   skipAt(at: number): Skip | undefined {
@@ -146,7 +191,7 @@ export class Exceptions {
     const { name, times, zone } = closing
     if (name === this.#schedule.only)
       return { code: 'calendar', text: `it is outside of the calendar "${name}"` }
-    const title = times.titleAt(at, zone)
+    const title = times.titleAt(at - this.#delayMs, zone) || times.titleAt(at, zone)
     return { code: 'calendar', text: `it is in the calendar "${name}"${title === '' ? '' : ` (${title})`}` }
   }
 
