@@ -6,7 +6,7 @@
 import { CarillonError } from '../../../errors.ts'
 import { invalid } from '../../options/schema.ts'
 import { civilFromDays, DAY_MS, daysFromCivil } from '../zone.ts'
-import { type DatedEvent, LIKE_TIMES, titleOf } from './event.ts'
+import { type DatedEvent, LIKE_TIMES, storedEventOf, titleOf } from './event.ts'
 import { rowsOf, titleReaderOf } from './list-layout.ts'
 import { CATEGORIES_MAX, type EventLabel, type Selection } from './selection.ts'
 
@@ -61,6 +61,9 @@ const TIME_AFTER = new RegExp(
   String.raw`^[ ,;\t|"(]+(?:(?:from|after|until|ab|bis) )?(${TIME}|\d{1,2} ?[ap]m\b)`,
   'i',
 )
+const IGNORED_LINE = /^(?:#|```|\/\/|[\s,;"|]*$)/
+/** A title that may be meant as another day: "2030-12-25 & 26". */
+const LIKE_SECOND_DAY = new RegExp(String.raw`^${JOINER} ?${WEEKDAY}(?:\d|${MONTH}\.? \d)`, 'i')
 const DATE_HINT = 'write it like 2030-12-25, 2030-12-24..2031-01-01 or 2030-12-24T12:00..18:00'
 
 type Order = 'day first' | 'month first' | undefined
@@ -79,8 +82,8 @@ export function datesOf(
       .replace(/[\u2010\u2011\u2212]/g, '-')
       .trim(),
   )
-  const order = orderOf(lines)
-  const dated = lines.filter(hasDate)
+  const dated = lines.filter(line => hasDate(line) && !(isFile && IGNORED_LINE.test(line)))
+  const order = orderOf(dated)
   if (dated.length > ENTRIES_MAX)
     throw invalid('dates', `${dated.length} lines`, `at most ${ENTRIES_MAX} lines with a date`)
   // In such a list, the number before a date is a row number or another column.
@@ -89,7 +92,16 @@ export function datesOf(
   const events: Array<DatedEvent & EventLabel> = []
   let readTitle: ReturnType<typeof titleReaderOf>
   for (const [i, line] of lines.entries()) {
-    if (isFile && /^(?:#|```|\/\/|[\s,;"|]*$)/.test(line)) continue
+    if (isFile && IGNORED_LINE.test(line)) continue
+    const stored = isFile ? undefined : storedEventOf(given[i]!)
+    if (stored !== undefined) {
+      if (LIKE_SECOND_DAY.test(stored.title))
+        selection.warnings.push(
+          `dates[${i}] is '${given[i]}': '${stored.title}' is read as a title. If it means another day, add that day as a separate date.`,
+        )
+      events.push({ ...stored, categories: [], line: i + 1 })
+      continue
+    }
     // A title, and the names of the columns.
     if (isFile && events.length === 0 && !LIKE_DATE.test(line) && !hasDate(line)) {
       selection.record({ title: line, line: i + 1, categories: [] }, 'heading')
@@ -100,7 +112,7 @@ export function datesOf(
       // An item of an array has no columns: what follows a stored date is its title, whatever that holds.
       const [, times = line, title] = (isFile ? null : /^(\d{4}-[\d:TZ.-]*[\dZ]) (.+)$/.exec(line)) ?? []
       const entry =
-        title === undefined || LIKE_TIMES.test(title)
+        title === undefined || LIKE_TIMES.test(title) || LIKE_SECOND_DAY.test(title)
           ? entryOf(line, order, isNumbered)
           : { ...entryOf(times, order, isNumbered), title }
       const cells = [entry.title, ...entry.categories]

@@ -47,6 +47,14 @@ const patterns = (purpose: string) =>
     ),
   )
 
+/** Accepted so that an item of `calendars.list()` can be set again unchanged. */
+const LISTED_FIELDS: object = {
+  name: Type.Optional(Type.String({ description: 'the name of a listed calendar, which is ignored' })),
+  endsAt: Type.Optional(
+    Type.Union([Type.Number(), Type.Null()], 'the end of a listed calendar, which is ignored'),
+  ),
+}
+
 export const CALENDAR_OPTIONS = Type.Closed(
   {
     dates: texts("texts of days, like ['2030-12-25 Christmas', '2030-12-27..2030-12-31']"),
@@ -59,6 +67,7 @@ export const CALENDAR_OPTIONS = Type.Closed(
     ),
     include: patterns('take'),
     exclude: patterns('leave out'),
+    ...LISTED_FIELDS,
   } satisfies Fields<CalendarOptions>,
   'an object { dates, hours, ics, tz, include, exclude }',
 )

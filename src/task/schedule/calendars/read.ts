@@ -5,7 +5,7 @@ import { checkerOf, invalid } from '../../options/schema.ts'
 import { checkZone, DAY_MS } from '../zone.ts'
 import { type Calendar, isIcs, spanOf, WEEKDAYS } from './calendar.ts'
 import { datesOf, timeOf, WEEKDAY_NAMES } from './date-list.ts'
-import { type DatedEvent, keptTitle, titleOf } from './event.ts'
+import { keptTitle, timesText, titleOf } from './event.ts'
 import { eventsOf } from './ics.ts'
 import { CALENDAR_OPTIONS, type CalendarOptions } from './options.ts'
 import type { CalendarResult } from './report.ts'
@@ -59,16 +59,9 @@ export function readCalendar(options: CalendarOptions, now: number): ReadCalenda
   const hasReport =
     typeof dates === 'string' ||
     chosen.length < listed.length ||
+    selection.warnings.length > 0 ||
     (ics ?? options.include ?? options.exclude) !== undefined
   return hasReport ? { ...calendar, report: selection.report() } : calendar
-}
-
-function timesText({ from, to, kind }: DatedEvent): string {
-  const iso = (at: number): string => new Date(at).toISOString()
-  if (kind === 'days') return [...new Set([from, to - DAY_MS])].map(at => iso(at).slice(0, 10)).join('..')
-  return [from, to]
-    .map(at => `${iso(at).slice(0, 19).replace(/:00$/, '')}${kind === 'utc' ? 'Z' : ''}`)
-    .join('..')
 }
 
 // --- Hours.

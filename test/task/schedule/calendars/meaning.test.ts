@@ -139,7 +139,7 @@ describe('a line of a date list', () => {
     '24 December to 2 January 2031',
     '24.12. + 31.12.2030',
     '2030-12-25/26',
-    '2030-12-25 & 26',
+    '25.12.2030 & 26',
     '2030-12-25, 26',
     '2030-12-24 - 26 Christmas',
     '24 December 2030 - 2 January',
@@ -154,6 +154,21 @@ describe('a line of a date list', () => {
       expect(() => read({ dates: `${line}\n2030-10-03` })).toThrow(/line 1 .*no date/)
     },
   )
+
+  test.each(['2030-12-25 & 26', '2030-12-25 et 26', '2030-12-25 and Thu 26'])(
+    '%j is rejected in a file, and accepted with a warning as a stored entry',
+    line => {
+      expect(() => read({ dates: `2030-10-03\n${line}` })).toThrow(/line 2 .*second day/)
+      expect(read({ dates: [line] })).toMatchObject({
+        dates: [line],
+        report: { warnings: [expect.stringContaining('is read as a title')] },
+      })
+    },
+  )
+
+  test('does not take the order of day and month from a comment', () => {
+    expect(() => read({ dates: '# version 1.2.10 of 13.01.2030\n03/04/2030' })).toThrow(/3 april or 4 march/i)
+  })
 
   test('with hours in another column does not close the whole day', () => {
     expect(() => read({ dates: '2030-12-24;12:00;18:00' })).toThrow(/time is separate/)
