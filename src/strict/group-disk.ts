@@ -131,12 +131,22 @@ export class GroupDisk {
     await this.#store.write(ops, { sync: false })
   }
 
-  /** The state, from another member or begun anew, takes the place of everything. */
-  async replace(generation: Generation, hard: HardState, base: LogBase, state: Uint8Array): Promise<void> {
-    const ops = [this.#hardOp(generation, hard), baseOp(base, state), ...this.#deletions(this.#last)]
+  /** Replaces the log with a snapshot. With `keepsLater`, the entries after its base remain. */
+  async replace(
+    generation: Generation,
+    hard: HardState,
+    base: LogBase,
+    state: Uint8Array,
+    keepsLater = false,
+  ): Promise<void> {
+    const ops = [
+      this.#hardOp(generation, hard),
+      baseOp(base, state),
+      ...this.#deletions(keepsLater ? base.index : this.#last),
+    ]
     this.#generation = generation
     this.#base = base.index
-    this.#last = base.index
+    if (!keepsLater) this.#last = base.index
     await this.#store.write(ops, { sync: true })
   }
 

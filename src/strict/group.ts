@@ -344,6 +344,8 @@ export class Group {
     const raft = this.#raft
     if (raft === undefined || this.#isBusy || this.#isStopped) return
     const output = raft.take()
+    // A callback may propose an entry, whose write must not overtake this output.
+    this.#isBusy = output !== undefined
     this.#tellLeader(raft.role === 'leader' && !raft.mayAct ? undefined : raft.leader)
     this.#arm()
     if (output === undefined) return
@@ -352,7 +354,6 @@ export class Group {
     if (output.state !== undefined) this.#hard = output.state
     const isNew = output.state !== undefined || output.entries.length > 0
     if (!isNew) return this.#synced(raft, output)
-    this.#isBusy = true
     this.#parts.disk.write(this.#generation, this.#hard, output).then(
       () => {
         this.#isBusy = false
@@ -440,7 +441,9 @@ export class Group {
     }
     this.#isBusy = true
     const hard = term > this.#hard.term ? { term, vote: undefined } : this.#hard
-    this.#parts.disk.replace(this.#generation, hard, base, state).then(
+    // Entries that continue the snapshot may be acknowledged, so they must survive a crash.
+    const keepsLater = raft.log.termAt(base.index) === base.term
+    this.#parts.disk.replace(this.#generation, hard, base, state, keepsLater).then(
       () => {
         this.#isBusy = false
         if (this.#raft !== raft) return this.#turn()

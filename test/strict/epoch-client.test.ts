@@ -1,8 +1,9 @@
-import { expect, test } from 'vitest'
-import type { EpochAnswer } from '../../src/strict/epochs.ts'
+import { expect, test, vi } from 'vitest'
+import { encode } from '../../src/lib/layout.ts'
+import { type EpochAnswer, STEPS } from '../../src/strict/epochs.ts'
 import type { Group } from '../../src/strict/group.ts'
-import { GroupDisk } from '../../src/strict/group-disk.ts'
-import type { RaftOutput } from '../../src/strict/raft/raft.ts'
+import { FIRST_GENERATION, GroupDisk } from '../../src/strict/group-disk.ts'
+import { Raft, type RaftOutput } from '../../src/strict/raft/raft.ts'
 import { EpochWorld, idOf, marksOf, startOf } from './world.ts'
 
 /** Has an answer within the time. */
@@ -263,3 +264,44 @@ test('in random worlds an epoch has one holder, who knows all that was committed
 })
 
 const SEEDS = 40
+
+test('the log is written in order when a new leader proposes from within its own turn', async () => {
+  using write = vi.spyOn(GroupDisk.prototype, 'write')
+  const world = new EpochWorld(3, 3)
+  const { take } = Raft.prototype
+  let hasProposed = false
+  // The output in which the leader first may act has an entry. The waiting requests are proposed behind that entry.
+  using _ = vi.spyOn(Raft.prototype, 'take').mockImplementation(function (this: Raft) {
+    if (this.mayAct && !hasProposed) hasProposed = this.propose(encode(STEPS, [])) !== undefined
+    return take.call(this)
+  })
+  world.lossRate = 1
+  await world.start()
+  for (const [range, { id }] of world.up.entries())
+    world.ask(id, [{ kind: 'acquire', range, after: 0, holder: startOf(id, 1) }], () => {})
+  world.lossRate = 0
+  await world.clock.advanceBy(20_000)
+  expect(world.answered).toBe(3)
+  for (const disk of new Set(write.mock.contexts)) {
+    const outputs = write.mock.calls.filter((_, i) => write.mock.contexts[i] === disk)
+    const indexes = outputs.flatMap(([, , { from, entries }]) => entries.map((_, i) => from + i))
+    expect(indexes).toEqual(indexes.map((_, i) => i + 1))
+  }
+})
+
+test('a snapshot keeps the entries that continue it', async () => {
+  const world = new EpochWorld(9, 1)
+  const { store } = world.of(idOf(0))
+  const hard = { term: 1, vote: undefined }
+  const loading = (async () => {
+    await store.open()
+    const disk = new GroupDisk(store, idOf(0))
+    const entries = [1, 1, 1].map(term => ({ term, kind: 'start' }))
+    await disk.write(FIRST_GENERATION, hard, { from: 1, entries } as unknown as RaftOutput)
+    const base = { index: 2, term: 1, voters: { voters: [idOf(0)], learners: [] } }
+    await disk.replace(FIRST_GENERATION, hard, base, new Uint8Array(), true)
+    return new GroupDisk(store, idOf(0)).load()
+  })()
+  await world.clock.advanceBy(1000)
+  expect(await loading).toMatchObject({ base: { index: 2 }, entries: [{ term: 1 }] })
+})
