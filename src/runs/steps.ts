@@ -90,16 +90,13 @@ export class StepRecorder {
   /** The handler of the run has done something, or is about to wait. `isLate`: the run has been cancelled since. */
   said(run: LiveRun, bytes: Uint8Array, isLate = false): void {
     const message = decodeSteps(bytes)
-    const { now, number, generation, entries, tried, wanted } = message
+    const { now, number, generation, tried, wanted } = message
     const here = this.#parts.now()
-    if (isLate && run.record.tenure?.isOpen === false && this.#parts.diverts(run, { kind: 'steps', bytes }))
+    if (isLate) {
+      if (run.record.tenure === undefined || !this.#parts.diverts(run, { kind: 'steps', bytes }))
+        this.afterCancel(run, bytes)
       return
-    if (isLate)
-      return this.cleanUps.saidLate(
-        run,
-        generation,
-        entries.map(entry => byClock(entry, now, here)),
-      )
+    }
     if (wanted !== undefined) return this.#sendPieces(run, wanted)
     if (tried.length > 0) {
       const shifted = tried.map(entry => byClock(entry, now, here))
@@ -115,6 +112,16 @@ export class StepRecorder {
     }
     this.#record(run, message, () => this.#lifecycle.writeRun(run))
     if (number > 0) this.#answer(run, run.handle, number)
+  }
+
+  /** Adds the steps that a handler has finished after the cancel of its run to the run's clean-up. */
+  afterCancel(run: LiveRun, bytes: Uint8Array): void {
+    const { now, generation, entries } = decodeSteps(bytes)
+    this.cleanUps.saidLate(
+      run,
+      generation,
+      entries.map(entry => byClock(entry, now, this.#parts.now())),
+    )
   }
 
   /** Steps of a strict attempt that runs at another node. The run's state is not rewritten, because its writer identifies that node. */

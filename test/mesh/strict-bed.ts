@@ -39,6 +39,11 @@ export class StrictBed extends MeshBed {
     )
   }
 
+  /** Gives all links a latency of 40 ms, so that a commit takes long enough to race with. */
+  slowLinks(): void {
+    this.switch.disturb(this.switch.hosts, this.switch.hosts, { slower: 400 })
+  }
+
   /** Ends all partitions, and lets the replicas catch up. */
   async heal(): Promise<void> {
     this.switch.heal()

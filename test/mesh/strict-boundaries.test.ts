@@ -7,7 +7,7 @@ import { Pieces } from '../../src/runs/steps/pieces.ts'
 import { CALLER_BYTES, writeDefinition } from '../../src/task/definition.ts'
 import { policyText } from '../../src/task/policy.ts'
 import { RANGES } from './bed.ts'
-import { EXACTLY_ONCE, StrictBed } from './strict-bed.ts'
+import { EXACTLY_ONCE, idsOf, StrictBed } from './strict-bed.ts'
 
 const TASK = { id: 't', name: 'work', ...EXACTLY_ONCE } as const
 /** Larger than one part of a report, and than a step result that stays in its record. */
@@ -114,4 +114,26 @@ test('result chunks are removed although the first proposal to remove them is di
   await bed.advance(5000)
   expect(swept).toHaveBeenCalled()
   expect(await bed.storedIds()).toEqual(['t'])
+})
+
+test.each([50, 150])('a step that ends %i ms into the commit of a cancel is compensated', async ms => {
+  const undone: string[] = []
+  const bed = await StrictBed.start({
+    work: async (run, node) => {
+      await run.step('charge', () => node.sleep(1000), { undo: () => void undone.push('charge') })
+      await run.sleep('1h')
+    },
+  })
+  const { api } = bed.ownerOf('t')
+  await bed.done(api.schedule(TASK), 10_000)
+  await bed.until(() => bed.entered.length === 1)
+  bed.slowLinks()
+  await bed.advance(1000 - ms)
+  const cancelling = api.cancel('t')
+  await bed.advance(ms - 10)
+  // This change opens a second proposal behind the cancel.
+  const neighbour = idsOf('n', 500).find(id => rangeOf(id, RANGES) === rangeOf('t', RANGES))
+  await bed.done(Promise.all([cancelling, api.schedule({ ...TASK, id: neighbour, after: '1d' })]), 10_000)
+  await bed.advance(5000)
+  expect(undone).toEqual(['charge'])
 })

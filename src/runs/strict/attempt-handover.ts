@@ -75,6 +75,9 @@ export class AttemptHandover {
     const { attempt } = run
     const enteredAt = run.steps?.enteredAt ?? 0
     const isCancelled = isRunEnd(run.state)
+    // The clean-up starts as soon as the attempt ends, so the step cannot wait for the commit of the cancel.
+    if (isCancelled && tenure.isOpen && event.kind === 'steps')
+      this.#parts.lifecycle.steps.afterCancel(run, event.bytes)
     tenure.after(fate => {
       if (fate !== 'committed') this.#report(run, { event, fence, attempt, enteredAt })
       else if (isCancelled) this.#afterCancel(run, event)
@@ -84,8 +87,7 @@ export class AttemptHandover {
 
   #afterCancel(run: LiveRun, event: AttemptEvent): void {
     const { lifecycle } = this.#parts
-    if (event.kind === 'steps') lifecycle.said(run, event.bytes, true)
-    else if (event.kind === 'outcome' || event.kind === 'lost')
+    if (event.kind === 'outcome' || event.kind === 'lost')
       lifecycle.lateEnd(
         run,
         lifecycle.runId(run),
