@@ -72,6 +72,8 @@ interface DefinitionExtras {
   readonly parent?: ParentRun | undefined
   /** The id of a child task that has failed: if that can be started again, it is, in place of this one. */
   readonly again?: string | undefined
+  /** The retry round in which that child failed. Absent means 0. */
+  readonly againRound?: number | undefined
   /** The cancelled run whose handler is entered once more by this task. */
   readonly cleansUp?: CancelledRun | undefined
 }
@@ -387,3 +389,6 @@ function parseObject(text: string): object {
     throw new CorruptBytes(`not an object: ${text.slice(0, 80)}`)
   return value
 }
+
+/** Identifies the failure of a child that its parent retries. */
+export type FailedChild = Pick<DefinitionExtras, 'again' | 'againRound'>

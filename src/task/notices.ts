@@ -32,6 +32,10 @@ export interface ChildNotice {
   readonly body?: string | undefined
   /** It has failed, and can be started again. */
   readonly isDead?: true
+  /** The retry round of the failure. Absent means 0. */
+  readonly round?: number
+  /** The parent's key for this child in the attempt that retried it. */
+  readonly retriedAs?: string | undefined
   /** The notice answers an inquiry, so the parent may have this end already. */
   readonly isAnswer?: true
 }

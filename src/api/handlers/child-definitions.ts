@@ -2,7 +2,7 @@
 
 import { CarillonError } from '../../errors.ts'
 import { ByteWriter } from '../../lib/bytes.ts'
-import { type DefinitionInput, writeDefinition } from '../../task/definition.ts'
+import { type DefinitionInput, type FailedChild, writeDefinition } from '../../task/definition.ts'
 import { callerOf, followUpHead, followUpId, hashText } from '../../task/derived-ids.ts'
 import { idAt, placeOf } from '../../task/ids.ts'
 import type { TaskOptions } from '../../task/options/options.ts'
@@ -81,7 +81,7 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
     return { id, bytes: definitionOf(input, `${run.idempotencyKey}${by}`, index + 1) }
   }
 
-  child(run: HandlerRun, task: TaskOptions, id: string, child: string, again?: string): Uint8Array {
+  child(run: HandlerRun, task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array {
     const { message, idempotencyKey } = run
     // Its key tells it from the others of its run.
     const { key, ...rest } = task ?? {}
@@ -103,7 +103,7 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
       )
     const parent = { task: message.taskId, life: message.life, instant: message.scheduledAt, child }
     return definitionOf(
-      { ...input, id, isGenerated: false, ifAbsent: true, extras: { parent, again } },
+      { ...input, id, isGenerated: false, ifAbsent: true, extras: { parent, ...again } },
       `${idempotencyKey} ${id}`,
       1,
     )

@@ -7,6 +7,7 @@ import { format } from 'node:util'
 import { CarillonError } from '../../errors.ts'
 import { utf8Of } from '../../lib/bytes.ts'
 import type { Timer } from '../../ports/clock.ts'
+import type { FailedChild } from '../../task/definition.ts'
 import { hashText } from '../../task/derived-ids.ts'
 import { backfilledOf, runIdOf } from '../../task/ids.ts'
 import type { Duration, TaskOptions } from '../../task/options/options.ts'
@@ -52,7 +53,7 @@ export interface RunHost {
 /** The same, for runs that have steps. */
 export interface StepsOfRuns {
   say(run: HandlerRun, bytes: Uint8Array): void
-  child(run: HandlerRun, task: TaskOptions, id: string, child: string, again?: string): Uint8Array
+  child(run: HandlerRun, task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array
   leave(run: HandlerRun): void
   failed(run: HandlerRun, error: string): void
   /** Whether the run must stop before its next step. `isRequested` is true if the task's owner has asked for that. */
@@ -412,7 +413,7 @@ class HostOfSteps implements StepsHost {
     this.#host.steps.say(this.#run, bytes)
   }
 
-  child(task: TaskOptions, id: string, child: string, again?: string): Uint8Array {
+  child(task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array {
     return this.#host.steps.child(this.#run, task, id, child, again)
   }
 

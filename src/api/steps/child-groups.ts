@@ -89,8 +89,8 @@ export class ChildGroups {
   #known: Map<string, Child> | undefined
   /** The same by their places alone, whoever began them. */
   readonly #placed = new Map<string, Child>()
-  /** Of tasks that have failed for good, by what they are: the keys under which they were begun first. */
-  readonly #dead = new Map<string, string>()
+  /** Of tasks that have failed for good, by what they are: the keys under which they were begun first, and the rounds of their failures. */
+  readonly #dead = new Map<string, { readonly key: string; readonly round: number }>()
   readonly #given = new Set<string>()
   /** By group. */
   readonly #callers = new Map<string, string | undefined>()
@@ -169,14 +169,17 @@ export class ChildGroups {
     const notes: StepEntry[] = []
     const definitions = at.map((i, index) => {
       const [task, n] = [tasks[i] as TaskOptions, index + 1]
-      const dead = this.#dead.get(ids[i] as string)
+      const { key: dead, round } = this.#dead.get(ids[i] as string) ?? {}
       if (dead === undefined) return this.#host.child(task, `${prefix}${n}`, `${all}/${n}`)
       const group = groupOfChild(dead)
       const again = `${this.#prefixOf(group)}${dead.slice(group.length + 1)}`
       firstKeys[n] = dead
       firstIds[n] = again
       notes.push(noted(this.#steps, againNote(dead), `${all}/${n}`))
-      return this.#host.child(task, retryIdOf(`${prefix}${n}`, again), `${all}/${n}`, again)
+      return this.#host.child(task, retryIdOf(`${prefix}${n}`, again), `${all}/${n}`, {
+        again,
+        againRound: round,
+      })
     })
     const wanted: ChildrenWanted = {
       ...{ count: at.length, prefix, mode },
@@ -317,9 +320,10 @@ export class ChildGroups {
       for (const [i, id] of of.entries()) {
         const child = { all: entry.key, n: i + 1 }
         if (!this.#isKept(child)) {
-          // An owner that can start it again says so by its tries.
+          // `tries` is the retry round of the failure plus one, or 0 if the child cannot be retried.
           const end = this.#steps.get('child', keyOfChild(child))
-          if (end !== undefined && end.tries > 0) this.#dead.set(id, again?.[child.n] ?? end.key)
+          if (end !== undefined && end.tries > 0)
+            this.#dead.set(id, { key: again?.[child.n] ?? end.key, round: end.tries - 1 })
           continue
         }
         known.set(id, child)

@@ -6,6 +6,7 @@
  */
 
 import type { Timer } from '../../ports/clock.ts'
+import type { FailedChild } from '../../task/definition.ts'
 import { checkStepName } from '../../task/options/invalid-input.ts'
 import { checkStepShape, retryOf, type TaskOptions } from '../../task/options/options.ts'
 import { invalid } from '../../task/options/schema.ts'
@@ -177,8 +178,8 @@ export interface StepsHost {
   setTimer(ms: number, callback: () => void): Timer
   /** Sends what the steps have to say (wire/steps). */
   say(bytes: Uint8Array): void
-  /** The definition of a child task with that id; `child` names it in the step that waits; `again`: the id under which it has failed. */
-  child(task: TaskOptions, id: string, child: string, again?: string): Uint8Array
+  /** The definition of a child task with that id; `child` names it in the step that waits; `again`: the failed child that it retries. */
+  child(task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array
   /** Aborts the signal that the handler sees, in the clean-up of a cancelled run. That of its steps stays as it is. */
   cancel(reason: Error): void
   /** The handler waits: the run leaves its worker. */

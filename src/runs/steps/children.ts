@@ -25,8 +25,8 @@ import {
   wantedOf,
 } from '../../task/steps/entries.ts'
 import { groupOfChild } from '../../task/steps/keys.ts'
-import { againNote, noteOf } from '../../task/steps/notes.ts'
-import type { Steps } from '../../task/steps.ts'
+import { againNote, NOTE, noted, noteOf } from '../../task/steps/notes.ts'
+import { Steps } from '../../task/steps.ts'
 import { isOver, requeue, retryByHand } from '../../task/transitions.ts'
 import type { WireError } from '../../wire/frame.ts'
 import type { LifecycleParts, StepLifecycle } from '../lifecycle-parts.ts'
@@ -58,7 +58,14 @@ export class Children {
     if (parent === undefined) return []
     const from = `${runIdOf(id, life, firstLife, run.instant)} ${run.retryRound}`
     const isDead = state === 'failed' && definition.policy.guarantee !== 'at-most-once'
-    const notice = { parent, id, ...childNotice(id, state, body), ...(isDead ? { isDead } : {}) }
+    const retriedAs = noteOf<string>(run.steps, NOTE.retriedAs)
+    const notice = {
+      parent,
+      id,
+      ...childNotice(id, state, body),
+      ...(isDead ? { isDead, round: run.retryRound } : {}),
+      retriedAs,
+    }
     return [writeNotice('child', parent.task, from, this.#parts.now(), notice)]
   }
 
@@ -88,7 +95,10 @@ export class Children {
   }
 
   /** Records the end of a child in its parent. Returns false if the step that started the child may not have reached this node yet. */
-  ended(target: LiveRecord, { parent, id, ok, body, isDead, isAnswer }: ChildNotice): boolean {
+  ended(
+    target: LiveRecord,
+    { parent, id, ok, body, isDead, isAnswer, round = 0, retriedAs }: ChildNotice,
+  ): boolean {
     // A strict parent has no concurrent generation, so it receives the original notice.
     if (isAnswer && isStrict(target.definition.policy)) return true
     // A generation that was restored, or created concurrently, can wait for the same children. The child's id decides.
@@ -101,6 +111,7 @@ export class Children {
     const key = noteOf<string>(steps, againNote(parent.child)) ?? parent.child
     const group = steps?.get('all', groupOfChild(key))
     if (steps === undefined || group === undefined) return false
+    if (retriedAs !== undefined && steps.get('all', groupOfChild(retriedAs)) === undefined) return false
     if (id !== undefined && !isChildOf(run, steps, group, key, id)) return false
     if (isAnswer && (key !== parent.child || group.state !== 'open' || steps.get('child', key) !== undefined))
       return true
@@ -112,7 +123,7 @@ export class Children {
     this.#give(run, {
       ...{ ...STEP_ENTRY, kind: 'child', key, order: steps.nextOrder, at: this.#parts.now() },
       state: ok && lack === undefined ? 'done' : 'failed',
-      tries: isDead === true ? 1 : 0,
+      tries: isDead === true ? round + 1 : 0,
       body: told === undefined ? NO_BODY : Buffer.from(told),
     })
     if (isMended && goesOnWithout(run, steps, group)) this.#startAgain(run)
@@ -129,6 +140,14 @@ export class Children {
     this.#lifecycle.journal(run.record, { times: true, runs: [run] })
   }
 
+  /** Retries a child unless a user has done so. Its next end waits until the parent's owner has the step with this key. */
+  #retryAs(run: LiveRun, key: string | undefined): void {
+    run.steps ??= new Steps()
+    run.steps.add(noted(run.steps, NOTE.retriedAs, key))
+    if (run.state === 'failed') this.#startAgain(run)
+    else this.#lifecycle.writeNews(run)
+  }
+
   /**
    * The task asks for the one that had failed. `last`: how that has ended, if its record has gone. False: it has to run by itself.
    */
@@ -141,9 +160,8 @@ export class Children {
       if (isOver(failed)) lifecycle.drop(failed)
       return false
     }
-    if (failed !== undefined && !isOver(failed)) lifecycle.drop(record)
-    else if (failed !== undefined && run?.state === 'failed') {
-      this.#startAgain(run as LiveRun)
+    if (failed !== undefined && (!isOver(failed) || run?.state === 'failed')) {
+      if (run !== undefined) this.#retryAs(run as LiveRun, definition.extras?.parent?.child)
       lifecycle.drop(record)
     } else if (run?.state === 'completed')
       lifecycle.writeWith({ record }, this.endOf(record, run, 'completed', run.body), () =>
@@ -152,6 +170,13 @@ export class Children {
     else return false
     return true
   }
+}
+
+/** True if the child's record does not yet include the failure that `request` retries. A new owner can lag behind the parent. */
+export function lacksFailure(request: LiveRecord, child: LiveRecord): boolean {
+  const failedRound = request.definition.extras?.againRound ?? 0
+  const round = child.runs.at(-1)?.retryRound ?? 0
+  return round < failedRound || (round === failedRound && !isOver(child))
 }
 
 /** The tasks that stand for a child: its own; or the one that asks for a failed one, and that. */

@@ -23,7 +23,7 @@ import { type InheritanceParts, inherit } from '../inheritance.ts'
 import type { LifecycleParts } from '../lifecycle-parts.ts'
 import type { LiveRecord } from '../live-run.ts'
 import type { OwnedTask } from '../ownership.ts'
-import type { Children } from './children.ts'
+import { type Children, lacksFailure } from './children.ts'
 import type { Pieces } from './pieces.ts'
 
 interface NoticesParts
@@ -197,8 +197,10 @@ export class Notices {
   }
 
   async #askAgain(record: LiveRecord, id: string): Promise<() => void> {
-    const { store, together, lifecycle, children } = this.#parts
+    const { store, together, lifecycle, children, mayLackChanges, now } = this.#parts
     const [read] = await store.loadForEngine([id])
+    // The history does not have the end of a strict child until that end is committed.
+    if (read === undefined) await store.decided(id)
     const [last] = read === undefined ? await store.endedRuns(id, undefined, 1) : []
     return () => {
       const subject = this.#subjectFor(record, id)
@@ -206,6 +208,13 @@ export class Notices {
       const failed = this.#current(id, read)
       // It has ended meanwhile: how is read anew.
       if (failed === undefined && read !== undefined) return lifecycle.settle(record)
+      const ageMs = now() - record.hlc / 1000
+      if (
+        failed !== undefined &&
+        lacksFailure(record, failed) &&
+        (!isOver(failed) || mayLackChanges(record.range, ageMs))
+      )
+        return this.#postpone(record, ageMs)
       together(isStrict(record.definition.policy) ? record : subject, () => {
         if (!children.askAgain(record, failed, last?.run)) this.#alone.add(record)
       })

@@ -34,6 +34,8 @@ export const NOTE = {
   /** The start time and the progress of an attempt that continues elsewhere (continuation.ts). */
   started: '/started',
   progress: '/progress',
+  /** In a child: the parent's key for it in the attempt that retried it. */
+  retriedAs: '/retried-as',
   /** Sent to a worker and never stored: a node that this attempt depends on is closing. */
   handOver: '/hand-over',
 } as const

@@ -1,0 +1,57 @@
+/** A parent retries a failed child while the owner of one of them has not yet seen the latest change. */
+
+import { expect, test } from 'vitest'
+import { EXACTLY_ONCE, StrictBed } from './strict-bed.ts'
+
+const ONE_ATTEMPT = { retry: { max: 1 } } as const
+
+test.each([0, 100, 200, 300, 400, 500, 600])(
+  'a strict child that a user retried is not executed again by its parent (%i ms)',
+  async workMs => {
+    const charged: string[] = []
+    const bed = await StrictBed.start({
+      parent: run => run.all([{ name: 'child', ...EXACTLY_ONCE, ...ONE_ATTEMPT }]),
+      child: async (run, node) => {
+        await run.step('charge', () => void charged.push(run.taskId))
+        if (run.attempt === 1) throw new Error('broken')
+        await node.sleep(workMs)
+      },
+    })
+    await bed.done(bed.api.schedule({ id: 't', name: 'parent', ...EXACTLY_ONCE, ...ONE_ATTEMPT }), 10_000)
+    await bed.advance(2000)
+    bed.slowLinks()
+    await bed.done(Promise.all([bed.api.retry(charged[0] as string), bed.api.retry('t')]), 10_000)
+    await bed.resultOf('t')
+    await bed.advance(5000)
+    expect(charged).toHaveLength(1)
+  },
+)
+
+test.each([0, 1, 2])('all children are retried while node %i returns from a partition', async number => {
+  const bed = await StrictBed.start({
+    parent: run => run.all([{ name: 'child', payload: run.payload, ...ONE_ATTEMPT }]),
+    child: async (run, node) => {
+      if (run.attempt > 2) return
+      if (run.attempt === 1) await node.sleep(run.payload as number)
+      throw new Error('broken')
+    },
+  })
+  const isolated = bed.nodes[number]!
+  bed.isolate(isolated)
+  await bed.advance(20_000)
+  const retry = { max: 10, kind: 'fixed', base: 1 } as const
+  const tasks = Array.from({ length: 80 }, (_, i) => ({
+    id: `t${i}`,
+    name: 'parent',
+    payload: 500 + 50 * i,
+    retry,
+  }))
+  await bed.done(bed.othersThan(isolated)[0].api.schedule(tasks), 10_000)
+  await bed.advance(100)
+  bed.switch.heal()
+  // The node receives the changes of one former owner later than the notices of the other.
+  bed.switch.disturb([bed.othersThan(isolated)[0].host], [isolated.host], { slower: 3000 })
+  await bed.advance(15_000)
+  await bed.heal()
+  for (const { id } of tasks) await bed.resultOf(id)
+})
