@@ -233,7 +233,7 @@ export class Engine {
       leavesOrder: record => this.#recordCache.orderedTasks.left(record),
       orderTime: (record, at) => this.#recordCache.orderedTasks.timeFor(record, at),
       hasTurn: (record, at) => this.#recordCache.hasTurn(record, at),
-      ended: (record, run) => this.calls.results.ended(record, run),
+      ended: (record, run, isInherited) => this.calls.results.ended(record, run, isInherited),
       requestTurnEnd,
       followUp: (definition, range) => this.#scheduleCalls.followUp(definition, range),
       together: (task, write) => commitLog().together(task, write),

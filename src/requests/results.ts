@@ -55,11 +55,21 @@ export class ResultCalls {
     this.#lateEvents = new LateEvents(parts)
   }
 
-  /** A run has ended: those who wait for it are told once that is synced. */
-  ended(record: LiveRecord, run: LiveRun): void {
+  /** A run has ended at this node. `isInherited`: an earlier tenure proposed the end, so its process emits the event. */
+  ended(record: LiveRecord, run: LiveRun, isInherited: boolean): void {
+    const { events, store } = this.#parts
+    if (events.troubles !== undefined) tellTrouble(events.troubles, record, run)
+    if (!isInherited || store.mesh.drafts.undecided.takeEnd(record.range, run))
+      return this.#announce(record, run)
+    // That process may have crashed.
+    events.watcher?.lost(record.definition.name)
+    this.#answerWaiters(record, run)
+  }
+
+  /** Emits the events of an end and answers its waiters, once the end is committed. */
+  #announce(record: LiveRecord, run: LiveRun): void {
     const { events } = this.#parts
-    const { wantsRuns, watcher, troubles } = events
-    if (troubles !== undefined) tellTrouble(troubles, record, run)
+    const { wantsRuns, watcher } = events
     const tell = watcher?.wants(record.definition.name) === true ? watcher.ended(record, run) : undefined
     const failures = run.state === 'failed' ? this.#failures.add(record.definition.name) : 0
     const isEvent = wantsRuns || failures > 0 || tell !== undefined
@@ -71,10 +81,7 @@ export class ResultCalls {
     const view = runView(record, run, runId)
     const commitLog = this.#parts.commitLog()
     const position = commitLog.position(record)
-    const tenure =
-      run.isFenced && this.#parts.ownership().isShared
-        ? this.#parts.store.mesh.drafts.in(record.range)
-        : undefined
+
     const told = (): void => {
       tell?.()
       if (wantsRuns) events.record({ type: 'run', run: view })
@@ -85,7 +92,6 @@ export class ResultCalls {
       if (error?.code === 'STORE_FAILED') return
       if (error !== undefined) {
         for (const { owner, call } of waiters) owner.refuse(call, error)
-        if (tenure !== undefined) position.strict.add(tenure)
         if (isEvent) this.#lateEvents.wait(view.name, position, error, told)
         return
       }
@@ -96,6 +102,11 @@ export class ResultCalls {
 
   /** A run has ended at another node, and its end has come here. */
   endedElsewhere(record: LiveRecord, run: LiveRun): void {
+    if (this.#parts.store.mesh.drafts.undecided.takeEnd(record.range, run)) this.#announce(record, run)
+    else this.#answerWaiters(record, run)
+  }
+
+  #answerWaiters(record: LiveRecord, run: LiveRun): void {
     if (this.#waiters.size === 0) return
     const runId = this.#parts.lifecycle.runId(run)
     const waiters = [...this.#waiters.take(runId), ...this.#waiters.take(record.id)]

@@ -56,8 +56,8 @@ export interface LifecycleParts {
   readonly hasTurn: (record: LiveRecord, now: number) => boolean
   /** The time by which a task with `inOrder` is judged due. It is later than `now` after the clock was set back. */
   readonly orderTime: (record: LiveRecord, now: number) => number
-  /** A run has ended; called before the sync that covers it. */
-  readonly ended: (record: LiveRecord, run: LiveRun) => void
+  /** A run has ended. Called before the sync that covers it. `isInherited`: the end was proposed in an earlier epoch. */
+  readonly ended: (record: LiveRecord, run: LiveRun, isInherited: boolean) => void
   /** Makes a follow-up task of a run of that range, in the same commit as the completion; returns it if it waits in that range. */
   readonly followUp: (definition: Uint8Array, range: number) => LiveRecord | undefined
   readonly together: CommitLog['together']

@@ -718,10 +718,10 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
       this.#announce(run, this.#parts.store.history.add(run.record, run, isLast))
   }
 
-  #announce(run: LiveRun, isPastRun: boolean): void {
+  #announce(run: LiveRun, isPastRun: boolean, isInherited = false): void {
     this.#events.ended(run)
     if (isPastRun) this.#attemptLog.ended(run)
-    this.#parts.ended(run.record, run)
+    this.#parts.ended(run.record, run, isInherited)
   }
 
   /** Counts a new task, and emits its event. For a draft, its publication does that. */
@@ -750,7 +750,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
       run.notes = proposed?.notes
       if (proposed !== undefined) proposed.notes = undefined
       if (change.register === undefined) this.#events.count(state)
-      this.#announce(run, hasPastRun)
+      this.#announce(run, hasPastRun, draft === undefined)
     }
   }
 

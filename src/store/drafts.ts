@@ -20,6 +20,7 @@ import type { Actors } from '../task/versions.ts'
 import type { Memtable } from './memtable.ts'
 import { decodeSnapshot, encodeSnapshot } from './record-codec.ts'
 import type { KnownRequest } from './request-log.ts'
+import { UndecidedProposals } from './undecided-proposals.ts'
 
 /** A task, or a definition that is about to become one. */
 export interface Subject {
@@ -115,6 +116,7 @@ export class Drafts<R extends Run> {
   readonly #ranges = new RecentMap<number, RangeDrafts<R>>()
   /** Ranges whose current proposal has changes or waiters. */
   readonly touched = new Set<RangeDrafts<R>>()
+  readonly undecided = new UndecidedProposals()
   /** Requests of unpublished changes, by caller and number. */
   readonly #requests = new RecentMap<string, Map<number, KnownRequest>>()
   #failures: Array<() => void> = []
@@ -143,6 +145,8 @@ export class Drafts<R extends Run> {
     this.#ranges.delete(drafts.range)
     this.touched.delete(drafts)
     const fate = drafts.sealed[0]?.isSubmitted === true ? 'unknown' : 'void'
+    if (fate === 'unknown')
+      this.undecided.add(drafts.range, drafts.writer.actor, drafts.pendingFrom, drafts.nextN)
     for (const proposal of [...drafts.sealed, drafts.current]) {
       this.forgetRequests(proposal)
       for (const { done } of proposal.waiters.splice(0)) this.fail(done, fate)
