@@ -163,7 +163,7 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
 
   test('a role that may only read and write rows is enough, where a migration has made the tables', async () => {
     const database = server.database()
-    const [, migration = ''] = /```sql\n(.*?)```/s.exec(textOf('docs/guard.md')) ?? []
+    const [, migration = ''] = /```sql\n(.*?)```/s.exec(textOf('docs/guides/idempotency.md')) ?? []
     const rights =
       'create role app login; grant select, insert, update on carillon_once, carillon_fences to app'
     server.sql(`${migration}${rights}`, database.slice(database.lastIndexOf('/') + 1))

@@ -4,21 +4,34 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { ROOT } from '../house/source.ts'
-import { type Block, blocksOf, runBlock } from './blocks.ts'
+import { allBlocksOf, type Block, blocksOf, runBlock } from './blocks.ts'
+import { ENTRIES, EXCERPT, isGuide, NEEDS_PROCESS, programsOf } from './guide-programs.ts'
 import { PAGES, textOf } from './pages.ts'
 
 /** What the kit has not: a real shell, a database, nodes and clients over a real network, files of handlers. Other tests have these. */
 const ELSEWHERE = /commands:|createClient|handlerAt|listen:|relayOutbox/
-const blocks = PAGES.flatMap(page => blocksOf(textOf(page)).map(block => ({ page, block })))
+const blocks = PAGES.filter(page => !isGuide(page)).flatMap(page =>
+  blocksOf(textOf(page)).map(block => ({ page, block })),
+)
 const here = blocks.filter(({ block }) => !ELSEWHERE.test(block.code))
+const guides = PAGES.filter(isGuide).flatMap(page => programsOf(textOf(page)).map(block => ({ page, block })))
+/** guides.long.test.ts runs the remaining examples of the guides. */
+const virtual = [...here, ...guides.filter(({ block }) => !NEEDS_PROCESS.test(block.code))]
 
 test('the pages have programs, and most of them run here', () => {
-  expect(blocks.length - here.length).toBe(7)
-  expect(here.length).toBeGreaterThanOrEqual(6)
+  expect(blocks.length - here.length).toBe(5)
+  expect(virtual.length).toBeGreaterThanOrEqual(50)
   expect(here.map(({ page }) => page)).toContain('README.md')
 })
 
-test.each(here)('the program at $page:$block.line does what it says', async ({ block }) => {
+test('only the known excerpts of the guides are not executed', () => {
+  const excerpts = PAGES.filter(isGuide)
+    .flatMap(page => allBlocksOf(textOf(page)))
+    .filter(({ code }) => EXCERPT.test(code))
+  expect(excerpts).toHaveLength(6)
+})
+
+test.each(virtual)('the program at $page:$block.line does what it says', async ({ block }) => {
   const { compared, tests } = await runBlock(block)
   expect(compared + tests + (block.code.match(/\.log\(/g)?.length ?? 0)).toBeGreaterThan(0)
 })
@@ -26,16 +39,11 @@ test.each(here)('the program at $page:$block.line does what it says', async ({ b
 test('the programs in TypeScript are right by its strict rules', () => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-blocks-'))
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
-  for (const { page, block } of blocks) {
+  for (const { page, block } of [...blocks, ...guides]) {
     const name = `${page.replace(/\W/g, '-')}-${block.line}.mts`
     if (block.language === 'ts') writeFileSync(join(folder, name), `${block.code}\nexport {}\n`)
   }
-  const paths = {
-    carillon: [join(ROOT, 'src/index.ts')],
-    'carillon/guard': [join(ROOT, 'src/guard/index.ts')],
-    'carillon/outbox': [join(ROOT, 'src/outbox/index.ts')],
-    'carillon/testing': [join(ROOT, 'testing/index.ts')],
-  }
+  const paths = Object.fromEntries(Object.entries(ENTRIES).map(([entry, path]) => [entry, [path]]))
   const compilerOptions = { paths, typeRoots: [join(ROOT, 'node_modules/@types')] }
   const config = {
     extends: join(ROOT, 'tsconfig.json'),

@@ -16,15 +16,17 @@ export interface Block {
   readonly code: string
 }
 
-/** All that is imported by name from `carillon` or `carillon/testing`, in TypeScript or JavaScript. */
-export function blocksOf(markdown: string): Block[] {
-  const blocks: Block[] = []
-  for (const match of markdown.matchAll(/^```(ts|js)\n([\s\S]*?)^```$/gm)) {
+/** Every TypeScript or JavaScript block. */
+export function allBlocksOf(markdown: string): Block[] {
+  return Array.from(markdown.matchAll(/^```(ts|js)\n([\s\S]*?)^```$/gm), match => {
     const [, language = '', code = ''] = match
-    if (/(?:from |require\()'carillon(?:\/testing)?'/.test(code))
-      blocks.push({ line: markdown.slice(0, match.index).split('\n').length, language, code })
-  }
-  return blocks
+    return { line: markdown.slice(0, match.index).split('\n').length, language, code }
+  })
+}
+
+/** The blocks that import `carillon` or `carillon/testing`. */
+export function blocksOf(markdown: string): Block[] {
+  return allBlocksOf(markdown).filter(({ code }) => /(?:from |require\()'carillon(?:\/testing)?'/.test(code))
 }
 
 /** Runs a block; rejects with what is wrong. Returns how many printed values were compared, and tests run. */
@@ -35,7 +37,7 @@ export async function runBlock({ code, language }: Block): Promise<{ compared: n
   const modules: Record<string, unknown> = {
     carillon: {
       ...carillon,
-      createNode: async (options: { readonly handlers?: carillon.Handlers }) => {
+      createNode: async (options: { readonly handlers?: carillon.Handlers } = {}) => {
         const mesh = createTestMesh({ handlers: options.handlers })
         meshes.push(mesh)
         return patient(await mesh)
@@ -70,6 +72,7 @@ function patient(mesh: TestMesh): unknown {
     get(node, property) {
       const value: unknown = Reflect.get(node, property, node)
       if (property === 'watch') return (filter?: object) => patientEvents(mesh, node.watch(filter))
+      if (property === 'result') return (id: string) => mesh.until(node.result(id), { within: '30 days' })
       if (property !== 'schedule' || typeof value !== 'function') return value
       return async (...args: unknown[]) => {
         const made = (await value.apply(node, args)) as carillon.Task | carillon.Task[]
@@ -90,11 +93,11 @@ function patientEvents<T>(mesh: TestMesh, events: AsyncIterable<T>): AsyncIterab
 }
 
 /** `console.log(...) // value`, as far as the comment is one; each such line prints once. */
-function compare(code: string, printed: readonly unknown[][]): number {
+export function compare(code: string, printed: readonly unknown[][]): number {
   const left = [...printed]
   let compared = 0
   for (const [, text = ''] of code.matchAll(/console\.log\(.*\) \/\/ (.+)$/gm)) {
-    if (!/^[[{\d]/.test(text)) continue
+    if (!/^[[{\d]|^(?:'[^']*'|true|false)$/.test(text)) continue
     const expected: unknown = new Function(`return (${text})`)()
     const at = left.findIndex(([first]) => isDeepStrictEqual(first, expected))
     if (at === -1) throw new Error(`nothing printed is ${text}; there is ${inspect(printed, { depth: 5 })}`)
