@@ -15,7 +15,7 @@ export const CALM_MS = 3000
 const BUSY_RUNS = 10
 /** Runs that were due less than this before their task was replaced or cancelled may have ended with it. */
 export const UNDECIDED_MS = 40_000
-/** All runs that were due at a crash start within this time (docs/errors.md). */
+/** All runs that were due at a crash start within this time (docs/guides/dead-letters.md). */
 const QUARANTINE_MS = 63_000
 
 export const completion: Checker = {

@@ -101,7 +101,7 @@ export function walk(
   return { stepMs, instants, missing }
 }
 
-/** The instants in [from, to] at which the pattern fires, by the rules of docs/schedules.md; the walk must reach beyond. */
+/** The instants in [from, to] at which the pattern fires, by the rules of docs/guides/time-zones.md; the walk must reach beyond. */
 export function judge(walked: Walk, pattern: string, policy: Policy, from: number, to: number): number[] {
   const matches = matcher(pattern)
   const star = fieldsOf(pattern)

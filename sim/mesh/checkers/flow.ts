@@ -1,5 +1,5 @@
 /**
- * What docs/flow-control.md promises, by what handlers saw. A task in order begins once those before it have completed; no more runs of a
+ * What docs/guides/{priorities,rate-limiting}.md promise, by what handlers saw. A task in order begins once those before it have completed; no more runs of a
  * limited handler go on at a time, or begin within any stretch of a period, than its limits say; and each task is carried out.
  *
  * Exceptions: both sides of a partition run at-least-once tasks in their own order. A limit is exceeded only by the runs that a node

@@ -34,7 +34,7 @@ export function* unfoundedPoison(history: MeshHistory, tasks: TaskHistory): Iter
   }
 }
 
-/** When a node first saw that the crashed process had ended. Runs that became due before then count as possibly started (docs/errors.md). */
+/** When a node first saw that the crashed process had ended. Runs that became due before then count as possibly started (docs/reference/edge-cases.md). */
 function noticedAt({ starts, views }: MeshHistory, node: number, crashedAt: number): number {
   const crashed = starts.findLast(start => start.node === node && start.at <= crashedAt)?.startId
   const first = views.find(

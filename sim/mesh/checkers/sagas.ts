@@ -1,5 +1,5 @@
 /**
- * What docs/steps.md and docs/errors.md promise of cancels and of failed children, by what the handlers of sagas saw.
+ * What docs/guides/{sagas,dead-letters}.md promise of cancels and of failed children, by what the handlers of sagas saw.
  *
  * A cancelled trip never ships; what it has booked is undone, the last first and behind its `finally`, and nothing is booked after that. A
  * batch gets of each child that child's result, and ends; a child that is retried does not do its step again.

@@ -1,5 +1,5 @@
 /**
- * What docs/steps.md promises, by what handlers saw: a step whose result was given is not done again; a result is the same in each later
+ * What docs/guides/workflows.md promises, by what handlers saw: a step whose result was given is not done again; a result is the same in each later
  * attempt; each message is received once, in the order of sending; a child task has one result; each run ends.
  *
  * What a handler got counts once a later step has begun: until then nothing has followed from it.

@@ -1,4 +1,4 @@
-/** What docs/operations.md promises of a freeze, and docs/schedules.md of a skip, a backfill and `when`, by what handlers saw. */
+/** What the manual promises of a freeze, a skip, a backfill and `when`, by what handlers saw. */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { parseRunId } from '../../../src/task/ids.ts'
