@@ -27,12 +27,13 @@ export function wrongUse(message: string): CliError {
 export function numberOf(text: string, flag: string, least: number, most: number): number {
   const value = /^-?\d+$/.test(text.trim()) ? Number(text) : Number.NaN
   if (value >= least && value <= most) return value
-  throw wrongUse(`${flag} is '${text}': allowed is a whole number from ${least} to ${most}`)
+  throw wrongUse(`${flag} is '${text}'. Expected an integer from ${least} to ${most}.`)
 }
 
 /** Milliseconds of '10m', '1h30m', 'PT10M'. A number without a unit is refused, as it could mean seconds. */
 export function durationOf(text: string, flag: string, parse = parseDuration): number {
-  if (/^\d+$/.test(text)) throw wrongUse(`${flag} is '${text}', without a unit: did you mean ${text}s?`)
+  if (/^\d+$/.test(text))
+    throw wrongUse(`${flag} needs a time unit, but got '${text}'. Did you mean ${text}s?`)
   try {
     return parse(text, flag)
   } catch (error) {
@@ -59,8 +60,8 @@ export function jsonOf(text: string, what: string): unknown {
 /** Advice for quotes that the shell has removed. */
 function quotesFor(text: string): string {
   if (/^\{[^"]*$/.test(text))
-    return `; names and texts need double quotes, within single ones: '{"to":"ann"}'`
-  return /^[^[{"]/.test(text) ? `; a text needs quotes of its own, like '"text"'` : ''
+    return ' (put double quotes around JSON keys and strings, and single quotes around the whole value: \'{"to":"ann"}\')'
+  return /^[^[{"]/.test(text) ? ' (a JSON string needs its own double quotes, like \'"text"\')' : ''
 }
 
 /** "1 task", "2 tasks". */

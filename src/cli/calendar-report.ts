@@ -10,11 +10,11 @@ const OUT_OF_RANGE_MAX = 5
 
 export function reportLines({ taken, leftOut }: CalendarReport): string[] {
   const categories = [...new Set([...taken, ...leftOut].flatMap(group => group.categories))]
-  const lines = taken.length === 0 ? [] : [`took ${countText(taken, 'event')}: ${titlesText(taken)}`]
+  const lines = taken.length === 0 ? [] : [`imported ${countText(taken, 'event')}: ${titlesText(taken)}`]
   for (const [reason, groups] of Map.groupBy(leftOut, group => group.reason)) {
     const count = countText(groups, reason === 'heading' ? 'line' : 'event')
     const titles = titlesText(groups, reason === 'out-of-range' ? OUT_OF_RANGE_MAX : NAMES_MAX)
-    lines.push(`left out ${count} ${REASON_TEXTS[reason]}: ${titles}`)
+    lines.push(`ignored ${count} ${REASON_TEXTS[reason]}: ${titles}`)
   }
   if (categories.length > 0) lines.push(`categories: ${listText(categories, NAMES_MAX)}`)
   return lines.map(line => printable(line))

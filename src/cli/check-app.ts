@@ -47,7 +47,7 @@ export async function handlersOfApp(path: string): Promise<Record<string, unknow
     await Promise.race([failure, sleep(POLL_MS)])
   if (registeredAt !== undefined) return handlers
   throw new Error(
-    `${path} registered no handler within ${START_MS_MAX / 1000} s. If the application needs a connection to start, add --with-effects`,
+    `${path} registered no handler within ${START_MS_MAX / 1000} s. If the application needs a connection to start, add --with-effects.`,
   )
 }
 

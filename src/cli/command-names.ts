@@ -36,11 +36,12 @@ const NAMES: readonly Name[] = COMMANDS.flatMap(spec =>
 
 /** Words that may mean several commands: none is guessed, as some can't be taken back. */
 const OPEN: Readonly<Record<string, string>> = {
-  start: '`carillon up` starts a node, `trigger ID` runs a task now, and `resume ID` lets a paused one go on',
-  stop: '`carillon pause ID` holds a task, `cancel ID` ends it; a node ends by Ctrl-C or SIGTERM',
-  restart: '`carillon retry ID` runs again what has failed, and `trigger ID` runs a task now',
-  edit: '`carillon schedule --id ID` replaces the schedule of a task',
-  update: '`carillon schedule --id ID` replaces the schedule of a task',
+  start:
+    'use `carillon up` to start a node, `trigger ID` to run a task now, or `resume ID` to resume a paused task',
+  stop: 'use `carillon pause ID` or `cancel ID` to stop a task, and Ctrl-C or SIGTERM to stop a node',
+  restart: 'use `carillon retry ID` to retry a failed run, or `trigger ID` to run a task now',
+  edit: 'use `carillon schedule --id ID` to replace the schedule of a task',
+  update: 'use `carillon schedule --id ID` to replace the schedule of a task',
 }
 
 /** The command that these words begin with. */

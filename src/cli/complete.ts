@@ -99,7 +99,9 @@ function takesValue(option: OptionSpec): boolean {
 
 function optionsOf(spec: CommandSpec, used: readonly string[], typed: string): Candidates {
   const free = spec.options.filter(
-    option => option.many === true || !used.some(word => optionOf(spec, word) === option),
+    option =>
+      option.aliasOf === undefined &&
+      (option.many === true || !used.some(word => optionOf(spec, word) === option)),
   )
   const values = [...free.map(option => [longFlag(option), option.text]), ['--help', 'show help']]
   return { values: (values as [string, string][]).filter(([flag]) => flag.startsWith(typed)), paths: 'none' }

@@ -178,7 +178,10 @@ export class CommandContext {
     for await (const chunk of this.world.stdin) {
       const buffer = Buffer.from(chunk as Uint8Array)
       bytes += buffer.length
-      if (bytes > STDIN_BYTES_MAX) throw wrongUse(`${what} on stdin has more than ${STDIN_BYTES_MAX} bytes`)
+      if (bytes > STDIN_BYTES_MAX)
+        throw wrongUse(
+          `Cannot read ${what} from stdin: it exceeds ${STDIN_BYTES_MAX} bytes. Pass a file instead.`,
+        )
       chunks.push(buffer)
     }
     return Buffer.concat(chunks)
@@ -191,14 +194,14 @@ export function unreadable(error: unknown, path: string, what: string): CliError
   const looksLikeSecret = /^[\w+,-]{24,}$|^[\w+/,=]{24,}=$/.test(path)
   if (code === 'ENOENT' && /key|token/.test(what) && looksLikeSecret)
     return wrongUse(
-      `${what} is not there, and its name looks like a secret: give the path of a file that contains the secret`,
+      `Cannot find ${what}, and its path looks like a secret. Pass the path of a file that contains the secret.`,
     )
   const named = `${what} ${path}`
-  if (code === 'ENOENT') return wrongUse(`${named} is not there: check the path`)
-  if (code === 'EISDIR') return wrongUse(`${named} is a directory: name a file`)
+  if (code === 'ENOENT') return wrongUse(`Cannot find ${named}. Check the path.`)
+  if (code === 'EISDIR') return wrongUse(`Cannot read ${named}: it is a directory. Pass a file.`)
   if (code === 'EACCES' || code === 'EPERM')
-    return wrongUse(`no permission to read ${named}: it must be readable by the user that runs this`)
-  return wrongUse(`${named} can't be read: ${message}`)
+    return wrongUse(`No permission to read ${named}. Make the file readable by the current user.`)
+  return wrongUse(`Cannot read ${named}: ${message}`)
 }
 
 interface Fault {
@@ -217,7 +220,7 @@ export function faultOf(error: unknown): Fault {
     return { code, message: oneLine(error.message), exit }
   }
   const why = error instanceof Error ? `${error.name}: ${error.message}` : String(error)
-  const message = `a fault of Carillon itself: ${why}. With CARILLON_DEBUG=1 it says where`
+  const message = `Internal error: ${why}. Set CARILLON_DEBUG=1 to see the stack trace.`
   return { code: 'INTERNAL', message: oneLine(message), exit: EXIT.failed }
 }
 

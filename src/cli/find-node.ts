@@ -46,7 +46,7 @@ export async function findNode(
   const { nodes, env } = context.world
   const join = flags.list('--join')
   if (join !== undefined) return throughMesh(context, join)
-  if (flags.has('--mesh')) throw wrongUse('--mesh is given without --join: give both, or neither')
+  if (flags.has('--mesh')) throw wrongUse('--mesh requires --join.')
   const url = (flags.text('--url') ?? env.CARILLON_URL)?.trim() || undefined
   if (url !== undefined) {
     checkUrl(url, flags.has('--url') ? '--url' : 'CARILLON_URL')
@@ -63,7 +63,7 @@ async function throughMesh(context: CommandContext, join: readonly string[]): Pr
   const { nodes, env } = context.world
   const { flags } = context
   const isNodeNamed = flags.has('--url') || flags.has('--token-file') || flags.has('--data')
-  if (isNodeNamed) throw wrongUse('--join goes with none of --url, --token-file and --data')
+  if (isNodeNamed) throw wrongUse('--join cannot be combined with --url, --token-file or --data.')
   const node = await nodes.join({ join, mesh: accessOf(flags.text('--mesh'), env) })
   context.atEnd(async () => node.close?.())
   return node
@@ -93,12 +93,10 @@ function checkUrl(url: string, from: string): void {
   // The user and password are not shown.
   if (isAddress && (parsed.username !== '' || parsed.password !== ''))
     throw wrongUse(
-      `${from} has a user or a password in it: a node wants its token, by --token-file or CARILLON_TOKEN`,
+      `${from} must not contain a user name or password. Pass the API token with --token-file or CARILLON_TOKEN.`,
     )
   if (isAddress && parsed.search === '' && parsed.hash === '') return
-  throw wrongUse(
-    `${from} is '${redactUrl(url)}': allowed is the address of a node, like http://127.0.0.1:7410`,
-  )
+  throw wrongUse(`${from} is '${redactUrl(url)}'. Expected the URL of a node, like http://127.0.0.1:7410.`)
 }
 
 async function tokenFor(context: CommandContext, url: string): Promise<string | undefined> {
@@ -120,7 +118,11 @@ async function readToken(path: string): Promise<string> {
   const bytes = await readFile(path).catch(error => Promise.reject(unreadable(error, path, 'the token file')))
   const token = textOfFile(bytes, `the token file ${path}`).trim()
   if (token !== '') return token
-  throw new CliError(EXIT.usage, 'INVALID', `the token file ${path} is empty: it must hold the node's token`)
+  throw new CliError(
+    EXIT.usage,
+    'INVALID',
+    `The token file ${path} is empty. It must contain the node's API token.`,
+  )
 }
 
 /** The API of the node that has the directory open, or an error that says why there is none. */
@@ -130,7 +132,7 @@ async function runningApi(
   isGiven: boolean,
   { whose, waits }: Required<FindOptions>,
 ): Promise<Api> {
-  const start = `start one with \`carillon up${isGiven ? ` --data ${dataDir}` : ''}\`, or name a node with --url`
+  const start = `Start a node with \`carillon up${isGiven ? ` --data ${dataDir}` : ''}\`, or connect to one with --url.`
   for (let looks = 0; ; looks++) {
     const found = await apiOf(context, dataDir, whose)
     if (found instanceof Object) return found
@@ -143,7 +145,7 @@ async function runningApi(
       }
     if (!waits || (!isStarting && looks >= BOOT_LOOKS)) throw unreachable(`${found} ${start}`)
     if (looks === TOLD_AFTER && !context.json)
-      context.warn(`carillon: a node has just opened ${dataDir}: waiting for its HTTP API`)
+      context.warn(`carillon: A node is starting in ${dataDir}. Waiting for its HTTP API.`)
     await context.world.sleep(LOOK_AGAIN_MS)
   }
 }
@@ -153,19 +155,24 @@ async function apiOf(context: CommandContext, dataDir: string, whose: 'any' | 'o
   const { nodes } = context.world
   const found = await stat(dataDir).catch((error: NodeJS.ErrnoException) => error)
   if (found instanceof Error) {
-    if (found.code === 'ENOENT') return `no node: there is no data directory ${dataDir};`
+    if (found.code === 'ENOENT')
+      return `No node was found, because the data directory ${dataDir} does not exist.`
     throw noPermission(dataDir, found)
   }
   if (!found.isDirectory())
-    throw new CliError(EXIT.usage, 'INVALID', `${dataDir} is not a directory: --data takes a data directory`)
+    throw new CliError(
+      EXIT.usage,
+      'INVALID',
+      `${dataDir} is not a directory. Pass the node's data directory to --data.`,
+    )
   const api = await nodes.findApi(dataDir).catch(error => {
     if (isDenied(error)) throw noPermission(dataDir, error)
     throw error
   })
   if (api !== undefined && nodes.isAlive(api.pid, api.start)) return api
   const slots = await slotsOf(dataDir)
-  if (slots.length === 0) return `no node runs on ${dataDir}:`
-  return (await slotApi(context, slots, whose)) ?? `no node runs in the slots of ${dataDir}:`
+  if (slots.length === 0) return `No node is running in ${dataDir}.`
+  return (await slotApi(context, slots, whose)) ?? `No node is running in any slot of ${dataDir}.`
 }
 
 /** Whether a node has just opened one of the directories. */
@@ -192,14 +199,14 @@ async function whyNoApi({ world }: CommandContext, dataDir: string): Promise<Cli
   if (owner !== undefined && !isHere && api !== undefined) {
     // The node may be in a container: from here its process can't be checked.
     return unreachable(
-      `${dataDir} is in use by process ${owner.pid} on host ${owner.host}: name it with --url and --token-file (there it is at ${api.url})`,
+      `${dataDir} is in use by process ${owner.pid} on host ${owner.host}. Connect to that node with --url and --token-file. On its own host, its URL is ${api.url}`,
     )
   }
   const ownerStart = owner?.pid === api?.pid ? api?.start : undefined
   if (owner !== undefined && (!isHere || nodes.isAlive(owner.pid, ownerStart))) {
     const where = isHere ? '' : ` on host ${owner.host}`
     return unreachable(
-      `${dataDir} is in use by process ${owner.pid}${where}, which opened no HTTP API: start it with http: '127.0.0.1:7410', or \`carillon up --http 127.0.0.1:7410\`; if it is still starting, try again later`,
+      `${dataDir} is in use by process ${owner.pid}${where}, which has no HTTP API. Start the node with http: '127.0.0.1:7410' or \`carillon up --http 127.0.0.1:7410\`. If the node is still starting, try again later.`,
     )
   }
   return undefined
@@ -228,10 +235,10 @@ async function slotApi(
   if (others.length === 0) return first.api
   const rest = others.map(({ path }) => path).join(' and ')
   if (whose === 'one')
-    throw wrongUse(`nodes run in ${first.path} and ${rest}: name the one that is meant with --data`)
+    throw wrongUse(`Nodes are running in ${first.path} and ${rest}. Select one with --data.`)
   if (!context.json)
     context.warn(
-      `carillon: asking the node in ${first.path}; ${others.length > 1 ? 'others are' : 'another is'} in ${rest}`,
+      `carillon: Using the node in ${first.path}. ${others.length > 1 ? 'Other nodes are' : 'Another node is'} running in ${rest}.`,
     )
   return first.api
 }
@@ -274,7 +281,7 @@ function isDenied(error: unknown): boolean {
 function noPermission(dataDir: string, error: unknown): CliError {
   const { code = '' } = error as { code?: string }
   return unreachable(
-    `no permission to read the data directory ${dataDir}${/^E[A-Z]+$/.test(code) ? ` (${code})` : ''}: run this as the user that runs the node, or use --url and --token-file`,
+    `No permission to read the data directory ${dataDir}${/^E[A-Z]+$/.test(code) ? ` (${code})` : ''}. Run this command as the user that runs the node, or use --url and --token-file.`,
   )
 }
 

@@ -13,6 +13,8 @@ export interface OptionSpec {
   /** In the notation of commander: `--tz <zone>`, `-n, --limit <n>`, `--json`. */
   readonly flags: string
   readonly text: string
+  /** Marks the flag as a deprecated spelling of this other flag. */
+  readonly aliasOf?: Flag
   /** May be given several times. */
   readonly many?: boolean
   /** With `many`: one value may name several, with commas. */
@@ -42,10 +44,13 @@ export class Flags {
     this.given = new Map(Object.entries(values).map(([name, value]) => [flagOf(name), value]))
   }
 
-  /** For a flag whose value may be left out: it is true then. */
+  /** For a flag whose value may be left out: it is true then. A flag and its deprecated alias share one value. */
   value(flag: Flag): Values[string] {
-    if (this.#specs.some(spec => longFlag(spec) === flag)) return this.given.get(flag)
-    throw new Error(`the command has no flag ${flag}`)
+    const spec = this.#specs.find(each => longFlag(each) === flag)
+    if (spec === undefined) throw new Error(`the command has no flag ${flag}`)
+    const current = spec.aliasOf ?? flag
+    const alias = this.#specs.find(({ aliasOf }) => aliasOf === current)
+    return this.given.get(current) ?? (alias && this.given.get(longFlag(alias)))
   }
 
   has(flag: Flag): boolean {
@@ -88,7 +93,7 @@ export class Flags {
     return this.read(flag, jsonOf)
   }
 
-  /** The options that the given flags set. A whole number is read within the limits of its schema, a `<duration>` as ms, an `<instant>` by `instant`. */
+  /** The options that the given flags set. A whole number is read within the limits of its schema, a `<duration>` as ms, a `<time>` by `instant`. */
   options<Options>(instant: (flag: Flag) => unknown = flag => this.text(flag)): Options {
     const options: Record<string, unknown> = {}
     for (const spec of this.#specs) {
@@ -98,7 +103,7 @@ export class Flags {
       let value: unknown = this.value(flag)
       if (type === 'integer') value = this.number(flag, minimum, maximum)
       else if (spec.flags.endsWith('<duration>')) value = this.duration(flag)
-      else if (spec.flags.endsWith('<instant>')) value = instant(flag)
+      else if (spec.flags.endsWith('<time>')) value = instant(flag)
       const [name = '', part] = spec.sets.path
       options[name] = part === undefined ? value : { ...(options[name] as object), [part]: value }
     }

@@ -27,7 +27,7 @@ const ZONE = String.raw`(?: ?(z|utc|gmt|[+-]\d{2}:?\d{2})| ?([a-z]+/[\w/+-]+))?`
 /** 'yesterday', '22:00', 'tomorrow 9am', '2030-01-31 22:00 Europe/Paris'. */
 const NAMED = new RegExp(`^(?:${DAY})?(?:${CLOCK})?${ZONE}$`, 'i')
 const ALLOWED =
-  "an instant like 2030-01-31T09:00, '2030-01-31 09:00', 22:00 or yesterday, or a distance like 24h"
+  "a time like 2030-01-31T09:00, '2030-01-31 09:00', 22:00 or yesterday, or a relative time like 24h"
 
 /** Epoch ms. */
 export function instantOf(text: string, flag: string, reference: InstantReference): number {
@@ -43,11 +43,12 @@ export function instantOf(text: string, flag: string, reference: InstantReferenc
     return readInstant(/^\d{9,}$/.test(value) ? Number(value) : value, flag, { tz: zone, now })
   } catch (error) {
     if (!isCarillonError(error)) throw error
+    const dayFault = noSuchDay(value)
     // It says what to write in the place of seconds.
     throw wrongUse(
       /^\d{9,}$/.test(value) || error.field === 'tz'
         ? error.message
-        : `${flag} is '${text}': ${noSuchDay(value) ?? `allowed is ${ALLOWED}`}`,
+        : `${flag} is '${text}'${dayFault === undefined ? `. Expected ${ALLOWED}.` : `: ${dayFault}`}`,
     )
   }
 }

@@ -30,7 +30,7 @@ export function machine(): World {
       return
     }
     // A full disk of the output must not end a node: it goes on without its report.
-    if (!isSaid) process.stderr.write(`carillon: can't write what is to be printed: ${error.message}\n`)
+    if (!isSaid) process.stderr.write(`carillon: Cannot write to stdout: ${error.message}\n`)
     isSaid = true
     if (!isNode) process.exit(EXIT.failed)
   })
@@ -53,13 +53,15 @@ interface MachineZone {
 export function machineZone(tz: string | undefined, found: string | undefined): MachineZone {
   const isFound = found !== undefined && isZone(found)
   if (tz === undefined)
-    return isFound ? { zone: found } : { zone: 'UTC', doubt: 'Node finds no name for /etc/localtime' }
+    return isFound
+      ? { zone: found }
+      : { zone: 'UTC', doubt: 'Node.js cannot determine the time zone from /etc/localtime' }
   const name = tz.replace(/^:/, '')
   if (name === '') return { zone: 'UTC' }
   if (isFound && (found !== 'UTC' || isZone(name))) return { zone: found }
   const file = name.startsWith('/') ? zoneOfFile(name) : name
   if (file !== undefined && isZone(file)) return { zone: file }
-  return { zone: 'UTC', doubt: `TZ is '${tz.slice(0, 80)}', which is no name of a zone` }
+  return { zone: 'UTC', doubt: `TZ is '${tz.slice(0, 80)}', which is not an IANA time zone` }
 }
 
 /** `/etc/localtime` is a link to `/usr/share/zoneinfo/Europe/Paris`. */

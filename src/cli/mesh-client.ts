@@ -14,7 +14,7 @@ import type { RunView } from '../task/views.ts'
 import { wrongUse } from './arguments.ts'
 import type { MeshEntry, RemoteAnswer, RemoteNode } from './remote.ts'
 
-const NOT_BY_JOIN = 'run it on the machine of that node, without --join'
+const NOT_BY_JOIN = "Run the command on that node's machine, without --join."
 
 export class MeshClient extends LocalClient implements RemoteNode {
   readonly keys = new AccessKeys(this.settings, Date.now)
@@ -25,7 +25,7 @@ export class MeshClient extends LocalClient implements RemoteNode {
     const isToken = join.some(each => each.startsWith(TOKEN_PREFIX))
     if (secret === undefined && !isToken)
       throw wrongUse(
-        '--join needs the secret of the mesh: set CARILLON_SECRET (the file MESH_SECRET in the data directory of a member has it), or give a join token in place of the address (`carillon token` on a member prints one)',
+        "--join needs the mesh secret. Set CARILLON_SECRET to the contents of the file MESH_SECRET in a member's data directory. Alternatively, pass --join a token from `carillon token`.",
       )
     return openClient(
       { join, mesh: isToken || secret === undefined ? mesh : { ...mesh, secret } },
@@ -51,11 +51,11 @@ export class MeshClient extends LocalClient implements RemoteNode {
   }
 
   override async recover(): Promise<never> {
-    throw wrongUse(`recover lets the node decide that it is sent to: ${NOT_BY_JOIN}`)
+    throw wrongUse(`recover applies to one specific node. ${NOT_BY_JOIN}`)
   }
 
   override async drain(): Promise<never> {
-    throw wrongUse(`drain takes the node away that it is sent to: ${NOT_BY_JOIN}`)
+    throw wrongUse(`drain applies to one specific node. ${NOT_BY_JOIN}`)
   }
 
   override close(): Promise<void> {

@@ -12,15 +12,13 @@ import { CommandContext, hasColour, type World } from './context.ts'
 import { Flags, flagOf, longFlag, type OptionSpec, type Values } from './flags.ts'
 import type { CommandSpec } from './specs/command.ts'
 import { COMMANDS, groupSummary } from './specs/commands.ts'
+import { COMMAND_GROUPS } from './specs/groups.ts'
 
 const WIDTH = 100
-const ABOUT = `Schedule tasks, run crontabs, and see what became of them.
-
-A command finds its node by --join (any of a mesh), then --url, then CARILLON_URL,
-then the data directory (--data, CARILLON_DATA, ./carillon-data) of a node on this
-machine.`
-const HELP_TEXT = "`carillon help COMMAND` has a command's options, examples and other names.\n"
-const EXIT_TEXT = 'Exit codes: 0 done, 1 refused or failed, 2 wrong usage or input, 3 no node reached.'
+const ABOUT =
+  'Schedule tasks, run crontabs and inspect their runs.\n\nCommands connect to a node using the first of these that is set: --join, --url,\nCARILLON_URL, or a local data directory (--data, CARILLON_DATA, ./carillon-data).'
+const HELP_TEXT = "Run `carillon help COMMAND` for a command's options, examples and aliases.\n"
+const EXIT_TEXT = 'Exit codes: 0 success, 1 rejected or failed, 2 invalid usage or input, 3 node unreachable.'
 const EXAMPLES = [
   'carillon up --handlers handlers.ts --crontab crontab',
   'carillon schedule email.send --after 10m',
@@ -48,13 +46,11 @@ export async function runProgram(given: readonly string[], world: World): Promis
     if (!(error instanceof CommanderError)) return context.fail(error)
     if (error.exitCode === 0) return EXIT.done
     // A group without its command makes commander print the group's help.
-    const what = error.code === 'commander.help' ? 'a command is missing' : plainMessage(error.message)
+    const what = error.code === 'commander.help' ? 'missing subcommand' : plainMessage(error.message)
     const asked = COMMANDS.map(({ name }) => name).find(name => `${argv.join(' ')} `.startsWith(`${name} `))
     const longer = asked === undefined ? longerFor(argv[0]) : undefined
     if (longer !== undefined && !what.includes('(did you mean '))
-      return context.fail(
-        wrongUse(`a command is missing: write ${longer}; see \`carillon ${argv[0]} --help\``),
-      )
+      return context.fail(wrongUse(`missing subcommand: use ${longer}; see \`carillon ${argv[0]} --help\``))
     const see = `see \`carillon${asked === undefined ? '' : ` ${asked}`} --help\``
     const ours = wordFor(what, asked, argv) ?? flagFor(what, asked) ?? commandFor(what)
     const hint = quotesFor(what)
@@ -107,10 +103,13 @@ function programOf(world: Pick<World, 'stdout' | 'stderr' | 'env'>, call: RunCom
   const program = settle(new Command('carillon'))
     .description(ABOUT)
     .usage('<command> [options]')
+    .configureHelp({ subcommandTerm: command => command.name() })
     .version(VERSION, '-V, --version', 'print the version')
     .addHelpText('after', PROGRAM_TAIL)
   const groups = new Map<string, Command>()
-  for (const spec of COMMANDS) {
+  const listed = COMMAND_GROUPS.flatMap(({ title, commands }) => commands.map(spec => ({ title, spec })))
+  for (const { title, spec } of listed) {
+    program.commandsGroup(`${title}:`)
     const [first = '', second] = spec.name.split(' ')
     let parent = program
     if (second !== undefined) {
@@ -165,7 +164,7 @@ function optionOf(spec: OptionSpec): Option {
     ])
   if (spec.once !== undefined)
     option.argParser<string>((value, before) => {
-      if (before !== undefined) throw wrongUse(`${longFlag(spec)} is given twice: ${spec.once}`)
+      if (before !== undefined) throw wrongUse(`${longFlag(spec)} can be given only once. ${spec.once}`)
       return value
     })
   return option
@@ -195,14 +194,14 @@ function longerFor(first = ''): string | undefined {
   const [[, one] = [], ...others] = specs.map(({ name }) => name.split(' '))
   // Written out, more would not fit a line.
   if (others.length > 5)
-    return `${texts[0]}, or in place of ${one}: ${others.map(words => words[1]).join(', ')}`
+    return `${texts[0]}, or replace ${one} with one of: ${others.map(words => words[1]).join(', ')}`
   return texts.length === 0 ? undefined : texts.join(' or ')
 }
 
 /** A pattern without quotes becomes five words, or names of files. */
 function quotesFor(message: string): string {
   return /^too many arguments.* but got (?:[4-9]|\d\d)/.test(message)
-    ? ' (a text with blanks or * needs quotes)'
+    ? ' (quote values that contain spaces or *)'
     : ''
 }
 
@@ -223,7 +222,7 @@ function wordFor(message: string, command: string | undefined, argv: readonly st
   if (flag === undefined || word?.completion !== 'task') return undefined
   const at = argv.findIndex(text => text === flag || text.startsWith(`${flag}=`))
   const id = argv[at]?.slice(flag.length + 1) || argv[at + 1] || ''
-  return `the id goes without an option: carillon ${command} ${/^\w[\w@:.~/-]*$/.test(id) ? id : 'ID'}`
+  return `pass the ID as an argument: carillon ${command} ${/^\w[\w@:.~/-]*$/.test(id) ? id : 'ID'}`
 }
 
 /** The command for a word that is none. */
@@ -235,16 +234,17 @@ function commandFor(message: string): string | undefined {
 /** Carillon's flag for a flag that is named like an option of another scheduler. */
 function flagFor(message: string, command: string | undefined): string | undefined {
   const [, name] = /^unknown option '--([\w-]+)/.exec(message) ?? []
-  if (name === 'token') return 'write --token-file, or set CARILLON_TOKEN'
-  if (name === 'tail' && command === 'logs') return 'write --lines'
-  if (command === 'ls' && /^unknown option '(-a|--all)'/.test(message)) return 'all are listed without it'
-  if (name === 'output' || name === 'format' || message === "unknown option '-o'") return 'write --json'
+  if (name === 'token') return 'use --token-file, or set CARILLON_TOKEN'
+  if (name === 'tail' && command === 'logs') return 'use --lines'
+  if (command === 'ls' && /^unknown option '(-a|--all)'/.test(message))
+    return 'omit it, or select tasks with --state'
+  if (name === 'output' || name === 'format' || message === "unknown option '-o'") return 'use --json'
   const [, option] =
-    /^write (\w+)/.exec((name === undefined ? undefined : optionHint(name, undefined)) ?? '') ?? []
+    /^(?:write|use) `?(\w+)/i.exec((name === undefined ? undefined : optionHint(name, undefined)) ?? '') ?? []
   if (option === undefined) return undefined
   const flag = flagOf(option === 'tags' ? 'tag' : option)
   const known = COMMANDS.find(spec => spec.name === command)?.options ?? []
-  return known.some(({ flags }) => flags.split(/[ ,]+/).includes(flag)) ? `write ${flag}` : undefined
+  return known.some(({ flags }) => flags.split(/[ ,]+/).includes(flag)) ? `use ${flag}` : undefined
 }
 
 function isJson(argv: readonly string[]): boolean {

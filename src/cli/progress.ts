@@ -31,7 +31,7 @@ export async function waitForEnd(
     await context.world.sleep(EARLY_PAUSE_MS)
     if (context.now >= until) {
       context.warn(
-        `carillon: ${id} has not ended within ${lengthText(maxMs)}; it goes on: see ${context.aimed(`\`carillon show ${id}\``)}`,
+        `carillon: ${id} did not finish within ${lengthText(maxMs)}. It has not been cancelled. Check its progress with ${context.aimed(`\`carillon show ${id}\``)}.`,
       )
       return EXIT.failed
     }
@@ -93,7 +93,7 @@ export function outcomeText(run: RunView, lengthMax = 200): string {
   const { stdout } = (run.result ?? {}) as { stdout?: unknown }
   if (typeof stdout === 'string') return printable(stdout.trim().split('\n').join(' | ').slice(0, lengthMax))
   if (run.result !== undefined) return shortJson(run.result, lengthMax)
-  return run.progress === undefined ? '' : `at ${shortJson(run.progress, lengthMax)}`
+  return run.progress === undefined ? '' : `progress ${shortJson(run.progress, lengthMax)}`
 }
 
 const STYLES: Readonly<Record<string, Style>> = {

@@ -15,7 +15,7 @@ export async function requireRole(node: RemoteNode, role: Role, action: string, 
   if (caller === undefined || hasRole(caller.role, role)) return
   throw new CarillonError(
     'FORBIDDEN',
-    `nothing was changed: ${action} needs the role ${role}, and the key ${caller.name} has the role ${caller.role}${advice}`,
+    `Nothing was changed: ${action} needs the role ${role}, but the key ${caller.name} has the role ${caller.role}${advice}.`,
   )
 }
 

@@ -36,7 +36,7 @@ export const SHOWN_STATE: OptionSpec = {
 }
 export const RUN_STATE: OptionSpec = {
   flags: '--state <state>',
-  text: 'only runs that ended so, or that are so now',
+  text: 'only runs in this state',
   choices: [...OPEN_STATES, ...RUN_ENDS],
   also: { ...ALIKE, dead: 'failed', pending: 'queued' },
 }

@@ -68,7 +68,7 @@ export function scheduleText(schedule: Schedule, zone: string): string {
   if (schedule.kind === 'at') return `once at ${wallText(schedule.at, zone)}`
   const base =
     schedule.kind === 'every'
-      ? `every ${exactLength(schedule.everyMs)}${schedule.from === 'completion' ? ' after each end' : ''}`
+      ? `every ${exactLength(schedule.everyMs)}${schedule.from === 'completion' ? ' after each run finishes' : ''}`
       : `${schedule.isRrule ? 'rrule' : 'cron'} ${schedule.pattern.replaceAll('\n', ' ')}`
   const tz = (schedule.tz ?? 'UTC') === 'UTC' ? '' : ` (${schedule.tz})`
   return `${base}${tz}${jitterText(schedule)}${exceptionsText(schedule)}`

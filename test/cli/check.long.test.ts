@@ -177,10 +177,10 @@ test('held runs are in the log and the commands, and go on as they are', async (
   for (const command of [['status'], ['doctor'], ['steps', 'a'], ['show', 'a'], ['explain', 'a']])
     expect((await cli(...command)).out.replace(/\s+/g, ' '), command[0]).toContain(text)
   expect((await cli('retry', 'a', '--from', 'charge', '--dry-run')).out).toContain(
-    'would keep nothing; and do again charge',
+    'would reuse: nothing. It would run again: charge',
   )
   expect((await cli('retry', 'a', '--from', 'charge', '--wait')).code).toBe(0)
   expect((await cli('retry', '--all', '--as-it-is')).out).toContain('2 tasks')
   for (const id of ['b', 'c']) expect((await node.result(id)).state).toBe('completed')
-  expect((await cli('steps', 'b')).out).toMatch(/charge +left over/)
+  expect((await cli('steps', 'b')).out).toMatch(/charge +unused/)
 })

@@ -36,9 +36,9 @@ describe('a command is found by the names that other tools have for it', () => {
 
   test.each([
     ['lisst', "unknown command 'lisst': did you mean list?"],
-    ['start nightly', '`carillon up` starts a node, `trigger ID` runs a task now'],
-    ['stop', '`carillon pause ID` holds a task'],
-    ['ls --output json', 'write --json'],
+    ['start nightly', '`carillon up` to start a node, `trigger ID` to run a task now'],
+    ['stop', '`carillon pause ID` or `cancel ID` to stop a task'],
+    ['ls --output json', 'use --json'],
   ])('%s is answered with what to write', async (typed, answer) => {
     const { code, err } = await carillon(typed.split(' '))
     expect([code, err]).toEqual([2, expect.stringContaining(answer)])
@@ -121,7 +121,7 @@ test('an instant is read alike in all options, on the side that each is about', 
   expect(instantOf('23:00', '--until', { ...halfPast, since }) - since).toBe(3_600_000)
   expect(instantOf('22:00', '--until', { ...halfPast, since: since - 7 * 86_400_000 })).toBe(since)
   for (const text of ['25:00', '22', 'soon', '13pm'])
-    expect(() => read(text), text).toThrow(`--since is '${text}': allowed is an instant like`)
+    expect(() => read(text), text).toThrow(`--since is '${text}'. Expected a time like`)
   for (const text of ['2026-02-30', '2026-02-30 09:00', '20260230T090000Z'])
     expect(() => read(text), text).toThrow(`'${text}': there is no such day, as 2026-02 has 28 days`)
   expect(() => read('2026-13-01')).toThrow('there is no month 13')
@@ -133,7 +133,7 @@ test('schedule and explain take them, too', async () => {
   await carillon(['schedule', 'report', '--id', 'a', '--at', '22:00', '--tz', 'Europe/Paris'], { node })
   expect(node.tasksById.get('a')?.nextAt).toBe(Date.UTC(2026, 10, 27, 21))
   const made = await carillon(['schedule', 'report', '--id', 'b', '--at', 'tomorrow'], { node })
-  expect(made.out).toContain("times without an offset are in UTC, this machine's zone")
+  expect(made.out).toContain("Times without an offset use this machine's time zone, UTC")
   const shift = ['--every', '10m', '--start', '11:00', '--end', '13:00']
   await carillon(['schedule', 'report', '--id', 'c', ...shift], { node })
   const noon = Date.UTC(2026, 10, 28, 12)
@@ -176,7 +176,7 @@ describe('preview marks the nights in which clocks change', () => {
   test('one word is an interval or the id of a task', async () => {
     expect((await carillon(['next', '6h', '--count', '1'])).out).toBe('2026-11-27T18:00:00Z  in 6h\n')
     const { addresses, err } = await carillon(['next', 'nightly'])
-    expect([addresses.length, err]).toEqual([1, expect.stringContaining("no task 'nightly'")])
+    expect([addresses.length, err]).toEqual([1, expect.stringContaining("Task 'nightly' was not found")])
     expect((await carillon(['next', '*/5'])).err).toContain('has 1 field')
   })
 

@@ -71,7 +71,7 @@ test('of a node that is down the tasks are read, and stay as they are', async ()
   const dataDir = await usedDir()
   const isAlive = { ...HERE, nodes: { isAlive: () => false } }
   const { of } = await examined(['--data', dataDir, '--http', '0'], isAlive)
-  expect(of('data')).toMatchObject([{ state: 'ok', text: expect.stringContaining('can be read') }])
+  expect(of('data')).toMatchObject([{ state: 'ok', text: expect.stringContaining('is readable') }])
   const node = await createNode({ dataDir, handlers: { work: () => undefined } })
   expect(await node.task('later')).toMatchObject({ state: 'scheduled' })
   await node.close()
@@ -126,10 +126,10 @@ test('a running node is asked, with its own token', async () => {
 })
 
 test.each([
-  ['ENOSPC', /^free some space/],
-  ['EROFS', /^mount the file system for writing/],
+  ['ENOSPC', /^The disk is full\. Free some space/],
+  ['EROFS', /^Mount the file system read-write/],
   ['EACCES', /must belong to the user/],
-  ['EIO', /^see that the disk is sound/],
+  ['EIO', /^Check the disk for errors/],
 ])('where writing fails with %s, the advice is about that', (code, advice) => {
   expect(adviceToWrite(code)).toMatch(advice)
 })

@@ -27,7 +27,7 @@ test('flags that stand for options are read by their schemas, and put in their p
 
 test('a number is refused by the limits of its option, with the name of the flag', () => {
   expect(() => new Flags(specsOf('up'), { expect: '49' }).options()).toThrow(
-    "--expect is '49': allowed is a whole number from 1 to 48",
+    "--expect is '49'. Expected an integer from 1 to 48",
   )
 })
 

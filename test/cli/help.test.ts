@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { helpOf } from '../../src/cli/program.ts'
 import { COMMANDS } from '../../src/cli/specs/commands.ts'
+import { COMMAND_GROUPS } from '../../src/cli/specs/groups.ts'
 
 test('the main help names every subcommand beside its group', () => {
   const lines = helpOf('')
@@ -13,4 +14,19 @@ test('the main help names every subcommand beside its group', () => {
 
 test('the help of --profile names the weaker guarantee of economy', () => {
   expect(helpOf('up')).toMatch(/economy\s+is\s+at-most-once/)
+})
+
+test('every command belongs to exactly one group', () => {
+  const grouped = COMMAND_GROUPS.flatMap(({ commands }) => commands.map(({ name }) => name))
+  expect(grouped.sort()).toEqual(COMMANDS.map(({ name }) => name).sort())
+})
+
+test('the main help lists each command under the title of its group', () => {
+  const sections = helpOf('').split('\n\n')
+  for (const { title, commands } of COMMAND_GROUPS) {
+    const section = sections.find(text => text.startsWith(`${title}:\n`))
+    expect(section?.match(/(?<=^ {2})\S+/gm)).toEqual([
+      ...new Set(commands.map(({ name }) => name.split(' ')[0])),
+    ])
+  }
 })

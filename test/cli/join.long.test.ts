@@ -30,7 +30,10 @@ describe('with --join', () => {
     ['--token-file', 'x'],
   ])('%s is wrong use', async (...other) => {
     const { code, err } = await carillon(['ls', ...ENTRY, ...other])
-    expect([code, err]).toEqual([2, 'carillon: --join goes with none of --url, --token-file and --data\n'])
+    expect([code, err]).toEqual([
+      2,
+      'carillon: --join cannot be combined with --url, --token-file or --data.\n',
+    ])
   })
 
   test('a file of tasks is scheduled as well', async () => {
@@ -48,7 +51,7 @@ describe('with --join', () => {
 
 test('--mesh without --join is wrong use', async () => {
   const { code, err } = await carillon(['ls', '--mesh', 'night'])
-  expect([code, err]).toEqual([2, 'carillon: --mesh is given without --join: give both, or neither\n'])
+  expect([code, err]).toEqual([2, 'carillon: --mesh requires --join.\n'])
 })
 
 describe('a real mesh', () => {
@@ -83,7 +86,7 @@ describe('a real mesh', () => {
     expect((await cli(['ls'])).out).toMatch(/\nlate +work +scheduled/)
     expect((await cli(['cancel', 'late'])).out).toBe('cancelled late\n')
     expect((await cli(['peers'])).out).toContain(node.address)
-    expect((await cli(['schedule', 'wrok'])).err).toContain('did you mean work?')
+    expect((await cli(['schedule', 'wrok'])).err).toContain('Did you mean work?')
   })
 
   test('lets a command in with a token, which takes no secret', async () => {
@@ -97,7 +100,7 @@ describe('a real mesh', () => {
 
   test('says what is wrong in one line', async () => {
     const without = await cli(['ls'], {})
-    expect([without.code, without.err]).toEqual([2, expect.stringContaining('set CARILLON_SECRET')])
+    expect([without.code, without.err]).toEqual([2, expect.stringContaining('Set CARILLON_SECRET')])
     const other = await cli(['ls'], { CARILLON_SECRET: 'what nobody else knows' })
     expect([other.code, other.err]).toEqual([3, expect.stringContaining('the secrets for the mesh')])
     const options = { env: { CARILLON_SECRET: SECRET }, nodes: SYSTEM_NODES }

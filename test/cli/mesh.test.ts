@@ -26,14 +26,17 @@ test('peers lists its nodes, the ranges that this one owns, and refused nodes', 
   expect(code).toBe(0)
   expect(out).toMatch(/^abcdefgh +live +10\.0\.0\.1:7400/m)
   expect(out).toMatch(/^ijklmnop +away\?/m)
-  expect(out).toContain('acts for 130 of 256 ranges (2 of them unsure), and keeps 256')
+  expect(out).toContain('owns 130 of 256 hash ranges (2 unconfirmed) and stores replicas of 256')
   expect(out).toContain('SECRET_DIFFERS: 10.0.0.9 knows another secret')
   expect(JSON.parse((await carillon(['peers', '--json'], { node })).out)).toEqual(mesh)
 })
 
 test('peers of a node that is alone says so', async () => {
   const { err, code } = await carillon(['peers'])
-  expect([err, code]).toEqual(['carillon: this node is alone: it was started without --listen\n', 1])
+  expect([err, code]).toEqual([
+    'carillon: This is a standalone node, so it has no peers. Start it with --listen or --join to form a mesh.\n',
+    1,
+  ])
 })
 
 test('token prints the token alone, or as JSON', async () => {
@@ -54,22 +57,22 @@ test('status tells of the mesh: stores, ranges, copies, and when writes count', 
   ]
   const ranges = { ...mesh.ranges, belowReplicas: 12, copying: 5 }
   const { out } = await carillon(['status'], { node: nodeOf({ stores: three, ranges }) })
-  expect(out).toMatch(/^mesh +stores: 1 live, 1 away, 1 gone; view 0{16}$/m)
-  expect(out).toMatch(/^ranges +acts for 130 of 256 \(2 unsure\), keeps 256$/m)
-  expect(out).toMatch(/^copies +12 of 256 ranges lack some; 5 under way here$/m)
-  expect(out).toMatch(/^writes +count with 2 copies$/m)
-  expect(out).toContain('if for good: carillon forget cccccccc')
-  expect(out).not.toContain('two stores')
+  expect(out).toMatch(/^mesh +members: 1 live, 1 away, 1 gone \(membership view 0{16}\)$/m)
+  expect(out).toMatch(/^ranges +owns 130 of 256 \(2 unconfirmed\), stores replicas of 256$/m)
+  expect(out).toMatch(/^replicas +12 of 256 ranges under-replicated, 5 syncing on this node$/m)
+  expect(out).toMatch(/^writes +acknowledged once stored on 2 replicas$/m)
+  expect(out).toContain('If it will not return, run: carillon forget cccccccc')
+  expect(out).not.toContain('two members')
 })
 
 test('status says so where nothing is acknowledged, and that a pair counts one copy', async () => {
   const ranges = { ...mesh.ranges, belowQuorum: 256 }
   const { out } = await carillon(['status'], { node: nodeOf({ ranges }) })
-  expect(out).toMatch(/^writes +count with one copy$/m)
-  expect(out).toContain('two stores: what is acknowledged while one is away is lost with the other')
-  expect(out).toContain('no change of 256 ranges is acknowledged')
+  expect(out).toMatch(/^writes +acknowledged once stored on 1 replica$/m)
+  expect(out).toContain('two members. While one is down, new writes have a single replica and can be lost')
+  expect(out).toContain('256 hash ranges cannot accept writes')
   const none = await carillon(['status'], { node: nodeOf({ quorum: null, admitted: false, stores: [] }) })
-  expect(none.out).toMatch(/^mesh +none yet/m)
+  expect(none.out).toMatch(/^mesh +not joined yet/m)
 })
 
 const drain = (step: DrainView['step'], more: Partial<DrainView> = {}): DrainView => ({
@@ -92,10 +95,10 @@ test('drain tells how far it is, each news once, until the node has left', async
   const { out, code } = await carillon(['drain'], { node })
   expect(code).toBe(0)
   expect(out.split('\n')).toEqual([
-    'handing over: it acts for 80 ranges still',
-    'waiting for 1 run to end',
-    'waiting for others to copy 256 ranges',
-    'left: the others have all that it had',
+    'transferring ownership: 80 ranges left',
+    'waiting for 1 run to finish',
+    'waiting for other nodes to replicate 256 ranges',
+    'left the mesh: all data is replicated on the other nodes',
     '',
   ])
 })
@@ -109,7 +112,9 @@ test('drain that was not seen to end is a failure: by time, or without an answer
   }
   const late = await carillon(['drain', '--timeout', '1s'], { node, sleep, now: () => now })
   expect(late.code).toBe(1)
-  expect(late.err).toContain('not drained within 1s: waiting for others to copy 3 ranges; the node goes on')
+  expect(late.err).toContain(
+    'did not drain within 1s (waiting for other nodes to replicate 3 ranges). Draining continues',
+  )
   node.drains = [drain('copies', { holding: 3 })]
   const dead = await carillon(['drain', '--json'], { node })
   expect(dead.code).not.toBe(0)
@@ -119,7 +124,7 @@ test('drain that was not seen to end is a failure: by time, or without an answer
 
 test('forget names what it forgot, or why not', async () => {
   const { out } = await carillon(['forget', 'abcdefgh'])
-  expect(out).toBe(`forgot store ${'b'.repeat(32)} of node abcdefgh\n`)
+  expect(out).toBe(`removed member ${'b'.repeat(32)} (node abcdefgh) from the mesh\n`)
   const { err, code } = await carillon(['forget', 'live'])
   expect([err, code]).toEqual(['carillon: live is live\n', 1])
 })
@@ -163,9 +168,7 @@ test('ring shows what each node acts for and keeps, and how even that is', async
   node.ringView = RING
   const { out } = await carillon(['ring'], { node })
   expect(out).toMatch(/^abcdefgh +aaaaaaaa live +1 +96 +37\.5 % +256$/m)
-  expect(out).toContain(
-    '256 ranges, each kept by 3 where there are as many; the busiest node acts for 1.25 times',
-  )
+  expect(out).toContain('256 hash ranges, with up to 3 replicas each. The busiest node owns 1.25 times')
   expect(JSON.parse((await carillon(['ring', '--json'], { node })).out)).toEqual({ ...RING, range: null })
 })
 
@@ -176,9 +179,9 @@ test('ring of an id shows its range, its stores and its owner', async () => {
   expect(out.split('\n').map(line => line.split(/ {2,}/))).toEqual([
     ['nightly is in range 17 of 256'],
     [''],
-    ['node', 'state', 'copy'],
-    ['abcdefgh', 'live', 'being copied'],
-    ['ijklmnop', 'live', 'ready', 'acts'],
+    ['node', 'state', 'replica'],
+    ['abcdefgh', 'live', 'syncing'],
+    ['ijklmnop', 'live', 'ready', 'owner'],
     [''],
   ])
 })
@@ -189,10 +192,10 @@ test('status compares the clocks, and tells of one that is far off', async () =>
   const live = { ...second, state: 'live', suspect: false } as const
   node.mesh = { ...mesh, stores: [first, { ...live, skewMs: -12_000 }] }
   const { out } = await carillon(['status'], { node })
-  expect(out).toMatch(/clocks +12s apart at most/)
-  expect(out).toContain("the clock of node ijklmnop is 12s behind this node's")
+  expect(out).toMatch(/clocks +skew of at most 12s/)
+  expect(out).toContain("The clock of node ijklmnop is 12s behind this node's")
   node.mesh = { ...mesh, stores: [first, { ...live, skewMs: 3 }] }
   const well = await carillon(['status'], { node })
-  expect(well.out).toMatch(/clocks +3ms apart at most/)
-  expect(well.out).not.toContain('the clock of node')
+  expect(well.out).toMatch(/clocks +skew of at most 3ms/)
+  expect(well.out).not.toContain('The clock of node')
 })

@@ -44,5 +44,5 @@ test('the token of the metrics is in the data directory', async () => {
 test('--public-metrics needs no token, and an address that to be public for', async () => {
   const { monitor } = await up('--monitor', '0', '--public-metrics')
   expect((await fetch(`${monitor}/metrics`)).status).toBe(200)
-  expect((await up('--public-metrics')).errors).toContain('without --monitor')
+  expect((await up('--public-metrics')).errors).toContain('requires --monitor')
 })

@@ -117,8 +117,8 @@ describe.concurrent('an error at the start is one line, without a stack trace', 
   })
 
   test('a directory in the place of a crontab, of handlers, of a token', async () => {
-    await refused(['up', '--crontab', folder], 2, /the crontab .* is a directory: name a file/)
-    await refused(['up', '--handlers', folder], 2, /the handlers file .* is a directory: name a file/)
+    await refused(['up', '--crontab', folder], 2, /the crontab .* is a directory\. Pass a file/)
+    await refused(['up', '--handlers', folder], 2, /the handlers file .* is a directory\. Pass a file/)
     await refused(
       ['ls', '--url', 'http://h:1', '--token-file', folder],
       2,
@@ -131,10 +131,10 @@ describe.concurrent('an error at the start is one line, without a stack trace', 
     await refused(
       ['up', '--memory', '--handlers', never],
       2,
-      /never\.mjs awaits at its top level what never comes/,
+      /never\.mjs: a top-level await in the module never resolves/,
     )
     const main = await handlers('main.mjs', 'export default function hi() {}\n')
-    await refused(['up', '--memory', '--handlers', main], 2, /exports one function as default, .* no name/)
+    await refused(['up', '--memory', '--handlers', main], 2, /default export of .* is a function, .* no name/)
   })
 
   test('a wrong flag, with --json as JSON', async () => {
@@ -162,10 +162,10 @@ describe.concurrent('an error at the start is one line, without a stack trace', 
     await refused(
       ['up', '--crontab', join(secret, 'crontab')],
       2,
-      /no permission to read the crontab/,
+      /No permission to read the crontab/,
       options,
     )
-    await refused(['ls', '--data', secret], 3, /no node runs|no permission/, options)
+    await refused(['ls', '--data', secret], 3, /No node is running|No permission/, options)
     await chmod(secret, 0o700)
   })
 
@@ -187,7 +187,7 @@ describe.concurrent('an error at the start is one line, without a stack trace', 
       'throw new TypeError("no\\nway")\n',
       /throws\.mjs:1:7 threw while it was loaded: TypeError: no/,
     ],
-    ['empty.mjs', 'export const a = 1\n', /exports no function/],
+    ['empty.mjs', 'export const a = 1\n', /exports no handlers/],
     ['util.ts', "import './util'\n", /util\.ts imports '\.\/util', which is not there: write '\.\/util\.ts'/],
     [
       'built.ts',
@@ -213,7 +213,7 @@ describe.concurrent('an error at the start is one line, without a stack trace', 
     await refused(
       ['up', '--http', 'off', '--data', data, '--handlers', path],
       2,
-      /the tasks of .*badtask\.mjs are not taken: .*every/,
+      /Cannot schedule the tasks exported by .*badtask\.mjs: .*every/,
     )
     const node = await createNode({ dataDir: data })
     await node.close()
@@ -239,8 +239,10 @@ describe.concurrent('signals', () => {
     await cli.says('stopping')
     await writeFile(goOn, '')
     expect(await cli.code(), cli.err).toBe(0)
-    expect(cli.out).toMatch(/stopping: 1 handler runs, at most 10s; again to end at once/)
-    expect(cli.out).toMatch(/handler ended.*closed; what is scheduled stays/s)
+    expect(cli.out).toMatch(
+      /stopping: waiting up to 10s for 1 running handler; press Ctrl-C again to exit immediately/,
+    )
+    expect(cli.out).toMatch(/handler ended.*closed; scheduled tasks are saved/s)
     expect(cli.err).toBe('')
   })
 
@@ -312,11 +314,11 @@ describe.concurrent('up', () => {
     await cli.says('1 added, 0 changed, 1 unchanged, 1 removed')
     await rm(crontab)
     cli.process.kill('SIGHUP')
-    await until(() => cli.err, /crontab-hup stays as it was: .* is not there/)
+    await until(() => cli.err, /crontab-hup were not updated: Cannot find/)
     cli.process.kill('SIGINT')
     expect(await cli.code()).toBe(0)
     const without = new Cli(argv)
-    await until(() => without.err, 'stays as it was')
+    await until(() => without.err, 'were not updated')
     without.process.kill('SIGINT')
     expect(await without.code()).toBe(0)
     await writeFile(crontab, `@reboot echo up >> ${mark}\n`)
@@ -326,7 +328,7 @@ describe.concurrent('up', () => {
     expect(await again.code()).toBe(0)
     expect(again.out).not.toContain('completed')
     expect(again.err).toMatch(
-      /it is empty, and 2 tasks came from it.*`carillon import crontab .* --prune --anyway/,
+      /`carillon import crontab .* --prune --force.*it is empty, and 2 tasks came from it/,
     )
     expect(await readFile(mark, 'utf8')).toBe('up\nup\n')
   })
@@ -395,11 +397,11 @@ test.skipIf(process.platform !== 'linux')(
       spawnSync(process.execPath, [MAIN, ...argv], { stdio: ['ignore', full.fd, 'pipe'], encoding: 'utf8' })
     for (const argv of [['--help'], ['preview', '* * * * *', '--count', '100']]) {
       const { status, stderr } = run(...argv)
-      expect(stderr).toMatch(/^carillon: can't write what is to be printed: ENOSPC.*\n$/)
+      expect(stderr).toMatch(/^carillon: Cannot write to stdout: ENOSPC.*\n$/)
       expect(status).toBe(1)
     }
     const up = run('up', '--memory', '--http', 'off', '--for', '100ms')
-    expect(up.stderr).toMatch(/^carillon: can't write what is to be printed: ENOSPC.*\n$/)
+    expect(up.stderr).toMatch(/^carillon: Cannot write to stdout: ENOSPC.*\n$/)
     expect(up.status).toBe(0)
     await full.close()
   },

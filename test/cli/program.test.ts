@@ -66,11 +66,11 @@ describe('an error is one line, with what to do', () => {
   test.each([
     [
       ['import', 'tab', '--dry-run'],
-      'carillon: a command is missing: write `carillon import crontab FILE`, or in place of crontab: kubernetes, eventbridge, systemd, bullmq, pg-boss, graphile-worker, agenda; see `carillon import --help`\n',
+      'carillon: missing subcommand: use `carillon import crontab FILE`, or replace crontab with one of: kubernetes, eventbridge, systemd, bullmq, pg-boss, graphile-worker, agenda; see `carillon import --help`\n',
     ],
     [
       ['import', '--dry-run', 'tab'],
-      'carillon: a command is missing: write `carillon import crontab FILE`, or in place of crontab: kubernetes, eventbridge, systemd, bullmq, pg-boss, graphile-worker, agenda; see `carillon import --help`\n',
+      'carillon: missing subcommand: use `carillon import crontab FILE`, or replace crontab with one of: kubernetes, eventbridge, systemd, bullmq, pg-boss, graphile-worker, agenda; see `carillon import --help`\n',
     ],
     [['lss'], "carillon: unknown command 'lss' (did you mean ls?); see `carillon --help`\n"],
     [
@@ -85,22 +85,22 @@ describe('an error is one line, with what to do', () => {
     [['ls', '--limit'], "carillon: option '-n, --limit <n>' argument missing; see `carillon ls --help`\n"],
     [
       ['import'],
-      /^carillon: a command is missing: write `carillon import crontab FILE`, or in place of crontab: kubernetes, eventbridge, systemd, bullmq, pg-boss, graphile-worker, agenda; see/,
+      /^carillon: missing subcommand: use `carillon import crontab FILE`, or replace crontab with one of: kubernetes, eventbridge, systemd, bullmq, pg-boss, graphile-worker, agenda; see/,
     ],
     [
       ['completion', 'tcsh'],
       /^carillon: .*'tcsh' is invalid for argument 'shell'\. Allowed choices are bash, zsh, fish; see/,
     ],
-    [['ls', '--limit', 'x'], /^carillon: --limit is 'x': allowed is a whole number/],
+    [['ls', '--limit', 'x'], /^carillon: --limit is 'x'. Expected an integer/],
     [
       ['ls', '--url', 'http://127.0.0.1:7410/?x=1'],
-      /^carillon: --url is 'http.*': allowed is the address of a node/,
+      /^carillon: --url is 'http.*'\. Expected the URL of a node/,
     ],
     [
       ['ls', '--url', 'http://me:hidden@127.0.0.1:7410'],
-      /^carillon: --url has a user or a password in it: (?!.*hidden)/,
+      /^carillon: --url must not contain a user name or password\. (?!.*hidden)/,
     ],
-    [['ls', '--url', 'nonsense'], /^carillon: --url is 'nonsense': allowed is the address of a node/],
+    [['ls', '--url', 'nonsense'], /^carillon: --url is 'nonsense'\. Expected the URL of a node/],
   ])('%j', async (argv, why) => {
     const { code, out, err } = await carillon(argv)
     expect(code).toBe(2)
@@ -121,7 +121,7 @@ describe('an error is one line, with what to do', () => {
     const { code, err } = await carillon(['status'], { node })
     expect(code).toBe(1)
     expect(err).toBe(
-      'carillon: a fault of Carillon itself: TypeError: x is not a function. With CARILLON_DEBUG=1 it says where\n',
+      'carillon: Internal error: TypeError: x is not a function. Set CARILLON_DEBUG=1 to see the stack trace.\n',
     )
     const debug = await carillon(['status'], {
       node,
@@ -135,7 +135,7 @@ test.each([['preview 0 9 * * 1-5'], ['schedule mail --cron 0 9 * * 1-5']])(
   '%s: a pattern without quotes is several words',
   async line => {
     const { code, err } = await carillon(line.split(' '))
-    expect([code, err]).toEqual([2, expect.stringContaining('a text with blanks or * needs quotes')])
+    expect([code, err]).toEqual([2, expect.stringContaining('quote values that contain spaces or *')])
   },
 )
 
@@ -151,8 +151,8 @@ test.each([
   const { code, err } = await carillon(['schedule', 'mail', flag, '5'])
   expect(code).toBe(2)
   expect(err).toContain(`unknown option '${flag}'`)
-  if (ours === undefined) expect(err).not.toContain('write --')
-  else expect(err).toContain(`write ${ours};`)
+  if (ours === undefined) expect(err).not.toContain('use --')
+  else expect(err).toContain(`use ${ours};`)
 })
 
 test.each([
@@ -165,7 +165,7 @@ test.each([
   const { code, err } = await carillon(line.split(' '))
   expect([code, err]).toEqual([
     2,
-    expect.stringMatching(/unknown option '--(task|id|run)[^ ]*: the id goes without an option: /),
+    expect.stringMatching(/unknown option '--(task|id|run)[^ ]*: pass the ID as an argument: /),
   ])
   expect(err).toContain(`: ${instead}; see`)
 })
@@ -225,7 +225,7 @@ describe('a command finds its node', () => {
     expect(addresses).toEqual([])
     expect(code).toBe(3)
     expect(err).toBe(
-      `carillon: no node runs on ${data}: start one with \`carillon up --data ${data}\`, or name a node with --url\n`,
+      `carillon: No node is running in ${data}. Start a node with \`carillon up --data ${data}\`, or connect to one with --url.\n`,
     )
     const named = await carillon(['ls', '--url', api.url, '--data', data], { env: {}, nodes })
     expect(named.addresses).toMatchObject([{ url: api.url, token: undefined }])
@@ -254,7 +254,9 @@ describe('a command finds its node', () => {
     test('finds the first that lives, and says which where there are more', async () => {
       const several = await ls([9, 10], '--data', slotted())
       expect(several.addresses).toMatchObject([{ url: apiOf(9).url, token: apiOf(9).token }])
-      expect(several.err).toBe(`carillon: asking the node in ${slot(9)}; another is in ${slot(10)}\n`)
+      expect(several.err).toBe(
+        `carillon: Using the node in ${slot(9)}. Another node is running in ${slot(10)}.\n`,
+      )
       const one = await ls([10], '--data', slotted())
       expect([one.addresses, one.err]).toMatchObject([[{ url: apiOf(10).url }], ''])
       const named = await ls([9, 10], '--data', slot(10))
@@ -274,9 +276,7 @@ describe('a command finds its node', () => {
         nodes: nodes([9, 10]),
       })
       expect([addresses, code]).toEqual([[], 2])
-      expect(err).toBe(
-        `carillon: nodes run in ${slot(9)} and ${slot(10)}: name the one that is meant with --data\n`,
-      )
+      expect(err).toBe(`carillon: Nodes are running in ${slot(9)} and ${slot(10)}. Select one with --data.\n`)
     })
 
     test('names a node that has no HTTP API', async () => {
@@ -286,7 +286,7 @@ describe('a command finds its node', () => {
       rmSync(owner)
       expect(code).toBe(3)
       expect(err).toContain(
-        `${slot(9)} is in use by process 4712, which opened no HTTP API: start it with http:`,
+        `${slot(9)} is in use by process 4712, which has no HTTP API. Start the node with http:`,
       )
     })
 
@@ -294,7 +294,7 @@ describe('a command finds its node', () => {
       const { code, err } = await ls([], '--data', slotted())
       expect([code, err]).toEqual([
         3,
-        `carillon: no node runs in the slots of ${slotted()}: start one with \`carillon up --data ${slotted()}\`, or name a node with --url\n`,
+        `carillon: No node is running in any slot of ${slotted()}. Start a node with \`carillon up --data ${slotted()}\`, or connect to one with --url.\n`,
       ])
     })
   })
@@ -318,7 +318,7 @@ describe('a command finds its node', () => {
     const none = await of('--data', join(folder, 'none'))
     expect(none.code).toBe(3)
     expect(none.err).toMatch(
-      /^carillon: no node: there is no data directory .*none; start one with `carillon up --data /,
+      /^carillon: No node was found, because the data directory .*none does not exist\. Start a node with `carillon up --data /,
     )
     const notDirectory = await of('--data', tokenFile)
     expect(notDirectory.code).toBe(2)
@@ -332,7 +332,7 @@ describe('a command finds its node', () => {
     const noApi = await of('--data', used)
     expect(noApi.code).toBe(3)
     expect(noApi.err).toContain(
-      `${used} is in use by process 4711, which opened no HTTP API: start it with http:`,
+      `${used} is in use by process 4711, which has no HTTP API. Start the node with http:`,
     )
     writeFileSync(join(used, 'OWNER'), JSON.stringify({ pid: 1, host: 'of-a-container' }))
     const elsewhere = await carillon(['ls', '--data', used], {
@@ -341,7 +341,7 @@ describe('a command finds its node', () => {
     })
     expect([elsewhere.addresses, elsewhere.err]).toEqual([
       [],
-      `carillon: ${used} is in use by process 1 on host of-a-container: name it with --url and --token-file (there it is at ${api.url})\n`,
+      `carillon: ${used} is in use by process 1 on host of-a-container. Connect to that node with --url and --token-file. On its own host, its URL is ${api.url}\n`,
     ])
     const denied = await carillon(['ls', '--data', data], {
       env: {},
@@ -353,7 +353,7 @@ describe('a command finds its node', () => {
     })
     expect(denied.code).toBe(3)
     expect(denied.err).toMatch(
-      /^carillon: no permission to read the data directory .*\(EACCES\): run this as the user/,
+      /^carillon: No permission to read the data directory .*\(EACCES\)\. Run this command as the user/,
     )
   })
 })
@@ -383,7 +383,7 @@ describe('times', () => {
         { kind: 'every', everyMs: 5_400_000, from: 'completion', anchor: 0, jitterMs: 500 },
         'UTC',
       ),
-    ).toBe('every 1h30m after each end, up to 500ms later')
+    ).toBe('every 1h30m after each run finishes, up to 500ms later')
   })
 
   test('an exact length is read back as the same', () => {

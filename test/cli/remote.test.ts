@@ -124,18 +124,18 @@ describe('the commands and a real node', () => {
   test('refuses', async () => {
     const typo = await cli(['schedule', 'email.sned'])
     expect(typo.code).toBe(1)
-    expect(typo.err).toContain('did you mean email.send?')
+    expect(typo.err).toContain('Did you mean email.send?')
     const invalid = await cli(['schedule', 'email.send', '--at', 'some day'])
     expect(invalid.code).toBe(2)
-    expect(invalid.err).toMatch(/^carillon: --at is 'some day': allowed is .*\n$/)
+    expect(invalid.err).toMatch(/^carillon: --at is 'some day'\. Expected .*\n$/)
     const none = await cli(['pause', 'none'])
     expect(none.code).toBe(1)
     expect(none.err).toMatch(/^carillon: no task "none"/)
     const lines =
       '{"name":"email.send","id":"f1"}\n{"name":"email.send","every":"never"}\n{"name":"email.send","id":"f2"}'
     const file = await cli(['schedule', '--file', '-'], undefined, lines)
-    expect(file.err).toMatch(/^carillon: task 2 of - is not taken: every/)
-    expect(file.out).toContain('3 tasks: 2 scheduled, 0 replaced, 0 unchanged, 1 not taken')
+    expect(file.err).toMatch(/^carillon: Task 2 of - was rejected: every/)
+    expect(file.out).toContain('3 tasks: 2 scheduled, 0 replaced, 0 unchanged, 1 rejected')
   })
 
   test('the corpus of crontabs: twice without a change, then pruned to nothing', async () => {
@@ -198,9 +198,9 @@ describe('the commands and a real node', () => {
     await writeFile(join(dataDir, 'OWNER'), JSON.stringify(owner))
     const { code, err } = await cli(['ls', '--data', dataDir])
     expect(code).toBe(3)
-    expect(err).toContain(`is in use by process ${process.pid}, which opened no HTTP API`)
+    expect(err).toContain(`is in use by process ${process.pid}, which has no HTTP API`)
     await node.close()
-    expect((await cli(['ls', '--data', dataDir])).err).toContain(`no node runs on ${dataDir}`)
+    expect((await cli(['ls', '--data', dataDir])).err).toContain(`No node is running in ${dataDir}`)
   })
 
   test('a user who may not read the directory is told so', async () => {
@@ -209,7 +209,7 @@ describe('the commands and a real node', () => {
     const { code, err } = await ended(child)
     await chmod(data, 0o700)
     expect(code).toBe(3)
-    expect(err).toMatch(/^carillon: no permission to read the data directory [^\n]*--token-file\n$/)
+    expect(err).toMatch(/^carillon: No permission to read the data directory [^\n]*--token-file\.\n$/)
   })
 
   test('a port in use is one line, and lets the directory go', async () => {

@@ -132,7 +132,7 @@ test('a restore or an import without the necessary role changes nothing', async 
   const [worker, operator] = [await keyOf('worker'), await keyOf('operator')]
   const exported = fileOf((await source.cli('export')).out)
   expect((await target.cli('schedule', '--file', exported, ...worker)).err).toMatch(
-    /nothing was changed.*operator/,
+    /Nothing was changed.*operator/,
   )
   expect((await target.cli('restore', backup, ...operator)).err).toMatch(/admin.*--without-history/)
   expect(await target.node.task('digest')).toBeNull()

@@ -114,7 +114,7 @@ describe.concurrent('one node, as a user starts and ends it', () => {
     expect(started.output).toMatch(/\d\d:\d\d:\d\d {2}\d[\w .]*? +command \S+ completed: from the shell/)
     expect(started.output).toMatch(/heartbeat completed "red"/)
     expect(started.output).toMatch(/email.send \(\S+\) retrying at [\d:]+ \(attempt 1\)/)
-    expect(started.output).toContain('what is scheduled stays')
+    expect(started.output).toContain('scheduled tasks are saved')
   })
 
   test.each([
@@ -128,7 +128,7 @@ describe.concurrent('one node, as a user starts and ends it', () => {
     const { code, ms } = await started.ended()
     expect(code).toBe(0)
     expect(ms).toBeLessThan(5000)
-    expect(started.output).toContain('what is scheduled stays, and goes on at the next start')
+    expect(started.output).toContain('scheduled tasks are saved and resume at the next start')
     expect(started.groupIsGone).toBe(true)
 
     const again = new Started(ONE, '--data', data)
@@ -149,7 +149,7 @@ describe.concurrent('one node, as a user starts and ends it', () => {
     started.signalNpm('SIGTERM')
     expect((await started.ended()).code).toBe(0)
     expect(started.output).toMatch(
-      /caught up: often passed over \d+ from [\d-]+ \d\d:\d\d:\d\d to (?:[\d-]+ )?\d\d:\d\d:\d\d: no node could run it in time/,
+      /caught up: often missed \d+ occurrences? from [\d-]+ \d\d:\d\d:\d\d to (?:[\d-]+ )?\d\d:\d\d:\d\d: no node could run it in time/,
     )
     expect(started.output).toContain('kept from the last start: 1 task')
   })

@@ -104,11 +104,11 @@ async function intoFile<T>(
   write: (say: (text: string) => Promise<void>) => Promise<T>,
 ): Promise<T> {
   const failed = (error: Error): never => {
-    throw new CliError(EXIT.failed, 'STORE_FAILED', `the backup ${given} can't be written: ${error.message}`)
+    throw new CliError(EXIT.failed, 'STORE_FAILED', `Cannot write the backup ${given}: ${error.message}`)
   }
   const path = await realpath(given).catch(() => given)
   if ((await stat(path).catch(() => undefined))?.isFile() === false)
-    throw wrongUse(`${given} is no regular file: name one, or - for stdout`)
+    throw wrongUse(`${given} is not a regular file. Pass a file path, or - for stdout.`)
   const partial = `${path}.${randomBytes(4).toString('hex')}.partial`
   const file = await open(partial, 'wx', 0o600).catch(failed)
   try {
@@ -137,7 +137,7 @@ async function intoFile<T>(
 /** Reads all of it, and rejects unless it is whole. The file stays open, so a newer backup under its name changes nothing. */
 export async function openBackup(context: CommandContext, path: string): Promise<Backup> {
   const chunks = await sourceOf(context, path)
-  const name = path === '-' ? 'the backup on stdin' : `the backup ${path}`
+  const name = path === '-' ? 'The backup on stdin' : `The backup ${path}`
   const hash = createHash('sha256')
   let last: Buffer | undefined
   for await (const line of linesOf(chunks())) {
@@ -146,7 +146,7 @@ export async function openBackup(context: CommandContext, path: string): Promise
     last = line
   }
   const [, end, sum] = /^\{"end":(.*),"sha256":"([0-9a-f]{64})"\}\n$/s.exec(last?.toString() ?? '') ?? []
-  if (end === undefined) throw broken(`${name} is not whole: ${faultOfEnd(last?.toString() ?? '')}`)
+  if (end === undefined) throw broken(`${name} is damaged: ${faultOfEnd(last?.toString() ?? '')}`)
   if (hash.update(end).digest('hex') !== sum) throw broken(`${name} does not match its checksum`)
   return {
     summary: JSON.parse(end) as BackupSummary,
@@ -156,7 +156,11 @@ export async function openBackup(context: CommandContext, path: string): Promise
         if (text.startsWith(END)) return
         if (!text.startsWith(HEAD)) yield JSON.parse(text) as BackupLine
       }
-      throw new CliError(EXIT.failed, 'STORE_CORRUPT', `${name} was changed while it was read`)
+      throw new CliError(
+        EXIT.failed,
+        'STORE_CORRUPT',
+        `${name} changed while it was being read. Repeat the restore with a file that is not being modified.`,
+      )
     },
   }
 }
@@ -165,25 +169,25 @@ function checkHead(line: Buffer, path: string): void {
   const text = line.toString('latin1', 0, 100)
   if (!text.startsWith(HEAD) && !HEAD.startsWith(text))
     throw wrongUse(
-      `${path} is not what \`carillon backup\` writes: unpack it if it is packed; \`carillon schedule --file\` takes an export`,
+      `${path} is not a Carillon backup. If the file is compressed, decompress it first. To load an export, use \`carillon schedule --file\`.`,
     )
   const format = Number.parseInt(text.slice(HEAD.length), 10)
   if (format > FORMAT)
     throw new CliError(
       EXIT.failed,
       'STORE_FORMAT',
-      `the backup has format ${format}, this Carillon knows ${FORMAT}: use the version that wrote it`,
+      `The backup has format ${format}, but this version of Carillon reads only formats up to ${FORMAT}. Restore it with the version that wrote it.`,
     )
 }
 
 function faultOfEnd(last: string): string {
   if (last.endsWith('\r\n'))
-    return 'its line ends were changed to those of Windows, which `tr -d "\\r"` undoes'
-  return last === '\n' ? 'an empty line was added to it' : 'it was cut short, and lacks its last line'
+    return 'its line endings were converted to CRLF (convert them back with `tr -d "\\r"`)'
+  return last === '\n' ? 'an empty line was appended to the file' : 'the file is truncated'
 }
 
 function broken(why: string): CliError {
-  return new CliError(EXIT.failed, 'STORE_CORRUPT', `${why}. Nothing was restored`)
+  return new CliError(EXIT.failed, 'STORE_CORRUPT', `${why}. Nothing was restored.`)
 }
 
 type Chunks = AsyncIterable<Buffer> | Iterable<Buffer>
@@ -197,7 +201,7 @@ async function sourceOf(context: CommandContext, path: string): Promise<() => Ch
     throw unreadable(error, path, 'the backup')
   }
   if (!(await stat(path).catch(failed)).isFile())
-    throw wrongUse(`${path} is no regular file: name one, or - for stdin`)
+    throw wrongUse(`${path} is not a regular file. Pass a file path, or - for stdin.`)
   const file = await open(path, 'r').catch(failed)
   context.atEnd(() => file.close())
   return () => chunksOf(file, failed)

@@ -28,12 +28,12 @@ const ATTEMPTS = 4
 
 export async function backup(context: CommandContext, [path = '']: readonly string[]): Promise<number> {
   if (path === '-' && context.json)
-    throw wrongUse('--json is given, and the backup goes to stdout: name a file')
+    throw wrongUse('--json cannot be used when the backup is written to stdout. Pass a file path.')
   const node = await findNode(context)
   const summary = await writeWithRetries(context, node, path)
   warnOfGaps(context, summary)
   if (context.json) await context.data({ file: path, ...summary })
-  else if (path !== '-') await context.say(`${path} has ${contentText(summary)}`)
+  else if (path !== '-') await context.say(`${path} contains ${contentText(summary)}`)
   return EXIT.done
 }
 
@@ -113,26 +113,26 @@ export function contentText({
 
 export function warnOfGaps(context: CommandContext, summary: BackupSummary): void {
   const { torn, chains = [], inDoubt = [], isUnsure, isConsistent } = summary
-  const advice = 'A backup under `carillon freeze` has all tasks of one moment'
+  const advice = 'Run `carillon freeze` before a backup to get a consistent snapshot.'
   if (isUnsure === true)
     context.warn(
-      'carillon: the backup was made while too few nodes were up to know all that the mesh has acknowledged: it has what those knew, and may lack tasks',
+      'carillon: The backup may be missing tasks, because too few nodes were reachable when it was made.',
     )
   if (isConsistent === false)
     context.warn(
-      'carillon: the backup is not a consistent cut, because a node ran an older version of Carillon. It lacks the completions that `when` had collected. Unless the mesh was frozen, follow-ups and child tasks may be missing or doubled. Upgrade all nodes and make a new backup',
+      'carillon: The backup is not a consistent snapshot, because a node ran an older version of Carillon. It does not record which `when` dependencies had completed. Unless the mesh was frozen, follow-ups and child tasks may be missing or duplicated. Upgrade all nodes and make a new backup.',
     )
   if (inDoubt.length > 0)
     context.warn(
-      `carillon: the delivery of some follow-ups was unconfirmed when the backup was made (${firstOf(inDoubt)}). They are in the backup, but may already have run. Make a new backup once all nodes are reachable`,
+      `carillon: The delivery of some follow-up tasks was unconfirmed when the backup was made (${firstOf(inDoubt)}). They are in the backup, but may already have run. Make a new backup once all nodes are reachable.`,
     )
   if (torn.length > 0)
     context.warn(
-      `carillon: child tasks began or ended while the backup was made, and are not in it: once restored, ${counted(torn.length, 'task')} would wait for them in vain (${firstOf(torn)}). ${advice}`,
+      `carillon: The backup is missing child tasks that started or finished while it was being made. After a restore, ${counted(torn.length, 'task')} would wait for them forever (${firstOf(torn)}). ${advice}`,
     )
   if (chains.length > 0)
     context.warn(
-      `carillon: follow-ups made follow-ups faster than the backup was read (${firstOf(chains)}): such a chain may be missing from it, or be in it twice. ${advice}`,
+      `carillon: Chains of follow-up tasks advanced faster than the backup could read them (${firstOf(chains)}). These chains may be missing or duplicated in the backup. ${advice}`,
     )
 }
 

@@ -43,7 +43,7 @@ export async function restoreHistory(
   } catch (cause) {
     if (!isCarillonError(cause)) throw cause
     // The tasks are already running, so the error must not read as if nothing had changed.
-    const message = `restored ${counted(taskCount, 'task')}, but not all past runs: ${cause.message}. Repeat the restore to add the rest`
+    const message = `The command restored ${counted(taskCount, 'task')}, but only part of the run history. Repeat the restore to add the rest. Cause: ${cause.message}`
     throw new CarillonError(cause.code, message, { cause })
   }
   return omitted

@@ -43,9 +43,9 @@ interface Plan {
 const WHY: Readonly<Record<TaskLine['starts'][number]['why'], string>> = {
   running: 'was running',
   due: 'is due',
-  retry: 'is to be tried again',
-  wakes: 'has slept or waited long enough',
-  instant: 'has missed an instant',
+  retry: 'retry is due',
+  wakes: 'sleep or wait is over',
+  instant: 'missed an occurrence',
 }
 const SHOWN_MAX = 20
 const CHUNK = 500
@@ -68,7 +68,7 @@ export async function restore(context: CommandContext, [path = '']: readonly str
   warnOfGaps(context, summary)
   if (unpaused.length > 0)
     context.warn(
-      `carillon: paused in the backup, but here already and not paused: ${firstOf(unpaused)}; \`carillon pause\` holds them`,
+      `carillon: These tasks are paused in the backup, but already exist here and are not paused: ${firstOf(unpaused)}. Use \`carillon pause\` to pause them.`,
     )
   const isDry = flags.has('--dry-run')
   const hasHistory = plan.hasHistory && !flags.has('--without-history')
@@ -78,14 +78,16 @@ export async function restore(context: CommandContext, [path = '']: readonly str
       await requireRole(
         node,
         HISTORY_ROLE,
-        'restoring past runs',
+        'restoring run history',
         '. Pass --without-history to restore only the tasks',
       )
   }
   if (isDry || (atOnce.length > 0 && !flags.has('--yes'))) {
     if (context.json) await context.data({ ...told, restored: null })
     if (isDry) return EXIT.done
-    context.warn('carillon: nothing was restored, as tasks would run at once: --yes lets them')
+    context.warn(
+      'carillon: Nothing was restored because some tasks would run immediately. Pass --yes to allow this.',
+    )
     return EXIT.failed
   }
   await addCalendars(context, node, plan.calendars)
@@ -96,12 +98,14 @@ export async function restore(context: CommandContext, [path = '']: readonly str
   if (context.json) await context.data({ ...told, restored, refused })
   await context.tell(`restored ${counted(restored.tasks, 'task')} and ${counted(restored.runs, 'past run')}`)
   for (const { id, message } of refused.slice(0, SHOWN_MAX))
-    context.warn(`carillon: ${id} is not taken: ${message}`)
+    context.warn(`carillon: Task ${id} was rejected: ${message}`)
   if (refused.length > SHOWN_MAX)
-    context.warn(`carillon: so are ${refused.length - SHOWN_MAX} others: --json tells of each`)
+    context.warn(
+      `carillon: ${refused.length - SHOWN_MAX} more tasks were rejected. Use --json to list them all.`,
+    )
   if (omitted.reason !== undefined)
     context.warn(
-      `carillon: part of the run history was not restored: ${omitted.reason}. Then repeat the restore`,
+      `carillon: Part of the run history was not restored. Fix the cause and repeat the restore. Cause: ${omitted.reason}`,
     )
   await warnOfMissing(context, node, backup)
   return refused.length === 0 && omitted.reason === undefined ? EXIT.done : EXIT.failed
@@ -176,25 +180,25 @@ async function tellPlan(context: CommandContext, { summary }: Backup, plan: Plan
   const { now, zone, width } = context
   const { known, states, atOnce } = plan
   await context.tell(
-    `the backup is whole, made ${instantText(summary.at, now, zone)}: ${contentText(summary)}`,
+    `backup verified, created ${instantText(summary.at, now, zone)}: ${contentText(summary)}`,
   )
   const byState = Object.entries(states).map(([state, count]) => `${count} ${state}`)
-  await context.tell(`to restore: ${byState.join(', ') || 'no task'}`)
+  await context.tell(`to restore: ${byState.join(', ') || 'no tasks'}`)
   if (known.size > 0)
-    await context.tell(`left out: ${counted(known.size, 'task')}, here already or completed here since`)
-  if (atOnce.length === 0) return context.tell('nothing would run at once')
-  await context.tell(`${counted(atOnce.length, 'task')} would run at once:`)
+    await context.tell(`skipped: ${counted(known.size, 'task')} (already present or completed here)`)
+  if (atOnce.length === 0) return context.tell('No tasks would run immediately.')
+  await context.tell(`${counted(atOnce.length, 'task')} would run immediately:`)
   const rows = atOnce
     .slice(0, SHOWN_MAX)
     .map(({ id, name, why, at }) => [id, name, WHY[why], relativeText(at, now)])
-  const columns = [{ title: 'ID', yields: 1 }, { title: 'NAME' }, { title: 'WHY' }, { title: 'SINCE' }]
+  const columns = [{ title: 'ID', yields: 1 }, { title: 'NAME' }, { title: 'REASON' }, { title: 'SINCE' }]
   await context.tell(tableLines(columns, rows, width).join('\n'))
   if (atOnce.length <= SHOWN_MAX) return
   const byName = [...Map.groupBy(atOnce, ({ name }) => name)].map(
-    ([name, { length }]) => `${length} of ${name}`,
+    ([name, { length }]) => `${length} for ${name}`,
   )
   await context.tell(
-    `and ${atOnce.length - SHOWN_MAX} more, which --json lists; in all ${printable(byName.join(', '))}`,
+    `and ${atOnce.length - SHOWN_MAX} more (use --json to list all). Totals by handler: ${printable(byName.join(', '))}`,
   )
 }
 
@@ -269,7 +273,7 @@ async function restoreInbox(
     // A notice can outlive its task. If the task exists, the node does not know the call.
     if ((await node.task(id)) !== null)
       context.warn(
-        `carillon: the pending completions and notices of ${id} were not restored, because a node runs an older version of Carillon. Upgrade all nodes and repeat the restore`,
+        `carillon: The dependency state (\`when\`) of task ${id} was not restored, because a node runs an older version of Carillon. Upgrade all nodes and repeat the restore.`,
       )
   }
 }
@@ -280,7 +284,7 @@ async function untilSubscribed(context: CommandContext, node: RemoteNode, id: st
   while ((await node.task(id))?.isUntold === true) {
     if (context.now >= until)
       return context.warn(
-        `carillon: ${id} may miss completions until the tasks in its \`when\` are reachable`,
+        `carillon: Task ${id} may miss completions of its dependencies (\`when\`) until their nodes are reachable.`,
       )
     await context.world.sleep(20)
   }
@@ -320,7 +324,7 @@ async function warnOfMissing(context: CommandContext, node: RemoteNode, { summar
     const missing = names.filter(name => !there.includes(name))
     if (missing.length > 0)
       context.warn(
-        `carillon: ${what} are not in a backup, and these are missing here: ${missing.join(', ')}; \`carillon ${command}\` makes them`,
+        `carillon: Backups do not include ${what}, and these are missing here: ${missing.join(', ')}. Recreate them with \`carillon ${command}\`.`,
       )
   }
 }

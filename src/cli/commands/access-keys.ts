@@ -24,15 +24,16 @@ export async function add(context: CommandContext, [name = '']: readonly string[
 const COLUMNS = [
   { title: 'NAME', yields: 1 },
   { title: 'ROLE' },
-  { title: 'MADE' },
-  { title: 'ENDS' },
+  { title: 'CREATED' },
+  { title: 'EXPIRES' },
 ] as const
 
 export async function ls(context: CommandContext): Promise<number> {
   const keys = await (await findNode(context)).keys.list()
   const { now, zone } = context
   if (context.json) await context.data(keys)
-  else if (keys.length === 0) await context.say('no keys: `carillon keys add NAME --role viewer` makes one')
+  else if (keys.length === 0)
+    await context.say('No access keys. Create one with `carillon keys add NAME --role viewer`.')
   else {
     const rows = keys.map(({ name, role, createdAt, endsAt }) => [
       name,
@@ -53,7 +54,7 @@ export async function revoke(context: CommandContext, names: readonly string[]):
     if (!revoked) exit = EXIT.failed
     if (context.json) await context.data({ name, revoked })
     else if (revoked) await context.say(`revoked ${name}`)
-    else context.warn(`carillon: there is no key ${name}: \`carillon keys ls\` lists them`)
+    else context.warn(`carillon: Access key ${name} was not found. List keys with \`carillon keys ls\`.`)
   }
   return exit
 }

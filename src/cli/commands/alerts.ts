@@ -12,7 +12,9 @@ export async function setAlert(context: CommandContext, [name = '']: readonly st
   const { flags } = context
   const [to, command] = [flags.text('--to'), flags.text('--command')]
   if ((to === undefined) === (command === undefined))
-    throw wrongUse(`give ${to === undefined ? 'either --to or --command' : 'one of --to and --command'}`)
+    throw wrongUse(
+      `An alert needs one destination. Pass ${to === undefined ? 'either --to or --command' : 'only one of --to and --command'}.`,
+    )
   const alert: AlertOptions = {
     ...{ url: to, command, on: flags.list<AlertKind>('--on'), handlers: flags.list('--name') },
     late: flags.duration('--late'),
@@ -20,46 +22,45 @@ export async function setAlert(context: CommandContext, [name = '']: readonly st
     dead: flags.number('--dead', 1, 1e9),
     skew: flags.duration('--skew'),
     free: flags.number('--free', 0, 2 ** 50),
-    again: flags.duration('--again'),
+    again: flags.duration('--repeat-interval'),
   }
   const node = await findNode(context)
   const view = await node.alerts.set(name, alert)
   if (context.json) await context.data(view)
-  else await context.say(context.aimed(`${name} is set; \`carillon alert test ${name}\` tries it`))
+  else await context.say(context.aimed(`Saved alert ${name}. Test it with \`carillon alert test ${name}\`.`))
   return EXIT.done
 }
 
 const COLUMNS = [
   { title: 'NAME' },
-  { title: 'TO', yields: 1 },
-  { title: 'ON', yields: 2 },
-  { title: 'AGAIN' },
+  { title: 'DESTINATION', yields: 1 },
+  { title: 'EVENTS', yields: 2 },
+  { title: 'REPEAT' },
 ]
 
 export async function listAlerts(context: CommandContext): Promise<number> {
   const alerts = await (await findNode(context)).alerts.list()
   if (context.json) for (const alert of alerts) await context.data(alert)
-  else if (alerts.length === 0)
-    await context.say('no alerts; `carillon alert set --help` shows how to make one')
+  else if (alerts.length === 0) await context.say('No alerts. See `carillon alert set --help` to create one.')
   else for (const line of tableLines(COLUMNS, alerts.map(cellsOf), context.width)) await context.say(line)
   return EXIT.done
 }
 
 function cellsOf({ name, url, command, on, handlers, againMs }: AlertView): string[] {
-  const whose = handlers === undefined ? '' : ` of ${handlers.join(', ')}`
+  const whose = handlers === undefined ? '' : ` for ${handlers.join(', ')}`
   return [name, url ?? `$ ${command}`, `${on.join(', ')}${whose}`, exactLength(againMs)]
 }
 
 export async function testAlert(context: CommandContext, [name = '']: readonly string[]): Promise<number> {
   await (await findNode(context)).alerts.test(name)
   if (context.json) await context.data({ name, sent: true })
-  else await context.say(`sent by ${name}`)
+  else await context.say(`Sent a test notification for alert ${name}.`)
   return EXIT.done
 }
 
 export async function removeAlert(context: CommandContext, [name = '']: readonly string[]): Promise<number> {
   const removed = await (await findNode(context)).alerts.remove(name)
   if (context.json) await context.data({ name, removed })
-  else await context.say(removed ? `removed ${name}` : `there was no alert ${name}`)
+  else await context.say(removed ? `removed ${name}` : `Alert ${name} was not found.`)
   return removed ? EXIT.done : EXIT.failed
 }

@@ -21,9 +21,10 @@ const EARLY_PAUSE_MS = 50
 
 export async function backfill(context: CommandContext, [id = '']: readonly string[]): Promise<number> {
   const { flags, now } = context
-  if (!flags.has('--since')) throw wrongUse(`say from when on: carillon backfill ${id} --since 7d --dry-run`)
+  if (!flags.has('--since'))
+    throw wrongUse(`--since is required. Example: carillon backfill ${id} --since 7d --dry-run`)
   const dryRun = flags.has('--dry-run')
-  if (dryRun && flags.has('--wait')) throw wrongUse('--wait goes without --dry-run, which runs nothing')
+  if (dryRun && flags.has('--wait')) throw wrongUse('--wait cannot be combined with --dry-run.')
   const concurrency = flags.number('--concurrency', 1, 1000)
   const node = await findNode(context)
   const schedule = (await node.task(id))?.schedule
@@ -31,8 +32,8 @@ export async function backfill(context: CommandContext, [id = '']: readonly stri
   const past = { now, zone, side: 'past' } as const
   const since = flags.read('--since', (text, flag) => instantOf(text, flag, past)) ?? now
   const until = flags.read('--until', (text, flag) => lastInstantOf(text, flag, { ...past, since }))
-  if (since > now) throw wrongUse('--since is in the future: the schedule runs what is to come')
-  if (until !== undefined && until < since) throw wrongUse('--until is before --since')
+  if (since > now) throw wrongUse('--since is in the future. A backfill can only run past occurrences.')
+  if (until !== undefined && until < since) throw wrongUse('--until must not be earlier than --since.')
   const key = flags.text('--key')
   const made = await node.backfill(id, { since, ...given({ until, concurrency, key }), dryRun })
   if (context.json) await context.data(made)
@@ -48,7 +49,7 @@ async function tell(context: CommandContext, made: BackfillView, zone: string): 
   const lines = [
     ...leftOut.map(({ at, why }) => ({
       at,
-      text: context.paint('yellow', `no run then: ${printable(why)}`),
+      text: context.paint('yellow', `no run: ${printable(why)}`),
     })),
     ...(flags.has('--wait') ? [] : instants).map(({ at, state }) => ({
       at,
@@ -64,31 +65,33 @@ async function tell(context: CommandContext, made: BackfillView, zone: string): 
     await context.tell(
       context.paint(
         'dim',
-        context.aimed(`\`carillon skip ${task} DAY --undo\` lets a backfill run a skipped day`),
+        context.aimed(`To backfill a skipped day, first run \`carillon skip ${task} DAY --undo\`.`),
       ),
     )
-  if (instants.length === 0) return context.say(`${task} has no instant in that time`)
+  if (instants.length === 0) return context.say(`Task ${task} has no occurrences in that period.`)
   const count = instants.filter(({ state }) => state === 'new').length
   const before = instants.length - count
-  const pace = concurrency === 1 ? 'one after the other' : `${concurrency} at a time`
+  const pace = concurrency === 1 ? 'one at a time' : `${concurrency} at a time`
   const others =
-    before === 0 ? '' : `; ${before} of an earlier backfill ${before === 1 ? 'is' : 'are'} not repeated`
+    before === 0 ? '' : ` (${before} from an earlier backfill ${before === 1 ? 'is' : 'are'} not repeated)`
   const done = instants.filter(({ state }) => state === 'completed').length
-  const again = done === before ? '; another --key runs them once more' : ''
+  const again = done === before ? ' Pass a new --key to run them again.' : ''
   await context.say(
     count === 0
-      ? `nothing new: ${done} of ${before} completed${again}`
-      : `${counted(count, 'instant')} of ${task} (${zone}) ${word}, ${pace}${others}`,
+      ? `Already backfilled: ${done} of ${before} completed.${again}`
+      : `${counted(count, 'occurrence')} of ${task} (${zone}) ${word}, ${pace}${others}`,
   )
   const tag = backfillTagOf(task)
   const hints = [
     ...(instants.some(({ state }) => state === 'dead')
-      ? [`\`carillon retry --all --tag ${tag}\` tries the dead ones again`]
+      ? [`To retry the failed runs: \`carillon retry --all --tag ${tag}\``]
       : []),
     ...(count === 0 || flags.has('--dry-run') || flags.has('--wait')
       ? []
-      : [`the same command tells how far it is; \`carillon cancel --all --tag ${tag}\` stops it`]),
-    ...(flags.has('--dry-run') ? [] : [`\`carillon runs --tag ${tag}\` lists the runs`]),
+      : [
+          `Repeat this command to see progress. To stop the backfill: \`carillon cancel --all --tag ${tag}\``,
+        ]),
+    ...(flags.has('--dry-run') ? [] : [`To list the runs: \`carillon runs --tag ${tag}\``]),
   ]
   for (const hint of hints) await context.tell(context.paint('dim', context.aimed(hint)))
 }
@@ -115,7 +118,9 @@ async function waitForAll(
       }
       await context.world.sleep(EARLY_PAUSE_MS)
       if (context.now < until) continue
-      context.warn(`carillon: the backfill has not ended within ${lengthText(maxMs)}; it goes on`)
+      context.warn(
+        `carillon: The backfill did not finish within ${lengthText(maxMs)}. It continues in the background.`,
+      )
       return EXIT.failed
     }
   }

@@ -24,7 +24,11 @@ export async function skip(context: CommandContext, [id = '', ...words]: readonl
   const node = await findNode(context)
   const task = await node.task(id)
   if (task === null)
-    throw new CliError(EXIT.failed, 'NOT_FOUND', `no task '${id}': \`carillon ls\` shows those there are`)
+    throw new CliError(
+      EXIT.failed,
+      'NOT_FOUND',
+      `Task '${id}' was not found. List tasks with \`carillon ls\`.`,
+    )
   const tz = flags.text('--tz') ?? ('tz' in task.schedule ? task.schedule.tz : undefined) ?? context.zone
   checkZone(tz)
   const text = words.join(' ')
@@ -33,23 +37,25 @@ export async function skip(context: CommandContext, [id = '', ...words]: readonl
   const told = await node.skip(id, at, { undo, tz }).catch((error: unknown) => {
     throw isCarillonError(error, 'INVALID')
       ? wrongUse(
-          `${id} can't skip ${text}: ${withWallTimes(error.message.replace(/^.*?its day: /, ''), tz)} (${tz})`,
+          `Cannot skip ${text} (${tz}) for task ${id}: ${withWallTimes(error.message.replace(/^.*?its day: /, ''), tz)}`,
         )
       : error
   })
   const { instants, nextAt } = told
   if (context.json) await context.data(told)
   else if (instants.length === 0)
-    await context.say(`nothing of ${id} is skipped${text === '' ? '' : ' then'}`)
+    await context.say(`Task ${id} has no skipped occurrences${text === '' ? '' : ' at that time'}.`)
   else {
     const [first, last] = [instants[0]!, instants.at(-1)!].map(each => wallText(each, tz))
     const all =
       instants.length < 100
         ? `${instants.length} runs from ${first} to ${last}`
-        : `100 runs or more from ${first} on`
+        : `100 or more runs starting at ${first}`
     const which = instants.length > NAMED_MAX ? all : instants.map(each => wallText(each, tz)).join(', ')
     const next =
-      nextAt === null ? 'it has no other run' : `next ${relativeText(nextAt, now)} (${wallText(nextAt, tz)})`
+      nextAt === null
+        ? 'no further runs are scheduled'
+        : `next ${relativeText(nextAt, now)} (${wallText(nextAt, tz)})`
     await context.say(context.aimed(`${id} ${undo ? 'no longer skips' : 'skips'} ${which} ${tz}; ${next}`))
   }
   return EXIT.done
@@ -76,12 +82,12 @@ export async function setCalendar(
   if (file !== undefined)
     throw wrongUse(
       file.includes('://')
-        ? `a calendar is not fetched: curl -fsSL '${file.replace(/^webcals?:/i, 'https:')}' | carillon calendar set ${name} --file -`
-        : `write --file ${file}`,
+        ? `Calendars cannot be loaded from a URL. Download the file instead: curl -fsSL '${file.replace(/^webcals?:/i, 'https:')}' | carillon calendar set ${name} --file -`
+        : `To load a calendar from a file, use --file ${file}`,
     )
   if (path === undefined && dates.length + hours.length === 0)
     throw wrongUse(
-      `a calendar takes dates, --file or --hours: carillon calendar set ${name} --file holidays.ics`,
+      `A calendar needs dates, --file or --hours. Example: carillon calendar set ${name} --file holidays.ics`,
     )
   const read =
     path === undefined ? {} : optionsIn(await context.read(path, 'the calendar file', textOfCalendar), path)
@@ -109,17 +115,19 @@ export async function setCalendar(
   if (context.json) await context.data(view)
   else {
     await context.say(
-      context.aimed(`${name} is set: ${contentText(view)}, in ${view.tz ?? 'the zone of each task'}`),
+      context.aimed(`saved calendar ${name}: ${contentText(view)}, in ${view.tz ?? "each task's time zone"}`),
     )
     const coming = comingOf(view, now)
-    if (coming.length > 0) await context.say(`next ${printable(coming.slice(0, NAMED_MAX).join('; '))}`)
+    if (coming.length > 0) await context.say(`upcoming: ${printable(coming.slice(0, NAMED_MAX).join('; '))}`)
     if (view.report !== undefined) for (const line of reportLines(view.report)) await context.say(line)
     if (
       path !== undefined &&
       view.report !== undefined &&
       (calendar.include ?? calendar.exclude) === undefined
     )
-      await context.tell(context.paint('dim', '--include and --exclude choose events by title or category'))
+      await context.tell(
+        context.paint('dim', 'Use --include and --exclude to select events by title or category.'),
+      )
   }
   for (const warning of view.report?.warnings ?? []) context.warn(`carillon: ${printable(warning)}`)
   const ending = endingText(view, now)
@@ -131,7 +139,9 @@ export async function setCalendar(
 function textOfCalendar(bytes: Uint8Array, what: string): string {
   // So Google exports a calendar, and Excel saves a sheet.
   if (Buffer.from(bytes.subarray(0, 4)).toString('latin1') === 'PK\x03\x04')
-    throw wrongUse(`${what} is a zip archive: unpack the .ics file in it, or save a spreadsheet as CSV`)
+    throw wrongUse(
+      `Cannot read ${what}: it is a zip archive. Extract the .ics file, or save the spreadsheet as CSV.`,
+    )
   const unfolded = Buffer.from(
     Buffer.from(bytes)
       .toString('latin1')
@@ -147,10 +157,11 @@ function textOfCalendar(bytes: Uint8Array, what: string): string {
 }
 
 function optionsIn(text: string, path: string): CalendarOptions {
-  if (text.trim() === '') throw wrongUse(`${path === '-' ? 'stdin' : path} is empty`)
+  if (text.trim() === '')
+    throw wrongUse(`${path === '-' ? 'stdin' : path} is empty. Expected iCalendar data or a list of dates.`)
   if (isIcs(text)) return { ics: text }
   if (/^\s*<[!?a-z]/i.test(text))
-    throw wrongUse(`${path} is a web page, not a calendar: save the .ics file that it links to`)
+    throw wrongUse(`${path} is a web page, not a calendar. Download the .ics file that the page links to.`)
   if (!/^\s*[[{]/.test(text)) return { dates: text }
   const json = jsonOf(text, path) as CalendarResult | string[]
   if (Array.isArray(json)) return { dates: json }
@@ -171,7 +182,7 @@ function comingOf({ dates }: CalendarView, now: number): string[] {
 
 const COLUMNS = [
   { title: 'NAME' },
-  { title: 'HAS', yields: 2 },
+  { title: 'CONTENTS', yields: 2 },
   { title: 'ZONE' },
   { title: 'NEXT', yields: 1 },
   { title: 'ENDS' },
@@ -183,13 +194,13 @@ export async function listCalendars(context: CommandContext): Promise<number> {
   const rows = calendars.map(view => [
     view.name,
     contentText(view),
-    view.tz ?? 'of each task',
+    view.tz ?? 'per task',
     comingOf(view, now)[0] ?? '-',
     view.endsAt === null ? 'never' : wallText(view.endsAt - 1, view.tz ?? 'UTC').slice(0, 10),
   ])
   if (context.json) for (const calendar of calendars) await context.data(calendar)
   else if (rows.length === 0)
-    await context.say('no calendars; `carillon calendar set --help` shows how to make one')
+    await context.say('No calendars. See `carillon calendar set --help` to create one.')
   else for (const line of tableLines(COLUMNS, rows, context.width)) await context.say(line)
   return EXIT.done
 }
@@ -200,7 +211,7 @@ export async function showCalendar(context: CommandContext, [name = '']: readonl
   if (view === undefined) throw notThere(name, calendars)
   if (context.json) await context.data(view)
   else {
-    await context.say(context.paint('bold', `${name}, in ${view.tz ?? 'the zone of each task'}`))
+    await context.say(context.paint('bold', `${name}, in ${view.tz ?? "each task's time zone"}`))
     for (const line of [...view.hours, ...view.dates]) await context.say(printable(line))
   }
   return EXIT.done
@@ -225,6 +236,6 @@ function notThere(name: string, calendars: readonly CalendarView[]): CliError {
   return new CliError(
     EXIT.failed,
     'NOT_FOUND',
-    `no calendar '${name}': ${near === undefined ? '`carillon calendar ls` shows those there are' : `did you mean ${near}?`}`,
+    `Calendar '${name}' was not found. ${near === undefined ? 'List calendars with `carillon calendar ls`.' : `Did you mean ${near}?`}`,
   )
 }

@@ -94,8 +94,8 @@ async function change(
   const all = context.flags.has('--all')
   const filter = context.flags.texts<TasksFilter>('--state', '--name', '--tag', '--tenant')
   const [flag] = Object.keys(filter)
-  if (flag !== undefined && !all) throw wrongUse(`--${flag} goes with --all`)
-  if (ids.length > 0 === all) throw wrongUse(`${verb} takes either ids of tasks or --all`)
+  if (flag !== undefined && !all) throw wrongUse(`--${flag} requires --all.`)
+  if (ids.length > 0 === all) throw wrongUse(`${verb} needs either task IDs or --all, but not both.`)
   const node = await findNode(context)
   if (!all) return each(context, ids, id => one(node, id))
   let [changed, refused] = [0, 0]
@@ -106,15 +106,15 @@ async function change(
       // It has ended since it was listed.
       if (fault.code === 'NOT_FOUND') continue
       refused++
-      context.warn(`carillon: ${id} is not ${did}: ${fault.message}`)
+      context.warn(`carillon: Task ${id} was not ${did}: ${fault.message}`)
     } else if (done !== false) changed++
   }
   if (context.json) await context.data({ [did]: changed, refused })
   else
     await context.say(
       changed + refused === 0
-        ? `no task was ${did}: there is none like that`
-        : `${did} ${counted(changed, 'task')}${refused === 0 ? '' : `, ${refused} refused`}`,
+        ? `No matching tasks, so nothing was ${did}.`
+        : `${did} ${counted(changed, 'task')}${refused === 0 ? '' : `, ${refused} rejected`}`,
     )
   return refused === 0 ? EXIT.done : EXIT.failed
 }
@@ -137,7 +137,7 @@ export function cancel(context: CommandContext, ids: readonly string[]): Promise
       const ok = await node.cancel(id)
       return {
         ok,
-        text: ok ? `cancelled ${id}` : `${id} had ended already: nothing to cancel`,
+        text: ok ? `cancelled ${id}` : `${id} has already finished, so there is nothing to cancel.`,
         data: { cancelled: ok },
       }
     },
@@ -151,7 +151,7 @@ export function pause(context: CommandContext, ids: readonly string[]): Promise<
     call: (node, id) => node.pause(id),
     one: async (node, id) => {
       await node.pause(id)
-      return { ok: true, text: `paused ${id}; \`carillon resume ${id}\` lets it go on` }
+      return { ok: true, text: `paused ${id} (resume it with \`carillon resume ${id}\`)` }
     },
   })
 }
@@ -181,7 +181,7 @@ export function trigger(context: CommandContext, ids: readonly string[]): Promis
     } catch (error) {
       const isHandler = faultOf(error).code === 'NOT_FOUND' && (await node.status()).handlers.includes(id)
       if (!isHandler) throw error
-      const text = `no task '${id}', which is a handler: \`carillon schedule ${id}\` makes a task for it`
+      const text = `'${id}' is a handler name, not a task ID. Create a task for it with \`carillon schedule ${id}\`.`
       throw new CliError(EXIT.failed, 'NOT_FOUND', text)
     }
   }
@@ -202,35 +202,36 @@ async function confirmSecondRuns(
     if (!task || !isPendingOneShot(task)) continue
     isSecondRun = true
     context.warn(
-      `carillon: ${id} is a one-shot task that is still ${task.state}. A trigger starts a second run and does not replace the first`,
+      `carillon: ${id} is a one-shot task that is still ${task.state}. A trigger starts a second run and does not replace the first.`,
     )
   }
   if (isSecondRun && context.isInteractive && !(await context.confirm('Start a second run?')))
-    throw new CliError(EXIT.failed, 'ABORTED', 'nothing was triggered. Pass --yes to skip this question')
+    throw new CliError(EXIT.failed, 'ABORTED', 'Nothing was triggered. Pass --yes to skip this question.')
 }
 
 export async function retry(context: CommandContext, ids: readonly string[]): Promise<number> {
   const { flags } = context
   if ([ids.length > 0, flags.has('--failure'), flags.has('--all')].filter(Boolean).length !== 1)
     throw wrongUse(
-      'retry takes one of ids of tasks or runs, --failure (`carillon failures` lists them) and --all',
+      'retry needs exactly one of: task or run IDs, --failure (an ID from `carillon failures`), or --all.',
     )
   if (flags.has('--payload') && flags.has('--merge'))
-    throw wrongUse('--payload and --merge are both given: give one')
+    throw wrongUse('--payload cannot be combined with --merge.')
   const change = given({
     payload: flags.json('--payload'),
     merge: flags.json('--merge'),
     from: flags.text('--from'),
-    asItIs: flags.has('--as-it-is') || undefined,
+    asItIs: flags.has('--ignore-step-changes') || undefined,
   })
   if (ids.length > 0) {
     if (flags.has('--name') || flags.has('--tag'))
-      throw wrongUse('--name and --tag go with --all or --failure')
+      throw wrongUse('--name and --tag require --all or --failure.')
     if (flags.has('--dry-run')) return sayPlans(context, ids)
     return runNow(context, ids, 'retrying', (node, id) => node.retry(id, change))
   }
   for (const flag of ['--wait', '--dry-run'] as const)
-    if (flags.has(flag)) throw wrongUse(`${flag} goes with the ids of tasks`)
+    if (flags.has(flag))
+      throw wrongUse(`${flag} requires task or run IDs. It cannot be combined with --all or --failure.`)
   const node = await findNode(context)
   let retried = 0
   let refused = 0
@@ -240,16 +241,17 @@ export async function retry(context: CommandContext, ids: readonly string[]): Pr
   )) {
     retried += page.retried
     refused += page.refused.length
-    for (const { id, message } of page.refused) context.warn(`carillon: ${id} is not retried: ${message}`)
+    for (const { id, message } of page.refused)
+      context.warn(`carillon: Task ${id} was not retried: ${message}`)
   }
   if (context.json) await context.data({ retried, refused })
-  else if (retried + refused === 0 && flags.has('--as-it-is'))
-    await context.say('no run is held, or has failed as its handler had changed')
+  else if (retried + refused === 0 && flags.has('--ignore-step-changes'))
+    await context.say('No runs are blocked or have failed because their workflow steps changed.')
   else
     await context.say(
       retried + refused === 0
-        ? 'no task was driven again: what failed has ended well since, or belongs to recurring tasks that go on; `carillon retry RUN` drives one run again'
-        : `${counted(retried, 'task')} driven again${refused === 0 ? '' : `, ${refused} refused`}`,
+        ? 'No tasks were retried. Bulk retry ignores tasks that have since succeeded and recurring tasks that are still active. To retry a single run, use `carillon retry RUN`.'
+        : `retrying ${counted(retried, 'task')}${refused === 0 ? '' : `, ${refused} rejected`}`,
     )
   return refused === 0 ? EXIT.done : EXIT.failed
 }
@@ -264,7 +266,7 @@ async function sayPlans(context: CommandContext, ids: readonly string[]): Promis
     const plan = await node.retry(id, { from: context.flags.text('--from'), dryRun: true })
     return {
       ok: true,
-      text: `${plan.run} would keep ${list(plan.kept)}; and do again ${list(plan.again)}`,
+      text: `A retry of ${plan.run} would reuse: ${list(plan.kept)}. It would run again: ${list(plan.again)}.`,
       data: plan,
     }
   })
@@ -309,11 +311,13 @@ export async function send(
   if (context.json) await context.data({ id, run })
   else
     await context.say(
-      printable(context.aimed(`sent ${name} to run ${run}; \`carillon show ${id}\` tells how it goes on`)),
+      printable(context.aimed(`sent ${name} to run ${run} (check progress with \`carillon show ${id}\`)`)),
     )
   const open = task?.open.find(each => each.id === run)
   const awaited = open === undefined ? [] : awaitedMessages(open)
   if (awaited.length > 0 && !awaited.includes(name))
-    context.warn(`carillon: it waits for ${awaited.join(' or ')}, and keeps ${name} until it asks for that`)
+    context.warn(
+      `carillon: The run is waiting for the message ${awaited.join(' or ')}. The message ${name} is stored until the handler asks for it.`,
+    )
   return EXIT.done
 }

@@ -68,7 +68,7 @@ function answerOf(host: ChildProcess): Promise<Extract<CheckAnswer, { runs: unkn
         new CliError(
           EXIT.failed,
           'RUN_FAILED',
-          `a handler has ended the process that tried it, with code ${code}`,
+          `The check failed because a handler exited the process with code ${code}.`,
         ),
       )
     host.once('exit', ended).once('error', reject)
@@ -78,7 +78,7 @@ function answerOf(host: ChildProcess): Promise<Extract<CheckAnswer, { runs: unkn
       const isGuard = answer.error.includes(KEPT_FROM) || /addon/i.test(answer.error)
       reject(
         wrongUse(
-          `${answer.error}${isGuard ? ' (nothing may be written, connected or started here: --with-effects allows it)' : ''}`,
+          `${answer.error}${isGuard ? ' (the check blocks file writes, network connections and child processes unless you pass --with-effects)' : ''}`,
         ),
       )
     })
@@ -96,7 +96,7 @@ async function linesOfFile(context: CommandContext, path: string): Promise<reado
   // The export of a node without tasks is empty.
   const lines = text.trim() === '' ? [] : (tasksOf(text, path).tasks as readonly ExportedTask[])
   if (lines.length > 0 && !lines.some(({ record }) => typeof record === 'string'))
-    throw wrongUse(`${path} has no records of tasks: it is to be the output of \`carillon export\``)
+    throw wrongUse(`${path} contains no task records. --file expects the output of \`carillon export\`.`)
   return lines
 }
 

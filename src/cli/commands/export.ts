@@ -35,7 +35,7 @@ export async function exportTasks(context: CommandContext): Promise<number> {
       calendars ??= await node.calendars.list()
       const { tz, dates, hours } = calendars.find(each => each.name === name) ?? {}
       if (dates === undefined)
-        context.warn(`carillon: ${task.id} names the calendar ${name}, which is not there`)
+        context.warn(`carillon: Task ${task.id} uses the calendar ${name}, which does not exist.`)
       else await context.data({ calendar: name, tz, dates, hours })
     }
     for await (const line of withPieces(node, task)) await context.data(line)
@@ -43,7 +43,7 @@ export async function exportTasks(context: CommandContext): Promise<number> {
   const { freeze } = await frozen
   if (freeze !== undefined)
     context.warn(
-      `carillon: the mesh is ${printable(frozenText(freeze, at => timeText(at, context.now, context.zone)))}, and an export does not take that along: where it is scheduled its tasks start, unless \`carillon freeze\` comes first there`,
+      `carillon: The mesh is ${printable(frozenText(freeze, at => timeText(at, context.now, context.zone)))}. An export does not include the freeze. To keep the tasks from starting at the destination, run \`carillon freeze\` there first.`,
     )
   return EXIT.done
 }

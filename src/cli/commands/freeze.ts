@@ -18,12 +18,16 @@ export async function freeze(context: CommandContext): Promise<number> {
   const forMs = flags.duration('--for')
   if (forMs === undefined)
     throw wrongUse(
-      "say how long it lasts at most, as a freeze ends by itself: carillon freeze --for 1h --why '...'",
+      "--for is required, because every freeze expires. Example: carillon freeze --for 1h --reason 'maintenance'",
     )
   const node = await findNode(context)
-  const made = await node.freeze({ for: flags.text('--for') ?? forMs, why: flags.text('--why'), wait: false })
+  const made = await node.freeze({
+    for: flags.text('--for') ?? forMs,
+    why: flags.text('--reason'),
+    wait: false,
+  })
   const text = printable(frozenText(made, at => timeText(at, context.now, zone)))
-  await context.tell(`${text}: nothing new starts`)
+  await context.tell(`${text}: no new runs will start`)
   let told = ''
   const waits = async (progress: FreezeProgress): Promise<void> => {
     const line = waitsText(progress)
@@ -33,7 +37,7 @@ export async function freeze(context: CommandContext): Promise<number> {
   const held = flags.has('--detach') ? made : await untilStill(node, made, { clock: REAL_TIME, waits })
   if (context.json) await context.data(held)
   else if (!flags.has('--detach'))
-    await context.say(context.aimed('nothing runs; `carillon thaw` ends the freeze sooner'))
+    await context.say(context.aimed('No runs are in flight. To end the freeze early, run `carillon thaw`.'))
   return EXIT.done
 }
 
@@ -42,7 +46,7 @@ function waitsText({ running, runs, silent }: FreezeProgress): string {
   const named = runs.length === 0 ? '' : `: ${printable(runs.slice(0, NAMED_MAX).join(', '))}${more}`
   const parts = [
     ...(silent.length === 0 ? [] : [`${nodesText(silent)} to confirm`]),
-    ...(running === 0 ? [] : [`${counted(running, 'run')} to end${named}`]),
+    ...(running === 0 ? [] : [`${counted(running, 'run')} to finish${named}`]),
   ]
   return parts.length === 0 ? '' : `waiting for ${parts.join(', and for ')}`
 }
@@ -52,7 +56,9 @@ export function warnIfFrozen(context: CommandContext, { freeze }: Pick<StatusVie
   if (freeze === undefined) return
   const text = printable(frozenText(freeze, at => timeText(at, context.now, context.zone)))
   context.warn(
-    context.aimed(`carillon: the mesh is ${text}: nothing starts before that, or \`carillon thaw\``),
+    context.aimed(
+      `carillon: The mesh is ${text}. No runs start until the freeze expires or you run \`carillon thaw\`.`,
+    ),
   )
 }
 
@@ -66,12 +72,12 @@ export async function thaw(context: CommandContext): Promise<number> {
   if (context.json) await context.data(told)
   await context.tell(
     told.thawed
-      ? "thawed: runs start again, and each task's misfire decides on what it missed"
-      : 'nothing was frozen',
+      ? "The freeze has ended and runs can start again. Missed occurrences follow each task's misfire policy."
+      : 'The mesh was not frozen.',
   )
   if (told.thawed && told.silent.length > 0)
     context.warn(
-      `carillon: ${nodesText(told.silent)} did not answer: what is frozen there goes on when it reaches another node, or when the time is over`,
+      `carillon: ${nodesText(told.silent)} did not respond. An unreachable node stays frozen until it reconnects or the freeze expires.`,
     )
   return EXIT.done
 }

@@ -47,7 +47,7 @@ export async function logs(context: CommandContext, [id = '']: readonly string[]
     shown = seen
     if (!flags.has('--follow') && lines.length === 0)
       await context.tell(
-        `no log lines of ${printable(id)}: run.log() writes them, or a shell command prints them`,
+        `No logs for ${printable(id)}. Logs come from run.log() and from the output of shell commands.`,
       )
     if (isLast) return EXIT.done
     await context.world.sleep(FOLLOW_MS)

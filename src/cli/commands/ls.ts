@@ -62,7 +62,7 @@ async function lsTable(
     .map(({ row }) => row)
   if (rows.length === 0) {
     await context.say(
-      isFiltered ? 'no such tasks' : 'no tasks: `carillon schedule --help` shows how to make one',
+      isFiltered ? 'No matching tasks.' : 'No tasks. See `carillon schedule --help` to create one.',
     )
     return EXIT.done
   }
@@ -119,7 +119,7 @@ export function failuresText(failures: number): string {
 /** When the task goes on, or since when it runs or is due. */
 function nextText(task: TaskView, now: number, timeText: (at: number) => string): string {
   if (task.nextAt !== null && task.policy.backfill !== undefined && task.state !== 'paused')
-    return 'in its turn'
+    return 'in backfill queue'
   const skips = 'skips' in task.schedule ? (task.schedule.skips ?? []) : []
   // The schedule tells of all skips, but may be cut off.
   const mark = skips.some(({ from }) => from < (task.nextAt ?? 0)) ? ', after a skip' : ''
@@ -128,7 +128,7 @@ function nextText(task: TaskView, now: number, timeText: (at: number) => string)
   if (wait !== undefined) return 'text' in wait ? wait.text : timeText(wait.at)
   const [run] = task.open
   if (run === undefined) return '-'
-  if (run.state === 'retrying' && run.retryAt !== null) return `again ${timeText(run.retryAt)}`
-  if (run.state === 'running' && run.startedAt !== null) return `runs for ${lengthText(now - run.startedAt)}`
+  if (run.state === 'retrying' && run.retryAt !== null) return `retry ${timeText(run.retryAt)}`
+  if (run.state === 'running' && run.startedAt !== null) return `running ${lengthText(now - run.startedAt)}`
   return run.state === 'queued' ? `due ${timeText(run.scheduledAt)}` : '-'
 }

@@ -24,7 +24,11 @@ export async function peers(context: CommandContext): Promise<number> {
   const node = await findNode(context)
   const { mesh, store } = await node.status()
   if (mesh === null)
-    throw new CliError(EXIT.failed, 'CONFLICT', 'this node is alone: it was started without --listen')
+    throw new CliError(
+      EXIT.failed,
+      'CONFLICT',
+      'This is a standalone node, so it has no peers. Start it with --listen or --join to form a mesh.',
+    )
   if (context.json) {
     await context.data(mesh)
     return EXIT.done
@@ -39,8 +43,8 @@ export async function peers(context: CommandContext): Promise<number> {
   ])
   for (const line of tableLines(COLUMNS, rows, context.width)) await context.say(line)
   const { owned, unsure, kept, of } = mesh.ranges
-  const doubt = unsure === 0 ? '' : ` (${unsure} of them unsure)`
-  await context.say(`\nthis node acts for ${owned} of ${of} ranges${doubt}, and keeps ${kept}`)
+  const doubt = unsure === 0 ? '' : ` (${unsure} unconfirmed)`
+  await context.say(`\nThis node owns ${owned} of ${of} hash ranges${doubt} and stores replicas of ${kept}.`)
   for (const { code, line } of mesh.refusals) await context.say(context.paint('yellow', `${code}: ${line}`))
   return EXIT.done
 }
@@ -63,7 +67,7 @@ export async function drain(context: CommandContext): Promise<number> {
     if (view.step === 'left') return EXIT.done
     if (context.now >= until) {
       context.warn(
-        `carillon: not drained within ${lengthText(limitMs)}: ${text}; the node goes on, and \`carillon drain\` tells how far it is`,
+        `carillon: The node did not drain within ${lengthText(limitMs)} (${text}). Draining continues in the background. Run \`carillon drain\` again to see progress.`,
       )
       return EXIT.failed
     }
@@ -77,7 +81,7 @@ async function next(node: RemoteNode, told: string | undefined): Promise<DrainVi
     return await node.drain()
   } catch (error) {
     if (!isCarillonError(error, 'UNREACHABLE') && !isCarillonError(error, 'CLOSED')) throw error
-    const why = `the node no longer answers, and was not seen to leave (${told}): look with \`carillon peers\` at another one`
+    const why = `The node stopped responding before it confirmed leaving the mesh (last status: ${told}). Check with \`carillon peers\` on another node.`
     throw new CliError(EXIT.unreachable, 'UNREACHABLE', why)
   }
 }
@@ -90,15 +94,17 @@ async function tell(context: CommandContext, view: DrainView, text: string): Pro
 function textOf({ step, acting, running, holding }: DrainView): string {
   switch (step) {
     case 'ranges':
-      return acting === 0 ? 'handing over' : `handing over: it acts for ${counted(acting, 'range')} still`
+      return acting === 0
+        ? 'transferring ownership'
+        : `transferring ownership: ${counted(acting, 'range')} left`
     case 'runs':
-      return `waiting for ${counted(running, 'run')} to end`
+      return `waiting for ${counted(running, 'run')} to finish`
     case 'copies':
-      return `waiting for others to copy ${counted(holding, 'range')}`
+      return `waiting for other nodes to replicate ${counted(holding, 'range')}`
     case 'leaving':
       return 'leaving'
     case 'left':
-      return 'left: the others have all that it had'
+      return 'left the mesh: all data is replicated on the other nodes'
   }
 }
 
@@ -107,32 +113,34 @@ export async function forget(context: CommandContext, [who = '']: readonly strin
   const forgotten = await (await findNode(context)).forget(who)
   if (context.json) await context.data({ forgotten })
   for (const { store, node } of forgotten)
-    await context.tell(`forgot store ${store} of node ${shortNode(node)}`)
+    await context.tell(`removed member ${store} (node ${shortNode(node)}) from the mesh`)
   return EXIT.done
 }
 
 /** `carillon recover`: strict tasks go on after most of the nodes that decide about them are lost. */
 export async function recover(context: CommandContext): Promise<number> {
   if (!context.flags.has('--i-accept-duplicates'))
-    throw wrongUse('runs that only the lost nodes knew of may come twice: say --i-accept-duplicates')
+    throw wrongUse(
+      'Recovery may repeat runs that only the lost nodes had recorded. Pass --i-accept-duplicates to confirm.',
+    )
   const missed = await (await findNode(context)).recover({ acceptDuplicates: true })
   if (context.json) await context.data({ missed })
   await context.tell(
-    `this node decides about strict tasks now, in place of ${missed.map(id => shortNode(id)).join(', ')}`,
+    `This node now coordinates at-most-once and exactly-once tasks, replacing ${missed.map(id => shortNode(id)).join(', ')}.`,
   )
   return EXIT.done
 }
 
 const NODE_COLUMNS = [
   { title: 'node' },
-  { title: 'stores', yields: 1 },
+  { title: 'members', yields: 1 },
   { title: 'weight', right: true },
-  { title: 'acts for', right: true },
+  { title: 'owned', right: true },
   { title: 'share', right: true },
-  { title: 'keeps', right: true },
+  { title: 'replicas', right: true },
 ] as const
 
-const LIST_COLUMNS = [{ title: 'node' }, { title: 'state' }, { title: 'copy' }, { title: '' }] as const
+const LIST_COLUMNS = [{ title: 'node' }, { title: 'state' }, { title: 'replica' }, { title: '' }] as const
 
 /** `carillon ring`: the owners and stores of the mesh's ranges, and their balance; or those of one id. */
 export async function ring(context: CommandContext, [id]: readonly string[]): Promise<number> {
@@ -154,9 +162,9 @@ async function showNodes(context: CommandContext, view: RingView): Promise<void>
   ])
   for (const line of tableLines(NODE_COLUMNS, rows, context.width)) await context.say(line)
   await context.say(
-    `\n${view.ranges} ranges, each kept by ${view.replicas} where there are as many; ${balanceOf(view)}`,
+    `\n${view.ranges} hash ranges, with up to ${view.replicas} replicas each. ${balanceOf(view)}`,
   )
-  if (view.unowned > 0) await context.say(context.paint('yellow', `nobody acts for ${view.unowned} of them`))
+  if (view.unowned > 0) await context.say(context.paint('yellow', `Ranges without an owner: ${view.unowned}`))
 }
 
 /** The largest ratio between the ranges that a node owns and its share by weight. */
@@ -164,7 +172,7 @@ function balanceOf({ nodes, ranges }: RingView): string {
   const live = nodes.filter(({ stores }) => stores.some(({ state }) => state === 'live'))
   const weights = live.reduce((sum, { weight }) => sum + weight, 0)
   const most = Math.max(0, ...live.map(({ owned, weight }) => (owned * weights) / (ranges * weight)))
-  return `the busiest node acts for ${most.toFixed(2)} times its even share`
+  return `The busiest node owns ${most.toFixed(2)} times its fair share.`
 }
 
 async function showRange(
@@ -176,11 +184,11 @@ async function showRange(
   const rows = list.map(({ node, state, ready, acts }) => [
     nodeNamer(nodes)(node),
     state,
-    ready === null ? 'not known here' : ready ? 'ready' : 'being copied',
-    acts ? 'acts' : '',
+    ready === null ? 'unknown' : ready ? 'ready' : 'syncing',
+    acts ? 'owner' : '',
   ])
   for (const line of tableLines(LIST_COLUMNS, rows, context.width)) await context.say(line)
-  if (!list.some(({ acts }) => acts)) await context.say(context.paint('yellow', '\nnobody acts for it'))
+  if (!list.some(({ acts }) => acts)) await context.say(context.paint('yellow', '\nThis range has no owner.'))
 }
 
 /** `carillon token`: prints a join token alone on a line, for `$(...)`. */

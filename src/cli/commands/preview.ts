@@ -40,7 +40,7 @@ export async function preview(context: CommandContext, [word]: readonly string[]
   )
   if (given.length !== 1)
     throw wrongUse(
-      "preview takes one of a cron pattern in quotes, --rrule, --every and --id: carillon preview '0 9 * * 1-5' --tz Europe/Paris",
+      "preview needs exactly one of: a quoted cron pattern, --rrule, --every or --id. Example: carillon preview '0 9 * * 1-5' --tz Europe/Paris",
     )
   const task = flags.text('--id') ?? (isId ? pattern : undefined)
   const written = {
@@ -65,7 +65,7 @@ export async function preview(context: CommandContext, [word]: readonly string[]
   }
   if (found.note !== undefined) await context.say(found.note)
   if (instants.length === 0) {
-    if (found.note === undefined) await context.say(`${what} does not fire any more`)
+    if (found.note === undefined) await context.say(`${what} has no upcoming occurrences`)
     return EXIT.done
   }
   for (const at of instants) {
@@ -168,18 +168,23 @@ async function ofFlags(
 async function ofTask(context: CommandContext, id: string, { from, count }: Wanted): Promise<Preview> {
   const { flags } = context
   const other = (['--except', '--only', '--otherwise', '--start'] as const).find(flag => flags.has(flag))
-  if (other !== undefined) throw wrongUse(`${other} goes with a pattern: a task has its own`)
+  if (other !== undefined)
+    throw wrongUse(`${other} cannot be used to preview an existing task. Use it with a pattern instead.`)
   const node = await findNode(context)
   const task = await node.task(id)
   if (task === null)
-    throw new CliError(EXIT.failed, 'NOT_FOUND', `no task '${id}': \`carillon ls\` shows those there are`)
+    throw new CliError(
+      EXIT.failed,
+      'NOT_FOUND',
+      `Task '${id}' was not found. List tasks with \`carillon ls\`.`,
+    )
   const { schedule } = task
   const what = scheduleText(schedule, context.zone)
   const zone = flags.text('--tz') ?? ('tz' in schedule ? schedule.tz : undefined) ?? context.zone
   const { nextAt, waitsFor = [] } = task
   if (isWhen(schedule)) {
-    const missing = waitsFor.length === 0 ? '' : `: it waits for ${idsText(waitsFor)}`
-    return { instants: [], zone, what, note: `${id} has no instants, and runs ${what}${missing}` }
+    const missing = waitsFor.length === 0 ? '' : ` It is waiting for ${idsText(waitsFor)}.`
+    return { instants: [], zone, what, note: `Task ${id} has no scheduled times. It runs ${what}.${missing}` }
   }
   if (nextAt === null) return { instants: [], zone, what }
   if (schedule.kind === 'at') return { instants: nextAt > from ? [nextAt] : [], zone, what }
@@ -198,7 +203,7 @@ async function ofTask(context: CommandContext, id: string, { from, count }: Want
   const note =
     byMs === undefined
       ? undefined
-      : `jitter auto: each is ${exactLength(byMs)} later, as chosen when ${id} got this schedule`
+      : `Automatic jitter delays each occurrence by ${exactLength(byMs)}. This offset was chosen when ${id} was scheduled.`
   return { instants, zone, what, note, schedule, leftOut: leftOutOf(schedule, id, calendars, from, instants) }
 }
 
@@ -258,5 +263,5 @@ function leftOutOf(
 
 function leftOutLine({ at, why, movedTo, isSeveral }: LeftOut, zone: string): string {
   const what = movedTo === undefined ? 'no run' : `moved to ${wallText(movedTo, zone)}`
-  return printable(`${wallText(at, zone)}${isSeveral ? ' and on' : ''}  ${what}: ${why}`)
+  return printable(`${wallText(at, zone)}${isSeveral ? ' onward' : ''}  ${what}: ${why}`)
 }

@@ -38,14 +38,14 @@ export async function runs(context: CommandContext, ids: readonly string[]): Pro
     '--node',
   )
   if (id !== undefined) {
-    refuse('goes without an id: it looks among all tasks', '--name', '--tag', '--key', '--counts')
+    refuse('applies to all tasks and cannot be combined with an ID.', '--name', '--tag', '--key', '--counts')
     if (Object.keys(filter).length === 0) return runsOfTask(context, ids)
   }
   const most = flags.number('--limit', 1, 10_000_000) ?? LIMIT
   const state = flags.text<RunState>('--state')
   if (state !== undefined && !isRunEnd(state)) {
     refuse(
-      `goes without --state ${state}: it is about runs that have ended`,
+      `applies only to finished runs and cannot be combined with --state ${state}.`,
       '--since',
       '--until',
       '--counts',
@@ -95,14 +95,16 @@ async function sayTable(
   for await (const run of runs) list.push(run)
   if (list.length === 0) {
     await context.say(
-      context.aimed('no such runs; `carillon runs --counts` has also those that are only counted'),
+      context.aimed(
+        'No matching runs. `carillon runs --counts` also counts runs whose details were not retained.',
+      ),
     )
     return EXIT.done
   }
   // The ids of its runs are for `retry` and `explain`.
   const lines = isOneTask ? runLines(context, list) : endedLines(context, list, await commandsOf(node, list))
   for (const line of lines) await context.say(line)
-  if (list.length >= most) await context.tell(`these are the newest ${most}: --limit lists more`)
+  if (list.length >= most) await context.tell(`Showing the newest ${most}. Use --limit to see more.`)
   return EXIT.done
 }
 
@@ -149,12 +151,12 @@ async function sayCounts(context: CommandContext, counts: readonly RunCount[]): 
     return EXIT.done
   }
   if (counts.length === 0) {
-    await context.say('no runs have ended')
+    await context.say('No finished runs.')
     return EXIT.done
   }
   const states = ['completed', 'failed', 'cancelled', 'missed', 'skipped', 'unknown'] as const
   const columns = [
-    { title: 'HOUR FROM', least: 19 },
+    { title: 'HOUR', least: 19 },
     { title: 'HANDLER', yields: 1, least: 10 },
     ...states.map(state => ({ title: state.toUpperCase(), right: true, least: 6 })),
   ]
@@ -209,7 +211,7 @@ async function sayRunning(
     return EXIT.done
   }
   if (runs.length === 0) {
-    await context.say(filter.state === 'running' ? 'nothing runs now' : `no run is ${filter.state} now`)
+    await context.say(filter.state === 'running' ? 'No runs are in flight.' : `No runs are ${filter.state}.`)
     return EXIT.done
   }
   const { now, zone } = context
@@ -236,7 +238,7 @@ async function sayRunning(
   )
   for (const line of lines) await context.say(line)
   if (all.length > runs.length)
-    await context.tell(`these are the first ${runs.length} of ${all.length}: --limit lists more`)
+    await context.tell(`Showing the first ${runs.length} of ${all.length}. Use --limit to see more.`)
   return EXIT.done
 }
 
@@ -280,8 +282,7 @@ export async function failures(context: CommandContext): Promise<number> {
     await context.data(found)
     return EXIT.done
   }
-  if (found.failures.length === 0)
-    await context.say('nothing has failed for good, or all of that was driven again')
+  if (found.failures.length === 0) await context.say('No failed runs are awaiting a manual retry.')
   const rows = found.failures.map(({ id, name, error, message, count, lastAt }) => [
     String(count),
     name,
@@ -291,11 +292,12 @@ export async function failures(context: CommandContext): Promise<number> {
   ])
   if (rows.length > 0) {
     for (const line of tableLines(FAILURE_COLUMNS, rows, context.width)) await context.say(line)
-    if (!found.isWhole) await context.say('there are more: --since, --name and --tag choose some')
+    if (!found.isWhole)
+      await context.say('More failures exist. Narrow the list with --since, --name or --tag.')
     await context.say(
       context.paint(
         'dim',
-        context.aimed('`carillon retry --failure ID` drives its tasks again, `--all` all of them'),
+        context.aimed('Retry one group with `carillon retry --failure ID`, or every group with `--all`.'),
       ),
     )
   }

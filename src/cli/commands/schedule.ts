@@ -42,15 +42,20 @@ export async function schedule(context: CommandContext, [name]: readonly string[
   const file = flags.text('--file')
   if ([name, flags.text('--command'), file].filter(each => each !== undefined).length !== 1)
     throw wrongUse(
-      'schedule takes one of the name of a handler, --command and --file: carillon schedule email.send --after 10m',
+      'schedule needs exactly one of: a handler name, --command or --file. Example: carillon schedule email.send --after 10m',
     )
   if (file !== undefined) return scheduleFile(context, file)
   const waitMaxMs = waitMaxOf(flags)
   const task = await taskOf(context, name)
   const node = await findNode(context)
-  if (!flags.has('--anyway')) await checkHandlers(context, node, [name ?? 'command'])
+  if (!flags.has('--force')) await checkHandlers(context, node, [name ?? 'command'])
   const [answer] = await scheduleAll(node, [task], true)
-  if (answer === undefined) throw new CliError(EXIT.failed, 'INTERNAL', 'the node did not answer')
+  if (answer === undefined)
+    throw new CliError(
+      EXIT.failed,
+      'INTERNAL',
+      'The node returned no result for the task. Check with `carillon ls` whether it was scheduled.',
+    )
   if ('error' in answer) throw refused(answer.error)
   tellOtherReading(context, task.cron)
   if (flags.has('--wait')) {
@@ -66,7 +71,7 @@ export function tellOtherReading(context: CommandContext, pattern: string | unde
   const ofQuartz = pattern === undefined ? undefined : asQuartzMeansIt(pattern)
   if (ofQuartz !== undefined)
     context.warn(
-      `carillon: in '${pattern}' Sunday is 0 or 7, as in Spring: if it is Quartz's, where Sunday is 1, write '${ofQuartz}'`,
+      `carillon: '${pattern}' is read with Sunday as 0 or 7, as in Spring. If the pattern comes from Quartz, where Sunday is 1, use '${ofQuartz}'.`,
     )
 }
 
@@ -90,15 +95,13 @@ async function tellTask(
         ? ''
         : `, to run ${whenText(awaited)}`
       : `, ${what} ${instantText(instant, now, zone)}`
-  const copies = answer.copies > 1 ? `, kept by ${answer.copies} nodes` : ''
-  const same = answer.ended === true ? 'has ended, and does not begin again:' : 'exists already, unchanged:'
+  const copies = answer.copies > 1 ? `, stored on ${answer.copies} nodes` : ''
+  const same = answer.ended === true ? 'already finished, not restarted:' : 'already exists, unchanged:'
   const did = { created: 'scheduled', replaced: 'replaced', exists: same }[answer.status]
   const isBegun = first !== undefined && answer.status === 'created' && (task?.occurrences ?? 1) > 0
-  await context.say(`${did} ${answer.id}${isBegun ? ', first now' : ''}${when}${copies}`)
+  await context.say(`${did} ${answer.id}${isBegun ? ', first run now' : ''}${when}${copies}`)
   if (answer.ended === true && task === null && hasEnd(context.flags))
-    context.warn(
-      `carillon: the schedule of ${answer.id} has no instant that is still to come: its end is past`,
-    )
+    context.warn(`carillon: Task ${answer.id} will not run, because its schedule ends in the past.`)
   const { tz = 'UTC', except, only } = (task?.schedule ?? {}) as Partial<RecurringSchedule>
   const hasCalendars = (except ?? only) !== undefined
   if (
@@ -109,20 +112,23 @@ async function tellTask(
     (next ?? 0) > context.now
   )
     await context.say(
-      `no first run now, as its calendars forbid it: \`carillon trigger ${answer.id}\` runs it all the same`,
+      `The task's calendars do not allow a first run now. To run it anyway, use \`carillon trigger ${answer.id}\`.`,
     )
   if (hasCalendars && !context.flags.has('--tz') && tz === 'UTC' && zone !== 'UTC')
     await context.say(
-      context.paint('dim', 'a calendar without a zone is read in UTC; --tz gives the task another one'),
+      context.paint(
+        'dim',
+        "Calendars without a time zone use the task's zone, which is UTC. Use --tz to change it.",
+      ),
     )
   // It may be a slip of the pen, which nothing else would show.
   for (const id of awaited ?? [])
     if ((await node.task(id)) === null)
       context.warn(
-        `carillon: there is no task '${id}' now: ${answer.id} waits until one of that id completes`,
+        `carillon: The dependency '${id}' does not exist yet. Task ${answer.id} will wait until a task with that ID completes.`,
       )
   if (usesLocalZone(context.flags) && !context.flags.has('--tz'))
-    await context.say(context.paint('dim', `times without an offset are in ${zone}, this machine's zone`))
+    await context.say(context.paint('dim', `Times without an offset use this machine's time zone, ${zone}.`))
 }
 
 /** It ends at a time, and not by how often it has run. */
@@ -138,7 +144,7 @@ async function taskOf(context: CommandContext, name: string | undefined): Promis
   const { flags, now, zone } = context
   const payload = await payloadOf(context)
   if (flags.has('--command') && payload !== undefined)
-    throw wrongUse('--command takes no --payload: the command is the payload')
+    throw wrongUse("--command cannot be combined with a payload, because the command is the task's payload.")
   const tz = flags.text('--tz') ?? (usesLocalZone(flags) ? zone : undefined)
   const instant = (flag: Flag): number | undefined =>
     flags.read(flag, text => {
@@ -151,7 +157,7 @@ async function taskOf(context: CommandContext, name: string | undefined): Promis
   const after = flags.text('--after') ?? ''
   if (/^[a-z][\w.:,-]*$/i.test(after) && !/\d/.test(after))
     throw wrongUse(
-      `--after is '${after}', and takes a duration like 10m: after other tasks is --when ${after}`,
+      `--after is '${after}'. Expected a duration like 10m. To run after other tasks, use --when ${after}.`,
     )
   const options = flags.options<FlagTask>(instant)
   const every = flags.read('--every', (text, flag) => durationOf(text, flag, parseInterval))
@@ -173,14 +179,14 @@ function whenOf(flags: Flags): TaskOptions['when'] {
   const time = given.find(text => /\*|^@|^\d\d?:\d\d|^\d{4}-\d\d-\d\d/.test(text))
   if (time !== undefined)
     throw wrongUse(
-      `--when is '${time}', and takes ids of other tasks: for a time write ${/[*@]/.test(time) ? '--cron' : '--at'}`,
+      `--when is '${time}'. Expected task IDs. To run at a given time, use ${/[*@]/.test(time) ? '--cron' : '--at'}.`,
     )
   return { all: given }
 }
 
 function jitterOf(text: string, flag: string): TaskOptions['jitter'] {
   if (text === 'auto') return text
-  if (!/\d/.test(text)) throw wrongUse(`${flag} is '${text}': allowed is a duration like 10m, or auto`)
+  if (!/\d/.test(text)) throw wrongUse(`${flag} is '${text}'. Expected auto or a duration like 10m.`)
   return durationOf(text, flag)
 }
 
@@ -188,12 +194,10 @@ async function payloadOf(context: CommandContext): Promise<unknown> {
   const { flags } = context
   const path = flags.text('--payload-file')
   if (path === undefined) return flags.json('--payload')
-  if (flags.has('--payload')) throw wrongUse('--payload and --payload-file are both given: give one')
+  if (flags.has('--payload')) throw wrongUse('--payload cannot be combined with --payload-file.')
   const text = await context.read(path, 'the payload file')
   if (text.trim() === '')
-    throw wrongUse(
-      `the payload file ${path} is empty: it holds a JSON value, like null; without --payload-file there is none`,
-    )
+    throw wrongUse(`The payload file ${path} is empty. Put a JSON value in the file, or omit --payload-file.`)
   return jsonOf(text, path)
 }
 
@@ -212,7 +216,7 @@ export function isLocalRule(flags: Flags, rule: string | undefined): boolean {
 /** `more`: what the other flags of retries say. */
 function retryOf(flags: Flags, more: RetryOptions | undefined): TaskOptions['retry'] {
   if (flags.text('--retry') === 'off') {
-    if (more !== undefined) throw wrongUse('--retry off goes with no other --retry flag')
+    if (more !== undefined) throw wrongUse('--retry off cannot be combined with other --retry flags.')
     return false
   }
   const max = flags.number('--retry', 1, 1000)
@@ -233,26 +237,29 @@ async function checkHandlers(
     throw new CliError(
       EXIT.failed,
       'NOT_FOUND',
-      'this node runs no shell commands: start it with `carillon up --commands` (or createNode({ commands })), or use --anyway to let the task wait',
+      'Shell commands are disabled on this node. Start it with `carillon up --commands` (or createNode({ commands })), or pass --force to schedule the task anyway.',
     )
   }
   const near = nearest(unknown, handlers)
-  const known = handlers.length === 0 ? 'it has none' : `known are ${handlers.slice(0, 20).join(', ')}`
+  const known =
+    handlers.length === 0
+      ? 'The node has no handlers.'
+      : `Registered handlers: ${handlers.slice(0, 20).join(', ')}.`
   throw new CliError(
     EXIT.failed,
     'NOT_FOUND',
-    `nobody on this node runs '${unknown}': ${near === undefined ? '' : `did you mean ${near}? `}${known}; --anyway schedules it to wait for a worker`,
+    `No handler is registered for '${unknown}'. ${near === undefined ? '' : `Did you mean ${near}? `}${known} Pass --force to schedule the task and let it wait for a worker.`,
   )
 }
 
 async function scheduleFile(context: CommandContext, path: string): Promise<number> {
-  const allowed = ['--file', '--anyway', ...NODE.map(longFlag)]
+  const allowed = ['--file', '--force', '--anyway', ...NODE.map(longFlag)]
   const other = [...context.flags.given.keys()].find(flag => !allowed.includes(flag))
   if (other !== undefined)
-    throw wrongUse(`--file goes with no other flag of a task: the file says it all (${other})`)
+    throw wrongUse(`--file cannot be combined with ${other}. Set task options in the file.`)
   const { tasks, lines, sizes, calendars } = tasksOf(await context.read(path, 'the task file'), path)
   const node = await findNode(context)
-  if (!context.flags.has('--anyway'))
+  if (!context.flags.has('--force'))
     await checkHandlers(
       context,
       node,
@@ -272,7 +279,7 @@ async function scheduleFile(context: CommandContext, path: string): Promise<numb
           const line = lines[at + i]
           const place = line === undefined || line === at + i + 1 ? '' : ` (line ${line})`
           context.warn(
-            `carillon: task ${at + i + 1} of ${path}${place} is not taken: ${answer.error.message}`,
+            `carillon: Task ${at + i + 1} of ${path}${place} was rejected: ${answer.error.message}`,
           )
         }
       } else counts[answer.status]++
@@ -282,9 +289,10 @@ async function scheduleFile(context: CommandContext, path: string): Promise<numb
   }
   bar.end()
   const { created, replaced, exists, refused: no } = counts
-  if (no > REFUSALS_MAX) context.warn(`carillon: so are ${no - REFUSALS_MAX} others: --json tells of each`)
+  if (no > REFUSALS_MAX)
+    context.warn(`carillon: ${no - REFUSALS_MAX} more tasks were rejected. Use --json to list them all.`)
   await context.tell(
-    `${tasks.length} tasks: ${created} scheduled, ${replaced} replaced, ${exists} unchanged${no === 0 ? '' : `, ${no} not taken`}`,
+    `${tasks.length} tasks: ${created} scheduled, ${replaced} replaced, ${exists} unchanged${no === 0 ? '' : `, ${no} rejected`}`,
   )
   return no === 0 ? EXIT.done : EXIT.failed
 }
@@ -301,13 +309,13 @@ export async function addCalendars(
     const there = known.get(name)
     if (there === undefined) {
       const { report } = await node.calendars.set(name, calendar)
-      await context.tell(`the calendar ${name} is set`)
+      await context.tell(`saved calendar ${name}`)
       if (report === undefined) continue
       for (const line of reportLines(report)) await context.tell(line)
       for (const warning of report.warnings) context.warn(`carillon: ${warning}`)
     } else if (textOf(there) !== textOf(calendar))
       context.warn(
-        `carillon: the calendar ${name} is another one here than in the file, and stays: \`carillon calendar set\` changes it`,
+        `carillon: The existing calendar ${name} differs from the one in the file and was not changed. Use \`carillon calendar set\` to replace it.`,
       )
   }
 }
@@ -339,12 +347,14 @@ export function tasksOf(text: string, path: string): TaskFile {
     ? (jsonOf(text, path) as unknown[])
     : texts.map((each, i) => jsonOf(each, `${path}:${found[i]?.number}`))
   if (values.length === 0)
-    throw wrongUse(`${path} has no tasks: it holds an array of them, or one on each line`)
+    throw wrongUse(`${path} contains no tasks. Expected a JSON array of tasks, or one task per line.`)
   if (values.length > TASKS_MAX)
-    throw wrongUse(`${path} has ${values.length} tasks: at most ${TASKS_MAX} are allowed`)
+    throw wrongUse(
+      `${path} contains ${values.length} tasks, but the maximum is ${TASKS_MAX}. Split the file.`,
+    )
   const wrong = values.findIndex(value => typeof value !== 'object' || value === null || Array.isArray(value))
   if (wrong >= 0)
-    throw wrongUse(`task ${wrong + 1} of ${path} is no object: a task is like {"name":"email.send"}`)
+    throw wrongUse(`Task ${wrong + 1} of ${path} must be a JSON object, like {"name":"email.send"}.`)
   const sizes = isArray
     ? values.map(value => JSON.stringify(value).length)
     : texts.map(({ length }) => length)

@@ -29,11 +29,11 @@ export async function show(context: CommandContext, [given = '']: readonly strin
     return EXIT.done
   }
   if (task !== null) for (const line of taskLines(context, task)) await context.say(line)
-  else await context.say(`${printable(taskOf(id))} has ended; its runs are still kept`)
+  else await context.say(`Task ${printable(taskOf(id))} has finished. Only its run history is retained.`)
   const shown = new Set(task?.open.map(run => run.id))
   const others = runs.filter(run => !shown.has(run.id))
   if (others.length > 0) {
-    await context.say(`\n${context.paint('bold', 'last runs')}`)
+    await context.say(`\n${context.paint('bold', 'recent runs')}`)
     for (const line of runLines(context, others)) await context.say(line)
   }
   for (const run of withSteps(id, task, runs))
@@ -44,7 +44,7 @@ export async function show(context: CommandContext, [given = '']: readonly strin
     await context.say(`\n${context.paint('bold', 'last error')} (${failed.id})`)
     const text = stack?.includes(message) === true ? stack : `${name}: ${message}`
     for (const line of text.split('\n').slice(0, 12)) await context.say(`  ${printable(line)}`)
-    await sayPrinted(context, context.paint('bold', 'it printed'), failed.id, printedLines(failed.error))
+    await sayPrinted(context, context.paint('bold', 'output'), failed.id, printedLines(failed.error))
   }
   const last = runs.find(run => run.result !== undefined || run.error !== undefined)
   if (last !== undefined && last !== failed)
@@ -82,7 +82,9 @@ async function sayPrinted(
   if (lines.length === 0) return
   await context.say(`\n${title}`)
   if (lines.length > PRINTED_LINES_MAX)
-    await context.say(printable(`  ... (the last ${PRINTED_LINES_MAX} lines; all: carillon logs ${run})`))
+    await context.say(
+      printable(`  ... (last ${PRINTED_LINES_MAX} lines, see all with: carillon logs ${run})`),
+    )
   for (const line of lines.slice(-PRINTED_LINES_MAX)) await context.say(`  ${printable(line)}`)
 }
 
@@ -102,12 +104,12 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
   const retryText =
     retry.max === 1
       ? 'no retry'
-      : `${retry.max} attempts, ${retry.kind}${retry.kind === 'immediate' ? '' : ` from ${lengthText(retry.baseMs)}, at most ${lengthText(retry.maxDelayMs)}`}`
+      : `${retry.max} attempts, ${retry.kind}${retry.kind === 'immediate' ? '' : ` backoff from ${lengthText(retry.baseMs)}, at most ${lengthText(retry.maxDelayMs)}`}`
   const limits =
     schedule.kind === 'at'
       ? ''
       : [
-          schedule.first === undefined ? '' : 'first when it was made',
+          schedule.first === undefined ? '' : 'first run on creation',
           schedule.start === undefined || isWhen(schedule) ? '' : `from ${wallText(schedule.start, zone)}`,
           schedule.end === undefined ? '' : `until ${wallText(schedule.end, zone)}`,
           schedule.max === undefined ? '' : `at most ${schedule.max} times`,
@@ -122,13 +124,13 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
     task.waitsFor === undefined
       ? ['next', instantText(task.nextAt, now, zone)]
       : ['waits for', task.waitsFor.join(', ')],
-    ['last', instantText(task.lastAt, now, zone)],
+    ['previous', instantText(task.lastAt, now, zone)],
     ['last run', task.lastRun === undefined ? '' : lastRunText(context, task.lastRun)],
     [
       'succeeded',
       task.lastSuccess === undefined || task.lastRun?.state === 'completed'
         ? ''
-        : `${instantText(task.lastSuccess.endedAt, now, zone)}, the last time`,
+        : `${instantText(task.lastSuccess.endedAt, now, zone)}, most recent success`,
     ],
     ['schedule', scheduleText(schedule, zone)],
     ['', limits],
@@ -139,28 +141,28 @@ function taskLines(context: CommandContext, task: TaskView): string[] {
     ['timeout', policy.timeoutMs === 0 ? 'none' : lengthText(policy.timeoutMs)],
     [
       'misfire',
-      `${misfire.kind}${misfire.kind === 'all' ? ` (at most ${misfire.max})` : ''}, later than ${lengthText(misfire.afterMs)}`,
+      `${misfire.kind}${misfire.kind === 'all' ? ` (at most ${misfire.max})` : ''}, when more than ${lengthText(misfire.afterMs)} late`,
     ],
     ['overlap', schedule.kind === 'at' ? '' : policy.overlap],
     ['tags', policy.tags.map(printable).join(', ')],
     ['payload', task.payload === undefined ? '' : shortJson(task.payload, 2000)],
-    ['made by', madeBy(task)],
+    ['source', madeBy(task)],
     ['created', `${relativeText(task.createdAt, now)} (${wallText(task.createdAt, zone)})`],
   ]
   const lines = rows
     .filter(([title, text]) => text !== '' && (title !== '' || text !== ''))
     .map(([title, text]) => `${context.paint('dim', title.padEnd(12))}${text}`)
   if (task.open.length === 0) return lines
-  return [...lines, '', context.paint('bold', 'open runs'), ...runLines(context, task.open)]
+  return [...lines, '', context.paint('bold', 'unfinished runs'), ...runLines(context, task.open)]
 }
 
 /** Who schedules a recurring task: a program puts back what is changed here. */
 function madeBy({ schedule, origin, policy }: TaskView): string {
   if (schedule.kind === 'at') return ''
-  if (origin === 'cli') return 'hand: carillon schedule'
-  if (origin === 'http') return 'hand, or a script: HTTP API'
+  if (origin === 'cli') return 'CLI (carillon schedule)'
+  if (origin === 'http') return 'HTTP API'
   const isOfCrontab = policy.tags.some(tag => tag.startsWith('crontab:'))
-  return `${isOfCrontab ? 'a crontab, whose next import' : 'a program, as it seems, whose next start'} puts back what is changed here`
+  return `${isOfCrontab ? 'a crontab, so the next import' : 'probably application code, so its next start'} overwrites manual changes`
 }
 
 function lastRunText(context: CommandContext, { state, endedAt, failures }: LastRun): string {
@@ -173,7 +175,7 @@ export async function runs(context: CommandContext, [id = '']: readonly string[]
   const node = await findNode(context)
   const list = await node.runs(id, { limit })
   if (context.json) await context.data(list)
-  else if (list.length === 0) await context.say(`no runs of ${printable(id)} yet`)
+  else if (list.length === 0) await context.say(`${printable(id)} has no runs yet.`)
   else for (const line of runLines(context, list)) await context.say(line)
   return EXIT.done
 }
@@ -192,7 +194,7 @@ export function runLines(context: CommandContext, list: readonly RunView[]): str
   const rows = list.map(run => [
     run.id,
     run.state,
-    `${wallText(run.scheduledAt, zone)}${run.manual ? ' by hand' : run.backfillOf === undefined ? '' : ' backfilled'}`,
+    `${wallText(run.scheduledAt, zone)}${run.manual ? ' manual' : run.backfillOf === undefined ? '' : ' backfilled'}`,
     run.startedAt === null || run.attempt > 1 || run.backfillOf !== undefined
       ? ''
       : lengthText(Math.max(0, run.startedAt - run.scheduledAt)),
@@ -200,7 +202,7 @@ export function runLines(context: CommandContext, list: readonly RunView[]): str
     String(run.attempt),
     run.retryAt === null
       ? runText(context, run)
-      : `again ${relativeText(run.retryAt, context.now)}: ${outcomeText(run)}`,
+      : `retry ${relativeText(run.retryAt, context.now)}: ${outcomeText(run)}`,
   ])
   return tableLines(columns, rows, context.width, (text, column, row) =>
     row < 0 ? context.paint('bold', text) : column === 1 ? paintState(context, rows[row]![1]!, text) : text,
@@ -227,7 +229,7 @@ function notThere(id: string): CliError {
   return new CliError(
     EXIT.failed,
     'NOT_FOUND',
-    `no ${taskOf(id) === id ? 'task' : 'run'} '${id}': it never was, or it ended and is no longer kept; \`carillon ls\` shows those there are`,
+    `No ${taskOf(id) === id ? 'task' : 'run'} '${id}' was found. The ID is wrong, or its history has expired. List tasks with \`carillon ls\`.`,
   )
 }
 

@@ -16,12 +16,12 @@ function limitText({ name, per, concurrency, rate, waitingMax, running, waiting 
   const bounds = [
     concurrency === undefined ? [] : `${concurrency} at a time`,
     rate ?? [],
-    waitingMax === undefined ? [] : `${waitingMax} may wait`,
+    waitingMax === undefined ? [] : `at most ${waitingMax} waiting`,
   ]
     .flat()
     .join(', ')
-  const of = per === 'tenant' ? ' for each tenant' : ''
-  return `${printable(name)}: ${bounds}${of}; ${running} running, ${waiting} held back`
+  const of = per === 'tenant' ? ' per tenant' : ''
+  return `${printable(name)}: ${bounds}${of} (${running} running, ${waiting} throttled)`
 }
 
 export async function status(context: CommandContext): Promise<number> {
@@ -38,20 +38,20 @@ export async function status(context: CommandContext): Promise<number> {
       `up for ${lengthText(view.now - view.startedAt)}, since ${wallText(view.startedAt, context.zone)}`,
     ],
     [
-      'store',
-      `${view.store}, ${view.durable ? `durable (${view.durability})` : 'in memory only: nothing survives the process'}${
+      'storage',
+      `${view.store}, ${view.durable ? `durable (${view.durability})` : 'in memory only (tasks are lost when the process exits)'}${
         view.freeBytes === null ? '' : `, ${bytesText(view.freeBytes)} free`
       }`,
     ],
-    ['tasks', `${tasks.inMemory} in memory, ${tasks.armed} armed, ${tasks.dead} dead`],
-    ['runs', `${runs.running} running, ${runs.queued} waiting`],
+    ['tasks', `${tasks.inMemory} in memory, ${tasks.armed} with an active timer, ${tasks.dead} dead`],
+    ['runs', `${runs.running} running, ${runs.queued} queued`],
     [
       'since start',
       `${counters.completed} completed, ${counters.failed} failed, ${counters.retried} retried, ${counters.missed} missed`,
     ],
     [
-      'lateness',
-      `p50 ${lengthText(latenessMs.p50)}, p99 ${lengthText(latenessMs.p99)}, most ${lengthText(latenessMs.max)}`,
+      'start delay',
+      `p50 ${lengthText(latenessMs.p50)}, p99 ${lengthText(latenessMs.p99)}, max ${lengthText(latenessMs.max)}`,
     ],
     ['handlers', view.handlers.length === 0 ? 'none' : view.handlers.map(printable).join(', ')],
     ...(view.limits ?? []).map((limit, i): StatusRow => [i === 0 ? 'limits' : '', limitText(limit)]),
@@ -61,9 +61,9 @@ export async function status(context: CommandContext): Promise<number> {
   if (view.freeze !== undefined) {
     const { except } = view.freeze
     await context.say(
-      context.paint('yellow', `${printable(frozenText(view.freeze, clock))}: nothing new starts`),
+      context.paint('yellow', `${printable(frozenText(view.freeze, clock))}: no new runs will start`),
     )
-    await context.say(context.aimed('  -> `carillon thaw` ends it now'))
+    await context.say(context.aimed('  -> To end the freeze now, run `carillon thaw`.'))
     if (except !== undefined) await context.say(context.paint('red', `not frozen: ${nodesText(except)}`))
   }
   for (const each of view.hanging ?? []) {
@@ -78,12 +78,17 @@ export async function status(context: CommandContext): Promise<number> {
   for (const [title, text] of rows) await context.say(`${context.paint('dim', title.padEnd(12))} ${text}`)
   if (!view.takesWork)
     await context.say(
-      context.paint('red', `no new work is taken: ${printable(view.refusal ?? 'the store has no room')}`),
+      context.paint(
+        'red',
+        `The node is not accepting new tasks: ${printable(view.refusal ?? 'storage is full')}`,
+      ),
     )
   if (view.lack !== undefined) await context.say(context.paint('yellow', lackText(view.lack)))
   if (view.mesh !== null) await sayMeshTroubles(context, view.mesh)
   for (const { name, waiting } of view.withoutWorker)
-    await context.say(context.paint('yellow', `nobody runs '${printable(name)}': ${waiting} waiting`))
+    await context.say(
+      context.paint('yellow', `No worker has the handler '${printable(name)}': ${waiting} waiting`),
+    )
   return EXIT.done
 }
 
@@ -100,21 +105,26 @@ function meshRows(mesh: MeshView): StatusRow[] {
     const count = stores.filter(each => each.state === state).length
     return count === 0 ? [] : [`${count} ${state}`]
   })
-  if (quorum === null) return [['mesh', 'none yet: this node acts for nothing']]
+  if (quorum === null) return [['mesh', 'not joined yet']]
   const short =
-    belowReplicas === 0 ? `all ${of} ranges have theirs` : `${belowReplicas} of ${of} ranges lack some`
+    belowReplicas === 0
+      ? `all ${of} ranges fully replicated`
+      : `${belowReplicas} of ${of} ranges under-replicated`
   return [
-    ['mesh', `stores: ${states.join(', ')}; view ${view}`],
-    ['ranges', `acts for ${owned} of ${of}${unsure === 0 ? '' : ` (${unsure} unsure)`}, keeps ${kept}`],
-    ['copies', `${short}; ${copying} under way here`],
+    ['mesh', `members: ${states.join(', ')} (membership view ${view})`],
+    [
+      'ranges',
+      `owns ${owned} of ${of}${unsure === 0 ? '' : ` (${unsure} unconfirmed)`}, stores replicas of ${kept}`,
+    ],
+    ['replicas', `${short}, ${copying} syncing on this node`],
     ['clocks', clocks(mesh)],
     [
       'writes',
       mesh.isKeptOnce === true
-        ? 'count once the database has them'
+        ? 'acknowledged once stored in the database'
         : stores.length === PAIR
-          ? 'count with one copy'
-          : `count with ${quorum} copies`,
+          ? 'acknowledged once stored on 1 replica'
+          : `acknowledged once stored on ${quorum} replicas`,
     ],
     ...(draining === null ? [] : [['leaving', `step: ${draining.step}`] as const]),
   ]
@@ -123,7 +133,7 @@ function meshRows(mesh: MeshView): StatusRow[] {
 function clocks({ stores }: MeshView): string {
   const known = stores.flatMap(({ state, skewMs }) => (state === 'live' && skewMs !== null ? [skewMs] : []))
   const apart = Math.max(0, ...known) - Math.min(0, ...known)
-  return known.length < PAIR ? 'not compared yet' : `${lengthText(apart)} apart at most`
+  return known.length < PAIR ? 'not compared yet' : `skew of at most ${lengthText(apart)}`
 }
 
 /** Problems that need attention. */
@@ -132,36 +142,36 @@ async function sayMeshTroubles(context: CommandContext, mesh: MeshView): Promise
   const say = (style: 'red' | 'yellow', text: string): Promise<void> =>
     context.say(context.paint(style, text))
   if (mesh.ready === false)
-    await say('red', `the mesh takes no work through this node: ${printable(mesh.missing ?? '')}`)
+    await say('red', `This node is not ready to accept tasks: ${printable(mesh.missing ?? '')}`)
   if (quorum !== null && ranges.belowQuorum > 0)
     await say(
       'red',
-      `no change of ${ranges.belowQuorum} ranges is acknowledged: too few of their stores are live`,
+      `${ranges.belowQuorum} hash ranges cannot accept writes, because too few of their replicas are reachable.`,
     )
   if (quorum !== null && stores.length === PAIR && mesh.isKeptOnce !== true)
     await say(
       'yellow',
-      'two stores: what is acknowledged while one is away is lost with the other; a third one ends that',
+      'The mesh has only two members. While one is down, new writes have a single replica and can be lost. Add a third node.',
     )
   for (const { node, name, skewMs } of stores) {
     if (skewMs === null || Math.abs(skewMs) < CLOCKS_APART_MS) continue
     const how = `${lengthText(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'}`
     await say(
       'yellow',
-      `the clock of node ${nodeText({ node, name })} is ${how} this node's: what it fires comes by its clock`,
+      `The clock of node ${nodeText({ node, name })} is ${how} this node's clock. Each node starts tasks by its own clock, so synchronize them with NTP.`,
     )
   }
   for (const { node, name, told } of stores)
     if (told?.isStandIn === true)
       await say(
         'yellow',
-        `the process of node ${nodeText({ node, name })} is gone: another one goes on with its tasks until a new one comes`,
+        `The process of node ${nodeText({ node, name })} has stopped. Another node handles its tasks until a replacement starts.`,
       )
   const gone = stores.filter(({ state }) => state === 'gone')
   for (const { store, node, name } of gone)
     await say(
       'yellow',
-      `store ${store.slice(0, 8)} of node ${nodeText({ node, name })} is gone; if for good: carillon forget ${store.slice(0, 8)}`,
+      `Member ${store.slice(0, 8)} (node ${nodeText({ node, name })}) is down. If it will not return, run: carillon forget ${store.slice(0, 8)}`,
     )
   for (const { code, line } of refusals) await say('yellow', `${code}: ${printable(line)}`)
 }

@@ -23,8 +23,8 @@ export function isWaiting({ state, startedAt }: RunView): boolean {
 /** What the run waits for, in one line; '' if it does not. */
 function waitText(context: CommandContext, run: RunView): string {
   if (run.state !== 'waiting') return ''
-  if (run.held !== undefined) return `is held ${run.held.text}`
-  if (run.startedAt === null) return 'has messages, and begins at its time'
+  if (run.held !== undefined) return `blocked by a replay mismatch ${run.held.text}`
+  if (run.startedAt === null) return 'has received messages and will start at its scheduled time'
   return waitsOf(run)
     .map(step => oneWait(context, step))
     .join('; ')
@@ -32,11 +32,11 @@ function waitText(context: CommandContext, run: RunView): string {
 
 function oneWait({ now, zone }: CommandContext, step: StepView): string {
   const until = step.until ?? null
-  if (step.kind === 'sleep') return `sleeps, goes on ${instantText(until, now, zone)}`
-  if (step.kind === 'all') return `waits for ${tasksText(step)}`
+  if (step.kind === 'sleep') return `sleeping, resumes ${instantText(until, now, zone)}`
+  if (step.kind === 'all') return `waiting for ${tasksText(step)}`
   if (step.kind === 'step')
-    return `tries step ${step.name} again ${instantText(until, now, zone)}: ${errorText(step)}`
-  return `waits for message ${messageOf(step)}${until === null ? '' : ` until ${wallText(until, zone)}`}`
+    return `retrying step ${step.name} ${instantText(until, now, zone)}: ${errorText(step)}`
+  return `waiting for message ${messageOf(step)}${until === null ? '' : ` until ${wallText(until, zone)}`}`
 }
 
 /** For the column of the next instant: of a task that has none, but waits. */
@@ -45,7 +45,7 @@ export function nextWait({
 }: TaskView): { readonly at: number } | { readonly text: string } | undefined {
   const run = open.find(isWaiting)
   if (run === undefined) return undefined
-  if (run.held !== undefined) return { text: 'held' }
+  if (run.held !== undefined) return { text: 'replay mismatch' }
   const step = waitsOf(run).find(({ kind }) => kind === 'wait' || kind === 'all')
   if (step !== undefined)
     return { text: step.kind === 'wait' ? `message ${messageOf(step)}` : tasksText(step) }
@@ -77,7 +77,7 @@ export function stepLines(
   return [
     '',
     `${paint('bold', 'steps')} (${run.id}${run.startedAt === null ? '' : `, since ${wallText(run.startedAt, zone)}`})`,
-    ...(left > 0 ? [`... ${counted(left, 'earlier step')}: \`carillon steps\` has them`] : []),
+    ...(left > 0 ? [`... ${counted(left, 'earlier step')} (list all with \`carillon steps\`)`] : []),
     ...lines,
     ...goOnLines(context, run, task),
   ]
@@ -86,30 +86,34 @@ export function stepLines(
 /** What lets the run go on. */
 function goOnLines(context: CommandContext, run: RunView, task: TaskView | null): string[] {
   const title = (text: string): string => context.paint('bold', text)
-  if (run.state === 'failed') return ['', `${title('to go on')}: carillon retry ${run.id}`]
+  if (run.state === 'failed') return ['', `${title('to continue')}: carillon retry ${run.id}`]
   if (run.held !== undefined)
-    return ['', `${title('held')} ${printable(`${run.held.text}: ${heldAdvice(run.id)}`)}`]
+    return [
+      '',
+      `${title('blocked by a replay mismatch')} ${printable(`${run.held.text}: ${heldAdvice(run.id)}`)}`,
+    ]
   if (!isWaiting(run)) return []
   const lines: string[] = []
   if (task?.state === 'paused')
-    lines.push(`carillon resume ${task.id}   (it is paused, and waits whatever comes)`)
+    lines.push(`carillon resume ${task.id}   (the task is paused and cannot continue until it is resumed)`)
   for (const step of waitsOf(run)) {
     if (step.kind === 'wait')
       lines.push(
-        `carillon send ${task?.open.length === 1 ? run.task : run.id} ${shellWord(messageOf(step))} VALUE   (VALUE: what the handler expects, as JSON)`,
+        `carillon send ${task?.open.length === 1 ? run.task : run.id} ${shellWord(messageOf(step))} VALUE   (VALUE is the JSON value that the handler expects)`,
       )
     else if (step.kind === 'all')
-      for (const id of step.tasks?.open ?? []) lines.push(`carillon show ${id}   (a task that it waits for)`)
+      for (const id of step.tasks?.open ?? [])
+        lines.push(`carillon show ${id}   (the run is waiting for this child task)`)
   }
   const at = run.wakeAt ?? null
-  if (at !== null) lines.push(`by itself ${instantText(at, context.now, context.zone)}${endOf(run, at)}`)
-  return ['', title('to go on'), ...lines.map(line => `  ${printable(line)}`)]
+  if (at !== null) lines.push(`automatically ${instantText(at, context.now, context.zone)}${endOf(run, at)}`)
+  return ['', title('to continue'), ...lines.map(line => `  ${printable(line)}`)]
 }
 
 /** What happens when nothing comes until then. */
 function endOf(run: RunView, at: number): string {
   const next = waitsOf(run).find(({ until }) => until === at)
-  if (next === undefined) return ', when the timeout of the task ends it'
+  if (next === undefined) return ', when the task times out'
   return next.kind === 'wait' ? `, with the error TIMEOUT for ${messageOf(next)}` : ''
 }
 
@@ -149,9 +153,9 @@ export function nameOf({ kind, name }: Pick<StepView, 'kind' | 'name'>): string 
 }
 
 function stateOf({ state, kind, unasked }: StepView): string {
-  if (unasked === true) return 'left over'
+  if (unasked === true) return 'unused'
   if (state === 'waiting') return kind === 'step' ? 'retrying' : 'waiting'
-  return state === 'completed' ? 'done' : state === 'cancelled' ? 'given up' : state
+  return state === 'completed' ? 'done' : state === 'cancelled' ? 'cancelled' : state
 }
 
 function whenText({ now, zone }: CommandContext, { endedAt, until = null, ms }: StepView): string {
@@ -163,7 +167,7 @@ function whenText({ now, zone }: CommandContext, { endedAt, until = null, ms }: 
 }
 
 function detailOf(step: StepView): string {
-  if (step.state === 'waiting' && step.kind === 'all') return `${tasksText(step)} to come`
+  if (step.state === 'waiting' && step.kind === 'all') return `waiting for ${tasksText(step)}`
   if (step.error !== undefined) return errorText(step)
   if (step.bytes !== undefined) return `(${step.bytes} bytes)`
   return step.result === undefined ? '' : shortJson(step.result, RESULT_LENGTH_MAX)
@@ -171,7 +175,7 @@ function detailOf(step: StepView): string {
 
 function errorText({ error, attempt }: StepView): string {
   const times = attempt === undefined ? '' : `${attempt} attempts, `
-  return `${times}${error?.message ?? 'no error is known'}`
+  return `${times}${error?.message ?? 'no error recorded'}`
 }
 
 /** The outcome of the run, or what it waits for. */

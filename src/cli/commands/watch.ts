@@ -69,7 +69,7 @@ function textOf(event: MeshEvent, { now, zone }: CommandContext, nameOf: NodeNam
     case 'start':
       return `${event.run} (${event.name})${event.attempt > 1 ? `, attempt ${event.attempt}` : ''}`
     case 'retry':
-      return `${event.run} (${event.name}), again ${instantText(event.nextAt, now, zone)}${whyOf(event)}`
+      return `${event.run} (${event.name}), next attempt ${instantText(event.nextAt, now, zone)}${whyOf(event)}`
     case 'run': {
       const took = event.startedAt === null ? '' : ` in ${lengthText(event.at - event.startedAt)}`
       return `${event.run} (${event.name})${took}${whyOf(event)}`
@@ -77,33 +77,33 @@ function textOf(event: MeshEvent, { now, zone }: CommandContext, nameOf: NodeNam
     case 'step':
       return stepText(event, { now, zone })
     case 'wait': {
-      const until = event.nextAt === null ? '' : `, goes on ${instantText(event.nextAt, now, zone)}`
+      const until = event.nextAt === null ? '' : `, resumes ${instantText(event.nextAt, now, zone)}`
       return `${event.run} (${event.name}): ${event.steps.join(', ')}${until}`
     }
     case 'go-on':
       return `${event.run} (${event.name})`
     case 'failing':
-      return `${event.name}: ${event.count === 1 ? 'a run has' : `${event.count} runs have`} failed for good, ${event.run} the latest${whyOf(event)}`
+      return `${event.name}: ${event.count === 1 ? 'a run has' : `${event.count} runs have`} failed permanently, most recently ${event.run}${whyOf(event)}`
     case 'missed':
-      return `${event.task} (${event.name}): ${event.count} ${event.count === 1 ? 'instant was' : 'instants were'} passed over${event.why === undefined ? '' : `: ${event.why}`}`
+      return `${event.task} (${event.name}): ${event.count} ${event.count === 1 ? 'occurrence was' : 'occurrences were'} missed${event.why === undefined ? '' : `: ${event.why}`}`
     case 'late-end':
-      return `${event.run} (${event.name}) has ${event.ended} after its attempt was given up`
+      return `${event.run} (${event.name}) ${event.ended} after its attempt was abandoned`
     case 'no-worker':
       return event.waiting === 0
         ? `${event.name} has a worker again`
-        : `${event.name}: ${event.waiting} ${event.waiting === 1 ? 'run waits' : 'runs wait'} for a handler`
+        : `${event.name}: ${event.waiting} ${event.waiting === 1 ? 'run is waiting' : 'runs are waiting'} for a worker`
     case 'member':
       return `node ${nameOf(event.member)} is ${event.state}`
     case 'clock-jump':
-      return `the clock of node ${nameOf(event.node)} was set by ${lengthText(event.byMs)} ${event.byMs < 0 ? 'back' : 'ahead'}`
+      return `the clock of node ${nameOf(event.node)} jumped ${event.byMs < 0 ? 'back' : 'forward'} by ${lengthText(event.byMs)}`
     case 'store-full':
-      return `node ${nameOf(event.node)} ${event.full ? 'has no room: it takes no new work' : 'takes new work again'}`
+      return `node ${nameOf(event.node)} ${event.full ? 'is out of storage and is not accepting new tasks' : 'is accepting new tasks again'}`
     case 'refused':
       return `${event.code}: ${event.line}`
     case 'gap':
       return event.count === 0
         ? 'the connection was lost: events may be missing'
-        : `${event.count} events are missing: there were too many`
+        : `${event.count} events were dropped because they arrived too fast`
     default:
       // Of a later version.
       return JSON.stringify(event)
@@ -115,7 +115,7 @@ function stepText(
   { now, zone }: Pick<CommandContext, 'now' | 'zone'>,
 ): string {
   const what = `${event.run} (${event.name}): ${nameOf({ kind, name: step })}`
-  if (nextAt !== undefined) return `${what} is tried again ${instantText(nextAt, now, zone)}${whyOf(event)}`
+  if (nextAt !== undefined) return `${what} will be retried ${instantText(nextAt, now, zone)}${whyOf(event)}`
   return `${what} ${state}${ms === undefined ? '' : ` in ${lengthText(ms)}`}${whyOf(event)}`
 }
 

@@ -27,11 +27,11 @@ export async function data({ world }: CommandContext, directory: string): Promis
   const found = await stat(directory).catch((error: NodeJS.ErrnoException) => error)
   if (found instanceof Error) {
     if (found.code === 'ENOENT')
-      return closed(ok('data', `${directory} is not there: \`carillon up\` makes it`))
+      return closed(ok('data', `${directory} does not exist yet (\`carillon up\` creates it)`))
     return closed(denied(directory, found.message))
   }
   if (!found.isDirectory())
-    return closed(failure('data', `${directory} is not a directory`, 'name a directory with --data'))
+    return closed(failure('data', `${directory} is not a directory`, 'Pass a directory to --data.'))
   const isOwner = process.getuid === undefined || process.getuid() === found.uid
   const loose = await looseSecrets(directory)
   const format = await readFile(join(directory, 'FORMAT'), 'utf8').catch(
@@ -46,8 +46,8 @@ export async function data({ world }: CommandContext, directory: string): Promis
   }
   if (!isOwner) {
     // A start as another user would leave files that the node can't open.
-    const text = `no node has ${directory} open, and it belongs to another user: its tasks are not read`
-    return closed(unknown('data', text, 'run this as the user that runs the node'))
+    const text = `${directory} is not in use, but its tasks were not checked because it belongs to another user`
+    return closed(unknown('data', text, 'Run this command as the user that runs the node.'))
   }
   return { findings: [await readable(directory), ...loose], isInUse: false, mayWrite: true }
 }
@@ -56,19 +56,19 @@ async function readable(directory: string): Promise<Finding> {
   try {
     const { checkDataDir } = await import('../../adapters/stores/check-data-dir.ts')
     await checkDataDir(directory)
-    return ok('data', `${directory} can be read, and no node has it open`)
+    return ok('data', `${directory} is readable and not in use`)
   } catch (error) {
     if (!isCarillonError(error)) throw error
     if (error.code === 'STORE_ENCRYPTED')
       return unknown(
         'data',
-        `${directory} is encrypted: its tasks are not read`,
-        'a start with its key checks them',
+        `${directory} is encrypted, so its tasks were not checked`,
+        'Start the node with its encryption key to check the data.',
       )
     const advice =
       error.code === 'STORE_CORRUPT'
-        ? 'copy the directory, then start once with `carillon up --repair`, which sets what is broken aside'
-        : 'see docs/errors.md'
+        ? 'Back up the directory, then start once with `carillon up --repair` to quarantine the corrupt data.'
+        : 'Look up the error code in docs/reference/errors.md.'
     return failure('data', `${error.code}: ${error.message}`, advice)
   }
 }
@@ -82,13 +82,17 @@ async function looseSecrets(directory: string): Promise<Finding[]> {
       file => file.mode & 0o077,
       () => 0,
     )
-    if (mode !== 0) findings.push(warning('data', `others can read ${path}`, `chmod 600 ${path}`))
+    if (mode !== 0) findings.push(warning('data', `other users can read ${path}`, `chmod 600 ${path}`))
   }
   return findings
 }
 
 function denied(directory: string, why: string): Finding {
-  return failure('data', `${directory} can't be read: ${why}`, 'run this as the user that runs the node')
+  return failure(
+    'data',
+    `cannot read ${directory}: ${why}`,
+    'Run this command as the user that runs the node.',
+  )
 }
 
 async function ownerOf(

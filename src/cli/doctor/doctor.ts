@@ -35,7 +35,7 @@ export async function doctor(context: CommandContext): Promise<number> {
     const { first, rest } = await running(context)
     findings.unshift(...first)
     findings.push(...rest)
-  } else findings.push(unknown('work', 'no node runs', 'start one: `carillon up`'))
+  } else findings.push(unknown('work', 'no node is running', 'Start a node with `carillon up`.'))
   const aimed = findings.map(({ advice, ...finding }) =>
     advice === undefined ? finding : { ...finding, advice: context.aimed(advice) },
   )
@@ -62,7 +62,7 @@ async function running(
     }
   } catch (error) {
     const { code, message } = faultOf(error)
-    return { first: [], rest: [failure('work', message, `see ${code} in docs/errors.md`)] }
+    return { first: [], rest: [failure('work', message, `See ${code} in docs/reference/errors.md.`)] }
   }
 }
 

@@ -36,8 +36,8 @@ export async function environment({ world }: CommandContext): Promise<Finding[]>
     findings.push(
       warning(
         'environment',
-        `a process may have ${limit} files open`,
-        `raise the limit to ${FILES_MIN} or more: \`ulimit -n\`, or LimitNOFILE= of systemd`,
+        `the open file limit is only ${limit}`,
+        `Raise the limit to ${FILES_MIN} or more with \`ulimit -n\`, or with LimitNOFILE= in systemd.`,
       ),
     )
   const threads = Number(world.env.UV_THREADPOOL_SIZE ?? Number.NaN)
@@ -45,8 +45,8 @@ export async function environment({ world }: CommandContext): Promise<Finding[]>
     findings.push(
       warning(
         'environment',
-        `UV_THREADPOOL_SIZE is ${threads}: calls that hang would hold up the store`,
-        'leave it unset, or give it 16',
+        `UV_THREADPOOL_SIZE is only ${threads}, so a few blocked I/O calls could stall storage`,
+        'Unset UV_THREADPOOL_SIZE, or set it to 16.',
       ),
     )
   return findings
@@ -64,13 +64,13 @@ export function clock({ world, zone }: CommandContext): Finding[] {
     return [
       failure(
         'clock',
-        `the clock shows ${new Date(now).toISOString()}, which is past`,
-        'set it, and let chrony or systemd-timesyncd keep it right',
+        `the system clock shows ${new Date(now).toISOString()}, which is in the past`,
+        'Set the clock, and keep it synchronized with chrony or systemd-timesyncd.',
       ),
     ]
   const findings = [ok('clock', `${new Date(now).toISOString()}, in ${zone}`)]
   if (world.zoneDoubt !== undefined)
-    findings.push(warning('clock', world.zoneDoubt, 'set TZ to an IANA zone, like Europe/Paris'))
+    findings.push(warning('clock', world.zoneDoubt, 'Set TZ to an IANA time zone, like Europe/Paris.'))
   return findings
 }
 
@@ -84,20 +84,28 @@ export async function disk(directory: string, mayWrite: boolean): Promise<Findin
     findings.push(
       failure(
         'disk',
-        `${directory} is on a network file system (${network}), where two nodes could have it at once`,
-        'use a disk of this machine, or --store with a database',
+        `${directory} is on a network file system (${network}), where two nodes could open it at the same time`,
+        'Use a local disk, or use a database with --store.',
       ),
     )
   const [freeBytes, totalBytes] = [bavail * bsize, blocks * bsize]
-  const space = `${bytesText(freeBytes)} of ${bytesText(totalBytes)} are free`
+  const space = `${bytesText(freeBytes)} of ${bytesText(totalBytes)} free`
   const least = Math.min(FREE_BYTES_MIN, totalBytes / 4)
   if (blocks > 0 && freeBytes < least)
-    findings.push(failure('disk', `${space}: no new work is taken`, `free ${bytesText(least)} or more`))
+    findings.push(
+      failure('disk', `${space}, too little to accept new tasks`, `Free at least ${bytesText(least)}.`),
+    )
   else if (blocks > 0 && freeBytes < totalBytes * FREE_SHARE_LOW)
-    findings.push(warning('disk', space, 'free some, before no new work is taken'))
+    findings.push(
+      warning(
+        'disk',
+        space,
+        'Free some disk space. The node rejects new tasks when the disk is nearly full.',
+      ),
+    )
   else if (blocks > 0) findings.push(ok('disk', space))
   if (files > 0 && ffree < 1000)
-    findings.push(failure('disk', `it takes ${ffree} more files`, 'delete files: its inodes are used up'))
+    findings.push(failure('disk', `only ${ffree} inodes are free`, 'Delete files to free inodes.'))
   if (mayWrite) findings.push(await syncs(path))
   return findings
 }
@@ -120,26 +128,27 @@ async function syncs(path: string): Promise<Finding> {
     }
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException
-    return failure('disk', `can't write to ${path}: ${message}`, adviceToWrite(code))
+    return failure('disk', `cannot write to ${path}: ${message}`, adviceToWrite(code))
   }
   const middle = times.sort((a, b) => a - b)[SYNCS >> 1] as number
-  const text = `a sync takes ${middle.toFixed(1)} ms`
+  const text = `fsync takes ${middle.toFixed(1)} ms`
   return middle < SYNC_MS_SLOW
     ? ok('disk', text)
     : warning(
         'disk',
-        `${text}: so long each awaited task waits`,
-        'use a faster disk, or --durability interval',
+        `${text}, which delays every schedule() call`,
+        'Use a faster disk, or pass --durability interval.',
       )
 }
 
 /** What lets the node write to its directory, by the code of the error. */
 export function adviceToWrite(code: string | undefined): string {
-  if (code === 'ENOSPC') return 'free some space, or some inodes: the disk is full'
-  if (code === 'EDQUOT') return 'free some space, or raise the quota of the user that runs the node'
-  if (code === 'EROFS') return 'mount the file system for writing, or name a directory elsewhere with --data'
-  if (code === 'EACCES' || code === 'EPERM') return 'the directory must belong to the user that runs the node'
-  return 'see that the disk is sound, or name a directory on another one with --data'
+  if (code === 'ENOSPC') return 'The disk is full. Free some space or inodes.'
+  if (code === 'EDQUOT') return 'Free some space, or raise the quota of the user that runs the node.'
+  if (code === 'EROFS') return 'Mount the file system read-write, or choose another directory with --data.'
+  if (code === 'EACCES' || code === 'EPERM')
+    return 'The directory must belong to the user that runs the node.'
+  return 'Check the disk for errors, or choose a directory on another disk with --data.'
 }
 
 /** The directory itself, or the first one above that is there. */
@@ -160,14 +169,22 @@ export async function port(flag: string, address: string): Promise<Finding> {
   if (code === 'EADDRINUSE')
     return failure(
       'ports',
-      `${address} is taken, and ${flag} needs it`,
-      `stop the other process, or give ${flag} another port`,
+      `${address} (${flag}) is already in use`,
+      `Stop the other process, or pass another port to ${flag}.`,
     )
   if (code === 'EACCES')
-    return failure('ports', `no permission to listen at ${address}`, `give ${flag} a port of 1024 or more`)
+    return failure(
+      'ports',
+      `no permission to listen on ${address}`,
+      `Pass a port of 1024 or higher to ${flag}.`,
+    )
   if (code === 'EADDRNOTAVAIL' || code === 'ENOTFOUND')
-    return failure('ports', `${host} is no address of this machine`, `give ${flag} one that is, or 0.0.0.0`)
-  return unknown('ports', `${address} can't be tried: ${error?.message}`)
+    return failure(
+      'ports',
+      `${host} is not an address of this machine`,
+      `Pass a local address or 0.0.0.0 to ${flag}.`,
+    )
+  return unknown('ports', `cannot test ${address}: ${error?.message}`)
 }
 
 function tryToListen(address: Endpoint): Promise<NodeJS.ErrnoException | undefined> {

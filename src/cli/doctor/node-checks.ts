@@ -35,44 +35,50 @@ export function work(status: StatusView): Finding[] {
     findings.push(
       failure(
         'work',
-        `the node takes no new tasks: ${printable(refusal ?? 'its store has no room, or it closes')}`,
-        'what is scheduled stays, and goes on when that has passed',
+        `the node is not accepting new tasks: ${printable(refusal ?? 'storage is full, or the node is shutting down')}`,
+        'Fix the cause. Existing tasks are retained and will then resume.',
       ),
     )
   if (lack !== undefined)
     findings.push(
-      warning('work', lackText(lack), 'schedule again what is not there; what ran then may have run again'),
+      warning(
+        'work',
+        lackText(lack),
+        'Schedule the missing tasks again. Runs from that period may have been repeated.',
+      ),
     )
   for (const { name, waiting } of withoutWorker)
     findings.push(
       failure(
         'work',
-        `nobody runs '${printable(name)}', and ${counted(waiting, 'run')} ${waiting === 1 ? 'waits' : 'wait'} for it`,
-        'start a process with that handler, or cancel the tasks',
+        `no worker has the handler '${printable(name)}', and ${counted(waiting, 'run')} ${waiting === 1 ? 'is waiting' : 'are waiting'} for it`,
+        'Start a process with that handler, or cancel the tasks.',
       ),
     )
   if (tasks.dead > 0)
     findings.push(
       warning(
         'work',
-        `${counted(tasks.dead, 'task')} failed for good`,
-        'see `carillon ls --state dead`; `carillon retry ID` drives one again',
+        `${counted(tasks.dead, 'task')} failed permanently`,
+        'List failed tasks with `carillon ls --state dead`, and retry one with `carillon retry ID`.',
       ),
     )
   if (status.freeze !== undefined) {
     const text = frozenText(status.freeze, at => new Date(at).toISOString())
-    findings.push(warning('work', `the mesh is ${printable(text)}`, '`carillon thaw` lets runs start again'))
+    findings.push(
+      warning('work', `the mesh is ${printable(text)}`, 'To end the freeze now, run `carillon thaw`.'),
+    )
   }
   if (latenessMs.p99 > LATE_MS)
     findings.push(
       warning(
         'work',
-        `1 run in 100 began ${lengthText(latenessMs.p99)} late or more`,
-        'a handler may block its process, or needs more --concurrency',
+        `runs are starting late (p99 delay ${lengthText(latenessMs.p99)})`,
+        'Check whether a handler blocks the event loop, or raise --concurrency.',
       ),
     )
   if (findings.length > 0 || hanging(status, 'UTC').length > 0) return findings
-  return [ok('work', `the node takes work: ${runs.running} running, ${runs.queued} waiting`)]
+  return [ok('work', `the node is ready: ${runs.running} running, ${runs.queued} queued`)]
 }
 
 export function peers(mesh: MeshView): Finding[] {
@@ -82,8 +88,8 @@ export function peers(mesh: MeshView): Finding[] {
     findings.push(
       failure(
         'peers',
-        `the mesh takes no work through this node: ${printable(missing ?? '')}`,
-        'start the nodes that are away, and see that they reach each other',
+        `this node is not ready to accept tasks: ${printable(missing ?? '')}`,
+        'Start the nodes that are down, and check that all nodes can reach each other.',
       ),
     )
   const away = stores.filter(({ state }) => state !== 'live')
@@ -92,7 +98,7 @@ export function peers(mesh: MeshView): Finding[] {
       warning(
         'peers',
         `node ${nodeText({ node, name })}${addresses.length === 0 ? '' : `, at ${addresses[0]},`} is ${state}`,
-        `start it again; if it is gone for good: \`carillon forget ${store.slice(0, 8)}\``,
+        `Restart the node. If it will not return, run \`carillon forget ${store.slice(0, 8)}\`.`,
       ),
     )
   for (const { node, name, told } of stores)
@@ -100,26 +106,28 @@ export function peers(mesh: MeshView): Finding[] {
       findings.push(
         warning(
           'peers',
-          `the process of node ${nodeText({ node, name })} is gone, and another one goes on with its tasks`,
-          'start it again: a new process takes its place',
+          `the process of node ${nodeText({ node, name })} has stopped, and another node is handling its tasks`,
+          'Restart the node. The new process takes the tasks back.',
         ),
       )
   if (ready && ranges.belowReplicas > 0)
     findings.push(
       warning(
         'peers',
-        `${ranges.belowReplicas} of ${ranges.of} ranges have fewer copies than they should`,
-        ranges.copying > 0 ? 'wait: they are being copied' : 'start the nodes that are away, or one more',
+        `${ranges.belowReplicas} of ${ranges.of} hash ranges are under-replicated`,
+        ranges.copying > 0
+          ? 'Wait for replication to finish.'
+          : 'Start the nodes that are down, or add a node.',
       ),
     )
   for (const { code, line } of refusals)
-    findings.push(warning('peers', `${code}: ${printable(line)}`, `see ${code} in docs/errors.md`))
+    findings.push(warning('peers', `${code}: ${printable(line)}`, `See ${code} in docs/reference/errors.md.`))
   if (findings.length > 0) return findings
   const pair =
     stores.length === PAIR && mesh.isKeptOnce !== true
-      ? '; a third one would keep what is acknowledged while one is away'
+      ? ' (add a third so that writes are still replicated while one is down)'
       : ''
-  return [ok('peers', `${counted(stores.length, 'store')}, all live${pair}`)]
+  return [ok('peers', `${counted(stores.length, 'member')}, all live${pair}`)]
 }
 
 /** The clocks of nodes against that of the asked one, and that one's against this machine's, which may be another. */
@@ -131,8 +139,8 @@ export function clocks({ mesh, now }: StatusView, here: number): Finding[] {
     findings.push(
       warning(
         'clock',
-        `the clock of node ${nodeText({ node, name })} is ${how} that of the asked node`,
-        'let chrony or systemd-timesyncd keep both right: tasks come by the clock of their node',
+        `the clock of node ${nodeText({ node, name })} is ${how} the clock of the queried node`,
+        'Synchronize both clocks with chrony or systemd-timesyncd. Each node starts tasks by its own clock.',
       ),
     )
   }
@@ -140,8 +148,8 @@ export function clocks({ mesh, now }: StatusView, here: number): Finding[] {
     findings.push(
       warning(
         'clock',
-        `the clock of the node is ${lengthText(Math.abs(now - here))} ${now > here ? 'ahead of' : 'behind'} this machine's`,
-        'let chrony or systemd-timesyncd keep both right',
+        `the clock of the node is ${lengthText(Math.abs(now - here))} ${now > here ? 'ahead of' : 'behind'} this machine's clock`,
+        'Synchronize both clocks with chrony or systemd-timesyncd.',
       ),
     )
   return findings

@@ -9,22 +9,25 @@ export const CALENDAR_COMMANDS: readonly CommandSpec[] = [
   {
     name: 'skip',
     also: ['unskip --undo'],
-    summary: 'leave out one run of a recurring task, or those of a day',
-    details: `Without a time it is the next run. A day is all runs of that day. Days and times are
-those of the task's zone; of a task without one, of this machine's. A skip holds through
-deploys, and \`carillon ls\` shows it. For holidays there is \`carillon calendar set\`.`,
+    summary: 'skip one occurrence of a recurring task, or whole days',
+    details: `By default, the next occurrence is skipped. A date skips every occurrence on
+that day. Dates and times use the task's time zone, or this machine's if the
+task has none.
+
+Skips survive deploys and appear in \`carillon ls\`. For holidays, use
+\`carillon calendar set\`.`,
     words: [
       TASK,
       {
         name: 'when',
-        text: "2030-12-24, '2030-12-24 02:30', tomorrow, friday, 2030-12-24..2030-12-31",
+        text: "day, time or range to skip: 2030-12-24, '2030-12-24 02:30', tomorrow, friday, 2030-12-24..2030-12-31",
         optional: true,
         many: true,
       },
     ],
     options: [
-      { flags: '--undo', text: 'let it run after all; without a time all that are skipped' },
-      { ...TZ, text: "zone of the day or time, if it is not the task's" },
+      { flags: '--undo', text: "cancel the skip, or all of the task's skips if no time is given" },
+      { ...TZ, text: "time zone of the date or time (default: the task's zone)" },
       ...NODE,
     ],
     examples: [
@@ -37,20 +40,23 @@ deploys, and \`carillon ls\` shows it. For holidays there is \`carillon calendar
   {
     name: 'calendar set',
     also: ['calendar create', 'calendar import'],
-    summary: 'name holidays or office hours, which tasks keep out of, or within',
-    details: `A calendar has all that is given, and replaces the one of that name on all nodes. A task
-names it: carillon schedule --except NAME, or --only NAME.
+    summary: 'create or replace a calendar of holidays or office hours',
+    details: `The calendar combines all given dates, hours and file contents. It replaces
+any calendar with the same name on all nodes. To apply it to a task, pass
+--except NAME or --only NAME to \`carillon schedule\`.
 
---file is an iCalendar file (.ics), or has a date on each line, as a spreadsheet saves it.
-The command lists the events that it took and left out. Events that the file marks as
-observances or working days are left out, unless --include names them exactly.
-Days and hours are read in the zone of each task, unless --tz gives the calendar its own.
-An alert tells of a calendar whose last date is less than 60 days away.`,
+--file reads an iCalendar file (.ics), or a text or CSV file with one date per
+line. The command lists the events that it imported and ignored. Events marked
+as observances or working days are ignored unless --include names them
+exactly.
+
+Dates and hours use each task's time zone unless you pass --tz. Configured
+alerts warn you when a calendar's last date is less than 60 days away.`,
     words: [
       NAME,
       {
         name: 'dates',
-        text: "2030-12-25, '2030-12-25 Christmas', 2030-12-24..2031-01-01, 2030-12-24T12:00..18:00",
+        text: "dates or ranges: 2030-12-25, '2030-12-25 Christmas', 2030-12-24..2031-01-01, 2030-12-24T12:00..18:00",
         optional: true,
         many: true,
       },
@@ -58,26 +64,26 @@ An alert tells of a calendar whose last date is less than 60 days away.`,
     options: [
       {
         flags: '--file <file>',
-        text: 'an .ics file, or a list of dates; - is stdin',
+        text: 'read an .ics file or a list of dates (- for stdin)',
         completion: 'file',
-        once: 'make a calendar of each file; a task may have --except for several',
+        once: 'Create one calendar per file. A task can list several calendars in --except.',
       },
       {
         flags: '--include <name>',
-        text: 'take only events with this title or category; * is any text; repeatable',
+        text: 'import only events with this title or category (* is a wildcard, repeatable)',
         many: true,
       },
       {
         flags: '--exclude <name>',
-        text: 'leave out events with this title or category; repeatable',
+        text: 'ignore events with this title or category (repeatable)',
         many: true,
       },
       {
         flags: '--hours <hours>',
-        text: "of each week: 'mon-fri 09:00-17:00', or sat,sun; may be given again",
+        text: "weekly hours or days, like 'mon-fri 09:00-17:00' or sat,sun (repeatable)",
         many: true,
       },
-      { ...TZ, text: 'zone of its days and hours (default: that of each task)' },
+      { ...TZ, text: "time zone of the dates and hours (default: each task's zone)" },
       ...NODE,
     ],
     examples: [
@@ -91,7 +97,7 @@ An alert tells of a calendar whose last date is less than 60 days away.`,
   {
     name: 'calendar ls',
     also: ['calendar list'],
-    summary: 'list the calendars, and when each ends',
+    summary: 'list calendars and their last dates',
     words: [],
     options: NODE,
     examples: ['carillon calendar ls'],
@@ -101,7 +107,8 @@ An alert tells of a calendar whose last date is less than 60 days away.`,
     name: 'calendar show',
     also: ['calendar get', 'calendar export'],
     summary: 'show the dates and hours of a calendar',
-    details: 'What --json prints, `carillon calendar set NAME --file` takes, here or at another node.',
+    details: `To copy a calendar, pass the --json output to
+\`carillon calendar set NAME --file\`.`,
     words: [NAME],
     options: NODE,
     examples: ['carillon calendar show france'],
@@ -110,7 +117,7 @@ An alert tells of a calendar whose last date is less than 60 days away.`,
   {
     name: 'calendar remove',
     also: ['calendar rm', 'calendar delete'],
-    summary: 'remove a calendar that no task names',
+    summary: 'remove a calendar that no task uses',
     words: [NAME],
     options: NODE,
     examples: ['carillon calendar remove france'],

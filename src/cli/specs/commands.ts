@@ -27,7 +27,7 @@ const GROUPS: Readonly<Record<string, string>> = {
   import: 'import from another scheduler',
   calendar: 'manage holidays and office hours',
   keys: 'manage access keys to the HTTP API',
-  alert: 'manage alerts by webhook or command',
+  alert: 'manage alert notifications',
 }
 
 /** Describes a command group, such as `import`, and names all of its subcommands. */

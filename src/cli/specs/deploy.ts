@@ -10,43 +10,58 @@ const NOT_OF_SERVICES = ['--data', '--store', '--memory', '--slots', '--repair',
 export const DEPLOY_COMMANDS: readonly CommandSpec[] = [
   {
     name: 'init',
-    summary: 'make a small project: a handler, its test, a Dockerfile, three nodes',
-    details: `It has handlers.ts, a test in virtual time, a Dockerfile, a Compose file of three nodes,
-their secret in .env, and this Carillon in vendor/. npm installs its packages; then
-\`npm start\` runs it. The folder has to be new or empty.`,
-    words: [{ name: 'folder', text: 'where (default: here)', optional: true, completion: 'directory' }],
+    summary: 'create a starter project',
+    details: `The project contains handlers.ts, a test that uses virtual time, a Dockerfile,
+a Compose file for three nodes, a mesh secret in .env, and a copy of Carillon
+in vendor/. The command installs the dependencies with npm. Run the project
+with \`npm start\`.`,
+    words: [
+      {
+        name: 'folder',
+        text: 'new or empty project directory (default: the current directory)',
+        optional: true,
+        completion: 'directory',
+      },
+    ],
     options: [
-      { flags: '--helm', text: 'with a Helm chart, in chart/' },
+      { flags: '--helm', text: 'add a Helm chart in chart/' },
       {
         flags: '--package <spec>',
-        text: 'take Carillon from there: a tarball, a URL, or a version in your registry',
+        text: 'install Carillon from this tarball, URL or registry version',
       },
-      { flags: '--skip-install', text: 'only write the files' },
+      { flags: '--skip-install', text: 'write the files without running npm install' },
     ],
     examples: ['carillon init jobs', 'carillon init jobs --helm --skip-install'],
     load: async () => (await import('../deploy/init.ts')).init,
   },
   {
     name: 'install-service',
-    summary: 'write a unit of systemd that runs a node',
-    details: `The service runs \`carillon up\` with the flags that are given here, in this folder, with
-this Node and this Carillon. It is ready when it takes work, and starts again after a
-crash. It may write to /var/lib/NAME, its data directory, and to what --writable names.
+    summary: 'write a systemd unit that runs a node',
+    details: `The service runs \`carillon up\` with the given flags in the current directory,
+using the current installations of Node.js and Carillon. It notifies systemd
+when the node is ready and restarts after a crash. It can write to its data
+directory, /var/lib/NAME, and to the --writable directories.
 
-Variables like CARILLON_SECRET and CARILLON_STORE go into /etc/carillon/NAME.env. Nothing
-is started: the commands for that are printed.`,
+Put environment variables such as CARILLON_SECRET and CARILLON_STORE in
+/etc/carillon/NAME.env. This command does not start the service. It prints the
+commands to do so.`,
     words: [],
     options: [
       { flags: '--name <name>', text: 'name of the service (default: carillon)' },
-      { flags: '--user <account>', text: 'run as this account (default: one that systemd makes)' },
-      { flags: '--writable <dir>', text: 'handlers may write there', many: true, completion: 'directory' },
+      { flags: '--user <account>', text: 'run as this user (default: a systemd dynamic user)' },
       {
-        flags: '--to <dir>',
-        text: 'folder of the unit (default: /etc/systemd/system)',
+        flags: '--writable <dir>',
+        text: 'directory that handlers may write to (repeatable)',
+        many: true,
         completion: 'directory',
       },
-      { flags: '--print', text: 'print the unit, and write nothing' },
-      { flags: '--force', text: 'replace a unit that is there' },
+      {
+        flags: '--to <dir>',
+        text: 'directory for the unit file (default: /etc/systemd/system)',
+        completion: 'directory',
+      },
+      { flags: '--print', text: 'print the unit instead of writing it' },
+      { flags: '--force', text: 'overwrite an existing unit file' },
       ...UP_COMMANDS.flatMap(({ name, options }) => (name === 'up' ? options : [])).filter(
         option => !NOT_OF_SERVICES.includes(longFlag(option)),
       ),

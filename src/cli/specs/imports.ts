@@ -6,15 +6,27 @@ import type { Action, CommandSpec } from './command.ts'
 import { NODE, TZ } from './options.ts'
 
 const SHARED: readonly OptionSpec[] = [
-  { flags: '--dry-run', text: 'change nothing, print what would be done and what is not carried' },
-  { flags: '--paused', text: 'make new tasks paused, for `carillon resume` when the source is off' },
-  { flags: '--name <name>', text: 'what ids begin with, and the tag import:NAME (default: the source)' },
-  { flags: '--strict', text: 'change nothing, with exit code 1, unless every field is carried' },
+  { flags: '--dry-run', text: 'show the planned tasks and any unsupported settings without importing' },
+  {
+    flags: '--paused',
+    text: 'create new tasks paused, so that you can stop the old scheduler before resuming them',
+  },
+  {
+    flags: '--name <name>',
+    text: "prefix for task IDs, also used in the tag import:NAME (default: the source's name)",
+  },
+  { flags: '--strict', text: 'import nothing and exit with code 1 if any setting cannot be converted' },
   ...NODE,
 ]
-const MACHINE_TZ: OptionSpec = { ...TZ, text: "zone of schedules that name none (default: this machine's)" }
-const SCHEDULES_ONLY: OptionSpec = { flags: '--schedules-only', text: 'leave out the jobs that wait' }
-const QUEUE: OptionSpec = { flags: '--queue <name>', text: 'only this queue', many: true }
+const MACHINE_TZ: OptionSpec = {
+  ...TZ,
+  text: "time zone for schedules that specify none (default: this machine's zone)",
+}
+const SCHEDULES_ONLY: OptionSpec = {
+  flags: '--schedules-only',
+  text: 'import only recurring schedules, not waiting jobs',
+}
+const QUEUE: OptionSpec = { flags: '--queue <name>', text: 'import only this queue (repeatable)', many: true }
 const FILES = { name: 'files', completion: 'file', many: true } as const
 
 async function action(source: string, importer: Importer): Promise<Action> {
@@ -25,15 +37,16 @@ export const IMPORT_COMMANDS: readonly CommandSpec[] = [
   {
     name: 'import kubernetes',
     also: ['import k8s'],
-    summary: 'take CronJobs as tasks',
-    details: `Each becomes a shell command that runs its containers, on a node that allows
-commands: carillon up --commands. Values of secrets are not copied.`,
-    words: [{ ...FILES, text: 'manifests in YAML or JSON; - is stdin' }],
+    summary: 'import Kubernetes CronJobs',
+    details: `Each CronJob becomes a shell command that runs its containers. Start the node
+with \`carillon up --commands\` to allow shell commands. Secret values are not
+copied.`,
+    words: [{ ...FILES, text: 'YAML or JSON manifests (- for stdin)' }],
     options: [
-      { ...TZ, text: 'zone of CronJobs without a timeZone (default: UTC)' },
+      { ...TZ, text: 'time zone for CronJobs without a timeZone (default: UTC)' },
       {
         flags: '--runtime <program>',
-        text: 'what runs the containers (default: docker)',
+        text: 'container runtime (default: docker)',
         choices: ['docker', 'podman'],
       },
       ...SHARED,
@@ -46,10 +59,16 @@ commands: carillon up --commands. Values of secrets are not copied.`,
   },
   {
     name: 'import eventbridge',
-    summary: 'take schedules and rules of EventBridge as tasks',
-    details: `Each runs the handler that is named after its target, with the input as payload.
-Name the files with variables too. Nothing in AWS is read or called.`,
-    words: [{ ...FILES, text: 'Terraform, CloudFormation, SAM, serverless.yml, JSON of aws; - is stdin' }],
+    summary: 'import Amazon EventBridge schedules and rules',
+    details: `Each task calls a handler named after the EventBridge target, with the
+target's input as its payload. Also pass any files that define variables. The
+command does not contact AWS.`,
+    words: [
+      {
+        ...FILES,
+        text: 'Terraform, CloudFormation, SAM, serverless.yml or AWS CLI JSON files (- for stdin)',
+      },
+    ],
     options: SHARED,
     examples: [
       'carillon import eventbridge *.tf prod.tfvars --dry-run',
@@ -59,14 +78,17 @@ Name the files with variables too. Nothing in AWS is read or called.`,
   },
   {
     name: 'import systemd',
-    summary: 'take timers of systemd as tasks',
-    details: `Drop-ins and the service are read where they lie beside the timer. The task is
-the service's commands, run by the user of a node that allows them: carillon up
---commands.`,
-    words: [{ ...FILES, text: 'timers, and their drop-ins or services that lie elsewhere' }],
+    summary: 'import systemd timers',
+    details: `The command also reads the service unit and drop-ins in the timer's directory.
+Each task runs the service's commands as the node's user. Start the node with
+\`carillon up --commands\` to allow shell commands.`,
+    words: [{ ...FILES, text: 'timer units, plus any services or drop-ins in other directories' }],
     options: [
       MACHINE_TZ,
-      { flags: '--systemctl', text: 'start the services, which keep their user and sandbox' },
+      {
+        flags: '--systemctl',
+        text: 'run each service through systemctl, which preserves its user and sandbox',
+      },
       ...SHARED,
     ],
     examples: ['carillon import systemd /etc/systemd/system/*.timer --dry-run'],
@@ -74,11 +96,12 @@ the service's commands, run by the user of a node that allows them: carillon up
   },
   {
     name: 'import bullmq',
-    summary: 'take job schedulers and waiting jobs of BullMQ as tasks',
-    details: 'Its Redis is only read, by the package redis. Stop the workers first.',
-    words: [{ name: 'url', text: 'its Redis, like redis://HOST:6379' }],
+    summary: 'import BullMQ job schedulers and waiting jobs',
+    details: `Stop the BullMQ workers first. The import needs the redis package and does not
+modify Redis.`,
+    words: [{ name: 'url', text: 'Redis URL, like redis://HOST:6379' }],
     options: [
-      { flags: '--prefix <prefix>', text: 'of its keys (default: bull)' },
+      { flags: '--prefix <prefix>', text: 'BullMQ key prefix (default: bull)' },
       ...[QUEUE, SCHEDULES_ONLY, MACHINE_TZ, ...SHARED],
     ],
     examples: ['carillon import bullmq "$REDIS_URL" --queue mail --dry-run'],
@@ -86,11 +109,12 @@ the service's commands, run by the user of a node that allows them: carillon up
   },
   {
     name: 'import pg-boss',
-    summary: 'take schedules and waiting jobs of pg-boss as tasks',
-    details: 'Its database is only read, by the package pg. Stop the workers first.',
-    words: [{ name: 'url', text: 'its database, like postgres://USER@HOST/DATABASE' }],
+    summary: 'import pg-boss schedules and waiting jobs',
+    details: `Stop the pg-boss workers first. The import needs the pg package and does not
+modify the database.`,
+    words: [{ name: 'url', text: 'database URL, like postgres://USER@HOST/DATABASE' }],
     options: [
-      { flags: '--schema <name>', text: 'of its tables (default: pgboss)' },
+      { flags: '--schema <name>', text: 'schema of the pg-boss tables (default: pgboss)' },
       QUEUE,
       SCHEDULES_ONLY,
       ...SHARED,
@@ -100,19 +124,24 @@ the service's commands, run by the user of a node that allows them: carillon up
   },
   {
     name: 'import graphile-worker',
-    summary: 'take the crontab and waiting jobs of graphile-worker as tasks',
-    details: 'Its database is only read, by the package pg. Stop the workers first.',
-    words: [{ ...FILES, name: 'sources', text: 'its crontab, the URL of its database, or both' }],
-    options: [{ flags: '--schema <name>', text: 'of its tables (default: graphile_worker)' }, ...SHARED],
+    summary: 'import a Graphile Worker crontab and waiting jobs',
+    details: `Stop Graphile Worker first. Importing jobs needs the pg package and does not
+modify the database.`,
+    words: [{ ...FILES, name: 'sources', text: 'crontab file, database URL, or both' }],
+    options: [
+      { flags: '--schema <name>', text: 'schema of the Graphile Worker tables (default: graphile_worker)' },
+      ...SHARED,
+    ],
     examples: ['carillon import graphile-worker crontab "$DATABASE_URL" --dry-run'],
     load: async () =>
       action('graphile-worker', (await import('../imports/graphile-worker.ts')).readGraphileWorker),
   },
   {
     name: 'import agenda',
-    summary: 'take the jobs of Agenda as tasks',
-    details: 'It reads an export of the collection. Stop Agenda before you make that.',
-    words: [{ ...FILES, text: 'what mongoexport has written; - is stdin' }],
+    summary: 'import Agenda jobs',
+    details: `Stop Agenda, export its jobs collection with mongoexport, and pass the export
+to this command.`,
+    words: [{ ...FILES, text: 'output of mongoexport (- for stdin)' }],
     options: [SCHEDULES_ONLY, MACHINE_TZ, ...SHARED],
     examples: ['mongoexport --db agenda --collection agendaJobs | carillon import agenda - --dry-run'],
     load: async () => action('agenda', (await import('../imports/agenda.ts')).readAgenda),

@@ -1,31 +1,41 @@
 /** The commands about a mesh and its members. */
 
 import type { CommandSpec } from './command.ts'
-import { NODE, TASK } from './options.ts'
+import { NODE, TASK, withDeprecatedAlias } from './options.ts'
 
 export const MESH_COMMANDS: readonly CommandSpec[] = [
   {
     name: 'freeze',
-    summary: 'let nothing start in the whole mesh for a while, and wait until nothing runs',
-    details: `Runs under way go on to their end; one with steps until it sleeps or waits. Tasks are
-taken as ever, and wait. At the end of the freeze each task's misfire decides on the
-instants that have passed. Restarts do not end it, and another freeze only makes it longer.
-Exit code 0 promises that every node has it and runs nothing. If a node does not answer,
-the others are frozen, and the exit code is 1. The freeze stays if you stop waiting.`,
+    summary: 'temporarily stop all nodes from starting runs',
+    details: `The command waits for in-flight runs to finish. A workflow continues until its
+next sleep or wait. New tasks are accepted but do not start. When the freeze
+ends, missed occurrences follow each task's misfire policy.
+
+The freeze survives restarts and stays in effect if you interrupt this
+command. A second freeze can extend it but cannot shorten it.
+
+Without --detach, exit code 0 means that every node is frozen and idle. If a
+node does not respond, the other nodes stay frozen and the exit code is 1.`,
     words: [],
     options: [
-      { flags: '--for <duration>', text: 'it ends by itself after so long (required)' },
-      { flags: '--why <text>', text: 'the reason, which status, explain and the page tell' },
-      { flags: '--detach', text: 'do not wait until nothing runs' },
+      { flags: '--for <duration>', text: 'end the freeze automatically after this long (required)' },
+      ...withDeprecatedAlias('--why', {
+        flags: '--reason <text>',
+        text: 'reason to show in status, explain and the dashboard',
+      }),
+      { flags: '--detach', text: 'return without waiting for in-flight runs' },
       ...NODE,
     ],
-    examples: ["carillon freeze --for 1h --why 'the database moves'", 'carillon freeze --for 10m --detach'],
+    examples: [
+      "carillon freeze --for 1h --reason 'database migration'",
+      'carillon freeze --for 10m --detach',
+    ],
     load: async () => (await import('../commands/freeze.ts')).freeze,
   },
   {
     name: 'thaw',
     also: ['unfreeze'],
-    summary: 'end a freeze',
+    summary: 'end a freeze, so that runs can start again',
     words: [],
     options: NODE,
     examples: ['carillon thaw'],
@@ -34,7 +44,7 @@ the others are frozen, and the exit code is 1. The freeze stays if you stop wait
   {
     name: 'peers',
     also: ['nodes'],
-    summary: 'list the nodes of the mesh, as one of them sees them',
+    summary: 'list the nodes of the mesh and their states',
     words: [],
     options: NODE,
     examples: ['carillon peers', 'carillon peers --json'],
@@ -42,17 +52,20 @@ the others are frozen, and the exit code is 1. The freeze stays if you stop wait
   },
   {
     name: 'token',
-    summary: 'print a token with which one other node joins the mesh',
-    details: `It is good once, and for --ttl. Who has it is let in, and is told the mesh's secret.`,
+    summary: 'create a single-use token for joining the mesh',
+    details: `Pass the token to \`carillon up --join\` on the new node. Keep the token
+private, because the node that uses it receives the mesh secret.`,
     words: [],
-    options: [{ flags: '--ttl <duration>', text: 'how long it is good (default: 10m)' }, ...NODE],
+    options: [{ flags: '--ttl <duration>', text: 'how long the token is valid (default: 10m)' }, ...NODE],
     examples: ['carillon token', 'carillon token --ttl 1h'],
     load: async () => (await import('../commands/mesh.ts')).token,
   },
   {
     name: 'ring',
-    summary: 'show which node acts for how much, and keeps how much',
-    details: `With an id: the range of that task, which nodes keep it, and which one acts for it.`,
+    summary: 'show how hash ranges are distributed across nodes',
+    details: `Each task belongs to one hash range. A range has one owner, which schedules
+its tasks, and replicas, which store them. Pass a task ID to see the owner and
+replicas of that task.`,
     words: [{ ...TASK, optional: true }],
     options: NODE,
     examples: ['carillon ring', 'carillon ring nightly', 'carillon ring --json'],
@@ -60,36 +73,52 @@ the others are frozen, and the exit code is 1. The freeze stays if you stop wait
   },
   {
     name: 'drain',
-    summary: 'have the node leave its mesh for good, with nothing lost, and close',
-    details: `Others take over what it acts for, its runs end, others copy all that it holds, and
-it leaves. That takes as long as its longest run, and as its copies. The node goes on
-with it if you stop waiting; ask again to see how far it is. Until it has left, a node
-that is closed or dies is a member still. Started again later, it joins as a new one.`,
+    summary: 'safely remove a running node from the mesh',
+    details: `The node transfers its tasks to other nodes, finishes its in-flight runs and
+waits until its data is replicated. It then leaves the mesh and shuts down.
+
+Draining continues if you interrupt this command. Run the command again to see
+progress. A node that stops before it has left remains a member. A drained
+node that you start again joins as a new member.`,
     words: [],
-    options: [{ flags: '--timeout <duration>', text: 'wait no longer (default: without end)' }, ...NODE],
+    options: [
+      { flags: '--timeout <duration>', text: 'stop waiting after this long (default: no limit)' },
+      ...NODE,
+    ],
     examples: ['carillon drain', 'carillon drain --timeout 10m --data /var/lib/carillon'],
     load: async () => (await import('../commands/mesh.ts')).drain,
   },
   {
     name: 'forget',
-    summary: 'remove a dead store, or all dead ones of a node, from the mesh for ever',
-    details: `The id is that of a node or of a store, as peers and ring --json print it, or the end
-of a node's and the beginning of a store's. What is live is not forgotten: drain it.
-What only a forgotten store had is lost. One that comes back after all is told so; started
-once more, it joins as a new store with all that it holds.`,
-    words: [{ name: 'id', text: 'a node or a store' }],
+    summary: 'permanently remove a dead node from the mesh',
+    details: `Data stored only on the removed member is lost. To remove a running node, use
+\`carillon drain\`.
+
+Pass an ID from \`carillon peers\` or \`carillon ring --json\`. A suffix of a node
+ID or a prefix of a member (store) ID is enough. A node ID removes all dead
+members of that node.
+
+If a removed member returns, it is notified of its removal. After another
+restart, it joins as a new member with its data.`,
+    words: [{ name: 'id', text: 'node ID or member (store) ID' }],
     options: NODE,
     examples: ['carillon forget Qk3vXz8T', 'carillon forget 5f0c2a9b'],
     load: async () => (await import('../commands/mesh.ts')).forget,
   },
   {
     name: 'recover',
-    summary: 'let strict tasks go on after most of the nodes that decide about them are lost',
-    details: `Strict tasks (exactly-once, at-most-once) wait while most of the nodes are away that
-decide about them: status names these. Where they will not come back, this lets the node
-that it is sent to decide, with what it knows. What only the others knew may run again.`,
+    summary: 'resume at-most-once and exactly-once tasks after losing a majority',
+    details: `At-most-once and exactly-once tasks wait while a majority of their
+coordinating nodes is unreachable. Use this command only if those nodes will
+not return.
+
+The node that receives the command takes over coordination, using its own
+data. Runs that only the lost nodes had recorded may run again.`,
     words: [],
-    options: [{ flags: '--i-accept-duplicates', text: 'runs may come twice' }, ...NODE],
+    options: [
+      { flags: '--i-accept-duplicates', text: 'confirm that some runs may be repeated (required)' },
+      ...NODE,
+    ],
     examples: ['carillon recover --i-accept-duplicates'],
     load: async () => (await import('../commands/mesh.ts')).recover,
   },

@@ -3,13 +3,13 @@
 import { ALERT_KINDS } from '../../alerts/alert.ts'
 import { ROLES } from '../../http/contract.ts'
 import type { CommandSpec } from './command.ts'
-import { NODE } from './options.ts'
+import { NODE, withDeprecatedAlias } from './options.ts'
 
 export const NODE_COMMANDS: readonly CommandSpec[] = [
   {
     name: 'status',
     also: ['info', 'health'],
-    summary: 'show how the node is',
+    summary: "show the node's health and statistics",
     words: [],
     options: NODE,
     examples: ['carillon status', 'carillon status --url http://127.0.0.1:7410'],
@@ -17,18 +17,21 @@ export const NODE_COMMANDS: readonly CommandSpec[] = [
   },
   {
     name: 'doctor',
-    summary: 'find what is wrong with the machine, the data, the node or its mesh, and say what to do',
-    details: `It works whether the node runs or not. Of one that is down it reads the data directory as a
-start would, and writes no task; a node that starts meanwhile waits. --http, --listen and
---monitor are what \`carillon up\` is to get: it tries whether they are free. With --url or
---join it asks that node, and looks at no directory.
+    summary: 'diagnose problems with a node and suggest fixes',
+    details: `The command checks the machine, the data directory, the node and its mesh. If
+the node is stopped, the command verifies the data directory without changing
+any task. A node that starts during this check waits for it to finish.
 
-Exit code 1 if something fails, 0 if there are only warnings.`,
+To test whether ports are free, pass the --http, --listen and --monitor values
+that you plan to give to \`carillon up\`. With --url or --join, the command
+queries that node and skips the data directory.
+
+The exit code is 1 if a check fails. Warnings do not affect the exit code.`,
     words: [],
     options: [
-      { flags: '--http <address>', text: 'HOST:PORT that the HTTP API is to have (default: 127.0.0.1:7410)' },
-      { flags: '--listen <address>', text: 'HOST:PORT that the node is to have in its mesh' },
-      { flags: '--monitor <address>', text: 'HOST:PORT that metrics and health are to have' },
+      { flags: '--http <address>', text: 'HOST:PORT to test for the HTTP API (default: 127.0.0.1:7410)' },
+      { flags: '--listen <address>', text: 'HOST:PORT to test for mesh connections' },
+      { flags: '--monitor <address>', text: 'HOST:PORT to test for metrics and health checks' },
       ...NODE,
     ],
     examples: ['carillon doctor', 'carillon doctor --data /var/lib/carillon --listen 10.0.0.1:7400 --json'],
@@ -36,28 +39,34 @@ Exit code 1 if something fails, 0 if there are only warnings.`,
   },
   {
     name: 'backup',
-    summary: 'write all tasks, calendars and past runs of a running node or mesh to a file',
-    details: `Each task is as it was at one moment, with its runs and steps; two tasks may be of
-different moments, unless the mesh is frozen meanwhile. The file gets its name when it is
-whole and synced, and ends with a checksum. It is not encrypted, and only its owner can
-read it. Alerts and access keys hold secrets, and are not in it.`,
-    words: [{ name: 'file', text: 'the backup; - is stdout', completion: 'file' }],
-    options: [{ flags: '--without-history', text: 'leave past runs out' }, ...NODE],
+    summary: 'save all tasks, calendars and run history to a file',
+    details: `The backup is a consistent snapshot of the tasks of a running node or mesh,
+including their workflow steps. The command warns if it cannot guarantee
+consistency. The file includes a checksum and appears under its final name
+only when it is complete and synced to disk.
+
+The file is not encrypted and is readable only by its owner. Alerts and access
+keys are not backed up, because they contain secrets.`,
+    words: [{ name: 'file', text: 'backup file to write (- for stdout)', completion: 'file' }],
+    options: [{ flags: '--without-history', text: 'omit the run history' }, ...NODE],
     examples: ['carillon backup monday.carillon', 'carillon backup - | gzip > monday.carillon.gz'],
     load: async () => (await import('../backup/backup.ts')).backup,
   },
   {
     name: 'restore',
-    summary: 'bring a backup into a node or a mesh of any size; first says what would run at once',
-    details: `The whole file is checked before anything is changed. If tasks would run at once, they are
-listed, and nothing is restored without --yes. A task that is there already stays as it is,
-so a restore that was interrupted can be repeated. While tasks come in the mesh is frozen;
-a freeze of your own stays.`,
-    words: [{ name: 'file', text: 'the backup; - is stdin', completion: 'file' }],
+    summary: 'restore a backup into a running node or mesh',
+    details: `The command verifies the whole file before changing anything. If any tasks
+would run immediately, it lists them and requires --yes. The destination can
+have any number of nodes.
+
+Existing tasks are not overwritten, so you can safely repeat an interrupted
+restore. No runs start while tasks are being restored. A freeze that you set
+with \`carillon freeze\` stays in effect.`,
+    words: [{ name: 'file', text: 'backup file to read (- for stdin)', completion: 'file' }],
     options: [
-      { flags: '--dry-run', text: 'change nothing, print what would be restored and what would run' },
-      { flags: '--yes', text: 'also if tasks run at once' },
-      { flags: '--without-history', text: 'leave past runs out' },
+      { flags: '--dry-run', text: 'show which tasks would be restored and run, without changing anything' },
+      { flags: '--yes', text: 'restore even if some tasks would run immediately' },
+      { flags: '--without-history', text: 'do not restore the run history' },
       ...NODE,
     ],
     examples: ['carillon restore monday.carillon --dry-run', 'carillon restore monday.carillon --yes'],
@@ -66,14 +75,17 @@ a freeze of your own stays.`,
   {
     name: 'keys add',
     also: ['keys create'],
-    summary: 'make an access key to the HTTP APIs of the mesh, and print it',
-    details: `viewer reads. worker is a program: it schedules, triggers and cancels too. operator also pauses,
-resumes and retries by hand. admin may do all that the node's own token may. The key is not kept
-and not shown again; all nodes of the mesh know it at once.`,
-    words: [{ name: 'name', text: 'its name, for lists and logs' }],
+    summary: 'create and print an access key for the HTTP API',
+    details: `The key works on every node of the mesh. Save it now, because it cannot be
+shown again.
+
+The viewer role is read-only. The worker role can also schedule, trigger and
+cancel tasks. The operator role can also pause, resume and retry tasks. The
+admin role has full access.`,
+    words: [{ name: 'name', text: 'name that identifies the key in lists and logs' }],
     options: [
-      { flags: '--role <role>', text: 'what it may do (default: viewer)', choices: ROLES },
-      { flags: '--ttl <duration>', text: 'how long it is good (default: until it is revoked)' },
+      { flags: '--role <role>', text: 'role of the key (default: viewer)', choices: ROLES },
+      { flags: '--ttl <duration>', text: 'how long the key is valid (default: until revoked)' },
       ...NODE,
     ],
     examples: ['carillon keys add grafana --role viewer', 'carillon keys add ci --role worker --ttl 90d'],
@@ -91,8 +103,8 @@ and not shown again; all nodes of the mesh know it at once.`,
   {
     name: 'keys revoke',
     also: ['keys rm', 'keys remove', 'keys delete'],
-    summary: 'refuse access keys from now on',
-    words: [{ name: 'names', text: 'names of keys', many: true }],
+    summary: 'revoke access keys',
+    words: [{ name: 'names', text: 'names of the keys to revoke', many: true }],
     options: NODE,
     examples: ['carillon keys revoke ci'],
     load: async () => (await import('../commands/access-keys.ts')).revoke,
@@ -100,27 +112,44 @@ and not shown again; all nodes of the mesh know it at once.`,
   {
     name: 'alert set',
     also: ['alert add', 'alert create'],
-    summary: 'be told of what goes wrong, by a webhook or a command',
-    details: `One of all nodes tells it, once. What there is to be told of (--on, all by default):
-failed runs, late ones, those that never ran, a growing number of dead tasks, a wrong clock,
-missing copies, a full disk, a calendar that ends, and after an outage of everything what was
-missed and caught up.
+    summary: 'create or replace an alert that calls a webhook or command',
+    details: `Alerts cover failed runs, late runs, runs that never started, a growing number
+of dead (permanently failed) tasks, clock skew, missing replicas, low disk
+space, expiring calendars, and occurrences missed during a full outage. Only
+one node of the mesh sends each notification.
 
-A webhook gets a POST with JSON: text, kind, subject, alert, at, host. A command gets the
-same as CARILLON_ALERT_TEXT, CARILLON_ALERT_KIND and so on in its environment; each node has
-to allow it: carillon up --commands.`,
+A webhook receives a JSON POST with the fields text, kind, subject, alert, at
+and host. A command receives the same fields as environment variables, such as
+CARILLON_ALERT_TEXT and CARILLON_ALERT_KIND. Every node must allow the command
+with \`carillon up --commands\`.`,
     words: [{ name: 'name', text: 'name of the alert' }],
     options: [
-      { flags: '--to <url>', text: 'address of the webhook' },
-      { flags: '--command <command>', text: 'shell command to run instead' },
-      { flags: '--on <kind>', text: 'only this; may be given again', many: true, choices: ALERT_KINDS },
-      { flags: '--name <name>', text: 'only runs of this handler', many: true, completion: 'handler' },
-      { flags: '--late <duration>', text: 'late is later than this (default: 1m)' },
-      { flags: '--never-ran <duration>', text: 'nobody has begun a run for so long (default: 5m)' },
-      { flags: '--dead <n>', text: 'so many more dead tasks (default: 10)' },
-      { flags: '--skew <duration>', text: 'a clock that is off by so much (default: 1s)' },
-      { flags: '--free <bytes>', text: 'less free space than this (default: 1073741824)' },
-      { flags: '--again <duration>', text: 'do not tell the same before that (default: 1h)' },
+      { flags: '--to <url>', text: 'webhook URL' },
+      { flags: '--command <command>', text: 'shell command to run instead of a webhook' },
+      {
+        flags: '--on <kind>',
+        text: 'kind of problem to report (repeatable, default: all)',
+        many: true,
+        choices: ALERT_KINDS,
+      },
+      {
+        flags: '--name <name>',
+        text: 'report only runs of this handler (repeatable)',
+        many: true,
+        completion: 'handler',
+      },
+      { flags: '--late <duration>', text: 'alert when a run starts more than this late (default: 1m)' },
+      {
+        flags: '--never-ran <duration>',
+        text: 'alert when a due run has not started after this long (default: 5m)',
+      },
+      { flags: '--dead <n>', text: 'alert when this many more tasks have failed permanently (default: 10)' },
+      { flags: '--skew <duration>', text: 'alert when node clocks differ by this much (default: 1s)' },
+      { flags: '--free <bytes>', text: 'alert when free disk space falls below this (default: 1073741824)' },
+      ...withDeprecatedAlias('--again', {
+        flags: '--repeat-interval <duration>',
+        text: 'minimum time between notifications of the same problem (default: 1h)',
+      }),
       ...NODE,
     ],
     examples: [
@@ -140,7 +169,7 @@ to allow it: carillon up --commands.`,
   },
   {
     name: 'alert test',
-    summary: 'send a test message by an alert',
+    summary: 'send a test notification',
     words: [{ name: 'name', text: 'name of the alert' }],
     options: NODE,
     examples: ['carillon alert test ops'],
@@ -157,13 +186,13 @@ to allow it: carillon up --commands.`,
   },
   {
     name: 'completion',
-    summary: 'print the completion script of a shell',
+    summary: 'print a shell completion script',
     details: `bash   carillon completion bash > ~/.local/share/bash-completion/completions/carillon
 zsh    carillon completion zsh > "\${fpath[1]}/_carillon"
 fish   carillon completion fish > ~/.config/fish/completions/carillon.fish
 
 Then start a new shell. Task ids and handler names come from the running node.`,
-    words: [{ name: 'shell', text: 'the shell', choices: ['bash', 'zsh', 'fish'] }],
+    words: [{ name: 'shell', text: 'shell to generate the script for', choices: ['bash', 'zsh', 'fish'] }],
     options: [],
     examples: ['carillon completion bash', 'source <(carillon completion bash)'],
     load: async () => (await import('../commands/completion.ts')).completion,

@@ -3,7 +3,7 @@
 import type { Schema } from '../../lib/json-schema.ts'
 import { TASK_SCHEMA } from '../../task/options/options.ts'
 import { schemaAt } from '../../task/options/schema.ts'
-import { longFlag, type OptionSpec } from '../flags.ts'
+import { type Flag, longFlag, type OptionSpec } from '../flags.ts'
 
 /**
  * Makes flags that stand for options of that schema, which says their choices, their limits, and whether they may be given again. `option`:
@@ -22,46 +22,62 @@ export function flagsFor(options: Schema): (flags: string, text: string, option?
   }
 }
 
+/** Returns the option, followed by its former spelling, which still works. */
+export function withDeprecatedAlias(alias: Flag, option: Pick<OptionSpec, 'flags' | 'text'>): OptionSpec[] {
+  const aliasOf = longFlag(option)
+  return [
+    option,
+    { flags: option.flags.replace(aliasOf, alias), text: `deprecated: use ${aliasOf}`, aliasOf },
+  ]
+}
+
 export const taskFlag = flagsFor(TASK_SCHEMA)
 
-export const JSON_OUT: OptionSpec = { flags: '--json', text: 'print JSON, for programs' }
+export const JSON_OUT: OptionSpec = { flags: '--json', text: 'print machine-readable JSON' }
 export const DATA: OptionSpec = {
   flags: '--data <dir>',
-  text: 'data directory (CARILLON_DATA; default: ./carillon-data)',
+  text: 'data directory (env: CARILLON_DATA, default: ./carillon-data)',
   completion: 'directory',
 }
 /** The options by which a command finds its node. */
 export const NODE: readonly OptionSpec[] = [
   {
     flags: '--join <address>',
-    text: 'go through the mesh: HOST:PORT of a node of it, local, or mdns (its secret: CARILLON_SECRET), or a join token',
+    text: 'connect as a mesh client, using a join token, or using CARILLON_SECRET with HOST:PORT, local or mdns',
     many: true,
   },
-  { flags: '--mesh <name>', text: 'name of the mesh of --join (default: carillon)' },
-  { flags: '--url <url>', text: 'address of the node (CARILLON_URL); without it, the node of --data' },
+  { flags: '--mesh <name>', text: 'mesh name for --join (default: carillon)' },
+  {
+    flags: '--url <url>',
+    text: "URL of the node's HTTP API (env: CARILLON_URL, default: found through --data)",
+  },
   {
     flags: '--token-file <file>',
-    text: 'file with its token (CARILLON_TOKEN is the token)',
+    text: 'file containing the API token (or put the token in CARILLON_TOKEN)',
     completion: 'file',
   },
-  { ...DATA, text: 'data directory of the node (CARILLON_DATA; default: ./carillon-data)' },
+  { ...DATA, text: 'data directory of a local node (env: CARILLON_DATA, default: ./carillon-data)' },
   JSON_OUT,
 ]
 export const WAIT: readonly OptionSpec[] = [
-  { flags: '--wait', text: 'wait for the end, print the result, fail if the run failed' },
-  { flags: '--wait-max <duration>', text: 'wait no longer (default: 1h)' },
+  { flags: '--wait', text: 'wait for the run, print its result, and exit with code 1 if it fails' },
+  { flags: '--wait-max <duration>', text: 'time limit for --wait (default: 1h)' },
 ]
 export const TZ: OptionSpec = { flags: '--tz <zone>', text: 'IANA time zone', completion: 'zone' }
 export const FORM: OptionSpec = {
   flags: '--form <form>',
-  text: 'crontabs with a user field (system) or without (default: auto, by place and lines)',
+  text: 'crontab format: system has a user field, user has none (default: auto-detect)',
   choices: ['auto', 'user', 'system'],
 }
 export const DST: readonly OptionSpec[] = [
-  taskFlag('--dst-gap <policy>', 'local times that a night leaves out', 'dst.gap'),
-  taskFlag('--dst-overlap <policy>', 'local times that a night has twice', 'dst.overlap'),
+  taskFlag('--dst-gap <policy>', 'how to handle local times that daylight saving time skips', 'dst.gap'),
+  taskFlag(
+    '--dst-overlap <policy>',
+    'how to handle local times that daylight saving time repeats',
+    'dst.overlap',
+  ),
 ]
-export const LIMIT: OptionSpec = { flags: '-n, --limit <n>', text: 'at most that many' }
-export const TASK = { name: 'id', text: 'id of a task', completion: 'task' } as const
-export const TASK_OR_RUN = { ...TASK, text: 'id of a task, or of a run' } as const
-export const TASKS = { name: 'ids', text: 'ids of tasks', completion: 'task', many: true } as const
+export const LIMIT: OptionSpec = { flags: '-n, --limit <n>', text: 'maximum number of results' }
+export const TASK = { name: 'id', text: 'task ID', completion: 'task' } as const
+export const TASK_OR_RUN = { ...TASK, text: 'task ID or run ID' } as const
+export const TASKS = { name: 'ids', text: 'task IDs', completion: 'task', many: true } as const

@@ -3,27 +3,32 @@
 import { EVENT_TYPES } from '../../wire/events.ts'
 import { RUN_STATE } from '../states.ts'
 import type { CommandSpec } from './command.ts'
-import { LIMIT, NODE, TASK_OR_RUN, TASKS, WAIT } from './options.ts'
+import { LIMIT, NODE, TASK_OR_RUN, TASKS, WAIT, withDeprecatedAlias } from './options.ts'
 
 export const RUN_COMMANDS: readonly CommandSpec[] = [
   {
     name: 'runs',
     also: ['history', 'top --state=running'],
-    summary: 'list the runs of a task, or what ended or runs in the whole mesh',
-    details: `Without an id it lists ended runs of all tasks, newest first; all that is given has to fit.
---since and --until take an instant, how long ago, today or yesterday. --state running lists
-what runs right now instead, the longest first: since when, where, and at which attempt;
-queued, retrying and waiting list what has not ended either.`,
+    summary: 'list run history or in-flight runs',
+    details: `With an ID, the command lists the runs of that task. Otherwise it lists the
+finished runs of all tasks, newest first. A run must match every filter.
+
+--state running lists in-flight runs, longest-running first, with their start
+time, node and attempt. Use queued, retrying or waiting to list other
+unfinished runs.`,
     words: [{ ...TASK_OR_RUN, optional: true }],
     options: [
-      { flags: '--since <instant>', text: 'ended since then: 22:00, yesterday, 24h, 2030-01-31T09:00' },
-      { flags: '--until <instant>', text: 'ended before that' },
+      {
+        flags: '--since <time>',
+        text: 'only runs that finished since this time: 22:00, yesterday, 24h, 2030-01-31T09:00',
+      },
+      { flags: '--until <time>', text: 'only runs that finished before this time' },
       RUN_STATE,
       { flags: '--name <name>', text: 'only runs of this handler', completion: 'handler' },
-      { flags: '--tag <tag>', text: 'only of tasks with this tag' },
-      { flags: '--key <key>', text: 'only of the task with this idempotency key' },
-      { flags: '--node <node>', text: 'only what this node ran: its name, or the end of it' },
-      { flags: '--counts', text: 'how many ended, by handler and hour' },
+      { flags: '--tag <tag>', text: 'only runs of tasks with this tag' },
+      { flags: '--key <key>', text: 'only runs of the task with this idempotency key' },
+      { flags: '--node <node>', text: 'only runs on this node (full name or suffix)' },
+      { flags: '--counts', text: 'count finished runs by handler and hour' },
       LIMIT,
       ...NODE,
     ],
@@ -39,10 +44,11 @@ queued, retrying and waiting list what has not ended either.`,
   {
     name: 'explain',
     also: ['why'],
-    summary: 'say why a task ran, or why it did not, or will not',
-    details: `Any instant will do, past or to come: an ISO 8601 time, in this machine's zone if it has no
-offset, or epoch milliseconds. Without one it is about the latest run, or the next.`,
-    words: [{ name: 'id', text: 'a task, TASK@INSTANT, or a run', completion: 'task' }],
+    summary: 'explain why a task did or did not run',
+    details: `By default, the command explains the task's latest or next run. Use TASK@TIME
+to ask about any past or future time, in ISO 8601 or epoch milliseconds. A
+time without an offset uses this machine's time zone.`,
+    words: [{ name: 'id', text: 'task ID, TASK@TIME, or run ID', completion: 'task' }],
     options: NODE,
     examples: [
       'carillon explain nightly',
@@ -54,14 +60,14 @@ offset, or epoch milliseconds. Without one it is about the latest run, or the ne
   {
     name: 'logs',
     also: ['tail --follow'],
-    summary: 'print what run.log() wrote, or what a shell command printed',
-    details: `Of a task it is about the latest ten runs. What a command printed comes when it
-has ended, stdout first.`,
+    summary: 'print run.log() messages and shell command output',
+    details: `For a task ID, the command prints the logs of the latest ten runs. The output
+of a shell command appears after the command exits, with stdout before stderr.`,
     words: [TASK_OR_RUN],
     options: [
-      { flags: '-f, --follow', text: 'go on until the task has ended' },
-      { flags: '-n, --lines <n>', text: 'of what there is only the last lines' },
-      { flags: '--since <instant>', text: 'only lines since then: 22:00, yesterday, 24h' },
+      { flags: '-f, --follow', text: 'keep printing new lines until the task finishes' },
+      { flags: '-n, --lines <n>', text: 'print only the last n existing lines' },
+      { flags: '--since <time>', text: 'only lines since this time: 22:00, yesterday, 24h' },
       ...NODE,
     ],
     examples: ['carillon logs nightly', 'carillon logs nightly --since 22:00', 'carillon tail nightly'],
@@ -70,18 +76,19 @@ has ended, stdout first.`,
   {
     name: 'watch',
     also: ['events'],
-    summary: 'print what happens in the whole mesh, as it happens',
-    details: `It goes on until a signal. Where there is too much to print, a line says how much is missing.`,
+    summary: 'stream live events from all nodes',
+    details: `Press Ctrl-C to stop. If events arrive too fast to print, the command reports
+how many were dropped.`,
     words: [],
     options: [
       {
         flags: '--type <type>',
-        text: `only events of that type: ${EVENT_TYPES.join(', ')}`,
+        text: 'only events of this type (repeatable)',
         choices: EVENT_TYPES,
         many: true,
       },
-      { flags: '--name <name>', text: 'only of that handler' },
-      { flags: '--tag <tag>', text: 'only of tasks with that tag' },
+      { flags: '--name <name>', text: 'only events of this handler' },
+      { flags: '--tag <tag>', text: 'only events of tasks with this tag' },
       ...NODE,
     ],
     examples: ['carillon watch', 'carillon watch --type run --type failing --name nightly'],
@@ -90,11 +97,15 @@ has ended, stdout first.`,
   {
     name: 'failures',
     also: ['errors'],
-    summary: 'list what failed for good, by its errors',
-    details: 'Runs that were driven again are not in it, whatever came of that.',
+    summary: 'list permanently failed runs, grouped by error',
+    details: `Runs that were already retried manually are not listed, regardless of the
+retry's outcome.`,
     words: [],
     options: [
-      { flags: '--since <instant>', text: 'ended since then: 22:00, yesterday, 24h, 2030-01-31T09:00' },
+      {
+        flags: '--since <time>',
+        text: 'only runs that failed since this time: 22:00, yesterday, 24h, 2030-01-31T09:00',
+      },
       { flags: '--name <name>', text: 'only tasks of this handler', completion: 'handler' },
       { flags: '--tag <tag>', text: 'only tasks with this tag' },
       ...NODE,
@@ -104,7 +115,7 @@ has ended, stdout first.`,
   },
   {
     name: 'steps',
-    summary: 'list all steps of a run, and how it goes on',
+    summary: 'list the steps of a workflow run',
     words: [TASK_OR_RUN],
     options: NODE,
     examples: ['carillon steps order-17'],
@@ -112,22 +123,28 @@ has ended, stdout first.`,
   },
   {
     name: 'check',
-    summary: 'tell what new handlers would make of the open runs, before a deploy',
-    details: `Each handler is entered with the kept steps of each open run, and stopped at the first
-new one. No step is done, and outside of steps nothing can be written, connected or
-started. The exit code is 1 if a run would be held or fail.`,
-    words: [{ name: 'handlers', text: 'a file of handlers, as for `carillon up`', completion: 'file' }],
+    summary: 'test new handler code against unfinished workflows before a deploy',
+    details: `The command replays the stored steps of each unfinished run through the new
+handler and stops at the first new step. No step is executed. Code outside
+steps cannot write files, open connections or start processes.
+
+The exit code is 1 if a run would fail, or would be blocked because its stored
+steps no longer match the handler.`,
+    words: [{ name: 'handlers', text: 'handlers file, as for `carillon up`', completion: 'file' }],
     options: [
       {
         flags: '--file <path>',
-        text: 'the runs of this output of `carillon export`, not of a node',
+        text: 'read the runs from a `carillon export` file instead of a node',
         completion: 'file',
       },
       { flags: '--name <name>', text: 'only runs of this handler', completion: 'handler' },
-      { flags: '--app', text: 'the file starts an application: check the handlers that it registers' },
+      {
+        flags: '--app',
+        text: 'treat the file as an application entry point and check the handlers that it registers',
+      },
       {
         flags: '--with-effects',
-        text: 'let the handlers write, connect and start programs outside of steps',
+        text: 'allow code outside steps to write files, open connections and start processes',
       },
       ...NODE,
     ],
@@ -141,32 +158,44 @@ started. The exit code is 1 if a run would be held or fail.`,
   {
     name: 'retry',
     also: ['rerun'],
-    summary: 'start failed or held runs again',
-    details: `Of a recurring task its latest run is meant, if that has failed: earlier ones go by the
-id of the run, for as long as failed runs are kept (30 days, unless a node or task says otherwise).
+    summary: 'retry failed runs or blocked workflows',
+    details: `For a recurring task, a task ID selects the latest run if that run failed. Use
+a run ID to retry an earlier run. Failed runs are retained for 30 days by
+default.
 
-With another payload too, the steps that a run has done stay done. A handler without steps
-begins a new run, whose idempotency key is another one.
+Completed workflow steps are not repeated, even if you change the payload. For
+a handler without steps, changing the payload starts a new run with a
+different idempotency key.
 
-Many tasks can be edited at once by \`carillon export --state dead\`, whose lines
-\`carillon schedule --file\` takes again.`,
-    words: [{ ...TASKS, text: 'ids of tasks (the latest failed run) or of runs', optional: true }],
+To edit many failed tasks, run \`carillon export --state dead\`, edit the output
+and load it with \`carillon schedule --file\`.`,
+    words: [{ ...TASKS, text: 'run IDs, or task IDs to retry the latest failed run', optional: true }],
     options: [
-      { flags: '--payload <json>', text: 'run one-shots with this payload instead of theirs' },
-      { flags: '--merge <json>', text: 'change these fields of their payloads; null removes one (RFC 7396)' },
+      { flags: '--payload <json>', text: 'replace the payload (one-shot tasks only)' },
+      {
+        flags: '--merge <json>',
+        text: 'merge these fields into the payload, where null removes a field (RFC 7396)',
+      },
       {
         flags: '--from <step>',
-        text: 'do this kept step again, and all after it; `carillon steps` names them',
+        text: 'repeat this step and all later steps (see `carillon steps` for names)',
       },
-      { flags: '--as-it-is', text: 'go on without the kept steps that the handler no longer asks for' },
-      { flags: '--dry-run', text: 'only tell which steps would be kept, and which done again' },
-      { flags: '--failure <id>', text: 'all that failed for good by an error of `carillon failures`' },
+      ...withDeprecatedAlias('--as-it-is', {
+        flags: '--ignore-step-changes',
+        text: 'continue a workflow, ignoring stored steps that the handler no longer calls',
+      }),
+      { flags: '--dry-run', text: 'show which steps would be reused or repeated, without retrying' },
+      { flags: '--failure <id>', text: 'retry all tasks in this error group from `carillon failures`' },
       {
         flags: '--all',
-        text: 'all that failed for good; with --as-it-is all that do not fit their handlers',
+        text: 'retry all permanently failed tasks, or with --ignore-step-changes, all runs whose steps no longer match their handler',
       },
-      { flags: '--name <name>', text: 'of those, only tasks of this handler', completion: 'handler' },
-      { flags: '--tag <tag>', text: 'of those, only tasks with this tag' },
+      {
+        flags: '--name <name>',
+        text: 'limit --all or --failure to tasks of this handler',
+        completion: 'handler',
+      },
+      { flags: '--tag <tag>', text: 'limit --all or --failure to tasks with this tag' },
       ...WAIT,
       ...NODE,
     ],

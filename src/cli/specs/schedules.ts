@@ -1,36 +1,44 @@
 /** The commands for files of schedules. */
 
 import type { CommandSpec } from './command.ts'
-import { NODE } from './options.ts'
+import { NODE, withDeprecatedAlias } from './options.ts'
 
 const FILE = {
   name: 'file',
-  text: 'YAML, JSON, or a module (.ts, .js); - is stdin',
+  text: 'schedule file in YAML, JSON, TypeScript or JavaScript (- for stdin)',
   completion: 'file',
 } as const
-const ADOPT = { flags: '--adopt', text: 'take over tasks of the same ids that are not of this file' }
+const ADOPT = {
+  flags: '--adopt',
+  text: 'take over existing tasks with the same IDs that this file did not create',
+}
 
 export const SCHEDULES_COMMANDS: readonly CommandSpec[] = [
   {
     name: 'plan',
-    summary: 'show what apply would add, change and end',
-    details: `The file has a name, and tasks: a list of recurring tasks, each with an id.
-A module is run to get them. Exit code 1: something can't be applied.`,
+    summary: 'preview the changes that a schedule file would make',
+    details: `A schedule file has a \`name\` and a \`tasks\` list of recurring tasks, each with
+an \`id\`. A TypeScript or JavaScript file is executed to obtain them. The exit
+code is 1 if the file cannot be applied.`,
     words: [FILE],
-    options: [{ flags: '--check', text: 'exit code 1 also if anything would change' }, ADOPT, ...NODE],
+    options: [{ flags: '--check', text: 'also exit with code 1 if anything would change' }, ADOPT, ...NODE],
     examples: ['carillon plan schedules.yaml', 'carillon plan schedules.ts --check'],
     load: async () => (await import('../schedules/apply.ts')).plan,
   },
   {
     name: 'apply',
-    summary: 'make the schedules as a file says',
-    details: `Tasks get the tag schedules:NAME, by the name in the file. Those with that tag
-which the file no longer has are cancelled; no other task is touched. Pauses
-and skips stay. If the plan has a fault, nothing is changed.`,
+    summary: 'create, update and cancel tasks to match a schedule file',
+    details: `Each task is tagged schedules:NAME, using the name in the file. Tasks with
+that tag that are no longer in the file are cancelled. Other tasks are not
+affected. Pauses and skips are preserved. If the plan contains an error,
+nothing is changed.`,
     words: [FILE],
     options: [
       ADOPT,
-      { flags: '--anyway', text: 'also if the file has lost more than half of its tasks' },
+      ...withDeprecatedAlias('--anyway', {
+        flags: '--force',
+        text: "apply even if more than half of the file's tasks would be cancelled",
+      }),
       ...NODE,
     ],
     examples: ['carillon apply schedules.yaml'],

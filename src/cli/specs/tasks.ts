@@ -3,20 +3,38 @@
 import type { OptionSpec } from '../flags.ts'
 import { SHOWN_STATE, TASK_STATE } from '../states.ts'
 import type { CommandSpec } from './command.ts'
-import { DST, FORM, LIMIT, NODE, TASK, TASK_OR_RUN, TASKS, TZ, taskFlag, WAIT } from './options.ts'
+import {
+  DST,
+  FORM,
+  LIMIT,
+  NODE,
+  TASK,
+  TASK_OR_RUN,
+  TASKS,
+  TZ,
+  taskFlag,
+  WAIT,
+  withDeprecatedAlias,
+} from './options.ts'
 
-const RRULE = taskFlag('--rrule <rule>', "by a rule of iCalendar: 'FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9'")
+const RRULE = taskFlag(
+  '--rrule <rule>',
+  "repeat by an iCalendar rule, like 'FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9'",
+)
 const CALENDARS: readonly OptionSpec[] = [
   {
-    ...taskFlag('--except <calendar>', 'not within this calendar; may be given again'),
+    ...taskFlag('--except <calendar>', "do not run during this calendar's dates and hours (repeatable)"),
     many: true,
     commas: true,
   },
   {
-    ...taskFlag('--only <calendar>', 'only within this calendar'),
-    once: 'a task is within one calendar, and out of any that --except names',
+    ...taskFlag('--only <calendar>', "run only during this calendar's dates and hours"),
+    once: 'Use --except to exclude further calendars.',
   },
-  taskFlag('--otherwise <what>', 'a time that a calendar forbids: skip it (default), or move it'),
+  taskFlag(
+    '--otherwise <action>',
+    'skip an occurrence that a calendar excludes (default), or move it to an allowed time',
+  ),
 ]
 const FILTERS: readonly OptionSpec[] = [
   { flags: '--name <name>', text: 'only tasks of this handler', completion: 'handler' },
@@ -25,7 +43,7 @@ const FILTERS: readonly OptionSpec[] = [
 ]
 /** In place of ids. */
 const ALL: readonly OptionSpec[] = [
-  { flags: '--all', text: 'all tasks, or those of the filters below' },
+  { flags: '--all', text: 'select all tasks that match the filters below' },
   TASK_STATE,
   ...FILTERS,
 ]
@@ -34,76 +52,107 @@ export const TASK_COMMANDS: readonly CommandSpec[] = [
   {
     name: 'schedule',
     also: ['add', 'create'],
-    summary: 'schedule a task: now, once, or again and again',
-    details: `Durations are like 500ms, 10m, 1h30m, PT10M; instants are ISO 8601 or epoch
-milliseconds. An instant without an offset is in --tz, else in this machine's zone.
-An id that exists has its schedule replaced; the same again changes nothing.
+    summary: 'schedule a one-shot or recurring task',
+    details: `Without a schedule option, the task runs immediately. Reusing an --id replaces
+that task's schedule. Repeating an identical definition with the same --id
+changes nothing.
 
---rrule counts from --start, which also gives it the time of day that it leaves open, and its
-zone. It may have DTSTART, RDATE and EXDATE: 'FREQ=DAILY;BYHOUR=9 EXDATE:20301224'.
-\`carillon calendar set\` makes the calendars of --except and --only; off a whole day
---otherwise keeps the time of day. \`carillon preview\` shows what comes of it all.`,
-    words: [{ name: 'name', text: 'handler that runs it', optional: true, completion: 'handler' }],
+Write durations like 500ms, 10m, 1h30m or PT10M. Write times in ISO 8601 or
+epoch milliseconds. A time without an offset uses --tz, or else this machine's
+time zone.
+
+An --rrule starts at --start, which also supplies the default time of day and
+time zone. The rule may include DTSTART, RDATE and EXDATE, as in
+\`FREQ=DAILY;BYHOUR=9 EXDATE:20301224\`.
+
+Create calendars for --except and --only with \`carillon calendar set\`. When
+--otherwise moves an occurrence off an excluded day, the time of day is
+preserved. Check the result with \`carillon preview\`.`,
+    words: [
+      { name: 'name', text: 'name of the handler that runs the task', optional: true, completion: 'handler' },
+    ],
     options: [
       taskFlag('--command <command>', 'run a shell command instead of a handler'),
       {
         flags: '--file <file>',
-        text: 'tasks as a JSON array, or one on each line; - is stdin',
+        text: 'read tasks from a JSON array or JSON Lines file (- for stdin)',
         completion: 'file',
       },
-      { flags: '--payload <json>', text: 'what the handler gets' },
-      { flags: '--payload-file <file>', text: 'the same from a file; - is stdin', completion: 'file' },
-      taskFlag('--id <id>', 'id of the task; without it one is made'),
-      taskFlag('--after <duration>', 'once, that long from now'),
-      taskFlag('--at <instant>', 'once, at 2030-01-31T09:00 or 2030-01-31T09:00:00Z'),
-      { flags: '--every <duration>', text: 'again and again' },
+      { flags: '--payload <json>', text: 'JSON value passed to the handler' },
+      {
+        flags: '--payload-file <file>',
+        text: 'read the payload from a file (- for stdin)',
+        completion: 'file',
+      },
+      taskFlag('--id <id>', 'task ID (default: generated)'),
+      taskFlag('--after <duration>', 'run once after this delay'),
+      taskFlag('--at <time>', 'run once at this time, like 2030-01-31T09:00 or 2030-01-31T09:00:00Z'),
+      { flags: '--every <duration>', text: 'repeat at this interval' },
       taskFlag(
         '--cron <pattern>',
-        'by a cron pattern of 5 or 6 fields (seconds first), or @daily; days may be L, L-3, 15W, LW',
+        'repeat by a cron pattern: 5 fields, 6 with leading seconds, or a macro like @daily (days support L, L-3, 15W and LW)',
       ),
       RRULE,
       {
         flags: '--when <ids>',
-        text: 'each time these tasks have all completed anew: load,rates',
+        text: 'run each time all of these tasks have completed (comma-separated IDs)',
         many: true,
         commas: true,
       },
-      { ...TZ, text: 'zone of --cron and --rrule (default: UTC) and of instants without offset' },
-      taskFlag(
-        '--first <when>',
-        '--first now: also once when the task is made, not when it is scheduled again',
-      ),
+      { ...TZ, text: 'time zone for --cron and --rrule (default: UTC), and for times without an offset' },
+      taskFlag('--first <when>', 'also run a recurring task once when it is first created'),
       ...CALENDARS,
-      taskFlag('--start <instant>', 'not before'),
-      taskFlag('--end <instant>', 'not after; a date includes that whole day'),
-      taskFlag('--max <n>', 'at most that many times'),
+      taskFlag('--start <time>', 'do not run before this time'),
+      taskFlag('--end <time>', 'do not run after this time (a date includes the whole day)'),
+      taskFlag('--max <n>', 'maximum number of occurrences'),
       {
         flags: '--jitter <duration>',
-        text: 'each time later by the same share of this; auto: at the quietest minute of the hour after it',
+        text: 'delay each occurrence by a fixed per-task offset up to this long, or use auto for the least busy minute of the following hour',
       },
-      taskFlag('--anchor <instant>', 'phase zero of --every'),
-      taskFlag('--from <what>', '--every counts from'),
-      { flags: '--retry <n>', text: 'attempts in all, or off for one (default: 5)' },
-      taskFlag('--retry-kind <kind>', 'how delays grow', 'retry.kind'),
-      taskFlag('--retry-base <duration>', 'first delay (default: 1s)', 'retry.base'),
-      taskFlag('--retry-max-delay <duration>', 'longest delay (default: 1h)', 'retry.maxDelay'),
-      taskFlag('--timeout <duration>', 'of each attempt (default: none)'),
-      taskFlag('--guarantee <guarantee>', 'what is promised'),
-      taskFlag('--precision <precision>', '100 ms, 1 s, 10 s'),
-      taskFlag('--priority <n>', 'higher first, -100 to 100'),
-      taskFlag('--tenant <name>', 'whom it is for: tenants take turns'),
-      taskFlag('--in-order', "its tenant's tasks for the handler run one after the other"),
-      taskFlag('--label <label>', 'only nodes with this label run it'),
-      taskFlag('--start-within <duration>', 'a run that has not begun by then is missed'),
-      taskFlag('--overlap <policy>', 'while the run before goes on'),
-      taskFlag('--misfire <policy>', 'of missed times'),
+      taskFlag('--anchor <time>', 'reference time that --every intervals are aligned to'),
+      taskFlag(
+        '--from <mode>',
+        'run --every at a fixed rate (phase, the default) or after each run finishes (completion)',
+      ),
+      { flags: '--retry <n>', text: 'total number of attempts, or off for a single attempt (default: 5)' },
+      taskFlag('--retry-kind <kind>', 'retry backoff strategy', 'retry.kind'),
+      taskFlag('--retry-base <duration>', 'initial retry delay (default: 1s)', 'retry.base'),
+      taskFlag('--retry-max-delay <duration>', 'maximum retry delay (default: 1h)', 'retry.maxDelay'),
+      taskFlag('--timeout <duration>', 'time limit for each attempt (default: none)'),
+      taskFlag('--guarantee <guarantee>', 'delivery guarantee'),
+      taskFlag('--precision <precision>', 'start time precision: high is 100 ms, normal is 1 s, low is 10 s'),
+      taskFlag('--priority <n>', 'priority from -100 to 100, where higher runs first'),
+      taskFlag('--tenant <name>', 'tenant that the task belongs to (tenants are served round-robin)'),
+      taskFlag('--in-order', "run this tenant's tasks for the handler one at a time, in order (FIFO)"),
+      taskFlag('--label <label>', 'run only on nodes with this label'),
+      taskFlag(
+        '--start-within <duration>',
+        'mark a run as missed if it has not started this long after it was due',
+      ),
+      taskFlag(
+        '--overlap <policy>',
+        'what to do when an occurrence is due before the previous run has finished',
+      ),
+      taskFlag('--misfire <policy>', 'how to catch up on missed occurrences'),
       ...DST,
-      taskFlag('--tag <tag>', 'tag, may be given again', 'tags'),
-      taskFlag('--key <key>', 'idempotency key: a task of this name and key is made once'),
-      taskFlag('--key-ttl <duration>', 'how long a key counts after the end (default: 24h)'),
-      taskFlag('--debounce <duration>', 'with a key: once no call of it has come for so long'),
-      taskFlag('--throttle <duration>', 'with a key: at most once in so long, with the latest payload'),
-      { flags: '--anyway', text: 'also if nobody runs that handler yet' },
+      taskFlag('--tag <tag>', 'add a tag (repeatable)', 'tags'),
+      taskFlag('--key <key>', 'idempotency key: tasks with the same handler and key are deduplicated'),
+      taskFlag(
+        '--key-ttl <duration>',
+        'how long the key still deduplicates after the task finishes (default: 24h)',
+      ),
+      taskFlag(
+        '--debounce <duration>',
+        'run once no task with the same --key has been scheduled for this long',
+      ),
+      taskFlag(
+        '--throttle <duration>',
+        'run at most once per interval for the same --key, with the latest payload',
+      ),
+      ...withDeprecatedAlias('--anyway', {
+        flags: '--force',
+        text: 'schedule the task even if no worker has its handler yet',
+      }),
       ...WAIT,
       ...NODE,
     ],
@@ -121,7 +170,7 @@ zone. It may have DTSTART, RDATE and EXDATE: 'FREQ=DAILY;BYHOUR=9 EXDATE:2030122
   {
     name: 'ls',
     also: ['list', 'ps', 'tasks', 'jobs'],
-    summary: 'list tasks, what is due next first',
+    summary: 'list tasks, next due first',
     words: [],
     options: [
       SHOWN_STATE,
@@ -135,12 +184,15 @@ zone. It may have DTSTART, RDATE and EXDATE: 'FREQ=DAILY;BYHOUR=9 EXDATE:2030122
   },
   {
     name: 'export',
-    summary: 'print tasks so that they can be scheduled again, one on each line',
-    details: `\`carillon schedule --file\` takes the lines, at this node or another: there each task is as
-it was here, paused, waiting in a step, or dead, and a part of a line that you edit counts.
-What runs here meanwhile runs there as well. Tasks that have ended are printed only with
---state. Of past runs only the results of steps go along. The calendars that tasks name
-go along, and are set where they are missing.`,
+    summary: 'print tasks as JSON Lines for editing or copying',
+    details: `Load the output on any node with \`carillon schedule --file\`. Each task retains
+its state, such as paused, waiting in a workflow step, or dead. You can edit
+the lines before loading them. Exporting does not stop the original tasks, so
+a task can run in both places.
+
+Finished tasks are exported only with --state. The export includes step
+results, but no run history. It also includes the tasks' calendars, which are
+created at the destination if they are missing.`,
     words: [],
     options: [
       TASK_STATE,
@@ -154,7 +206,7 @@ go along, and are set where they are missing.`,
   {
     name: 'show',
     also: ['get', 'describe', 'inspect', 'task'],
-    summary: 'show all of a task: schedule, policies, runs, last error',
+    summary: "show a task's schedule, policies, runs and last error",
     words: [TASK_OR_RUN],
     options: NODE,
     examples: ['carillon show nightly', 'carillon show nightly --json'],
@@ -163,8 +215,8 @@ go along, and are set where they are missing.`,
   {
     name: 'cancel',
     also: ['rm', 'remove', 'delete', 'kill'],
-    summary: 'end tasks, or runs by their ids; aborts what runs',
-    words: [{ ...TASKS, text: 'ids of tasks or runs', optional: true }],
+    summary: 'cancel tasks or runs, aborting any that are in flight',
+    words: [{ ...TASKS, text: 'task IDs or run IDs', optional: true }],
     options: [...ALL, ...NODE],
     examples: ['carillon cancel nightly', 'carillon cancel --all --tag old'],
     load: async () => (await import('../commands/change-tasks.ts')).cancel,
@@ -172,7 +224,7 @@ go along, and are set where they are missing.`,
   {
     name: 'pause',
     also: ['suspend', 'disable'],
-    summary: 'hold tasks: no scheduled run starts',
+    summary: 'pause tasks, so that no scheduled runs start',
     words: [{ ...TASKS, optional: true }],
     options: [...ALL, ...NODE],
     examples: ['carillon pause nightly', 'carillon pause --all --tenant acme'],
@@ -181,7 +233,7 @@ go along, and are set where they are missing.`,
   {
     name: 'resume',
     also: ['unpause', 'continue', 'enable'],
-    summary: 'let paused tasks go on',
+    summary: 'resume paused tasks',
     words: [{ ...TASKS, optional: true }],
     options: [...ALL, ...NODE],
     examples: ['carillon resume nightly', 'carillon resume --all --state paused'],
@@ -190,9 +242,10 @@ go along, and are set where they are missing.`,
   {
     name: 'trigger',
     also: ['run'],
-    summary: 'run tasks now, once more than their schedule says',
-    details: `A one-shot task that has not ended gets a second run. At a terminal the
-command asks first. With redirected input or output it warns and continues.`,
+    summary: 'start an extra run of a task now',
+    details: `Triggering an unfinished one-shot task starts a second run. In a terminal, the
+command asks for confirmation first. With redirected input or output, it warns
+and continues.`,
     words: [TASKS],
     options: [
       { flags: '--yes', text: 'start a second run of a one-shot task without asking' },
@@ -204,22 +257,29 @@ command asks first. With redirected input or output it warns and continues.`,
   },
   {
     name: 'backfill',
-    summary: 'run the instants that a recurring task has in a past range',
-    details: `They run oldest first, beside the schedule, also if they ran in their time: each once, however
-often the command is repeated. The mesh goes on with them when the command has ended. A handler
-finds its instant in run.scheduledAt, a shell command in $CARILLON_SCHEDULED_AT. What the task's
-calendars forbid is left out or moved as it would have been. What was skipped is left out; a
-task that is changed forgets skips of more than 30 days ago.`,
+    summary: 'run a recurring task for a period in the past',
+    details: `Occurrences run oldest first, alongside the normal schedule. They run even if
+they already ran on schedule. Repeating the command does not run them again.
+The backfill continues after the command exits.
+
+A handler reads the time of the occurrence from run.scheduledAt. A shell
+command reads it from $CARILLON_SCHEDULED_AT.
+
+The task's calendars and skips still apply. Changing a task discards its skips
+older than 30 days.`,
     words: [TASK],
     options: [
       {
-        flags: '--since <instant>',
-        text: "from then on, in the task's zone: 2030-01-24, monday, 7d (required)",
+        flags: '--since <time>',
+        text: "start of the period, in the task's time zone: 2030-01-24, monday, 7d (required)",
       },
-      { flags: '--until <instant>', text: 'up to then; a day means all of it (default: now)' },
-      { flags: '--concurrency <n>', text: 'so many at a time (default: 1)' },
-      { flags: '--key <key>', text: 'with a new key, what was backfilled before runs once more' },
-      { flags: '--dry-run', text: 'change nothing, print what would run' },
+      {
+        flags: '--until <time>',
+        text: 'end of the period, where a date includes the whole day (default: now)',
+      },
+      { flags: '--concurrency <n>', text: 'maximum number of concurrent runs (default: 1)' },
+      { flags: '--key <key>', text: 'idempotency key: use a new key to repeat an earlier backfill' },
+      { flags: '--dry-run', text: 'list the occurrences without running them' },
       ...WAIT,
       ...NODE,
     ],
@@ -231,13 +291,14 @@ task that is changed forgets skips of more than 30 days ago.`,
   },
   {
     name: 'send',
-    summary: 'give a task the message that its handler waits for',
-    details: `\`carillon show ID\` says for which one it waits. A message that comes early is kept. It goes to
-the open run of the task, or to its next one; with the id of a run to that one.`,
+    summary: 'send a message to a waiting workflow',
+    details: `Use \`carillon show ID\` to see which message a run is waiting for. A message
+that arrives early is stored until the handler asks for it. With a task ID,
+the message goes to the task's unfinished run, or else to its next run.`,
     words: [
       TASK_OR_RUN,
       { name: 'name', text: 'name of the message, as in run.waitFor(name)' },
-      { name: 'value', text: 'what the handler gets, as JSON; without it null', optional: true },
+      { name: 'value', text: 'JSON value passed to the handler (default: null)', optional: true },
     ],
     options: NODE,
     examples: ['carillon ls --state waiting', `carillon send order-17 approved '{"by":"ann"}'`],
@@ -246,28 +307,31 @@ the open run of the task, or to its next one; with the id of a run to that one.`
   {
     name: 'preview',
     also: ['next'],
-    summary: 'show when a schedule fires next; a pattern needs no node',
-    details: `Where the clocks change, a line says what becomes of the local times that a night leaves
-out, or has twice. So does one for each time that a calendar or a skip takes away;
-calendars are asked of the node.`,
+    summary: 'show the next occurrences of a schedule',
+    details: `The output marks daylight saving transitions, and occurrences that a calendar
+or skip removes. A running node is needed only to preview an existing task or
+to use calendars.`,
     words: [
       {
         name: 'pattern',
-        text: 'cron pattern or rule of iCalendar, in quotes; or the id of a task',
+        text: 'quoted cron pattern, quoted iCalendar rule, or task ID',
         optional: true,
         completion: 'task',
       },
     ],
     options: [
-      { flags: '--every <duration>', text: 'an interval instead of a pattern' },
-      taskFlag('--cron <pattern>', 'the pattern, as for schedule'),
+      { flags: '--every <duration>', text: 'preview this interval' },
+      taskFlag('--cron <pattern>', 'preview this cron pattern'),
       RRULE,
-      taskFlag('--start <instant>', 'not before; a rule counts from there'),
+      taskFlag('--start <time>', 'start time of the schedule or rule'),
       ...CALENDARS,
-      { flags: '--id <id>', text: 'the schedule of a task on the node', completion: 'task' },
-      { ...TZ, text: 'zone of the pattern (default: UTC)' },
-      { flags: '--from <instant>', text: 'not from now on, but from then: 2030-03-30, yesterday, 24h' },
-      { flags: '--count <n>', text: 'that many instants (default: 5)' },
+      { flags: '--id <id>', text: 'preview the schedule of this task', completion: 'task' },
+      { ...TZ, text: 'time zone of the pattern (default: UTC)' },
+      {
+        flags: '--from <time>',
+        text: 'start the preview at this time: 2030-03-30, yesterday, 24h (default: now)',
+      },
+      { flags: '--count <n>', text: 'number of occurrences to show (default: 5)' },
       ...DST,
       ...NODE,
     ],
@@ -282,23 +346,29 @@ calendars are asked of the node.`,
   {
     name: 'import crontab',
     also: ['crontab'],
-    summary: 'take the lines of a crontab as tasks',
-    details: `A line is known again by its user and command: importing again adds what is new and
-changes what has another time. What is no longer in the file stays, unless --prune. A
-file that is cut off, or has lost more than half of its lines, changes nothing without
---anyway. Lines that can't be taken are named with the reason; that alone is no failure, unless
---strict, and a task that such a line had before stays. The node must allow the
-commands: carillon up --commands. One with --crontab alone allows those of its own
-file, and refuses any other when it is due.`,
-    words: [{ name: 'file', text: 'the crontab; - is stdin', completion: 'file' }],
+    summary: 'import the lines of a crontab as tasks',
+    details: `A line is identified by its user and command. Importing the file again adds
+new lines and updates changed schedules. Tasks whose lines were deleted remain
+unless you pass --prune. If the file looks truncated, or --prune would remove
+more than half of its tasks, the import requires --force.
+
+Lines that cannot be imported are reported, and their existing tasks remain.
+These lines make the command fail only with --strict.
+
+Start the node with \`carillon up --commands\` to allow the commands. A node
+started with only --crontab rejects commands that are not in its own crontab.`,
+    words: [{ name: 'file', text: 'crontab file (- for stdin)', completion: 'file' }],
     options: [
-      { flags: '--dry-run', text: 'change nothing, print what would be done' },
-      { flags: '--prune', text: 'remove tasks of this import whose line is gone' },
-      { flags: '--anyway', text: 'also if the file looks damaged: empty, cut off, or far shorter' },
+      { flags: '--dry-run', text: 'show the planned changes without applying them' },
+      { flags: '--prune', text: 'remove previously imported tasks that are no longer in the file' },
+      ...withDeprecatedAlias('--anyway', {
+        flags: '--force',
+        text: 'import even if the file is empty, truncated or much shorter than before',
+      }),
       { flags: '--name <name>', text: 'name of the import (default: name of the file)' },
-      { ...TZ, text: "zone until a CRON_TZ (default: this machine's)" },
+      { ...TZ, text: "time zone for lines before any CRON_TZ (default: this machine's zone)" },
       FORM,
-      { flags: '--strict', text: 'exit code 1 if a line is not taken' },
+      { flags: '--strict', text: 'exit with code 1 if a line cannot be imported' },
       ...NODE,
     ],
     examples: [

@@ -10,141 +10,156 @@ export const UP_COMMANDS: readonly CommandSpec[] = [
   {
     name: 'up',
     also: ['serve', 'server'],
-    summary: 'start a node: run handlers and crontabs until a signal',
-    details: `A handlers file (TypeScript or JavaScript) exports its handlers: functions by their
-names, or \`export default { 'email.send': fn }\`, or \`export const handlers = {...}\`.
-It may export \`tasks\`, a list of task options that is scheduled at each start: give
-what recurs an id, and what is to happen once a key, then a start changes nothing.
+    summary: 'start a node that runs handlers and crontabs',
+    details: `Handlers: A TypeScript or JavaScript file exports named functions,
+\`export default { 'email.send': fn }\` or \`export const handlers = {...}\`. It
+may also export \`tasks\`, an array of tasks to schedule at every start. Give
+recurring tasks an id and one-shot tasks a key, so that restarts do not
+duplicate them.
 
-A crontab is taken as \`import crontab --prune\` takes it: the file is the truth. Its
-commands are allowed to run, and no others (of an import, say) unless --commands says
-so. @reboot lines run once at each start. SIGHUP reads the crontabs again, not the handlers;
-it ends a node that has none, or whose terminal was closed.
+Crontabs: Tasks are synchronized with the file, as with
+\`import crontab --prune\`. Only the file's commands may run unless --commands
+allows more. @reboot lines run at every start. SIGHUP reloads crontabs, but
+not handlers. If the node has no crontab or its terminal was closed, SIGHUP
+stops the node.
 
-A node with --listen or --join is one of a mesh. Who is let in has the mesh's secret: of
-CARILLON_SECRET, else of the file MESH_SECRET in the data directory, which the first node
-of a mesh makes.
+Mesh: With --listen or --join, the node is part of a mesh (cluster). All nodes
+share a secret, read from CARILLON_SECRET or else from the file MESH_SECRET in
+the data directory. The first node creates that file.
 
-With --join local the nodes of this host find each other by port 7400 of its loopback
-(local:PORT is another): one of them holds it, and founds the mesh if there is none. They
-listen on 127.0.0.1, and have their HTTP APIs at free ports, unless --listen and --http
-say otherwise. With --join mdns nodes of the LAN find each other by multicast DNS; none
-founds a mesh, unless --expect says how many do. Give all of them one CARILLON_SECRET.
+Discovery: With --join local, nodes on this host find each other through
+loopback port 7400 (local:PORT selects another). The node that holds this port
+creates the mesh if none exists. By default, these nodes listen on 127.0.0.1
+and serve their HTTP APIs on free ports. With --join mdns, nodes on the LAN
+find each other by multicast DNS. They need the same CARILLON_SECRET, and
+--expect to create a new mesh.
 
-With --store there is no data directory. Nodes with one database and --listen are a mesh:
-they find each other and the secret there; with --listen database they also need no way to
-each other. CARILLON_STORE hides the password from those who list processes.
+Database: With --store, the node needs no data directory. Nodes that share a
+database and use --listen form a mesh, and read each other's addresses and the
+secret from the database. With --listen database, they also communicate
+through the database. Use CARILLON_STORE to keep the password out of the
+process list.
 
-The token of the HTTP API is CARILLON_TOKEN, or else the file TOKEN in the data directory.
-With neither, nobody can call the API.
+Authentication: The HTTP API token is CARILLON_TOKEN, or else the file TOKEN
+in the data directory. Without either, the API is inaccessible. The token for
+/metrics is CARILLON_METRICS_TOKEN, or the file METRICS_TOKEN that the first
+start creates in the data directory.
 
-/metrics takes the token of the file METRICS_TOKEN in the data directory, which is made at
-the first start, or that of CARILLON_METRICS_TOKEN.
+Slots: With --slots, identical processes (such as PM2 instances) share one
+data directory. Each process claims the lowest free slot. Slot 2 adds 1 to
+every port, slot 3 adds 2, and so on. Set the mesh secret in CARILLON_SECRET.
+Other commands find a running node in any slot.
 
-With --slots, processes that are started alike (by PM2, say) share the data directory:
-each takes the lowest free slot in it, and adds to each port what its slot is above 1.
-The secret is that of CARILLON_SECRET; other commands find a living node in DIR.
-
-SIGINT or SIGTERM: no new runs, --grace for those that run, then they are aborted
-(and run again at the next start), all is synced, exit code 0. A second signal ends
-the process at once (130, 143). A handler that blocks the thread delays signals.`,
+Graceful shutdown: On SIGINT or SIGTERM, the node stops starting runs and
+waits up to --grace for in-flight runs. It then aborts the remaining runs,
+syncs its data and exits with code 0. Aborted runs are retried at the next
+start, unless they are at-most-once. A second signal exits immediately with
+code 130 or 143. A handler that blocks the event loop delays the shutdown.`,
     words: [],
     options: [
       DATA,
       {
         flags: '--store <url>',
-        text: 'keep the tasks in this database, like postgres://… (CARILLON_STORE)',
+        text: 'store tasks in this database, like postgres://… (env: CARILLON_STORE)',
       },
       {
         flags: '--encryption-keys <file>',
-        text: 'encrypt the store: a key on each line, the newest first (CARILLON_ENCRYPTION_KEYS are the keys)',
+        text: 'encrypt stored data with the keys in this file, one per line, newest first (or put the keys in CARILLON_ENCRYPTION_KEYS)',
         completion: 'file',
       },
-      { flags: '--memory', text: 'keep nothing on disk' },
-      { flags: '--handlers <file>', text: 'handlers to run', many: true, completion: 'file' },
-      { flags: '--crontab <file>', text: 'crontab to run', many: true, completion: 'file' },
+      { flags: '--memory', text: 'store tasks only in memory, so they are lost on exit' },
+      {
+        flags: '--handlers <file>',
+        text: 'module that exports the handlers (repeatable)',
+        many: true,
+        completion: 'file',
+      },
+      { flags: '--crontab <file>', text: 'crontab file to run (repeatable)', many: true, completion: 'file' },
       {
         flags: '--crontab-here [machine]',
-        text: "they are this machine's own: only it runs their lines (default: by the host name)",
+        text: 'run the crontabs only on this machine, identified by this name (default: the host name)',
       },
-      { ...TZ, text: "zone of the crontabs without CRON_TZ (default: this machine's)" },
+      { ...TZ, text: "time zone for crontabs without CRON_TZ (default: this machine's zone)" },
       FORM,
-      { flags: '--http <address>', text: 'HOST:PORT of the HTTP API, or off (default: 127.0.0.1:7410)' },
+      {
+        flags: '--http <address>',
+        text: 'HOST:PORT of the HTTP API and dashboard, or off (default: 127.0.0.1:7410)',
+      },
       {
         ...nodeFlag(
           '--http-cert <file>',
-          'speak TLS there, with this certificate (PEM); it is read again when it changes',
+          'serve HTTPS with this PEM certificate, which is reloaded when it changes',
           'http.cert',
         ),
         completion: 'file',
       },
-      { ...nodeFlag('--http-key <file>', 'its key (PEM)', 'http.key'), completion: 'file' },
-      nodeFlag(
-        '--http-url <url>',
-        'how browsers and others call the API, if not where it listens: https://a.example.com',
-        'http.url',
-      ),
+      { ...nodeFlag('--http-key <file>', 'PEM private key for --http-cert', 'http.key'), completion: 'file' },
+      nodeFlag('--http-url <url>', 'public URL of the HTTP API, if it differs from --http', 'http.url'),
       nodeFlag(
         '--own-token-only',
-        'in a mesh, let no token of another node in, nor this one in elsewhere',
+        "reject other nodes' API tokens, and make this node's token valid only here",
         'http.ownTokenOnly',
       ),
       {
         flags: '--monitor <address>',
-        text: 'HOST:PORT of /healthz, /readyz and /metrics, which answer while a handler blocks (default: off)',
+        text: 'HOST:PORT for /healthz, /readyz and /metrics, which respond even if a handler blocks the event loop (default: off)',
       },
-      { flags: '--public-metrics', text: 'let anybody read /metrics; else it takes a token' },
+      { flags: '--public-metrics', text: 'serve /metrics without authentication' },
       {
         flags: '--commands [patterns...]',
-        text: 'let tasks run shell commands: all, or these (a trailing * stands for anything)',
+        text: 'allow all shell commands, or only those matching these patterns (a trailing * is a wildcard)',
       },
       nodeFlag(
         '--listen <address>',
-        'be a node of a mesh, that others reach at HOST:PORT; at HOST, port 7400 or a free one (with --join: 0.0.0.0)',
+        'accept mesh connections on HOST[:PORT] (default port: 7400 or a free port, default host with --join: 0.0.0.0)',
       ),
       nodeFlag(
         '--join <address>',
-        'HOST:PORT of a node of the mesh; local: those of this host; mdns: those of the LAN; or a join token',
+        "join a mesh through a member's HOST:PORT, a join token, local (this host) or mdns (the LAN)",
       ),
-      nodeFlag('--advertise <address>', 'where others reach this node, if not where it listens'),
+      nodeFlag('--advertise <address>', 'address that other nodes connect to, if it differs from --listen'),
       nodeFlag('--mesh <name>', 'name of the mesh (default: carillon)', 'mesh.name'),
+      nodeFlag('--expect <n>', 'number of nodes to wait for when bootstrapping a new mesh', 'mesh.expect'),
+      nodeFlag('--slots <n>', 'maximum number of nodes that share the data directory'),
+      nodeFlag('--node-name <name>', 'display name of this node (default: the dyno, machine or host name)'),
       nodeFlag(
-        '--expect <n>',
-        'nodes that found the mesh together, where each joins the others',
-        'mesh.expect',
+        '--zone <zone>',
+        'availability zone of this node (replicas are spread across zones)',
+        'mesh.zone',
       ),
-      nodeFlag('--slots <n>', 'processes that may share the data directory, each a node in a slot'),
-      nodeFlag('--node-name <name>', 'what this node is called (default: its dyno, machine or host)'),
-      nodeFlag('--zone <zone>', 'where this node stands: copies go to distinct zones first', 'mesh.zone'),
       nodeFlag(
-        '--ownership <way>',
-        'who acts for the tasks: each node for a part, or one for all',
+        '--ownership <mode>',
+        'whether scheduling is divided among all nodes or done by a single node',
         'mesh.ownership',
       ),
       nodeFlag(
         '--forget-after <duration>',
-        'forget stores that are gone for so long, once all tasks have their copies without them (default: never)',
+        'remove members that are down for this long, once their tasks are fully replicated elsewhere (default: never)',
         'mesh.forgetAfter',
       ),
-      { flags: '--grace <duration>', text: 'for running handlers at the end (default: 10s)' },
-      nodeFlag('--concurrency <n>', 'runs of one handler at a time (default: 100)'),
-      { flags: '--label <label>', text: 'it also runs tasks that ask for it: gpu', many: true },
+      { flags: '--grace <duration>', text: 'how long shutdown waits for in-flight runs (default: 10s)' },
+      nodeFlag('--concurrency <n>', 'maximum concurrent runs per handler (default: 100)'),
+      {
+        flags: '--label <label>',
+        text: 'also run tasks that require this label, such as gpu (repeatable)',
+        many: true,
+      },
       {
         flags: '--limit <handler=limit>',
-        text: "in the whole mesh: mail=5 at a time, mail=100/m, 'mail=99 waiting', 'mail=2 per tenant'",
+        text: "mesh-wide limit for a handler: mail=5 (concurrency), mail=100/m (rate), 'mail=99 waiting' (queue size) or 'mail=2 per tenant'",
         many: true,
       },
       nodeFlag(
         '--profile <profile>',
         'task defaults: balanced is at-least-once, performance is exactly-once, economy is at-most-once (a failed or interrupted run is never retried)',
       ),
-      nodeFlag('--durability <kind>', 'sync each task, or each second'),
-      nodeFlag('--repair', 'set broken parts of the data directory aside; once, after STORE_CORRUPT'),
-      { flags: '--for <duration>', text: 'end by itself after that long' },
-      { flags: '--quiet', text: 'print only what is wrong' },
+      nodeFlag('--durability <kind>', 'sync to disk before acknowledging each task, or once per second'),
+      nodeFlag('--repair', 'quarantine corrupt data at startup (use once, after a STORE_CORRUPT error)'),
+      { flags: '--for <duration>', text: 'shut down automatically after this long' },
+      { flags: '--quiet', text: 'log only problems' },
       {
         flags: '--log-format <format>',
-        text: 'json: a line of JSON with a level for all that happens, for collectors of logs (default: text)',
+        text: 'log as text or as structured JSON lines with levels (default: text)',
         choices: ['text', 'json'],
       },
       JSON_OUT,

@@ -59,7 +59,7 @@ export async function crontabsAtStart(
     const same = found.find(each => each.name === name)
     if (same !== undefined)
       throw wrongUse(
-        `the crontabs ${same.file} and ${file} have the same name, by which their tasks are known: rename one, or put them into one file`,
+        `The crontabs ${same.file} and ${file} have the same file name, so their task IDs would collide. Rename one file, or merge them.`,
       )
     const read = await readCrontab(context, file, choices).catch((error: unknown) => {
       if (error instanceof CrontabDamaged && mayHaveTasks) return error
@@ -111,7 +111,9 @@ function hold(
   )
   report.name(commands)
   const place = dataDir === undefined || dataDir === DATA_DIR ? '' : ` --data ${shellWord(dataDir)}`
-  report.warn(`${file} stays as it was: ${why}. If that is meant so: \`${command}${place}\``)
+  report.warn(
+    `The tasks from ${file} were not updated. To apply the change anyway, run \`${command}${place}\`. Cause: ${why}`,
+  )
   report.data('crontab', { file, held: why, kept: tasks.map(({ id }) => id) })
 }
 
@@ -166,7 +168,7 @@ function commandFor({ file, name }: ReadCrontab, { tz, form }: CrontabChoices): 
     ...(tz === undefined ? [] : ['--tz', tz]),
     ...(form === undefined ? [] : ['--form', form]),
   ]
-  return ['carillon import crontab', shellWord(file), '--prune --anyway', ...flags].join(' ')
+  return ['carillon import crontab', shellWord(file), '--prune --force', ...flags].join(' ')
 }
 
 /** The node uses this very array: added commands may run from now on. */
@@ -221,10 +223,10 @@ export function watchHangUps(
         const crontab = await readCrontab(context, path, crontabChoices)
         await take(context, node, crontab, settings)
       } catch (error) {
-        report.warn(`${path} stays as it was: ${faultOf(error).message}`)
+        report.warn(`The tasks from ${path} were not updated: ${faultOf(error).message}`)
       }
     }
-    report.chat(`  crontabs read again in ${lengthText(performance.now() - began)}`)
+    report.chat(`  crontabs reloaded in ${lengthText(performance.now() - began)}`)
   }
   const onHangUp = (): void => {
     if (isEnd()) end()

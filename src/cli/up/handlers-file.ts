@@ -42,7 +42,7 @@ export async function loadModule(
 ): Promise<Record<string, unknown>> {
   const full = resolve(path)
   const found = await stat(full).catch(error => Promise.reject(unreadable(error, path, what)))
-  if (found.isDirectory()) throw wrongUse(`${what} ${path} is a directory: name a file`)
+  if (found.isDirectory()) throw wrongUse(`Cannot load ${what} ${path}: it is a directory. Pass a file.`)
   if (/\.[cm]?ts$/.test(path) && !parts.stripsTypes) throw wrongUse(noTypes(path, parts.nodeVersion))
   const bytes = await readFile(full).catch(error => Promise.reject(unreadable(error, path, what)))
   // Node would replace invalid bytes, also within the texts of a task.
@@ -58,7 +58,7 @@ export async function loadModule(
 async function loaded<T>(loading: Promise<T>, path: string): Promise<T> {
   let onIdle = (): void => undefined
   const idle = new Promise<never>((_, reject) => {
-    onIdle = () => reject(wrongUse(`${path} awaits at its top level what never comes: it can't be loaded`))
+    onIdle = () => reject(wrongUse(`Cannot load ${path}: a top-level await in the module never resolves.`))
   })
   process.once('beforeExit', onIdle)
   try {
@@ -71,7 +71,7 @@ async function loaded<T>(loading: Promise<T>, path: string): Promise<T> {
 function contentOf(module: Record<string, unknown>, path: string): HandlersFile {
   const { tasks = [], handlers, default: main, ...named } = module
   if (!Array.isArray(tasks))
-    throw wrongUse(`${path} exports tasks that are no array: a list of tasks is wanted`)
+    throw wrongUse(`The \`tasks\` export of ${path} must be an array of task options.`)
   const found: Record<string, HandlerFunction> = {}
   for (const source of [named, main, handlers]) {
     if (typeof source !== 'object' || source === null) continue
@@ -86,10 +86,10 @@ function contentOf(module: Record<string, unknown>, path: string): HandlersFile 
   if (Object.keys(found).length > 0 || tasks.length > 0) return { handlers: found, tasks }
   if (typeof main === 'function')
     throw wrongUse(
-      `${path} exports one function as default, which gives it no name: write \`export function name(run) {}\`, or \`export default { 'name': run => {} }\``,
+      `The default export of ${path} is a function, so the handler has no name. Use \`export function name(run) {}\` or \`export default { 'name': run => {} }\`.`,
     )
   throw wrongUse(
-    `${path} exports no function: a handlers file has \`export function name(run) {}\`, or \`export default { 'name': run => {} }\``,
+    `${path} exports no handlers. Use \`export function name(run) {}\` or \`export default { 'name': run => {} }\`.`,
   )
 }
 

@@ -32,7 +32,7 @@ export function meshOptions(
   const { listen, join, mesh } = flags.options<CreateNodeOptions<Handlers>>()
   if (listen === undefined && join === undefined) {
     const idle = OF_MESHES.find(flag => flags.given.has(flag))
-    if (idle !== undefined) throw wrongUse(`${idle} is given without --listen or --join: give one`)
+    if (idle !== undefined) throw wrongUse(`${idle} requires --listen or --join.`)
     return {}
   }
   // createNode chooses the address of a node that joins on this host only.

@@ -5,6 +5,7 @@ import { redact, redactField } from '../../lib/redact.ts'
 import { nodeText, printable } from '../../lib/text.ts'
 import type { RunView } from '../../task/views.ts'
 import type { EngineEvent } from '../../wire/calls.ts'
+import { counted } from '../arguments.ts'
 import { type CommandContext, faultOf } from '../context.ts'
 import { outcomeText, paintState } from '../progress.ts'
 import { cut } from '../table.ts'
@@ -114,17 +115,17 @@ export class UpReport {
       case 'retry':
         return `${this.#runLine(event.run)}; attempt ${event.run.attempt + 1} at ${timeText(event.nextAt, event.run.scheduledAt, zone)}`
       case 'missed':
-        return `caught up: ${printable(event.task)} passed over ${event.count} from ${wallText(event.from, zone)} to ${timeText(event.to, event.from, zone)}${event.why === undefined ? ' while nobody was here' : `: ${printable(event.why)}`}`
+        return `caught up: ${printable(event.task)} missed ${counted(event.count, 'occurrence')} from ${wallText(event.from, zone)} to ${timeText(event.to, event.from, zone)}${event.why === undefined ? ' while no node was available' : `: ${printable(event.why)}`}`
       case 'no-worker':
-        return `nobody runs '${printable(event.name)}': ${event.waiting} waiting`
+        return `no worker has the handler '${printable(event.name)}': ${event.waiting} waiting`
       case 'late-end':
-        return `${printable(event.run)} ${event.ended} after its attempt ${event.attempt} had been given up`
+        return `${printable(event.run)} ${event.ended} after attempt ${event.attempt} was abandoned`
       case 'clock-jump':
-        return `the clock was set ${event.byMs > 0 ? 'forward' : 'back'} by ${lengthText(event.byMs)}`
+        return `the system clock jumped ${event.byMs > 0 ? 'forward' : 'back'} by ${lengthText(event.byMs)}`
       case 'store-full':
         return event.full
-          ? `${printable(event.why ?? 'the disk is full, or too many files are open')}: no new work is taken`
-          : 'new work is taken again'
+          ? `not accepting new tasks: ${printable(event.why ?? 'the disk is full, or too many files are open')}`
+          : 'accepting new tasks again'
       case 'member': {
         if (this.#options.quiet && event.state === 'live') return undefined
         const line = `node ${nodeText(event)} is ${event.state}${event.addresses.length === 0 ? '' : `, at ${event.addresses.join(', ')}`}`

@@ -38,15 +38,14 @@ export interface Settings extends CrontabSettings {
 /** Checks all options before a node is made. Many flags stand for an option (specs/up.ts): here are those that need more. */
 export async function settingsOf(context: CommandContext): Promise<Settings> {
   const { flags } = context
-  if (flags.has('--memory') && flags.has('--data'))
-    throw wrongUse('--memory and --data are both given: give one')
+  if (flags.has('--memory') && flags.has('--data')) throw wrongUse('--memory cannot be combined with --data.')
   const store = storeOf(context)
   const dataDir = flags.has('--memory') || store !== undefined ? undefined : dataDirOf(context)
   const graceMs = flags.duration('--grace') ?? GRACE_MS
-  if (graceMs > 86_400_000) throw wrongUse(`--grace is '${flags.text('--grace')}': at most 24h`)
+  if (graceMs > 86_400_000) throw wrongUse(`--grace is '${flags.text('--grace')}'. Expected at most 24h.`)
   const forMs = flags.duration('--for')
   if (forMs !== undefined && forMs > 2_147_483_647)
-    throw wrongUse(`--for is '${flags.text('--for')}': at most 24d`)
+    throw wrongUse(`--for is '${flags.text('--for')}'. Expected at most 24d.`)
   const options = flags.options<CreateNodeOptions<Handlers>>()
   const listen = httpOf(flags, isLocalOnly(options.join) ? LOCAL_HTTP : HTTP)
   const monitor = monitorOf(flags)
@@ -57,7 +56,9 @@ export async function settingsOf(context: CommandContext): Promise<Settings> {
     const file = await loadHandlers(path)
     const twice = Object.keys(file.handlers).find(name => Object.hasOwn(handlers, name))
     if (twice !== undefined)
-      throw wrongUse(`two handlers files have a handler '${twice}': rename one (${path})`)
+      throw wrongUse(
+        `The handler '${twice}' in ${path} is also defined in another handlers file. Rename one of the two.`,
+      )
     Object.assign(handlers, file.handlers)
     tasks.push({ path, tasks: file.tasks })
   }
@@ -111,7 +112,7 @@ function storeOf({ world, flags }: CommandContext): string | undefined {
   const isElsewhere = flags.has('--data') || flags.has('--memory')
   if (store === undefined) return isElsewhere ? undefined : world.env.CARILLON_STORE?.trim() || undefined
   if (isElsewhere)
-    throw wrongUse(`--store is given with ${flags.has('--data') ? '--data' : '--memory'}: give one`)
+    throw wrongUse(`--store cannot be combined with ${flags.has('--data') ? '--data' : '--memory'}.`)
   return store
 }
 
@@ -126,7 +127,7 @@ async function encryptionOf(context: CommandContext): Promise<CreateNodeOptions<
 /** Undefined: text, or the objects of --json. */
 async function logOf({ world, json, flags }: CommandContext): Promise<UpLog | undefined> {
   if (flags.text('--log-format') !== 'json') return undefined
-  if (json) throw wrongUse('--log-format and --json are both given: give one')
+  if (json) throw wrongUse('--log-format json cannot be combined with --json.')
   const { UpLog } = await import('./up-log.ts')
   return new UpLog({ quiet: flags.has('--quiet'), write: line => void world.stdout.write(line) })
 }
@@ -134,8 +135,7 @@ async function logOf({ world, json, flags }: CommandContext): Promise<UpLog | un
 function monitorOf(flags: Flags): CreateNodeOptions<Handlers>['monitor'] {
   const monitor = flags.text('--monitor')
   if (monitor === undefined) {
-    if (flags.has('--public-metrics'))
-      throw wrongUse('--public-metrics is given without --monitor: give both')
+    if (flags.has('--public-metrics')) throw wrongUse('--public-metrics requires --monitor.')
     return undefined
   }
   const listen = listenOf('--monitor', monitor, MONITOR)
@@ -160,7 +160,7 @@ export function checkUpFlags(flags: Flags): void {
 function httpOf(flags: Flags, usual: string): string | undefined {
   const listen = listenOf('--http', flags.text('--http') ?? usual, HTTP)
   if (listen !== undefined && flags.has('--http-cert') !== flags.has('--http-key'))
-    throw wrongUse('one of --http-cert and --http-key is given: give both, or neither')
+    throw wrongUse('--http-cert and --http-key must be used together.')
   return listen
 }
 
@@ -169,7 +169,7 @@ function listenOf(flag: string, text: string, example: string): string | undefin
   if (text === 'off') return undefined
   const [, host = '127.0.0.1', port] = /^(?:(.+):|:)?(\d{1,5})$/.exec(text) ?? []
   if (port !== undefined && Number(port) <= 65_535) return `${host}:${port}`
-  throw wrongUse(`${flag} is '${text}': allowed is HOST:PORT like ${example}, a port alone, or off`)
+  throw wrongUse(`${flag} is '${text}'. Expected HOST:PORT (like ${example}), a port or off.`)
 }
 
 const LIMIT = /^([^=]+)=\s*(\d+)(\/[^ ]+)?( waiting)?( per tenant)?\s*$/
@@ -181,7 +181,7 @@ export function limitsOf(given: readonly string[]): NamedLimits {
     const [, name, number, period, waiting, per] = LIMIT.exec(text) ?? []
     if (name === undefined || (period !== undefined && waiting !== undefined))
       throw wrongUse(
-        `--limit is '${text}': write HANDLER=5, HANDLER=100/m, 'HANDLER=1000 waiting' or 'HANDLER=5 per tenant'`,
+        `--limit must look like HANDLER=5, HANDLER=100/m, 'HANDLER=1000 waiting' or 'HANDLER=5 per tenant', but got '${text}'.`,
       )
     const count = Number(number)
     const bound =

@@ -37,7 +37,8 @@ const TOLD = [
   'refused',
 ] as const
 /** Without a data directory there is no file in which commands could find it. */
-const NO_TOKEN = ', with a token that nobody knows: set CARILLON_TOKEN here and for the commands'
+const NO_TOKEN =
+  ', with a token that is not stored anywhere. To use the API, set CARILLON_TOKEN for the node and its clients.'
 /** A larger number of tasks is not counted exactly. */
 const KEPT_COUNTED_MAX = 10_000
 
@@ -79,9 +80,9 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
     report.data('stopped', {})
     const kept =
       dataDir === undefined && store === undefined
-        ? 'it ran in memory, so nothing is kept'
-        : 'what is scheduled stays, and goes on at the next start'
-    report.say(`carillon: closed; ${isDrained ? 'its tasks are with the other nodes' : kept}`)
+        ? 'the node ran in memory, so its tasks were discarded'
+        : 'scheduled tasks are saved and resume at the next start'
+    report.say(`carillon: closed; ${isDrained ? "the other nodes have taken over this node's tasks" : kept}`)
   }
   const stop = closeOnSignals(node, {
     graceMs,
@@ -117,7 +118,7 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
       return EXIT.done
     }
     const { kept, why } = await countKept(node, startedAt)
-    if (why !== undefined) report.warn(`not all tasks that are there could be counted: ${why}`)
+    if (why !== undefined) report.warn(`Could not count all stored tasks: ${why}`)
     if (kept > 0) {
       const least = why === undefined ? '' : 'at least '
       const tasks =
@@ -130,7 +131,7 @@ async function run(context: CommandContext, settings: Settings): Promise<number>
     const { freeze } = await node.status()
     if (freeze !== undefined)
       report.warn(
-        `the mesh is ${printable(frozenText(freeze, at => new Date(at).toISOString()))}: nothing starts before that, or \`carillon thaw\``,
+        `The mesh is ${printable(frozenText(freeze, at => new Date(at).toISOString()))}. No runs start until the freeze expires or you run \`carillon thaw\`.`,
       )
     report.data('started', {
       dataDir: dataDir ?? null,
@@ -185,7 +186,8 @@ async function checkPorts({ dataDir, node: { http, monitor, listen } }: Settings
   for (const [flag, address] of wanted) {
     if (address === undefined) continue
     const { state, text, advice } = await port(flag, address)
-    if (state === 'failure') throw new CliError(EXIT.failed, 'LISTEN_FAILED', `${text}: ${advice}`)
+    if (state === 'failure')
+      throw new CliError(EXIT.failed, 'LISTEN_FAILED', `Cannot start the node: ${text}. ${advice}`)
   }
 }
 
@@ -249,7 +251,8 @@ const AGAIN_MS = 1000
 
 /** A node that ended while its mesh is slow to come back would help nobody. What a start schedules has ids, so it may be asked for again. */
 function untilTaken<T>(report: UpReport, work: () => Promise<T>): Promise<T> {
-  const waits = ({ message }: Error): void => report.warn(`the start waits: ${message}`)
+  const waits = ({ message }: Error): void =>
+    report.warn(`Startup is delayed and will be retried: ${message}`)
   return tryAgain(REAL_TIME, work, { pauseMs: AGAIN_MS, mayPass, waits })
 }
 
@@ -262,7 +265,7 @@ async function scheduleAtStart(node: Node, path: string, tasks: readonly object[
     // Some of a list may be there: without ids those would come twice.
     if (mayPass(error) && tasks.every(task => 'id' in task || 'key' in task)) throw error
     const { message } = faultOf(error)
-    throw wrongUse(`the tasks of ${path} are not taken: ${message}`)
+    throw wrongUse(`Cannot schedule the tasks exported by ${path}: ${message}`)
   }
 }
 
@@ -276,6 +279,6 @@ async function tellStopping(node: Node, report: UpReport, graceMs: number, signa
   const what =
     running === 0
       ? ''
-      : `: ${running} ${running === 1 ? 'handler runs' : 'handlers run'}, at most ${exactLength(graceMs)}`
-  report.say(`carillon: stopping${what}; again to end at once`)
+      : `: waiting up to ${exactLength(graceMs)} for ${running} ${running === 1 ? 'running handler' : 'running handlers'}`
+  report.say(`carillon: stopping${what}; press Ctrl-C again to exit immediately`)
 }

@@ -82,7 +82,7 @@ test('tasks and past runs go from a mesh of two to one with a single range, and 
   await expect.poll(() => contentOf(other as Node<Handlers>), PATIENT).toEqual(content)
 })
 
-test('the last node of three gives a backup, which says that it may lack tasks', async () => {
+test('the last node of three gives a backup, which says that it may be missing tasks', async () => {
   const [last, ...others] = await meshOf(3)
   const file = fileOf('')
   await last.schedule({ id: 'later', name: 'echo', after: '1h' })
@@ -92,7 +92,7 @@ test('the last node of three gives a backup, which says that it may lack tasks',
   const told = {
     code: 0,
     out: expect.stringContaining('1 task,'),
-    err: expect.stringContaining('may lack tasks'),
+    err: expect.stringContaining('may be missing tasks'),
   }
   await expect.poll(backup, PATIENT).toMatchObject(told)
   expect(await (await realNode(handlers)).cli('restore', file)).toMatchObject(told)
@@ -114,7 +114,7 @@ test.skipIf(process.platform === 'win32')(
       },
     )
     const [[code], said] = await Promise.all([once(limited, 'exit'), limited.stderr.toArray()])
-    expect([code, said.join('')]).toEqual([1, expect.stringContaining("can't be written: EFBIG")])
+    expect([code, said.join('')]).toEqual([1, expect.stringMatching(/Cannot write the backup .*: EFBIG/)])
     expect(readdirSync(dirname(file))).toHaveLength(1)
 
     // It has all tasks when it asks for the past runs.
@@ -138,7 +138,7 @@ test.skipIf(process.platform === 'win32')(
     expect(readFileSync(partial, 'utf8')).toContain(payload)
     expect(await tried('restore', partial)).toMatchObject({
       code: 1,
-      err: expect.stringContaining('is not whole'),
+      err: expect.stringContaining('is damaged'),
     })
   },
 )

@@ -90,11 +90,15 @@ test('tasks of all kinds, calendars and past runs are the same after a restore, 
 
   const made = await here.cli('backup', file)
   expect(made).toMatchObject({ code: 0, err: '' })
-  expect(made.out).toMatch(new RegExp(`has ${10 + instants.length} tasks, 1 calendar and \\d+ past runs\n$`))
+  expect(made.out).toMatch(
+    new RegExp(`contains ${10 + instants.length} tasks, 1 calendar and \\d+ past runs\n$`),
+  )
   if (process.platform !== 'win32') expect(statSync(file).mode & 0o777).toBe(0o600)
   const restored = await there.cli('restore', file)
-  expect(restored.err).toMatch(/^carillon: alerts are not in a backup, and these are missing here: ops;.*\n$/)
-  expect(restored.out).toContain('nothing would run at once')
+  expect(restored.err).toMatch(
+    /^carillon: Backups do not include alerts, and these are missing here: ops\..*\n$/,
+  )
+  expect(restored.out).toContain('No tasks would run immediately')
   expect(restored.code).toBe(0)
 
   const same = async (ask: (node: Node<Handlers>) => Promise<unknown>): Promise<void> =>
@@ -155,9 +159,9 @@ test('what would run at once is listed first, and restored only with --yes', asy
   })
   const asked = await there.cli('restore', file)
   expect(asked.out).toMatch(
-    /2 tasks would run at once:\nID +NAME +WHY +SINCE\ndue +echo +is due +1h.* ago\nbusy +hang +was running/,
+    /2 tasks would run immediately:\nID +NAME +REASON +SINCE\ndue +echo +is due +1h.* ago\nbusy +hang +was running/,
   )
-  expect([asked.code, asked.err]).toEqual([1, expect.stringContaining('nothing was restored')])
+  expect([asked.code, asked.err]).toEqual([1, expect.stringContaining('Nothing was restored')])
   expect(await tasksOf(there.node)).toEqual([])
 
   expect(await there.cli('restore', file, '--yes')).toMatchObject({ code: 0, err: '' })
@@ -188,7 +192,7 @@ test('nothing runs before all tasks are there, also if the restore fails; a free
   await expect.poll(() => there.did.length, PATIENT).toBe(501)
 
   const freeze = await frozen.node.freeze({ for: '1m' })
-  expect((await frozen.cli('restore', file, '--yes')).err).toContain('the mesh is frozen')
+  expect((await frozen.cli('restore', file, '--yes')).err).toContain('The mesh is frozen')
   expect((await frozen.node.frozen()).freeze).toEqual(freeze)
 })
 
@@ -205,7 +209,7 @@ test('a task that completes after the cut: its follow-up is left to it, and it d
       return cut
     }
   }
-  expect((await through(node, runsOnceRead, ['backup', file])).out).toContain('has 1 task,')
+  expect((await through(node, runsOnceRead, ['backup', file])).out).toContain('contains 1 task,')
   expect((await cli('restore', file, '--yes')).out).toContain('restored 0 tasks')
   await there.cli('restore', file, '--yes')
   const idsOf = async (each: Node<Handlers>) => (await tasksOf(each)).map(({ id }) => id)
@@ -221,7 +225,7 @@ test('a restore names the tasks that were paused, and that a program has schedul
   }
   await here.node.pause('held')
   await here.cli('backup', file)
-  expect((await there.cli('restore', file)).err).toContain('here already and not paused: held;')
+  expect((await there.cli('restore', file)).err).toContain('already exist here and are not paused: held.')
 })
 
 describe('a backup that is not whole', () => {
@@ -247,15 +251,15 @@ describe('a backup that is not whole', () => {
     for (const text of [...texts, whole + whole, whole.replace(/\n.*/, '')]) {
       const { code, err, addresses } = await restore(text)
       expect([code === 0, addresses], text).toEqual([false, []])
-      expect(err, text).toMatch(/not whole|checksum|not what `carillon backup` writes/)
+      expect(err, text).toMatch(/is damaged|checksum|not a Carillon backup/)
     }
     expect((await restore(whole.replace('"format":1', '"format":2'))).err).toContain('has format 2')
-    expect((await restore(whole.replaceAll('\n', '\r\n'))).err).toContain('line ends were changed')
-    expect((await restore(`${whole}\n`)).err).toContain('an empty line was added')
+    expect((await restore(whole.replaceAll('\n', '\r\n'))).err).toContain('line endings were converted')
+    expect((await restore(`${whole}\n`)).err).toContain('an empty line was appended')
     const file = fileOf(whole)
     expect((await cli('restore', file)).code).toBe(0)
     writeFileSync(file, (await cli('export')).out)
-    expect((await cli('restore', file)).err).toContain('`carillon schedule --file` takes an export')
+    expect((await cli('restore', file)).err).toContain('To load an export, use `carillon schedule --file`')
   })
 })
 
@@ -263,7 +267,7 @@ test('a directory, or a place that is not there, is refused', async () => {
   const [{ cli }, folder] = [await noted(), dirname(fileOf(''))]
   expect(await cli('backup', folder)).toMatchObject({
     code: 2,
-    err: expect.stringContaining('no regular file'),
+    err: expect.stringContaining('not a regular file'),
   })
   expect(await cli('backup', `${folder}/no/file`)).toMatchObject({
     code: 1,
@@ -271,6 +275,6 @@ test('a directory, or a place that is not there, is refused', async () => {
   })
   expect(await cli('restore', `${folder}/none`)).toMatchObject({
     code: 2,
-    err: expect.stringContaining('is not there'),
+    err: expect.stringContaining('Cannot find'),
   })
 })

@@ -208,7 +208,7 @@ test('a backup starts again when a node dies before its snapshot is read', async
     mesh.crash(2)
     return clientOf(mesh).readBackup(id, read)
   })
-  expect((await cli(mesh, ['backup', fileOf('')], { readBackup })).out).toContain('has 12 tasks')
+  expect((await cli(mesh, ['backup', fileOf('')], { readBackup })).out).toContain('contains 12 tasks')
 })
 
 test('concurrent backups both get a cut', async () => {
@@ -245,7 +245,7 @@ test('follow-ups that cannot be delivered are included and reported', async () =
   vi.spyOn(FollowUpDelivery.prototype, 'receive').mockImplementation(() => undefined)
   await mesh.advance('61s')
   const { out, err } = await cli(mesh, ['backup', fileOf('')])
-  expect(out).toContain('has 12 tasks')
+  expect(out).toContain('contains 12 tasks')
   expect(err).toContain('unconfirmed when the backup was made (tail)')
 })
 
@@ -256,7 +256,7 @@ test('strict follow-ups that wait for a commit in the range of their run are inc
   source.crash(2)
   await source.advance('90s')
   const file = fileOf('')
-  expect((await cli(source, ['backup', file])).out).toContain('has 100 tasks')
+  expect((await cli(source, ['backup', file])).out).toContain('contains 100 tasks')
   const target = await meshOf({ handlers, startAt: source.now })
   expect((await cli(target, ['restore', file])).code).toBe(0)
   await target.advance('2h')
@@ -268,8 +268,8 @@ test('a mesh with an older node gets a backup with a warning', async () => {
   const step = vi.spyOn(BackupParticipant.prototype, 'step').mockResolvedValueOnce({})
   step.mockRejectedValueOnce(new CarillonError('INVALID', 'unknown method', { field: 'method' }))
   const { out, err } = await cli(mesh, ['backup', fileOf('')])
-  expect(out).toContain('has 12 tasks')
-  expect(err).toContain('not a consistent cut')
+  expect(out).toContain('contains 12 tasks')
+  expect(err).toContain('not a consistent snapshot')
 })
 
 test('a damaged inbox is rejected or ignored, and never stops the engine', async () => {

@@ -7,13 +7,13 @@ test('alerts are set, listed, tested and removed', async () => {
     ['alert', 'set', 'ops', '--to', 'https://hooks.example.com/a', '--on', 'failed'],
     { node },
   )
-  expect([set.code, set.out]).toEqual([0, 'ops is set; `carillon alert test ops` tries it\n'])
+  expect([set.code, set.out]).toEqual([0, 'Saved alert ops. Test it with `carillon alert test ops`.\n'])
   const { out } = await carillon(['alert', 'ls'], { node, columns: 120 })
   expect(out).toContain('ops   https://hooks.example.com/…  failed  1h')
   expect((await carillon(['alert', 'test', 'ops'], { node })).code).toBe(0)
   expect((await carillon(['alert', 'remove', 'ops'], { node })).code).toBe(0)
   expect((await carillon(['alert', 'remove', 'ops'], { node })).code).toBe(1)
-  expect((await carillon(['alert', 'ls'], { node })).out).toContain('no alerts')
+  expect((await carillon(['alert', 'ls'], { node })).out).toContain('No alerts')
 })
 
 test('an alert needs one place to go to', async () => {

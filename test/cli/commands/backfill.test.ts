@@ -15,7 +15,7 @@ test('it tells what would run, runs it once, and history shows it', async () => 
     '2020-12-01 23:30:00  would run',
     '2020-12-02 23:30:00  would run',
     '2020-12-03 23:30:00  would run',
-    '3 instants of nightly (America/New_York) would run, one after the other',
+    '3 occurrences of nightly (America/New_York) would run, one at a time',
     '',
   ])
   const ran = await cli('backfill', 'nightly', ...DAYS, '--wait')
@@ -23,7 +23,9 @@ test('it tells what would run, runs it once, and history shows it', async () => 
     code: 0,
     out: expect.stringContaining('2020-12-03 23:30:00  completed  "2020-12-04T04:30'),
   })
-  expect((await cli('backfill', 'nightly', ...DAYS)).out).toMatch(/completed\nnothing new: 3 of 3 completed/)
+  expect((await cli('backfill', 'nightly', ...DAYS)).out).toMatch(
+    /completed\nAlready backfilled: 3 of 3 completed/,
+  )
   expect((await cli('ls')).out).not.toContain('backfill')
   expect((await cli('ls', '--tag', 'backfill:nightly')).out.match(/backfill of 2020/g)).toHaveLength(3)
   expect((await cli('runs', 'nightly', '--since', '1h')).out.match(/ backfilled /g)).toHaveLength(3)
@@ -56,15 +58,15 @@ test('one that is under way goes on in the store that imports it', async () => {
   })
   to.node.handle('work', (run: Run) => void ran.push(run.backfilled ? run.scheduledAt : 0))
   await to.cli('backfill', 'nightly', ...DAYS, '--wait')
-  expect((await to.cli('backfill', 'nightly', ...DAYS)).out).toContain('nothing new')
+  expect((await to.cli('backfill', 'nightly', ...DAYS)).out).toContain('Already backfilled')
   expect(ran).toEqual(instants.map(({ at }) => at))
 })
 
 test.each([
-  [[], /say from when on/],
+  [[], /--since is required/],
   [['--since', 'tomorrow'], /--since is in the future/],
-  [['--since', '2020-12-03', '--until', '2020-12-01'], /--until is before --since/],
-  [[...DAYS, '--dry-run', '--wait'], /--wait goes without --dry-run/],
+  [['--since', '2020-12-03', '--until', '2020-12-01'], /--until must not be earlier than --since/],
+  [[...DAYS, '--dry-run', '--wait'], /--wait cannot be combined with --dry-run/],
 ])('%j is wrong use', async (flags, message) => {
   const { node, cli } = await realNode({})
   await node.schedule(NIGHTLY)
@@ -78,13 +80,11 @@ test('what calendars forbid is told in its place, also of a first run', async ()
   const { node, cli } = await realNode({ work: () => undefined })
   await node.calendars.set('closed', { dates: ['2020-12-02 Feast', '2021-01-01..2099-12-31'] })
   const flags = '--id t --cron @daily --except closed --first now --start 2100-01-01T00:00Z'.split(' ')
-  expect((await cli('schedule', 'work', ...flags)).out).toContain(
-    'no first run now, as its calendars forbid it',
-  )
+  expect((await cli('schedule', 'work', ...flags)).out).toContain('calendars do not allow a first run now')
   await node.calendars.set('closed', { dates: '2020-12-02 Feast' })
   await node.schedule({ id: 't', name: 'work', cron: '@daily', except: 'closed' })
   expect((await cli('backfill', 't', ...DAYS, '--dry-run')).out).toMatch(
-    /^2020-12-01 .*would run\n2020-12-02 .*no run then: .*\(Feast\)\n2020-12-03 .*would run\n/,
+    /^2020-12-01 .*would run\n2020-12-02 .*no run: .*\(Feast\)\n2020-12-03 .*would run\n/,
   )
 })
 

@@ -38,7 +38,7 @@ function fileOf(name: string, content: Uint8Array | string): string {
 }
 
 test('a calendar is set, listed, shown, copied and removed', async () => {
-  expect(await said('calendar ls')).toContain('no calendars')
+  expect(await said('calendar ls')).toContain('No calendars')
   expect(
     await said([
       'calendar',
@@ -50,15 +50,15 @@ test('a calendar is set, listed, shown, copied and removed', async () => {
       'sat,sun',
     ]),
   ).toBe(
-    'closed is set: 2 dates from 2050-05-01 to 2051-01-01, sat-sun, in the zone of each task\nnext 2050-05-01 May Day; 2050-12-24..2051-01-01\n',
+    "saved calendar closed: 2 dates from 2050-05-01 to 2051-01-01, sat-sun, in each task's time zone\nupcoming: 2050-05-01 May Day; 2050-12-24..2051-01-01\n",
   )
-  expect(await said('calendar ls')).toMatch(/closed +2 dates.*of each task +2050-05-01 May Day +2051-01-01/)
+  expect(await said('calendar ls')).toMatch(/closed +2 dates.*per task +2050-05-01 May Day +2051-01-01/)
   await said('calendar set copy --file -', await said('calendar show closed --json'))
   expect(await said('calendar show copy')).toBe(
-    'copy, in the zone of each task\nsat-sun\n2050-05-01 May Day\n2050-12-24..2051-01-01\n',
+    "copy, in each task's time zone\nsat-sun\n2050-05-01 May Day\n2050-12-24..2051-01-01\n",
   )
   expect(await said('calendar remove copy')).toBe('removed copy\n')
-  expect(await said('calendar remove closd')).toMatch(/^1 .*did you mean closed\?/)
+  expect(await said('calendar remove closd')).toMatch(/^1 .*Did you mean closed\?/)
   expect(await said('calendar set old 2020-01-01')).toContain('has ended with 2020-01-01')
 })
 
@@ -73,7 +73,9 @@ test.each([
     ),
   ],
 ])('a file %s is read', async (_, bytes) => {
-  expect(await said(`calendar set saved --file ${fileOf('saved', bytes)}`)).toContain('next 2050-12-25 Noël')
+  expect(await said(`calendar set saved --file ${fileOf('saved', bytes)}`)).toContain(
+    'upcoming: 2050-12-25 Noël',
+  )
 })
 
 test('what is no calendar is refused with the file and its line', async () => {
@@ -82,8 +84,8 @@ test('what is no calendar is refused with the file and its line', async () => {
   )
   expect(await said('calendar set x --file -', FILES.listed.slice(0, 300))).toMatch(/^2 .*of stdin .*cut off/)
   expect(await said('calendar set x --file -', '<!doctype html>')).toMatch(/^2 .*web page/)
-  expect(await said('calendar set x holidays.ics')).toMatch(/^2 .*write --file holidays.ics/)
-  expect(await said('calendar set x')).toMatch(/^2 .*takes dates, --file or --hours/)
+  expect(await said('calendar set x holidays.ics')).toMatch(/^2 .*use --file holidays.ics/)
+  expect(await said('calendar set x')).toMatch(/^2 .*needs dates, --file or --hours/)
 })
 
 test('a task with a rule and a calendar is previewed, explained, skipped, listed and exported', async () => {
@@ -113,7 +115,7 @@ test('a task with a rule and a calendar is previewed, explained, skipped, listed
     /2050-12-26 08:00:00\), after a skip +rrule FREQ=DAILY \(Europe\/Paris\), except france, skips 2050-12-23 09:00, 2050-12-24\n/,
   )
   expect(await said('skip daily 2050-12-26 10:00')).toMatch(
-    /^2 .*the next one is 2050-12-27 09:00:00 \(Europe\/Paris\)/,
+    /^2 .*\(Europe\/Paris\).*the next one is 2050-12-27 09:00:00/,
   )
   expect(await said('skip daily --undo')).toMatch(
     /^daily no longer skips 2050-12-23 09:00:00, 2050-12-24 09:00:00 /,
@@ -142,16 +144,19 @@ test('a rule is previewed without a node, with the nights on which the clocks ch
 })
 
 test.each([
-  ['calendar set x --file a.ics --file b.ics', /^2 .*--file is given twice: make a calendar of each/],
+  [
+    'calendar set x --file a.ics --file b.ics',
+    /^2 .*--file can be given only once\. Create one calendar per file/,
+  ],
   ['calendar set x --file webcal://example.com/a.ics', /^2 .*curl -fsSL 'https:\/\/example.com\/a.ics' \| /],
-  ['preview @daily --only a --only b', /^2 .*--only is given twice/],
+  ['preview @daily --only a --only b', /^2 .*--only can be given only once/],
 ])('`%s` is refused, with what to do', async (line, text) => {
   expect(await said(line)).toMatch(text)
 })
 
 test('an archive is named as one', async () => {
   const path = fileOf('export.zip', Buffer.from('PK\x03\x04\x14\x00\x08\x00\xf5', 'latin1'))
-  expect(await said(['calendar', 'set', 'x', '--file', path])).toMatch(/^2 .*is a zip archive: unpack/)
+  expect(await said(['calendar', 'set', 'x', '--file', path])).toMatch(/^2 .*is a zip archive\. Extract/)
 })
 
 test('--except takes a list, and a skip at a time that is a little late names the instant before it', async () => {
@@ -168,7 +173,7 @@ test('--except takes a list, and a skip at a time that is a little late names th
 
 test('a rule that has ended says why its task is not made', async () => {
   expect(await said('schedule over --anyway --id over --rrule FREQ=DAILY;BYHOUR=9;UNTIL=20200101')).toMatch(
-    /does not begin again: over\n.*no instant that is still to come/,
+    /not restarted: over\n.*its schedule ends in the past/,
   )
 })
 
@@ -176,9 +181,9 @@ test('calendar set chooses events, and reports what it took and left out', async
   const words = ['calendar', 'set', 'chosen', '--file', '-']
   const list = '2050-01-17,"King, Jr.",Federal\n2050-02-14,Valentine,Observance\n2050-12-25,Christmas,Federal'
   expect((await said([...words, '--exclude', 'King, Jr.'], list)).split('\n').slice(2, -1)).toEqual([
-    'took 1 event: Christmas',
-    'left out 1 event excluded: King, Jr.',
-    'left out 1 event marked as an observance: Valentine',
+    'imported 1 event: Christmas',
+    'ignored 1 event excluded: King, Jr.',
+    'ignored 1 event marked as an observance: Valentine',
     'categories: Federal; Observance',
   ])
   expect(await said([...words, '--include', 'Christ'], list)).toMatch(/^2 .*--include 'Christ' matches no/)
@@ -188,7 +193,7 @@ test('calendar set chooses events, and reports what it took and left out', async
     { calendar: 'inline', dates: list, include: 'Christmas' },
     { name: 'double', payload: 1, after: '1d' },
   ]
-  expect(await said('schedule --file -', JSON.stringify(lines))).toContain('took 1 event: Christmas')
+  expect(await said('schedule --file -', JSON.stringify(lines))).toContain('imported 1 event: Christmas')
 })
 
 test('--end with a date includes that day', async () => {

@@ -60,6 +60,6 @@ test('a calendar that is there stays, and that is said', async () => {
     { id: 'b', name: 'work', cron: 'never' },
   ]
   const { err } = await cli('schedule', '--file', fileOf(lines.map(line => JSON.stringify(line)).join('\n')))
-  expect(err).toMatch(/the calendar france is another one here.*\n.*task 2 of .* \(line 3\) is not taken/)
+  expect(err).toMatch(/calendar france differs from.*\n.*Task 2 of .* \(line 3\) was rejected/)
   expect(await node.calendars.list()).toMatchObject([{ dates: ['2050-07-14'] }])
 })

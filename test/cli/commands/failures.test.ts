@@ -5,16 +5,16 @@ test('lists failures by their errors, and drives them again', async () => {
   const { code, out } = await carillon(['failures'])
   expect(code).toBe(0)
   expect(out).toMatch(/COUNT +HANDLER +LATEST +ID +ERROR\n +3 +report +now +f00 +Error: no luck\n/)
-  expect((await carillon(['retry', '--failure', 'f00'])).out).toBe('3 tasks driven again\n')
+  expect((await carillon(['retry', '--failure', 'f00'])).out).toBe('retrying 3 tasks\n')
   expect((await carillon(['retry', '--all', '--json'])).out).toBe('{"retried":3,"refused":0}\n')
 })
 
 test.each([
-  [['retry'], 'retry takes one of ids'],
-  [['retry', 'a', '--all'], 'retry takes one of ids'],
-  [['retry', 'a', '--name', 'x'], '--name and --tag go with --all'],
-  [['retry', '--all', '--wait'], '--wait goes with the ids'],
-  [['retry', 'a', '--payload', '1', '--merge', '{}'], '--payload and --merge are both given'],
+  [['retry'], 'retry needs exactly one of: task or run IDs'],
+  [['retry', 'a', '--all'], 'retry needs exactly one of: task or run IDs'],
+  [['retry', 'a', '--name', 'x'], '--name and --tag require --all'],
+  [['retry', '--all', '--wait'], '--wait requires task or run IDs'],
+  [['retry', 'a', '--payload', '1', '--merge', '{}'], '--payload cannot be combined with --merge'],
   [['failures', '--since', 'lately'], '--since'],
   [['retry', 'a', '--payload', '{'], '--payload'],
 ])('%j is refused', async (argv, message) => {

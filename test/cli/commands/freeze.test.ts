@@ -17,15 +17,15 @@ test('freeze names what it waits for, status tells of it, and thaw lets what wai
   node.frozen = options => frozen(options).finally(held.resolve)
   const { out, code } = await cli('freeze', '--for', '1h', '--why', 'the database moves')
   expect(out).toMatch(
-    /^frozen until .* \(the database moves\): nothing new starts\nwaiting for 1 run to end: long@\d+\nnothing runs; /,
+    /^frozen until .* \(the database moves\): no new runs will start\nwaiting for 1 run to finish: long@\d+\nNo runs are in flight\. /,
   )
   expect(code).toBe(0)
   const task = await node.schedule({ id: 'waits', name: 'work' })
   expect((await cli('status')).out).toMatch(/^frozen until .* \(the database moves\)/)
   expect((await cli('explain', 'waits')).out).toMatch(/it is due, and waits\n {2}the mesh is frozen until/)
-  expect((await cli('thaw')).out).toMatch(/^thawed: /)
+  expect((await cli('thaw')).out).toMatch(/^The freeze has ended /)
   expect(await task.result()).toBe(7)
-  expect((await cli('thaw')).out).toBe('nothing was frozen\n')
+  expect((await cli('thaw')).out).toBe('The mesh was not frozen.\n')
 })
 
 test('a freeze without an end is refused, with what to write', async () => {
@@ -57,6 +57,6 @@ test('commands after which a run is expected, lists and exports tell of a freeze
   ])
     expect(await cli(...command.split(' '))).toMatchObject({
       code: 0,
-      err: expect.stringMatching(/the mesh is frozen until .* \(the database moves\)/),
+      err: expect.stringMatching(/The mesh is frozen until .* \(the database moves\)/),
     })
 })

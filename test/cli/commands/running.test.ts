@@ -33,12 +33,17 @@ test('what runs now is listed with its start, node, worker and attempt, the long
   ])
   expect((await carillon(['runs', 'slow', '--state', 'running'], { node })).out).not.toContain('quick')
   expect((await carillon(['runs', '--state', 'running', '--node', 'other'], { node })).out).toBe(
-    'nothing runs now\n',
+    'No runs are in flight.\n',
   )
   const json = await carillon(['runs', '--state', 'running', '--json', '-n', '1'], { node })
   expect(JSON.parse(json.out)).toMatchObject([{ task: 'slow', startedAt: NOW - 3_600_000, node: NODE }])
   const { code: refused, err } = await carillon(['runs', '--state', 'running', '--since', '1h'], { node })
-  expect([refused, err]).toEqual([2, expect.stringContaining('--since goes without --state running')])
+  expect([refused, err]).toEqual([
+    2,
+    expect.stringContaining(
+      '--since applies only to finished runs and cannot be combined with --state running',
+    ),
+  ])
 })
 
 test('the runs of one task are chosen by how they ended', async () => {
@@ -53,7 +58,9 @@ test('the runs of one task are chosen by how they ended', async () => {
   expect(JSON.parse(out).map(({ id }: { id: string }) => id)).toEqual(['a@2', 'a@1'])
   const unknown = await carillon(['runs', 'c', '--state', 'failed'], { node })
   expect([unknown.code, unknown.err]).toEqual([1, expect.stringContaining('no task "c"')])
-  expect((await carillon(['runs', 'a', '--name', 'x'], { node })).err).toContain('--name goes without an id')
+  expect((await carillon(['runs', 'a', '--name', 'x'], { node })).err).toContain(
+    '--name applies to all tasks and cannot be combined with an ID',
+  )
 })
 
 test('of shell commands that run now it is told which ones they are', async () => {

@@ -49,7 +49,7 @@ describe('one task', () => {
     const node = new FakeNode()
     const cron = '0 0 9 ? * 2-6'
     const { err, code } = await carillon(['schedule', 'report', '--cron', cron], { node })
-    expect([code, err]).toEqual([0, expect.stringContaining("Sunday is 1, write '0 9 * * 1-5'")])
+    expect([code, err]).toEqual([0, expect.stringContaining("Sunday is 1, use '0 9 * * 1-5'")])
     expect((await carillon(['preview', cron])).err).toBe(err)
     expect((await carillon(['preview', '0 0 9 ? * MON'])).err).toBe('')
   })
@@ -97,7 +97,7 @@ describe('one task', () => {
       node,
       zone: 'America/New_York',
     })
-    expect(local.out).toContain("times without an offset are in America/New_York, this machine's zone")
+    expect(local.out).toContain("Times without an offset use this machine's time zone, America/New_York")
     expect(node.tasksById.get('a')?.nextAt).toBe(Date.UTC(2026, 11, 1, 14))
     const zoned = await carillon(
       ['schedule', 'report', '--id', 'b', '--at', '2026-12-01T09:00', '--tz', 'Asia/Tokyo'],
@@ -115,7 +115,7 @@ describe('one task', () => {
     const node = new FakeNode()
     const of = (every: string) => carillon(['schedule', 'report', '--id', 'x', '--every', every], { node })
     expect((await of('1h')).out).toContain('scheduled x')
-    expect((await of('1h')).out).toContain('exists already, unchanged: x')
+    expect((await of('1h')).out).toContain('already exists, unchanged: x')
     expect((await of('2h')).out).toContain('replaced x')
   })
 
@@ -131,7 +131,7 @@ describe('one task', () => {
     const { code, err } = await carillon(['schedule', 'email.sned'], { node })
     expect(code).toBe(1)
     expect(err).toBe(
-      "carillon: nobody on this node runs 'email.sned': did you mean email.send? known are command, email.send, report; --anyway schedules it to wait for a worker\n",
+      "carillon: No handler is registered for 'email.sned'. Did you mean email.send? Registered handlers: command, email.send, report. Pass --force to schedule the task and let it wait for a worker.\n",
     )
     expect(node.tasksById.size).toBe(0)
     expect((await carillon(['schedule', 'email.sned', '--anyway'], { node })).code).toBe(0)
@@ -139,21 +139,23 @@ describe('one task', () => {
     node.handlers = ['report']
     const command = await carillon(['schedule', '--command', 'true'], { node })
     expect(command.code).toBe(1)
-    expect(command.err).toContain('runs no shell commands: start it with `carillon up --commands`')
+    expect(command.err).toContain(
+      'Shell commands are disabled on this node. Start it with `carillon up --commands`',
+    )
   })
 
   test.each([
     [['--every', '5 parsecs'], /--every is '5 parsecs'/],
     [['--payload', '{to: 1}'], /--payload is no JSON/],
-    [['--payload', '1', '--payload-file', 'x'], /both given/],
-    [['--payload-file', '/nowhere/x'], /the payload file \/nowhere\/x is not there/],
-    [['--payload-file', tmpdir()], /is a directory: name a file/],
+    [['--payload', '1', '--payload-file', 'x'], /--payload cannot be combined with --payload-file/],
+    [['--payload-file', '/nowhere/x'], /Cannot find the payload file \/nowhere\/x/],
+    [['--payload-file', tmpdir()], /is a directory\. Pass a file/],
     [['--retry', 'many'], /--retry is 'many'/],
-    [['--retry', 'off', '--retry-base', '1s'], /--retry off goes with no other/],
-    [['--priority', '200'], /--priority is '200': allowed is a whole number from -100 to 100/],
+    [['--retry', 'off', '--retry-base', '1s'], /--retry off cannot be combined with other/],
+    [['--priority', '200'], /--priority is '200'. Expected an integer from -100 to 100/],
     [['--cron', '61 * * * *'], /minute '61'/],
     [['--every', '1h', '--cron', '@daily'], /only one of/],
-    [['--command', 'ls'], /schedule takes one of/],
+    [['--command', 'ls'], /schedule needs exactly one of/],
     [['--wait-max', 'x'], /--wait-max is 'x'/],
   ])('%j is refused in one line, with exit code 2', async (flags, why) => {
     const { code, out, err } = await carillon(['schedule', 'report', ...flags])
@@ -187,7 +189,7 @@ describe('one task', () => {
       },
     })
     expect(code).toBe(1)
-    expect(err).toContain('has not ended within 1m 30s; it goes on')
+    expect(err).toContain('did not finish within 1m 30s. It has not been cancelled')
   })
 })
 
@@ -205,8 +207,8 @@ describe('a file of tasks', () => {
     expect(first.out).toBe('2 tasks: 2 scheduled, 0 replaced, 0 unchanged\n')
     const lines = '{"id":"c","name":"report"}\n\n{"id":"d","name":"report","every":"never"}\n'
     const second = await carillon(['schedule', '--file', '-'], { node, stdin: lines })
-    expect(second.out).toContain('2 tasks: 1 scheduled, 0 replaced, 0 unchanged, 1 not taken')
-    expect(second.err).toMatch(/task 2 of - \(line 3\) is not taken: every is 'never'/)
+    expect(second.out).toContain('2 tasks: 1 scheduled, 0 replaced, 0 unchanged, 1 rejected')
+    expect(second.err).toMatch(/Task 2 of - \(line 3\) was rejected: every is 'never'/)
     expect(second.code).toBe(1)
     expect([...node.tasksById.keys()]).toEqual(['a', 'b', 'c'])
   })
@@ -226,9 +228,9 @@ describe('a file of tasks', () => {
   test('tells of the first refusals only, if a whole file is wrong', async () => {
     const stdin = '{"name":"report","every":"never"}\n'.repeat(30)
     const { code, err, out } = await carillon(['schedule', '--file', '-'], { stdin })
-    expect([code, out]).toEqual([1, expect.stringContaining('30 not taken')])
+    expect([code, out]).toEqual([1, expect.stringContaining('30 rejected')])
     expect(err.trim().split('\n')).toHaveLength(21)
-    expect(err).toMatch(/carillon: so are 10 others: --json tells of each\n$/)
+    expect(err).toMatch(/carillon: 10 more tasks were rejected\. Use --json to list them all\.\n$/)
   })
 
   test('of a node that refuses whole lists, each refusal still has its task', async () => {
@@ -243,18 +245,18 @@ describe('a file of tasks', () => {
     const lines =
       '{"id":"c","name":"report"}\n{"id":"d","name":"report","every":"never"}\n{"id":"e","name":"report"}'
     const { out, err, code } = await carillon(['schedule', '--file', '-'], { node, stdin: lines })
-    expect(err).toBe("carillon: task 2 of - is not taken: every is 'never': allowed is a duration\n")
-    expect(out).toBe('3 tasks: 2 scheduled, 0 replaced, 0 unchanged, 1 not taken\n')
+    expect(err).toBe("carillon: Task 2 of - was rejected: every is 'never': allowed is a duration\n")
+    expect(out).toBe('3 tasks: 2 scheduled, 0 replaced, 0 unchanged, 1 rejected\n')
     expect(code).toBe(1)
     expect([...node.tasksById.keys()]).toEqual(['c', 'e'])
   })
 
   test.each([
-    ['', /has no tasks/],
-    ['[]', /has no tasks/],
+    ['', /contains no tasks/],
+    ['[]', /contains no tasks/],
     ['{"name":"report"}\nnope', /:2 is no JSON/],
-    ['[1]', /task 1 of .* is no object/],
-    ['[{"name":"reprot"}]', /did you mean report/],
+    ['[1]', /Task 1 of .* must be a JSON object/],
+    ['[{"name":"reprot"}]', /Did you mean report/],
   ])('%j is refused', async (text, why) => {
     const { code, err } = await carillon(['schedule', '--file', file('bad.json', text)])
     expect(err).toMatch(why)

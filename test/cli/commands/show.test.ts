@@ -63,9 +63,9 @@ describe('ls', () => {
     const { out } = await carillon(['ls'], { node, columns: 80 })
     expect(out.split('\n').map(line => line.slice(0, 53).trimEnd())).toEqual([
       'ID      NAME    STATE      LAST         NEXT',
-      'again   report  retrying                again in 5s',
+      'again   report  retrying                retry in 5s',
       'due     report  queued                  due 1m ago',
-      'runs    report  running                 runs for 1m',
+      'runs    report  running                 running 1m',
       'broken  report  scheduled  failed       in 1h',
       'fine    report  scheduled  completed    in 1h',
       'worse   report  scheduled  failed 20+x  in 1h',
@@ -80,7 +80,7 @@ describe('ls', () => {
     const node = await nodeWith({ id: 'a', name: 'report', tags: ['x'] }, { id: 'b', name: 'email.send' })
     expect((await carillon(['ls', '--tag', 'x'], { node })).out).toMatch(/^ID .*\na /s)
     expect((await carillon(['ls', '--name', 'email.send'], { node })).out).not.toContain('\na ')
-    expect((await carillon(['ls', '--state', 'dead'], { node })).out).toBe('no such tasks\n')
+    expect((await carillon(['ls', '--state', 'dead'], { node })).out).toBe('No matching tasks.\n')
     expect((await carillon(['ls', '-n', '1'], { node })).out.trim().split('\n')).toHaveLength(2)
     expect((await carillon(['ls'], { node: new FakeNode() })).out).toContain('carillon schedule --help')
   })
@@ -131,10 +131,10 @@ describe('show and runs', () => {
     fails('table a\n3 rows \x1b[31mdamaged\n', '3 rows damaged')
     expect((await carillon(['runs', 't'], { node })).out).toContain('exit code 1: 3 rows damaged')
     const { out } = await carillon(['show', 't'], { node })
-    expect(out).toMatch(/\nit printed\n {2}table a\n {2}3 rows .*damaged\n$/)
+    expect(out).toMatch(/\noutput\n {2}table a\n {2}3 rows .*damaged\n$/)
     expect(out).not.toContain('\x1b')
     fails('oops\n', 'oops')
-    expect((await carillon(['show', 't'], { node })).out).not.toContain('it printed')
+    expect((await carillon(['show', 't'], { node })).out).not.toContain('\noutput\n')
     fails('line\n'.repeat(500), 'line')
     expect((await carillon(['show', 't'], { node })).out.match(/^ {2}line$/gm)).toHaveLength(40)
   })
@@ -155,7 +155,7 @@ describe('show and runs', () => {
     expect(out).not.toContain('\x1b')
     node.runsById.set('t', [run({ id: 't@2', result: { ...result, stdout: 'line\n'.repeat(500) } })])
     const long = (await carillon(['show', 't'], { node })).out
-    expect(long).toContain('the last 40 lines; all: carillon logs t@2')
+    expect(long).toContain('last 40 lines, see all with: carillon logs t@2')
     expect(long.match(/^ {2}line$/gm)).toHaveLength(39)
   })
 
@@ -196,11 +196,11 @@ describe('show and runs', () => {
     const node = new FakeNode()
     node.runsById.set('over', [run({})])
     expect((await carillon(['show', 'over'], { node })).out).toContain(
-      'over has ended; its runs are still kept',
+      'Task over has finished. Only its run history is retained.',
     )
     const { code, err } = await carillon(['show', 'never'], { node })
     expect(code).toBe(1)
-    expect(err).toContain("no task 'never'")
+    expect(err).toContain("No task 'never'")
   })
 
   test('fit the terminal', async () => {
@@ -226,7 +226,7 @@ describe('logs', () => {
     const { out } = await carillon(['logs', 't'], { node })
     expect(out).toBe('2026-11-27 12:00:00  hello \\u001b]0;title\\u0007\n')
     await node.schedule([{ id: 'silent', name: 'report' }])
-    expect((await carillon(['logs', 'silent'], { node })).out).toContain('run.log() writes them')
+    expect((await carillon(['logs', 'silent'], { node })).out).toContain('Logs come from run.log()')
     expect((await carillon(['logs', 'silent@1'], { node })).code).toBe(0)
   })
 
@@ -299,7 +299,7 @@ describe('commands that change tasks', () => {
       { id: 'b', name: 'report', every: '1h' },
     )
     const paused = await carillon(['pause', 'a', 'gone', 'b'], { node })
-    expect(paused.out).toMatch(/^paused a;[^\n]*\npaused b;/)
+    expect(paused.out).toMatch(/^paused a \([^\n]*\npaused b \(/)
     expect(paused.err).toMatch(/^carillon: no task "gone"[^\n]*\n$/)
     expect(paused.code).toBe(1)
     const resumed = await carillon(['resume', 'a'], { node })
@@ -323,8 +323,8 @@ describe('commands that change tasks', () => {
     node.tasksById.set('t0', { ...(node.tasksById.get('t0') as TaskView), state: 'dead' })
     const paused = await carillon(['pause', '--all', '--name', 'mail'], { node })
     expect(paused).toMatchObject({
-      out: 'paused 29 tasks, 1 refused\n',
-      err: 'carillon: t71 is not paused: busy\n',
+      out: 'paused 29 tasks, 1 rejected\n',
+      err: 'carillon: Task t71 was not paused: busy\n',
       code: 1,
     })
     const resumed = await carillon(['resume', '--all', '--state', 'paused', '--json'], { node })
@@ -334,15 +334,15 @@ describe('commands that change tasks', () => {
     )
     expect([...node.tasksById.keys()]).toEqual(['t0', ...tasks.slice(70).map(({ id }) => id)])
     expect((await carillon(['cancel', '--all', '--name', 'none'], { node })).out).toBe(
-      'no task was cancelled: there is none like that\n',
+      'No matching tasks, so nothing was cancelled.\n',
     )
   })
 
   test.each([
-    [[], /cancel takes either ids of tasks or --all/],
-    [['a', '--all'], /cancel takes either ids of tasks or --all/],
-    [['a', '--tag', 'b'], /--tag goes with --all/],
-    [['--tag', 'b'], /--tag goes with --all/],
+    [[], /cancel needs either task IDs or --all/],
+    [['a', '--all'], /cancel needs either task IDs or --all/],
+    [['a', '--tag', 'b'], /--tag requires --all/],
+    [['--tag', 'b'], /--tag requires --all/],
   ])('cancel %j is refused, as it could end more than was meant', async (argv, why) => {
     const { code, err } = await carillon(['cancel', ...argv], {
       node: await nodeWith({ id: 'a', name: 'report' }),
@@ -387,8 +387,8 @@ test('status is short', async () => {
   expect(out).toMatch(/^node +up for 1h, since 2026-11-27 11:00:00$/m)
   expect(out).toMatch(/^handlers +command, email.send, report$/m)
   // It may be a database as well.
-  expect(out).toMatch(/^store +s-1, durable \(sync\), 4\.7 GiB free$/m)
-  expect(out).toContain("nobody runs 'gone': 2 waiting")
+  expect(out).toMatch(/^storage +s-1, durable \(sync\), 4\.7 GiB free$/m)
+  expect(out).toContain("No worker has the handler 'gone': 2 waiting")
   expect(out.split('\n').length).toBeLessThan(12)
 })
 
@@ -434,8 +434,8 @@ describe('preview', () => {
   })
 
   test.each([
-    [[], /preview takes one of/],
-    [['* * * * *', '--every', '1h'], /preview takes one of/],
+    [[], /preview needs exactly one of/],
+    [['* * * * *', '--every', '1h'], /preview needs exactly one of/],
     [['61 * * * *'], /minute '61'/],
     [['* * * * *', '--tz', 'Paris'], /Paris/],
     [['* * * * *', '--count', '0'], /--count is '0'/],

@@ -53,7 +53,7 @@ describe('a run that waits for a message', () => {
     expect((await carillon(['ls'], { node })).out).toMatch(/^order-17 +report +waiting +message approved +/m)
     expect((await carillon(['ls', '--state', 'waiting'], { node })).out).toContain('order-17')
     expect((await carillon(['runs', 'order-17'], { node })).out).toContain(
-      'waits for message approved until 2026-11-28 12:00:00',
+      'waiting for message approved until 2026-11-28 12:00:00',
     )
   })
 
@@ -71,9 +71,9 @@ describe('a run that waits for a message', () => {
       'charge            done     2026-11-27 11:00:00, took 1.2s     {"paid":12}',
       'message approved  waiting  until 2026-11-28 12:00:00 (in 1d)',
       '',
-      'to go on',
-      '  carillon send order-17 approved VALUE   (VALUE: what the handler expects, as JSON)',
-      '  by itself in 1d (2026-11-28 12:00:00), with the error TIMEOUT for approved',
+      'to continue',
+      '  carillon send order-17 approved VALUE   (VALUE is the JSON value that the handler expects)',
+      '  automatically in 1d (2026-11-28 12:00:00), with the error TIMEOUT for approved',
       '',
     ])
   })
@@ -88,15 +88,15 @@ describe('a run that waits for a message', () => {
     expect(out).toContain('carillon resume order-17 ')
     expect(out).toContain(`carillon send order-17@${NOW - HOUR} 'it'\\''s`)
     expect(out).not.toContain('\x1b')
-    expect(out).not.toContain('by itself')
+    expect(out).not.toContain('automatically')
   })
 })
 
 test.each([
   [
     { kind: 'sleep', name: 'sleep', until: NOW + HOUR },
-    /sleeps, goes on in 1h \(/,
-    /by itself in 1h \(2026-11-27 13:00:00\)$/m,
+    /sleeping, resumes in 1h \(/,
+    /automatically in 1h \(2026-11-27 13:00:00\)$/m,
   ],
   [
     {
@@ -106,12 +106,12 @@ test.each([
       attempt: 3,
       error: { name: 'Error', message: 'busy' },
     },
-    /tries step call bank again in 1h \(.*\): 3 attempts, busy/,
+    /retrying step call bank in 1h \(.*\): 3 attempts, busy/,
     /^call bank +retrying +until .* 3 attempts, busy$/m,
   ],
   [
     { kind: 'all', name: 'all', tasks: { count: 3, ended: 1, failed: 1, open: ['a', 'b'] } },
-    /waits for 2 of 3 tasks, 1 failed/,
+    /waiting for 2 of 3 tasks, 1 failed/,
     /carillon show a .*\n.*carillon show b /,
   ],
 ] as const)('a run that waits for %o', async (step, inRuns, inShow) => {
@@ -123,7 +123,7 @@ test.each([
 test('a timeout of the task that comes before the end of the wait is told of', async () => {
   const run = waiting([{ name: 'approved', until: NOW + 24 * HOUR }], { wakeAt: NOW + HOUR })
   const { out } = await carillon(['show', 'order-17'], { node: await nodeWith(run) })
-  expect(out).toContain('by itself in 1h (2026-11-27 13:00:00), when the timeout of the task ends it')
+  expect(out).toContain('automatically in 1h (2026-11-27 13:00:00), when the task times out')
 })
 
 test('a run that failed shows what it had done and undone', async () => {
@@ -147,7 +147,7 @@ test('a run without steps is shown as before', async () => {
   const plain = run({ id: `order-17@${NOW}`, task: 'order-17' })
   expect(
     (await carillon(['show', 'order-17'], { node: await nodeWith(plain, { open: [] }) })).out,
-  ).not.toMatch(/steps|to go on/)
+  ).not.toMatch(/steps|to continue/)
 })
 
 describe('send', () => {
@@ -156,7 +156,7 @@ describe('send', () => {
     const { code, out } = await carillon(['send', 'order-17', 'approved', '{"by":"ann"}'], { node })
     expect([code, out]).toEqual([
       0,
-      `sent approved to run order-17@${NOW}; \`carillon show order-17\` tells how it goes on\n`,
+      `sent approved to run order-17@${NOW} (check progress with \`carillon show order-17\`)\n`,
     ])
     const json = await carillon(['send', 'order-17', 'approved', '--json'], { node })
     expect(JSON.parse(json.out)).toEqual({ id: 'order-17', run: `order-17@${NOW}` })
@@ -167,7 +167,10 @@ describe('send', () => {
   })
 
   test.each([
-    ['payed', 'carillon: it waits for paid or cancelled, and keeps payed until it asks for that\n'],
+    [
+      'payed',
+      'carillon: The run is waiting for the message paid or cancelled. The message payed is stored until the handler asks for it.\n',
+    ],
     ['paid', ''],
     ['cancelled', ''],
   ])('of the message %s, where another one may be meant, says: %j', async (name, warning) => {
@@ -187,7 +190,7 @@ describe('send', () => {
   test('sends nothing that is no JSON, and says what to write instead', async () => {
     const node = await nodeWith(waiting([{ name: 'approved' }]))
     const { code, err } = await carillon(['send', 'order-17', 'approved', 'ann'], { node })
-    expect([code, err]).toEqual([2, expect.stringMatching(/a text needs quotes of its own/)])
+    expect([code, err]).toEqual([2, expect.stringMatching(/a JSON string needs its own double quotes/)])
     expect((await carillon(['send', 'order-17'], { node })).code).toBe(2)
     expect((await carillon(['send', 'nobody', 'approved'], { node })).code).toBe(1)
     expect(node.calls).toHaveLength(1)

@@ -39,7 +39,7 @@ test('prints a line for each event, whatever its texts have', async () => {
   expect(lines[1]).toBe(`2026-11-27 12:00:00  start      m@${NOW} (mail), attempt 2`)
   expect(lines[3]).toBe(`2026-11-27 12:00:00  completed  m@${NOW} (mail) in 842ms`)
   expect(lines[5]).toContain('node abcdefgh is away')
-  expect(lines[6]).toContain('12 events are missing')
+  expect(lines[6]).toContain('12 events were dropped')
 })
 
 test('says of steps how they ended, and what a run waits for', async () => {
@@ -55,9 +55,9 @@ test('says of steps how they ended, and what a run waits for', async () => {
   const { out } = await carillon(['watch'], { node })
   const run = `m@${NOW} (mail)`
   expect(out.trimEnd().split('\n')).toEqual([
-    `2026-11-27 12:00:00  step       ${run}: charge is tried again in 5s (2026-11-27 12:00:05): Error: busy`,
+    `2026-11-27 12:00:00  step       ${run}: charge will be retried in 5s (2026-11-27 12:00:05): Error: busy`,
     `2026-11-27 12:00:00  step       ${run}: charge completed in 12ms`,
-    `2026-11-27 12:00:00  wait       ${run}: approved, sleep, goes on in 1m (2026-11-27 12:01:00)`,
+    `2026-11-27 12:00:00  wait       ${run}: approved, sleep, resumes in 1m (2026-11-27 12:01:00)`,
     `2026-11-27 12:00:00  wait       ${run}: approved`,
     `2026-11-27 12:00:00  go-on      ${run}`,
     `2026-11-27 12:00:00  step       ${run}: undo charge completed`,

@@ -11,12 +11,14 @@ test('it is scheduled, listed, shown, previewed and explained', async () => {
   await cli('schedule', 'work', '--id', 'load', '--cron', '@yearly')
   expect(await cli(...REPORT)).toMatchObject({
     out: 'scheduled report, to run when load and rates have completed\n',
-    err: expect.stringMatching(/^carillon: there is no task 'rates' now/),
+    err: expect.stringMatching(/^carillon: The dependency 'rates' does not exist yet/),
   })
   await cli('trigger', 'load', '--wait')
   await expect.poll(async () => (await cli('show', 'report')).out).toMatch(/waits for +rates\n/)
   expect((await cli('ls')).out).toMatch(/report .*when load and rates/)
-  expect((await cli('preview', 'report')).out).toMatch(/^report has no instants.*: it waits for rates\n$/)
+  expect((await cli('preview', 'report')).out).toMatch(
+    /^Task report has no scheduled times.* It is waiting for rates\.\n$/,
+  )
   expect((await cli('explain', 'report')).out).toMatch(/others have completed\n +it waits until rates has/)
   expect(await cli('schedule', 'work', '--id', 'load', '--when', 'report')).toMatchObject({
     code: 2,
@@ -44,7 +46,9 @@ test('--jitter auto is told by preview, and stays in an export whose line was ed
   await from.cli('schedule', 'work', '--id', 'digest', '--cron', '0 9 * * *', '--jitter', 'auto')
   const instants = async ({ cli }: typeof from): Promise<string> =>
     (await cli('preview', 'digest', '--json')).out
-  expect((await from.cli('preview', 'digest')).out).toMatch(/^jitter auto: each is \w+ later/)
+  expect((await from.cli('preview', 'digest')).out).toMatch(
+    /^Automatic jitter delays each occurrence by \w+\./,
+  )
   await to.cli(
     'schedule',
     '--file',
@@ -55,10 +59,10 @@ test('--jitter auto is told by preview, and stays in an export whose line was ed
 
 test.each([
   [['--when', 'load', '--when', 'rates, stock'], /when load, rates and stock have/],
-  [['--when', '0 9 * * *'], /write --cron/],
-  [['--when', '22:00'], /write --at/],
-  [['--after', 'load'], /is --when load/],
-  [['--every', '1h', '--jitter', 'automatic'], /or auto/],
+  [['--when', '0 9 * * *'], /use --cron/],
+  [['--when', '22:00'], /use --at/],
+  [['--after', 'load'], /use --when load/],
+  [['--every', '1h', '--jitter', 'automatic'], /Expected auto or/],
 ])('%j is understood, or answered with what was meant', async (flags, text) => {
   const { out, err } = await (await realNode(handlers)).cli('schedule', 'work', ...flags)
   expect(out + err).toMatch(text)

@@ -116,7 +116,7 @@ describe('import crontab', () => {
   })
 
   test.each([
-    [['/nowhere/crontab'], /the crontab \/nowhere\/crontab is not there/],
+    [['/nowhere/crontab'], /Cannot find the crontab \/nowhere\/crontab/],
     [['/tmp'], /is a directory/],
     [['-', '--tz', 'Nowhere'], /Nowhere/],
     [['-', '--name', 'a b'], /--name is 'a b'/],

@@ -55,7 +55,7 @@ describe('init', () => {
     const tarball = join(folder, 'mine.tgz')
     writeFileSync(tarball, 'packed')
     const from = (path: string) => carillon(['init', join(folder, 'a'), '--skip-install', '--package', path])
-    expect(await from('none.tgz')).toMatchObject({ code: 2, err: expect.stringContaining('is not there') })
+    expect(await from('none.tgz')).toMatchObject({ code: 2, err: expect.stringContaining('Cannot find') })
     expect((await from(relative('.', tarball))).code).toBe(0)
     expect(JSON.parse(read('a', 'package.json')).dependencies).toEqual({ carillon: 'file:vendor/mine.tgz' })
     expect(read('a', 'vendor', 'mine.tgz')).toBe('packed')
@@ -130,11 +130,11 @@ describe('install-service', () => {
     [['--user', 'a b'], 'name an account'],
     [['--join', 'crl1.abc'], 'everybody can read a unit'],
     [['--store', 'postgres://a:b@c/d'], 'unknown option'],
-    [['--expect', '3'], 'without --listen'],
-    [['--http', 'nonsense'], 'allowed is HOST:PORT'],
-    [['--public-metrics'], 'without --monitor'],
-    [['--limit', 'mail'], 'write HANDLER=5'],
-    [['--handlers', 'none.ts'], 'is not there'],
+    [['--expect', '3'], 'requires --listen'],
+    [['--http', 'nonsense'], 'Expected HOST:PORT'],
+    [['--public-metrics'], 'requires --monitor'],
+    [['--limit', 'mail'], 'must look like HANDLER=5'],
+    [['--handlers', 'none.ts'], 'Cannot find'],
     [['--label', 'a\nUser=root'], 'control character'],
   ])('refuses %j, and writes nothing', async (flags, why) => {
     expect(await install(...flags)).toMatchObject({ code: 2, err: expect.stringContaining(why) })

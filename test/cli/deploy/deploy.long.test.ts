@@ -262,7 +262,7 @@ describe.runIf(has('helm'))('the chart', () => {
     const { pod, containers, start, pods } = await install('ephemeral', secret)
     expect(pod.args).toContain('--forget-after=10m')
     await containers.exec(HOSTS[0], ['carillon', 'schedule', 'greet', '--id', 'later', '--after', '1h'])
-    expect(await containers.exec(HOSTS[0], pod.lifecycle.preStop.exec.command)).toContain('left:')
+    expect(await containers.exec(HOSTS[0], pod.lifecycle.preStop.exec.command)).toContain('left the mesh:')
     expect(await pods[0]?.exit).toBe(0)
     await containers.exec(HOSTS[0], ['sh', '-c', 'rm -r "$CARILLON_DATA"'])
     await start(HOSTS[0])

@@ -42,13 +42,11 @@ describe('a handlers file', () => {
 
   test('may have tasks', async () => {
     expect((await load({ a: fn, tasks: [{ id: 'x', name: 'a' }] })).tasks).toEqual([{ id: 'x', name: 'a' }])
-    await expect(load({ a: fn, tasks: 5 })).rejects.toThrow('exports tasks that are no array')
+    await expect(load({ a: fn, tasks: 5 })).rejects.toThrow('must be an array of task options')
   })
 
   test('without a function is refused, with what it should have', async () => {
-    await expect(load({ default: 5 })).rejects.toThrow(
-      /exports no function: a handlers file has `export function/,
-    )
+    await expect(load({ default: 5 })).rejects.toThrow(/exports no handlers\. Use `export function/)
   })
 
   test('in a package of CommonJS, as npm init makes it, is refused with what to do', async () => {

@@ -45,7 +45,7 @@ test('every flag says its own', () => {
 })
 
 test.each(['advertise', 'mesh', 'expect', 'zone'] as const)('--%s without a mesh is wrong use', flag => {
-  expect(() => meshOptions({ [flag]: '3' }, {})).toThrow(`--${flag} is given without --listen or --join`)
+  expect(() => meshOptions({ [flag]: '3' }, {})).toThrow(`--${flag} requires --listen or --join`)
 })
 
 test('a count of nodes that is none is refused', () => {

@@ -28,7 +28,7 @@ test('each event is a line of JSON with its level, and names the run', () => {
     { level: 'info', type: 'started' },
     { level: 'info', type: 'run', state: 'completed', lateMs: 4, tookMs: 6 },
     { level: 'error', type: 'run', state: 'failed', err: { message: 'no such\nhost', code: 'ENOTFOUND' } },
-    { level: 'error', type: 'store-full', msg: expect.stringContaining('no new work is taken') },
+    { level: 'error', type: 'store-full', msg: expect.stringContaining('not accepting new tasks') },
     { level: 'warn', type: 'no-worker', name: 'mail', waiting: 3 },
   ])
   expect(lines.join('')).not.toContain('secret')

@@ -14,5 +14,5 @@ test('limits of handlers are written as people say them, and add up', () => {
 
 test('what is no limit is refused, with what it may be', () => {
   for (const text of ['mail', 'mail=', '=5', 'mail=five', 'mail=5/s waiting', 'mail=5 for tenants'])
-    expect(() => limitsOf([text]), text).toThrow('write HANDLER=5')
+    expect(() => limitsOf([text]), text).toThrow('must look like HANDLER=5')
 })

@@ -70,7 +70,7 @@ test.each(['--http', '--monitor', '--listen'])(
     const data = join(newDir(), 'data')
     const flags = [...(flag === '--http' ? [] : ['--http', 'off']), flag, address]
     const { stderr } = spawn(process.execPath, [MAIN, 'up', '--data', data, ...flags])
-    expect(await text(stderr)).toContain(`${address} is taken, and ${flag} needs it`)
+    expect(await text(stderr)).toContain(`${address} (${flag}) is already in use`)
     expect(existsSync(data)).toBe(false)
   },
 )
