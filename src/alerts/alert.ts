@@ -4,9 +4,17 @@
  */
 
 /**
- * failed: runs failed for good. late: runs began late, or wait for a task that has failed. never-ran: an instant is long past, and nobody has begun its run. dead: more and
- * more tasks are dead. clock: a node's clock is wrong. copies: tasks have fewer copies than they should. disk: a node has little space.
- * outage: all nodes were down, and what that did. calendar: one ends soon, or is missing.
+ * The kinds of incident that an alert can report.
+ *
+ * - `failed`: a run failed permanently.
+ * - `late`: runs started late, or are waiting for a failed dependency.
+ * - `never-ran`: a run is overdue, stalled, or blocked by a replay mismatch.
+ * - `dead`: the number of dead tasks is growing.
+ * - `clock`: a node's clock differs from the other clocks.
+ * - `copies`: tasks are under-replicated.
+ * - `disk`: a node is low on disk space or cannot write to its database.
+ * - `outage`: all nodes were down while tasks were due.
+ * - `calendar`: a calendar is missing or ends soon.
  */
 export const ALERT_KINDS = [
   'failed',
@@ -21,21 +29,27 @@ export const ALERT_KINDS = [
 ] as const
 export type AlertKind = (typeof ALERT_KINDS)[number]
 
-/** As it is kept, with all defaults. */
+/** A stored alert, with defaults applied. */
 export interface Alert {
+  /** The kinds of incident to report. */
   readonly on: readonly AlertKind[]
-  /** Only these handlers; undefined: all. For `failed`, `late` and `never-ran`. */
+  /** Limits `failed`, `late` and `never-ran` incidents to these handlers. `undefined` means all handlers. */
   readonly handlers?: readonly string[] | undefined
-  /** One of both. */
+  /** The webhook URL. An alert has either `url` or `command`. */
   readonly url?: string | undefined
+  /** The shell command that delivers the alert. */
   readonly command?: string | undefined
+  /** The start delay that triggers a `late` incident, in milliseconds. */
   readonly lateMs: number
+  /** How long a run must be overdue to trigger a `never-ran` incident, in milliseconds. */
   readonly neverRanMs: number
-  /** So many more dead tasks. */
+  /** The number of new dead tasks that triggers a `dead` incident. */
   readonly dead: number
+  /** The clock skew that triggers a `clock` incident, in milliseconds. */
   readonly skewMs: number
+  /** The free space below which a `disk` incident is reported, in bytes. */
   readonly freeBytes: number
-  /** The same is not told again before that. */
+  /** The minimum time between two messages about the same incident, in milliseconds. */
   readonly againMs: number
 }
 

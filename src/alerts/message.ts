@@ -39,7 +39,7 @@ export function messageOf(
   const isOver = sorted.every(each => each.isOver === true)
   return {
     ...{ alert, kind: first.kind, subject: first.subject, at },
-    text: `${isOver ? 'over: ' : ''}${shown.join('; ')}${link === undefined ? '' : ` ${link}`}`,
+    text: `${isOver ? 'Resolved: ' : ''}${shown.join('; ')}${link === undefined ? '' : ` ${link}`}`,
     incidents: sorted.map(({ kind, subject, text, isOver: hasPassed }) => ({
       ...{ kind, subject, text },
       ...(hasPassed === true ? { isOver: hasPassed } : {}),
@@ -49,7 +49,7 @@ export function messageOf(
   }
 }
 
-/** Tasks that fail alike have one text: 'backup, report and 3 more failed for good after 5 attempts: refused'. */
+/** Tasks that fail alike have one text: 'backup, report and 3 more failed permanently after 5 attempts: refused'. */
 function joined(tellings: readonly Telling[]): string[] {
   const alike = Map.groupBy(tellings, ({ text, label }) =>
     label !== '' && text.startsWith(`${label} `) ? text.slice(label.length) : text,
@@ -72,15 +72,15 @@ export function overText(kind: AlertKind, label: string, forMs: number): string 
   switch (kind) {
     case 'disk':
       return label === 'the database'
-        ? `the database answers again, and new tasks are taken, ${after}`
-        : `${label} has room again, and takes new tasks, ${after}`
+        ? `the database is reachable again ${after}, and new tasks are accepted`
+        : `${label} has enough storage space again ${after}, and accepts new tasks`
     case 'clock':
-      return `${label} has the right time again, ${after}`
+      return `${label} has the correct time again ${after}`
     case 'copies':
-      return `all tasks have all their copies again, ${after}`
+      return `all tasks are fully replicated again ${after}`
     case 'failed':
       return `${label} succeeded again`
     default:
-      return `${label} ran again, ${after}`
+      return `${label} ran again ${after}`
   }
 }

@@ -183,7 +183,7 @@ export class Alerts {
 
   /** Calls are refused while the mesh takes no work, or this node closes: the next look asks again. */
   #tellFault(error: unknown): void {
-    if (!isCarillonError(error)) this.#parts.failed(`a fault of the alerts: ${String(error)}`)
+    if (!isCarillonError(error)) this.#parts.failed(`Checking for alerts failed: ${String(error)}`)
   }
 
   #forget(): void {
@@ -314,7 +314,7 @@ export class Alerts {
       if (isBarred) this.#barred.add(alert.command)
       const waitedMs = clock.now() - Math.min(...entries.map(([, { at }]) => at))
       pauseMs = isBarred ? 0 : Math.min(Math.max(QUIET_MS, waitedMs), AWAY_MS)
-      failed(`the alert "${name}" could not be delivered: ${why}. It was to say: ${message.text}`)
+      failed(`The alert "${name}" could not be delivered: ${why}. Undelivered message: ${message.text}`)
     }
     const turn = { [TURN]: { at: clock.now() + pauseMs } }
     this.#queues.set(name, { ...this.#queues.get(name), ...turn })

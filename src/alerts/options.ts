@@ -8,31 +8,63 @@ import { checkerOf, invalid, NAME_TEXT } from '../task/options/schema.ts'
 import { parseDuration } from '../task/schedule/duration.ts'
 import { ALERT_KINDS, type Alert, type AlertKind, DEFAULT_ALERT } from './alert.ts'
 
+/** Options for `node.alerts.set()`. */
 export interface AlertOptions {
-  /** Where to send it: this URL gets a POST with JSON. `user:password@` is sent as Basic authentication. Give it, or `command`. */
+  /**
+   * The webhook URL, which receives a JSON POST request. `user:password@` is sent as Basic authentication. Set
+   * either `url` or `command`.
+   */
   readonly url?: string | undefined
-  /** A shell command, on a node that allows it (`commands`). What happened is in its environment: CARILLON_ALERT_TEXT and others. */
+  /**
+   * A shell command that delivers the alert. A node's `commands` option must allow it. The command receives the
+   * message in environment variables such as `CARILLON_ALERT_TEXT`.
+   */
   readonly command?: string | undefined
-  /** What to tell. Default: all. */
+  /**
+   * The kinds of incident to report.
+   * @default all kinds
+   */
   readonly on?: readonly AlertKind[] | undefined
-  /** Only runs of these handlers. Default: all. */
+  /**
+   * Limits incidents about runs to these handlers.
+   * @default all handlers
+   */
   readonly handlers?: readonly string[] | undefined
-  /** `late`: a run that begins later than this. Default: 1 min. */
+  /**
+   * Reports a `late` incident when a run starts more than this long after its scheduled time.
+   * @default '1m'
+   */
   readonly late?: Duration | undefined
-  /** `never-ran`: nobody has begun a run for so long. Default: 5 min. */
+  /**
+   * Reports a `never-ran` incident when a due run has not started for this long.
+   * @default '5m'
+   */
   readonly neverRan?: Duration | undefined
-  /** `dead`: so many more dead tasks. Default: 10. */
+  /**
+   * Reports a `dead` incident when the number of dead tasks grows by this amount.
+   * @default 10
+   */
   readonly dead?: number | undefined
-  /** `clock`: a clock that is off by so much. Default: 1 s. */
+  /**
+   * Reports a `clock` incident when a node's clock is off by this much.
+   * @default '1s'
+   */
   readonly skew?: Duration | undefined
-  /** `disk`: less than so many bytes are free. Default: 1 GiB. */
+  /**
+   * Reports a `disk` incident when fewer than this many bytes are free.
+   * @default 1 GiB
+   */
   readonly free?: number | undefined
-  /** The same is not told again before that. Default: 1 h. */
+  /**
+   * The minimum time between two messages about the same incident, at least 1 minute.
+   * @default '1h'
+   */
   readonly again?: Duration | undefined
 }
 
-/** An alert as it is listed: what its address hides stays hidden. */
+/** An alert as returned by `node.alerts.list()`, with secrets removed from its URL or command. */
 export interface AlertView extends Alert {
+  /** The name of the alert. */
   readonly name: string
 }
 
@@ -44,9 +76,7 @@ const count = (minimum: number, text: string) =>
 
 export const ALERT_OPTIONS = Type.Object(
   {
-    url: Type.Optional(
-      Type.String({ maxLength: 2000, description: 'an address that begins with http:// or https://' }),
-    ),
+    url: Type.Optional(Type.String({ maxLength: 2000, description: 'an http:// or https:// URL' })),
     command: Type.Optional(Type.String({ minLength: 1, maxLength: 4000, description: 'a shell command' })),
     on: Type.Optional(
       Type.Array(Type.Enum(ALERT_KINDS, { description: `one of ${ALERT_KINDS.join(', ')}` }), {
@@ -59,12 +89,12 @@ export const ALERT_OPTIONS = Type.Object(
       Type.Array(Type.String({ minLength: 1, maxLength: 200, description: 'the name of a handler' }), {
         minItems: 1,
         maxItems: 100,
-        description: 'an array of 1 to 100 names of handlers',
+        description: 'an array of 1 to 100 handler names',
       }),
     ),
     late: duration,
     neverRan: duration,
-    dead: count(1, 'a whole number from 1'),
+    dead: count(1, 'a whole number of at least 1'),
     skew: duration,
     free: count(0, 'a number of bytes'),
     again: duration,
@@ -84,7 +114,7 @@ export function alertOf(options: AlertOptions): Alert {
   if ((url === undefined) === (command === undefined))
     throw invalid('url', url === undefined ? undefined : 'given with a command', 'either a url or a command')
   if (url !== undefined && !/^https?:$/.test(URL.parse(url)?.protocol ?? ''))
-    throw invalid('url', url, 'an address that begins with http:// or https://')
+    throw invalid('url', url, 'an http:// or https:// URL')
   const againMs = ms(again, 'again', DEFAULT_ALERT.againMs)
   if (againMs < AGAIN_MS_MIN) throw invalid('again', again, 'a duration of 1 min or more')
   return {

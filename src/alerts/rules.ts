@@ -116,7 +116,7 @@ export class AlertRules implements FailureReader {
   }
 
   heldUp(task: string, handler: string, by: string, error: string): void {
-    const text = `${task} is late: it waits for ${by}, which failed for good: ${error}`
+    const text = `${task} is late because its dependency ${by} failed permanently: ${error}`
     if (this.#heldUp.size < SUBJECTS_MAX)
       this.#heldUp.set(task, { kind: 'late', subject: `${task}/when`, label: task, handler, task, text })
   }
@@ -184,13 +184,13 @@ export class AlertRules implements FailureReader {
 
   #failures(): Incident[] {
     return [...this.#failed].map(([subject, { handler, label, count, text, seenAt: at }]) => {
-      const times = count === 1 ? '' : ' more than once, lately'
+      const times = count === 1 ? '' : ' more than once, most recently'
       const told = {
         kind: 'failed',
         subject,
         label,
         ...{ handler, at },
-        text: `${label} failed for good${times} ${text}`,
+        text: `${label} failed permanently${times} ${text}`,
       } as const
       return subject === handler ? told : { ...told, task: subject }
     })
@@ -205,7 +205,7 @@ export class AlertRules implements FailureReader {
       for (const [i, all] of lag.counts.entries())
         if ((lag.bounds[i - 1] ?? 0) >= lateMs) count += all - (before?.[i] ?? 0)
       if (count > 0) {
-        const text = `${count} ${count === 1 ? 'run' : 'runs'} of ${name} began more than ${roughLength(lateMs)} late`
+        const text = `${count} ${count === 1 ? 'run' : 'runs'} of ${name} started more than ${roughLength(lateMs)} late`
         incidents.push({ kind: 'late', subject: name, label: name, handler: name, text })
       }
     }
@@ -217,7 +217,7 @@ export class AlertRules implements FailureReader {
     const incidents: Incident[] = []
     for (const [subject, { handler, label, dueAt }] of this.#overdue) {
       if (now - dueAt < neverRanMs || hasRate(status, handler)) continue
-      const text = `${label} was due ${roughLength(now - dueAt)} ago, and nobody has begun it`
+      const text = `${label} was due ${roughLength(now - dueAt)} ago and has not started`
       incidents.push({ kind: 'never-ran', subject, label, handler, text, since: dueAt })
     }
     // A store that is alone has nobody else who could tell.
@@ -236,7 +236,7 @@ export class AlertRules implements FailureReader {
   #deadTasks({ dead }: Alert, { tasks }: StatusView): Incident[] {
     const more = tasks.dead - (this.#dead ?? tasks.dead)
     if (more < dead) return []
-    const text = `${more} more tasks are dead, ${tasks.dead} in all: \`carillon ls --state dead\``
+    const text = `${more} more tasks have failed permanently (${tasks.dead} dead tasks in total). List them with \`carillon ls --state dead\``
     return [{ kind: 'dead', subject: '', label: '', text }]
   }
 
@@ -247,7 +247,7 @@ export class AlertRules implements FailureReader {
     const text =
       away.length === 0
         ? missing.text
-        : `${away.slice(0, 5).join(', ')} ${away.length === 1 ? 'has' : 'have'} been away for ${roughLength(missing.forMs)}, so ${missing.text}`
+        : `${away.slice(0, 5).join(', ')} ${away.length === 1 ? 'has' : 'have'} been unreachable for ${roughLength(missing.forMs)}, so ${missing.text}`
     return [{ kind: 'copies', subject: '', label: 'all tasks', text }]
   }
 }
@@ -308,7 +308,7 @@ function calendars({ calendars: all = [], awaited = [], now }: Observed): Incide
     return text === undefined ? [] : [{ ...seen, subject: calendar.name, text }]
   })
   const missing = awaited.map(({ name, task }) => {
-    const text = `there is no calendar "${name}", and task "${task}" does not run without it: \`carillon calendar set ${name}\` makes it`
+    const text = `task "${task}" cannot run because the calendar "${name}" does not exist. Create it with \`carillon calendar set ${name}\``
     return { ...seen, subject: `${name}/missing`, task, text }
   })
   return [...missing, ...ending]
@@ -320,20 +320,20 @@ function disk({ freeBytes }: Alert, { status, node, nameOf = shortNode, isCutOff
   if (!isLow && takesWork) return []
   // All nodes have that one database.
   if (isCutOff === true) {
-    const text = `the database does not answer, so no new tasks are taken: ${whyOf(refusal)}`
+    const text = `the database is unreachable, so new tasks are rejected: ${whyOf(refusal)}`
     return [{ kind: 'disk', subject: '', label: 'the database', text }]
   }
   const label = nameOf(node)
-  const space = free === null ? '' : `${Math.round(free / 2 ** 20)} MiB are free on its disk`
+  const space = free === null ? '' : `${Math.round(free / 2 ** 20)} MiB of disk space is free`
   const text = takesWork
     ? `${label}: only ${space}`
-    : `${label} takes no new tasks: ${isLow && refusal === undefined ? space : whyOf(refusal)}`
+    : `${label} is rejecting new tasks: ${isLow && refusal === undefined ? space : whyOf(refusal)}`
   return [{ kind: 'disk', subject: node, label, text }]
 }
 
 /** What callers are told begins with what that means to them. */
-function whyOf(refusal = 'its store has no room'): string {
-  return refusal.replace(/^no new work until that has passed: /, '')
+function whyOf(refusal = 'its storage is full'): string {
+  return refusal.replace(/^New tasks are rejected until storage recovers: /, '')
 }
 
 /** Of two clocks that differ nobody knows which is wrong: the node with the lesser name tells it. Else the majority knows. */
@@ -349,7 +349,7 @@ function clock({ skewMs }: Alert, { status, node, nameOf = shortNode }: Observed
   const text =
     others.length === 1
       ? `the clocks of ${label} and ${nameOf(first.node)} are ${roughLength(Math.abs(off))} apart`
-      : `the clock of ${label} is ${how} that of the others`
+      : `the clock of ${label} is ${how} the other nodes`
   return [{ kind: 'clock', subject: node, label, text }]
 }
 
@@ -391,9 +391,10 @@ export function outageOf(
     late === 0
       ? ''
       : `${late} ${late === 1 ? 'run was' : 'runs were'} caught up, up to ${roughLength(latest)} late`
-  const passed = missed === 0 ? '' : `${missed} ${missed === 1 ? 'instant' : 'instants'} passed without a run`
+  const passed =
+    missed === 0 ? '' : `${missed} ${missed === 1 ? 'occurrence was' : 'occurrences were'} missed`
   const waiting = sumOf(all, ({ runs }) => runs.queued)
-  const rest = waiting === 0 ? '' : `${waiting} still wait`
+  const rest = waiting === 0 ? '' : `${waiting} still queued`
   const text = `${what} down: ${[caught, passed, rest].filter(each => each !== '').join('; ')}`
   return { kind: 'outage', subject: '', label: '', text }
 }

@@ -9,13 +9,27 @@ import { CarillonError } from '../errors.ts'
 import { hasRole, KEY_HEAD, type Role, type SignInKind } from './contract.ts'
 import type { AccessKeyView, ApiCaller, MemberApi, NewAccessKey } from './schemas/shared.ts'
 
-/** The access keys of the mesh. */
+/** Manages the access keys of the mesh. */
 export interface AccessKeyCalls {
-  /** The caller with that key; undefined: there is no such key, or no longer. */
+  /** Returns the name and role of a key, or `undefined` if the key is unknown, expired or revoked. */
   find(key: string, options?: { readonly signal?: AbortSignal | undefined }): Promise<ApiCaller | undefined>
+  /**
+   * Lists the access keys, without their secret values.
+   * @example
+   * const keys = await node.keys.list()
+   */
   list(): Promise<readonly AccessKeyView[]>
-  /** The key itself is in this answer only. Rejects with CONFLICT if there is one of that name. */
+  /**
+   * Creates an access key. The secret `key` is returned only once. Rejects with `CONFLICT` if the name is taken.
+   * @example
+   * const { key } = await node.keys.add({ name: 'ci', role: 'worker', ttl: '90d' })
+   */
   add(options: NewAccessKey): Promise<AccessKeyView & { readonly key: string }>
+  /**
+   * Revokes an access key on all nodes. Returns `false` if no key has this name.
+   * @example
+   * await node.keys.revoke('ci')
+   */
   revoke(name: string): Promise<boolean>
 }
 
@@ -46,22 +60,28 @@ export class Access {
 
 export function unauthorized(header: string | undefined, signIn: SignInKind): CarillonError {
   if (signIn === 'app')
-    return new CarillonError('UNAUTHORIZED', 'the app has not let this request in: sign in there')
+    return new CarillonError(
+      'UNAUTHORIZED',
+      'The application did not authorize this request. Sign in to the application first.',
+    )
   const where =
     signIn === 'mounted'
-      ? 'the app has given (token of node.page(), or CARILLON_TOKEN)'
-      : 'the node was given (http.token, or CARILLON_TOKEN at its start), else it is in the file TOKEN of the data directory'
-  const what = bearerToken(header) === undefined ? 'there is no token' : 'the token is not the right one'
+      ? 'the token option of node.dashboard(), or CARILLON_TOKEN'
+      : "the node's http.token or CARILLON_TOKEN if set, and is otherwise in the file TOKEN in its data directory"
+  const what = bearerToken(header) === undefined ? 'The request has no token' : 'The token is not valid'
   return new CarillonError(
     'UNAUTHORIZED',
-    `${what}: send "Authorization: Bearer TOKEN"; it is the one that ${where}; or an access key (\`carillon keys add\`)`,
+    `${what}. Send the header "Authorization: Bearer TOKEN". The token is ${where}. You can also use an access key (\`carillon keys add\`).`,
   )
 }
 
 /** Throws FORBIDDEN. `request` names the request in the error. */
 export function checkRole({ name, role }: ApiCaller, needed: Role | 'anyone', request: string): void {
   if (!hasRole(role, needed))
-    throw new CarillonError('FORBIDDEN', `the key ${name} has the role ${role}: ${request} needs ${needed}`)
+    throw new CarillonError(
+      'FORBIDDEN',
+      `${request} requires the role ${needed}, but the key ${name} has the role ${role}.`,
+    )
 }
 
 // --- The HTTP APIs of the members of a mesh, and the pages that may call them (CORS). A browser lets a page that one

@@ -84,7 +84,7 @@ export class HttpClient implements CommonCalls {
       throw invalid(
         field,
         id,
-        field === 'id' ? 'the id of a task, or of a run' : 'the name of an alert, a calendar or a key',
+        field === 'id' ? 'a task id or run id' : 'the name of an alert, a calendar or a key',
       )
     })
     return this.#transport.request<AnswerOf<At>>(method, filled, request as HttpRequest)
@@ -215,7 +215,7 @@ export class HttpClient implements CommonCalls {
     id: string,
     options: RetryRunOptions & { readonly dryRun?: boolean } = {},
   ): Promise<string | RetryPlan> {
-    const { payload, merge, from, asItIs, dryRun, ...call } = options
+    const { payload, merge, from, asItIs, ignoreStepChanges, dryRun, ...call } = options
     if (dryRun === true) return retryPlanOf(await runToRetry(this, id, call), from)
     const once = isChange(options) && { isOnce: true }
     return (await this.#call('POST /v1/tasks/{id}/retry', { ...call, id, ...retryBody(options), ...once }))
@@ -226,7 +226,7 @@ export class HttpClient implements CommonCalls {
     return this.#call('GET /v1/failures', { query: { since, name, tag }, signal })
   }
 
-  /** Retries all that fit; yields after each page. */
+  /** Retries all failed tasks that match the filter. Yields the progress after each page. */
   retryFailures({ failure, name, tag }: RetryFilter = {}, change: RetryChange = {}): AsyncGenerator<Retried> {
     const body = retryBody(change)
     return pages(after =>
@@ -234,7 +234,10 @@ export class HttpClient implements CommonCalls {
     )
   }
 
-  /** The same call for many tasks or runs; yields after each request how many were changed, and who refused. */
+  /**
+   * Applies one operation to many tasks or runs. After each request, yields the number changed and the rejected
+   * ids.
+   */
   async *each(
     call: EachCall,
     ids: readonly string[],
@@ -291,16 +294,18 @@ export class HttpClient implements CommonCalls {
     return this.#call('POST /v1/thaw', call)
   }
 
-  /** Whose token this is. */
+  /** Returns the name and role of this client's token or access key. */
   caller(call?: CallOptions): Promise<ApiCaller> {
     return this.#call('GET /v1/caller', call)
   }
 
-  status(call?: CallOptions): Promise<views.StatusView> {
-    return this.#call('GET /v1/status', call)
+  async status(call?: CallOptions): Promise<views.StatusView> {
+    const status = await this.#call('GET /v1/status', call)
+    // Nodes before 0.4.0 send only `takesWork`.
+    return { ...status, ready: status.takesWork }
   }
 
-  /** Where the nodes of the mesh are called over HTTP. */
+  /** Lists the members of the mesh with the URLs of their HTTP APIs. */
   async members(call?: CallOptions): Promise<readonly MemberApi[]> {
     return (await this.#call('GET /v1/members', call)).members
   }
@@ -354,7 +359,7 @@ export class HttpClient implements CommonCalls {
     }
   }
 
-  /** What the mesh waits for; null: it takes work. */
+  /** Returns the reason why the mesh is not ready, or `null` if it is ready. */
   async missing(call?: CallOptions): Promise<string | null> {
     return (await this.#call('GET /v1/ready', { ...call, alsoAnswers: 503 })).missing
   }
@@ -418,7 +423,7 @@ function jsonOf(task: object): string {
   try {
     return JSON.stringify(task)
   } catch (error) {
-    throw new CarillonError('INVALID', `a task can't be written as JSON: ${(error as Error).message}`, {
+    throw new CarillonError('INVALID', `Cannot serialize the task as JSON: ${(error as Error).message}`, {
       field: 'payload',
       cause: error,
     })
@@ -455,12 +460,14 @@ export async function* eventsOf(
   try {
     for (;;) {
       const { done, value } = await withinMs(reader.read(), silenceMsMax).catch(cause => {
-        throw new CarillonError('UNREACHABLE', `the stream of events was cut: ${String(cause)}`, { cause })
+        throw new CarillonError('UNREACHABLE', `The event stream was interrupted: ${String(cause)}`, {
+          cause,
+        })
       })
       if (done) return
       const lines = (text + decoder.decode(value, { stream: true })).split(/\r\n|\n|\r(?!$)/)
       text = lines.pop() ?? ''
-      if (text.length > EVENT_LENGTH_MAX) throw noEvent('it has no end')
+      if (text.length > EVENT_LENGTH_MAX) throw noEvent('it exceeds the maximum length')
       for (const line of lines) {
         if (line.startsWith('data:')) data.push(line.slice(line.startsWith('data: ') ? 6 : 5))
         else if (line === '' && data.length > 0) {
@@ -478,7 +485,7 @@ export async function* eventsOf(
 
 function withinMs<T>(promise: Promise<T>, ms: number): Promise<T> {
   const { promise: over, reject } = Promise.withResolvers<never>()
-  const timer = setTimeout(() => reject(new Error(`nothing came for ${ms} ms`)), ms)
+  const timer = setTimeout(() => reject(new Error(`no data received for ${ms} ms`)), ms)
   return Promise.race([promise, over]).finally(() => clearTimeout(timer))
 }
 
@@ -486,10 +493,14 @@ function parsed(json: string): unknown {
   try {
     return JSON.parse(json)
   } catch (cause) {
-    throw noEvent('it is no JSON', cause)
+    throw noEvent('it is not valid JSON', cause)
   }
 }
 
 function noEvent(why: string, cause?: unknown): CarillonError {
-  return new CarillonError('UNREACHABLE', `an event can't be read, as ${why}`, { cause })
+  return new CarillonError(
+    'UNREACHABLE',
+    `Cannot read an event from the stream: ${why}. Check that the URL points to a Carillon node.`,
+    { cause },
+  )
 }

@@ -24,196 +24,364 @@ import type {
 import type { EventFilter, MeshEvent } from '../wire/events.ts'
 import type { RetryChange } from './contract.ts'
 
+/** The methods shared by nodes, mesh clients and HTTP clients. */
 export interface CommonCalls {
-  /** A task that is scheduled, running, paused or dead; null if there is none of that id. */
+  /**
+   * Returns a pending, running, paused or dead task by its id, or `null` if there is no such task.
+   * @example
+   * const task = await node.task('nightly-report')
+   */
   task(id: string, options?: CallOptions): Promise<TaskView | null>
   /**
-   * Waits for the end of a task (of a recurring one: of its next run) or of a run, by its id alone, also where it is over: `state`, and `result`
-   * or `error`. A run that failed is no error of this call. Rejects with NOT_FOUND, or NO_RESULT if it ended too long ago.
+   * Waits for a task or run to finish, and returns the run with its `state` and its `result` or `error`. For a
+   * recurring task, waits for the next run. A failed run does not make this call reject.
+   *
+   * Rejects with `NOT_FOUND` for an unknown id, or with `NO_RESULT` if the result is no longer retained.
+   * @example
+   * const { state, result } = await node.result('welcome-42')
    */
   result(id: string, options?: CallOptions): Promise<RunView>
-  /** All tasks, or those that match, page by page while you iterate. `state: 'dead'` is quick, other filters read every task. */
+  /**
+   * Iterates over the tasks that match the filter, fetching pages as needed. `state: 'dead'` is fast. Other
+   * filters scan every task.
+   * @example
+   * for await (const task of node.tasks({ state: 'dead' })) console.log(task.id)
+   */
   tasks(filter?: TasksFilter): AsyncIterable<TaskView>
-  /** Runs of a task, newest first: the open ones, and the ended ones that are still kept. */
+  /**
+   * Returns a task's unfinished runs and its retained finished runs, newest first.
+   * @example
+   * const runs = await node.runs('nightly-report', { limit: 10 })
+   */
   runs(
     id: string,
     options?: CallOptions & { readonly limit?: number | undefined },
   ): Promise<readonly RunView[]>
-  /** Ended runs of all tasks, newest first: `for await (const run of node.runs({ since: '24h', state: 'failed' }))`. */
+  /**
+   * Searches the run history of all tasks, newest first.
+   * @example
+   * for await (const run of node.runs({ since: '24h', state: 'failed' })) console.log(run.id)
+   */
   runs(filter: RunsFilter): RunHistory
   /**
-   * Why a task ran, runs, or does not run: at that instant, past or to come; at that of a run id; or the latest. Rejects with NOT_FOUND
-   * if nothing is known of the task.
+   * Explains why a task ran, did not run, or is waiting. Select a past or future occurrence with `at` or with a
+   * run id. The default is the latest occurrence. Rejects with `NOT_FOUND` for an unknown task.
+   * @example
+   * const { verdict, reasons } = await node.explain('nightly-report', '2030-01-31T02:00:00Z')
    */
   explain(id: string, at?: Instant, options?: CallOptions): Promise<Explanation>
-  /** What handlers wrote with run.log(), and to the console where that is captured: of the latest runs of a task, or of one run. */
+  /**
+   * Returns the log lines of one run, or of a task's latest runs. Includes `run.log()` lines and captured console
+   * output.
+   * @example
+   * for (const { line } of await node.logs('nightly-report')) console.log(line)
+   */
   logs(id: string, options?: CallOptions): Promise<RunLog>
   /**
-   * Ends the task, or one run of it by its run id: no further run starts, and running ones are aborted. False if it had
-   * ended.
+   * Cancels a task, or a single run if you pass a run id. Pending runs do not start, and running handlers are
+   * aborted. Returns `false` if the task or run had already finished.
+   * @example
+   * await node.cancel('welcome-42')
    */
   cancel(id: string, options?: ChangeOptions): Promise<boolean>
-  /** Holds the task: runs under way go on, no scheduled one starts. */
+  /**
+   * Pauses a task. Runs in flight continue, but no scheduled run starts until you call `resume()`.
+   * @example
+   * await node.pause('nightly-report')
+   */
   pause(id: string, options?: ChangeOptions): Promise<void>
-  /** Continues with its next instant; those missed meanwhile are skipped. False if it was not paused. */
+  /**
+   * Resumes a paused task at its next occurrence. Occurrences that fell within the pause are skipped. Returns
+   * `false` if the task was not paused.
+   * @example
+   * await node.resume('nightly-report')
+   */
   resume(id: string, options?: ChangeOptions): Promise<boolean>
   /**
-   * Leaves out one instant of a recurring task, or all of days like `'2030-12-24'` and `'2030-12-24..2030-12-31'`; without `at` the next one. A text without an offset is
-   * in the task's zone. It holds through deploys. Rejects with INVALID if the task has no instant then.
+   * Skips occurrences of a recurring task. `at` is a time, a day or a range of days, and defaults to the next
+   * occurrence. A string without a UTC offset uses the task's time zone. Skips survive deploys. Rejects with
+   * `INVALID` if the task has no occurrence at that time.
+   * @example
+   * await node.skip('nightly-report', '2030-12-24..2030-12-31')
    */
   skip(id: string, at?: Instant, options?: SkipOptions): Promise<Skipped>
-  /** The calendars of the whole mesh, which tasks name by `except` and `only`. */
+  /** Manages the calendars, such as holiday lists, that tasks refer to in their `except` and `only` options. */
   readonly calendars: Calendars
-  /** Runs the task now, once more than its schedule says. Returns the run's id. */
+  /**
+   * Runs a task now, in addition to its schedule. Returns the run id.
+   * @example
+   * const runId = await node.trigger('nightly-report')
+   */
   trigger(id: string, options?: ChangeOptions): Promise<string>
-  /** Changes nothing, and tells which steps such a retry would keep, and which it would do again. */
+  /**
+   * Previews a retry without changing anything. Returns the steps that would be reused and the steps that would
+   * run again.
+   * @example
+   * const { kept, again } = await node.retry('order-42', { from: 'charge', dryRun: true })
+   */
   retry(id: string, options: RetryRunOptions & { readonly dryRun: true }): Promise<RetryPlan>
   /**
-   * Starts a run again that has failed or is held, behind the steps that it has done: a task id (its latest such run), or a run id. Returns the
-   * run's id.
+   * Retries a run that failed or is blocked by a replay mismatch. A workflow resumes after its completed steps.
+   * Pass a run id, or a task id to retry the task's latest failed or blocked run. Returns the run id.
+   * @example
+   * await node.retry('welcome-42', { merge: { to: 'ann@example.com' } })
    */
   retry(id: string, options?: RetryRunOptions): Promise<string>
   /**
-   * Runs the instants that a recurring task has in a past range, oldest first, beside its schedule: each once, however often this is called.
-   * Resolves once all are taken, with how each stands.
+   * Runs a recurring task for each occurrence in a past time range, oldest first. The regular schedule continues.
+   * Repeating the call does not run an occurrence twice. Resolves with the state of each occurrence once all are
+   * queued.
+   * @example
+   * await node.backfill('nightly-report', { since: '2030-01-24', until: '2030-01-31' })
    */
   backfill(id: string, options: BackfillOptions): Promise<BackfillView>
   /**
-   * Lets nothing start in the whole mesh, for that long or until `thaw()`; tasks are taken as ever. Resolves once every node has confirmed it, and
-   * nothing runs: so a handler that awaits it waits for itself. Rejects with UNCONFIRMED if a node has been silent for 10 s, and the others stay
-   * frozen; with CONFLICT if the freeze ends first, or a node has an earlier version.
+   * Stops all nodes from starting runs for the given duration, or until `thaw()`. New tasks are still accepted.
+   * Resolves once every node has confirmed the freeze and all running handlers have returned, so do not await it
+   * in a handler.
+   *
+   * Rejects with `UNCONFIRMED` if a node does not respond for 10 s. The other nodes then stay frozen. Rejects with
+   * `CONFLICT` if the freeze ends before the runs do, or if a node's version does not support freezing.
+   * @example
+   * await node.freeze({ for: '1h', why: 'database migration' })
    */
   freeze(options: FreezeOptions): Promise<FreezeView>
-  /** Asks all nodes whether they are frozen, and what runs there. */
+  /**
+   * Reports whether all nodes have confirmed the freeze, and which runs are still in flight.
+   * @example
+   * const { isStill, running } = await node.frozen()
+   */
   frozen(options?: CallOptions): Promise<FreezeProgress>
-  /** Ends the freeze now. Each task's `misfire` decides on the instants that have passed. */
+  /**
+   * Ends the freeze now. Each task's `misfire` policy decides whether its missed occurrences run.
+   * @example
+   * await node.thaw()
+   */
   thaw(options?: CallOptions): Promise<Thawed>
+  /**
+   * Returns the node's readiness, run counts, scheduling lag and view of the mesh.
+   * @example
+   * const { ready, runs } = await node.status()
+   */
   status(options?: CallOptions): Promise<StatusView>
   /**
-   * Resolves when the mesh takes work: at once for a node that is alone. Other calls need not wait for it: until the mesh
-   * has taken work for the first time they wait by themselves, for as long as their `signal` allows.
+   * Resolves when the mesh is ready to accept tasks. A standalone node is ready immediately. Calling this method
+   * is optional, because other calls also wait for the mesh to start, until their `signal` aborts.
    *
-   * Rejects with ABORTED, whose message says what is missing (how many nodes are expected, and why none was reached at an
-   * address); with NOT_OWNER if every node has refused this one for 10 s, because of another secret for example; CLOSED; or
-   * ENGINE_STOPPED.
+   * Rejects with `ABORTED` if the signal aborts. The error message says why the mesh is not ready. Rejects with
+   * `NOT_OWNER` if all other nodes reject this node for 10 s, for example because its secret is wrong. Rejects
+   * with `CLOSED` or `ENGINE_STOPPED` if the node stops.
+   * @example
+   * await node.ready({ signal: AbortSignal.timeout(30_000) })
    */
   ready(options?: CallOptions): Promise<void>
   /**
-   * A join token: admits one other node without a secret, and gives it the secret and the address of this node. Rejects with
-   * CONFLICT if this node is alone.
+   * Creates a single-use join token, which lets another node join without knowing the mesh secret or this node's
+   * address. Rejects with `CONFLICT` on a standalone node.
+   * @example
+   * const token = await node.token({ ttl: '1h' })
    */
   token(options?: TokenOptions): Promise<string>
   /**
-   * Removes from the mesh, for good, stores that are not live: one by its id, or all such stores of a node. A part of the id
-   * will do: the beginning of a store's, the end of a node's. Tasks that only they had are lost. Rejects with NOT_FOUND, or
-   * CONFLICT if all of them are live.
+   * Permanently removes an unreachable member from the mesh. Tasks that have no replica on another member are
+   * lost. Pass a store id or its prefix to remove one store. Pass a node's name, id or id suffix to remove all its
+   * unreachable stores.
+   *
+   * Rejects with `NOT_FOUND` if no member matches, or with `CONFLICT` if the member is live.
+   * @example
+   * await node.forget('worker-3')
    */
   forget(
     nodeOrStore: string,
     options?: CallOptions,
   ): Promise<ReadonlyArray<{ readonly store: string; readonly node: string }>>
-  /** The owners and stores of the mesh's ranges; with an id, of the range of that task. */
+  /**
+   * Shows how the hash ranges are distributed among the nodes. With a task id, also shows that task's owner and
+   * replicas.
+   * @example
+   * const { range } = await node.ring('nightly-report')
+   */
   ring(id?: string, options?: CallOptions): Promise<RingView>
   /**
-   * What happens in the whole mesh from now on, at any node: `for await (const event of node.watch({ name: 'mail' }))`. It ends with
-   * the loop, with the signal, or when the node closes. Where events are missing, because there were too many, comes one of type
-   * `gap`; `runs()` has what became of them.
+   * Streams new events from all nodes of the mesh. The stream ends when you leave the loop, the signal aborts, or
+   * the node closes. Under load, events can be dropped and replaced by a `gap` event. Use `runs()` to look up the
+   * outcomes that you missed.
+   * @example
+   * for await (const event of node.watch({ name: 'mail' })) console.log(event.type)
    */
   watch(filter?: WatchFilter): AsyncIterableIterator<MeshEvent>
 }
 
+/** Options for `retry()`. */
 export type RetryRunOptions = ChangeOptions & RetryChange
 
-/** Names of steps, in the order in which they ended. */
+/** The result of `retry()` with `dryRun`. Steps are listed in the order in which they finished. */
 export interface RetryPlan {
+  /** The id of the run that would be retried. */
   readonly run: string
+  /** The names of the steps whose stored results would be reused. */
   readonly kept: readonly string[]
+  /** The names of the finished steps that would run again. */
   readonly again: readonly string[]
 }
 
-/** The alerts of the whole mesh. */
+/** Manages alerts, which report incidents on any node to a webhook or a command. */
 export interface Alerts {
-  /** All alerts, by their names. Of an address only the beginning is shown, as the rest may be a secret. */
+  /**
+   * Lists the alerts by name. Webhook URLs are shortened to their origin, because the path may contain a secret.
+   * @example
+   * const alerts = await node.alerts.list()
+   */
   list(options?: CallOptions): Promise<readonly AlertView[]>
-  /** Makes the alert, or replaces it. All nodes know it within half a minute. */
+  /**
+   * Creates or replaces an alert. The change reaches all nodes within 30 s.
+   * @example
+   * await node.alerts.set('ops', { url: 'https://hooks.example.com/ops', on: ['failed'] })
+   */
   set(name: string, alert: AlertOptions, options?: CallOptions): Promise<AlertView>
-  /** False: there was none. */
+  /**
+   * Removes an alert. Returns `false` if the alert did not exist.
+   * @example
+   * await node.alerts.remove('ops')
+   */
   remove(name: string, options?: CallOptions): Promise<boolean>
-  /** Sends a message by it now, from this node. Rejects with the reason if that does not arrive. */
+  /**
+   * Sends a test message for an alert from this node. Rejects if delivery fails.
+   * @example
+   * await node.alerts.test('ops')
+   */
   test(name: string, options?: CallOptions): Promise<void>
 }
 
+/** Manages the calendars that tasks refer to in their `except` and `only` options. */
 export interface Calendars {
-  /** All calendars, by their names. */
+  /**
+   * Lists the calendars by name.
+   * @example
+   * const calendars = await node.calendars.list()
+   */
   list(options?: CallOptions): Promise<readonly CalendarView[]>
-  /** Makes the calendar, or replaces it; the same again changes nothing. Tasks go by it within seconds. */
+  /**
+   * Creates or replaces a calendar. The call is idempotent, and the change applies to tasks within seconds.
+   * @example
+   * await node.calendars.set('holidays', { dates: ['2030-12-25 Christmas'] })
+   */
   set(name: string, calendar: CalendarOptions, options?: CallOptions): Promise<CalendarResult>
-  /** False: there was none. Rejects with CONFLICT while tasks name it, for which it reads all tasks. */
+  /**
+   * Removes a calendar. Returns `false` if the calendar did not exist. Scans all tasks, and rejects with
+   * `CONFLICT` if a task still uses the calendar.
+   * @example
+   * await node.calendars.remove('holidays')
+   */
   remove(name: string, options?: CallOptions): Promise<boolean>
 }
 
+/** Options for `skip()`. */
 export interface SkipOptions extends ChangeOptions {
-  /** Lets it run after all; without `at` all that are skipped. */
+  /**
+   * Cancels the skip, so the occurrence runs. Without `at`, cancels all of the task's skips.
+   * @default false
+   */
   readonly undo?: boolean | undefined
-  /** The zone of a day or a time without an offset, if it is not the task's. */
+  /**
+   * The IANA time zone for a day or time that has no UTC offset.
+   * @default the task's time zone
+   */
   readonly tz?: string | undefined
 }
 
+/** Options that every call accepts. */
 export interface CallOptions {
-  /** Gives the call up; it may have had its effect all the same. */
+  /** Aborts the call. The operation may still take effect. */
   readonly signal?: AbortSignal | undefined
 }
 
+/** Options for calls that change a task. */
 export interface ChangeOptions extends CallOptions {
   /**
-   * 1 to 255 printable ASCII characters that name this call: repeated with them within a minute, at any node, it is carried out once and
-   * answered alike. Later it may be refused with TOO_OLD. The header `Idempotency-Key` of the HTTP API is the same.
+   * Makes the call safe to repeat, like the HTTP header `Idempotency-Key`. Use 1 to 255 printable ASCII
+   * characters. If you repeat the call with the same id within a minute, on any node, it takes effect once and
+   * returns the same result. A later repeat may reject with `TOO_OLD`.
    */
   readonly requestId?: string | undefined
 }
 
+/** Options for `backfill()`. */
 export interface BackfillOptions extends CallOptions {
-  /** The first instant that counts, or how long ago: '2030-01-24', '7d'. A text without an offset is read in the task's zone. */
+  /**
+   * The inclusive start of the range, as a time (`'2030-01-24'`) or a duration before now (`'7d'`). A string
+   * without a UTC offset uses the task's time zone.
+   */
   readonly since: Instant
-  /** The last one; a date means all of that day. Default: now. */
+  /**
+   * The inclusive end of the range. A date includes that whole day.
+   * @default now
+   */
   readonly until?: Instant | undefined
-  /** So many at a time, 1 to 1,000. Default: 1. */
+  /**
+   * The number of occurrences that run concurrently, from 1 to 1,000.
+   * @default 1
+   */
   readonly concurrency?: number | undefined
-  /** With another key instants that were backfilled before run once more: up to 20 letters, digits, `_` and `-`. */
+  /**
+   * Identifies the backfill. Pass a new key to rerun occurrences that were already backfilled. Up to 20 letters,
+   * digits, `_` and `-`.
+   */
   readonly key?: string | undefined
-  /** Only tells what would run. */
+  /**
+   * Lists the occurrences without running them.
+   * @default false
+   */
   readonly dryRun?: boolean | undefined
 }
 
+/** Options for `freeze()`. */
 export interface FreezeOptions extends CallOptions {
-  /** It ends by itself after so long, 1 s to 30 days. A freeze that is there is made longer, never shorter. */
+  /** How long the freeze lasts, from 1 s to 30 days. An existing freeze can be extended but not shortened. */
   readonly for: Duration
-  /** Told by `status`, `explain` and the page: up to 200 characters. */
+  /** The reason for the freeze, up to 200 characters. Shown by `status`, `explain` and the dashboard. */
   readonly why?: string | undefined
-  /** False: resolves as soon as the nodes were told, with no promise that nothing runs. Default: true. */
+  /**
+   * Whether to wait for running handlers to finish. With `false`, the call resolves once the nodes have been
+   * notified.
+   * @default true
+   */
   readonly wait?: boolean | undefined
 }
 
+/** Options for `recover()`. */
 export interface RecoverOptions extends CallOptions {
-  /** Runs that only the lost nodes knew of may come twice. */
+  /** Confirms that runs recorded only on the lost nodes may execute a second time. */
   readonly acceptDuplicates: true
 }
 
+/** Options for `token()`. */
 export interface TokenOptions extends CallOptions {
-  /** How long the token is valid, at most 7 days. Default: ten minutes. */
+  /**
+   * How long the join token is valid, at most 7 days.
+   * @default '10m'
+   */
   readonly ttl?: Duration | undefined
 }
 
+/** Selects the tasks that `tasks()` returns. */
 export interface TasksFilter extends CallOptions {
+  /** Only tasks in this state. */
   readonly state?: TaskState | undefined
+  /** Only tasks with this handler name. */
   readonly name?: string | undefined
+  /** Only tasks with this tag. */
   readonly tag?: string | undefined
+  /** Only tasks of this tenant. */
   readonly tenant?: string | undefined
-  /** The idempotency key. */
+  /** Only tasks with this idempotency key. */
   readonly key?: string | undefined
-  /** Each with its `record`, all that its store has of it: for an export. */
+  /**
+   * Includes each task's complete stored state as `record`, for an export.
+   * @default false
+   */
   readonly whole?: boolean | undefined
 }
 
-/** The events to be told of: all, or those that fit. */
+/** Selects the events that `watch()` returns. An empty filter selects all events. */
 export interface WatchFilter extends EventFilter, CallOptions {}

@@ -20,9 +20,9 @@ export const PROGRAM = 'program'
 export const MADE_KEY = 'made-'
 
 /**
- * The roles of access keys: each may do what those before it may. `viewer` reads. `worker` is a program: it schedules,
- * triggers and cancels. `operator` steps in by hand: pause, resume, retry. `admin` decides who is in the mesh, and who
- * may call it.
+ * The roles of access keys. Each role includes the roles before it. A `viewer` reads. A `worker` schedules,
+ * triggers and cancels tasks. An `operator` pauses, resumes and retries tasks. An `admin` manages members, keys
+ * and alerts.
  */
 export const ROLES = ['viewer', 'worker', 'operator', 'admin'] as const
 export type Role = (typeof ROLES)[number]
@@ -45,24 +45,39 @@ export function hasRole(role: Role, needed: Role | 'anyone'): boolean {
  */
 export type SignInKind = 'file' | 'given' | 'mounted' | 'app'
 
-/** Another payload for a task that is retried by hand: a whole one, or changes of the one that it has. */
+/** Changes the payload of a one-off task when you retry it manually. */
 export interface PayloadChange {
+  /** Replaces the task's payload. Cannot be combined with `merge`. */
   readonly payload?: unknown
-  /** A JSON merge patch. */
+  /** Changes parts of the task's payload with a JSON merge patch (RFC 7396). */
   readonly merge?: unknown
 }
 
-/** What else a retry by hand may change. */
+/** The changes that a manual retry can make to a run. */
 export interface RetryChange extends PayloadChange {
-  /** The name of a kept step, as `steps` of the run has it: that one and all after it are done again, under new idempotency keys. */
+  /**
+   * The name of a finished step, as listed in the run's `steps`. That step and all later steps run again, with new
+   * idempotency keys.
+   */
   readonly from?: string | undefined
-  /** The run goes on without the kept steps that its handler no longer asks for. */
+  /**
+   * Resumes a workflow after a replay mismatch, ignoring the recorded steps that the handler no longer calls.
+   * @default false
+   */
+  readonly ignoreStepChanges?: boolean | undefined
+  /** @deprecated Use `ignoreStepChanges`. */
   readonly asItIs?: boolean | undefined
 }
 
+export function ignoresStepChanges({ ignoreStepChanges, asItIs }: RetryChange): boolean | undefined {
+  return ignoreStepChanges ?? asItIs
+}
+
 /** The body of such a request; none if nothing is changed. */
-export function retryBody({ payload, merge, from, asItIs }: RetryChange): { readonly body?: string } {
-  const body = JSON.stringify({ payload, merge, from, asItIs })
+export function retryBody(change: RetryChange): { readonly body?: string } {
+  const { payload, merge, from } = change
+  // Nodes before 0.4.0 accept only the old name.
+  const body = JSON.stringify({ payload, merge, from, asItIs: ignoresStepChanges(change) })
   return body === '{}' ? {} : { body }
 }
 

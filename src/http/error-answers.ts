@@ -34,10 +34,13 @@ const READ_MS = 1000
 const REFUSALS: Readonly<Record<string, readonly [status: string, why: string]>> = {
   HPE_HEADER_OVERFLOW: [
     '431 Request Header Fields Too Large',
-    'the headers are too large: Node takes 16 KiB of them, unless it was started with --max-http-header-size',
+    'The request headers are too large. Node.js accepts 16 KiB unless you raise --max-http-header-size.',
   ],
-  HPE_CHUNK_EXTENSIONS_OVERFLOW: ['413 Payload Too Large', 'the chunk extensions of the body are too large'],
-  ERR_HTTP_REQUEST_TIMEOUT: ['408 Request Timeout', 'the request did not come to its end in time'],
+  HPE_CHUNK_EXTENSIONS_OVERFLOW: [
+    '413 Payload Too Large',
+    'The chunk extensions of the request body are too large.',
+  ],
+  ERR_HTTP_REQUEST_TIMEOUT: ['408 Request Timeout', 'The request timed out before it was fully received.'],
 }
 
 /**
@@ -70,17 +73,17 @@ export function answerParserErrors(server: Server): void {
   server.on('clientError', (error: NodeJS.ErrnoException & { reason?: string }, socket) => {
     const [status, why] = REFUSALS[error.code ?? ''] ?? [
       '400 Bad Request',
-      `this is no HTTP request: ${error.reason ?? error.message}`,
+      `Malformed HTTP request: ${error.reason ?? error.message}`,
     ]
     refuse(socket, status, why)
   })
   server.on('connect', (_, socket) => {
     socket.on('error', () => undefined)
-    refuse(socket, '405 Method Not Allowed', 'CONNECT is not allowed: this is no proxy')
+    refuse(socket, '405 Method Not Allowed', 'CONNECT is not allowed, because this server is not a proxy.')
   })
   server.on('checkExpectation', (request: IncomingMessage, response: ServerResponse) => {
     latest.set(request.socket, response)
-    const why = `the header Expect is ${JSON.stringify(request.headers.expect)}: allowed is 100-continue`
+    const why = `The Expect header is ${JSON.stringify(request.headers.expect)}. Only 100-continue is supported.`
     const body = `${JSON.stringify(errorBody(new CarillonError('INVALID', why)))}\n`
     const length = Buffer.byteLength(body)
     response.writeHead(417, {

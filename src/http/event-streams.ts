@@ -71,7 +71,7 @@ export class EventStreams {
     if (this.#streams.size >= STREAMS_MAX)
       throw new CarillonError(
         'TOO_MANY',
-        `${STREAMS_MAX} clients watch events here already: ask another node`,
+        `This node already serves ${STREAMS_MAX} event streams, the maximum. Connect to another node.`,
       )
     const reader = this.#source.read(filter, () => this.#wake(stream))
     const stream: Stream = { response, reader, sentAt: performance.now() }

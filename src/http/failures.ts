@@ -9,14 +9,14 @@ import { type Fields, type ObjectOf, type Static, Type } from '../lib/json-schem
 import { hashText } from '../task/derived-ids.ts'
 import type { RunView, TaskView } from '../task/views.ts'
 import type { CallOptions } from './common-calls.ts'
-import { errorPattern, type RetryChange } from './contract.ts'
+import { errorPattern, ignoresStepChanges, type RetryChange } from './contract.ts'
 import { inParallel, type NodeCalls, refusedOf } from './route.ts'
 import { BY_NAME, BY_TAG, CURSOR, HANDLER, instant, REFUSED, text } from './schemas/shared.ts'
 
 type Calls = Pick<NodeCalls, 'taskPage' | 'end' | 'task' | 'runs' | 'retry'>
 
 export const FAILURE_FILTER = {
-  since: text(40, 'ended at or after this: an instant, or how long ago, like 24h'),
+  since: text(40, 'the earliest end time, as a timestamp or a duration before now, such as 24h'),
   name: BY_NAME,
   tag: BY_TAG,
 }
@@ -24,33 +24,33 @@ export type FailureFilter = ObjectOf<typeof FAILURE_FILTER>
 
 /** Runs that failed by the same error. */
 const FAILURE = Type.Object({
-  id: Type.String('names the error'),
+  id: Type.String('identifies this group of errors'),
   name: HANDLER,
   error: Type.Object({
     name: Type.String(),
-    message: Type.String('without numbers and ids'),
+    message: Type.String('the error message with numbers and ids removed'),
     code: Type.Optional(Type.String()),
   }),
   // Missing from nodes of earlier versions.
-  message: Type.Optional(Type.String('of the latest of them, as it was')),
+  message: Type.Optional(Type.String('the original message of the latest failure')),
   count: Type.Integer(),
-  firstAt: instant('the first such end'),
-  lastAt: instant('the latest'),
-  tasks: Type.Array(Type.String(), 'ids of some of them'),
+  firstAt: instant('time of the first failure'),
+  lastAt: instant('time of the latest failure'),
+  tasks: Type.Array(Type.String(), 'ids of up to 5 affected tasks'),
 })
 type Failure = Static<typeof FAILURE>
 
 export const FAILURES = Type.Object({
   failures: Type.Array(FAILURE),
-  isWhole: Type.Boolean('false: there are more than were looked at'),
+  isWhole: Type.Boolean('false if the scan stopped at its limit of 100,000 runs'),
 })
 export type Failures = Static<typeof FAILURES>
 
 export const RETRY_FILTER = {
-  failure: text(40, 'the id of an error; without it, all that fit are driven again'),
+  failure: text(40, 'the id of an error group from GET /v1/failures (default: all groups)'),
   name: BY_NAME,
   tag: BY_TAG,
-  after: text(300, 'the cursor that the call before came with'),
+  after: text(300, 'the cursor from the previous response'),
 }
 export type RetryFilter = ObjectOf<typeof RETRY_FILTER>
 
@@ -61,10 +61,13 @@ export const RETRY_CHANGE = Type.Closed(
   {
     payload: Type.Optional(Type.Unknown()),
     merge: Type.Optional(Type.Unknown()),
-    from: Type.Optional(text(300, 'the name of a kept step: it and all after it are done again')),
-    asItIs: Type.Optional(Type.Boolean('it goes on without kept steps that its handler no longer asks for')),
+    from: Type.Optional(text(300, 'the name of a finished step to rerun, together with all later steps')),
+    ignoreStepChanges: Type.Optional(
+      Type.Boolean('a boolean: true ignores recorded steps that the handler no longer calls'),
+    ),
+    asItIs: Type.Optional(Type.Boolean('a boolean (deprecated alias of ignoreStepChanges)')),
   } satisfies Fields<RetryChange>,
-  'an object { payload } or { merge }, with from or asItIs',
+  'an object with any of payload, merge, from and ignoreStepChanges',
 )
 
 /** Runs that one answer may be made of. More: it takes longer. */
@@ -125,7 +128,7 @@ export async function retryFailures(
 ): Promise<Retried> {
   const position = /^(failed|unknown):(.*)$/s.exec(after ?? '')
   const page =
-    change.asItIs === true
+    ignoresStepChanges(change) === true
       ? await heldPage(node, filter, after, options)
       : position === null
         ? await deadPage(node, filter, after, options)
@@ -224,7 +227,7 @@ function isFailed({ state }: RunView): boolean {
   return state === 'failed' || state === 'unknown'
 }
 
-const LOST: NonNullable<RunView['error']> = { name: 'RunLost', message: 'its end is not known' }
+const LOST: NonNullable<RunView['error']> = { name: 'RunLost', message: 'the outcome of the run is unknown' }
 
 function wordsOf({ error = LOST }: RunView): string {
   return error.message.slice(0, MESSAGE_LENGTH_MAX)

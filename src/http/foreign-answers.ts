@@ -10,14 +10,14 @@ export function foreignError(url: string, status: number): CarillonError {
   if (status === 413)
     return new RequestTooLarge(
       'INVALID',
-      `the request is too large for the body parser or proxy at ${url} (HTTP 413). Raise its limit to 8 MB, or mount node.page() before the body parser`,
+      `The request is too large for the body parser or proxy at ${url} (HTTP 413). Raise its limit to 8 MB, or mount node.dashboard() before the body parser.`,
     )
   const advice = adviceFor(status)
   return new CarillonError(
     'UNREACHABLE',
     advice === undefined
-      ? `what answers at ${url} is no node of Carillon (HTTP ${status}): is this the right address?`
-      : `an application or proxy at ${url} answered HTTP ${status} instead of the node. ${advice}`,
+      ? `The server at ${url} is not a Carillon node (HTTP ${status}). Check the URL.`
+      : `An application or proxy at ${url} answered HTTP ${status} instead of the node. ${advice}.`,
   )
 }
 

@@ -24,16 +24,11 @@ export function checkedFreeze(options: FreezeOptions | undefined): {
   why: string | undefined
 } {
   const { for: length, why, wait } = options ?? ({} as Partial<FreezeOptions>)
-  if (length === undefined)
-    throw invalid(
-      'for',
-      length,
-      "how long it lasts at most, like '1h': a freeze that is forgotten ends by itself",
-    )
+  if (length === undefined) throw invalid('for', length, "the maximum duration of the freeze, such as '1h'")
   const forMs = parseDuration(length, 'for')
   if (forMs < 1000 || forMs > FREEZE_MS_MAX) throw invalid('for', length, 'a duration from 1 s to 30 days')
   if (why !== undefined && (typeof why !== 'string' || why === '' || why.length > WHY_LENGTH_MAX))
-    throw invalid('why', why, `a text of 1 to ${WHY_LENGTH_MAX} characters`)
+    throw invalid('why', why, `a string of 1 to ${WHY_LENGTH_MAX} characters`)
   if (wait !== undefined && typeof wait !== 'boolean') throw invalid('wait', wait, 'true or false')
   return { forMs, why }
 }
@@ -74,16 +69,15 @@ function endedEarly(freeze: FreezeView | null): CarillonError {
   return new CarillonError(
     'CONFLICT',
     freeze === null
-      ? 'the freeze has ended, by a thaw or as its time is over, before all runs had: the mesh is not frozen'
-      : 'a shorter freeze was made at the same moment, and has taken the place of this one: freeze again',
+      ? 'The freeze expired or was thawed before all runs had finished. The mesh is not frozen.'
+      : 'A concurrent call replaced this freeze with a shorter one. Freeze the mesh again.',
   )
 }
 
 function unconfirmed(silent: readonly string[]): CarillonError {
-  const [has, it] = silent.length === 1 ? ['has', 'it'] : ['have', 'each']
   return new CarillonError(
     'UNCONFIRMED',
-    `${nodesText(silent)} ${has} not confirmed the freeze, and may go on starting runs if ${it} is only cut off; all others are frozen, and run nothing. ` +
-      `Bring ${silent.length === 1 ? 'it' : 'them'} back, or \`carillon forget\` what is gone for good, and freeze again; \`carillon thaw\` lets the others go on`,
+    `The freeze was not confirmed by ${nodesText(silent)}. An unreachable node may still start runs. All other nodes are frozen and idle. ` +
+      'Reconnect each missing node, or remove it with `carillon forget` if it is permanently lost, and then freeze again. To end the freeze, run `carillon thaw`.',
   )
 }

@@ -64,10 +64,10 @@ export async function listenAt(
 
 const WHY: Readonly<Record<string, string>> = {
   EADDRINUSE:
-    'another process listens there: stop it, or choose another port (`carillon up --http 0` takes any that is free)',
-  EACCES: 'no permission: choose a port of 1024 or more',
-  EADDRNOTAVAIL: 'it is no address of this machine: 127.0.0.1 always is',
-  ENOTFOUND: 'no such host is known: 127.0.0.1 always works',
+    'the port is already in use. Stop the other process, or choose another port (`carillon up --http 0` picks a free port).',
+  EACCES: 'permission denied. Choose a port of 1024 or higher.',
+  EADDRNOTAVAIL: 'the address does not belong to this machine. Use a local address, such as 127.0.0.1.',
+  ENOTFOUND: 'the host name was not found. Use a local address, such as 127.0.0.1.',
 }
 
 function listen(server: Server, { host, port }: Endpoint): Promise<void> {
@@ -75,9 +75,13 @@ function listen(server: Server, { host, port }: Endpoint): Promise<void> {
     const failed = (error: NodeJS.ErrnoException): void => {
       const why = WHY[error.code ?? ''] ?? error.message
       reject(
-        new CarillonError('LISTEN_FAILED', `can't listen on ${addressText(host, port)}: ${why}`, {
-          cause: error,
-        }),
+        new CarillonError(
+          'LISTEN_FAILED',
+          `The HTTP API cannot listen on ${addressText(host, port)}: ${why}`,
+          {
+            cause: error,
+          },
+        ),
       )
     }
     server.once('error', failed)
@@ -116,7 +120,7 @@ async function readTls(files: TlsFiles): Promise<TlsTexts> {
     const why = (cause as Error).message
     throw new CarillonError(
       'INVALID',
-      `http.cert ${files.cert} and http.key ${files.key} are no certificate with its key, both as PEM: ${why}`,
+      `http.cert ${files.cert} and http.key ${files.key} are not a matching certificate and key in PEM format: ${why}`,
       { field: 'http.cert', cause },
     )
   }
@@ -140,7 +144,7 @@ async function read(files: TlsFiles, field: 'cert' | 'key'): Promise<Buffer> {
     // Editors put a byte order mark before the first line, which OpenSSL would not find then.
     return Buffer.from(linesOfFile(await readFile(files[field]), field))
   } catch (cause) {
-    throw new CarillonError('INVALID', `http.${field} can't be read: ${(cause as Error).message}`, {
+    throw new CarillonError('INVALID', `Cannot read http.${field}: ${(cause as Error).message}`, {
       field: `http.${field}`,
       cause,
     })

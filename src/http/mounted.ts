@@ -45,8 +45,10 @@ export function mountApi(
   const api = apiOf(node, { token, signIn, takesKeys: authorize === undefined || token !== undefined })
   /** What went wrong is for the app's log: the caller may be anybody. */
   const failed = (error: unknown): never => {
-    log?.(`authorize of node.page() has failed: ${error instanceof Error ? error.message : String(error)}`)
-    throw new Error('the login of the app has failed: its log says why')
+    log?.(
+      `The authorize callback of node.dashboard() failed: ${error instanceof Error ? error.message : String(error)}`,
+    )
+    throw new Error("the application's authorize callback failed. See the application's log.")
   }
   const answer = async (
     given: object,
@@ -95,7 +97,7 @@ async function userOf(
   const { name = 'app', role } = (typeof user === 'object' ? user : { role: user }) as Partial<ApiCaller>
   if (role !== undefined && ROLES.includes(role)) return { name: String(name), role }
   throw new Error(
-    `it has returned the role ${shown(role)}: allowed are ${ROLES.join(', ')}, { name, role }, and false`,
+    `it returned the role ${shown(role)}. Return ${ROLES.join(', ')}, { name, role }, or false.`,
   )
 }
 
@@ -110,6 +112,6 @@ function ofOwnOrigin(caller: ApiCaller | undefined, headers: Headers, host: stri
   if (caller === undefined || isOwn) return caller
   throw new CarillonError(
     'FORBIDDEN',
-    'the request comes from a page of another origin, for which the login of the app does not count',
+    "The application's login is not accepted for cross-origin requests. Send the request from the same origin.",
   )
 }

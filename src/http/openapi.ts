@@ -27,7 +27,12 @@ const NAMED: ReadonlyMap<object, string> = new Map<object, string>([
 function idOf({ path }: Route): object[] {
   const [, name] = /\{(\w+)\}/.exec(path) ?? []
   if (name === undefined) return []
-  const description = name === 'id' ? 'the id of a task; where it says so, that of a run too' : undefined
+  const description =
+    name !== 'id'
+      ? undefined
+      : path.startsWith('/v1/backups')
+        ? 'the backup id from POST /v1/backups'
+        : 'a percent-encoded task id, or a run id if the operation accepts one'
   const schema = { type: 'string', minLength: 1, maxLength: 255 }
   return [{ name, in: 'path', required: true, ...(description && { description }), schema }]
 }
@@ -37,7 +42,7 @@ const REQUEST_ID = {
   in: 'header',
   required: false,
   description:
-    'names the request: repeated with the same one within a minute, at any node, it is carried out once',
+    'Makes the request safe to repeat. If you resend it with the same key within a minute, to any node, it takes effect once and returns the same response. A later repeat may fail with `TOO_OLD`.',
   schema: { type: 'string', minLength: 1, maxLength: 255 },
 }
 
@@ -56,7 +61,7 @@ export function openApiOf(routes: readonly Route[]): OpenApiDocument {
       title: 'Carillon',
       version: '1',
       description:
-        'Schedules tasks, fires them on time, and tells what became of them. Instants are epoch ms.',
+        'Schedule tasks, manage them, and inspect their runs. Timestamps in responses are milliseconds since the Unix epoch. Routes without a documented request body reject one.',
     },
     servers: [{ url: '/' }],
     security: [{ token: [] }],
@@ -66,7 +71,8 @@ export function openApiOf(routes: readonly Route[]): OpenApiDocument {
       securitySchemes: { token: { type: 'http', scheme: 'bearer' } },
       responses: {
         Error: {
-          description: 'refused or failed: `code` says why',
+          description:
+            'The request was rejected or failed. `code` identifies the cause. Send `Accept: application/problem+json` to receive RFC 9457 problem details.',
           content: {
             'application/json': { schema: reference('Error') },
             [PROBLEM_TYPE]: { schema: reference('Problem') },
@@ -78,8 +84,9 @@ export function openApiOf(routes: readonly Route[]): OpenApiDocument {
 }
 
 function operationOf(route: Route): object {
-  const { call, summary, role, elevated, body, answer, otherStatus, events } = route
-  const exception = elevated === undefined ? '' : ` A request ${elevated.condition} needs ${elevated.role}.`
+  const { call, summary, description = '', role, elevated, body, answer, otherStatus, events } = route
+  const exception =
+    elevated === undefined ? '' : ` A request ${elevated.condition} requires ${elevated.role}.`
   const parameters = [...idOf(route), ...queryOf(route), ...(route.isRepeatable === true ? [REQUEST_ID] : [])]
   const content =
     events === undefined
@@ -91,8 +98,8 @@ function operationOf(route: Route): object {
     operationId: call,
     summary,
     ...(role === 'anyone'
-      ? { security: [] }
-      : { description: `For the role ${role}, and those above it.${exception}` }),
+      ? { security: [], description }
+      : { description: `${description} Requires the role ${role} or higher.${exception}`.trim() }),
     ...(parameters.length === 0 ? {} : { parameters }),
     ...(body === undefined
       ? {}
@@ -107,9 +114,9 @@ function operationOf(route: Route): object {
 }
 
 const DESCRIPTIONS: Readonly<Record<string, string>> = {
-  200: 'done',
-  202: 'not yet: ask again',
-  503: 'not now',
+  200: 'Success.',
+  202: 'The run has not finished yet. Repeat the request.',
+  503: 'The node is not ready.',
 }
 
 function queryOf({ query }: Route): object[] {

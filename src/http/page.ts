@@ -45,7 +45,7 @@ export async function pageAnswer(
   try {
     found = await currentPage(file, signIn)
   } catch {
-    const text = 'The page is not built: run `npm run build`. The API at /v1 works all the same.\n'
+    const text = 'The dashboard is not built. Run `npm run build`. The API at /v1 works without it.\n'
     const headers = { 'content-type': 'text/plain; charset=utf-8', 'cache-control': 'no-store' }
     return { status: 503, headers, body: new TextEncoder().encode(text) }
   }

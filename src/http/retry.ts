@@ -18,7 +18,7 @@ export async function runToRetry(
   if (run !== undefined) return run
   throw new CarillonError(
     'CONFLICT',
-    `"${id}" has no run that has failed or is held: its latest is ${runs[0]?.state ?? 'to come'}`,
+    `Cannot retry "${id}": it has no failed or blocked run. Its latest run is ${runs[0]?.state ?? 'not due yet'}.`,
   )
 }
 
@@ -37,16 +37,18 @@ export function retryPlanOf({ id, steps = [] }: RunView, from: string | undefine
 export function changedPayload(task: TaskView, { payload, merge }: RetryChange): unknown {
   const { id, state, schedule, open } = task
   if (payload !== undefined && merge !== undefined)
-    throw new CarillonError('INVALID', 'payload and merge are both given: give one', { field: 'merge' })
+    throw new CarillonError('INVALID', 'payload and merge cannot be combined. Pass only one of them.', {
+      field: 'merge',
+    })
   if (schedule.kind !== 'at')
     throw new CarillonError(
       'CONFLICT',
-      `task "${id}" is recurring, and its payload belongs to all its runs: schedule a new task with the other one`,
+      `Cannot retry with a new payload: task "${id}" is recurring, so all its runs share the payload. Schedule a separate task instead.`,
     )
   if (state !== 'dead' && !open.some(({ held }) => held !== undefined))
     throw new CarillonError(
       'CONFLICT',
-      `task "${id}" is ${state}: only one that has failed for good, or is held, gets another payload`,
+      `Cannot retry with a new payload: task "${id}" is ${state}. The task must have failed permanently or be blocked by a replay mismatch.`,
     )
   return merge === undefined ? payload : mergePatched(task.payload, merge)
 }

@@ -85,6 +85,8 @@ interface RouteSpec<Query extends Properties, Body, Told, Answer> {
   /** A higher role for bodies that have the effect of a more privileged route. `applies` receives the body before validation. */
   readonly elevated?: { readonly role: Role; readonly condition: string; applies(body: unknown): boolean }
   readonly summary: string
+  /** Details for the OpenAPI document and the HTTP reference, in Markdown. */
+  readonly description?: string
   /** Workers call it all the time: that is told by no `changed`. */
   readonly isWork?: true
   /** It takes the header `Idempotency-Key`: repeated with the same one it is carried out once. */
@@ -193,7 +195,7 @@ async function whenReady(node: NodeCalls, signal: AbortSignal): Promise<void> {
     if (!isCarillonError(error, 'ABORTED') || !over.aborted || signal.aborted) throw error
     throw new CarillonError(
       'NOT_OWNER',
-      `for ${MESH_MS / 1000} s the mesh took no work, and nothing was done: ${node.waitsFor ?? 'it does now'}. Call again`,
+      `The request was not executed, because the mesh was not ready within ${MESH_MS / 1000} s: ${node.waitsFor ?? 'it is ready now'}. Try again.`,
     )
   }
 }
@@ -207,6 +209,6 @@ export function checkedFilter(filter: EventFilter): EventFilter {
   const areTypes = Array.isArray(types) && types.every(type => type === 'gap' || EVENT_TYPES.includes(type))
   if (types !== undefined && !areTypes) throw invalid('types', types, `an array of ${EVENT_TYPES.join(', ')}`)
   if (name !== undefined) checkName(name, 'name')
-  if (tag !== undefined && typeof tag !== 'string') throw invalid('tag', tag, 'a text')
+  if (tag !== undefined && typeof tag !== 'string') throw invalid('tag', tag, 'a string')
   return filter
 }

@@ -29,10 +29,11 @@ const ALL = [
   ...WORKER_ROUTES,
   route('GET /v1/openapi.json', 'openapi', {
     role: 'anyone',
-    summary: 'this description of the API',
+    summary: 'Get the OpenAPI document',
+    description: 'Describes this API in OpenAPI 3.1, for example to generate clients. Needs no token.',
     answer: Type.Object(
       { openapi: Type.String() },
-      { additionalProperties: true, description: 'a document of OpenAPI 3.1' },
+      { additionalProperties: true, description: 'an OpenAPI 3.1 document' },
     ),
     handle: async () => description(),
   }),

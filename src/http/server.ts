@@ -201,7 +201,10 @@ function appOf(
       context.header('connection', 'close')
       return answerError(
         context,
-        new CarillonError('CLOSED', 'the node is closing: it takes no more requests'),
+        new CarillonError(
+          'CLOSED',
+          'The node is shutting down and accepts no more requests. Use another node, or retry after the restart.',
+        ),
       )
     }
     if (caller !== undefined) context.set('caller', caller)
@@ -339,7 +342,7 @@ function queryOf(route: Route, context: AppContext): Record<string, unknown> {
   const query: Record<string, unknown> = Object.create(null) as Record<string, unknown>
   for (const [name, values] of Object.entries(context.req.queries())) {
     const [value] = values
-    if (values.length > 1) throw invalid(name, values, 'given once')
+    if (values.length > 1) throw invalid(name, values, 'a single value')
     const isNumber = Object.hasOwn(properties, name) && properties[name]?.type === 'integer'
     query[name] = isNumber && /^-?\d{1,15}$/.test(value as string) ? Number(value) : value
   }
@@ -358,7 +361,7 @@ async function jsonOf(context: AppContext): Promise<unknown> {
   if (!/^application\/json *(?:;|$)/i.test(type ?? '')) {
     throw new HttpError(
       415,
-      `the content type is ${type === undefined ? 'not given' : shown(type)}: allowed is application/json`,
+      `The Content-Type header is ${type === undefined ? 'missing' : shown(type)}. Expected application/json.`,
     )
   }
   return readJson(await textOf(context), 'the body')
@@ -369,7 +372,11 @@ async function checkNoBody(route: Route, context: AppContext): Promise<void> {
   if (!hasBody(context)) return
   const text = (await textOf(context)).trim()
   if (text !== '' && text !== '{}' && text !== 'null')
-    throw invalid('the body', text, `none: ${route.method} ${route.path} takes no options in it`)
+    throw invalid(
+      'the body',
+      text,
+      `an empty body, because ${route.method} ${route.path} takes no options in the body`,
+    )
 }
 
 /** Only HTTP/1 has to announce one. */
@@ -384,7 +391,10 @@ function hasBody({ req, env }: AppContext): boolean {
 
 /** The body, up to the limit, whatever length its header gives. */
 async function textOf({ req, env }: AppContext): Promise<string> {
-  const tooLong = new HttpError(413, `the body is longer than ${BODY_BYTES_MAX} bytes: send less at once`)
+  const tooLong = new HttpError(
+    413,
+    `The request body is larger than ${BODY_BYTES_MAX} bytes. Split it into smaller requests.`,
+  )
   if (Number(req.header('content-length') ?? 0) > BODY_BYTES_MAX) throw tooLong
   const chunks: Uint8Array[] = []
   let length = 0
@@ -412,17 +422,20 @@ function notFound(context: AppContext): Response {
   if (others.length === 0) {
     const hint =
       context.env.outgoing === undefined && !path.startsWith('/v1/')
-        ? ": where the app serves it below a path, say so by node.page({ path: '/jobs' })"
+        ? " If the dashboard is mounted under a path, pass that path: node.dashboard({ path: '/jobs' })."
         : ''
     return answerError(
       context,
-      new CarillonError('NOT_FOUND', `there is no ${method} ${path.slice(0, 200)} in this API${hint}`),
+      new CarillonError('NOT_FOUND', `The API has no route ${method} ${path.slice(0, 200)}.${hint}`),
     )
   }
   context.header('allow', others.join(', '))
   return answerError(
     context,
-    new HttpError(405, `${method} is not allowed for ${path.slice(0, 200)}: allowed is ${others.join(', ')}`),
+    new HttpError(
+      405,
+      `${method} is not allowed for ${path.slice(0, 200)}. Allowed methods: ${others.join(', ')}.`,
+    ),
   )
 }
 
@@ -445,7 +458,7 @@ function answerListenerError(error: unknown): Response {
   const why = error instanceof Error ? error.message : String(error)
   const { status, body } =
     error instanceof RequestError
-      ? { status: 400, body: errorBody(new CarillonError('INVALID', `this is no HTTP request: ${why}`)) }
+      ? { status: 400, body: errorBody(new CarillonError('INVALID', `Malformed HTTP request: ${why}`)) }
       : { status: 500, body: faultBody(why) }
   return new Response(`${JSON.stringify(body)}\n`, {
     status,
@@ -454,7 +467,7 @@ function answerListenerError(error: unknown): Response {
 }
 
 function faultBody(why: string): ErrorBody {
-  return { error: { code: 'INTERNAL', message: `a fault of the node itself: ${why}` } }
+  return { error: { code: 'INTERNAL', message: `Internal error: ${why}` } }
 }
 
 function pathOf(route: Route): string {

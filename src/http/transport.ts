@@ -69,12 +69,12 @@ export class Transport {
       // fetch() would refuse it too, but show it in the error.
       throw new CarillonError(
         'INVALID',
-        'the token is none (it is not shown): allowed are printable ASCII characters without a blank or a line break between them',
+        'The token is malformed (its value is not shown). Expected printable ASCII characters without spaces or line breaks.',
         { field: 'token' },
       )
     }
     const urls = typeof options.url === 'string' ? [options.url] : options.url
-    if (urls.length === 0) throw invalid('url', urls, 'the address of a node, or several')
+    if (urls.length === 0) throw invalid('url', urls, 'at least one node URL')
     this.#options = options
     this.#token = token
     this.#urls = urls.map(url => url.replace(/\/+$/, ''))
@@ -142,10 +142,15 @@ export class Transport {
         if (status === 200 && isStream && body !== null) return body
         const answer = answerOf(url, status, await response.text(), undefined)
         refusal =
-          'error' in answer ? answer : { isPassing: false, error: unreachable(`${url} sends no events`) }
+          'error' in answer
+            ? answer
+            : {
+                isPassing: false,
+                error: unreachable(`${url} did not return an event stream. Check the URL.`),
+              }
       } catch (error) {
         if (signal?.aborted === true) throw aborted(signal)
-        refusal = { isPassing: true, error: unreachable(`no answer from ${url}: ${reasonOf(error)}`, error) }
+        refusal = { isPassing: true, error: unreachable(`Cannot reach ${url}: ${reasonOf(error)}`, error) }
       } finally {
         clearTimeout(timer)
       }
@@ -205,13 +210,15 @@ export class Transport {
       text = await response.text()
     } catch (error) {
       if (signal?.aborted === true) throw aborted(signal)
-      const why = over.aborted ? `none within ${timeoutMs} ms` : reasonOf(error)
-      return { isPassing: true, error: unreachable(`no answer from ${url}: ${why}`, error) }
+      const why = over.aborted ? `no response within ${timeoutMs} ms` : reasonOf(error)
+      return { isPassing: true, error: unreachable(`Cannot reach ${url}: ${why}`, error) }
     }
     if (status === 0 || (status >= 300 && status < 400))
       return {
         isPassing: false,
-        error: unreachable(`no answer from ${url}: it redirects elsewhere, where the token is not sent`),
+        error: unreachable(
+          `Cannot reach ${url}: it responded with a redirect. Redirects are not followed, to protect the token. Use the final URL.`,
+        ),
       }
     return answerOf<T>(url, status, text, alsoAnswers)
   }
@@ -249,7 +256,7 @@ function unreachable(message: string, cause?: unknown): CarillonError {
 }
 
 function aborted(signal: AbortSignal): CarillonError {
-  const message = 'the call was aborted by its signal; what it asked for may have happened'
+  const message = 'The call was aborted by its signal. The operation may still have taken effect.'
   return new CarillonError('ABORTED', message, { cause: signal.reason })
 }
 
@@ -260,20 +267,20 @@ export async function pause(ms: number, signal: AbortSignal | undefined): Promis
 }
 
 const REASONS: Readonly<Record<string, string>> = {
-  ECONNREFUSED: 'nothing listens there; does the node run?',
-  ECONNRESET: 'the connection was cut',
-  UND_ERR_SOCKET: 'the connection was cut',
-  ENOTFOUND: 'no host of that name is known',
-  EAI_AGAIN: 'the name of the host could not be looked up',
-  EHOSTUNREACH: 'the host is not reached',
-  ENETUNREACH: 'the network is not reached',
-  ERR_INVALID_URL: 'that is no address',
+  ECONNREFUSED: 'connection refused. Is the node running?',
+  ECONNRESET: 'the connection was closed unexpectedly',
+  UND_ERR_SOCKET: 'the connection was closed unexpectedly',
+  ENOTFOUND: 'the host name was not found',
+  EAI_AGAIN: 'the DNS lookup failed',
+  EHOSTUNREACH: 'the host is unreachable',
+  ENETUNREACH: 'the network is unreachable',
+  ERR_INVALID_URL: 'the URL is invalid',
 }
 
 function reasonOf(error: unknown): string {
   let cause: unknown = error
   while (cause instanceof Error && cause.cause instanceof Error) cause = cause.cause
   const { code = '', message = '' } = cause as { code?: string; message?: string }
-  if (/^HPE_/.test(code) || /does not match the HTTP/.test(message)) return 'what answers does not speak HTTP'
+  if (/^HPE_/.test(code) || /does not match the HTTP/.test(message)) return 'the response is not valid HTTP'
   return REASONS[code] ?? (message === '' ? String(error) : message)
 }

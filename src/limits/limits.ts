@@ -254,7 +254,7 @@ export class Limits {
     for (const allowance of this.#due) {
       const keeper = this.#keeperOf(allowance.key)
       if (keeper === undefined) {
-        allowance.why = 'no node counts them at this moment'
+        allowance.why = 'no node is coordinating the limit at the moment'
         continue
       }
       const ask = allowance.ask(keeper, now)
@@ -335,9 +335,9 @@ export class Limits {
     const of = `handler "${handler}"${key.tenant ? ` for tenant "${key.tenant}"` : ''}`
     const because = why === undefined ? '' : ` (${why})`
     if (lacking === 'start' && bound.rate !== undefined)
-      return `waits as the rate of ${of} is ${rateText(bound.rate)}, and so many have begun${because}`
+      return `is waiting because ${of} has reached its rate limit of ${rateText(bound.rate)}${because}`
     const most = bound.concurrency ?? 0
-    return `waits for a permit of ${of}: ${Math.min(taken, most)} of ${most} are taken${because}`
+    return `is waiting for the concurrency limit of ${of}: ${Math.min(taken, most)} of ${most} slots are in use${because}`
   }
 
   /** The limits that hold, in the order of their handlers. `waitingOf`: runs of the handler, or of a tenant of it, that are due. */
@@ -466,7 +466,7 @@ export class Limits {
     // Of two equal halves, only the one with the smallest node id grants permits.
     const hasSmallest = answering.some(({ node }) => nodes.every(other => node <= other.node))
     if (2 * answering.length === nodes.length && hasSmallest) return undefined
-    return `only ${answering.length} of ${nodes.length} nodes answer: permits are given out where most do`
+    return `only ${answering.length} of ${nodes.length} nodes are reachable, and limits require a majority`
   }
 
   #say(node: string, message: PermitsRequest): void {

@@ -183,7 +183,7 @@ export class PermitKeeper {
     const told: Told[] = []
     for (const pool of this.#due) {
       const isOwn = isAlone() || ownedSince(pool.key) !== undefined
-      const refusal = apart ?? (isOwn ? undefined : 'the node that counts them is changing')
+      const refusal = apart ?? (isOwn ? undefined : 'the limit coordinator is moving to another node')
       const notYet = refusal === undefined ? this.#notYet(pool.key, now) : undefined
       if (refusal === undefined && notYet === undefined)
         this.#nextAt = Math.min(this.#nextAt, pool.balance(now) ?? Number.POSITIVE_INFINITY)
@@ -202,13 +202,13 @@ export class PermitKeeper {
     const { ownedSince, isAlone, isUncounted } = this.#parts
     if (isUncounted(key.handler)) {
       this.#nextAt = Math.min(this.#nextAt, now + UNCOUNTED_MS)
-      return 'a client may have runs of a node that has gone, which are not counted yet'
+      return 'a client may still be executing uncounted runs for a failed node'
     }
     if (isAlone()) return undefined
     const openAt = (ownedSince(key) ?? now) + LEASE_MS + ANSWERED_MS
     if (now >= openAt) return undefined
     this.#nextAt = Math.min(this.#nextAt, openAt)
-    return 'another node has counted them until just now, whose permits may be in use'
+    return "the previous limit coordinator's slots may still be in use"
   }
 }
 

@@ -73,14 +73,14 @@ export class SpaceWatch {
     if (this.#space.freeBytes < WATCHED_BYTES) this.look().catch(() => undefined)
     const why = this.#writesWait
     if (why !== undefined) {
-      return new CarillonError(why.code, `no new work until that has passed: ${why.message}`, {
+      return new CarillonError(why.code, `New tasks are rejected until storage recovers: ${why.message}`, {
         cause: why,
       })
     }
     if (!this.#isLow) return undefined
     return new CarillonError(
       'STORE_FULL',
-      `no space for new work: ${this.#space.freeBytes} bytes are free ${this.#place}; free some, and try again`,
+      `Not enough space for new tasks: ${this.#space.freeBytes} bytes are free ${this.#place}. Free some space and try again.`,
     )
   }
 

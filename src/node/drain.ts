@@ -117,13 +117,20 @@ export function storesToForget(stores: ReadonlyArray<ViewStore & NamedNode>, who
       node === who || name === who || (isPiece && (store.startsWith(who) || node.endsWith(who))),
   )
   const [first] = found
-  if (first === undefined) throw new CarillonError('NOT_FOUND', `no store and no node of the mesh is ${who}`)
+  if (first === undefined)
+    throw new CarillonError(
+      'NOT_FOUND',
+      `Cannot forget ${who}: no member has this name or id. \`carillon peers\` lists the members.`,
+    )
   if (found.some(({ node }) => node !== first.node))
-    throw new CarillonError('CONFLICT', `${who} is more than one node: give more of its id`)
+    throw new CarillonError(
+      'CONFLICT',
+      `Cannot forget ${who}: it matches more than one node. Use a longer part of the id.`,
+    )
   const dead = found.filter(({ state }) => state !== 'live')
   if (dead.length > 0) return dead
   throw new CarillonError(
     'CONFLICT',
-    `${who} is live: it leaves by a drain, and only what is not live is forgotten`,
+    `Cannot forget ${who}: the node is live. Use \`carillon drain\` to remove a live node.`,
   )
 }

@@ -492,6 +492,7 @@ export class Engine {
       now: this.#ports.clock.now(),
       durable: this.#ports.store.durable,
       durability: this.options.store.journal.durability,
+      ready: refusal === undefined,
       takesWork: refusal === undefined,
       ...(refusal === undefined ? {} : { refusal }),
       ...(freeze === undefined ? {} : { freeze }),
@@ -769,7 +770,7 @@ export class Engine {
   /** The same for who can still choose another node: one that leaves takes only what nobody else can. */
   #notForNewcomers(): CarillonError | undefined {
     if (this.#state === 'running') return this.#space.refusal
-    return new CarillonError('CLOSED', 'the node is closing: it takes no more work')
+    return new CarillonError('CLOSED', 'The node is shutting down and accepts no new tasks.')
   }
 
   // --- the end

@@ -162,9 +162,12 @@ export class Freeze implements FreezeCalls {
   /** A freeze that lasts longer stays as it is: whoever asked for it relies on it. */
   async freeze(forMs: number, why: string | undefined): Promise<FreezeView> {
     if (!(forMs >= 1 && forMs <= FREEZE_MS_MAX) || (why?.length ?? 0) > WHY_LENGTH_MAX)
-      throw new CarillonError('INVALID', 'the length of the freeze, or its reason, is beyond the limit')
+      throw new CarillonError(
+        'INVALID',
+        `Cannot freeze: the duration must be at most 30 days, and the reason at most ${WHY_LENGTH_MAX} characters.`,
+      )
     const { older } = await this.#round()
-    if (older.length > 0) throw olderNodes(older, 'a freeze', 'would go on starting runs')
+    if (older.length > 0) throw olderNodes(older, 'a freeze', 'would keep starting runs')
     const now = Math.floor(this.#parts.clock.now())
     const before = this.view
     const made = { since: before?.since ?? now, until: now + forMs, why: why ?? before?.why }
@@ -234,7 +237,7 @@ export class Freeze implements FreezeCalls {
     if (mesh?.nodes.length === 0)
       throw new CarillonError(
         'NOT_OWNER',
-        'this node belongs to no mesh yet: call again, or ask another node',
+        'This node has not joined a mesh yet. Try again, or use another node.',
       )
     const sent = this.#isStranger ? undefined : this.#state
     const [own, others] = await Promise.all([this.exchange(undefined), mesh?.others.freezes(sent)])

@@ -436,7 +436,7 @@ export class Mesh implements MeshCalls {
     if (live * 2 >= stores.length) return undefined
     return new CarillonError(
       'NOT_OWNER',
-      `only ${live} of ${stores.length} stores of the mesh are live here: settings are changed where most are`,
+      `Cannot change settings: this node sees only ${live} of ${stores.length} mesh members as live. Send the change to the majority side.`,
     )
   }
 
@@ -477,9 +477,12 @@ export class Mesh implements MeshCalls {
     if (this.#drain !== undefined) return this.#drain.view
     const self = this.#store.identity.meta.store
     if (!this.membership.isAdmitted)
-      throw new CarillonError('CONFLICT', 'this node belongs to no mesh: there is nothing to leave')
+      throw new CarillonError('CONFLICT', 'Cannot drain: this node is not a member of a mesh.')
     if (!this.membership.view.stores.some(({ store, state }) => state === 'live' && store !== self))
-      throw new CarillonError('CONFLICT', 'no other node of the mesh is live: nobody would have its tasks')
+      throw new CarillonError(
+        'CONFLICT',
+        'Cannot drain: no other live node can take over the tasks. Start another node first.',
+      )
     this.#drain = this.#makeDrain()
     this.#host.pause()
     this.#drain.run().then(
@@ -600,7 +603,7 @@ export class Mesh implements MeshCalls {
 
   /** It was forgotten while it was away: its data dir begins anew, with what it holds. */
   #removed(line: string): string {
-    const told = `${line}: start this node again, and it joins as a new store, with all that it holds`
+    const told = `${line.replace(/\.$/, '')}. Restart this node to rejoin as a new member. The node keeps its tasks.`
     const { failed } = this.#host
     renewAtNextStart(this.#store.shared).then(() => {
       // Where no operator forgets stores, none starts this one again; its supervisor does, if it ends.
@@ -616,7 +619,7 @@ export class Mesh implements MeshCalls {
         this.#host.failed(
           new CarillonError(
             'STORE_ROLLED_BACK',
-            `${line}; start this node again: it goes on as a new store, with all that it holds`,
+            `${line.replace(/\.$/, '')}. Restart this node to rejoin as a new member. The node keeps its tasks.`,
           ),
         ),
       this.#host.failed,
@@ -647,7 +650,7 @@ function ownershipBy(ranges: number): 'spread' | 'single' {
 function otherOwnership(ours: 'spread' | 'single'): CarillonError {
   return new CarillonError(
     'STORE_FORMAT',
-    `this data directory was made with mesh.ownership '${ours}', which stays: leave the option out, or start with an empty directory`,
+    `This data directory was created with mesh.ownership '${ours}', which cannot be changed. Omit the option, or use an empty directory.`,
   )
 }
 
@@ -655,16 +658,16 @@ function otherRanges(theirs: number, ours: number): CarillonError {
   if (ownershipBy(theirs) !== ownershipBy(ours))
     return new CarillonError(
       'STORE_FORMAT',
-      `the mesh was founded with mesh.ownership '${ownershipBy(theirs)}', and this node's store made with '${ownershipBy(ours)}': give mesh.ownership '${ownershipBy(theirs)}', and an empty data directory`,
+      `The mesh uses mesh.ownership '${ownershipBy(theirs)}', but this node's data was created with '${ownershipBy(ours)}'. Set mesh.ownership to '${ownershipBy(theirs)}' and use an empty data directory.`,
     )
   return new CarillonError(
     'STORE_FORMAT',
-    `the mesh has ${theirs} ranges, and this data directory was made with ${ours}: join with an empty one`,
+    `The mesh has ${theirs} ranges, but this data directory was created with ${ours}. Join with an empty data directory.`,
   )
 }
 
 function awayText(replicas: ReadonlyArray<NamedNode & { readonly state: string }>): string | undefined {
   const away = replicas.filter(({ state }) => state !== 'live').map(each => `node ${nodeText(each)}`)
   if (away.length === 0) return undefined
-  return `${away.join(' and ')}, which ${away.length === 1 ? 'has' : 'have'} its tasks, ${away.length === 1 ? 'is' : 'are'} away`
+  return `its tasks are stored on ${away.join(' and ')}, which ${away.length === 1 ? 'is' : 'are'} unreachable`
 }

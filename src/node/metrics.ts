@@ -39,13 +39,13 @@ export function metricsOf({ status, totals, waiting, commitMs }: MetricsParts): 
   return [
     {
       name: 'carillon_scheduling_lag_seconds',
-      help: 'Start of the handler minus scheduled instant, of first attempts',
+      help: 'Delay between the scheduled time of a run and the start of its first attempt',
       type: 'histogram',
       samples: byHandler(({ lag }) => lag),
     },
     {
       name: 'carillon_runs_total',
-      help: 'Ended runs of the tasks that this node owns',
+      help: 'Finished runs of the tasks that this node owns. The end label is completed, failed, cancelled, missed, skipped or unknown',
       type: 'counter',
       samples: handlers.flatMap(({ name, ends }) =>
         Object.entries(ends).map(([end, value]) => ({ labels: { handler: name, end }, value })),
@@ -53,57 +53,79 @@ export function metricsOf({ status, totals, waiting, commitMs }: MetricsParts): 
     },
     {
       name: 'carillon_run_seconds_total',
-      help: 'Time that attempts spent in their handlers',
+      help: 'Total time spent in handlers. Its rate is the average number of concurrent runs',
       type: 'counter',
       samples: byHandler(({ busyMs }) => busyMs / 1000),
     },
     {
       name: 'carillon_retries_total',
-      help: 'Attempts that failed and are tried again',
+      help: 'Failed attempts for which a retry was scheduled',
       type: 'counter',
       samples: byHandler(({ retried }) => retried),
     },
     {
       name: 'carillon_missed_total',
-      help: 'Scheduled instants that passed without a run',
+      help: 'Scheduled occurrences that were missed and did not run',
       type: 'counter',
       samples: byHandler(({ missed }) => missed),
     },
     {
       name: 'carillon_limit_running_runs',
-      help: 'Runs that go on under a limit of their handler',
+      help: 'Runs in flight under a concurrency or rate limit. The per label is handler or tenant',
       type: 'gauge',
       samples: limitSamples(status, ({ running }) => running),
     },
     {
       name: 'carillon_limit_waiting_runs',
-      help: 'Due runs that a limit of their handler holds back',
+      help: 'Due runs delayed by a concurrency or rate limit. The per label is handler or tenant',
       type: 'gauge',
       samples: limitSamples(status, ({ waiting }) => waiting),
     },
     {
       name: 'carillon_waiting_runs',
-      help: 'Due runs that wait for a worker',
+      help: 'Due runs that are waiting because all workers are busy or no worker has the handler',
       type: 'gauge',
       samples: waitingSamples(totals, waiting),
     },
-    gauge('carillon_running_runs', 'Attempts that run now', status.runs.running),
-    counter('carillon_tasks_created_total', 'Tasks made at this node', counters.created),
-    gauge('carillon_dead_tasks', 'Tasks whose last run failed for good', status.tasks.dead),
-    gauge('carillon_takes_work', '1 if new tasks are taken, 0 if the store has no room', status.takesWork),
-    gauge('carillon_frozen', '1 while the mesh is frozen, and starts nothing', status.freeze !== undefined),
+    gauge('carillon_running_runs', 'Attempts currently running', status.runs.running),
+    counter('carillon_tasks_created_total', 'Tasks created on this node', counters.created),
+    gauge('carillon_dead_tasks', 'Tasks whose last run failed permanently (dead letters)', status.tasks.dead),
+    gauge(
+      'carillon_takes_work',
+      '1 if the node accepts new tasks, 0 if its storage is full or unreachable or the node is shutting down',
+      status.takesWork,
+    ),
+    gauge(
+      'carillon_frozen',
+      '1 while the mesh is frozen and starts no runs, otherwise 0. Use it to silence alerting rules during a freeze',
+      status.freeze !== undefined,
+    ),
     {
       name: 'carillon_commit_seconds',
-      help: 'Time of a commit: many changes are written and synced together',
+      help: 'Time taken to write and sync one batch of changes',
       type: 'histogram',
       samples: [{ labels: NO_LABELS, value: commitMs }],
     },
-    counter('carillon_wakeups_total', 'Wake-ups of the scheduler', status.wakeUps),
-    gauge('carillon_journal_bytes', 'Journal that was not moved to the index yet', status.journalBytes),
+    counter(
+      'carillon_wakeups_total',
+      'Number of times the scheduler woke up to check for due tasks',
+      status.wakeUps,
+    ),
+    gauge(
+      'carillon_journal_bytes',
+      'Size of the journal entries not yet flushed to the index',
+      status.journalBytes,
+    ),
     ...(status.freeBytes === null
       ? []
-      : [gauge('carillon_store_free_bytes', 'Free space where the tasks are kept', status.freeBytes)]),
-    gauge('carillon_start_time_seconds', 'Start of the engine, since 1970', status.startedAt / 1000),
+      : [
+          gauge('carillon_store_free_bytes', 'Free space available to the storage backend', status.freeBytes),
+        ]),
+    gauge(
+      'carillon_start_time_seconds',
+      'Start time of the node, in seconds since the Unix epoch',
+      status.startedAt / 1000,
+    ),
     ...(mesh === null ? [] : meshMetrics(mesh)),
   ]
 }
@@ -113,28 +135,32 @@ function meshMetrics({ ranges, stores, ready = true }: MeshView): Metric[] {
   const states = { live: 0, away: 0, gone: 0 }
   for (const { state } of stores) states[state]++
   return [
-    gauge('carillon_mesh_ready', '1 if the mesh takes work through this node', ready),
+    gauge('carillon_mesh_ready', '1 if the mesh accepts tasks through this node, otherwise 0', ready),
     {
       name: 'carillon_mesh_stores',
-      help: 'Stores of the mesh, as this node sees them',
+      help: 'Mesh members as seen by this node. The state label is live, away (unreachable) or gone (presumed lost)',
       type: 'gauge',
       samples: Object.entries(states).map(([state, value]) => ({ labels: { state }, value })),
     },
-    gauge('carillon_mesh_ranges', 'Ranges that the tasks of the mesh are divided into', ranges.of),
-    gauge('carillon_mesh_ranges_owned', 'Ranges whose tasks this node starts', ranges.owned),
+    gauge('carillon_mesh_ranges', 'Number of hash ranges that the mesh divides its tasks into', ranges.of),
+    gauge(
+      'carillon_mesh_ranges_owned',
+      'Hash ranges that this node owns and schedules runs for',
+      ranges.owned,
+    ),
     gauge(
       'carillon_mesh_ranges_copies_missing',
-      'Ranges with fewer live copies than they should have',
+      'Hash ranges with fewer live replicas than configured',
       ranges.belowReplicas,
     ),
     gauge(
       'carillon_mesh_ranges_without_quorum',
-      'Ranges with so few live copies that no change is acknowledged',
+      'Hash ranges with too few live replicas to accept writes',
       ranges.belowQuorum,
     ),
     gauge(
       'carillon_clock_skew_seconds',
-      'The largest difference between the clock of this node and that of another',
+      'Largest clock difference between this node and another member of the mesh',
       Math.max(0, ...skews) / 1000,
     ),
   ]

@@ -136,7 +136,7 @@ export class Readiness {
     }
     const rejection = this.#parts.rejection()
     if (rejection !== undefined)
-      return `living nodes of its mesh shut this one out, so it begins nothing: ${rejection}`
+      return `this node starts no runs because the other members reject it: ${rejection}`
     const { stores } = view
     const away = stores.filter(({ state }) => state !== 'live')
     const live = stores.length - away.length
@@ -144,7 +144,7 @@ export class Readiness {
     if (live < needed) {
       const names = away.slice(0, NAMED_MAX).map(({ node }) => (this.#parts.nameOf ?? shortNode)(node))
       const addresses = away.flatMap(each => each.addresses)
-      return `${live} of the ${stores.length} nodes of the mesh ${isOrAre(live)} here, ${needed} have to be; away: ${names.join(', ')}${this.#reasons(addresses)}`
+      return `only ${live} of ${stores.length} nodes ${isOrAre(live)} reachable, but ${needed} ${isOrAre(needed)} required. Unreachable: ${names.join(', ')}${this.#reasons(addresses)}`
     }
     const unserved = this.#unserved
     return 2 * unserved < ranges ? undefined : unservedText(unserved, ranges)
@@ -217,22 +217,22 @@ export class Readiness {
 }
 
 const FAILED: Readonly<Record<DialFailure, string>> = {
-  refused: 'nobody listens there',
-  unreachable: 'it cannot be reached',
-  timeout: 'no answer in time',
-  rejected: 'it lets nobody in',
+  refused: 'connection refused',
+  unreachable: 'host unreachable',
+  timeout: 'connection timed out',
+  rejected: 'the remote node rejected the connection',
 }
 
 function entryText({ meshId }: Belonging, founding: Belonging['founding']): string {
-  if (meshId !== undefined) return 'this node does not belong to its mesh now'
+  if (meshId !== undefined) return 'this node is not currently admitted to its mesh'
   if (founding === undefined)
-    return 'no node of a mesh has let this one in yet (who joins founds none, unless all are told by `expect` how many do)'
+    return 'this node has not joined a mesh yet (to bootstrap a new mesh, set `expect` to the number of nodes on every node)'
   const { expect, here } = founding
-  return `the mesh is not founded yet: of ${expect} expected nodes ${here} ${isOrAre(here)} here`
+  return `waiting to bootstrap the mesh: ${here} of ${expect} expected nodes ${isOrAre(here)} connected`
 }
 
 function unservedText(count: number, ranges: number): string {
-  return `its nodes are here, and about to take over: nobody acts yet for ${count} of ${ranges} ranges`
+  return `the nodes are connected, but ${count} of ${ranges} ranges have no owner yet`
 }
 
 function isOrAre(count: number): string {

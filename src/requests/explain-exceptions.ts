@@ -27,8 +27,8 @@ export function missingReason({ definition, exceptions }: Asked): Reason | undef
   const name = known && missingCalendar(definition.schedule as RecurringSchedule, known)
   const text =
     name === undefined
-      ? 'its owner has not got the calendars of the mesh yet, and starts nothing of the task before'
-      : `there is no calendar "${name}", and nothing of the task starts without it: \`carillon calendar set ${name}\` makes it`
+      ? 'The task cannot run until the node that owns it has loaded the calendars.'
+      : `The task cannot run because the calendar "${name}" does not exist. Create it with \`carillon calendar set ${name}\`.`
   return { code: 'no-calendar', text }
 }
 
@@ -39,7 +39,10 @@ export function leftOutReason({ at, definition, exceptions }: Asked): Reason | u
   if (made === undefined || against === undefined) return undefined
   const { code, text } = against
   if (code === 'skip')
-    return { code, text: `${text}: \`carillon skip ${definition.id} --undo\` takes its skips back` }
+    return {
+      code,
+      text: `The occurrence is excluded: ${text}. To cancel the task's skips, run \`carillon skip ${definition.id} --undo\`.`,
+    }
   const schedule = definition.schedule as RecurringSchedule
   const isOwn = recurrenceOf(schedule, definition.id).next(at - 1) === at
   const moved = isOwn ? made.movedTo(at) : undefined
@@ -47,8 +50,8 @@ export function leftOutReason({ at, definition, exceptions }: Asked): Reason | u
     code,
     text:
       moved === undefined
-        ? text
-        : `${text}: otherwise is "${schedule.otherwise}", which moves it to ${iso(moved)}`,
+        ? `The occurrence is excluded: ${text}.`
+        : `The occurrence is excluded: ${text}. The option otherwise: "${schedule.otherwise}" moves it to ${iso(moved)}.`,
   }
 }
 
@@ -73,7 +76,7 @@ export function exceptionReasons(
     if (why !== undefined)
       reasons.push({
         code: 'moved',
-        text: `it stands for ${iso(from!)}, as ${why.text.replace(/^it/, 'that')}`,
+        text: `The occurrence was moved here from ${iso(from!)}, which is excluded: ${why.text}.`,
       })
   }
   const isOwed = record !== undefined && finding.verdict === 'waiting' && at > doneUpTo(record)
@@ -81,7 +84,7 @@ export function exceptionReasons(
   if (closed?.code === 'calendar')
     reasons.push({
       code: 'calendar',
-      text: `it was missed, and now ${closed.text}: misfire decides once that is over`,
+      text: `The occurrence was missed, and the current time is excluded: ${closed.text}. The misfire policy applies once the calendar allows runs again.`,
     })
   return reasons
 }

@@ -25,8 +25,8 @@ export async function waitReasons(
 ): Promise<Reason[]> {
   const done = all.filter(each => !missing.includes(each))
   const have = (ids: readonly string[]): string => `${idsText(ids)} ${ids.length === 1 ? 'has' : 'have'}`
-  if (missing.length === 0) return [{ code: 'when', text: `${have(all)} completed: its next run is due` }]
-  const text = `it waits until ${have(missing)} completed${done.length === 0 ? '' : `; ${have(done)}`}`
+  if (missing.length === 0) return [{ code: 'when', text: `${have(all)} completed, so the next run is due.` }]
+  const text = `The task waits until ${have(missing)} completed.${done.length === 0 ? '' : ` ${have(done)} already completed.`}`
   const awaited = async (each: string): Promise<readonly string[] | undefined> => {
     const task = each === id ? undefined : await others.task(each)
     return task === undefined ? all : task === null ? undefined : awaitedOf(task.schedule)
@@ -38,9 +38,17 @@ export async function waitReasons(
   return [
     { code: 'when', text },
     // Two calls at the same moment may have made it.
-    ...(circle === undefined ? [] : [{ code: 'circle', text: `it never runs: ${circleText(circle)}` }]),
+    ...(circle === undefined
+      ? []
+      : [
+          {
+            code: 'circle',
+            text: `The task can never run because of a dependency cycle: ${circleText(circle)}.`,
+          },
+        ]),
     ...reasons.map(
-      (reason, i) => reason ?? { code: 'awaited', text: `the node of "${missing[i]}" has not answered` },
+      (reason, i) =>
+        reason ?? { code: 'awaited', text: `The node that owns "${missing[i]}" did not respond.` },
     ),
   ]
 }
@@ -53,30 +61,33 @@ async function reasonOf(id: string, others: OtherTasks): Promise<Reason> {
   })
   const [open] = task?.open ?? []
   const last = runs.find(({ endedAt }) => endedAt !== null)
-  const told = (text: string, code = 'awaited'): Reason => ({ code, text: `"${id}" ${text}` })
+  const told = (text: string, code = 'awaited'): Reason => ({ code, text: `"${id}" ${text}.` })
   if (open !== undefined)
     return told(
       open.state === 'retrying'
-        ? `has failed, and is tried again at ${iso(open.retryAt ?? 0)}`
+        ? `failed and will be retried at ${iso(open.retryAt ?? 0)}`
         : `is ${open.state}`,
     )
   const next = task === null ? '' : nextText(task)
   if (last?.state === 'failed' || last?.state === 'unknown') {
-    const failure = `failed for good at ${iso(last.endedAt ?? 0)}: ${last.error?.message ?? 'no error was kept'}`
+    const failure = `failed permanently at ${iso(last.endedAt ?? 0)}: ${last.error?.message ?? 'no error was recorded'}`
     return told(
-      `${failure}; \`carillon retry ${id}\` tries it again${next && `, else it ${next}`}`,
+      `${failure}. Retry it with \`carillon retry ${id}\`${next && `. Otherwise it ${next}`}`,
       'awaited-failed',
     )
   }
   if (next !== '') return told(next)
-  const text = last === undefined ? 'is no task' : `has ended at ${iso(last.endedAt ?? 0)}`
-  return told(`${text}: the wait goes on until one of that id is made, and completes`, 'awaited-missing')
+  const text = last === undefined ? 'does not exist' : `finished at ${iso(last.endedAt ?? 0)}`
+  return told(
+    `${text}. The wait continues until a task with that id is created and completes`,
+    'awaited-missing',
+  )
 }
 
 /** '': nothing comes. */
 function nextText({ id, state, nextAt, waitsFor = [] }: TaskView): string {
   if (state === 'paused') return 'is paused'
-  if (waitsFor.length > 0) return `waits for ${idsText(waitsFor)}: \`carillon explain ${id}\``
+  if (waitsFor.length > 0) return `waits for ${idsText(waitsFor)}. See \`carillon explain ${id}\``
   return nextAt === null ? '' : `is due at ${iso(nextAt)}`
 }
 

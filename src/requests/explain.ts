@@ -77,7 +77,7 @@ const PAST_MAX = 1000
 const TAKEOVER_MS = 1000
 const NOT_ALL_YET: Reason = {
   code: 'not-all-yet',
-  text: 'a node that noted its attempts has not answered: more may be known later',
+  text: 'The list of attempts may be incomplete, because a node that recorded them did not respond.',
 }
 
 export class Explainer {
@@ -157,7 +157,11 @@ export class Explainer {
     const before = record === undefined || ended !== undefined ? undefined : this.#parts.before(record)
     const finding =
       before !== undefined && at <= known.now
-        ? found('waiting', 'order', `task "${before}" comes before it in order, and has not ended`)
+        ? found(
+            'waiting',
+            'order',
+            `The task runs in order (FIFO), and the earlier task "${before}" has not finished.`,
+          )
         : open !== undefined && record !== undefined
           ? this.#ofOpen(open, known)
           : ended !== undefined
@@ -206,7 +210,7 @@ export class Explainer {
         ? [
             {
               code: 'paused',
-              text: `the task is paused ${since(record)}: completions count, and it runs when it is resumed`,
+              text: `${pausedText(record)}. Completed dependencies are still recorded, and the task runs when it is resumed.`,
             },
           ]
         : []),
@@ -240,13 +244,13 @@ export class Explainer {
         ...without('busy', 'not-reached'),
       ]
     if (view !== undefined && (verdict === 'waiting' || (verdict === 'will-run' && at < view.until))) {
-      const then = run === null ? `, and misfire "${definition.policy.misfire.kind}" decides then` : ''
-      const text = `the mesh is ${frozenText(view, iso)}: nothing starts before that, or \`carillon thaw\`${then}`
+      const then = run === null ? ` The misfire policy "${definition.policy.misfire.kind}" then applies.` : ''
+      const text = `The mesh is ${frozenText(view, iso)}. No runs start until the freeze expires or you run \`carillon thaw\`.${then}`
       return [{ code: 'frozen', text }, ...without('busy', 'not-reached')]
     }
     const isLate = reasons.some(({ code }) => code === 'late')
     if (!isLate || !wasHeldBy(latest, at, run?.startedAt ?? 0)) return reasons
-    const text = `it started late: ${wasFrozenText(latest)} from ${iso(latest.since)} until ${iso(latest.until)}`
+    const text = `The run started late: ${wasFrozenText(latest)} from ${iso(latest.since)} until ${iso(latest.until)}.`
     return [...without('late'), { code: 'frozen', text }]
   }
 
@@ -255,7 +259,12 @@ export class Explainer {
     const code = 'backfilled'
     const { backfill } = definition.policy
     if (backfill !== undefined)
-      return [{ code, text: `it backfills task "${backfill.of}", as was asked at ${iso(definition.madeAt)}` }]
+      return [
+        {
+          code,
+          text: `This run is a backfill of task "${backfill.of}", requested at ${iso(definition.madeAt)}.`,
+        },
+      ]
     if (
       !definition.recurring ||
       awaitedOf(definition.schedule) !== undefined ||
@@ -269,7 +278,9 @@ export class Explainer {
     for (const each of records) store.release(each)
     const [record] = records
     if (record === undefined) return []
-    return [{ code, text: `it is backfilled by task "${record.id}", which is ${stateOf(record)}` }]
+    return [
+      { code, text: `The occurrence is backfilled by task "${record.id}", which is ${stateOf(record)}.` },
+    ]
   }
 
   /** A run of the task hangs: what it is about waits for that, or was left out. */
@@ -300,7 +311,7 @@ export class Explainer {
     return [
       {
         code: 'taken-over',
-        text: `node ${this.#namer(ownerThen)} owned the task at that instant, and node ${this.#namer(by)} took it over`,
+        text: `Node ${this.#namer(ownerThen)} owned the task at the scheduled time, and node ${this.#namer(by)} took it over.`,
       },
     ]
   }
@@ -313,14 +324,14 @@ export class Explainer {
       return found(
         'running',
         'running',
-        `attempt ${run.attempt} runs${by === undefined ? '' : ` on ${whereText(by, this.#namer)}`}, since ${iso(run.startedAt || at)}`,
+        `Attempt ${run.attempt} has been running${by === undefined ? '' : ` on ${whereText(by, this.#namer)}`} since ${iso(run.startedAt || at)}.`,
       )
     }
     if (run.state === 'retrying')
       return found(
         'waiting',
         'retry',
-        `attempt ${run.attempt} failed, the next one starts at ${iso(run.retryAt)}`,
+        `Attempt ${run.attempt} failed. The next attempt starts at ${iso(run.retryAt)}.`,
       )
     const hold = holdOf(run)
     if (hold !== undefined) {
@@ -328,39 +339,46 @@ export class Explainer {
       return found(
         'waiting',
         'held',
-        `it is held ${holdText(hold)} since ${iso(hold.since)}: ${heldAdvice(id)}`,
+        `Since ${iso(hold.since)}, the run has been blocked ${holdText(hold)}: ${heldAdvice(id)}`,
       )
     }
     if (run.state === 'waiting')
-      return found('waiting', 'steps', 'its handler sleeps, or waits for a message or for other tasks')
-    if (record?.paused === true)
       return found(
         'waiting',
-        'paused',
-        `the task is paused ${since(record)}: the run waits until it is resumed`,
+        'steps',
+        'The workflow is sleeping, or waiting for a message or for child tasks.',
       )
+    if (record?.paused === true)
+      return found('waiting', 'paused', `${pausedText(record)}. The run waits until the task is resumed.`)
     if (!this.#parts.isServed(name)) return { verdict: 'waiting', reasons: [this.#noWorker(name)] }
     if (mustWait(run))
       return found(
         'waiting',
         'overlap',
-        `the run before it has not ended, and overlap is ${run.record.definition.policy.overlap}`,
+        `The previous run has not finished, and the overlap policy is "${run.record.definition.policy.overlap}".`,
       )
     if (run.precaution !== 'none')
       return found(
         'waiting',
         'quarantine',
-        'a process died that may have been in this run: such runs begin again one after the other',
+        'This run may have been in flight when a process crashed. Such runs restart one at a time, to find out which run caused the crash.',
       )
     const limit = this.#parts.waitsFor(run.record.definition.name, run.tenant)
-    if (limit !== undefined) return found('waiting', 'limit', `it is due, and ${limit}`)
-    return found('waiting', 'busy', `it is due, and waits for a free worker of handler "${name}"`)
+    if (limit !== undefined) return found('waiting', 'limit', `The run is due and ${limit}.`)
+    return found(
+      'waiting',
+      'busy',
+      `The run is due and is waiting for a free worker with the handler "${name}".`,
+    )
   }
 
   #noWorker(name: string): Reason {
     const from = this.#missing.get(name)
-    const text = from === undefined ? '' : ` since ${iso(from)}`
-    return { code: 'no-worker', text: `no process has a handler "${name}"${text}: start one that does` }
+    const text = from === undefined ? '' : ` (missing since ${iso(from)})`
+    return {
+      code: 'no-worker',
+      text: `No process has a handler "${name}"${text}. Start a process that registers this handler.`,
+    }
   }
 
   #ofFuture(known: Known): Finding {
@@ -370,23 +388,19 @@ export class Explainer {
       return found(
         'will-not-run',
         'ended',
-        `the task is ${record === undefined ? 'over' : stateOf(record)}, and has no further instant`,
+        `The task is ${record === undefined ? 'finished' : stateOf(record)} and has no further occurrences.`,
       )
     const wrong = notAnInstant(known)
     if (wrong !== undefined) return { verdict: 'will-not-run', reasons: [wrong] }
     if (record.paused)
-      return found(
-        'will-not-run',
-        'paused',
-        `the task is paused ${since(record)}: \`carillon resume\` lets it go on`,
-      )
+      return found('will-not-run', 'paused', `${pausedText(record)}. Resume it with \`carillon resume\`.`)
     if (schedule.kind !== 'at' && schedule.max !== undefined && left(known) <= 0)
       return found(
         'will-not-run',
         'max',
-        `the task runs at most ${schedule.max} times, and has had them by then`,
+        `The task will have reached its maximum of ${schedule.max} runs by then.`,
       )
-    const due: Reason = { code: 'scheduled', text: `${scheduleText(definition)} is due at ${iso(at)}` }
+    const due: Reason = { code: 'scheduled', text: `${scheduleText(definition)} is due at ${iso(at)}.` }
     const isServed = this.#parts.isServed(name)
     return { verdict: 'will-run', reasons: isServed ? [due] : [due, this.#noWorker(name)] }
   }
@@ -395,7 +409,7 @@ export class Explainer {
   #circumstances({ at, definition, record, now }: Known, run: RunView | null): Reason[] {
     const reasons: Reason[] = []
     if (record?.paused === true && definition.recurring && at <= now && run !== null)
-      reasons.push({ code: 'paused', text: `the task is paused ${since(record)}, and has no next run` })
+      reasons.push({ code: 'paused', text: `${pausedText(record)}, so it has no next run.` })
     const dst = dstReason(definition.schedule, at)
     if (dst !== undefined) reasons.push(dst)
     for (const { node, skewMs } of this.#parts.status().mesh?.stores ?? []) {
@@ -408,7 +422,7 @@ export class Explainer {
       const way = skewMs > 0 ? 'ahead of' : 'behind'
       reasons.push({
         code: 'clock',
-        text: `the clock of node ${this.#namer(node)} is ${exactLength(Math.abs(skewMs))} ${way} that of the task's owner`,
+        text: `The clock of node ${this.#namer(node)} is ${exactLength(Math.abs(skewMs))} ${way} the node that owns the task.`,
       })
     }
     return reasons
@@ -454,36 +468,42 @@ function ofEnded(
       return found(
         'did-not-run',
         'overlap',
-        error ?? 'the run before it had not ended, and the overlap policy leaves it out then',
+        error ?? 'The overlap policy skipped this run because the previous run had not finished.',
       )
     case 'missed':
       return found('did-not-run', 'misfire', error ?? missedText(definition))
     case 'cancelled':
       return run.startedAt === 0
-        ? found('did-not-run', 'cancelled', `it was cancelled at ${iso(run.endedAt)}, before it began`)
-        : found('ran', 'cancelled', `it was cancelled at ${iso(run.endedAt)}, while it ran`)
+        ? found(
+            'did-not-run',
+            'cancelled',
+            `The run was cancelled at ${iso(run.endedAt)}, before it started.`,
+          )
+        : found('ran', 'cancelled', `The run was cancelled at ${iso(run.endedAt)}, while it was running.`)
     case 'unknown':
       return found(
         'unknown',
         'lost',
-        `an attempt began, and nobody knows how it ended: ${error ?? 'its worker went away'}`,
+        `An attempt started, but its outcome is unknown: ${error ?? 'the worker disconnected.'}`,
       )
     default: {
       const [how, why] =
         run.state === 'completed'
-          ? ['completed', '']
-          : ['failed for good', `: ${error ?? 'no error was kept'}`]
+          ? ['completed', '.']
+          : ['failed permanently', `: ${error ?? 'no error was recorded.'}`]
       const tries = run.attempt === 1 ? '' : `, after ${run.attempt} attempts`
-      const reasons: Reason[] = [{ code: run.state, text: `it ${how} at ${iso(run.endedAt)}${tries}${why}` }]
+      const reasons: Reason[] = [
+        { code: run.state, text: `The run ${how} at ${iso(run.endedAt)}${tries}${why}` },
+      ]
       for (const { end, attempt, worker, node, error: why } of entered.slice(0, -1))
         reasons.push({
           code: end === 'lost' ? 'attempt-lost' : 'attempt-failed',
-          text: `attempt ${attempt} on ${whereText({ node, worker }, nameOf)} ${end === 'lost' ? 'was lost' : 'failed'}${why === undefined ? '' : `: ${why}`}`,
+          text: `Attempt ${attempt} on ${whereText({ node, worker }, nameOf)} ${end === 'lost' ? 'was lost' : 'failed'}${why === undefined ? '.' : `: ${why}`}`,
         })
       if (entered.some(({ end }) => end === 'lost' || end === 'open'))
         reasons.push({
           code: 'ran-twice',
-          text: 'its handler may have done its work more than once: an attempt was lost before its end was written',
+          text: 'The handler may have done its work more than once, because an attempt was lost before its result was stored.',
         })
       const late = lateReason(run, returned === undefined ? entered : [returned, ...entered], definition)
       return { verdict: 'ran', reasons: late === undefined ? reasons : [...reasons, late] }
@@ -495,7 +515,7 @@ function ofEnded(
 function returnedReason({ startedAt, endedAt, ...where }: AttemptView, nameOf: NodeNamer): Reason {
   return {
     code: 'attempt-returned',
-    text: `it began at ${iso(startedAt ?? 0)} on ${whereText(where, nameOf)}, which closed at ${iso(endedAt ?? 0)}, before it had ended: so it had to begin again, which does not count as an attempt`,
+    text: `The run started at ${iso(startedAt ?? 0)} on ${whereText(where, nameOf)}, which shut down at ${iso(endedAt ?? 0)} before the run finished. The run was requeued without using up an attempt.`,
   }
 }
 
@@ -513,7 +533,7 @@ function lateReason(
     return undefined
   return {
     code: 'late',
-    text: `it started ${exactLength(lateMs)} after ${run.instant < madeAt ? 'the task was made' : 'its instant'}: ${policy.inOrder === true ? 'others came before it in order, ' : ''}no worker was free, or no node could start it, until then`,
+    text: `The run started ${exactLength(lateMs)} after ${run.instant < madeAt ? 'the task was created' : 'its scheduled time'}. Until then, ${policy.inOrder === true ? 'earlier tasks were ahead in the queue, ' : ''}no worker was free, or no node could start it.`,
   }
 }
 
@@ -531,22 +551,26 @@ function ofPassed(known: Known): Finding {
     return found(
       'did-not-run',
       'later',
-      `the task was made, or got this schedule, at ${iso(definition.madeAt)} only`,
+      `The task was created or given this schedule later, at ${iso(definition.madeAt)}.`,
     )
-  if (record?.paused === true) return found('did-not-run', 'paused', `the task is paused ${since(record)}`)
+  if (record?.paused === true) return found('did-not-run', 'paused', `${pausedText(record)}.`)
   const resumedAt = pauseChangedAt(record)
   if (resumedAt !== undefined && at < resumedAt)
     return found(
       'did-not-run',
       'paused',
-      `the task was paused until ${iso(resumedAt)}, and what it missed meanwhile is left out`,
+      `The task was paused until ${iso(resumedAt)}. Occurrences during a pause are skipped.`,
     )
   if (record !== undefined && at > record.lastAt)
-    return found('waiting', 'not-reached', 'it is due, and its owner has not come to it yet')
+    return found(
+      'waiting',
+      'not-reached',
+      'The occurrence is due, but the node that owns the task has not processed it yet.',
+    )
   return found(
     'unknown',
     'not-kept',
-    'its run is no longer kept one by one: `carillon runs --counts` has the numbers of that hour',
+    'The run is no longer in the run history. `carillon runs --counts` shows the totals for that hour.',
   )
 }
 
@@ -566,20 +590,24 @@ function notAnInstant(known: Known): Reason | undefined {
   if (awaited !== undefined)
     return {
       code: 'not-scheduled',
-      text: `the task has no instants of its own: it runs ${whenText(awaited)}`,
+      text: `The task has no time-based schedule. It runs ${whenText(awaited)}.`,
     }
   if (schedule.kind === 'at')
     return schedule.at === at
       ? undefined
-      : { code: 'not-scheduled', text: `the task is for ${iso(schedule.at)}, and for no other instant` }
+      : { code: 'not-scheduled', text: `The task is scheduled only for ${iso(schedule.at)}.` }
   const leftOut = missingReason(known) ?? leftOutReason(known)
   if (leftOut !== undefined) return leftOut
   if (schedule.kind === 'every' && schedule.from === 'completion') return undefined
   if (schedule.first !== undefined && record?.lastAt === NOT_YET && at === record.next) return undefined
   const next = instantsOf(known, schedule).next(at - 1)
   if (next === at) return undefined
-  const text = next === undefined ? 'there is none after it' : `the next one is ${iso(next)}`
-  return { code: 'not-scheduled', text: `${scheduleText(definition)} has no instant at ${iso(at)}: ${text}` }
+  const text =
+    next === undefined ? 'There are no later occurrences' : `The next occurrence is at ${iso(next)}`
+  return {
+    code: 'not-scheduled',
+    text: `${scheduleText(definition)} has no occurrence at ${iso(at)}. ${text}.`,
+  }
 }
 
 /** How many runs are left when the instant comes. */
@@ -606,14 +634,14 @@ function instantsOf({ id, definition, record, exceptions }: Known, schedule: Rec
 }
 
 function scheduleText({ schedule }: Definition): string {
-  if (schedule.kind === 'at') return 'the task'
-  if (schedule.kind === 'every') return `every ${exactLength(schedule.everyMs)}`
-  if (schedule.isRrule) return `the rule "${schedule.pattern.replaceAll('\n', ' ')}" in ${schedule.tz}`
-  return `the pattern "${schedule.pattern}" in ${schedule.tz}`
+  if (schedule.kind === 'at') return 'The task'
+  if (schedule.kind === 'every') return `The schedule "every ${exactLength(schedule.everyMs)}"`
+  if (schedule.isRrule) return `The rule "${schedule.pattern.replaceAll('\n', ' ')}" in ${schedule.tz}`
+  return `The pattern "${schedule.pattern}" in ${schedule.tz}`
 }
 
 function missedText({ policy }: Definition): string {
-  return `no node could run it before the next instant came, or within ${exactLength(policy.misfire.afterMs)} of its own, and misfire is "${policy.misfire.kind}"`
+  return `No node could start the run within ${exactLength(policy.misfire.afterMs)} of its scheduled time, or before the next occurrence. The misfire policy is "${policy.misfire.kind}".`
 }
 
 /** A node that is alone has no name by which anybody calls it. */
@@ -631,9 +659,9 @@ function pauseChangedAt(record: LiveRecord | undefined): number | undefined {
   return hlc === undefined ? undefined : hlc / 1000
 }
 
-function since(record: LiveRecord): string {
+function pausedText(record: LiveRecord): string {
   const at = pauseChangedAt(record)
-  return at === undefined ? '' : `since ${iso(at)}`
+  return at === undefined ? 'The task is paused' : `The task has been paused since ${iso(at)}`
 }
 
 /** The error of the last attempt is that of the run. */
@@ -688,11 +716,11 @@ function dstReason(schedule: Schedule, at: number): Reason | undefined {
   return byMs > 0
     ? {
         code: 'dst-gap',
-        text: `the clocks of ${tz} go forward by ${by} at ${when}: local times between do not exist, and dst.gap is "${dst.gap}"`,
+        text: `Clocks in ${tz} go forward by ${by} at ${when}, so some local times do not exist. The task's dst.gap policy is "${dst.gap}".`,
       }
     : {
         code: 'dst-overlap',
-        text: `the clocks of ${tz} go back by ${by} at ${when}: local times come twice, and dst.overlap is "${dst.overlap}"`,
+        text: `Clocks in ${tz} go back by ${by} at ${when}, so some local times occur twice. The task's dst.overlap policy is "${dst.overlap}".`,
       }
 }
 
@@ -702,7 +730,7 @@ function unaskedReason(view: RunView | null): Reason[] {
     step.unasked === true ? step.name : [],
   )
   if (names.length === 0) return []
-  const text = `it has done ${namesText({ left: names.slice(0, NAMED_MAX), count: names.length })}, which its handler no longer asks for: it was let go on as it is`
+  const text = `The run had completed ${namesText({ left: names.slice(0, NAMED_MAX), count: names.length })}, which the handler no longer calls. The run was resumed with ignoreStepChanges.`
   return [{ code: 'unasked', text }]
 }
 

@@ -208,7 +208,7 @@ export class TaskExceptions {
     if (isWrong)
       this.#parts.leaveOut(
         run,
-        against ?? 'a node of an earlier version opened it, and it is no instant of the task',
+        against ?? "an older node created this run at a time that is not in the task's schedule",
       )
   }
 
@@ -251,7 +251,7 @@ export class TaskExceptions {
     const passed = passedUpTo(all, first, now)
     const { code, text: why } = exceptions.against(passed.to) ?? {
       code: 'calendar',
-      text: 'a calendar has closed it',
+      text: 'a calendar excludes this time',
     }
     const isNoted =
       passed.to - lastAt >= NOTED_MS || exceptions.against(lastAt) === undefined || next === NEVER

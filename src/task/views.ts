@@ -378,7 +378,12 @@ export interface StatusView {
   readonly now: number
   readonly durable: boolean
   readonly durability: 'sync' | 'interval'
-  /** False while the disk is full, the database does not answer, or the node closes. */
+  /**
+   * Whether this node accepts new tasks. `false` while its disk is full, its database is unreachable, or it is
+   * shutting down. `mesh.ready` reports whether enough other members are reachable.
+   */
+  readonly ready: boolean
+  /** @deprecated Use `ready`. */
   readonly takesWork: boolean
   /** Why it takes no work. */
   readonly refusal?: string

@@ -318,25 +318,34 @@ export interface TaskFilter {
   readonly whole?: boolean | undefined
 }
 
-/** Events from the engine to its clients. */
+/** An event from the local node, as passed to `node.on()` listeners. */
 export type EngineEvent =
-  | { readonly type: 'run'; readonly run: RunView } // a run ended (sent only to clients whose hello asked for `events`)
-  | { readonly type: 'retry'; readonly run: RunView; readonly nextAt: number } // an attempt failed and will be tried again
+  /** A run finished. `run` contains its state and its result or error. */
+  | { readonly type: 'run'; readonly run: RunView }
+  /** An attempt failed and will be retried at `nextAt`. */
+  | { readonly type: 'retry'; readonly run: RunView; readonly nextAt: number }
   /**
-   * A run failed for good; `count`: the number of this handler's since the last such event, this one included. At most one a
-   * minute for each handler.
+   * A run failed permanently. Emitted for a handler's first failure, then at most once a minute. `count` is the
+   * number of failures since the previous event, including this failure.
    */
   | { readonly type: 'failing'; readonly run: RunView; readonly count: number }
+  /**
+   * A handler returned after its timeout, or after its run was restarted elsewhere. `ended` is the outcome of that
+   * late attempt.
+   */
   | {
       readonly type: 'late-end'
       readonly task: string
-      /** The handler. */
+      /** The handler name. */
       readonly name: string
       readonly run: string
       readonly attempt: number
       readonly ended: 'completed' | 'failed'
     }
-  /** A run does not fit its handler, and waits for another one. `text`: what differs. At most one a minute for each handler. */
+  /**
+   * A workflow is blocked because its recorded steps do not match the handler's code. `text` describes the
+   * mismatch. Emitted at most once a minute per handler.
+   */
   | {
       readonly type: 'held'
       readonly task: string
@@ -344,49 +353,64 @@ export type EngineEvent =
       readonly run: string
       readonly text: string
     }
-  | { readonly type: 'no-worker'; readonly name: string; readonly waiting: number } // no worker has announced this handler
+  /** Runs are due, but no process has registered the handler `name`. `waiting` is the number of runs. */
+  | { readonly type: 'no-worker'; readonly name: string; readonly waiting: number }
+  /** A task missed `count` occurrences between the times `from` and `to`. */
   | {
       readonly type: 'missed'
       readonly task: string
-      /** The handler. */
+      /** The handler name. */
       readonly name: string
       readonly count: number
       readonly from: number
       readonly to: number
-      /** For people. Missing from nodes of earlier versions. */
+      /** A human-readable reason. Older nodes omit it. */
       readonly why?: string
     }
+  /** The system clock jumped by `byMs` milliseconds. */
   | { readonly type: 'clock-jump'; readonly byMs: number }
-  /** A node of the mesh has another state, as this one sees it; `removed`: it left, or was forgotten. */
+  /**
+   * A member became `live`, `away` (unreachable), `gone` (presumed lost) or `removed` (drained or forgotten), as
+   * seen by this node.
+   */
   | {
       readonly type: 'member'
       readonly node: string
-      /** What it is called, as far as that is known yet. */
+      /** The member's display name, if known. */
       readonly name?: string
       readonly store: string
       readonly state: 'live' | 'away' | 'gone' | 'removed'
       readonly addresses: readonly string[]
     }
-  /** A caller of this node's HTTP API has changed something. `by`: the name of its access key. `id`: what the call was about, if one thing. */
+  /**
+   * A request to this node's HTTP API made a change. `by` is the name of the access key, and `call` is the
+   * operation. `id` identifies the changed object, if there is exactly one.
+   */
   | { readonly type: 'changed'; readonly by: string; readonly call: string; readonly id: string | null }
-  /** This node has left the mesh, and closes. */
+  /** This node has finished draining, has left the mesh, and is shutting down. */
   | { readonly type: 'drained' }
-  /** Another node refused this one, or this one another. */
+  /** This node rejected another node, or was itself rejected. `code` identifies the cause, and `line` describes it. */
   | { readonly type: 'refused'; readonly code: string; readonly line: string }
+  /**
+   * The node cannot store new tasks, because its disk is full, too many files are open, or its database rejects
+   * writes. Emitted again with `full: false` on recovery.
+   */
   | {
       readonly type: 'store-full'
       readonly full: boolean
       readonly freeBytes: number
-      /** Not the disk: what the database says. */
+      /** The database's error message, if the node uses a database. */
       readonly why?: string | undefined
     }
+  /** The node's scheduling engine started. `startMs` is the startup time in milliseconds. */
   | {
       readonly type: 'started'
       readonly replayed: number
       readonly startMs: number
       readonly durable: boolean
     }
-  | { readonly type: 'stopped'; readonly error: WireError | null } // the last message of an engine
+  /** The node's scheduling engine stopped. `error` is `null` after a normal shutdown. This is the last event. */
+  | { readonly type: 'stopped'; readonly error: WireError | null }
 
 // --- The description of a call.
 

@@ -16,22 +16,30 @@ import type { RunEnd } from '../task/states.ts'
 import type { StepView } from '../task/views.ts'
 
 interface EventBase {
-  /** When it happened, epoch ms. */
+  /** The time of the event, in epoch milliseconds. */
   readonly at: number
-  /** The node that tells of it; the store, if the node is alone. */
+  /**
+   * The id of the node that reported the event. For a task event, this is the task's owner. A standalone node
+   * reports its store id.
+   */
   readonly node: string
 }
 
 interface OfTask {
+  /** The task id. */
   readonly task: string
-  /** The handler. */
+  /** The handler name. */
   readonly name: string
+  /** The task's tags, if it has any. */
   readonly tags?: readonly string[]
 }
 
 interface OfRun extends OfTask {
+  /** The run id. */
   readonly run: string
+  /** The scheduled time of the run, in epoch milliseconds. */
   readonly scheduledAt: number
+  /** The attempt number, starting at 1. */
   readonly attempt: number
 }
 
@@ -41,68 +49,103 @@ export interface EventError {
   readonly code?: string
 }
 
+/** An event from any node of the mesh, as returned by `node.watch()`. Events do not include results or logs. */
 export type MeshEvent = EventBase &
+  /** A task was created or replaced. `nextAt` is the time of its next occurrence. */
   (
-    | (OfTask & { readonly type: 'scheduled'; readonly nextAt: number | null }) // a task was made, or got another definition
-    | (OfRun & { readonly type: 'start' }) // an attempt was given to a worker
-    | (OfRun & { readonly type: 'retry'; readonly nextAt: number; readonly error?: EventError }) // an attempt failed, and is tried again
+    | (OfTask & { readonly type: 'scheduled'; readonly nextAt: number | null })
+    /** An attempt was dispatched to a worker. */
+    | (OfRun & { readonly type: 'start' })
+    /** An attempt failed with `error` and will be retried at `nextAt`. */
+    | (OfRun & { readonly type: 'retry'; readonly nextAt: number; readonly error?: EventError })
+    /** A run finished. `state` is its outcome, and `error` is set if the run failed. */
     | (OfRun & {
-        readonly type: 'run' // a run has ended
+        readonly type: 'run'
         readonly state: RunEnd
         readonly startedAt: number | null
         readonly error?: EventError
       })
+    /**
+     * A workflow step finished, or failed and will be retried. The end of a wait, or an error that the handler
+     * catches, is reported together with the handler's next action. `at` is still the original time.
+     */
     | (OfRun & {
-        readonly type: 'step' // a step has ended, or failed and is tried again
-        /** As in the views of a run. */
+        readonly type: 'step'
+        /** The step name, as listed in the run's `steps`. */
         readonly step: string
+        /** One of `step`, `sleep`, `wait` (for a message), `all` (child tasks) or `undo` (compensation). */
         readonly kind: StepView['kind']
+        /**
+         * One of `completed`, `failed`, `retrying` or `cancelled`. A step is cancelled when the handler no longer
+         * waits for it.
+         */
         readonly state: Exclude<StepView['state'], 'waiting'> | 'retrying'
+        /** The duration of the step, in milliseconds. */
         readonly ms?: number
-        /** When it is tried again. */
+        /** When the step will be retried, in epoch milliseconds. */
         readonly nextAt?: number
         readonly error?: EventError
       })
+    /** A workflow was suspended and released its worker. `steps` lists the steps that it is waiting for. */
     | (OfRun & {
-        readonly type: 'wait' // a run has left its handler, and waits for these steps
+        readonly type: 'wait'
         readonly steps: readonly string[]
-        /** When it goes on by itself; null: it does not. */
+        /** When the run resumes automatically, in epoch milliseconds, or `null` if the wait has no deadline. */
         readonly nextAt: number | null
       })
-    | (OfRun & { readonly type: 'go-on' }) // a run that has waited was given to a worker again
-    /** A run failed for good; at most one event a minute for each handler, with the number since the last one. */
+    /** A suspended workflow resumed on a worker. */
+    | (OfRun & { readonly type: 'go-on' })
+    /**
+     * A run failed permanently. Emitted for a handler's first failure, then at most once a minute. `count` is the
+     * number of failures since the previous event.
+     */
     | (OfRun & { readonly type: 'failing'; readonly count: number; readonly error?: EventError })
+    /** A task missed `count` occurrences between the times `from` and `to`. */
     | (OfTask & {
         readonly type: 'missed'
         readonly count: number
         readonly from: number
         readonly to: number
-        /** For people. Missing from nodes of earlier versions. */
+        /** A human-readable reason. Older nodes omit it. */
         readonly why?: string
       })
+    /**
+     * A handler returned after its timeout, or after its run was restarted elsewhere. `ended` is the outcome of
+     * that late attempt.
+     */
     | (OfTask & {
-        readonly type: 'late-end' // an attempt that was given up has ended all the same
+        readonly type: 'late-end'
         readonly run: string
         readonly attempt: number
         readonly ended: 'completed' | 'failed'
       })
+    /** Runs are due, but no process has registered the handler `name`. `waiting` is the number of runs. */
     | { readonly type: 'no-worker'; readonly name: string; readonly waiting: number }
-    /** `member`: the node with the new state. */
+    /**
+     * The node `member` became `live`, `away` (unreachable), `gone` (presumed lost) or `removed`, as seen by the
+     * node that you are watching from.
+     */
     | {
         readonly type: 'member'
         readonly member: string
         readonly store: string
         readonly state: 'live' | 'away' | 'gone' | 'removed'
       }
+    /** A node's system clock jumped by `byMs` milliseconds. */
     | { readonly type: 'clock-jump'; readonly byMs: number }
+    /**
+     * A node cannot store new tasks, because its disk is full, too many files are open, or its database rejects
+     * writes. Emitted again with `full: false` on recovery.
+     */
     | { readonly type: 'store-full'; readonly full: boolean; readonly freeBytes: number }
+    /** A node was denied entry to the mesh. `code` identifies the cause, and `line` describes it. */
     | { readonly type: 'refused'; readonly code: string; readonly line: string }
     | EventGap
   )
 
 /**
- * Events are missing here, of any name and tag: there were too many for the node to send, or for this reader to take, and then `node` is
- * empty. `count`: so many, as far as that is known. The history has their runs.
+ * Some events were dropped at this point, whatever their handler or tag. `count` is their number, if known. `node`
+ * is empty if the reader was too slow. The affected runs are still in the run history.
  */
 interface EventGap {
   readonly type: 'gap'
@@ -126,15 +169,19 @@ export const EVENT_TYPES = [
   ] as const),
   ...(['clock-jump', 'store-full', 'refused'] as const),
 ] as const
-/** A gap comes unasked, and may be asked for all the same. */
+/** The type of an event from `node.watch()`. `gap` events are delivered regardless of the filter. */
 export type EventType = (typeof EVENT_TYPES)[number] | 'gap'
 
-/** The events to be told of; a gap in them always is. */
+/** Selects events. `gap` events are always delivered. */
 export interface EventFilter {
+  /**
+   * Only events of these types.
+   * @default all types
+   */
   readonly types?: readonly EventType[] | undefined
-  /** Of this handler. */
+  /** Only events for this handler name. */
   readonly name?: string | undefined
-  /** Of tasks with this tag. */
+  /** Only events for tasks with this tag. */
   readonly tag?: string | undefined
 }
 
@@ -201,7 +248,7 @@ export function readBatch(text: string): EventBatch {
   try {
     value = JSON.parse(text)
   } catch (cause) {
-    throw new CorruptBytes('events that are no JSON', { cause })
+    throw new CorruptBytes('the event batch is not valid JSON', { cause })
   }
   const { node, start, topic, at, first, events } = (value ?? {}) as {
     readonly [field in keyof EventBatch]?: unknown
@@ -209,7 +256,7 @@ export function readBatch(text: string): EventBatch {
   const areTexts = [node, start, topic].every(each => typeof each === 'string')
   const areNumbers = Number.isFinite(at) && Number.isSafeInteger(first) && (first as number) >= 0
   const isRead = areTexts && areNumbers && Array.isArray(events)
-  if (!isRead || !events.every(isEvent)) throw new CorruptBytes('events of another form')
+  if (!isRead || !events.every(isEvent)) throw new CorruptBytes('the event batch has an unexpected structure')
   return {
     ...{
       node: node as string,

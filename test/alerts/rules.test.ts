@@ -107,10 +107,13 @@ test('little space is told as long as it lasts', () => {
 })
 
 test('a database that does not answer is one incident of all nodes, and no lack of space', () => {
-  const silent = { takesWork: false, refusal: 'no new work until that has passed: db:5432 is silent' }
+  const silent = {
+    takesWork: false,
+    refusal: 'New tasks are rejected until storage recovers: db:5432 is silent',
+  }
   const cutOff = { ...observed({ ...silent, freeBytes: 2 ** 40 }), isCutOff: true }
   expect(rules.incidents(DEFAULT_ALERT, cutOff)).toMatchObject([
-    { subject: '', text: 'the database does not answer, so no new tasks are taken: db:5432 is silent' },
+    { subject: '', text: 'the database is unreachable, so new tasks are rejected: db:5432 is silent' },
   ])
   const [full] = rules.incidents(DEFAULT_ALERT, { ...observed(silent), nameOf: () => 'pluto' })
   expect(full?.text).toBe('pluto takes no new tasks: db:5432 is silent')
@@ -125,7 +128,7 @@ test('copies are missing where one node stays away, not where each is started ag
     expect(missing()).toEqual([])
   }
   now += 60_000
-  expect(missing()).toMatchObject([{ text: expect.stringContaining('been away for 2 min') }])
+  expect(missing()).toMatchObject([{ text: expect.stringContaining('been unreachable for 2 min') }])
 })
 
 test('only who can know finds that something has passed', () => {
@@ -181,6 +184,6 @@ test('an outage is one of all nodes, and is told once all is caught up', () => {
   expect(outageOf(observed({ startedAt: now - 60_000 }), [])).toBe('none')
   expect(outageOf(observed(back), [statusOf(back)])).toMatchObject({
     kind: 'outage',
-    text: 'all 2 nodes were down: 8 runs were caught up, up to 30 min late; 6 instants passed without a run',
+    text: 'all 2 nodes were down: 8 runs were caught up, up to 30 min late; 6 occurrences were missed',
   })
 })

@@ -177,7 +177,7 @@ describe('createHttpClient', () => {
     const { url } = await proxy(...Array.from({ length: 1000 }, () => 'away' as const))
     await expect(clientOf(url, { repeatMs: 300 }).status()).rejects.toMatchObject({
       code: 'UNREACHABLE',
-      message: `no answer from ${url}: the connection was cut`,
+      message: `Cannot reach ${url}: the connection was closed unexpectedly`,
     })
     await expect(clientOf(url).status({ signal: AbortSignal.timeout(100) })).rejects.toMatchObject({
       code: 'ABORTED',

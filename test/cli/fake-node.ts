@@ -369,6 +369,7 @@ const STATUS: Omit<StatusView, 'handlers'> = {
   durable: true,
   durability: 'sync',
   takesWork: true,
+  ready: true,
   tasks: { inMemory: 3, armed: 2, dead: 1 },
   runs: { queued: 0, running: 1 },
   counters: { created: 9, completed: 5, failed: 1, retried: 2, missed: 0, commits: 20 },

@@ -79,7 +79,7 @@ test('a restore splits its requests, reports what cannot fit, and can be repeate
 
 test.each([
   [401, 'login'],
-  [404, 'right address'],
+  [404, 'Check the URL'],
   [413, 'too large'],
   [429, 'rate limit'],
   [502, 'node behind it'],

@@ -99,7 +99,7 @@ describe('the client', () => {
     'refuses a token that no header can carry, and does not show it: %j',
     token => {
       const refused = (): unknown => new HttpClient({ url: bed.url, token, timeoutMs: 5000 })
-      expect(refused).toThrow(/the token is none/)
+      expect(refused).toThrow(/The token is malformed/)
       expect(refused).not.toThrow(/ours/)
     },
   )
@@ -161,13 +161,13 @@ describe('another server, or none', () => {
     const nobody = new HttpClient({ url: `http://127.0.0.1:${port}`, timeoutMs: 30_000 })
     await expect(nobody.status()).rejects.toMatchObject({
       code: 'UNREACHABLE',
-      message: `no answer from http://127.0.0.1:${port}: nothing listens there; does the node run?`,
+      message: `Cannot reach http://127.0.0.1:${port}: connection refused. Is the node running?`,
     })
   })
 
   test('a web server', async () => {
     const web = await at((_, response) => response.end('<h1>hello</h1>'))
-    await expect(web.status()).rejects.toThrow(/is no node of Carillon \(HTTP 200\)/)
+    await expect(web.status()).rejects.toThrow(/is not a Carillon node \(HTTP 200\)/)
   })
 
   test('a server that redirects does not get the token', async () => {
@@ -176,13 +176,13 @@ describe('another server, or none', () => {
       if (request.url === '/elsewhere') followed = true
       response.writeHead(302, { location: '/elsewhere' }).end()
     })
-    await expect(other.status()).rejects.toThrow(/redirects elsewhere/)
+    await expect(other.status()).rejects.toThrow(/responded with a redirect/)
     expect(followed).toBe(false)
   })
 
   test('a server that never answers', async () => {
     const silent = await at(() => undefined, 300)
-    await expect(silent.status()).rejects.toThrow(/none within 300 ms/)
+    await expect(silent.status()).rejects.toThrow(/no response within 300 ms/)
   })
 
   test('a server of another protocol', async () => {
@@ -191,6 +191,6 @@ describe('another server, or none', () => {
     await new Promise(resolve => server.once('listening', resolve))
     const { port } = server.address() as { port: number }
     const ssh = new HttpClient({ url: `http://127.0.0.1:${port}`, timeoutMs: 30_000 })
-    await expect(ssh.status()).rejects.toThrow(/does not speak HTTP/)
+    await expect(ssh.status()).rejects.toThrow(/is not valid HTTP/)
   })
 })

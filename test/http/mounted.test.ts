@@ -162,7 +162,10 @@ test('a login that fails, or says no role, lets nobody in, and only the log says
     const answer = await (await serve(node.page({ path: '/jobs', authorize: authorize as never })))(
       '/v1/status',
     )
-    expect([answer.status, await answer.text()]).toEqual([500, expect.stringContaining('its log says why')])
+    expect([answer.status, await answer.text()]).toEqual([
+      500,
+      expect.stringContaining("See the application's log"),
+    ])
   }
   expect(logged.filter(line => line.startsWith('authorize'))).toEqual([
     expect.stringContaining('the secret of the database'),

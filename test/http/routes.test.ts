@@ -208,6 +208,7 @@ describe('the routes of /v1', () => {
     expect(status).toMatchObject({
       durable: false,
       takesWork: true,
+      ready: true,
       handlers: ['approve', 'double', 'fail', 'hold', 'talk'],
     })
   })

@@ -49,7 +49,7 @@ describe('refuses', () => {
     const text = await bed.raw(
       `POST /v1/tasks HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer ${bed.token}\r\nContent-Length: 2\r\n\r\n{}`,
     )
-    expect(text).toMatch(/^HTTP\/1\.1 415 [\s\S]*the content type is not given/)
+    expect(text).toMatch(/^HTTP\/1\.1 415 [\s\S]*The Content-Type header is missing/)
   })
 
   test.each(['', '{', '{"name":}', 'nonsense', '\u0000', '[1,]'])('the body %j', async text => {
@@ -108,7 +108,7 @@ describe('refuses', () => {
     const { status, body } = await bed.request('POST', '/v1/tasks/plain/trigger', { payload: 5 })
     expect([status, body.error?.message]).toEqual([
       400,
-      'the body is "{\\"payload\\":5}": allowed is none: POST /v1/tasks/{id}/trigger takes no options in it',
+      'the body is "{\\"payload\\":5}": allowed is an empty body, because POST /v1/tasks/{id}/trigger takes no options in the body',
     ])
     expect((await bed.request('POST', '/v1/tasks/plain/trigger', {})).status).toBe(200)
     expect((await bed.request('POST', '/v1/tasks/plain/trigger')).status).toBe(200)
@@ -163,7 +163,7 @@ describe('refuses', () => {
 
   test('unknown paths, and methods that a path does not allow', async () => {
     expect((await bed.request('GET', '/v1/nothing')).body.error?.message).toBe(
-      'there is no GET /v1/nothing in this API',
+      'The API has no route GET /v1/nothing.',
     )
     expect((await bed.request('GET', '/nothing')).status).toBe(404)
     const put = await bed.request('PUT', '/v1/tasks')
@@ -197,7 +197,7 @@ describe('problem details', () => {
       {
         title: 'Bad Request',
         status: 400,
-        detail: 'limit is 0: allowed is a whole number from 1 to 1000: tasks in the page, 100 by default',
+        detail: 'limit is 0: allowed is a whole number from 1 to 1000: tasks per page, 100 by default',
         code: 'INVALID',
         field: 'limit',
       },
@@ -356,7 +356,7 @@ describe('opening and closing', () => {
     const { port } = taken.address() as { port: number }
     await expect(createNode({ http: `127.0.0.1:${port}` })).rejects.toMatchObject({
       code: 'LISTEN_FAILED',
-      message: `can't listen on 127.0.0.1:${port}: another process listens there: stop it, or choose another port (\`carillon up --http 0\` takes any that is free)`,
+      message: `The HTTP API cannot listen on 127.0.0.1:${port}: the port is already in use. Stop the other process, or choose another port (\`carillon up --http 0\` picks a free port).`,
     })
     await new Promise(resolve => taken.close(resolve))
     await expect(createNode({ http: '192.0.2.1:0' })).rejects.toMatchObject({ code: 'LISTEN_FAILED' })

@@ -64,6 +64,6 @@ test('names the file that is missing, wrong, or of another certificate', async (
   await expect(refused({ ...right, key: join(folder, 'none') })).rejects.toMatchObject({ field: 'http.key' })
   await expect(refused({ ...right, cert: wrong })).rejects.toMatchObject({ field: 'http.cert' })
   await expect(refused({ ...right, key: given('second.key.pem') })).rejects.toThrow(
-    /no certificate with its key/,
+    /not a matching certificate and key/,
   )
 })

@@ -31,7 +31,9 @@ test('a node that is alone gives itself what the limit allows, and sleeps when n
     return limits.take()
   })
   expect(start()).toBe(false)
-  expect(limits.waitsFor('work', undefined)).toBe('waits for a permit of handler "work": 2 of 2 are taken')
+  expect(limits.waitsFor('work', undefined)).toBe(
+    'is waiting for the concurrency limit of handler "work": 2 of 2 slots are in use',
+  )
   permits[0]?.give()
   clock.advance(1)
   expect(start()).toBe(true)

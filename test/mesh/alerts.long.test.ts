@@ -172,12 +172,12 @@ test('what one cause brings at all nodes is one message, and so is its end', asy
   expect(sent).toMatchObject([{ kind: 'failed' }])
   expect(sent[0]?.incidents).toHaveLength(13)
   expect(sent[0]?.text).toMatch(
-    /^sync-\d+, sync-\d+, sync-\d+ and 10 more failed for good .*: connect ECONNREFUSED$/,
+    /^sync-\d+, sync-\d+, sync-\d+ and 10 more failed permanently .*: connect ECONNREFUSED$/,
   )
   isDown = false
   await bed.advance(120_000)
   expect(sent.slice(1)).toMatchObject([
-    { kind: 'failed', isOver: true, text: expect.stringMatching(/^over: .*succeeded again$/) },
+    { kind: 'failed', isOver: true, text: expect.stringMatching(/^Resolved: .*succeeded again$/) },
   ])
   isDown = true
   await bed.advance(360_000)
@@ -200,7 +200,7 @@ test('what failed before an alert was set is told, unless it has succeeded since
   await setAlert({ url: 'http://127.0.0.1/x' })
   await bed.advance(60_000)
   expect(sent).toMatchObject([
-    { kind: 'failed', subject: 'sync', text: 'sync failed for good after 1 attempt: refused' },
+    { kind: 'failed', subject: 'sync', text: 'sync failed permanently after 1 attempt: refused' },
   ])
 })
 
@@ -230,7 +230,7 @@ test('a node whose disk is full says so, and when that is over', async () => {
   full.fillDisk(true)
   await bed.advance(90_000)
   expect(sent).toMatchObject([{ kind: 'disk', subject: full.host.name }])
-  expect(sent[0]?.text).toContain('takes no new tasks: ')
+  expect(sent[0]?.text).toContain('is rejecting new tasks: ')
   full.fillDisk(false)
   await bed.advance(120_000)
   expect(sent.slice(1)).toMatchObject([{ kind: 'disk', isOver: true }])
@@ -492,7 +492,9 @@ test('a task that waits for one that has failed is late, unless it has a complet
   expect(sent).toMatchObject([
     {
       kind: 'late',
-      text: expect.stringContaining('report is late: it waits for rates, which failed for good: no data'),
+      text: expect.stringContaining(
+        'report is late because its dependency rates failed permanently: no data',
+      ),
     },
   ])
 })

@@ -144,7 +144,7 @@ test('forget takes a node or a store that is not live, by a piece of its id, and
   const { mesh: view } = await mesh.done(last.api.status())
   expect(view?.admitted).toBe(false)
   expect(view?.refusals).toMatchObject([
-    { code: 'REMOVED', line: expect.stringContaining('start this node again') },
+    { code: 'REMOVED', line: expect.stringContaining('Restart this node') },
   ])
   await last.stop()
   await mesh.restart(last)

@@ -42,7 +42,7 @@ test('explain says where a run is, and runs are found by the name', async () => 
   await bed.done(api.schedule({ id: 'a', name: 'work' }))
   await bed.advance(1000)
   const name = `web.${bed.ownerOf('a').number + 1}`
-  expect((await bed.done(api.explain('a'))).reasons[0]?.text).toContain(`runs on node ${name} (`)
+  expect((await bed.done(api.explain('a'))).reasons[0]?.text).toContain(`running on node ${name} (`)
   await bed.advance(10_000)
   expect((await bed.done(api.runs({ node: name }).page())).runs).toHaveLength(1)
   expect((await bed.done(api.runs({ node: 'web.4' }).page())).runs).toHaveLength(0)

@@ -199,7 +199,7 @@ describe.concurrent.each(SERVERS)('calls that have to read from %s', (_, isInsta
             code: 'STORE_UNREACHABLE',
             // A write may have noticed first: then new work is refused at once.
             message: expect.stringMatching(
-              /^the store in .*127\.0\.0\.1.*to repeat it is safe$|^no new work until .*127\.0\.0\.1/,
+              /^the store in .*127\.0\.0\.1.*to repeat it is safe$|^New tasks are rejected until .*127\.0\.0\.1/,
             ),
           }),
         ),

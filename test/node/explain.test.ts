@@ -36,7 +36,7 @@ describe('explain', () => {
       reasons: [{ code: 'no-worker' }],
       run: { state: 'queued' },
     })
-    expect(lonely.reasons[0]?.text).toMatch(/"nobody" since 2025-01-01T00:00:00/)
+    expect(lonely.reasons[0]?.text).toMatch(/"nobody" \(missing since 2025-01-01T00:00:00/)
     expect(await told('row', MINUTE)).toEqual(['running', 'running'])
     expect(await told('row', 2 * MINUTE)).toEqual(['waiting', 'overlap'])
     expect(await told('again')).toEqual(['waiting', 'retry'])
@@ -59,7 +59,7 @@ describe('explain', () => {
       ['failed', 'no luck 1'],
       ['failed', 'no luck 2'],
     ])
-    expect(reasons[0]?.text).toMatch(/^it failed for good at 2025\S+, after 2 attempts: no luck 2$/)
+    expect(reasons[0]?.text).toMatch(/^The run failed permanently at 2025\S+, after 2 attempts: no luck 2$/)
   })
 
   test('the future: due, paused, over, and instants that the schedule does not have', async () => {
@@ -189,7 +189,7 @@ describe('explain', () => {
     const { reasons, attempts } = await why('cut')
     expect(reasons.map(({ code }) => code)).toEqual(['completed', 'attempt-returned'])
     expect(reasons[1]?.text).toMatch(
-      /^it began at 2025-01-01T00:00:00\S+ on bed, which closed at 2025-01-01T00:00:03/,
+      /^The run started at 2025-01-01T00:00:00\S+ on bed, which shut down at 2025-01-01T00:00:03/,
     )
     expect(attempts).toMatchObject([{ attempt: 1, end: 'completed' }])
   })

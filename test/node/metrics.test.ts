@@ -75,6 +75,6 @@ test('a node says why it takes no work', async () => {
   await bed.clock.advanceBy(10)
   const closed = bed.node.close({ graceMs: 500 })
   await bed.clock.advanceBy(100)
-  expect(bed.engine.missing).toContain('closing')
+  expect(bed.engine.missing).toContain('shutting down')
   await bed.done(closed)
 })

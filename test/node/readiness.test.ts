@@ -40,7 +40,7 @@ test('how many nodes are expected, and why none was reached at an address, is to
   readiness.dialFailed('b:1', 'rejected')
   readiness.refused('SECRET_DIFFERS', 'b:1 did not let this node in: the secrets differ', true)
   expect(readiness.missing).toBe(
-    'the mesh is not founded yet: of 3 expected nodes 1 is here; a:1: nobody listens there; b:1 did not let this node in: the secrets differ',
+    'waiting to bootstrap the mesh: 1 of 3 expected nodes is connected; a:1: connection refused; b:1 did not let this node in: the secrets differ',
   )
 })
 
@@ -50,7 +50,7 @@ test.each([
   {
     states: ['live', 'away', 'gone'],
     quorum: 2,
-    missing: '1 of the 3 nodes of the mesh is here, 2 have to be; away: n1, n2',
+    missing: 'only 1 of 3 nodes is reachable, but 2 are required. Unreachable: n1, n2',
   },
   // One copy is enough there, as one that is down must not stop the other.
   { states: ['live', 'away'], quorum: 2, missing: undefined },
@@ -73,7 +73,7 @@ test('a stop answers those who wait, and leaves no timer', async () => {
 test('most ranges need somebody who can be asked', () => {
   const member = { isAdmitted: true, meshId: 'm', quorum: 1, view: { stores: [store('n0', 'live')] } }
   expect(made(member, range => range < 9).readiness.missing).toBeUndefined()
-  expect(made(member, range => range < 8).readiness.missing).toContain('nobody acts yet for 8 of 16 ranges')
+  expect(made(member, range => range < 8).readiness.missing).toContain('8 of 16 ranges have no owner yet')
 })
 
 test('at the start calls wait until each range has an owner, for 10 s, and never again', async () => {
@@ -86,9 +86,9 @@ test('at the start calls wait until each range has an owner, for 10 s, and never
       await clock.advanceBy(1)
       return (await answer).missing
     }
-    expect(await asked()).toContain('nobody acts yet for 4 of 16 ranges')
+    expect(await asked()).toContain('4 of 16 ranges have no owner yet')
     await clock.advanceBy(comesBack ? 5000 : 9990)
-    expect(await asked()).toContain('nobody acts yet for 4 of 16 ranges')
+    expect(await asked()).toContain('4 of 16 ranges have no owner yet')
     if (comesBack) served = 16
     else await clock.advanceBy(10)
     expect(await asked()).toBeNull()

@@ -49,14 +49,17 @@ test('it takes calls at once, answers them when the mesh is there, and is ready 
     )
   }
   expect(await probe()).toBe(503)
-  await eventually(async () => (await missing()).includes(`${second}: nobody listens there`), 'who refuses')
+  await eventually(async () => (await missing()).includes(`${second}: connection refused`), 'who refuses')
   expect(await missing()).toContain('of 4 expected nodes 1 is here')
   const stranger = started(third, 'another secret than the others have')
   await eventually(async () => (await missing()).includes('secret'), 'whose secret is another')
   expect((await node.status()).mesh?.missing).toContain('secret')
   stranger.kill()
   started(second)
-  await eventually(async () => (await missing()).includes('of 4 expected nodes 2 are here'), 'who is there')
+  await eventually(
+    async () => (await missing()).includes('2 of 4 expected nodes are connected'),
+    'who is there',
+  )
   // Three of four agree on it: the last is needed for no more.
   started(fourth)
   await node.ready()

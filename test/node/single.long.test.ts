@@ -63,6 +63,6 @@ test('who was told otherwise is not let in, and says why', async () => {
     }),
   )
   await expect(other.closed).rejects.toThrow(
-    /founded with mesh.ownership 'single'.* give mesh.ownership 'single'/,
+    /mesh uses mesh.ownership 'single'.* Set mesh.ownership to 'single'/,
   )
 })

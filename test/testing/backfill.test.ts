@@ -46,7 +46,10 @@ describe.each([1, 3])('of %i nodes', nodes => {
     )
     expect((await mesh.node.status()).counters.late).toBe(0)
     const { reasons } = await mesh.node.explain('nightly', INSTANTS[2])
-    expect(reasons.at(-1)).toEqual({ code: 'backfilled', text: expect.stringMatching(/which is completed$/) })
+    expect(reasons.at(-1)).toEqual({
+      code: 'backfilled',
+      text: expect.stringMatching(/which is completed\.$/),
+    })
   })
 
   test('repeated months later, elsewhere and after a deploy, only what is new runs; with another key all', async () => {

@@ -87,7 +87,9 @@ describe.each([1, 3])('%i nodes', nodes => {
     await Promise.all(mesh.nodes.map((_, i) => mesh.restart(i)))
     await mesh.advance('1h')
     expect(mesh.runs).toEqual([])
-    expect(await reasonsOf(mesh, '01-01T09:00')).toMatch(/^waiting\n[\s\S]*misfire decides once that is over/)
+    expect(await reasonsOf(mesh, '01-01T09:00')).toMatch(
+      /^waiting\n[\s\S]*misfire policy applies once the calendar allows/,
+    )
     await mesh.advanceTo(at('01-03T10:00'))
     expect(mesh.runs.map(run => `${short(run.scheduledAt)} at ${short(run.at)}`)).toEqual([
       '01-01T09:00 at 01-03T00:00',
@@ -153,7 +155,9 @@ describe('otherwise', () => {
     await mesh.node.calendars.set('closed', { hours: 'sat,sun' })
     expect(await nextOf(mesh)).toBe(moved)
     expect(await reasonsOf(mesh, '01-25T09:00')).toContain(`moves it to 2026-${moved}`)
-    expect(await reasonsOf(mesh, moved)).toContain('moved: it stands for 2026-01-25T09:00')
+    expect(await reasonsOf(mesh, moved)).toContain(
+      'moved: The occurrence was moved here from 2026-01-25T09:00',
+    )
     await mesh.advance('80d')
     expect(ran(mesh)).toBe(wanted)
     expect(mesh.runs.every(({ lateMs }) => lateMs < 100)).toBe(true)

@@ -122,7 +122,7 @@ test('explain tells of it with its reason, of instants that are due and of those
   await mesh.advance('11m')
   await mesh.node.freeze({ for: '1h', why: WHY })
   await mesh.advance('10m')
-  const text = `the mesh is frozen until 2026-01-01T01:11:00.000Z (${WHY}): nothing starts before that, or \`carillon thaw\`, and misfire "once" decides then`
+  const text = `The mesh is frozen until 2026-01-01T01:11:00.000Z (${WHY}). No runs start until the freeze expires or you run \`carillon thaw\`. The misfire policy "once" then applies.`
   expect(await mesh.node.explain('tick')).toMatchObject({
     at: Date.parse('2026-01-01T00:20Z'),
     verdict: 'waiting',
@@ -159,7 +159,7 @@ test('it is refused if it ends before the runs do', async () => {
   await mesh.advance('1s')
   await expect(mesh.node.freeze({ for: '10s' })).rejects.toMatchObject({
     code: 'CONFLICT',
-    message: expect.stringContaining('the mesh is not frozen'),
+    message: expect.stringContaining('The mesh is not frozen'),
   })
 })
 

@@ -103,7 +103,10 @@ test('what waits for a permit is told', async () => {
   const { verdict, reasons } = await mesh.node.explain(task.id)
   expect([verdict, reasons[0]]).toEqual([
     'waiting',
-    { code: 'limit', text: 'it is due, and waits for a permit of handler "work": 1 of 1 are taken' },
+    {
+      code: 'limit',
+      text: 'The run is due and is waiting for the concurrency limit of handler "work": 1 of 1 slots are in use.',
+    },
   ])
 })
 

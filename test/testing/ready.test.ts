@@ -11,7 +11,7 @@ test('each node of the test kit is ready, alone and in a mesh, and again once en
   await mesh.advance('1m')
   const [node] = mesh.nodes
   expect((await node?.status())?.mesh?.missing).toContain(
-    '1 of the 3 nodes of the mesh is here, 2 have to be',
+    'only 1 of 3 nodes is reachable, but 2 are required',
   )
   const ready = node?.ready()
   await mesh.restart(1)

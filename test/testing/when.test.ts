@@ -132,13 +132,18 @@ describe.each([1, 3])('of %i nodes', nodes => {
     expect(await mesh.node.explain('report')).toMatchObject({
       ...{ verdict: 'waiting', nextAt: null },
       reasons: [
-        { code: 'when', text: 'it waits until load, stock and prices have completed; rates has' },
+        {
+          code: 'when',
+          text: 'The task waits until load, stock and prices have completed. rates has already completed.',
+        },
         {
           code: 'awaited-failed',
-          text: expect.stringMatching(/^"load" failed for good at .*: no data; `carillon retry load`/),
+          text: expect.stringMatching(
+            /^"load" failed permanently at .*: no data\. Retry it with `carillon retry load`/,
+          ),
         },
         { code: 'awaited', text: expect.stringMatching(/^"stock" is due at /) },
-        { code: 'awaited-missing', text: expect.stringMatching(/^"prices" is no task/) },
+        { code: 'awaited-missing', text: expect.stringMatching(/^"prices" does not exist/) },
       ],
     })
     isBroken = false

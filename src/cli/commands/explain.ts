@@ -10,13 +10,13 @@ import { instantText, lengthText, wallText, withWallTimes } from '../texts.ts'
 import { idOrKey, namesOf } from './show.ts'
 
 const VERDICT_TEXT = {
-  ran: 'it ran',
-  'did-not-run': 'it did not run',
-  running: 'it runs',
-  waiting: 'it is due, and waits',
-  'will-run': 'it will run',
-  'will-not-run': 'it will not run',
-  unknown: 'nobody knows',
+  ran: 'ran',
+  'did-not-run': 'did not run',
+  running: 'running',
+  waiting: 'due and waiting',
+  'will-run': 'will run',
+  'will-not-run': 'will not run',
+  unknown: 'outcome unknown',
 } as const
 
 export async function explain(context: CommandContext, [word = '']: readonly string[]): Promise<number> {
@@ -31,7 +31,7 @@ export async function explain(context: CommandContext, [word = '']: readonly str
   const nameOf = await namesOf(node)
   const waitsForOthers = told.reasons[0]?.code === 'when'
   const when = told.at === null || waitsForOthers ? '' : `, ${wallText(told.at, zone)}`
-  const verdict = waitsForOthers ? 'it runs when others have completed' : VERDICT_TEXT[told.verdict]
+  const verdict = waitsForOthers ? 'waiting for its dependencies' : VERDICT_TEXT[told.verdict]
   await context.say(`${context.paint('bold', printable(told.task))}${when}: ${verdict}`)
   for (const { text } of told.reasons) await context.say(`  ${printable(withWallTimes(text, zone))}`)
   if (told.attempts.length > 0) {
@@ -58,7 +58,7 @@ export async function explain(context: CommandContext, [word = '']: readonly str
   }
   if (told.ownerThen !== null && told.ownerThen !== told.owner)
     await context.say(
-      `\nnode ${nameOf(told.ownerThen)} owned it then, node ${nameOf(told.owner)} owns it now`,
+      `\nOwner at that time: node ${nameOf(told.ownerThen)}. Current owner: node ${nameOf(told.owner)}.`,
     )
   if (told.nextAt !== null) await context.say(`\nnext ${instantText(told.nextAt, now, zone)}`)
   return EXIT.done
@@ -71,6 +71,6 @@ function placeOf(word: string, { now, zone }: CommandContext): { id: string; at?
   if (split <= 0 || /^\d+$/.test(text)) return { id: word }
   return {
     id: word.slice(0, split),
-    at: instantOf(text, 'the instant behind @', { now, zone, side: 'past' }),
+    at: instantOf(text, 'the time after @', { now, zone, side: 'past' }),
   }
 }

@@ -10,13 +10,14 @@ const internal = (what: string) => Type.Array(Type.Unknown(), `${what}, in an in
 export const BACKUP_ROUTES = [
   route('POST /v1/backups', 'openBackup', {
     role: 'viewer',
-    summary: 'take consistent snapshots on all nodes, for `carillon backup`',
+    summary: 'Start a backup',
+    description: 'Takes consistent snapshots on all nodes. Used by `carillon backup`.',
     answer: Type.Object({ id: Type.String(), snapshots: internal('the snapshot of each node') }),
     handle: (node, { signal }) => node.openBackup({ signal }),
   }),
   route('GET /v1/backups/{id}', 'readBackup', {
     role: 'viewer',
-    summary: "read a page of one node's snapshot",
+    summary: "Read a page of one node's backup snapshot",
     query: {
       node: text(200, 'the node that has the snapshot'),
       after: after(300),
@@ -34,13 +35,15 @@ export const BACKUP_ROUTES = [
   }),
   route('DELETE /v1/backups/{id}', 'closeBackup', {
     role: 'viewer',
-    summary: 'discard the snapshots of a backup',
+    summary: 'Discard the snapshots of a backup',
     answer: Type.Object({}),
     handle: (node, { id, signal }) => node.closeBackup(id, { signal }).then(() => ({})),
   }),
   route('POST /v1/tasks/{id}/inbox', 'restoreInbox', {
     role: 'operator',
-    summary: "restore a task's pending notices and `when` completions, for `carillon restore`",
+    summary: "Restore a task's pending notifications",
+    description:
+      'Restores undelivered messages between parent and child tasks, and the completions that `when` has collected. Used by `carillon restore`.',
     body: Type.Closed({
       notices: Type.Optional(internal('pending messages between parents and children')),
       when: Type.Optional(Type.Any('completions collected by `when`, in an internal format')),

@@ -16,13 +16,13 @@ import { instant, orNull } from '../schemas/shared.ts'
 
 const CALENDAR = Type.Object({
   name: Type.String(),
-  tz: Type.Optional(Type.String('the zone of its days and hours; missing: that of each task')),
+  tz: Type.Optional(Type.String("the time zone of the dates and hours (default: each task's time zone)")),
   dates: Type.Array(
     Type.String(),
-    "days, or times between two moments, each maybe with a title: '2030-12-25 Christmas'",
+    "days or time ranges, each with an optional title, such as '2030-12-25 Christmas'",
   ),
-  hours: Type.Array(Type.String(), "of each week: 'mon-fri 09:00-17:00'"),
-  endsAt: orNull(instant('when the last of its dates is over')),
+  hours: Type.Array(Type.String(), "weekly time windows, such as 'mon-fri 09:00-17:00'"),
+  endsAt: orNull(instant("end of the calendar's last date")),
 } satisfies Fields<CalendarView>)
 
 const EVENT_GROUP = {
@@ -43,7 +43,9 @@ const { at, tz } = TASK_SCHEMA.properties
 export const CALENDAR_ROUTES = [
   route('POST /v1/tasks/{id}/skip', 'skip', {
     role: 'operator',
-    summary: "leave out an instant of a task, or a day like '2030-12-24'; without one the next",
+    summary: 'Skip an occurrence of a recurring task',
+    description:
+      'Skips the next occurrence by default. Set `at` to skip a specific time or a whole day, such as `2030-12-24`, in the time zone `tz`. Set `undo` to cancel a skip.',
     isRepeatable: true,
     body: Type.Closed(
       { at, tz, undo: Type.Optional(Type.Boolean('true or false')) },
@@ -52,21 +54,22 @@ export const CALENDAR_ROUTES = [
     isBodyOptional: true,
     answer: Type.Object({
       id: Type.String(),
-      instants: Type.Array(Type.Number(), 'that are skipped by it, or with undo run again; the first 100'),
-      nextAt: orNull(instant('the next instant that is run')),
+      instants: Type.Array(Type.Number(), 'the first 100 occurrences that were skipped, or restored by undo'),
+      nextAt: orNull(instant('the next occurrence that will run')),
     } satisfies Fields<Skipped>),
     handle: (node, { id, body: { at, ...more }, signal, requestId }) =>
       node.skip(id, at as Instant | undefined, { ...(more as SkipOptions), signal, requestId }),
   }),
   route('GET /v1/calendars', 'calendars', {
     role: 'viewer',
-    summary: 'the calendars of the mesh',
+    summary: 'List calendars',
     answer: Type.Object({ calendars: Type.Array(CALENDAR) }),
     handle: async (node, { signal }) => ({ calendars: await node.calendars.list({ signal }) }),
   }),
   route('POST /v1/calendars/{name}', 'setCalendar', {
     role: 'operator',
-    summary: 'make the calendar of that name, or replace it',
+    summary: 'Create or replace a calendar',
+    description: 'The `report` in the response lists the iCalendar events that were imported or left out.',
     body: CALENDAR_OPTIONS,
     isCheckedByCall: true,
     answer: Type.Object({ ...CALENDAR.properties, report: Type.Optional(REPORT) }),
@@ -74,7 +77,9 @@ export const CALENDAR_ROUTES = [
   }),
   route('DELETE /v1/calendars/{name}', 'removeCalendar', {
     role: 'operator',
-    summary: 'remove a calendar that no task names; false: there was none',
+    summary: 'Remove a calendar',
+    description:
+      'Fails with `CONFLICT` if a task still uses the calendar. `removed` is false if the calendar did not exist.',
     answer: Type.Object({ name: Type.String(), removed: Type.Boolean() }),
     handle: async (node, { id, signal }) => ({
       name: id,

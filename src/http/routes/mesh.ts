@@ -6,14 +6,16 @@ import { route } from '../route.ts'
 import { MEMBER, orNull, text } from '../schemas/shared.ts'
 import { DRAIN, FREEZE, RING } from '../schemas/views.ts'
 
-const SILENT = Type.Array(Type.String(), 'nodes that have not confirmed it')
+const SILENT = Type.Array(Type.String(), 'nodes that have not confirmed the change')
 
 export const MESH_ROUTES = [
   route('POST /v1/freeze', 'freeze', {
     role: 'operator',
-    summary: 'let nothing start in the mesh for a while; answered at once, and GET tells when nothing runs',
+    summary: 'Freeze the mesh',
+    description:
+      'Stops all nodes from starting runs for a limited time, for example `{"for":"1h","why":"database migration"}`. Responds immediately. Poll `GET /v1/freeze` to learn when the runs in flight have finished.',
     body: Type.Closed(
-      { for: DURATION, why: text(200, 'the reason, of 1 to 200 characters') },
+      { for: DURATION, why: text(200, 'a reason of 1 to 200 characters') },
       'an object { for, why }',
     ),
     answer: FREEZE,
@@ -21,50 +23,57 @@ export const MESH_ROUTES = [
   }),
   route('GET /v1/freeze', 'frozen', {
     role: 'viewer',
-    summary: 'whether all nodes are frozen, and what runs there',
+    summary: 'Get the progress of a freeze',
+    description:
+      '`isStill` is true once every node has confirmed the freeze and no handler is running. Until then, `running` counts the attempts in flight, and `silent` lists the nodes that have not confirmed.',
     answer: Type.Object({
       freeze: orNull(FREEZE),
-      isStill: Type.Boolean('every node has confirmed the freeze, and nothing runs'),
-      running: Type.Integer('attempts that go on'),
-      runs: Type.Array(Type.String(), 'the ids of some of their runs'),
+      isStill: Type.Boolean('true if every node has confirmed the freeze and no handler is running'),
+      running: Type.Integer('number of attempts in flight'),
+      runs: Type.Array(Type.String(), 'ids of some runs in flight'),
       silent: SILENT,
     }),
     handle: (node, { signal }) => node.frozen({ signal }),
   }),
   route('POST /v1/thaw', 'thaw', {
     role: 'operator',
-    summary: 'end the freeze',
-    answer: Type.Object({ thawed: Type.Boolean('false: there was none'), silent: SILENT }),
+    summary: 'End the freeze',
+    answer: Type.Object({ thawed: Type.Boolean('false if the mesh was not frozen'), silent: SILENT }),
     handle: (node, { signal }) => node.thaw({ signal }),
   }),
   route('GET /v1/members', 'members', {
     role: 'viewer',
-    summary: 'where the nodes of the mesh are called over HTTP: any of them answers for all',
-    answer: Type.Object({ members: Type.Array(MEMBER, 'those that have an HTTP API') }),
+    summary: 'List the HTTP addresses of all nodes',
+    description:
+      'Any node can serve requests for the whole mesh, so clients can use these addresses for failover.',
+    answer: Type.Object({ members: Type.Array(MEMBER, 'the members that serve the HTTP API') }),
     handle: async node => ({ members: await node.members.list() }),
   }),
   route('POST /v1/token', 'token', {
     role: 'admin',
-    summary: 'a token with which one other node joins the mesh',
-    query: { ttl: Type.Optional(Type.String('a duration up to 7 days; ten minutes by default')) },
+    summary: 'Create a join token',
+    description: 'The token lets one new node join the mesh.',
+    query: { ttl: Type.Optional(Type.String('a lifetime of up to 7 days (default: 10m)')) },
     answer: Type.Object({ token: Type.String() }),
     handle: async (node, { query, signal }) => ({ token: await node.token({ ...query, signal }) }),
   }),
   route('GET /v1/ring', 'ring', {
     role: 'viewer',
-    summary: 'who acts for the ranges of the mesh, and keeps them',
+    summary: 'Get the owners and replicas of the hash ranges',
+    description: 'With `id`, the response also lists the owner and replicas of that task.',
     query: { id: text(200, 'the id of a task') },
     answer: RING,
     handle: (node, { query, signal }) => node.ring(query.id, { signal }),
   }),
   route('POST /v1/forget', 'forget', {
     role: 'admin',
-    summary: 'remove stores that are not live from the mesh, for ever',
+    summary: 'Remove an unreachable member permanently',
+    description: 'Tasks that have no replica on another member are lost.',
     query: {
       who: Type.String({
         minLength: 1,
         maxLength: 200,
-        description: 'a node or a store, or a piece of its id',
+        description: 'a node name, a node id or its suffix, or a store id or its prefix',
       }),
     },
     answer: Type.Object({
@@ -74,14 +83,18 @@ export const MESH_ROUTES = [
   }),
   route('POST /v1/recover', 'recover', {
     role: 'admin',
-    summary: 'let this node decide about strict tasks, as most of those that did are lost',
+    summary: 'Recover after losing a majority of voters',
+    description:
+      'Makes this node the coordinator of at-most-once and exactly-once tasks after a majority of the voting nodes is permanently lost. Runs recorded only on the lost nodes may execute again, which you confirm with `acceptDuplicates=true`.',
     query: { acceptDuplicates: Type.Enum(['true']) },
-    answer: Type.Object({ missed: Type.Array(Type.String(), 'the nodes that decided before') }),
+    answer: Type.Object({ missed: Type.Array(Type.String(), 'the previous voters') }),
     handle: async (node, { signal }) => ({ missed: await node.recover({ acceptDuplicates: true, signal }) }),
   }),
   route('POST /v1/drain', 'drain', {
     role: 'admin',
-    summary: 'begin to leave the mesh, or tell how far that is',
+    summary: 'Drain this node',
+    description:
+      "Starts moving this node's tasks to other nodes, after which the node leaves the mesh. Repeat the request to read the progress.",
     answer: DRAIN,
     handle: (node, { signal }) => node.drain({ signal }),
   }),

@@ -10,10 +10,12 @@ import { STATUS } from '../schemas/views.ts'
 export const STATUS_ROUTES = [
   route('GET /v1/ready', 'ready', {
     role: 'viewer',
-    summary: 'whether the mesh takes work through this node: 200, or 503',
+    summary: 'Check readiness',
+    description:
+      'Returns 200 if the mesh accepts tasks through this node, and 503 otherwise. Health probes can omit the token, in which case the response omits the reason.',
     answer: Type.Object({
       ready: Type.Boolean(),
-      missing: orNull(Type.String('what is missing, for people to read')),
+      missing: orNull(Type.String('a human-readable reason why the node is not ready')),
     }),
     otherStatus: { status: 503, when: ({ ready }) => !ready },
     async handle(node, { signal }) {
@@ -23,7 +25,7 @@ export const STATUS_ROUTES = [
   }),
   route('GET /v1/status', 'status', {
     role: 'viewer',
-    summary: 'how the node is',
+    summary: "Get the node's status",
     answer: STATUS,
     handle: (node, { signal }) => node.status({ signal }),
   }),
@@ -32,29 +34,31 @@ export const STATUS_ROUTES = [
 export const ACCESS_ROUTES = [
   route('GET /v1/caller', 'caller', {
     role: 'viewer',
-    summary: 'whose token this is, and what it may do',
+    summary: 'Get the name and role of the current token',
     answer: CALLER,
     handle: async (_, { caller }) => caller as ApiCaller,
   }),
   route('GET /v1/keys', 'keys', {
     role: 'admin',
-    summary: 'access keys of the mesh',
+    summary: 'List access keys',
+    description: 'The secret values are not included.',
     answer: Type.Object({ keys: Type.Array(KEY) }),
     handle: async node => ({ keys: await node.keys.list() }),
   }),
   route('POST /v1/keys', 'addKey', {
     role: 'admin',
-    summary: 'make an access key',
+    summary: 'Create an access key',
     body: NEW_KEY,
     answer: Type.Object({
       ...KEY.properties,
-      key: Type.String('the token for calls: no later answer has it'),
+      key: Type.String('the secret bearer token, returned only in this response'),
     }),
     handle: (node, { body }) => node.keys.add(body),
   }),
   route('DELETE /v1/keys/{name}', 'revokeKey', {
     role: 'admin',
-    summary: 'refuse an access key from now on; false: there is none',
+    summary: 'Revoke an access key',
+    description: '`revoked` is false if the key did not exist.',
     answer: Type.Object({ name: Type.String(), revoked: Type.Boolean() }),
     handle: async (node, { id }) => ({ name: id, revoked: await node.keys.revoke(id) }),
   }),
@@ -62,7 +66,7 @@ export const ACCESS_ROUTES = [
 
 const ALERT = Type.Object({
   name: Type.String(),
-  url: Type.Optional(Type.String('its beginning: the rest may be a secret')),
+  url: Type.Optional(Type.String('the webhook URL, shortened to its origin')),
   command: Type.Optional(Type.String()),
   on: Type.Array(Type.Enum(ALERT_KINDS)),
   handlers: Type.Optional(Type.Array(Type.String())),
@@ -77,13 +81,16 @@ const ALERT = Type.Object({
 export const ALERT_ROUTES = [
   route('GET /v1/alerts', 'alerts', {
     role: 'operator',
-    summary: 'the alerts of the mesh',
+    summary: 'List alerts',
+    description: 'Webhook URLs are shortened to their origin, because the path may contain a secret.',
     answer: Type.Object({ alerts: Type.Array(ALERT) }),
     handle: async (node, { signal }) => ({ alerts: await node.alerts.list({ signal }) }),
   }),
   route('POST /v1/alerts/{name}', 'setAlert', {
     role: 'admin',
-    summary: 'make the alert of that name, or replace it',
+    summary: 'Create or replace an alert',
+    description:
+      'Set either `url` for a webhook or `command` for a shell command. `on` and `handlers` select the incidents to report.',
     body: ALERT_OPTIONS,
     isCheckedByCall: true,
     answer: ALERT,
@@ -91,13 +98,14 @@ export const ALERT_ROUTES = [
   }),
   route('DELETE /v1/alerts/{name}', 'removeAlert', {
     role: 'admin',
-    summary: 'remove the alert of that name; false: there was none',
+    summary: 'Remove an alert',
+    description: '`removed` is false if the alert did not exist.',
     answer: Type.Object({ name: Type.String(), removed: Type.Boolean() }),
     handle: async (node, { id, signal }) => ({ name: id, removed: await node.alerts.remove(id, { signal }) }),
   }),
   route('POST /v1/alerts/{name}/test', 'testAlert', {
     role: 'admin',
-    summary: 'send a test message by the alert of that name',
+    summary: 'Send a test message for an alert',
     answer: Type.Object({ name: Type.String(), sent: Type.Boolean() }),
     handle: (node, { id, signal }) => node.alerts.test(id, { signal }).then(() => ({ name: id, sent: true })),
   }),

@@ -18,23 +18,23 @@ import { EXPLANATION, RUN, RUN_COUNT } from '../schemas/views.ts'
 
 const RUNS = Type.Object({ runs: Type.Array(RUN), after: CURSOR })
 const PERIOD = {
-  since: text(60, 'ended at or after this instant, or that long ago, like 24h'),
-  until: text(60, 'ended before this'),
+  since: text(60, 'the earliest end time, as a timestamp or a duration before now, such as 24h'),
+  until: text(60, 'the exclusive latest end time, as a timestamp or a duration before now'),
   name: BY_NAME,
 }
-const stored = (what: string) => Type.Array(Type.Unknown(), `${what}, in a form for Carillon alone`)
+const stored = (what: string) => Type.Array(Type.Unknown(), `${what}, in an internal format`)
 const COPY = {
-  runs: stored('runs with their attempts and lines'),
-  starts: Type.Any('the nodes that ended them'),
-  counts: stored('with the first page: counts by the hour'),
-  successes: Type.Optional(stored('with the first page: last successes of recurring tasks')),
+  runs: stored('runs with their attempts and log lines'),
+  starts: Type.Any('the nodes that recorded the runs'),
+  counts: stored('hourly counts (first page only)'),
+  successes: Type.Optional(stored('the last success of each recurring task (first page only)')),
 }
 
 export const RUN_ROUTES = [
   route('GET /v1/tasks/{id}/runs', 'runs', {
     role: 'viewer',
-    summary: 'runs of a task, newest first',
-    query: { limit: limit('runs, 100 by default'), after: after(300) },
+    summary: "List a task's runs, newest first",
+    query: { limit: limit('runs per page, 100 by default'), after: after(300) },
     answer: RUNS,
     async handle(node, { id, query: { limit = 100, after }, signal }) {
       const most = after === undefined ? Math.min(limit + 1, PAGE_MAX) : PAGE_MAX
@@ -43,18 +43,23 @@ export const RUN_ROUTES = [
   }),
   route('GET /v1/runs', 'history', {
     role: 'viewer',
-    summary: 'ended runs of all tasks, newest first, a page at a time',
+    summary: 'Search the run history',
+    description:
+      'Returns a page of finished runs of all tasks, newest first. To get the next page, pass the `after` value of the response.',
     query: {
       ...PERIOD,
       state: Type.Optional(Type.Enum(RUN_ENDS, `one of ${RUN_ENDS.join(', ')}`)),
       tag: BY_TAG,
-      task: text(256, 'the id of the task, or a part of it'),
+      task: text(256, 'a task id, or part of a task id'),
       key: text(512, 'the idempotency key of the task'),
-      node: text(200, 'the node that ran it, or the end of its name'),
+      node: text(200, 'the id or id suffix of the node that executed the run'),
       retried: Type.Optional(
-        Type.Enum(['true', 'false'], 'false: not those that were driven again since; true: only those'),
+        Type.Enum(
+          ['true', 'false'],
+          'true (only runs that were retried manually) or false (only other runs)',
+        ),
       ),
-      limit: limit('runs in the page, 100 by default'),
+      limit: limit('runs per page, 100 by default'),
       after: after(600),
     },
     answer: RUNS,
@@ -66,21 +71,25 @@ export const RUN_ROUTES = [
   }),
   route('GET /v1/runs/counts', 'runCounts', {
     role: 'viewer',
-    summary: 'how many runs ended, by handler and hour, also those that are not kept one by one',
+    summary: 'Count finished runs by handler and hour',
+    description: 'The counts include runs whose details are no longer retained.',
     query: PERIOD,
     answer: Type.Object({ counts: Type.Array(RUN_COUNT) }),
     handle: async (node, { query, signal }) => ({ counts: await node.runs({ ...query, signal }).counts() }),
   }),
   route('GET /v1/runs/copy', 'copyHistory', {
     role: 'viewer',
-    summary: 'all past runs as they are stored, a page at a time, for `carillon backup`',
+    summary: 'Export a page of run history',
+    description: 'Returns runs in their storage format. Used by `carillon backup`.',
     query: { after: after(600) },
     answer: Type.Object({ ...COPY, after: CURSOR }),
     handle: (node, { query, signal }) => node.copyHistory(query.after, { signal }),
   }),
   route('POST /v1/runs/copy', 'restoreHistory', {
     role: HISTORY_ROLE,
-    summary: 'take such a page in, for `carillon restore`; what is there already stays',
+    summary: 'Import a page of run history',
+    description:
+      'Accepts a page from `GET /v1/runs/copy`. Existing runs stay unchanged. Used by `carillon restore`.',
     body: Type.Closed(COPY),
     answer: Type.Object({}),
     async handle(node, { body, signal }) {
@@ -90,8 +99,10 @@ export const RUN_ROUTES = [
   }),
   route('GET /v1/tasks/{id}/explain', 'explain', {
     role: 'viewer',
-    summary: 'why a task, or a run, ran, runs or does not run: at an instant, or the latest',
-    query: { at: text(60, 'an instant, like 2030-01-31T09:00:00Z or epoch milliseconds') },
+    summary: 'Explain why a task ran or did not run',
+    description:
+      'Select a past or future occurrence with `at` or with a run id. The default is the latest occurrence.',
+    query: { at: text(60, 'a timestamp, such as 2030-01-31T09:00:00Z or epoch milliseconds') },
     answer: EXPLANATION,
     // A URL has no numbers.
     handle: (node, { id, query: { at }, signal }) =>
@@ -99,7 +110,8 @@ export const RUN_ROUTES = [
   }),
   route('GET /v1/tasks/{id}/logs', 'logs', {
     role: 'viewer',
-    summary: 'what handlers logged, of the latest runs of a task or of one run',
+    summary: 'Get handler logs',
+    description: 'Pass a task id for the logs of its latest runs, or a run id for a single run.',
     answer: Type.Object({
       logs: Type.Array(Type.Object({ run: Type.String(), at: Type.Number(), line: Type.String() })),
     }),
@@ -107,8 +119,9 @@ export const RUN_ROUTES = [
   }),
   route('GET /v1/tasks/{id}/result', 'result', {
     role: 'viewer',
-    summary:
-      'the end of a task (of a recurring one: of its next run) or of a run, waiting for it up to `wait`',
+    summary: 'Wait for the result of a task or run',
+    description:
+      'Accepts a task id or a run id. For a recurring task, returns the result of the next run. Responds with 202 if the run does not finish within `wait`.',
     query: { wait: text(40, `a duration up to ${WAIT_MS_MAX / 1000} s, like 30s`) },
     answer: Type.Object({ run: orNull(RUN) }),
     otherStatus: { status: 202, when: ({ run }) => run === null },
@@ -118,10 +131,12 @@ export const RUN_ROUTES = [
   }),
   route('GET /v1/events', 'watch', {
     role: 'viewer',
-    summary: 'what happens in the whole mesh from now on, as server-sent events',
+    summary: 'Stream events',
+    description:
+      'Streams new events from all nodes as server-sent events. The data of each event is a JSON object. Lines that start with a colon keep the connection alive.',
     query: {
-      types: text(300, `of: ${EVENT_TYPES.join(', ')}; several with commas between them`),
-      name: text(200, 'of a handler'),
+      types: text(300, `a comma-separated list of event types: ${EVENT_TYPES.join(', ')}`),
+      name: text(200, 'a handler name'),
       tag: text(200, 'a tag of the task'),
     },
     answer: Type.Any(),
@@ -134,14 +149,16 @@ export const RUN_ROUTES = [
 export const FAILURE_ROUTES = [
   route('GET /v1/failures', 'failures', {
     role: 'viewer',
-    summary: 'what failed for good, by its errors',
+    summary: 'List permanent failures, grouped by error',
     query: failures.FAILURE_FILTER,
     answer: failures.FAILURES,
     handle: (node, { query, signal }) => failures.failuresOf(node, query, { signal }),
   }),
   route('POST /v1/failures/retry', 'retryFailures', {
     role: 'operator',
-    summary: 'drive what failed for good again, a page of tasks at a time',
+    summary: 'Retry permanently failed tasks',
+    description:
+      'Each request retries one page of tasks. Repeat the request with the `after` value of the response until that value is null. The body is the same as for retrying a single task. With `ignoreStepChanges`, only runs that were blocked or failed by a replay mismatch are retried.',
     query: failures.RETRY_FILTER,
     body: failures.RETRY_CHANGE,
     isBodyOptional: true,
@@ -156,7 +173,7 @@ function runsPage(all: readonly RunView[], limit: number, after: string | undefi
   // Of a run that is no longer kept its id still says when it was.
   const instant = after === undefined || at >= 0 ? undefined : parseRunId(after)?.instant
   if (after !== undefined && at < 0 && instant === undefined)
-    throw invalid('after', after, 'the cursor that the page before came with')
+    throw invalid('after', after, 'the cursor from the previous page')
   const rest = instant === undefined ? all.slice(at + 1) : all.filter(run => run.scheduledAt < instant)
   const runs = rest.slice(0, limit)
   return { runs, after: rest.length > limit ? (runs.at(-1)?.id ?? null) : null }

@@ -28,7 +28,7 @@ import {
 import { BACKFILL, TASK } from '../schemas/views.ts'
 
 const SCHEDULED_ALL = Type.Object({
-  tasks: Type.Array(Type.Union([SCHEDULED, ERROR]), 'in the order of the request'),
+  tasks: Type.Array(Type.Union([SCHEDULED, ERROR]), 'one result per task, in request order'),
 })
 const STARTED_RUN = Type.Object({ id: Type.String(), run: Type.String() })
 
@@ -40,7 +40,9 @@ export const TASK_ROUTES = [
       condition: 'with exported state (`paused`, `occurrences` or `record`)',
       applies: body => (Array.isArray(body) ? body.some(isExported) : isExported(body as object)),
     },
-    summary: 'schedule a task, or many at once',
+    summary: 'Schedule one or more tasks',
+    description:
+      'The body is a task or an array of tasks, with the same options as `schedule()`. If your application defines its recurring tasks at every start, send the header `carillon-origin: program`. The dashboard then shows that those tasks are defined in code.',
     isRepeatable: true,
     body: Type.Union([TASK_SCHEMA, Type.Array(TASK_SCHEMA, { minItems: 1, maxItems: TASKS_MAX })]),
     isCheckedByCall: true,
@@ -59,7 +61,7 @@ export const TASK_ROUTES = [
   }),
   route('POST /v1/broadcast', 'broadcast', {
     role: 'worker',
-    summary: 'schedule a task for each process that has its handler',
+    summary: 'Schedule a task on every process that has its handler',
     isRepeatable: true,
     body: TASK_SCHEMA,
     isCheckedByCall: true,
@@ -71,15 +73,17 @@ export const TASK_ROUTES = [
   }),
   route('GET /v1/tasks', 'tasks', {
     role: 'viewer',
-    summary: 'tasks that fit, a page at a time',
+    summary: 'List tasks',
+    description:
+      'Returns a page of matching tasks. To get the next page, pass the `after` value of the response. With `whole=true`, each task includes its stored `record`, which `POST /v1/tasks` accepts together with the task options.',
     query: {
       state: Type.Optional(Type.Enum(TASK_STATES, `one of ${TASK_STATES.join(', ')}`)),
       name: BY_NAME,
       tag: BY_TAG,
       tenant: text(200, 'a tenant'),
       key: text(512, 'an idempotency key'),
-      whole: Type.Optional(Type.Enum(['true'], 'each with its record, for an export')),
-      limit: limit('tasks in the page, 100 by default'),
+      whole: Type.Optional(Type.Enum(['true'], "true, to include each task's stored record")),
+      limit: limit('tasks per page, 100 by default'),
       after: after(300),
     },
     answer: Type.Object({ tasks: Type.Array(TASK), after: CURSOR }),
@@ -88,20 +92,21 @@ export const TASK_ROUTES = [
   }),
   route('GET /v1/tasks/{id}', 'task', {
     role: 'viewer',
-    summary: 'a task',
+    summary: 'Get a task',
     answer: TASK,
     async handle(node, { id, signal }) {
       const task = await node.task(id, { signal })
       if (task !== null) return task
       throw new CarillonError(
         'NOT_FOUND',
-        `no task "${id}": it never was, or it ended (its runs may still be kept)`,
+        `Task "${id}" was not found. If the task has finished, look for it in the run history.`,
       )
     },
   }),
   route('DELETE /v1/tasks/{id}', 'cancel', {
     role: 'worker',
-    summary: 'cancel a task, or one run by its run id',
+    summary: 'Cancel a task or run',
+    description: 'Pass a task id to cancel the task, or a run id to cancel only that run.',
     isRepeatable: true,
     answer: Type.Object({ id: Type.String(), cancelled: Type.Boolean() }),
     handle: async (node, { id, signal, requestId }) => ({
@@ -111,7 +116,7 @@ export const TASK_ROUTES = [
   }),
   route('POST /v1/tasks/{id}/pause', 'pause', {
     role: 'operator',
-    summary: 'hold a task',
+    summary: 'Pause a task',
     isRepeatable: true,
     answer: Type.Object({ id: Type.String(), paused: Type.Boolean() }),
     handle: (node, { id, signal, requestId }) =>
@@ -119,7 +124,8 @@ export const TASK_ROUTES = [
   }),
   route('POST /v1/tasks/{id}/resume', 'resume', {
     role: 'operator',
-    summary: 'let a held task go on; false: it was not held',
+    summary: 'Resume a paused task',
+    description: '`resumed` is false if the task was not paused.',
     isRepeatable: true,
     answer: Type.Object({ id: Type.String(), resumed: Type.Boolean() }),
     handle: async (node, { id, signal, requestId }) => ({
@@ -129,7 +135,8 @@ export const TASK_ROUTES = [
   }),
   route('POST /v1/tasks/{id}/trigger', 'trigger', {
     role: 'worker',
-    summary: 'run a task now, beside its schedule',
+    summary: 'Run a task now',
+    description: 'Starts an extra run. The schedule does not change.',
     isRepeatable: true,
     answer: STARTED_RUN,
     handle: async (node, { id, signal, requestId }) => ({
@@ -139,8 +146,9 @@ export const TASK_ROUTES = [
   }),
   route('POST /v1/tasks/{id}/retry', 'retry', {
     role: 'operator',
-    summary:
-      'start a failed or held run again, by task id (the latest) or run id: with another payload, from a step on, or as it is',
+    summary: 'Retry a failed or blocked run',
+    description:
+      'Pass a run id, or a task id to retry its latest failed or blocked run. For a one-off task, `payload` replaces the payload and `merge` patches it (RFC 7396). For a workflow, `from` reruns from a named step, and `ignoreStepChanges` resumes after a replay mismatch.',
     isRepeatable: true,
     body: RETRY_CHANGE,
     isBodyOptional: true,
@@ -152,28 +160,30 @@ export const TASK_ROUTES = [
   }),
   route('POST /v1/tasks/{id}/backfill', 'backfill', {
     role: 'operator',
-    summary:
-      'run the instants that a recurring task has in a past range, each once however often it is asked for',
+    summary: 'Backfill a recurring task',
+    description:
+      'Runs each occurrence in a past time range, for example `{"since":"2030-01-24","until":"2030-01-31"}`. Repeating the request does not run an occurrence twice unless you change `key`.',
     body: BACKFILL_SCHEMA,
     answer: BACKFILL,
     handle: (node, { id, body, signal }) => node.backfill(id, { ...(body as BackfillOptions), signal }),
   }),
-  eachRoute('pause', 'operator', 'hold'),
-  eachRoute('resume', 'operator', 'let go on'),
-  eachRoute('trigger', 'worker', 'run, beside their schedules,'),
-  eachRoute('retry', 'operator', 'drive again what failed of'),
-  eachRoute('cancel', 'worker', 'cancel'),
+  eachRoute('pause', 'operator', 'Pause'),
+  eachRoute('resume', 'operator', 'Resume'),
+  eachRoute('trigger', 'worker', 'Trigger'),
+  eachRoute('retry', 'operator', 'Retry'),
+  eachRoute('cancel', 'worker', 'Cancel'),
   route('POST /v1/tasks/{id}/messages', 'send', {
     role: 'worker',
-    summary:
-      'give a run a message that its handler waits for, or will: by task id (its open run, or its next one) or run id',
+    summary: 'Send a message to a workflow',
+    description:
+      'Delivers a value to `run.waitFor(name)`, for example `{"name":"approved","value":{"by":"ann"}}`. You can send the message before the handler waits for it. Pass a run id, or a task id to address its current or next run.',
     isRepeatable: true,
     body: Type.Closed(
       {
         name: Type.String({
           minLength: 1,
           maxLength: 200,
-          description: 'a text of 1 to 200 characters: the name that `run.waitFor(name)` waits for',
+          description: 'the message name used in `run.waitFor(name)`, 1 to 200 characters',
         }),
         value: Type.Optional(Type.Unknown()),
       },
@@ -193,7 +203,8 @@ const { cron, rrule, every, tz, dst, start, end, max, anchor, except, only, othe
 
 export const PREVIEW_ROUTE = route('POST /v1/preview', 'preview', {
   role: 'viewer',
-  summary: 'when a schedule fires; nothing is scheduled',
+  summary: 'Preview a schedule',
+  description: 'Returns the next occurrences of a schedule without creating a task.',
   body: Type.Closed(
     {
       cron,
@@ -208,9 +219,9 @@ export const PREVIEW_ROUTE = route('POST /v1/preview', 'preview', {
       except,
       only,
       otherwise,
-      count: limit('instants, 5 by default'),
+      count: limit('occurrences to return, 5 by default'),
     },
-    'an object of a schedule, and count',
+    'an object with schedule options and an optional count',
   ),
   advice: optionHint,
   answer: Type.Object({ instants: Type.Array(Type.Number()) }),
@@ -223,10 +234,12 @@ export const PREVIEW_ROUTE = route('POST /v1/preview', 'preview', {
 
 /** As the route of a single task, for each id by itself: each is changed, or refused, whatever becomes of the others. */
 function eachRoute<Call extends EachCall>(call: Call, role: Role, does: string) {
-  const id = Type.String({ minLength: 1, maxLength: 255, description: 'the id of a task, or of a run' })
+  const id = Type.String({ minLength: 1, maxLength: 255, description: 'a task id or run id' })
   return route(`POST /v1/each/${call}`, `${call}Each`, {
     role,
-    summary: `${does} up to ${IDS_MAX} tasks, by their ids`,
+    summary: `${does} up to ${IDS_MAX} tasks`,
+    description:
+      'The body is an array of ids, which succeed or fail independently. In the response, `done` counts the successes and `refused` lists the rejected ids with their errors.',
     isRepeatable: true,
     body: Type.Array(id, { minItems: 1, maxItems: IDS_MAX, description: `an array of 1 to ${IDS_MAX} ids` }),
     answer: Type.Object({ done: Type.Integer(), refused: REFUSED }),

@@ -8,21 +8,25 @@ const worker = { role: 'worker', isWork: true } as const
 export const WORKER_ROUTES = [
   route('POST /v1/worker/fetch', 'fetchRuns', {
     ...worker,
-    summary: 'take runs of the handlers that the caller has, waiting for them',
+    summary: 'Fetch runs to execute',
+    description:
+      'Lets a worker written in any language lease due runs for its handlers. If no run is due, the request waits for up to `wait`.',
     body: FETCH_BODY,
     answer: FETCHED,
     handle: async (node, { body, signal }) => ({ runs: await node.workers.fetch(body, signal) }),
   }),
   route('POST /v1/worker/heartbeat', 'keepRuns', {
     ...worker,
-    summary: 'say that these runs are still worked at, and hear which no longer count',
+    summary: 'Renew the leases of fetched runs',
+    description:
+      'The response lists the runs that the worker must stop, for example because they were cancelled or timed out.',
     body: HEARTBEAT_BODY,
     answer: OVER,
     handle: async (node, { body }) => ({ over: node.workers.heartbeat(body.runs) }),
   }),
   route('POST /v1/worker/end', 'endRuns', {
     ...worker,
-    summary: 'end runs that were fetched, each with its result or its error',
+    summary: 'Report the results or errors of fetched runs',
     body: END_BODY,
     answer: ENDED,
     handle: async (node, { body }) => node.workers.end(body.runs),

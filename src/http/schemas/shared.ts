@@ -18,26 +18,26 @@ export const limit = (text: string, max = PAGE_MAX) =>
     Type.Integer({ minimum: 1, maximum: max, description: `a whole number from 1 to ${max}: ${text}` }),
   )
 
-export const HANDLER = Type.String('of the handler')
+export const HANDLER = Type.String('the handler name')
 export const STORE_STATE = Type.Enum(['live', 'away', 'gone'])
 /** Of each list. */
-export const CURSOR = orNull(Type.String('the cursor of the next page; null: this is the last'))
+export const CURSOR = orNull(Type.String('the cursor of the next page, or null on the last page'))
 
 /** Parts of queries. */
 export const BY_NAME = text(200, 'the name of a handler')
 export const BY_TAG = text(100, 'a tag of 1 to 100 characters')
-export const after = (maxLength: number) => text(maxLength, 'the cursor that the page before came with')
+export const after = (maxLength: number) => text(maxLength, 'the cursor from the previous page')
 
-const code = Type.String('stable; see docs/errors.md')
-const message = Type.String('for people')
-const field = Type.Optional(Type.String('the argument that was refused, as a path'))
+const code = Type.String('a stable error code, listed in the error reference')
+const message = Type.String('a human-readable message, which may change between versions')
+const field = Type.Optional(Type.String('the path of the invalid argument'))
 
 export const ERROR = Type.Object({ error: Type.Object({ code, message, field }) })
 export type ErrorBody = Static<typeof ERROR>
 
 /** The same in the form of RFC 9457. */
 export const PROBLEM = Type.Object({
-  title: Type.String('of the HTTP status'),
+  title: Type.String('the HTTP status text'),
   status: Type.Integer(),
   detail: message,
   code,
@@ -55,17 +55,17 @@ export const SCHEDULED = Type.Object({
   id: Type.String(),
   name: Type.String(),
   status: Type.Enum(['created', 'replaced', 'exists']),
-  copies: Type.Integer('stores that have synced it'),
-  ended: Type.Optional(Type.Boolean('it has had its max, or its end is past: it does not begin again')),
+  copies: Type.Integer('number of replicas that have synced the task to storage'),
+  ended: Type.Optional(Type.Boolean('true if the task has reached its max or end, and will not run again')),
 })
 export type ScheduledBody = Static<typeof SCHEDULED>
 
-/** The data of one event. What else it has depends on its type: see docs/history.md. */
+/** The data of one event. What else it has depends on its type: see `MeshEvent`. */
 export const EVENT = Type.Object(
   {
     type: Type.Enum([...EVENT_TYPES, 'gap']),
-    at: instant('when it happened'),
-    node: Type.String('the node that tells of it'),
+    at: instant('time of the event'),
+    node: Type.String('the node that reported the event'),
     task: Type.Optional(Type.String()),
     run: Type.Optional(Type.String()),
     name: Type.Optional(HANDLER),
@@ -75,10 +75,10 @@ export const EVENT = Type.Object(
 
 // --- Who calls the API, and where.
 
-const role = Type.Enum(ROLES, `one of ${ROLES.join(', ')}: each may do what those before it may`)
+const role = Type.Enum(ROLES, `one of ${ROLES.join(', ')} (each role includes the roles before it)`)
 
 export const CALLER = Type.Object({
-  name: Type.String('of the access key; token: the own one of the node'),
+  name: Type.String('the name of the access key, or "token" for a node\'s own token'),
   role,
 })
 export type ApiCaller = Static<typeof CALLER>
@@ -86,8 +86,8 @@ export type ApiCaller = Static<typeof CALLER>
 export const KEY = Type.Object({
   name: Type.String(),
   role,
-  createdAt: instant('made'),
-  endsAt: orNull(instant('refused from then on')),
+  createdAt: instant('creation time'),
+  endsAt: orNull(instant('expiry time')),
 })
 export type AccessKeyView = Static<typeof KEY>
 
@@ -100,7 +100,7 @@ export const NEW_KEY = Type.Closed(
     }),
     role,
     ttl: Type.Optional(
-      Type.Union([Type.String(), Type.Number()], 'a duration, like 90d; without it there is no end'),
+      Type.Union([Type.String(), Type.Number()], 'a lifetime such as 90d (default: no expiry)'),
     ),
   },
   'an object { name, role, ttl }',
@@ -111,7 +111,7 @@ export const MEMBER = Type.Object({
   node: Type.String(),
   store: Type.String(),
   state: STORE_STATE,
-  self: Type.Boolean('it is the asked node'),
-  urls: Type.Array(Type.String(), 'of its HTTP API, the likeliest first'),
+  self: Type.Boolean('true for the node that served this request'),
+  urls: Type.Array(Type.String(), "URLs of the node's HTTP API, in order of preference"),
 })
 export type MemberApi = Static<typeof MEMBER>

@@ -12,7 +12,7 @@ import type * as views from '../../task/views.ts'
 import { VERDICTS } from '../../task/views.ts'
 import { HANDLER, instant, orNull, STORE_STATE } from './shared.ts'
 
-const NODE_NAME = Type.Optional(Type.String('what the node is called: its host, or its dyno'))
+const NODE_NAME = Type.Optional(Type.String("the node's display name, by default its host or dyno name"))
 
 const STEP = Type.Object(
   {
@@ -26,23 +26,23 @@ const STEP = Type.Object(
 const HOLD = Type.Object(
   {
     why: Type.Enum(['step', 'tasks', 'end', 'version', 'pieces']),
-    at: Type.String('the name of what has not begun'),
-    left: Type.Array(Type.String(), 'the first of the kept steps that its handler has not asked for'),
-    count: Type.Integer('how many there are'),
-    version: Type.Optional(Type.Integer('of the handler that began the run')),
-    since: instant('since when it is held'),
-    text: Type.String('all that, for people'),
+    at: Type.String('the name of the step at which the run is blocked'),
+    left: Type.Array(Type.String(), 'the first few recorded steps that the handler did not call'),
+    count: Type.Integer('number of recorded steps that the handler did not call'),
+    version: Type.Optional(Type.Integer('the handler version that started the run')),
+    since: instant('when the run became blocked'),
+    text: Type.String('a human-readable description of the mismatch'),
   } satisfies Fields<views.HoldView>,
-  'it waits for a handler that fits its steps',
+  'present while the run is blocked because its recorded steps do not match the handler',
 )
 
 const HELD = Type.Object({
   name: HANDLER,
   count: Type.Integer(),
   task: Type.String(),
-  run: Type.String('the one that has been held longest'),
-  text: Type.String('why, for people'),
-  since: instant('since when'),
+  run: Type.String('the run that has been blocked longest'),
+  text: Type.String('a human-readable description of the mismatch'),
+  since: instant('when that run became blocked'),
 } satisfies Fields<views.HeldRuns>)
 
 export const RUN = Type.Object({
@@ -50,12 +50,12 @@ export const RUN = Type.Object({
   task: Type.String(),
   name: HANDLER,
   state: Type.Enum(RUN_STATES),
-  scheduledAt: instant('its scheduled instant'),
-  manual: Type.Boolean('triggered by hand'),
-  backfillOf: Type.Optional(Type.String('of a backfill: the task whose past instant it runs')),
+  scheduledAt: instant('scheduled time'),
+  manual: Type.Boolean('true if the run was triggered manually'),
+  backfillOf: Type.Optional(Type.String('the id of the recurring task that this run backfills')),
   attempt: Type.Integer('attempts started so far'),
   startedAt: orNull(instant('start of the latest attempt')),
-  endedAt: orNull(instant('its end')),
+  endedAt: orNull(instant('end time')),
   retryAt: orNull(instant('start of the next attempt')),
   result: Type.Optional(Type.Unknown()),
   error: Type.Optional(
@@ -64,17 +64,17 @@ export const RUN = Type.Object({
       message: Type.String(),
       code: Type.Optional(Type.String()),
       stack: Type.Optional(Type.String()),
-      stdout: Type.Optional(Type.String('of a command that failed')),
-      stderr: Type.Optional(Type.String('of a command that failed')),
+      stdout: Type.Optional(Type.String('standard output of the failed command')),
+      stderr: Type.Optional(Type.String('standard error of the failed command')),
     }),
   ),
   progress: Type.Optional(Type.Unknown()),
-  node: Type.Optional(Type.String('the node that ran it, as far as it is known')),
-  worker: Type.Optional(Type.String('the process that ran it')),
-  latenessMs: Type.Optional(Type.Number('from its scheduled instant to its start, ms')),
-  wakeAt: Type.Optional(orNull(instant('while it is waiting: when it goes on by itself'))),
+  node: Type.Optional(Type.String('the node that executed the run, if known')),
+  worker: Type.Optional(Type.String('the process that executed the run')),
+  latenessMs: Type.Optional(Type.Number('delay between the scheduled time and the start, ms')),
+  wakeAt: Type.Optional(orNull(instant('when the waiting run resumes automatically'))),
   held: Type.Optional(HOLD),
-  steps: Type.Optional(Type.Array(STEP, 'what its handler has done, and what it waits for')),
+  steps: Type.Optional(Type.Array(STEP, "the workflow's finished and pending steps")),
 } satisfies Fields<views.RunView>)
 
 const POLICY = Type.Object(
@@ -83,19 +83,19 @@ const POLICY = Type.Object(
     precision: Type.String(),
     priority: Type.Number(),
     tags: Type.Array(Type.String()),
-    label: Type.Optional(Type.String('only workers that state it run the task')),
+    label: Type.Optional(Type.String('only workers with this label run the task')),
     inOrder: Type.Optional(
-      Type.Boolean('it begins after those before it of its handler and tenant have ended'),
+      Type.Boolean('true if the task waits for earlier tasks with the same handler and tenant (FIFO)'),
     ),
-    startWithinMs: Type.Optional(Type.Number('a run that has not begun by then is missed')),
+    startWithinMs: Type.Optional(Type.Number('maximum start delay before a run counts as missed, ms')),
   },
   { additionalProperties: true },
 )
 
 const LAST_RUN = {
   state: Type.Enum(RUN_ENDS),
-  endedAt: instant('its end'),
-  failures: Type.Integer('runs that failed since the last one that completed; at most 20 are counted'),
+  endedAt: instant('end time'),
+  failures: Type.Integer('failed runs since the last success, capped at 20'),
 } satisfies Fields<views.LastRun>
 
 export const TASK = Type.Object({
@@ -104,36 +104,35 @@ export const TASK = Type.Object({
   state: Type.Enum(TASK_STATES),
   schedule: Type.Object({ kind: Type.Enum(['at', 'every', 'cron']) }, { additionalProperties: true }),
   policy: POLICY,
-  tenant: Type.Optional(Type.String('whom it is for')),
+  tenant: Type.Optional(Type.String('the tenant that the task belongs to')),
   payload: Type.Optional(Type.Unknown()),
-  keyTtlMs: Type.Optional(Type.Integer('only of a task with a key: how long that counts after the end, ms')),
-  createdAt: instant('made'),
-  nextAt: orNull(instant('the next scheduled instant')),
-  lastAt: orNull(instant('the latest scheduled instant that was reached')),
+  keyTtlMs: Type.Optional(
+    Type.Integer('how long the idempotency key prevents duplicates after the task finishes, ms'),
+  ),
+  createdAt: instant('creation time'),
+  nextAt: orNull(instant('the next occurrence')),
+  lastAt: orNull(instant('the latest occurrence that has become due')),
   occurrences: Type.Integer('scheduled occurrences so far'),
   open: Type.Array(RUN, 'runs that have not ended, oldest first'),
   waitsFor: Type.Optional(
     Type.Array(
       Type.String(),
-      'of a task with when, not in lists: those that have not completed since its last run',
+      'the `when` dependencies that have not completed since the last run (omitted in lists)',
     ),
   ),
-  isUntold: Type.Optional(Type.Boolean('some of them do not know yet that it waits')),
-  origin: Type.Optional(Type.Enum(ORIGINS, 'who made a recurring task that no program schedules')),
-  lastRun: Type.Optional(Type.Object(LAST_RUN, 'of a recurring task the run that ended last')),
+  isUntold: Type.Optional(Type.Boolean('true if the task is not yet registered with all its dependencies')),
+  origin: Type.Optional(Type.Enum(ORIGINS, 'how the recurring task was created, if not by application code')),
+  lastRun: Type.Optional(Type.Object(LAST_RUN, 'the latest finished run of a recurring task')),
   lastSuccess: Type.Optional(
     Type.Object(
-      { startedAt: instant('its start'), endedAt: instant('its end') },
-      'of a recurring task the run that completed last, for as long as the task is there',
+      { startedAt: instant('start time'), endedAt: instant('end time') },
+      'the latest successful run of a recurring task, retained as long as the task exists',
     ),
   ),
   pieces: Type.Optional(
-    Type.Array(
-      Type.String(),
-      'beside the record: ids of the hidden tasks that hold large results of its runs',
-    ),
+    Type.Array(Type.String(), 'ids of the internal tasks that store large step results (with whole=true)'),
   ),
-  record: Type.Optional(Type.String('all that its store has of it, if that was asked for')),
+  record: Type.Optional(Type.String("the task's complete stored state (with whole=true)")),
 } satisfies Fields<views.TaskView>)
 
 export const BACKFILL = Type.Object({
@@ -141,14 +140,19 @@ export const BACKFILL = Type.Object({
   concurrency: Type.Integer(),
   instants: Type.Array(
     Type.Object({
-      at: instant('a scheduled instant'),
-      id: Type.String('of the one-shot that runs it'),
-      state: Type.Enum(['new', ...TASK_STATES], 'new: by this call; else how it stands since an earlier one'),
+      at: instant('time of the occurrence'),
+      id: Type.String('the id of the one-off task that runs the occurrence'),
+      state: Type.Enum(
+        ['new', ...TASK_STATES],
+        '"new" if this request created the task, otherwise the state of the existing task',
+      ),
     }),
-    'oldest first',
+    'the occurrences, oldest first',
   ),
   leftOut: Type.Optional(
-    Type.Array(Type.Object({ at: instant('a calendar or a skip allows no run then'), why: Type.String() })),
+    Type.Array(
+      Type.Object({ at: instant('an occurrence excluded by a calendar or a skip'), why: Type.String() }),
+    ),
   ),
 } satisfies Fields<views.BackfillView>)
 
@@ -164,8 +168,8 @@ const ATTEMPT = Type.Object({
   attempt: Type.Integer(),
   node: Type.String(),
   worker: Type.String(),
-  startedAt: orNull(instant('its start')),
-  endedAt: orNull(instant('its end')),
+  startedAt: orNull(instant('start time')),
+  endedAt: orNull(instant('end time')),
   end: Type.String(),
   latenessMs: orNull(Type.Number()),
   error: Type.Optional(Type.String()),
@@ -174,14 +178,16 @@ const ATTEMPT = Type.Object({
 export const EXPLANATION = Type.Object({
   task: Type.String(),
   name: HANDLER,
-  at: orNull(instant('the explained instant')),
+  at: orNull(instant('time of the explained occurrence')),
   verdict: Type.Enum(VERDICTS),
-  reasons: Type.Array(Type.Object({ code: Type.String('stable'), text: Type.String('for people') })),
+  reasons: Type.Array(
+    Type.Object({ code: Type.String('a stable reason code'), text: Type.String('a human-readable reason') }),
+  ),
   run: orNull(RUN),
   attempts: Type.Array(ATTEMPT),
-  nextAt: orNull(instant('the next instant of the task')),
+  nextAt: orNull(instant("the task's next occurrence")),
   owner: Type.String('the node that owns the task'),
-  ownerThen: orNull(Type.String('that owned it at a past instant; null: not known')),
+  ownerThen: orNull(Type.String('the node that owned the task at the explained time, or null if unknown')),
 } satisfies Fields<views.Explanation>)
 
 // --- A mesh and its members.
@@ -191,9 +197,9 @@ const RING_NODE = Type.Object({
   stores: Type.Array(Type.Object({ store: Type.String(), state: STORE_STATE })),
   name: NODE_NAME,
   weight: Type.Integer(),
-  owned: Type.Integer('ranges for which it acts'),
-  kept: Type.Integer('ranges in whose lists it is'),
-  share: Type.Number('of all ranges those for which it acts, 0 to 1'),
+  owned: Type.Integer('number of ranges that the node owns'),
+  kept: Type.Integer('number of ranges that the node replicates'),
+  share: Type.Number('fraction of all ranges that the node owns, from 0 to 1'),
 } satisfies Fields<views.RingView['nodes'][number]>)
 
 const RANGE_STORE = Type.Object({
@@ -201,36 +207,36 @@ const RANGE_STORE = Type.Object({
   node: Type.String(),
   state: STORE_STATE,
   acts: Type.Boolean(),
-  ready: orNull(Type.Boolean('it has all that it should')),
+  ready: orNull(Type.Boolean('true if the replica has caught up')),
 } satisfies Fields<views.RangeView['list'][number]>)
 
 export const RING = Type.Object({
-  view: Type.String('equal on all nodes that see the same'),
+  view: Type.String('the id of the membership view, equal on nodes that agree on the members'),
   ranges: Type.Integer(),
   replicas: Type.Integer(),
   nodes: Type.Array(RING_NODE),
   owners: Type.Array(
     orNull(Type.Integer()),
-    'of each range the place of its owner in `nodes`; null: it has none',
+    'for each range, the index of its owner in `nodes`, or null if it has no owner',
   ),
-  unowned: Type.Integer('ranges for which nobody acts'),
+  unowned: Type.Integer('number of ranges without an owner'),
   range: orNull(Type.Object({ id: Type.String(), range: Type.Integer(), list: Type.Array(RANGE_STORE) })),
 } satisfies Fields<views.RingView>)
 
 export const DRAIN = Type.Object({
   step: Type.Enum(['ranges', 'runs', 'copies', 'leaving', 'left']),
-  acting: Type.Integer('ranges for which it acts still'),
-  running: Type.Integer('attempts that run here still'),
-  holding: Type.Integer('ranges of which it has copies still'),
+  acting: Type.Integer('number of ranges that the node still owns'),
+  running: Type.Integer('number of attempts still running on the node'),
+  holding: Type.Integer('number of ranges that the node still replicates'),
 } satisfies Fields<views.DrainView>)
 
 const TOLD = {
-  version: Type.Optional(Type.String('of Carillon')),
-  startedAt: instant('start of its node'),
+  version: Type.Optional(Type.String('the Carillon version')),
+  startedAt: instant('when the node started'),
   queued: Type.Integer(),
   running: Type.Integer(),
-  copying: Type.Integer('copies that come there or go out'),
-  isStandIn: Type.Optional(Type.Boolean('its process is gone, and another one goes on in its place')),
+  copying: Type.Integer('number of incoming and outgoing range transfers'),
+  isStandIn: Type.Optional(Type.Boolean('true if another process has taken over for this failed node')),
 } satisfies Fields<views.StoreTold>
 
 const STORE = Type.Object({
@@ -243,31 +249,33 @@ const STORE = Type.Object({
   zone: Type.String(),
   weight: Type.Integer(),
   addresses: Type.Array(Type.String()),
-  skewMs: orNull(Type.Integer('how far its clock is ahead of that of the asked node')),
-  told: Type.Optional(Type.Object(TOLD, 'what its node told of itself; missing: it did not answer')),
+  skewMs: orNull(Type.Integer("how far the member's clock is ahead of the responding node's clock, ms")),
+  told: Type.Optional(
+    Type.Object(TOLD, 'the status reported by the member, omitted if the member did not respond'),
+  ),
 } satisfies Fields<views.MeshView['stores'][number]>)
 
 const STRICT = Type.Object(
   { voters: Type.Array(Type.String()), leader: orNull(Type.String()), missed: Type.Array(Type.String()) },
-  'the nodes that decide about strict tasks',
+  'the Raft group that coordinates at-most-once and exactly-once tasks',
 )
 
 const MESH = Type.Object({
-  ready: Type.Optional(Type.Boolean('it takes work through this node')),
-  missing: Type.Optional(orNull(Type.String('else what is missing for that'))),
+  ready: Type.Optional(Type.Boolean('true if the mesh accepts tasks through this node')),
+  missing: Type.Optional(orNull(Type.String('the reason why the mesh is not ready'))),
   id: orNull(Type.String()),
   admitted: Type.Boolean(),
-  view: Type.String('equal on all nodes that see the same'),
+  view: Type.String('the id of the membership view, equal on nodes that agree on the members'),
   quorum: orNull(Type.Integer()),
   ranges: Type.Object({
     ...{ owned: Type.Integer(), unsure: Type.Integer(), kept: Type.Integer(), of: Type.Integer() },
-    belowReplicas: Type.Integer('with fewer live copies than there should be'),
-    belowQuorum: Type.Integer('with so few that no change is acknowledged'),
-    copying: Type.Integer('copies that come here or go out'),
+    belowReplicas: Type.Integer('number of under-replicated ranges'),
+    belowQuorum: Type.Integer('number of ranges with too few live replicas to accept writes'),
+    copying: Type.Integer('number of incoming and outgoing range transfers'),
   } satisfies Fields<views.MeshView['ranges']>),
   stores: Type.Array(STORE),
   strict: Type.Optional(orNull(STRICT)),
-  isKeptOnce: Type.Optional(Type.Boolean('all stores are in one database')),
+  isKeptOnce: Type.Optional(Type.Boolean('true if all members share one database')),
   draining: orNull(DRAIN),
   refusals: Type.Array(Type.Object({ code: Type.String(), line: Type.String() })),
 } satisfies Fields<views.MeshView>)
@@ -275,21 +283,21 @@ const MESH = Type.Object({
 // --- The status of a node.
 
 const PROCESS = Type.Object({
-  label: Type.String('tasks with it run there alone'),
+  label: Type.String('a label that routes tasks to this process only'),
   handlers: Type.Array(Type.String()),
 } satisfies Fields<views.ProcessView>)
 
 const HANGING = Type.Object({
-  run: Type.String('the one that has gone on for longest'),
+  run: Type.String('the stalled run that has been running longest'),
   task: Type.String(),
   name: HANDLER,
-  label: Type.String('what people call the task'),
+  label: Type.String("the task's display name"),
   recurring: Type.Boolean(),
-  count: Type.Integer('so many of the task, or of the handler'),
-  startedAt: instant('its start'),
-  usualMs: Type.Optional(Type.Number('how long such runs take')),
-  succeededAt: Type.Optional(instant('the last success of its task')),
-  behind: Type.Integer('instants of its task that passed behind it'),
+  count: Type.Integer('number of stalled runs of the task or handler'),
+  startedAt: instant('start time'),
+  usualMs: Type.Optional(Type.Number('the typical duration of these runs, ms')),
+  succeededAt: Type.Optional(instant("the task's last success")),
+  behind: Type.Integer('number of occurrences that became due while the run was stalled'),
   node: Type.Optional(Type.String()),
   worker: Type.Optional(Type.String()),
 } satisfies Fields<HangingRun>)
@@ -299,38 +307,41 @@ const LIMIT = Type.Object({
   per: Type.Optional(Type.Enum(['tenant'])),
   concurrency: Type.Optional(Type.Integer()),
   rate: Type.Optional(Type.String()),
-  waitingMax: Type.Optional(Type.Integer('due runs that may wait at each node')),
-  running: Type.Integer('runs that go on under it'),
-  waiting: Type.Integer('runs that it holds back'),
+  waitingMax: Type.Optional(Type.Integer('maximum number of due runs that can wait on each node')),
+  running: Type.Integer('number of runs in flight under this limit'),
+  waiting: Type.Integer('number of runs waiting because of this limit'),
 } satisfies Fields<views.LimitView>)
 
 export const FREEZE = Type.Object({
-  since: instant('its beginning'),
-  until: instant('when it ends by itself'),
+  since: instant('when the freeze started'),
+  until: instant('when the freeze expires'),
   why: Type.Optional(Type.String()),
 } satisfies Fields<FreezeView>)
 
 const LACK = Type.Object(
   { from: Type.Number(), until: Type.Number() },
-  'changes of this time are missing, epoch ms: the store had lost them when the node started',
+  'a time range, in epoch ms, whose writes were missing from storage when the node started',
 )
 
 export const STATUS = Type.Object({
   version: TOLD.version,
   store: Type.String(),
   boot: Type.Integer(),
-  startedAt: instant('start of this boot'),
-  upSince: Type.Optional(instant('since then some node of the mesh has been up without a break')),
-  now: instant('the clock of the node'),
-  durable: Type.Boolean('false: in memory only'),
+  startedAt: instant('when the node started'),
+  upSince: Type.Optional(instant('since when at least one node has been running continuously')),
+  now: instant("the node's current time"),
+  durable: Type.Boolean('false if tasks are stored in memory only'),
   durability: Type.Enum(['sync', 'interval']),
   name: NODE_NAME,
-  takesWork: Type.Boolean('false while the disk is full, or the database does not answer'),
-  refusal: Type.Optional(Type.String('why it takes no work')),
+  ready: Type.Boolean(
+    'false while the disk is full, the database is unreachable or the node is shutting down (see also mesh.ready)',
+  ),
+  takesWork: Type.Boolean('deprecated alias of ready'),
+  refusal: Type.Optional(Type.String('the reason why the node rejects new tasks')),
   freeze: Type.Optional(
     Type.Object(
       { ...FREEZE.properties, except: Type.Optional(Type.Array(Type.String(), 'nodes that are not frozen')) },
-      'nothing starts in the mesh',
+      'present while the mesh is frozen and starts no runs',
     ),
   ),
   isStandIn: TOLD.isStandIn,
@@ -344,14 +355,14 @@ export const STATUS = Type.Object({
     missed: Type.Integer(),
     commits: Type.Integer(),
     late: Type.Optional(Type.Integer('runs that began more than a minute late')),
-    missedMs: Type.Optional(Type.Number('how far back the first missed instant lay, at most')),
+    missedMs: Type.Optional(Type.Number('the age of the oldest missed occurrence when it was detected, ms')),
   } satisfies Fields<views.StatusView['counters']>),
   latenessMs: Type.Object({ p50: Type.Number(), p99: Type.Number(), max: Type.Number() }),
   wakeUps: Type.Integer(),
   handlers: Type.Array(Type.String()),
-  processes: Type.Optional(Type.Array(PROCESS, 'of the whole mesh')),
-  hanging: Type.Optional(Type.Array(HANGING, 'runs that go on far longer than such runs take')),
-  held: Type.Optional(Type.Array(HELD, 'runs that do not fit their handlers, by handler')),
+  processes: Type.Optional(Type.Array(PROCESS, 'the worker processes of the whole mesh')),
+  hanging: Type.Optional(Type.Array(HANGING, 'stalled runs, which are taking much longer than usual')),
+  held: Type.Optional(Type.Array(HELD, 'runs blocked by a replay mismatch, grouped by handler')),
   withoutWorker: Type.Array(Type.Object({ name: Type.String(), waiting: Type.Integer() })),
   limits: Type.Optional(Type.Array(LIMIT)),
   lack: Type.Optional(LACK),

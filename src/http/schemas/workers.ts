@@ -1,38 +1,41 @@
-/** What workers in any language say to a node, and it to them: the schemas of their calls (docs/workers.md). */
+/** Schemas of the requests and responses of HTTP workers. */
 
 import { type Schema, type Static, Type } from '../../lib/json-schema.ts'
 import { RUNS_MAX, WAIT_MS_MAX } from '../contract.ts'
 
 const DURATION = (text: string): Schema<string | number> =>
-  Type.Union([Type.String(`a duration: ${text}`), Type.Number('the same, ms')])
-const LEASE = Type.String({ description: 'names this attempt, as fetch said', maxLength: 100 })
-const LOG = Type.Optional(Type.Array(Type.String(), { description: 'lines for its log', maxItems: 1000 }))
+  Type.Union([Type.String(`a duration: ${text}`), Type.Number('a duration in milliseconds')])
+const LEASE = Type.String({
+  description: 'the lease id that fetch returned for this attempt',
+  maxLength: 100,
+})
+const LOG = Type.Optional(
+  Type.Array(Type.String(), { description: 'an array of up to 1000 log lines', maxItems: 1000 }),
+)
 
 export const FETCH_BODY = Type.Object(
   {
     worker: Type.String({
-      description: '1 to 100 characters that name the process, for people',
+      description: 'a display name for the worker process, 1 to 100 characters',
       minLength: 1,
       maxLength: 100,
     }),
     handlers: Type.Array(Type.String(), {
-      description: '1 to 100 names of handlers that the worker has',
+      description: 'an array of 1 to 100 handler names',
       minItems: 1,
       maxItems: 100,
     }),
     limit: Type.Optional(
       Type.Integer({
-        description: `a whole number from 1 to ${RUNS_MAX}: most runs that come; 1 if left out`,
+        description: `a whole number from 1 to ${RUNS_MAX}: the maximum number of runs to return (default: 1)`,
         minimum: 1,
         maximum: RUNS_MAX,
       }),
     ),
     wait: Type.Optional(
-      DURATION(`how long to wait for a run, at most ${WAIT_MS_MAX / 1000} s; 30s if left out`),
+      DURATION(`how long to wait for a run, at most ${WAIT_MS_MAX / 1000} s (default: 30s)`),
     ),
-    lease: Type.Optional(
-      DURATION('how long a run stays with the worker without a heartbeat, 1s to 24h; 30s if left out'),
-    ),
+    lease: Type.Optional(DURATION('how long the lease lasts without a heartbeat, 1s to 24h (default: 30s)')),
   },
   { description: 'an object with worker and handlers', additionalProperties: false },
 )
@@ -47,13 +50,13 @@ export const HEARTBEAT_BODY = Type.Object(
           progress: Type.Optional(Type.Unknown()),
         },
         {
-          description: 'an object with the lease of a run, and no more than log and progress',
+          description: 'an object with lease, and optionally log and progress',
           additionalProperties: false,
         },
       ),
       {
         maxItems: RUNS_MAX,
-        description: `an array of up to ${RUNS_MAX} objects with the lease of a run each`,
+        description: `an array of up to ${RUNS_MAX} objects, each with a lease`,
       },
     ),
   },
@@ -69,27 +72,29 @@ export const END_BODY = Type.Object(
           result: Type.Optional(Type.Unknown()),
           error: Type.Optional(
             Type.Union([
-              Type.String('why it failed'),
+              Type.String('an error message'),
               Type.Object({
                 message: Type.String(),
                 name: Type.Optional(Type.String()),
                 stack: Type.Optional(Type.String()),
-                retryable: Type.Optional(Type.Boolean('false: it has failed for good')),
+                retryable: Type.Optional(Type.Boolean('a boolean: false fails the run without retries')),
               }),
             ]),
           ),
-          returned: Type.Optional(Type.Boolean('true: the worker has not begun it, and gives it back')),
+          returned: Type.Optional(
+            Type.Boolean('a boolean: true requeues a run that the worker has not started'),
+          ),
           log: LOG,
         },
         {
-          description: 'an object with the lease of a run, and no more than result, error, returned and log',
+          description: 'an object with lease, and optionally result, error, returned and log',
           additionalProperties: false,
         },
       ),
       {
         minItems: 1,
         maxItems: RUNS_MAX,
-        description: `an array of 1 to ${RUNS_MAX} objects with the lease of a run each`,
+        description: `an array of 1 to ${RUNS_MAX} objects, each with a lease`,
       },
     ),
   },
@@ -100,15 +105,19 @@ export const FETCHED = Type.Object({
   runs: Type.Array(
     Type.Object({
       lease: LEASE,
-      run: Type.String('the run id: the same for each attempt, so the idempotency key'),
+      run: Type.String('the run id, which is the same for every attempt and can serve as an idempotency key'),
       task: Type.String(),
-      name: Type.String('of the handler'),
+      name: Type.String('the handler name'),
       payload: Type.Optional(Type.Unknown()),
       attempt: Type.Integer(),
-      scheduledAt: Type.Number('its scheduled instant, epoch ms'),
-      backfilled: Type.Optional(Type.Boolean('that instant is past, and a backfill has asked for it')),
-      tenant: Type.Optional(Type.String('whom its task is for')),
-      fence: Type.Optional(Type.String('of strict tasks: sorts higher with every attempt')),
+      scheduledAt: Type.Number('scheduled time, epoch ms'),
+      backfilled: Type.Optional(Type.Boolean('true if the run is part of a backfill')),
+      tenant: Type.Optional(Type.String('the tenant that the task belongs to')),
+      fence: Type.Optional(
+        Type.String(
+          'a fencing token that increases with every attempt (at-most-once and exactly-once tasks only)',
+        ),
+      ),
     }),
   ),
 })
@@ -118,7 +127,7 @@ export const OVER = Type.Object({
       lease: LEASE,
       reason: Type.String('cancelled, timeout, replaced, overlap, closing, elsewhere or lost'),
     }),
-    'those that no longer count: to be left',
+    'the runs that the worker must stop, because their leases have ended',
   ),
 })
 export const ENDED = Type.Object({

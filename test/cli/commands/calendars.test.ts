@@ -108,7 +108,7 @@ test('a task with a rule and a calendar is previewed, explained, skipped, listed
     '2050-12-25 09:00:00  moved to 2050-12-24 09:00:00',
   )
   expect(await said('explain daily@2050-12-25T08:00Z')).toContain(
-    'it will not run\n  it is in the calendar "france" (Noël)',
+    'will not run\n  The occurrence is excluded: it is in the calendar "france" (Noël)',
   )
   await said('skip daily')
   expect(await said('ls')).toMatch(

@@ -24,14 +24,14 @@ class Told extends FakeNode {
 test('all times are those of one zone, and all nodes have their short names', async () => {
   const { out } = await carillon(['explain', 'nightly'], { node: new Told(), zone: 'Asia/Kolkata' })
   expect(out.split('\n')).toEqual([
-    'nightly, 2026-11-27 17:30:00: it ran',
+    'nightly, 2026-11-27 17:30:00: ran',
     '  it completed at 2026-11-27 17:30:09, after 2 attempts',
     '',
     'TRY  STARTED              LATE  END        NODE      WORKER       ERROR',
     '  1  2026-11-27 17:30:00  1.9s  lost       Qk3vXz8T  web-1:812:x  gone',
     '  2  2026-11-27 17:30:05  1.9s  completed  7hTqLm2P               gone',
     '',
-    'node Qk3vXz8T owned it then, node 7hTqLm2P owns it now',
+    'Owner at that time: node Qk3vXz8T. Current owner: node 7hTqLm2P.',
     '',
   ])
 })

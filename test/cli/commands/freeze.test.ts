@@ -22,7 +22,7 @@ test('freeze names what it waits for, status tells of it, and thaw lets what wai
   expect(code).toBe(0)
   const task = await node.schedule({ id: 'waits', name: 'work' })
   expect((await cli('status')).out).toMatch(/^frozen until .* \(the database moves\)/)
-  expect((await cli('explain', 'waits')).out).toMatch(/it is due, and waits\n {2}the mesh is frozen until/)
+  expect((await cli('explain', 'waits')).out).toMatch(/due and waiting\n {2}The mesh is frozen until/)
   expect((await cli('thaw')).out).toMatch(/^The freeze has ended /)
   expect(await task.result()).toBe(7)
   expect((await cli('thaw')).out).toBe('The mesh was not frozen.\n')
