@@ -12,10 +12,10 @@ export function AnotherInstant({ id }: { id: string }): JSX.Element {
   }
   return (
     <details>
-      <summary>Why not at another time?</summary>
+      <summary>Explain another time</summary>
       <form class="another" onSubmit={asked}>
         <label>
-          Instant
+          Date and time
           <input type="datetime-local" name="at" step={1} required />
         </label>
         <button type="submit">Explain</button>

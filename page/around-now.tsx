@@ -120,7 +120,7 @@ function OpenPiece({ piece, y, width }: { piece: Piece; y: number; width: number
 
 function storyOf({ runs, next, worst }: Line, now: number): string {
   const past =
-    runs.length === 0 ? 'no runs' : `${counted(runs.length, 'run')}, at worst ${OUTCOME_WORDS[worst]}`
+    runs.length === 0 ? 'no runs' : `${counted(runs.length, 'run')}, worst outcome: ${OUTCOME_WORDS[worst]}`
   const [first] = next
   return first === undefined ? past : `${past}; next ${awayText(first, now)}`
 }

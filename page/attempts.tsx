@@ -63,7 +63,7 @@ export function Attempts({
               <g key={`${node} ${line}`}>
                 {isFirst && (
                   <text class="name" x={0} y={middle + 4}>
-                    {node === '' ? 'lost' : nodeText(node, own[0]?.attempt.worker)}
+                    {node === '' ? 'unknown' : nodeText(node, own[0]?.attempt.worker)}
                   </text>
                 )}
                 {own.map(({ attempt, from: start, to: end }) => {

@@ -44,7 +44,7 @@ export function Backfill({ task, close }: { task: TaskView; close: () => void })
           <input type="date" value={until} onInput={event => setUntil(event.currentTarget.value)} />
         </label>
         <label>
-          At a time
+          Concurrency
           <input
             type="number"
             {...{ min: 1, max: 1000, value: concurrency }}
@@ -65,12 +65,12 @@ export function Backfill({ task, close }: { task: TaskView; close: () => void })
               needs="operator"
               class="main"
               call={() => calls.backfill(id, { since, until, concurrency })}
-              done="They run, oldest first"
+              done="Backfill started"
               then={() => {
                 location.href = hrefOf('tasks', undefined, { tag: backfillTagOf(id) })
               }}
             >
-              Run them
+              Start backfill
             </CallButton>
           )}
           <button type="button" onClick={close}>
@@ -86,9 +86,11 @@ function planText({ instants }: BackfillView, now: number): string {
   const fresh = instants.filter(({ state }) => state === 'new')
   const [first, last] = [fresh[0], fresh.at(-1)]
   if (first === undefined || last === undefined)
-    return instants.length === 0 ? 'It has no instant on these days.' : 'These days were backfilled before.'
+    return instants.length === 0
+      ? 'The task has no occurrences on these days.'
+      : 'These days were already backfilled.'
   const before = instants.length - fresh.length
   const when = first === last ? '' : ` to ${dateText(last.at, now)}`
-  const others = before === 0 ? '' : ` ${before} of an earlier backfill will not run again.`
-  return `${counted(fresh.length, 'instant')} would run: ${dateText(first.at, now)}${when}.${others}`
+  const others = before === 0 ? '' : ` ${before} from an earlier backfill will not run again.`
+  return `${counted(fresh.length, 'occurrence')} would run: ${dateText(first.at, now)}${when}.${others}`
 }

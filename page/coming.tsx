@@ -27,7 +27,7 @@ export function Coming({
           <li key={at}>
             <span class="at">{dateText(at, now)}</span>
             {isAcrossChange(zone, instants[i - 1] ?? now, at) ? (
-              <span class="late">clocks have changed, {awayText(at, now)}</span>
+              <span class="late">after a clock change, {awayText(at, now)}</span>
             ) : (
               <span>{awayText(at, now)}</span>
             )}
@@ -56,8 +56,8 @@ function Nights({
   if (told.every(({ text }) => text === undefined))
     return (
       <p class="soft small nights">
-        The clocks of {schedule.tz} change on {changes.map(dayOf).join(' and ')}; this schedule has no instant
-        in the hours that are left out or come twice.
+        Clocks in {schedule.tz} change on {changes.map(dayOf).join(' and ')}. This schedule has no occurrences
+        in the skipped or repeated hours.
       </p>
     )
   return (
@@ -65,11 +65,11 @@ function Nights({
       {told.map(({ change, text }) => (
         <li key={change.at}>
           <b>
-            {dayOf(change)}, the clocks of {schedule.tz} go {lengthText(Math.abs(change.byMs))}{' '}
+            {dayOf(change)}: clocks in {schedule.tz} go {lengthText(Math.abs(change.byMs))}{' '}
             {change.byMs > 0 ? 'forward' : 'back'}
           </b>
           <br />
-          {text ?? 'No instant is in that hour'}.
+          {text ?? 'No occurrence falls in that hour'}.
         </li>
       ))}
     </ul>

@@ -237,7 +237,7 @@ export function payloadOf(text: string, field = 'payload'): unknown {
   } catch (error) {
     if (!((error as Error).cause instanceof SyntaxError))
       throw new CarillonError('INVALID', (error as Error).message, { field })
-    const message = `${(error as Error).message}. A text needs quotes: "yes"`
+    const message = `${(error as Error).message.replace(/\.$/, '')}. Put strings in double quotes, such as "yes".`
     throw new CarillonError('INVALID', message, { field })
   }
 }

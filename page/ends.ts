@@ -17,13 +17,15 @@ export function endsText(
   if (all === 0) return 'nothing ran.'
   const stand = isWhole ? groups.reduce((runs, group) => runs + group.runs.length, 0) : failed
   const again = Math.max(0, failed - stand)
-  const reasons = groups.length < 2 ? '' : `, for ${numberText(groups.length)} reasons`
+  const reasons = groups.length < 2 ? '' : ` with ${numberText(groups.length)} different errors`
   const parts = [
     ...(stand === 0 ? [] : [`${numberText(stand)} failed${reasons}`]),
     ...(again === 0
       ? []
-      : [`${numberText(again)} ${stand === 0 ? 'failed and ran' : 'more ran'} again since`]),
+      : [
+          `${numberText(again)} ${stand === 0 ? 'failed and' : 'more'} ${again === 1 ? 'was' : 'were'} retried`,
+        ]),
     ...(missed === 0 ? [] : [`${numberText(missed)} ${missed === 1 ? 'was' : 'were'} missed`]),
   ]
-  return `${counted(all, 'run')} ended. ${parts.length === 0 ? 'None failed.' : `${parts.join('; ')}.`}`
+  return `${counted(all, 'run')} finished. ${parts.length === 0 ? 'None failed.' : `${parts.join(', ')}.`}`
 }

@@ -54,12 +54,12 @@ export function ErrorCard({
     }
     setBusy(false)
   }
-  const which = some.length > 0 ? `${numberText(some.length)} ` : runs.length > 1 ? 'all ' : ''
+  const which = some.length > 0 ? ` ${numberText(some.length)} selected` : runs.length > 1 ? ' all' : ''
   return (
     <li class="need">
       <Mark outcome="failed" />
       <div>
-        <h3>{shortJson(error?.message ?? 'No error is known', 300)}</h3>
+        <h3>{shortJson(error?.message ?? 'No error was recorded', 300)}</h3>
         <p>
           {name}: {counted(runs.length, 'run')}
           {tasks > 1 && ` of ${counted(tasks, 'task')}`},{' '}
@@ -69,22 +69,22 @@ export function ErrorCard({
       </div>
       <div class="do">
         <a class="button main" href={hrefOf('tasks', newest.task, { run: newest.id })}>
-          See why
+          Details
         </a>
         {may && (
           <button type="button" aria-busy={isBusy} onClick={() => void run()}>
-            Run {which}again
+            Retry{which}
           </button>
         )}
         {may && (
           <button type="button" onClick={() => setEdited(true)}>
-            Edit and run
+            Edit and retry
           </button>
         )}
       </div>
       {may && runs.length > 1 && (
         <details onToggle={event => setOpen(event.currentTarget.open)}>
-          <summary>Choose among them</summary>
+          <summary>Select runs</summary>
           {isOpen && (
             <ul class="picks">
               {runs.map(run => (

@@ -45,7 +45,7 @@ export function Filters({
           <input
             value={name}
             onInput={event => setFilter(place, 'name', event.currentTarget.value.trim())}
-            placeholder="its whole name"
+            placeholder="exact name"
           />
         </label>
         <label>

@@ -120,7 +120,7 @@ function Frame({ signOut }: { signOut: (why?: string) => void }): JSX.Element {
   return (
     <>
       <button type="button" class="skip" onClick={() => document.getElementById('content')?.focus()}>
-        Skip to the content
+        Skip to content
       </button>
       <header class="frame">
         <a class="name" href={hrefOf('')}>
@@ -147,8 +147,8 @@ function Frame({ signOut }: { signOut: (why?: string) => void }): JSX.Element {
       </header>
       {silentSince !== undefined && (
         <p class="as-of" role="alert">
-          No answer since {secondsText(silentSince)}: the page shows what it knew last, and follows again by
-          itself.
+          No response since {secondsText(silentSince)}. The dashboard shows the last known data and reconnects
+          automatically.
         </p>
       )}
       <div id="content" tabIndex={-1}>
@@ -183,13 +183,13 @@ function Connection({ signOut }: { signOut: (why: string) => void }): JSX.Elemen
     // The token may be one for a single node, which may come back.
     if (mesh.url !== BASE) return mesh.stayAtOrigin()
     // A node that has just lost others may not know the token yet.
-    const timer = setTimeout(() => signOut('The node no longer takes this token.'), 6000)
+    const timer = setTimeout(() => signOut('The token is no longer valid. Sign in again.'), 6000)
     return () => clearTimeout(timer)
   }, [isOut])
   if (silentSince !== undefined || isOut) {
     return (
       <span class="live off" role="status">
-        no answer, trying again
+        disconnected, retrying
       </span>
     )
   }
@@ -197,9 +197,9 @@ function Connection({ signOut }: { signOut: (why: string) => void }): JSX.Elemen
   const isElsewhere = mesh.url !== BASE
   return (
     <span class="live" role="status">
-      {node === undefined ? 'connecting' : 'live, by '}
+      {node === undefined ? 'connecting' : 'connected to '}
       {isElsewhere ? <a href={`${mesh.url}/${location.hash}`}>{node}</a> : node}
-      {isElsewhere && node !== undefined && ' instead of the one that served this page'}
+      {isElsewhere && node !== undefined && ' (failover)'}
     </span>
   )
 }

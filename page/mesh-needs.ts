@@ -20,8 +20,8 @@ export function meshNeeds({ mesh, now: nodeNow }: StatusView, ring: RingView | n
     needs.push({
       key: 'clock here',
       isBad: false,
-      title: `This browser's clock is ${lengthText(Math.abs(offMs))} ${offMs > 0 ? 'behind' : 'ahead of'} that of the node`,
-      reason: 'What the page says of now is off by that. Set the clock that is wrong.',
+      title: `This browser's clock is ${lengthText(Math.abs(offMs))} ${offMs > 0 ? 'behind' : 'ahead of'} the node's clock`,
+      reason: 'Relative times on the dashboard are off by that amount. Correct the wrong clock.',
     })
   return needs
 }
@@ -33,24 +33,24 @@ function stops({ ready, missing, ranges, refusals }: MeshView): Need[] {
     needs.push({
       key: 'ready',
       isBad: true,
-      title: 'The mesh takes no work through this node',
-      reason: `${sentence(missing ?? 'Too few nodes are there')}. Start the nodes that are away, and see that they reach each other.`,
+      title: 'The mesh is not ready on this node',
+      reason: `${sentence(missing ?? 'Too few nodes are reachable')} Start any stopped nodes, and check the network between the nodes.`,
       see,
     })
   else if (ranges.belowQuorum > 0)
     needs.push({
       key: 'quorum',
       isBad: true,
-      title: `Tasks in ${counted(ranges.belowQuorum, 'range')} can not change`,
-      reason: 'Too few of the nodes that keep them are there. Start those again.',
+      title: `Tasks in ${counted(ranges.belowQuorum, 'range')} cannot be changed`,
+      reason: 'Too few replicas are reachable. Restart the missing nodes.',
       see,
     })
   for (const { code, line } of refusals)
     needs.push({
       key: line,
       isBad: code === UNHEARD,
-      title: `${code === UNHEARD ? 'A node starts nothing' : 'A node was not let in'}: ${code}`,
-      reason: `${sentence(line)}. What to do is under that code in docs/errors.md.`,
+      title: `${code === UNHEARD ? 'A node cannot start runs' : 'A node was rejected'}: ${code}`,
+      reason: `${sentence(line)} See the error reference for this code.`,
       see,
     })
   return needs
@@ -62,8 +62,8 @@ function takenOver({ stores }: MeshView): Need[] {
     .map(({ node, store }) => ({
       key: `taken over ${store}`,
       isBad: false,
-      title: `The process of node ${nodeText(node)} is gone`,
-      reason: 'Another one goes on with its tasks. Start it again: a new process takes its place.',
+      title: `The process of node ${nodeText(node)} has stopped`,
+      reason: 'Another process has taken over its tasks. Restart the stopped process to restore capacity.',
       see: { view: 'mesh' },
     }))
 }
@@ -76,9 +76,9 @@ function away({ stores, ranges }: MeshView, ring: RingView | null): Need[] {
       {
         key: 'copies',
         isBad: false,
-        title: `${counted(ranges.belowReplicas, 'range')} of ${numberText(ranges.of)} ${ranges.belowReplicas === 1 ? 'has' : 'have'} too few copies`,
+        title: `${counted(ranges.belowReplicas, 'range')} of ${numberText(ranges.of)} ${ranges.belowReplicas === 1 ? 'has' : 'have'} too few replicas`,
         reason:
-          'No node is away, and nothing is being copied. Start one more node, or look at the disks of these.',
+          'All nodes are reachable, but no data is being transferred. Add a node, or check the disks of the existing nodes.',
         see: { view: 'mesh' },
       },
     ]
@@ -86,12 +86,12 @@ function away({ stores, ranges }: MeshView, ring: RingView | null): Need[] {
   return missing.map(({ node, store, state }) => {
     const kept = ring?.nodes.find(each => each.node === node)?.kept ?? 0
     const copies =
-      kept === 0 ? '' : `, and ${counted(kept, 'range')} ${kept === 1 ? 'has' : 'have'} a copy less`
+      kept === 0 ? '' : `, and ${counted(kept, 'range')} ${kept === 1 ? 'has' : 'have'} one replica fewer`
     return {
       key: `away ${store}`,
       isBad: false,
-      title: `Node ${nodeText(node)} is ${state}`,
-      reason: `Others go on with its tasks${copies}. Start it again; if it will not come back, forget it.`,
+      title: `Node ${nodeText(node)} is ${state === 'away' ? 'unreachable' : 'presumed lost'}`,
+      reason: `Other nodes are running its tasks${copies}. Restart the node, or forget it if it is permanently lost.`,
       see: { view: 'mesh' },
       forget: store,
     }
@@ -106,7 +106,7 @@ function clocks({ stores }: MeshView): Need[] {
         key: `clock ${node}`,
         isBad: false,
         title: `The clock of node ${nodeText(node)} is ${lengthText(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead' : 'behind'}`,
-        reason: `Its tasks come ${skewMs > 0 ? 'early' : 'late'} by that. Let chrony or systemd-timesyncd keep it right.`,
+        reason: `Tasks on this node start ${skewMs > 0 ? 'early' : 'late'} by that amount. Synchronize the clock with chrony or systemd-timesyncd.`,
         see: { view: 'mesh' },
       },
     ]

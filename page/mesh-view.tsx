@@ -7,7 +7,7 @@ import { meshNeeds } from './mesh-needs.ts'
 import { Needs } from './need-card.tsx'
 import { Trouble, useNow } from './parts.tsx'
 import { Ring, toneOf } from './ring.tsx'
-import { awayText, counted, lengthText, nodeText, numberText, wordOf } from './words.ts'
+import { awayText, counted, issuesText, lengthText, nodeText, numberText } from './words.ts'
 
 interface Facts {
   readonly status: StatusView
@@ -37,7 +37,7 @@ export function MeshPage(): JSX.Element {
   if (value === undefined)
     return (
       <main>
-        <h1>{error === undefined ? 'Asking the mesh…' : 'The mesh can not be seen.'}</h1>
+        <h1>{error === undefined ? 'Loading…' : 'Cannot load the mesh status.'}</h1>
         <Trouble error={error} again={again} />
       </main>
     )
@@ -65,30 +65,28 @@ export function MeshPage(): JSX.Element {
 }
 
 function headline({ mesh }: StatusView, troubles: number): string {
-  if (mesh === null) return 'This node is alone.'
-  if (mesh.quorum === null) return 'This node looks for its mesh.'
+  if (mesh === null) return 'Standalone node'
+  if (mesh.quorum === null) return 'This node is connecting to its mesh.'
   const live = mesh.stores.filter(({ state }) => state === 'live').length
   const count =
-    live === mesh.stores.length
-      ? `${wordOf(live)} ${live === 1 ? 'node' : 'nodes'}`
-      : `${live} of ${counted(mesh.stores.length, 'node')}`
-  if (troubles === 0) return `${count}, and all is well.`
-  return `${count} ${live === 1 ? 'is' : 'are'} there. ${troubles === 1 ? 'One thing needs' : `${wordOf(troubles)} things need`} you.`
+    live === mesh.stores.length ? counted(live, 'node') : `${live} of ${counted(mesh.stores.length, 'node')}`
+  if (troubles === 0) return `${count}, no issues.`
+  return `${count} ${live === 1 ? 'is' : 'are'} live. ${issuesText(troubles)}`
 }
 
 function copiesText({ ranges, quorum, stores }: MeshView, ring: RingView | null): string {
-  if (quorum === null) return 'Nothing runs here until it has found the others.'
+  if (quorum === null) return 'This node starts no runs until it reaches the other nodes.'
   const copying = Math.max(ranges.copying, ...stores.map(({ told }) => told?.copying ?? 0))
   const replicas = Math.min(ring?.replicas ?? stores.length, stores.length)
   const { of, belowReplicas } = ranges
   const live = stores.filter(({ state }) => state === 'live').length
   if (live < replicas)
-    return `Tasks have ${counted(live, 'copy', 'copies')} instead of ${replicas} until ${replicas - live === 1 ? 'one more node is' : 'more nodes are'} there.`
+    return `Tasks have ${counted(live, 'replica')} instead of ${replicas} until ${replicas - live === 1 ? 'one more node is' : 'more nodes are'} live.`
   const whole =
     belowReplicas === 0
-      ? `All tasks have their ${counted(replicas, 'copy', 'copies')}`
-      : `${Math.floor((100 * (of - belowReplicas)) / of)} % of the tasks have all their copies`
-  return `${whole}${copying === 0 ? '' : `; ${numberText(copying)} ranges are being copied now`}.`
+      ? `All tasks have ${counted(replicas, 'replica')}`
+      : `${Math.floor((100 * (of - belowReplicas)) / of)}% of ranges are fully replicated`
+  return `${whole}${copying === 0 ? '' : `. Transferring ${counted(copying, 'range')}`}.`
 }
 
 function Nodes({
@@ -108,12 +106,12 @@ function Nodes({
         <tr>
           <th scope="col">Node</th>
           <th scope="col">State</th>
-          <th scope="col">Owns</th>
-          <th scope="col">Keeps</th>
+          <th scope="col">Owned ranges</th>
+          <th scope="col">Replicas</th>
           <th scope="col">Running</th>
-          <th scope="col">Waiting</th>
-          <th scope="col">Copying</th>
-          <th scope="col">Clock</th>
+          <th scope="col">Queued</th>
+          <th scope="col">Transfers</th>
+          <th scope="col">Clock skew</th>
           <th scope="col">Version</th>
           <th scope="col">Started</th>
         </tr>
@@ -137,21 +135,21 @@ function Nodes({
                 <i style={{ background: toneOf(place, ring.nodes.length) }} />
                 <b title={node}>{nodeText(node)}</b>
                 <span>
-                  {[addresses[0], zone, store?.store === self ? 'asked for this page' : '']
+                  {[addresses[0], zone, store?.store === self ? 'connected node' : '']
                     .filter(Boolean)
                     .join(', ')}
                 </span>
               </th>
               <td data-of="state" class={isLive && !suspect ? '' : 'bad'}>
-                {suspect ? 'does not answer' : state}
+                {suspect ? 'not responding' : state}
               </td>
-              <td data-of="owns">{numberText(owned)}</td>
-              <td data-of="keeps">{numberText(kept)}</td>
+              <td data-of="owned">{numberText(owned)}</td>
+              <td data-of="replicas">{numberText(kept)}</td>
               <td data-of="running">{told === undefined ? '–' : numberText(told.running)}</td>
-              <td data-of="waiting">{told === undefined ? '–' : numberText(told.queued)}</td>
-              <td data-of="copying">{told === undefined ? '–' : numberText(told.copying)}</td>
+              <td data-of="queued">{told === undefined ? '–' : numberText(told.queued)}</td>
+              <td data-of="transfers">{told === undefined ? '–' : numberText(told.copying)}</td>
               <td data-of="clock">{isLive && skewMs !== null ? skewText(skewMs) : '–'}</td>
-              <td data-of="version">{told === undefined ? '–' : (told.version ?? 'an earlier one')}</td>
+              <td data-of="version">{told === undefined ? '–' : (told.version ?? 'unknown')}</td>
               <td data-of="started">{told === undefined ? '–' : awayText(told.startedAt, now)}</td>
             </tr>
           )
@@ -162,7 +160,7 @@ function Nodes({
 }
 
 function skewText(ms: number): string {
-  return Math.abs(ms) < 1 ? 'the same' : `${lengthText(Math.abs(ms))} ${ms > 0 ? 'ahead' : 'behind'}`
+  return Math.abs(ms) < 1 ? 'none' : `${lengthText(Math.abs(ms))} ${ms > 0 ? 'ahead' : 'behind'}`
 }
 
 /** What is no trouble, and good to know. */
@@ -170,16 +168,16 @@ function Notes({ mesh }: { mesh: MeshView }): JSX.Element | null {
   const { quorum, stores, ranges } = mesh
   if (quorum === null) return null
   const versions = new Set(
-    stores.flatMap(({ told }) => (told === undefined ? [] : [told.version ?? 'an earlier one'])),
+    stores.flatMap(({ told }) => (told === undefined ? [] : [told.version ?? 'unknown'])),
   )
   const notes = [
-    `There are ${numberText(ranges.of)} ranges. The node that owns one starts the tasks in it; others keep copies, and go on when it dies.`,
+    `Tasks are divided into ${numberText(ranges.of)} hash ranges. The owner of a range starts its tasks. If the owner fails, a replica takes over.`,
     stores.length === 2
-      ? 'With two nodes a change counts with one copy: what is acknowledged while one is away is lost with the other. A third node ends that.'
-      : `A change counts once ${counted(quorum, 'node')} ${quorum === 1 ? 'has' : 'have'} it on disk.`,
+      ? 'With two nodes, a write is acknowledged after one node has stored it. Losing that node before the write is replicated loses the write. Add a third node to prevent this.'
+      : `A write is acknowledged once ${counted(quorum, 'node')} ${quorum === 1 ? 'has' : 'have'} it on disk.`,
     ...(versions.size > 1
       ? [
-          `Nodes of ${[...versions].sort().join(' and ')} work together; what is new comes once all have the latest.`,
+          `The nodes run different versions (${[...versions].sort().join(', ')}). New features become available once all nodes are upgraded.`,
         ]
       : []),
   ]
@@ -197,8 +195,8 @@ function Alone({ status, now }: { status: StatusView; now: number }): JSX.Elemen
   return (
     <div class="card">
       <p>
-        It keeps all tasks by itself: while it is down, nothing runs. Two more nodes take over when one dies.
-        Start this one with an address, make a token on its machine, and start the others with that:
+        This node stores all tasks, so nothing runs while it is down. For failover, add two more nodes. Start
+        this node with a listen address, then create a join token on its machine for each new node:
       </p>
       <pre>
         {
@@ -208,15 +206,15 @@ function Alone({ status, now }: { status: StatusView; now: number }): JSX.Elemen
       <dl class="facts">
         <dt>running</dt>
         <dd>{numberText(runs.running)}</dd>
-        <dt>waiting</dt>
+        <dt>queued</dt>
         <dd>{numberText(runs.queued)}</dd>
         <dt>version</dt>
-        <dd>{version ?? 'an earlier one'}</dd>
+        <dd>{version ?? 'unknown'}</dd>
         <dt>started</dt>
         <dd>{awayText(startedAt, now)}</dd>
         {freeBytes !== null && (
           <>
-            <dt>room on its disk</dt>
+            <dt>free disk space</dt>
             <dd>{numberText(Math.floor(freeBytes / 2 ** 30))} GiB</dd>
           </>
         )}

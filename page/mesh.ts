@@ -256,7 +256,7 @@ export const MeshContext = createContext<Mesh | undefined>(undefined)
 
 export function useMesh(): Mesh {
   const mesh = useContext(MeshContext)
-  if (mesh === undefined) throw new Error('nobody is signed in')
+  if (mesh === undefined) throw new Error('useMesh() was called before sign-in.')
   return mesh
 }
 

@@ -2,7 +2,7 @@
 
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
-import { Dialog } from './dialog.tsx'
+import { ConfirmDialog } from './dialog.tsx'
 import { Mark } from './marks.tsx'
 import { useMesh } from './mesh.ts'
 import type { Need } from './needs.ts'
@@ -23,7 +23,7 @@ export function Needs({
 }): JSX.Element | null {
   if (needs.length === 0) return null
   return (
-    <ul class="needs" aria-label="What needs you">
+    <ul class="needs" aria-label="Issues">
       {needs.map(need => (
         <NeedCard key={need.key} need={need} isHere={isHere} again={again} />
       ))}
@@ -47,7 +47,7 @@ function NeedCard({
   }
   return (
     <li class="need">
-      <Mark outcome={isBad ? 'failed' : 'late'} word={isBad ? 'trouble:' : 'to look at:'} />
+      <Mark outcome={isBad ? 'failed' : 'late'} word={isBad ? 'error:' : 'warning:'} />
       <div>
         <h2>{title}</h2>
         <p>{reason}</p>
@@ -55,32 +55,27 @@ function NeedCard({
       <div class="do">
         {see !== undefined && !isHere(see.view) && (
           <a class="button main" href={hrefOf(see.view, see.id, see.query)}>
-            See why
+            Details
           </a>
         )}
         {end !== undefined && (
-          <CallButton
-            needs="worker"
-            call={() => mesh.calls.cancel(end)}
-            done="The run is cancelled"
-            then={again}
-          >
-            End this run
+          <CallButton needs="worker" call={() => mesh.calls.cancel(end)} done="Run cancelled" then={again}>
+            Cancel run
           </CallButton>
         )}
         {isFreeze === true && (
-          <CallButton needs="operator" call={() => mesh.calls.thaw()} done="Runs start again" then={again}>
-            Thaw now
+          <CallButton needs="operator" call={() => mesh.calls.thaw()} done="Freeze ended" then={again}>
+            End freeze
           </CallButton>
         )}
         {dead.length > 0 && (
           <CallButton
             needs="operator"
             call={retry}
-            done={`${counted(dead.length, 'run')} started again`}
+            done={`${counted(dead.length, 'run')} retried`}
             then={again}
           >
-            Run again
+            Retry
           </CallButton>
         )}
         {forget !== undefined && isHere('mesh') && <Forget store={forget} title={title} again={again} />}
@@ -106,32 +101,21 @@ function Forget({
   return (
     <>
       <button type="button" onClick={() => setAsked(true)}>
-        Forget it
+        Forget node
       </button>
       {isAsked && (
-        <Dialog title="Forget this node for ever?" closed={close}>
-          <p>
-            {title}. Others then keep the copies that it had. Its disk is never let in again: what only that
-            has is lost.
-          </p>
-          <div class="acts">
-            <CallButton
-              needs="admin"
-              class="main"
-              call={() => calls.forget(store)}
-              done="It is forgotten, and its copies are made elsewhere"
-              then={() => {
-                close()
-                again()
-              }}
-            >
-              Forget it
-            </CallButton>
-            <button type="button" onClick={close}>
-              Wait for it
-            </button>
-          </div>
-        </Dialog>
+        <ConfirmDialog
+          title="Forget this node permanently?"
+          action="Forget node"
+          needs="admin"
+          call={() => calls.forget(store)}
+          done="Node removed. Its replicas are being rebuilt on other nodes."
+          then={again}
+          closed={close}
+        >
+          {title}. Forgetting the node removes it from the mesh and rebuilds its replicas on other nodes.
+          Tasks stored only on this node are lost.
+        </ConfirmDialog>
       )}
     </>
   )

@@ -103,15 +103,16 @@ export function needsOf({
     needs.push({
       key: 'work',
       isBad: true,
-      title: 'This node takes no new tasks',
-      reason: `${sentence(refusal ?? 'Its disk is full, or it is closing')}. What is scheduled stays.`,
+      title: 'This node is rejecting new tasks',
+      reason: `${sentence(refusal ?? 'The disk is full, or the node is shutting down')} Existing tasks are retained.`,
     })
   for (const { name, waiting } of withoutWorker)
     needs.push({
       key: `worker ${name}`,
       isBad: true,
-      title: `Nobody runs ${name}: ${counted(waiting, 'run')} ${waiting === 1 ? 'waits' : 'wait'}`,
-      reason: `No process has a handler of that name. Start one that has, or cancel the tasks.`,
+      title: `No worker for ${name}: ${counted(waiting, 'run')} waiting`,
+      reason:
+        'No process has registered this handler. Start a process that has the handler, or cancel the tasks.',
       see: { view: 'tasks', query: { name } },
     })
   for (const [name, tasks] of Map.groupBy(dead, task => task.name)) {
@@ -122,9 +123,9 @@ export function needsOf({
       isBad: true,
       title:
         tasks.length === 1
-          ? `${labelOf(tasks[0] as TaskView)} failed for good`
-          : `${name} failed for good: ${count}`,
-      reason: error === undefined ? 'It has no attempts left.' : shortJson(error.message, 300),
+          ? `${labelOf(tasks[0] as TaskView)} failed permanently`
+          : `${name} failed permanently: ${count}`,
+      reason: error === undefined ? 'All attempts have failed.' : shortJson(error.message, 300),
       dead: tasks.map(({ id }) => id),
       see:
         tasks.length === 1
@@ -142,11 +143,11 @@ export function needsOf({
       isBad: tasks.some(({ lastRun }) => (lastRun?.failures ?? 0) >= FAILURES_BAD),
       title:
         tasks.length > 1
-          ? `The latest runs of ${counted(tasks.length, 'task')} failed, all by ${name}`
+          ? `The latest runs of ${counted(tasks.length, 'task')} failed (handler ${name})`
           : failures > 1
-            ? `${labelOf(first)} failed ${timesText(failures)} in a row, the last time ${last}`
-            : `The last run of ${labelOf(first)} failed, ${last}`,
-      reason: error === undefined ? 'It has no attempts left.' : shortJson(error.message, 300),
+            ? `${labelOf(first)} failed ${timesText(failures)} in a row, most recently ${last}`
+            : `The last run of ${labelOf(first)} failed ${last}`,
+      reason: error === undefined ? 'All attempts have failed.' : shortJson(error.message, 300),
       dead: tasks.map(({ id }) => id),
       see: tasks.length === 1 ? { view: 'tasks', id: first.id } : { view: 'tasks', query: { name } },
     })
@@ -163,7 +164,7 @@ function freezeNeeds({ freeze }: StatusView, now: number): Need[] {
       key: 'freeze',
       isBad: except !== undefined,
       title: `The mesh is ${frozenText(freeze, at => dateText(at, now))}`,
-      reason: `Nothing new has started since ${dateText(since, now)}. Tasks are taken, and wait; afterwards each one's misfire decides on the instants that have passed.${others}`,
+      reason: `No runs have started since ${dateText(since, now)}. New tasks are still accepted. After the freeze, each task's misfire policy decides whether missed occurrences run.${others}`,
       isFreeze: true,
     },
   ]
@@ -175,7 +176,7 @@ function hangingNeeds({ hanging = [], now: nodeNow }: StatusView, now: number): 
     key: `hanging ${subjectOf(each)}`,
     isBad: true,
     title: hangingTitle(each, nodeNow, clock),
-    reason: `${sentence(hangingReason(each, nodeNow, clock))}.`,
+    reason: sentence(hangingReason(each, nodeNow, clock)),
     end: each.run,
     see: { view: 'tasks', id: each.task },
   }))
@@ -187,7 +188,7 @@ function heldNeeds({ held = [] }: StatusView): Need[] {
     isBad: true,
     title: heldTitle(each),
     reason:
-      'Its handler has changed. Nothing is done twice or undone: it goes on with a handler that fits, or when you let it go on as it is.',
+      'The handler no longer matches the recorded steps. No step was repeated or undone. Deploy a compatible handler, or open the run and choose "Ignore step changes".',
     see: { view: 'tasks', id: each.task },
   }))
 }

@@ -62,7 +62,7 @@ export function NextDay(): JSX.Element {
         <Trouble error={reading?.error} again={again} />
         {reading?.error === undefined && (
           <p class="soft nothing" role="status">
-            Reading all schedules: {counted(reading?.seen ?? 0, 'task')} so far…
+            Loading schedules: {counted(reading?.seen ?? 0, 'task')} so far…
           </p>
         )}
       </main>
@@ -79,32 +79,32 @@ export function NextDay(): JSX.Element {
       <header class="top">
         <h1>{headline(total, most, herds)}</h1>
         <p class="soft">
-          From the schedules of {counted(seen, 'task')}, at {clockText(from)}.{' '}
-          {total > 0 && `Half of all minutes have ${numberText(usual)} or fewer. `}Retries, runs by hand and
-          what is scheduled until then come on top.
+          Based on the schedules of {counted(seen, 'task')} at {clockText(from)}.{' '}
+          {total > 0 && `The median is ${counted(usual, 'run')} per minute. `}Retries, manual runs and tasks
+          created later are not included.
         </p>
       </header>
       {total > 0 && (
         <section class="card" aria-labelledby="load">
-          <h2 id="load">Runs that begin in a minute</h2>
+          <h2 id="load">Scheduled runs per minute</h2>
           <Chart
             at={at}
             series={[
-              { label: 'begin', tone: 'run', values: [...counts], isFilled: true },
+              { label: 'runs', tone: 'run', values: [...counts], isFilled: true },
               {
-                label: 'herd',
+                label: 'spike',
                 tone: 'late',
                 values: at.map((minute, i) => (isMarked.has(minute) ? (counts[i] ?? null) : null)),
               },
             ]}
             text={numberText}
-            about={`${headline(total, most, herds)} The fullest minute is ${clockText(at[counts.indexOf(most)] ?? from)}.`}
+            about={`${headline(total, most, herds)} The busiest minute is ${clockText(at[counts.indexOf(most)] ?? from)}.`}
           />
         </section>
       )}
       {herds.length > 0 && (
         <section aria-labelledby="herds">
-          <h2 id="herds">Herds</h2>
+          <h2 id="herds">Load spikes</h2>
           <ul class="errors">
             {herds.slice(0, HERDS_SHOWN).map(herd => (
               <HerdCard key={herd.key} herd={herd} usual={usual} again={again} />
@@ -115,7 +115,7 @@ export function NextDay(): JSX.Element {
       <Names forecast={forecast} />
       <p>
         <button type="button" onClick={again}>
-          Read again
+          Refresh
         </button>
       </p>
     </main>
@@ -142,11 +142,11 @@ async function read(mesh: Mesh, signal: AbortSignal, told: (reading: Reading) =>
 
 function headline(total: number, most: number, herds: readonly Herd[]): string {
   if (total === 0) return 'Nothing is scheduled for the next 24 hours.'
-  const runs = `${counted(total, 'run')} ${total === 1 ? 'begins' : 'begin'} in the next 24 hours`
-  if (herds.length === 0) return `${runs}, well spread: at most ${numberText(most)} in a minute.`
+  const runs = `${counted(total, 'run')} ${total === 1 ? 'is' : 'are'} scheduled in the next 24 hours`
+  if (herds.length === 0) return `${runs}, at most ${numberText(most)} per minute.`
   const minutes = herds.reduce((sum, { at }) => sum + at.length, 0)
   if (minutes === 1) return `${runs}, ${numberText(most)} of them in one minute.`
-  return `${runs}. In ${numberText(minutes)} minutes a herd begins, of up to ${numberText(most)}.`
+  return `${runs}, with ${numberText(minutes)} spikes of up to ${numberText(most)} per minute.`
 }
 
 function HerdCard({ herd, usual, again }: { herd: Herd; usual: number; again: () => void }): JSX.Element {
@@ -165,7 +165,11 @@ function HerdCard({ herd, usual, again }: { herd: Herd; usual: number; again: ()
     setBusy(true)
     try {
       const tasks = await tasksIn(mesh, herd)
-      if (tasks.length === 0) say('None of these recurs: give them instants of their own', true)
+      if (tasks.length === 0)
+        say(
+          'Only recurring tasks can be spread. Schedule these one-off tasks at different times instead.',
+          true,
+        )
       else setFound(tasks)
     } catch (error) {
       say(errorOf(error).message, true)
@@ -174,25 +178,26 @@ function HerdCard({ herd, usual, again }: { herd: Herd; usual: number; again: ()
   }
   return (
     <li class="need">
-      <Mark outcome="late" word="to look at:" />
+      <Mark outcome="late" word="warning:" />
       <div>
         <h3>
-          {numberText(count)} runs begin at {when}
+          {numberText(count)} runs start at {when}
         </h3>
         <p>
-          {own === count ? 'All' : numberText(own)} of them by {name}. Spread over {lengthText(spreadMs)} they
-          are {numberText(Math.ceil(own / (spreadMs / MINUTE_MS)))} a minute.
+          {own === count ? 'All' : numberText(own)} of these runs use the handler {name}. Spreading them over{' '}
+          {lengthText(spreadMs)} reduces them to {numberText(Math.ceil(own / (spreadMs / MINUTE_MS)))} per
+          minute.
         </p>
       </div>
       <div class="do">
         {name !== OTHERS && (
           <a class="button" href={hrefOf('tasks', undefined, { name })}>
-            See the tasks
+            View tasks
           </a>
         )}
         {may && name !== OTHERS && (
           <button type="button" class="main" aria-busy={isBusy} onClick={() => void look()}>
-            Spread them
+            Add jitter
           </button>
         )}
       </div>
@@ -242,7 +247,7 @@ function Spread({
       const refused = answers.flatMap(answer => ('error' in answer ? [answer.error.message] : []))
       const done = `${counted(answers.length - refused.length, 'task')} spread over ${lengthText(spreadMs)}`
       say(
-        refused.length === 0 ? done : `${done}, ${numberText(refused.length)} not: ${refused[0]}`,
+        refused.length === 0 ? done : `${done}, ${numberText(refused.length)} failed: ${refused[0]}`,
         refused.length > 0,
       )
       closed()
@@ -254,24 +259,25 @@ function Spread({
   }
   return (
     <Dialog title={`Spread ${counted(tasks.length, 'task')} over ${lengthText(spreadMs)}?`} closed={closed}>
-      <p>Each begins up to {lengthText(spreadMs)} later than now, and always by the same share of it.</p>
+      <p>Each task gets its own fixed delay of up to {lengthText(spreadMs)}.</p>
       {ofProgram > 0 && (
         <>
           <p>
             {ofProgram === tasks.length
-              ? 'A program defines them'
-              : `A program defines ${numberText(ofProgram)} of them`}
-            : its next start puts them back. For good, write there
+              ? 'These tasks are defined in code'
+              : `Your code defines ${numberText(ofProgram)} of these tasks`}
+            , so the next application start reverts this change. To make the change permanent, add this
+            option:
           </p>
           <pre>{`jitter: '${jitter}'`}</pre>
         </>
       )}
       <div class="acts">
         <button type="button" class="main" aria-busy={isBusy} onClick={() => void spread()}>
-          Spread them
+          Add jitter
         </button>
         <button type="button" onClick={closed}>
-          Leave them
+          Close
         </button>
       </div>
     </Dialog>
@@ -284,15 +290,14 @@ function Names({ forecast }: { forecast: Forecast }): JSX.Element | null {
   return (
     <section aria-labelledby="names">
       <h2 id="names">
-        By handler{' '}
-        <span>{names.length > NAMES_SHOWN ? `the first ${NAMES_SHOWN} of ${names.length}` : ''}</span>
+        By handler <span>{names.length > NAMES_SHOWN ? `top ${NAMES_SHOWN} of ${names.length}` : ''}</span>
       </h2>
       <ul class="card list">
         {names.slice(0, NAMES_SHOWN).map(({ name, total, most }) => (
           <li key={name}>
             {name === OTHERS ? name : <a href={hrefOf('tasks', undefined, { name })}>{name}</a>}
             <span>
-              {counted(total, 'run')}, at most {numberText(most)} a minute
+              {counted(total, 'run')}, at most {numberText(most)} per minute
             </span>
           </li>
         ))}

@@ -16,12 +16,12 @@ export function Nodes({ status, ring }: { status: StatusView; ring: RingView | n
       <h2 id="nodes">
         <a href={hrefOf('mesh')}>Mesh</a>
         <span>
-          {mesh === null ? 'one node, alone' : lacking === 0 ? 'all copies complete' : 'copies missing'}
+          {mesh === null ? 'standalone node' : lacking === 0 ? 'fully replicated' : 'under-replicated'}
         </span>
       </h2>
       <div class="card">
         {ring === null ? (
-          <p class="soft">This node keeps all tasks by itself: while it is down, nothing runs.</p>
+          <p class="soft">This node stores all tasks, so nothing runs while it is down.</p>
         ) : (
           <>
             <Ring ring={ring} />

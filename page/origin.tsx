@@ -20,13 +20,13 @@ export function ProgramNote({ task }: { task: TaskView }): JSX.Element {
     <p class="note">
       {crontab === undefined ? (
         <>
-          <b>A program defines this task</b>, as it seems: its next start puts back what is changed here.
-          Change it there, too.
+          <b>This task appears to be defined in code.</b> The next application start reverts changes made
+          here, so update the code as well.
         </>
       ) : (
         <>
-          <b>A crontab defines this task</b>: its next import puts back what is changed here. Change the line,
-          too.
+          <b>This task is defined in a crontab.</b> The next import reverts changes made here, so update the
+          crontab as well.
         </>
       )}
     </p>

@@ -9,7 +9,7 @@ import { payloadOf } from './draft.ts'
 import { errorOf, ONCE, useLoaded, useMesh } from './mesh.ts'
 import { useSay } from './parts.tsx'
 import { drivenText, redrive } from './redrive.ts'
-import { counted, numberText } from './words.ts'
+import { counted } from './words.ts'
 
 export function OtherPayload({
   runs,
@@ -42,7 +42,8 @@ export function OtherPayload({
     try {
       const given = payloadOf(written)
       const isPatch = typeof given === 'object' && given !== null && !Array.isArray(given)
-      if (!isOne && !isPatch) throw new Error('Write an object with the fields to change: {"retries": 3}')
+      if (!isOne && !isPatch)
+        throw new Error('Enter a JSON object with the fields to change, such as {"retries": 3}.')
       const outcome = await redrive(calls, runs, payload => (isOne ? given : mergePatched(payload, given)))
       driven([...outcome.started, ...outcome.well])
       if (outcome.refused > 0) throw new Error(drivenText(outcome))
@@ -57,34 +58,34 @@ export function OtherPayload({
     <Dialog
       title={
         isOne
-          ? `Run ${newest?.task} with another payload`
-          : `Change ${counted(runs.length, 'payload')}, and run`
+          ? `Retry ${newest?.task} with a new payload`
+          : `Edit ${counted(runs.length, 'payload')} and retry`
       }
       closed={closed}
     >
       {task === null || error !== undefined ? (
-        <p>{error?.message ?? 'Its task has ended, and its payload with it.'}</p>
+        <p>{error?.message ?? 'The task has finished, and its payload is no longer stored.'}</p>
       ) : (
         <form class="fields" onSubmit={event => void run(event)}>
           {isRecurring && (
             <p>
-              It recurs, and keeps its own payload for the runs to come: this one runs once, as a task beside
-              it.
+              This task is recurring, so the edited payload runs as a separate one-off task. Future runs keep
+              the original payload.
             </p>
           )}
           <label>
-            {isOne ? 'Payload, as JSON' : 'Fields to change in each payload, as JSON; null removes one'}
+            {isOne ? 'Payload (JSON)' : 'Fields to change in each payload (JSON, null removes a field)'}
             <textarea
               value={written}
               rows={isOne ? 8 : 4}
               spellcheck={false}
               onInput={event => setText(event.currentTarget.value)}
-              placeholder={isOne ? 'none' : '{"field": "its new value"}'}
+              placeholder={isOne ? 'none' : '{"field": "new value"}'}
             />
           </label>
           {!isOne && known !== '' && (
             <>
-              <p class="soft small">That of {newest?.task}, the newest:</p>
+              <p class="soft small">Payload of the latest failed task, {newest?.task}:</p>
               <pre>{known}</pre>
             </>
           )}
@@ -93,10 +94,10 @@ export function OtherPayload({
           </p>
           <div class="acts">
             <button type="submit" class="main" aria-busy={isBusy}>
-              Run {isOne ? 'it' : `these ${numberText(runs.length)}`}
+              {isOne ? 'Retry' : `Retry ${counted(runs.length, 'run')}`}
             </button>
             <button type="button" onClick={closed}>
-              Leave it
+              Close
             </button>
           </div>
         </form>

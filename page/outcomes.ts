@@ -34,16 +34,16 @@ export const OUTCOMES: readonly Outcome[] = [
 
 export const OUTCOME_WORDS: Readonly<Record<Outcome, string>> = {
   ok: 'on time',
-  retried: 'after a retry',
-  twice: 'begun twice',
+  retried: 'retried',
+  twice: 'started twice',
   late: 'late',
   running: 'running',
   waiting: 'waiting',
-  retrying: 'to be retried',
+  retrying: 'retry pending',
   missed: 'missed',
   failed: 'failed',
   none: 'cancelled or skipped',
-  next: 'to come',
+  next: 'upcoming',
 }
 
 export type SeenRun = Pick<

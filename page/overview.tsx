@@ -16,7 +16,7 @@ import { Trouble, useNow } from './parts.tsx'
 import { hrefOf } from './place.ts'
 import { RecentRuns, SPAN_MS, type TotalView } from './recent-runs.ts'
 import { useMay } from './role.tsx'
-import { awayText, clockText, counted, lengthText, numberText, wordOf } from './words.ts'
+import { awayText, clockText, counted, issuesText, lengthText, numberText } from './words.ts'
 
 const TASKS_SEEN = 1000
 const DEAD_SEEN = 200
@@ -85,7 +85,7 @@ export function Overview(): JSX.Element {
   if (value === undefined) {
     return (
       <main>
-        <h1>{error === undefined ? 'Asking the mesh…' : 'The mesh can not be seen.'}</h1>
+        <h1>{error === undefined ? 'Loading…' : 'Cannot load the mesh status.'}</h1>
         <Trouble error={error} again={again} />
       </main>
     )
@@ -123,16 +123,16 @@ export function Overview(): JSX.Element {
         {isEmpty && <Beginning />}
         {!isEmpty && (
           <section aria-labelledby="around">
-            <h2 id="around">Around now</h2>
+            <h2 id="around">Timeline</h2>
             <div class="card">
               {lines.length === 0 ? (
-                <p class="soft">Nothing ran in the last hour, and nothing comes in the next.</p>
+                <p class="soft">No runs in the last hour, and none scheduled in the next hour.</p>
               ) : (
                 <AroundNow lines={lines.slice(0, LINES_SEEN)} span={span} now={now} />
               )}
               {lines.length > LINES_SEEN && (
                 <p class="more">
-                  <a href={hrefOf('tasks')}>{numberText(lines.length - LINES_SEEN)} more lines, as a list</a>
+                  <a href={hrefOf('tasks')}>{numberText(lines.length - LINES_SEEN)} more in the task list</a>
                 </p>
               )}
             </div>
@@ -142,40 +142,40 @@ export function Overview(): JSX.Element {
         <div class="two" hidden={isEmpty}>
           <section class="card" aria-labelledby="rate">
             <h2 id="rate">
-              Runs a minute <span>{since}</span>
+              Runs per minute <span>{since}</span>
             </h2>
             <p class="big">
               {numberText(minutes.at(-2)?.ended ?? minutes.at(-1)?.ended ?? 0)}{' '}
-              <span>in the last minute, {numberText(busiest)} at most</span>
+              <span>in the last minute, peak {numberText(busiest)}</span>
             </p>
             <Chart
               at={minutes.map(({ at }) => at)}
               series={[
-                { label: 'ended', tone: 'run', values: minutes.map(({ ended }) => ended), isFilled: true },
+                { label: 'finished', tone: 'run', values: minutes.map(({ ended }) => ended), isFilled: true },
                 { label: 'failed', tone: 'bad', values: minutes.map(({ failed }) => failed || null) },
               ]}
               text={numberText}
-              about={`${counted(total.ended, 'run')} ended ${since}, ${numberText(total.failed)} of them failed; at most ${busiest} in a minute`}
+              about={`${counted(total.ended, 'run')} finished (${since}), ${numberText(total.failed)} failed, peak ${busiest} per minute`}
             />
           </section>
           <section class="card" aria-labelledby="late">
             <h2 id="late">
-              Late by <span>{since}</span>
+              Scheduling lag <span>{since}</span>
             </h2>
             <p class="big">
-              {total.p50 === null ? 'Nothing ran' : lengthText(total.p50)}{' '}
-              {total.p99 !== null && <span>in the middle, 99 % under {lengthText(total.p99 + 1)}</span>}
+              {total.p50 === null ? 'No runs' : `p50 ${lengthText(total.p50)}`}{' '}
+              {total.p99 !== null && <span>p99 {lengthText(total.p99)}</span>}
             </p>
             <Chart
               at={minutes.map(({ at }) => at)}
               series={[
                 {
-                  label: '99 % begin within',
+                  label: 'p99',
                   tone: 'late',
                   values: minutes.map(({ p99 }) => (p99 === null ? null : Math.max(1, p99))),
                 },
                 {
-                  label: 'half of them',
+                  label: 'p50',
                   tone: 'ok',
                   values: minutes.map(({ p50 }) => (p50 === null ? null : Math.max(1, p50))),
                 },
@@ -184,8 +184,8 @@ export function Overview(): JSX.Element {
               isLogarithmic
               about={
                 total.p50 === null
-                  ? 'nothing ran'
-                  : `half of the runs began within ${lengthText(total.p50)} of their instant, 99 % within ${lengthText(total.p99 ?? 0)}`
+                  ? 'No runs'
+                  : `Scheduling lag: p50 ${lengthText(total.p50)}, p99 ${lengthText(total.p99 ?? 0)}`
               }
             />
           </section>
@@ -193,7 +193,7 @@ export function Overview(): JSX.Element {
       </div>
       <aside>
         <section aria-labelledby="states">
-          <h2 id="states">Now</h2>
+          <h2 id="states">Current state</h2>
           <dl class="card facts">
             <dt>
               <a href={hrefOf('tasks', undefined, { state: 'running' })}>running</a>
@@ -206,14 +206,16 @@ export function Overview(): JSX.Element {
             </dt>
             <dd>{numberText(tasks.items.filter(({ state }) => state === 'paused').length)}</dd>
             <dt>
-              <a href={hrefOf('tasks', undefined, { state: 'dead' })}>dead</a>
+              <a href={hrefOf('tasks', undefined, { state: 'dead' })}>failed (dead)</a>
             </dt>
             <dd>
               {numberText(dead.items.length)}
               {dead.after !== null && '+'}
             </dd>
           </dl>
-          {tasks.after !== null && <p class="soft small">of the first {numberText(TASKS_SEEN)} tasks</p>}
+          {tasks.after !== null && (
+            <p class="soft small">Based on the first {numberText(TASKS_SEEN)} tasks</p>
+          )}
         </section>
         <Nodes status={status} ring={ring} />
         <Coming tasks={tasks.items} now={now} />
@@ -293,18 +295,16 @@ function headline(
   failing: number,
   isEmpty: boolean,
 ): string {
-  if (status.freeze !== undefined) return 'The mesh is frozen: nothing new starts.'
+  if (status.freeze !== undefined) return 'The mesh is frozen. No new runs start.'
   if (isEmpty)
-    return needs.length === 0 ? 'Nothing is scheduled yet.' : `Nothing is scheduled yet. ${callOf(needs)}`
+    return needs.length === 0
+      ? 'Nothing is scheduled yet.'
+      : `Nothing is scheduled yet. ${issuesText(needs.length)}`
   const stuck = new Set([...dead.items.map(({ id }) => id), ...stuckTasks(tasks.items, status)])
   const well = tasks.items.filter(({ id }) => !stuck.has(id)).length - failing
   const count = `${tasks.after === null ? '' : 'More than '}${counted(well, 'task')}`
-  if (needs.length === 0) return `${count}, and all is well.`
-  return `${count} ${well === 1 ? 'is' : 'are'} in order. ${callOf(needs)}`
-}
-
-function callOf({ length }: readonly Need[]): string {
-  return length === 1 ? 'One thing needs you.' : `${wordOf(length)} things need you.`
+  if (needs.length === 0) return `${count}, no issues.`
+  return `${count} ${well === 1 ? 'is' : 'are'} healthy. ${issuesText(needs.length)}`
 }
 
 function stuckTasks(tasks: readonly TaskView[], { withoutWorker, hanging = [] }: StatusView): string[] {
@@ -331,7 +331,7 @@ function Summary({
     .sort((a, b) => (a.nextAt ?? 0) - (b.nextAt ?? 0))[0]
   return (
     <>
-      {total.ended === 0 ? `No run has ended ${since === 'last hour' ? 'in the last hour' : since}. ` : null}
+      {total.ended === 0 ? `No runs finished ${since === 'last hour' ? 'in the last hour' : since}. ` : null}
       {total.ended > 0 &&
         `${total.isWhole ? '' : 'At least '}${counted(total.ended, 'run')} ${since === 'last hour' ? 'in the last hour' : since}${punctuality(total)}. `}
       {next !== undefined && (
@@ -346,9 +346,9 @@ function Summary({
 function punctuality({ ended, onTime, latest }: TotalView): string {
   if (onTime === null) return ''
   if (onTime === 1) return ended === 1 ? ', on time' : ', all on time'
-  if (ended < 100) return `, the latest began ${lengthText(latest)} late`
+  if (ended < 100) return `, maximum lag ${lengthText(latest)}`
   // Rounded down: 100 % would mean all.
-  return `, ${Math.floor(onTime * 1000) / 10} % within a second of their instant`
+  return `, ${Math.floor(onTime * 1000) / 10}% started within 1s of their scheduled time`
 }
 
 function Coming({ tasks, now }: { tasks: readonly TaskView[]; now: number }): JSX.Element | null {
@@ -362,7 +362,7 @@ function Coming({ tasks, now }: { tasks: readonly TaskView[]; now: number }): JS
   if (next.length === 0) return null
   return (
     <section aria-labelledby="coming">
-      <h2 id="coming">Next</h2>
+      <h2 id="coming">Upcoming</h2>
       <ul class="card list">
         {next.map(({ id, label, at }) => (
           <li key={id}>
@@ -379,21 +379,21 @@ function Beginning(): JSX.Element {
   const may = useMay('worker')
   return (
     <section aria-labelledby="begin">
-      <h2 id="begin">To begin</h2>
+      <h2 id="begin">Get started</h2>
       <div class="card">
-        <p>A program schedules a task with</p>
+        <p>Schedule a task from your code:</p>
         <pre>
           {
             "await node.schedule({ id: 'report.daily', name: 'report', cron: '0 9 * * 1-5', tz: 'Europe/Paris' })"
           }
         </pre>
-        <p>and a crontab is taken over with</p>
+        <p>Or run an existing crontab:</p>
         <pre>carillon up --crontab /etc/crontab</pre>
-        <p class="soft">What you schedule appears here by itself.</p>
+        <p class="soft">New tasks appear here automatically.</p>
         {may && (
           <p class="acts">
             <a class="button main" href={hrefOf('schedule')}>
-              Make a task here
+              Create a task
             </a>
           </p>
         )}

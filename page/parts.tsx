@@ -58,10 +58,10 @@ export function Trouble({
       <p>
         <b>
           {error.code === 'UNREACHABLE'
-            ? 'The node gives no answer.'
+            ? 'The node is not responding.'
             : isSilence(error)
-              ? 'The mesh gives no answer.'
-              : 'That did not work.'}
+              ? 'The mesh is not responding.'
+              : 'The request failed.'}
         </b>{' '}
         {error.message}
       </p>

@@ -51,19 +51,19 @@ export async function redrive(calls: Calls, runs: readonly RunView[], edit?: Edi
   }
 }
 
-/** '3 runs started again, 1 had no need of it'. */
+/** For example, '3 runs retried, 1 no longer needed a retry'. */
 export function drivenText({ started, well, refused, why }: Driven): string {
   const parts = [
-    `${counted(started.length, 'run')} started again`,
-    ...(well.length === 0 ? [] : [`${numberText(well.length)} had no need of it any more`]),
-    ...(refused === 0 ? [] : [`${numberText(refused)} not: ${why}`]),
+    `${counted(started.length, 'run')} retried`,
+    ...(well.length === 0 ? [] : [`${numberText(well.length)} no longer needed a retry`]),
+    ...(refused === 0 ? [] : [`${numberText(refused)} could not be retried: ${why}`]),
   ]
   return parts.join(', ')
 }
 
 async function driveEdited(calls: Calls, run: RunView, edit: Edit): Promise<void> {
   const task = await calls.task(run.task)
-  if (task === null) throw new CarillonError('NOT_FOUND', `the task ${run.task} has ended`)
+  if (task === null) throw new CarillonError('NOT_FOUND', `Task ${run.task} has already finished.`)
   const payload = edit(task.payload)
   if (task.schedule.kind === 'at') {
     await calls.retry(task.id, { payload })

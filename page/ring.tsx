@@ -29,8 +29,8 @@ export function Ring({ ring }: { ring: RingView }): JSX.Element {
       </text>
       <text y={18} text-anchor="middle">
         {live < nodes.length
-          ? `${nodes.length - live} not there`
-          : `${counted(Math.min(replicas, nodes.length), 'copy', 'copies')} of all`}
+          ? `${nodes.length - live} unreachable`
+          : counted(Math.min(replicas, nodes.length), 'replica')}
       </text>
     </svg>
   )

@@ -71,15 +71,15 @@ export function RunStory({
             {run.held !== undefined && (
               <CallButton
                 needs="operator"
-                call={() => calls.retry(id, { asItIs: true })}
-                done="It goes on"
+                call={() => calls.retry(id, { ignoreStepChanges: true })}
+                done="Run resumed"
                 then={again}
               >
-                Go on as it is
+                Ignore step changes
               </CallButton>
             )}
-            <CallButton needs="worker" call={() => calls.cancel(id)} done="The run is cancelled" then={again}>
-              Cancel this run
+            <CallButton needs="worker" call={() => calls.cancel(id)} done="Run cancelled" then={again}>
+              Cancel run
             </CallButton>
           </p>
         )}
@@ -138,12 +138,12 @@ function Again({
   if (!mayStepIn) return null
   return (
     <p class="acts">
-      <CallButton needs="operator" call={() => calls.retry(run.id)} done="It is tried again" then={again}>
-        Try this run again
+      <CallButton needs="operator" call={() => calls.retry(run.id)} done="Run retried" then={again}>
+        Retry run
       </CallButton>
       {task !== null && (
         <button type="button" onClick={() => setAsked(true)}>
-          With another payload…
+          Edit and retry
         </button>
       )}
       {isAsked && <OtherPayload runs={[run]} closed={() => setAsked(false)} driven={again} />}
@@ -196,10 +196,10 @@ function Value({ title, value }: { title: string; value: unknown }): JSX.Element
 
 const KINDS = {
   step: '',
-  sleep: 'sleeps',
-  wait: 'waits for',
-  all: 'waits for tasks',
-  undo: 'undoes',
+  sleep: 'sleep',
+  wait: 'wait for',
+  all: 'wait for child tasks',
+  undo: 'undo',
 } as const
 
 function Step({ step, now }: { step: StepView; now: number }): JSX.Element {
@@ -213,7 +213,7 @@ function Step({ step, now }: { step: StepView; now: number }): JSX.Element {
         {endedAt !== null && secondsText(endedAt)}
         {ms !== undefined && `, took ${lengthText(ms)}`}
         {attempt > 1 && `, attempt ${attempt}`}
-        {step.unasked === true && ', no longer asked for'}
+        {step.unasked === true && ', no longer called by the handler'}
         {step.bytes !== undefined && `, ${step.bytes} bytes`}
         {endedAt === null && typeof until === 'number' && `until ${dateText(until, now)}`}
       </span>

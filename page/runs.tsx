@@ -77,7 +77,7 @@ export function Runs({ place }: { place: Place }): JSX.Element {
       <h1>
         {value === undefined
           ? 'Runs'
-          : `${PERIODS.find(({ id }) => id === when)?.words ?? `Since ${clockText(value.since)}`} ${endsText(value.counts, groups, value.isWhole)}`}
+          : `${PERIODS.find(({ id }) => id === when)?.words ?? `Since ${clockText(value.since)}`}, ${endsText(value.counts, groups, value.isWhole)}`}
       </h1>
       <nav aria-label="Period">
         {PERIODS.map(({ id, title }) => (
@@ -98,11 +98,11 @@ export function Runs({ place }: { place: Place }): JSX.Element {
       {groups.length > 0 && (
         <section aria-labelledby="errors">
           <h2 id="errors">
-            What failed{' '}
+            Failed runs{' '}
             <span>
               {value?.isWhole === true
-                ? 'like errors together'
-                : `the newest ${numberText(FAILURES_SEEN)}, like errors together`}
+                ? 'grouped by error'
+                : `latest ${numberText(FAILURES_SEEN)}, grouped by error`}
             </span>
           </h2>
           <ul class="errors">
@@ -114,9 +114,9 @@ export function Runs({ place }: { place: Place }): JSX.Element {
       )}
       <section aria-labelledby="all">
         <h2 id="all">All runs</h2>
-        <Filters place={place} title="Ended as" states={RUN_ENDS} behind={<NodeFilter place={place} />}>
+        <Filters place={place} title="Outcome" states={RUN_ENDS} behind={<NodeFilter place={place} />}>
           <label class="long">
-            Part of the task's id
+            Task ID contains
             <input
               type="search"
               value={task}
@@ -126,7 +126,7 @@ export function Runs({ place }: { place: Place }): JSX.Element {
         </Filters>
         {value?.listed.items.length === 0 && (
           <p class="soft nothing">
-            {value.counts.length === 0 ? 'No run ended then.' : 'No run of this kind ended then.'}
+            {value.counts.length === 0 ? 'No runs finished in this period.' : 'No runs match the filters.'}
           </p>
         )}
         {value !== undefined && value.listed.items.length > 0 && (
@@ -203,28 +203,28 @@ function Hours({
   const failed = at.map(hour => sum(hour, LOST) || null)
   return (
     <section class="card" aria-labelledby="hours">
-      <h2 id="hours">Runs an hour</h2>
+      <h2 id="hours">Runs per hour</h2>
       <Chart
         at={at}
         series={[
-          { label: 'ended', tone: 'run', values: at.map(hour => sum(hour, RUN_ENDS)), isFilled: true },
+          { label: 'finished', tone: 'run', values: at.map(hour => sum(hour, RUN_ENDS)), isFilled: true },
           { label: 'failed or missed', tone: 'bad', values: failed },
         ]}
         text={numberText}
-        about={`Runs in each of ${at.length} hours, at most ${Math.max(0, ...at.map(hour => sum(hour, RUN_ENDS)))}`}
+        about={`Runs per hour over ${at.length} hours, peak ${Math.max(0, ...at.map(hour => sum(hour, RUN_ENDS)))}`}
       />
     </section>
   )
 }
 
 const COLUMNS: readonly Column[] = [
-  { title: 'Ended', class: 'ended' },
+  { title: 'Finished', class: 'ended' },
   { title: 'Task', class: 'id' },
   { title: 'State', class: 'state' },
   { title: 'Handler', class: 'handler' },
   { title: 'Node', class: 'node' },
   { title: 'Result', class: 'result' },
-  { title: 'Took', class: 'end' },
+  { title: 'Duration', class: 'end' },
 ]
 
 function Table({

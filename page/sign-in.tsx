@@ -15,14 +15,15 @@ const WHERE = {
   ),
   given: (
     <>
-      The token is the one that the node is started with: <code>CARILLON_TOKEN</code> for{' '}
-      <code>carillon up</code>, <code>http.token</code> in a program. Set one if there is none.
+      Use the token that the node was started with: <code>CARILLON_TOKEN</code> or the <code>http.token</code>{' '}
+      option. If neither is set, set one and restart the node.
     </>
   ),
   mounted: (
     <>
-      The token is the one that the app is started with: <code>CARILLON_TOKEN</code>, or <code>token</code> of{' '}
-      <code>node.page()</code>. Set one if there is none.
+      Use the token that the application was started with: <code>CARILLON_TOKEN</code> or the{' '}
+      <code>token</code> option of <code>node.dashboard()</code>. If neither is set, set one and restart the
+      application.
     </>
   ),
 }
@@ -35,7 +36,7 @@ export function SignInElsewhere(): JSX.Element {
         <h1>
           <Bell /> Carillon
         </h1>
-        <p role="alert">The app has not let you in. Sign in there, and load this page again.</p>
+        <p role="alert">Access denied. Sign in to the application, then reload this page.</p>
       </form>
     </main>
   )
@@ -54,7 +55,7 @@ export function SignIn({ why, signedIn }: { why: string; signedIn: (token: strin
       signedIn(token)
     } catch (error) {
       const { code, message } = errorOf(error)
-      setProblem(code === 'UNAUTHORIZED' ? 'This node does not know that token.' : message)
+      setProblem(code === 'UNAUTHORIZED' ? 'The token or access key is not valid.' : message)
     }
     setBusy(false)
   }
@@ -91,7 +92,8 @@ export function SignIn({ why, signedIn }: { why: string; signedIn: (token: strin
           Sign in
         </button>
         <p id="where" class="soft">
-          {SIGN_IN !== 'app' && WHERE[SIGN_IN]} A key of your own comes from <code>carillon keys add</code>.
+          {SIGN_IN !== 'app' && WHERE[SIGN_IN]} To create a personal access key, run{' '}
+          <code>carillon keys add</code>.
         </p>
       </form>
     </main>

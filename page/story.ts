@@ -11,53 +11,47 @@ export function storyOf(run: RunView, task: TaskView | null, now: number): strin
   const lateMs = latenessOf(run)
   const limitMs = PRECISION_MS[task?.policy.precision ?? 'normal']
   const { backfillOf } = run
-  const call = manual
-    ? 'It was started by hand. '
-    : backfillOf === undefined
-      ? ''
-      : `It is a backfill of ${backfillOf}. `
+  const call = manual ? 'Triggered manually. ' : backfillOf === undefined ? '' : `Backfill of ${backfillOf}. `
   const began = (): string => {
-    if (startedAt === null) return ''
-    if (attempt > 1) return `Its attempt ${attempt} began at ${secondsText(startedAt)}${where}`
-    if (backfillOf !== undefined) return `It began at ${secondsText(startedAt)}${where}`
-    if (lateMs === undefined || lateMs <= limitMs) return `It began on time${where}`
-    return `It began ${lengthText(lateMs)} after its instant${where}`
+    if (startedAt === null) return 'The run started'
+    if (attempt > 1) return `Attempt ${attempt} started at ${secondsText(startedAt)}${where}`
+    if (backfillOf !== undefined) return `The run started at ${secondsText(startedAt)}${where}`
+    if (lateMs === undefined || lateMs <= limitMs) return `The run started on time${where}`
+    return `The run started ${lengthText(lateMs)} late${where}`
   }
   const lasted = startedAt === null || endedAt === null ? '' : ` after ${lengthText(endedAt - startedAt)}`
   const max = task?.policy.retry.max
   switch (state) {
     case 'completed':
-      return `${call}${began()}, and completed${lasted}.${attempt > 1 ? ` ${counted(attempt - 1, 'attempt')} before it failed.` : ''}`
+      return `${call}${began()} and completed${lasted}.${attempt > 1 ? ` ${counted(attempt - 1, 'earlier attempt')} failed.` : ''}`
     case 'failed': {
-      const tries = attempt === 0 ? 'before an attempt' : `after ${counted(attempt, 'attempt')}`
+      const tries = attempt === 0 ? 'before its first attempt' : `after ${counted(attempt, 'attempt')}`
       const why =
-        max !== undefined && attempt < max && attempt > 0
-          ? ', as its error says that another one is of no use'
-          : ''
-      return `${call}It failed for good ${tries}${why}. ${error === undefined ? '' : `The last error: ${error.message}`}`
+        max !== undefined && attempt < max && attempt > 0 ? ' because the error is not retryable' : ''
+      return `${call}The run failed permanently ${tries}${why}. ${error === undefined ? '' : `Last error: ${error.message}`}`
     }
     case 'retrying':
-      return `${call}Attempt ${attempt} failed${error === undefined ? '' : `: ${error.message}`}. The next one begins ${retryAt === null ? 'soon' : awayText(retryAt, now)}${max === undefined ? '' : `; ${max} are allowed`}.`
+      return `${call}Attempt ${attempt} failed${error === undefined ? '' : `: ${error.message}`}. The next attempt starts ${retryAt === null ? 'soon' : awayText(retryAt, now)}${max === undefined ? '' : ` (maximum ${max} attempts)`}.`
     case 'running':
-      return `${call}${began()}, and has been running for ${lengthText(now - (startedAt ?? now))}.`
+      return `${call}${began()} and has been running for ${lengthText(now - (startedAt ?? now))}.`
     case 'queued': {
       const wait = lengthText(
         Math.max(0, now - (backfillOf === undefined ? scheduledAt : (task?.createdAt ?? now))),
       )
-      return `${call}It has been waiting for ${wait}: every process with the handler ${run.name} is busy, or there is none, or a run before it goes on.`
+      return `${call}The run has been queued for ${wait}. Either no worker with the handler ${run.name} is available, or a previous run has not finished.`
     }
     case 'waiting':
       if (run.held !== undefined)
-        return `It is held ${run.held.text}: its handler does not fit what it has done.`
+        return `The run is blocked ${run.held.text}. The handler no longer matches the recorded steps.`
       return `${call}${waitOf(run, now)}`
     case 'missed':
-      return `No node ran at ${dateText(scheduledAt, now)}, or none could take it in time, and the task says that late runs are left out.`
+      return `No node could start the run due at ${dateText(scheduledAt, now)} in time, so the misfire policy skipped it.`
     case 'skipped':
-      return 'It was left out, as the run before was still going and the task allows no second one beside it.'
+      return 'The overlap policy skipped this run because the previous run had not finished.'
     case 'cancelled':
-      return `${call}It was cancelled${endedAt === null ? '' : ` at ${dateText(endedAt, now)}`}.`
+      return `${call}The run was cancelled${endedAt === null ? '' : ` at ${dateText(endedAt, now)}`}.`
     case 'unknown':
-      return `${call}An attempt was started${where}, and then its process was lost. Whether it ended is not known, and the task allows no second attempt by itself.`
+      return `${call}An attempt started${where}, but its process was lost, so the outcome is unknown. The task's guarantee does not allow an automatic retry.`
   }
 }
 
@@ -81,7 +75,7 @@ export function explained(told: Explanation, task: TaskView | null, now: number)
       // Each attempt is told with its node.
       (code !== 'taken-over' || !isInAttempts),
   )
-  const further = others.map(({ text }) => `${sentence(withTimes(text, now))}.`)
+  const further = others.map(({ text }) => sentence(withTimes(text, now)))
   if (run === null || (TOLD_BY_REASONS.has(run.state) && further.length > 0))
     return [`${VERDICTS[told.verdict]}.`, ...further].join(' ')
   const story = isInAttempts ? attemptsStory(told, entered) : storyOf(run, task, now)
@@ -89,22 +83,22 @@ export function explained(told: Explanation, task: TaskView | null, now: number)
 }
 
 const VERDICTS = {
-  ran: 'It ran',
-  'did-not-run': 'It did not run',
-  running: 'It runs',
-  waiting: 'It is due, and waits',
-  'will-run': 'It will run',
-  'will-not-run': 'It will not run',
-  unknown: 'Nobody knows what became of it',
+  ran: 'This occurrence ran',
+  'did-not-run': 'This occurrence did not run',
+  running: 'This occurrence is running',
+  waiting: 'This occurrence is waiting',
+  'will-run': 'This occurrence will run',
+  'will-not-run': 'This occurrence will not run',
+  unknown: 'The outcome is unknown',
 } as const satisfies Record<Explanation['verdict'], string>
 
 const ENDS: Readonly<Record<string, string>> = {
   completed: 'completed after',
   failed: 'failed after',
-  timeout: 'was given up after',
+  timeout: 'timed out after',
   lost: 'was lost after',
-  returned: 'was given back after',
-  open: 'has no known end after',
+  returned: 'was requeued after',
+  open: 'had no recorded outcome after',
 }
 /** Of more attempts those in the middle are counted. */
 const ATTEMPTS_TOLD = 5
@@ -112,28 +106,27 @@ const ATTEMPTS_TOLD = 5
 function attemptsStory({ reasons, run, at }: Explanation, attempts: readonly AttemptView[]): string {
   const isTwice = reasons.some(({ code }) => code === 'ran-twice')
   const areApart = new Set(attempts.map(({ node }) => node)).size > 1
-  const sentences = attempts.map(({ node, worker, startedAt, endedAt, end, error }, i) => {
-    const who = areApart
-      ? node === ''
-        ? 'A node that is no longer known'
-        : `Node ${nodeText(node, worker)}`
-      : 'It'
+  const sentences = attempts.map(({ attempt, node, worker, startedAt, endedAt, end, error }, i) => {
+    const nodeName = node === '' ? 'an unknown node' : `node ${nodeText(node, worker)}`
+    const where = areApart ? ` on ${nodeName}` : ''
     const since = (startedAt ?? 0) - (i === 0 ? (at ?? 0) : (attempts[i - 1]?.endedAt ?? startedAt ?? 0))
     const when =
       i === 0
         ? since < 1000
-          ? 'began on time'
-          : `began ${lengthText(since)} late`
-        : `began again ${since < 1 ? 'at once' : `${lengthText(since)} later`}`
+          ? 'on time'
+          : `${lengthText(since)} late`
+        : since < 1
+          ? 'immediately'
+          : `${lengthText(since)} later`
     const lasted = lengthText(Math.max(0, (endedAt ?? startedAt ?? 0) - (startedAt ?? 0)))
-    return `${who} ${when}, and ${ENDS[end] ?? 'ended after'} ${lasted}${error === undefined ? '' : ` (${error})`}.`
+    return `Attempt ${attempt} started ${when}${where} and ${ENDS[end] ?? 'ended after'} ${lasted}${error === undefined ? '' : ` (${error})`}.`
   })
   const left = sentences.length - ATTEMPTS_TOLD
-  if (left > 1) sentences.splice(2, left, `${counted(left, 'further attempt')} went the same way.`)
+  if (left > 1) sentences.splice(2, left, `${counted(left, 'more attempt')} followed.`)
   const head = isTwice
-    ? 'It was begun more than once, and may have done its work twice; both had the same idempotency key.'
-    : `It took ${counted(attempts.length, 'attempt')}.`
-  return [...(run?.manual === true ? ['It was started by hand.'] : []), head, ...sentences].join(' ')
+    ? 'The run started more than once and may have done its work twice. All attempts had the same idempotency key.'
+    : `The run took ${counted(attempts.length, 'attempt')}.`
+  return [...(run?.manual === true ? ['Triggered manually.'] : []), head, ...sentences].join(' ')
 }
 
 /** Reasons come with instants and nodes as programs write them. */
@@ -152,7 +145,7 @@ function waitOf(run: RunView, now: number): string {
   const { wakeAt = null } = run
   const message = awaitedMessage(run)
   const until = wakeAt === null ? '' : `, until ${dateText(wakeAt, now)} at the latest`
-  if (message !== undefined) return `Its handler waits for the message "${message}"${until}.`
-  if (wakeAt !== null) return `Its handler sleeps, and goes on ${awayText(wakeAt, now)}.`
-  return 'Its handler waits for other tasks.'
+  if (message !== undefined) return `The workflow is waiting for the message "${message}"${until}.`
+  if (wakeAt !== null) return `The workflow is sleeping and resumes ${awayText(wakeAt, now)}.`
+  return 'The workflow is waiting for child tasks.'
 }

@@ -25,7 +25,7 @@ import { Trouble, useNow, useSay } from './parts.tsx'
 import { hrefOf } from './place.ts'
 import { useMay } from './role.tsx'
 import { goTo } from './use-place.ts'
-import { scheduleInWords } from './words.ts'
+import { MISFIRE, OVERLAP, scheduleInWords } from './words.ts'
 
 const INSTANTS = 8
 
@@ -48,9 +48,9 @@ export function TaskForm({ id, like }: { id: string | undefined; like: string | 
   if (value === undefined || (from !== undefined && value.task === null))
     return (
       <main>
-        <h1>{from ?? 'A new task'}</h1>
+        <h1>{from ?? 'New task'}</h1>
         <Trouble error={error} again={again} />
-        {value !== undefined && <p class="soft nothing">There is no such task, or it has ended.</p>}
+        {value !== undefined && <p class="soft nothing">This task does not exist or has finished.</p>}
       </main>
     )
   const { task, handlers } = value
@@ -107,15 +107,15 @@ function Form({
       if (task === undefined && options.id !== undefined && (await calls.task(options.id)) !== null)
         throw new CarillonError(
           'CONFLICT',
-          `There is a task ${options.id}: change that, or take another id`,
+          `Task ${options.id} already exists. Edit that task, or choose another ID.`,
           {
             field: 'id',
           },
         )
       const [answer] = await calls.scheduleEach([options])
-      if (answer === undefined) throw new CarillonError('UNREACHABLE', 'The node did not answer')
+      if (answer === undefined) throw new CarillonError('UNREACHABLE', 'The node did not respond.')
       if ('error' in answer) throw new CarillonError('INVALID', answer.error.message, answer.error)
-      say(task === undefined ? 'It is scheduled' : 'It is changed')
+      say(task === undefined ? 'Task created' : 'Task saved')
       goTo(hrefOf('tasks', answer.id))
     } catch (error) {
       setRefused(errorOf(error))
@@ -130,7 +130,7 @@ function Form({
             {task === undefined ? 'Tasks' : task.id}
           </a>
         </p>
-        <h1>{task === undefined ? 'A new task' : `Change ${task.id}`}</h1>
+        <h1>{task === undefined ? 'New task' : `Edit ${task.id}`}</h1>
         {task !== undefined && isOfProgram(task) && <ProgramNote task={task} />}
       </header>
       <form ref={form} class="fields" noValidate onSubmit={event => void save(event)}>
@@ -147,14 +147,14 @@ function Form({
           </p>
         )}
         <div class="acts">
-          {!may && <p class="soft">Your token may look, but schedules nothing.</p>}
+          {!may && <p class="soft">Your role is read-only and cannot schedule tasks.</p>}
           {may && (
             <button type="submit" class="main" aria-busy={isBusy}>
-              {task === undefined ? 'Schedule it' : 'Save'}
+              {task === undefined ? 'Create task' : 'Save'}
             </button>
           )}
           <a class="button" href={task === undefined ? hrefOf('tasks') : hrefOf('tasks', task.id)}>
-            Leave it
+            Discard
           </a>
         </div>
       </form>
@@ -176,15 +176,15 @@ function What({
   const near = isUnknown ? nearest(name, handlers) : undefined
   return (
     <fieldset>
-      <legend>What</legend>
+      <legend>Task</legend>
       <div class="pair">
         <Text parts={parts} field="name" label="Handler" list="handlers" autoFocus={isNew}>
           {isUnknown &&
-            `This node has no such handler: another one runs it, or it waits.${near === undefined ? '' : ` Do you mean ${near}?`}`}
+            `This node does not have this handler. Runs wait unless another process has it.${near === undefined ? '' : ` Did you mean ${near}?`}`}
         </Text>
         {isNew && (
-          <Text parts={parts} field="id" label="Id" placeholder="made for you">
-            With one of your own it is found again.
+          <Text parts={parts} field="id" label="ID" placeholder="auto-generated">
+            Optional. A custom ID makes the task easier to find.
           </Text>
         )}
       </div>
@@ -193,27 +193,27 @@ function What({
           <option key={each} value={each} />
         ))}
       </datalist>
-      <Text parts={parts} field="payload" label="Payload, as JSON" rows={3} placeholder="none" />
+      <Text parts={parts} field="payload" label="Payload (JSON)" rows={3} placeholder="none" />
     </fieldset>
   )
 }
 
 const WAYS: readonly { readonly when: When; readonly title: string }[] = [
-  { when: 'cron', title: 'By the clock' },
-  { when: 'rrule', title: 'By a rule' },
-  { when: 'every', title: 'Every' },
-  { when: 'at', title: 'Once, at' },
-  { when: 'after', title: 'Once, in' },
+  { when: 'cron', title: 'Cron' },
+  { when: 'rrule', title: 'RRULE' },
+  { when: 'every', title: 'Interval' },
+  { when: 'at', title: 'At a time' },
+  { when: 'after', title: 'After a delay' },
   { when: 'now', title: 'Now' },
-  { when: 'when', title: 'After others' },
+  { when: 'when', title: 'After other tasks' },
 ]
 
 const PATTERNS = [
-  ['0 9 * * 1-5', 'weekdays at nine'],
-  ['0 2 * * *', 'each night at two'],
-  ['0 * * * *', 'each hour'],
-  ['*/15 * * * *', 'each quarter of an hour'],
-  ['0 6 1 * *', 'the first of each month at six'],
+  ['0 9 * * 1-5', 'weekdays at 09:00'],
+  ['0 2 * * *', 'daily at 02:00'],
+  ['0 * * * *', 'every hour'],
+  ['*/15 * * * *', 'every 15 minutes'],
+  ['0 6 1 * *', 'monthly on the 1st at 06:00'],
 ] as const
 
 function Times({ parts }: { parts: FormParts }): JSX.Element {
@@ -225,8 +225,8 @@ function Times({ parts }: { parts: FormParts }): JSX.Element {
     isLocal || when === 'at' || (when !== 'when' && (draft.start + draft.end !== '' || hasCalendars))
   return (
     <fieldset>
-      <legend>When</legend>
-      <div class="ways" role="radiogroup" aria-label="When">
+      <legend>Schedule</legend>
+      <div class="ways" role="radiogroup" aria-label="Schedule type">
         {WAYS.map(way => (
           <label key={way.when}>
             <input
@@ -242,36 +242,38 @@ function Times({ parts }: { parts: FormParts }): JSX.Element {
       </div>
       <div class="pair">
         {when === 'cron' && (
-          <Text parts={parts} field="cron" label="Pattern" list="patterns">
-            Minute, hour, day, month, weekday; with seconds first, if there are six.
+          <Text parts={parts} field="cron" label="Cron expression" list="patterns">
+            Minute, hour, day, month and weekday. An optional extra first field sets the seconds.
           </Text>
         )}
         {when === 'rrule' && (
-          <Text parts={parts} field="rrule" label="Rule of iCalendar" rows={2}>
-            It counts from its DTSTART, or from “Not before”; RDATE and EXDATE on lines of their own.
+          <Text parts={parts} field="rrule" label="iCalendar recurrence rule" rows={2}>
+            The rule starts at its DTSTART or at “Start time”. Put RDATE and EXDATE on separate lines.
           </Text>
         )}
         {when === 'every' && (
-          <Text parts={parts} field="every" label="Each">
-            Like 90s, 15m, 1h30m or 2d.
+          <Text parts={parts} field="every" label="Interval">
+            For example, 90s, 15m, 1h30m or 2d.
           </Text>
         )}
-        {when === 'at' && <Text parts={parts} field="at" label="At" type="datetime-local" step={1} />}
+        {when === 'at' && (
+          <Text parts={parts} field="at" label="Date and time" type="datetime-local" step={1} />
+        )}
         {when === 'after' && (
-          <Text parts={parts} field="after" label="From now">
-            Like 90s, 15m, 1h30m or 2d.
+          <Text parts={parts} field="after" label="Delay">
+            For example, 90s, 15m, 1h30m or 2d.
           </Text>
         )}
         {when === 'when' && (
           <>
-            <Text parts={parts} field="awaited" label="Ids of tasks" placeholder="load, rates">
-              It runs each time all of them have completed anew.
+            <Text parts={parts} field="awaited" label="Task IDs" placeholder="load, rates">
+              The task runs whenever all these tasks have completed since its last run.
             </Text>
-            <Text parts={parts} field="max" label="How often at most" inputMode="numeric" />
+            <Text parts={parts} field="max" label="Maximum runs" inputMode="numeric" />
           </>
         )}
         {hasZone && <Text parts={parts} field="tz" label="Time zone" list="zones" />}
-        {when === 'every' && <Choice parts={parts} field="from" label="Counted from" values={FROM} />}
+        {when === 'every' && <Choice parts={parts} field="from" label="Interval mode" values={FROM} />}
       </div>
       <datalist id="patterns">
         {PATTERNS.map(([pattern, words]) => (
@@ -287,20 +289,25 @@ function Times({ parts }: { parts: FormParts }): JSX.Element {
       </datalist>
       {isRecurring(draft) && (
         <details open={[draft.start, draft.end, draft.max, draft.jitter, draft.first].some(Boolean)}>
-          <summary>From, until, spread, and nights on which clocks change</summary>
+          <summary>Start, end, jitter and daylight saving time</summary>
           <div class="pair">
-            <Text parts={parts} field="start" label="Not before" type="datetime-local" />
-            <Text parts={parts} field="end" label="Not after" type="datetime-local" />
-            <Text parts={parts} field="max" label="How often at most" inputMode="numeric" />
-            <Text parts={parts} field="jitter" label="Spread over">
-              Each task gets its own share of it, so that many do not begin at once. With auto it gets the
-              quietest minute of the hour, once it is saved.
+            <Text parts={parts} field="start" label="Start time" type="datetime-local" />
+            <Text parts={parts} field="end" label="End time" type="datetime-local" />
+            <Text parts={parts} field="max" label="Maximum runs" inputMode="numeric" />
+            <Text parts={parts} field="jitter" label="Jitter">
+              Delays the task by a fixed offset within this duration, to spread load. Enter “auto” to pick the
+              least busy minute of the hour when you save.
             </Text>
-            <Choice parts={parts} field="first" label="The first run comes" values={FIRST} />
+            <Choice parts={parts} field="first" label="First run" values={FIRST} />
             {isLocal && (
               <>
-                <Choice parts={parts} field="gap" label="A time that does not exist" values={GAP} />
-                <Choice parts={parts} field="twice" label="A time that comes twice" values={TWICE} />
+                <Choice parts={parts} field="gap" label="If a clock change skips the time" values={GAP} />
+                <Choice
+                  parts={parts}
+                  field="twice"
+                  label="If a clock change repeats the time"
+                  values={TWICE}
+                />
               </>
             )}
           </div>
@@ -308,22 +315,10 @@ function Times({ parts }: { parts: FormParts }): JSX.Element {
       )}
       {isRecurring(draft) && (calendars.size > 0 || hasCalendars) && (
         <div class="pair">
-          <Text
-            parts={parts}
-            field="except"
-            label="Not within the calendars"
-            list="calendars"
-            placeholder="none"
-          />
-          <Text
-            parts={parts}
-            field="only"
-            label="Only within the calendar"
-            list="calendars"
-            placeholder="none"
-          />
+          <Text parts={parts} field="except" label="Exclude calendars" list="calendars" placeholder="none" />
+          <Text parts={parts} field="only" label="Restrict to calendar" list="calendars" placeholder="none" />
           {hasCalendars && (
-            <Choice parts={parts} field="otherwise" label="A time that they forbid" values={OTHERWISE} />
+            <Choice parts={parts} field="otherwise" label="Excluded occurrences" values={OTHERWISE} />
           )}
           <datalist id="calendars">
             {[...calendars.keys()].map(name => (
@@ -336,28 +331,21 @@ function Times({ parts }: { parts: FormParts }): JSX.Element {
   )
 }
 
-const FROM = { phase: 'the clock', completion: 'the end of the run before' }
-const FIRST = { '': 'by the schedule', now: 'when the task is made' }
+const FROM = { phase: 'fixed rate', completion: 'fixed delay after each run' }
+const FIRST = { '': 'on schedule', now: 'when the task is created' }
 const OTHERWISE = {
-  skip: 'is left out',
-  next: 'comes at the next allowed',
-  previous: 'comes at the allowed before',
+  skip: 'skip',
+  next: 'move to the next allowed time',
+  previous: 'move to the previous allowed time',
 }
-const GAP = { auto: 'as cron does', skip: 'is left out', shift: 'comes later' }
+const GAP = { auto: 'same as cron', skip: 'skip', shift: 'run later' }
 const TWICE = {
-  auto: 'as cron does',
-  first: 'runs the first time',
-  second: 'runs the second time',
-  both: 'runs both times',
+  auto: 'same as cron',
+  first: 'run the first time',
+  second: 'run the second time',
+  both: 'run both times',
 }
-const KINDS = { exponential: 'longer each time', fixed: 'always the same', immediate: 'none' }
-const MISFIRE = { once: 'run once, late', all: 'all run, late', skip: 'left out' }
-const OVERLAP = {
-  allow: 'runs beside it',
-  skip: 'is left out',
-  'queue-one': 'waits, one at most',
-  'cancel-old': 'cancels it',
-}
+const KINDS = { exponential: 'exponential', fixed: 'fixed', immediate: 'none' }
 const GUARANTEE = {
   'at-least-once': 'at least once',
   'at-most-once': 'at most once',
@@ -370,18 +358,18 @@ function Retries({ parts }: { parts: FormParts }): JSX.Element {
   const isOnce = guarantee === 'at-most-once'
   return (
     <fieldset>
-      <legend>If it fails</legend>
+      <legend>Retries</legend>
       {isOnce ? (
-        <p class="soft">It is started at most once, so nothing tries again.</p>
+        <p class="soft">At-most-once tasks are never retried automatically.</p>
       ) : (
         <div class="pair">
-          <Text parts={parts} field="attempts" label="Attempts in all" inputMode="numeric" />
+          <Text parts={parts} field="attempts" label="Maximum attempts" inputMode="numeric" />
           {attempts.trim() !== '1' && (
             <>
-              <Choice parts={parts} field="retryKind" label="Pause between" values={KINDS} />
-              {retryKind !== 'immediate' && <Text parts={parts} field="retryBase" label="First pause" />}
+              <Choice parts={parts} field="retryKind" label="Backoff" values={KINDS} />
+              {retryKind !== 'immediate' && <Text parts={parts} field="retryBase" label="Initial delay" />}
               {retryKind === 'exponential' && (
-                <Text parts={parts} field="retryMaxDelay" label="Longest pause" />
+                <Text parts={parts} field="retryMaxDelay" label="Maximum delay" />
               )}
             </>
           )}
@@ -397,23 +385,18 @@ function More({ parts, isNew }: { parts: FormParts; isNew: boolean }): JSX.Eleme
   const isHere = ['timeout', 'misfire', 'overlap', 'guarantee', 'precision', 'priority', 'tags', 'keep']
   return (
     <details open={at !== undefined && isHere.includes(at)}>
-      <summary>More: timeout, overlap, tags</summary>
+      <summary>Advanced: timeout, overlap, tags</summary>
       <div class="pair">
-        <Text parts={parts} field="timeout" label="Timeout of an attempt" placeholder="none" />
+        <Text parts={parts} field="timeout" label="Timeout per attempt" placeholder="none" />
         {isRecurring(draft) && (
-          <Choice
-            parts={parts}
-            field="overlap"
-            label="While the last run goes on, the next"
-            values={OVERLAP}
-          />
+          <Choice parts={parts} field="overlap" label="If runs overlap" values={OVERLAP} />
         )}
-        <Choice parts={parts} field="misfire" label="Instants missed while no node ran" values={MISFIRE} />
-        {isNew && <Choice parts={parts} field="guarantee" label="Runs" values={GUARANTEE} />}
+        <Choice parts={parts} field="misfire" label="Missed runs (misfire policy)" values={MISFIRE} />
+        {isNew && <Choice parts={parts} field="guarantee" label="Guarantee" values={GUARANTEE} />}
         <Choice parts={parts} field="precision" label="Precision" values={PRECISION} />
-        <Text parts={parts} field="priority" label="Priority, -100 to 100" inputMode="numeric" />
-        <Text parts={parts} field="tags" label="Tags, with commas between" />
-        <Text parts={parts} field="keep" label="Keep ended runs for" placeholder="as the node does" />
+        <Text parts={parts} field="priority" label="Priority (-100 to 100)" inputMode="numeric" />
+        <Text parts={parts} field="tags" label="Tags (comma-separated)" />
+        <Text parts={parts} field="keep" label="Run history retention" placeholder="node default" />
       </div>
     </details>
   )
@@ -518,14 +501,13 @@ function Preview({ result, now, id }: { result: Checked; now: number; id: string
     }
     return found
   }, [schedule, id, Math.floor(now / 60_000)])
-  if (schedule === undefined)
-    return <p class="soft">What you write is shown here as the instants that come of it.</p>
+  if (schedule === undefined) return <p class="soft">Enter a schedule to preview its upcoming runs.</p>
   return (
     <section aria-labelledby="preview">
       {result.defined === undefined && (
-        <p class="soft small">Until what is wrong is mended, this is the schedule from before:</p>
+        <p class="soft small">The form has an error. This preview shows the last valid schedule.</p>
       )}
-      <h2 id="preview">{schedule.kind === 'at' ? 'It runs' : 'It runs next'}</h2>
+      <h2 id="preview">{schedule.kind === 'at' ? 'Scheduled time' : 'Upcoming runs'}</h2>
       <p class="why">{scheduleInWords(schedule, now)}</p>
       {!isWhen(schedule) && <Coming schedule={schedule} instants={instants} now={now} />}
     </section>

@@ -60,8 +60,9 @@ export function TaskInstants({
   return (
     <section aria-labelledby="past">
       <h2 id="past">
-        {shown.length < 2 ? 'Its instants' : `The last ${shown.length} runs`}
-        {coming.length > 0 && shown.length > 1 && ', and what comes'} <span>late by, and how they ended</span>
+        {shown.length < 2 ? 'Runs' : `Last ${shown.length} runs`}
+        {coming.length > 0 && shown.length > 1 && ' and upcoming runs'}{' '}
+        <span>scheduling lag and outcome</span>
       </h2>
       <div class="card">
         <div ref={place}>
@@ -142,7 +143,7 @@ export function TaskInstants({
           })}
         </ol>
         <p class="more">
-          <a href={hrefOf('runs', undefined, { task: id, when: 'week' })}>All that ended in 7 days</a>
+          <a href={hrefOf('runs', undefined, { task: id, when: 'week' })}>All runs in the last 7 days</a>
         </p>
         <AnotherInstant id={id} />
       </div>

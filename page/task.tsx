@@ -8,7 +8,7 @@ import { isWhen } from '../src/task/when.ts'
 import { Backfill, mayBackfill } from './backfill.tsx'
 import { learnCalendars } from './calendars.ts'
 import { Coming } from './coming.tsx'
-import { Dialog } from './dialog.tsx'
+import { ConfirmDialog, Dialog } from './dialog.tsx'
 import { payloadOf } from './draft.ts'
 import { labelOf } from './labels.ts'
 import { nextInstants } from './lines.ts'
@@ -21,7 +21,16 @@ import { useMay } from './role.tsx'
 import { InstantStory, RunStory } from './run-story.tsx'
 import { awaitedMessage } from './story.ts'
 import { TaskInstants } from './task-instants.tsx'
-import { awayText, counted, dateText, lengthText, scheduleInWords, scheduleText, sentence } from './words.ts'
+import {
+  awayText,
+  dateText,
+  lengthText,
+  MISFIRE,
+  OVERLAP,
+  scheduleInWords,
+  scheduleText,
+  sentence,
+} from './words.ts'
 
 const RUNS_SEEN = 100
 const NEXT_SEEN = 6
@@ -89,7 +98,9 @@ export function Task({
       <div class="wide">
         {runs.length === 0 && (
           <section class="card">
-            <p class="soft">{task === null ? 'There is nothing left of it.' : 'It has not run yet.'}</p>
+            <p class="soft">
+              {task === null ? 'No runs of this task are retained.' : 'This task has not run yet.'}
+            </p>
           </section>
         )}
         {(runs.length > 1 || (runs.length === 1 && next.length > 0)) && (
@@ -117,9 +128,11 @@ export function Task({
 function NoTask({ id }: { id: string }): JSX.Element {
   return (
     <>
-      <p class="nothing soft">There is no such task: it never was, or it ended and is no longer kept.</p>
+      <p class="nothing soft">
+        Task not found. The task never existed, or it finished and is no longer retained.
+      </p>
       <a class="button" href={hrefOf('tasks', undefined, { q: id })}>
-        Look for it
+        Search tasks
       </a>
     </>
   )
@@ -130,21 +143,21 @@ function aboutText(task: TaskView, now: number): string {
   const words = scheduleInWords(schedule, now)
   const next =
     state === 'paused'
-      ? 'It is paused: nothing runs until somebody resumes it.'
+      ? 'The task is paused and does not run until you resume it.'
       : state === 'dead'
-        ? 'Its last run failed for good, and nothing comes by itself.'
+        ? 'The last run failed permanently and will not be retried automatically.'
         : nextAt === null
           ? ''
-          : `Next ${awayText(nextAt, now)}.`
+          : `Next run ${awayText(nextAt, now)}.`
   const failures = isFailing(lastRun) ? (lastRun?.failures ?? 0) : 0
-  const failed = failures > 1 ? ` It failed ${timesText(failures)} in a row.` : ''
-  return `${sentence(words)}, by the handler ${name}. ${next}${failed}`
+  const failed = failures > 1 ? ` Failed ${timesText(failures)} in a row.` : ''
+  return `${sentence(words)} Handler: ${name}. ${next}${failed}`
 }
 
 function endedText([latest]: readonly RunView[]): string {
   return latest === undefined
-    ? 'No such task: it never was, or it ended long ago.'
-    : 'This task has ended. What it did is still here.'
+    ? 'Task not found. The task never existed, or it finished and is no longer retained.'
+    : 'This task has finished. Its run history is shown below.'
 }
 
 function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.Element {
@@ -163,10 +176,10 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
           needs="operator"
           class="main"
           call={() => calls.retry(id)}
-          done="It runs again"
+          done="Run retried"
           then={again}
         >
-          Run again
+          Retry
         </CallButton>
       ) : isPendingOneShot(task) ? (
         mayWork && (
@@ -179,19 +192,19 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
           needs="worker"
           class="main"
           call={() => calls.trigger(id)}
-          done="It runs now, beside its schedule"
+          done="Run triggered"
           then={again}
         >
           Run now
         </CallButton>
       )}
       {state === 'paused' ? (
-        <CallButton needs="operator" call={() => calls.resume(id)} done="It goes on" then={again}>
+        <CallButton needs="operator" call={() => calls.resume(id)} done="Task resumed" then={again}>
           Resume
         </CallButton>
       ) : (
         state !== 'dead' && (
-          <CallButton needs="operator" call={() => calls.pause(id)} done="It is paused" then={again}>
+          <CallButton needs="operator" call={() => calls.pause(id)} done="Task paused" then={again}>
             Pause
           </CallButton>
         )
@@ -208,7 +221,7 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
       )}
       {mayWork && (
         <a class="button" href={hrefOf('schedule', id)}>
-          Change
+          Edit
         </a>
       )}
       {mayWork && (
@@ -217,54 +230,32 @@ function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.El
         </button>
       )}
       {asked === 'trigger' && (
-        <Dialog title={`Run ${id} twice?`} closed={close}>
-          <p>
-            This one-shot task is still {state}. Running it now starts a second run from the beginning, and
-            does not replace the first.
-          </p>
-          <div class="acts">
-            <CallButton
-              needs="worker"
-              class="main"
-              call={() => calls.trigger(id)}
-              done="A second run has started"
-              then={() => {
-                close()
-                again()
-              }}
-            >
-              Start a second run
-            </CallButton>
-            <button type="button" onClick={close}>
-              Leave it
-            </button>
-          </div>
-        </Dialog>
+        <ConfirmDialog
+          title={`Run ${id} twice?`}
+          action="Start a second run"
+          needs="worker"
+          call={() => calls.trigger(id)}
+          done="A second run has started"
+          then={again}
+          closed={close}
+        >
+          This one-off task is still {state}. Running it now starts a second run from the beginning, and does
+          not replace the first.
+        </ConfirmDialog>
       )}
       {asked === 'cancel' && (
-        <Dialog title={`Cancel ${id}?`} closed={close}>
-          <p>
-            It will not run again{open.length === 0 ? '' : ', and what runs now is told to stop'}. That can
-            not be undone.
-          </p>
-          <div class="acts">
-            <CallButton
-              needs="worker"
-              class="main"
-              call={() => calls.cancel(id)}
-              done="It is cancelled"
-              then={() => {
-                close()
-                again()
-              }}
-            >
-              Cancel the task
-            </CallButton>
-            <button type="button" onClick={close}>
-              Leave it
-            </button>
-          </div>
-        </Dialog>
+        <ConfirmDialog
+          title={`Cancel ${id}?`}
+          action="Cancel the task"
+          needs="worker"
+          call={() => calls.cancel(id)}
+          done="Task cancelled"
+          then={again}
+          closed={close}
+        >
+          The task will not run again{open.length === 0 ? '' : ', and its runs in flight will be aborted'}.
+          You cannot undo this.
+        </ConfirmDialog>
       )}
       {asked === 'backfill' && <Backfill task={task} close={close} />}
       {asked === 'message' && <Message id={id} name={message ?? ''} close={close} again={again} />}
@@ -299,7 +290,7 @@ function Message({
     }
     try {
       await calls.send(id, String(form.get('name')), value)
-      say('The message is sent')
+      say('Message sent')
       close()
       again()
     } catch (error) {
@@ -307,14 +298,14 @@ function Message({
     }
   }
   return (
-    <Dialog title={`A message for ${id}`} closed={close}>
+    <Dialog title={`Send a message to ${id}`} closed={close}>
       <form class="fields" onSubmit={event => void sent(event)}>
         <label>
           Name
           <input name="name" value={name} required maxLength={200} />
         </label>
         <label>
-          Value, as JSON
+          Value (JSON)
           <textarea name="value" rows={3} placeholder="true" />
         </label>
         <p class="bad" role="alert">
@@ -342,30 +333,30 @@ function Next({ task, now, again }: { task: TaskView; now: number; again: () => 
   if (instants.length === 0 && !hasSkips) {
     return state !== 'paused' ? null : (
       <section aria-labelledby="next">
-        <h2 id="next">Next</h2>
-        <p class="card soft">Nothing, as it is paused.</p>
+        <h2 id="next">Upcoming</h2>
+        <p class="card soft">No upcoming runs, because the task is paused.</p>
       </section>
     )
   }
   return (
     <section aria-labelledby="next">
-      <h2 id="next">Next</h2>
+      <h2 id="next">Upcoming</h2>
       <Coming schedule={schedule} instants={instants} now={now} />
       {schedule.kind !== 'at' && (
         <div class="acts">
           {instants.length > 0 && (
-            <CallButton needs="operator" call={() => calls.skip(id)} done="It is skipped" then={again}>
-              Skip the next
+            <CallButton needs="operator" call={() => calls.skip(id)} done="Next run skipped" then={again}>
+              Skip next run
             </CallButton>
           )}
           {hasSkips && (
             <CallButton
               needs="operator"
               call={() => calls.skip(id, undefined, { undo: true })}
-              done="Nothing is skipped"
+              done="Skips cleared"
               then={again}
             >
-              Skip nothing
+              Clear skips
             </CallButton>
           )}
         </div>
@@ -386,12 +377,12 @@ function Awaited({ task, all }: { task: TaskView; all: readonly string[] }): JSX
   const troubles = value?.reasons.filter(({ code }) => code === 'circle' || code.startsWith('awaited-')) ?? []
   return (
     <section aria-labelledby="next">
-      <h2 id="next">Next</h2>
+      <h2 id="next">Dependencies</h2>
       <ul class="card list">
         {all.map(each => (
           <li key={each}>
             <a href={hrefOf('tasks', each)}>{each}</a>
-            <span class="soft">{waitsFor.includes(each) ? 'is waited for' : 'has completed'}</span>
+            <span class="soft">{waitsFor.includes(each) ? 'pending' : 'completed'}</span>
           </li>
         ))}
       </ul>
@@ -404,19 +395,10 @@ function Awaited({ task, all }: { task: TaskView; all: readonly string[] }): JSX
   )
 }
 
-const MISFIRE = { once: 'run once, late', all: 'all run, late', skip: 'left out' } as const
-const OVERLAP = {
-  allow: 'may run side by side',
-  skip: 'the new one is left out',
-  'queue-one': 'one waits',
-  'cancel-old': 'the old one is cancelled',
-} as const
-
 function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
   const { policy, schedule, name, payload, createdAt } = task
   const { retry, timeoutMs, guarantee, misfire, overlap, tags, precision } = policy
-  const retries =
-    retry.max <= 1 ? 'none' : `${counted(retry.max - 1, 'time')}, from ${lengthText(retry.baseMs)} on`
+  const retries = retry.max <= 1 ? 'none' : `${retry.max - 1}, initial delay ${lengthText(retry.baseMs)}`
   return (
     <section aria-labelledby="settings">
       <h2 id="settings">Settings</h2>
@@ -441,7 +423,7 @@ function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
         <dd>{guarantee.replaceAll('-', ' ')}</dd>
         <dt>precision</dt>
         <dd>{precision}</dd>
-        <dt>missed</dt>
+        <dt>missed runs</dt>
         <dd>{MISFIRE[misfire.kind]}</dd>
         {schedule.kind !== 'at' && (
           <>
@@ -463,13 +445,13 @@ function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
         )}
         {task.lastSuccess !== undefined && (
           <>
-            <dt>succeeded</dt>
-            <dd>last {dateText(task.lastSuccess.endedAt, now)}</dd>
+            <dt>last success</dt>
+            <dd>{dateText(task.lastSuccess.endedAt, now)}</dd>
           </>
         )}
-        <dt>made</dt>
+        <dt>created</dt>
         <dd>
-          {isOfProgram(task) && 'by a program, '}
+          {isOfProgram(task) && 'in code, '}
           {dateText(createdAt, now)}
         </dd>
       </dl>

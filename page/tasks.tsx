@@ -44,7 +44,7 @@ const COLUMNS: readonly Column[] = [
   { title: 'State', class: 'state' },
   { title: 'Handler', class: 'handler' },
   { title: 'Schedule', class: 'schedule' },
-  { title: 'Next', class: 'end' },
+  { title: 'Next run', class: 'end' },
 ]
 
 export function Tasks({ place }: { place: Place }): JSX.Element {
@@ -137,7 +137,7 @@ export function Tasks({ place }: { place: Place }): JSX.Element {
         }
       >
         <label class="long">
-          A key, or part of the id or command
+          Search by ID, command or key
           <input
             id="find"
             type="search"
@@ -162,10 +162,10 @@ export function Tasks({ place }: { place: Place }): JSX.Element {
       {rows.length === 0 && list.current !== undefined && error === undefined && (
         <p class="soft nothing">
           {!isWhole
-            ? `Looking: ${numberText(seen)} tasks so far…`
+            ? `Searching: ${numberText(seen)} tasks checked…`
             : isFiltered
-              ? 'No task fits. A task that has ended is no longer here; its runs are.'
-              : 'What programs schedule appears here by itself.'}
+              ? 'No tasks match the filters. For finished tasks, see Runs.'
+              : 'New tasks appear here automatically.'}
         </p>
       )}
       <table
@@ -178,7 +178,7 @@ export function Tasks({ place }: { place: Place }): JSX.Element {
           <th class="pick">
             <input
               type="checkbox"
-              aria-label="Pick all that fit"
+              aria-label="Select all matching tasks"
               checked={picked.size > 0}
               onChange={() => void pickAll()}
             />
@@ -206,8 +206,7 @@ export function Tasks({ place }: { place: Place }): JSX.Element {
 
 function headline(count: number, isWhole: boolean, isFiltered: boolean): string {
   if (count === 0 && isWhole && !isFiltered) return 'Nothing is scheduled yet.'
-  const found = `${counted(count, 'task')}${isWhole ? '' : ' and more'}`
-  return isFiltered ? `${found} ${count === 1 ? 'fits' : 'fit'}` : found
+  return `${isWhole ? '' : 'At least '}${counted(count, isFiltered ? 'matching task' : 'task')}`
 }
 
 function Row({
@@ -230,7 +229,7 @@ function Row({
   return (
     <tr aria-rowindex={index} class={isPicked ? 'picked' : ''}>
       <td class="pick">
-        <input type="checkbox" aria-label={`Pick ${label}`} checked={isPicked} onChange={() => pick(id)} />
+        <input type="checkbox" aria-label={`Select ${label}`} checked={isPicked} onChange={() => pick(id)} />
       </td>
       <td class="id">
         <a href={hrefOf('tasks', id)} title={id}>
@@ -361,7 +360,7 @@ const ACTIONS: readonly Action[] = [
   { needs: 'worker', word: 'Run now', done: 'started', call: 'trigger' },
   { needs: 'operator', word: 'Pause', done: 'paused', call: 'pause' },
   { needs: 'operator', word: 'Resume', done: 'resumed', call: 'resume' },
-  { needs: 'operator', word: 'Retry', done: 'tried again', call: 'retry' },
+  { needs: 'operator', word: 'Retry', done: 'retried', call: 'retry' },
   { needs: 'worker', word: 'Cancel', done: 'cancelled', call: 'cancel' },
 ]
 
@@ -402,15 +401,15 @@ function Bulk({
     }
     setMoved(undefined)
     const text = `${counted(count, 'task')} ${action.done}`
-    say(refused === 0 ? text : `${text}, ${numberText(refused)} not: ${why}`, refused > 0)
+    say(refused === 0 ? text : `${text}, ${numberText(refused)} failed: ${why}`, refused > 0)
     if (refused === 0) done()
     again()
   }
   return (
-    <div class="bulk" role="toolbar" aria-label="With the picked tasks">
+    <div class="bulk" role="toolbar" aria-label="Actions for the selected tasks">
       <b>
         {moved === undefined
-          ? `${numberText(picked.size)} picked`
+          ? `${numberText(picked.size)} selected`
           : `${numberText(moved)} of ${numberText(picked.size)}`}
       </b>
       {ACTIONS.filter(({ needs }) => mayStepIn || needs === 'worker').map(action => (
@@ -434,11 +433,11 @@ function Bulk({
             {[...picked].slice(0, 5).join(', ')}
             {picked.size > 5 && ` and ${numberText(picked.size - 5)} more`}
           </p>
-          {asked.word === 'Cancel' && <p>They will not run again. That can not be undone.</p>}
+          {asked.word === 'Cancel' && <p>These tasks will not run again. You cannot undo this.</p>}
           {secondRuns(asked) > 0 && (
             <p>
-              {counted(secondRuns(asked), 'one-shot task')} will run twice: the new run does not replace the
-              pending one.
+              {counted(secondRuns(asked), 'one-off task')} will run twice: the new run does not replace the
+              pending run.
             </p>
           )}
           <div class="acts">
@@ -446,7 +445,7 @@ function Bulk({
               {asked.word === 'Cancel' ? 'Cancel the tasks' : asked.word}
             </button>
             <button type="button" onClick={() => setAsked(undefined)}>
-              Leave them
+              Close
             </button>
           </div>
         </Dialog>

@@ -78,16 +78,22 @@ export function counted(count: number, what: string, many = `${what}s`): string 
   return `${numberText(count)} ${count === 1 ? what : many}`
 }
 
+/** Capitalizes a message, and adds a full stop if it has none. */
 export function sentence(text: string): string {
-  return `${text.charAt(0).toUpperCase()}${text.slice(1)}`
+  return `${text.charAt(0).toUpperCase()}${text.slice(1)}${/[.?!]$/.test(text) ? '' : '.'}`
 }
 
-const SMALL = ['None', 'One', 'Two', 'Three', 'Four', 'Five', 'Six', 'Seven', 'Eight', 'Nine']
-
-/** At the beginning of a sentence: 'Two things need'. */
-export function wordOf(count: number): string {
-  return SMALL[count] ?? numberText(count)
+export function issuesText(count: number): string {
+  return `${counted(count, 'issue needs', 'issues need')} attention.`
 }
+
+export const MISFIRE = { once: 'catch up once', all: 'catch up all', skip: 'skip' } as const
+export const OVERLAP = {
+  allow: 'run concurrently',
+  skip: 'skip the new run',
+  'queue-one': 'queue one run',
+  'cancel-old': 'cancel the old run',
+} as const
 
 /** A node as `carillon peers` names it. */
 /** As the mesh has told them last. */
@@ -119,7 +125,7 @@ export function scheduleText(schedule: Schedule, now: number): string {
   if (schedule.kind === 'at') return `once, ${dateText(schedule.at, now)}`
   const base =
     schedule.kind === 'every'
-      ? `every ${exactLength(schedule.everyMs)}${schedule.from === 'completion' ? ' after each end' : ''}`
+      ? `every ${exactLength(schedule.everyMs)}${schedule.from === 'completion' ? ' after each run' : ''}`
       : `${schedule.pattern.replaceAll('\n', ' ')} ${schedule.tz}`
   return `${base}${jitterText(schedule)}${exceptionsText(schedule)}`
 }

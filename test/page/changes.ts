@@ -47,7 +47,7 @@ try {
   await backfilling(browser, node)
   await runningTwice(browser, node)
   // Chromium tells that the id of a new task is free, and that tasks which have ended are no longer there.
-  const expected = /404 \(Not Found\).*\/v1\/tasks\/(?:night|payday|mail-\d)"/
+  const expected = /404 \(Not Found\).*\/v1\/tasks\/(?:night|payday|reminder|mail-\d)"/
   assert.deepEqual(
     browser.complaints.filter(each => !expected.test(each)),
     [],
@@ -67,7 +67,7 @@ async function making(page: Chromium, node: Node<Handlers>): Promise<void> {
   await write(page, '#of-name', 'report')
   await write(page, '#of-cron', '30 25 * * *')
   await holds(page, `text('#hint-cron').includes("has the hour '25'")`)
-  await click(page, 'form', 'Schedule it')
+  await click(page, 'form', 'Create task')
   await holds(page, `document.activeElement.id === 'of-cron'`)
   await fair(page, 'a form with a mistake')
   await write(page, '#of-cron', '30 2 * * *')
@@ -76,7 +76,7 @@ async function making(page: Chromium, node: Node<Handlers>): Promise<void> {
   await write(page, '#of-payload', JSON.stringify({ to: HOSTILE }))
   await holds(page, `document.querySelectorAll('.making .list li').length === 8`)
   await holds(page, `text('.nights').includes('02:30 does not exist: it runs at 03:30')`)
-  await click(page, 'form', 'Schedule it')
+  await click(page, 'form', 'Create task')
   await holds(page, `location.hash === '#/tasks/night' && text('h1') === 'night'`)
   const made = await node.task('night')
   assert.deepEqual(made?.payload, { to: HOSTILE })
@@ -85,7 +85,7 @@ async function making(page: Chromium, node: Node<Handlers>): Promise<void> {
   // The form has it as it is, and what is not touched stays.
   await holds(page, `document.querySelector('.acts a') !== null`)
   await page.evaluate(`document.querySelector('.acts a').click()`)
-  await holds(page, `text('h1') === 'Change night' && document.querySelector('.note') === null`)
+  await holds(page, `text('h1') === 'Edit night' && document.querySelector('.note') === null`)
   await write(page, '#of-cron', '0 3 * * *')
   await click(page, 'form', 'Save')
   await holds(page, `text('.top').includes('At 03:00')`)
@@ -97,8 +97,8 @@ async function making(page: Chromium, node: Node<Handlers>): Promise<void> {
   await page.evaluate(`location.hash = '#/schedule'`)
   await write(page, '#of-name', 'report')
   await write(page, '#of-id', 'night')
-  await click(page, 'form', 'Schedule it')
-  await holds(page, `text('#hint-id').includes('There is a task night')`)
+  await click(page, 'form', 'Create task')
+  await holds(page, `text('#hint-id').includes('Task night already exists')`)
 }
 
 async function skipping(page: Chromium, node: Node<Handlers>): Promise<void> {
@@ -113,14 +113,14 @@ async function skipping(page: Chromium, node: Node<Handlers>): Promise<void> {
   await write(page, '#of-except', 'weekend')
   await holds(page, `text('.why').includes('except weekend') && !/Sat|Sun/.test(text('.making .list'))`)
   await fair(page, 'a form with a rule and a calendar')
-  await click(page, 'form', 'Schedule it')
+  await click(page, 'form', 'Create task')
   await holds(page, `text('h1') === 'payday'`)
   const before = (await node.task('payday'))?.nextAt as number
-  await click(page, 'aside', 'Skip the next')
+  await click(page, 'aside', 'Skip next run')
   await holds(page, `text('.top').includes('skips ')`)
   assert.ok(((await node.task('payday'))?.nextAt as number) > before)
   await fair(page, 'a task that skips')
-  await click(page, 'aside', 'Skip nothing')
+  await click(page, 'aside', 'Clear skips')
   await holds(page, `!text('.top').includes('skips ')`)
   assert.equal((await node.task('payday'))?.nextAt, before)
 }
@@ -132,18 +132,18 @@ async function backfilling(page: Chromium, node: Node<Handlers>): Promise<void> 
   await click(page, '.top', 'Backfill')
   await write(page, 'dialog label:nth-of-type(1) input', '2020-01-03')
   await write(page, 'dialog label:nth-of-type(2) input', '2020-01-06')
-  await holds(page, `/2 instants would run.*in the calendar "weekend"/s.test(text('dialog'))`)
+  await holds(page, `/2 occurrences would run.*in the calendar "weekend"/s.test(text('dialog'))`)
   await fair(page, 'a backfill')
-  await click(page, 'dialog', 'Run them')
+  await click(page, 'dialog', 'Start backfill')
   await holds(page, `location.hash.includes('backfill')`)
   assert.equal((await Array.fromAsync(node.tasks({ tag: 'backfill:payday' }))).length, 2)
   await page.evaluate(`location.hash = '#/tasks/summary'`)
-  await holds(page, `text('aside').includes('is waited for')`)
+  await holds(page, `text('aside .list').includes('pending')`)
   await fair(page, 'a task that waits for others')
   await page.evaluate(`location.hash = '#/'`)
   await holds(page, `text('main').includes('the database moves')`)
   await fair(page, 'a frozen mesh')
-  await click(page, 'main', 'Thaw now')
+  await click(page, 'main', 'End freeze')
   await holds(page, `!text('main').includes('the database moves')`)
   assert.equal((await node.status()).freeze, undefined)
 }
@@ -158,6 +158,11 @@ async function runningTwice(page: Chromium, node: Node<Handlers>): Promise<void>
   await click(page, 'dialog', 'Start a second run')
   await holds(page, `text('.said').includes('A second run has started')`)
   assert.equal((await node.runs('reminder')).length, 1)
+  await holds(page, `document.querySelector('dialog') === null`)
+  await click(page, '.top', 'Cancel')
+  await click(page, 'dialog', 'Cancel the task')
+  await holds(page, `text('.said').includes('Task cancelled')`)
+  assert.equal(await node.task('reminder'), null)
 }
 
 async function spreading(page: Chromium, node: Node<Handlers>): Promise<void> {
@@ -165,13 +170,16 @@ async function spreading(page: Chromium, node: Node<Handlers>): Promise<void> {
   await node.schedule(ids.map(id => ({ id, name: 'report', cron: '0 7 * * *' })))
   await page.evaluate(`location.hash = '#/forecast'`)
   // With the nightly task, which a day around a change of clocks may have twice, or not at all.
-  await holds(page, `/8[0-2] runs begin/.test(text('h1')) && text('.need').includes('80 runs begin at')`)
+  await holds(
+    page,
+    `/8[0-2] runs are scheduled/.test(text('h1')) && text('.need').includes('80 runs start at')`,
+  )
   await fair(page, 'the forecast')
-  await click(page, '.need', 'Spread them')
-  await holds(page, `text('dialog').includes('A program defines them')`)
+  await click(page, '.need', 'Add jitter')
+  await holds(page, `text('dialog').includes('These tasks are defined in code')`)
   await fair(page, 'spreading a herd')
-  await click(page, 'dialog', 'Spread them')
-  await holds(page, `text('h1').includes('well spread')`)
+  await click(page, 'dialog', 'Add jitter')
+  await holds(page, `text('h1').includes('hours, at most')`)
   const next = await Promise.all(ids.map(async id => (await node.task(id))?.nextAt))
   assert.ok(new Set(next).size > 70, 'each task has an instant of its own')
 }
@@ -183,8 +191,8 @@ async function driving(page: Chromium, node: Node<Handlers>): Promise<void> {
   await holds(page, `text('.errors').includes('mail: 3 runs of 3 tasks')`)
 
   // One of them, with a payload of its own.
-  await click(page, '.errors', 'Run all again')
-  await holds(page, `text('.said').includes('3 runs started again')`)
+  await click(page, '.errors', 'Retry all')
+  await holds(page, `text('.said').includes('3 runs retried')`)
   await holds(page, `text('.errors').includes('mail: 3 runs of 3 tasks')`)
   await page.evaluate(`document.querySelector('.errors details').open = true`)
   await page.until(`document.querySelectorAll('.picks input').length === 3`)
@@ -192,22 +200,22 @@ async function driving(page: Chromium, node: Node<Handlers>): Promise<void> {
     document.querySelector('.picks input').click()
     document.querySelector('.picks li span').textContent
   }`)
-  await click(page, '.errors', 'Edit and run')
+  await click(page, '.errors', 'Edit and retry')
   await holds(page, `document.querySelector('dialog textarea').value.includes('"to": "ann"')`)
   await fair(page, 'a payload that is edited')
   await write(page, 'dialog textarea', '{"to": "carl"}')
-  await click(page, 'dialog', 'Run it')
+  await click(page, 'dialog', 'Retry')
   await holds(page, `text('.errors').includes('mail: 2 runs of 2 tasks')`)
   const stateOf = async (): Promise<string | undefined> =>
     (await node.runs(String(chosen), { limit: 1 }))[0]?.state
   await eventually(async () => (await stateOf()) === 'completed', 'the edited run completes')
 
   // The others together: each keeps the rest of its payload.
-  await click(page, '.errors', 'Edit and run')
+  await click(page, '.errors', 'Edit and retry')
   await write(page, 'dialog textarea', '{"to": "carl"}')
-  await click(page, 'dialog', 'Run these 2')
+  await click(page, 'dialog', 'Retry 2 runs')
   await holds(page, `document.querySelector('.errors') === null`)
   // They are told apart from what still needs somebody.
-  await holds(page, `text('h1').includes('failed and ran again since')`)
+  await holds(page, `text('h1').includes('failed and were retried')`)
   for (const id of ids) assert.equal((await node.runs(id, { limit: 1 }))[0]?.state, 'completed')
 }

@@ -34,12 +34,12 @@ test('a node that is away is one trouble, though copies are missing by it, and m
   const ring = { nodes: [{ node: 'node-c', kept: 12 }] } as unknown as RingView
   const needs = meshNeeds(statusOf({ stores }, { belowReplicas: 12 }), ring, NOW)
   expect(needs.map(({ title }) => title)).toEqual([
-    'Node node-c is gone',
+    'Node node-c is presumed lost',
     'The clock of node node-b is 700ms behind',
   ])
   expect(needs[0]).toMatchObject({
     forget: 'c',
-    reason: expect.stringContaining('12 ranges have a copy less'),
+    reason: expect.stringContaining('12 ranges have one replica fewer'),
   })
   expect(needs[1]?.reason).toContain('late')
 })
@@ -47,7 +47,7 @@ test('a node that is away is one trouble, though copies are missing by it, and m
 test('copies that are being made need nobody, and those that nobody makes do', () => {
   expect(titles(statusOf())).toEqual([])
   expect(titles(statusOf({}, { belowReplicas: 1, copying: 1 }))).toEqual([])
-  expect(titles(statusOf({}, { belowReplicas: 1 }))).toEqual(['1 range of 16 has too few copies'])
+  expect(titles(statusOf({}, { belowReplicas: 1 }))).toEqual(['1 range of 16 has too few replicas'])
 })
 
 test('what stops work is told as such', () => {
@@ -57,7 +57,7 @@ test('what stops work is told as such', () => {
     reason: expect.stringContaining('Two nodes'),
   })
   expect(meshNeeds(statusOf({}, { belowQuorum: 4 }), null, NOW)[0]?.isBad).toBe(true)
-  expect(titles(statusOf(), NOW - 60_000)).toEqual(["This browser's clock is 1m behind that of the node"])
+  expect(titles(statusOf(), NOW - 60_000)).toEqual(["This browser's clock is 1m behind the node's clock"])
 })
 
 test('neighbours on the ring with the same owner are one arc', () => {

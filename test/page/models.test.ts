@@ -207,8 +207,8 @@ test('what needs somebody has its reason, and the tasks that can run again', () 
   const errors = new Map([['m-1', { name: 'Error', message: '550 no such user' }]])
   const needs = needsOf({ status, ring: null, dead, hasMoreDead: false, errors, failing: [], now: NOW })
   expect(needs.map(({ title }) => title)).toEqual([
-    'Nobody runs thumbnail: 1 run waits',
-    'mail failed for good: 2 tasks',
+    'No worker for thumbnail: 1 run waiting',
+    'mail failed permanently: 2 tasks',
   ])
   const hang = {
     run: 'backup@1',
@@ -254,21 +254,21 @@ test('a recurring task that fails needs somebody, the more often the more, and t
       errors: new Map([['b', { name: 'Error', message: 'refused' }]]),
     }).map(({ title, isBad, reason }) => [title.replace(/ at .*/, ''), isBad, reason])
   expect(needs(failingTasks(tasks))).toEqual([
-    ['The last run of a failed,', false, 'It has no attempts left.'],
-    ['b failed 7 times in a row, the last time', true, 'refused'],
+    ['The last run of a failed', false, 'All attempts have failed.'],
+    ['b failed 7 times in a row, most recently', true, 'refused'],
   ])
   expect(needs([failed('a', 1), failed('b', 20)])).toEqual([
-    ['The latest runs of 2 tasks failed, all by work', true, 'refused'],
+    ['The latest runs of 2 tasks failed (handler work)', true, 'refused'],
   ])
 })
 
 test('each state of a run has a story', () => {
   const error = { name: 'Error', message: 'refused' }
   const story = (more: Partial<RunView>) => storyOf(runOf('a', NOW, more), taskOf('a'), NOW + 10_000)
-  expect(story({})).toBe('It began on time, and completed after 45ms.')
-  expect(story({ attempt: 3 })).toContain('2 attempts before it failed')
-  expect(story({ state: 'failed', error })).toContain('another one is of no use')
-  expect(story({ state: 'retrying', retryAt: NOW + 15_000, error })).toContain('begins in 5s')
+  expect(story({})).toBe('The run started on time and completed after 45ms.')
+  expect(story({ attempt: 3 })).toContain('2 earlier attempts failed')
+  expect(story({ state: 'failed', error })).toContain('the error is not retryable')
+  expect(story({ state: 'retrying', retryAt: NOW + 15_000, error })).toContain('starts in 5s')
   const steps = [{ name: 'approved', kind: 'wait', state: 'waiting', endedAt: null }] as const
   expect(story({ state: 'waiting', steps })).toContain('the message "approved"')
   for (const state of ['queued', 'running', 'missed', 'skipped', 'cancelled', 'unknown'] as const)
@@ -344,7 +344,7 @@ test('errors that differ by numbers only are one, and the largest group is first
   expect(errorGroups(runs).map(group => group.runs.map(({ task }) => task))).toEqual([['a', 'c'], ['b']])
 })
 
-test('runs that failed and ran again since are not told as if they still stood open', () => {
+test('runs that failed and were retried are not told as if they still stood open', () => {
   const ends = { completed: 90, failed: 5, cancelled: 0, missed: 0, skipped: 0, unknown: 1 }
   const counts = [{ hour: NOW, name: 'work', ...ends }] as RunCount[]
   const group = (key: string, count: number) => ({
@@ -352,11 +352,11 @@ test('runs that failed and ran again since are not told as if they still stood o
     runs: Array.from({ length: count }, (_, i) => runOf(`${key}-${i}`, NOW)) as [RunView],
   })
   const told = (groups: ReturnType<typeof group>[], isWhole = true) => endsText(counts, groups, isWhole)
-  expect(told([group('a', 4), group('b', 2)])).toBe('96 runs ended. 6 failed, for 2 reasons.')
-  expect(told([group('a', 2)])).toBe('96 runs ended. 2 failed; 4 more ran again since.')
-  expect(told([])).toBe('96 runs ended. 6 failed and ran again since.')
+  expect(told([group('a', 4), group('b', 2)])).toBe('96 runs finished. 6 failed with 2 different errors.')
+  expect(told([group('a', 2)])).toBe('96 runs finished. 2 failed, 4 more were retried.')
+  expect(told([])).toBe('96 runs finished. 6 failed and were retried.')
   // Of more than are read it is not known how many still stand.
-  expect(told([group('a', 2)], false)).toBe('96 runs ended. 6 failed.')
+  expect(told([group('a', 2)], false)).toBe('96 runs finished. 6 failed.')
   expect(endsText([], [], true)).toBe('nothing ran.')
 })
 
@@ -378,14 +378,14 @@ test('a run that was begun twice is told with the node that lost it, by its shor
           code: 'taken-over',
           text: `node ${lost} owned the task at that instant, and node ${other} took it over`,
         },
-        { code: 'clock', text: `the clock of node ${other} is 300 ms ahead` },
+        { code: 'clock', text: `the clock of node ${other} is 300 ms ahead.` },
       ],
     } as unknown as Explanation,
     taskOf('a'),
     NOW + 10_000,
   )
-  expect(story).toContain('Node AAAAAAAA began on time, and was lost after 3s.')
-  expect(story).toContain('Node BBBBBBBB began again at once, and completed after 6s.')
+  expect(story).toContain('Attempt 1 started on time on node AAAAAAAA and was lost after 3s.')
+  expect(story).toContain('Attempt 2 started immediately on node BBBBBBBB and completed after 6s.')
   expect(story).toMatch(/The clock of node BBBBBBBB is 300 ms ahead\.$/)
 })
 

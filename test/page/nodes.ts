@@ -75,14 +75,14 @@ async function mesh(page: Chromium): Promise<void> {
   await page.show(url)
   await fair(page, 'signing in')
   await signIn(page, 'wrong')
-  await holds(page, `document.querySelector('#problem').textContent.includes('does not know')`)
+  await holds(page, `document.querySelector('#problem').textContent.includes('is not valid')`)
   await signIn(page, TOKEN)
 
   // The overview says what is so, and what to do.
-  await holds(page, `document.querySelector('h1').textContent.includes('Two things need you')`)
+  await holds(page, `document.querySelector('h1').textContent.includes('2 issues need attention')`)
   await holds(
     page,
-    `text('.needs').includes('Nobody runs thumbnail') && text('.needs').includes(${JSON.stringify(HOSTILE)})`,
+    `text('.needs').includes('No worker for thumbnail') && text('.needs').includes(${JSON.stringify(HOSTILE)})`,
   )
   await holds(page, `document.querySelectorAll('.nodes li').length === 3`)
   await holds(page, `document.querySelectorAll('.chart canvas').length === 2`)
@@ -92,17 +92,17 @@ async function mesh(page: Chromium): Promise<void> {
   await page.press('/')
   await holds(page, `document.activeElement.id === 'find'`)
   for (const letter of 'invo') await page.press(letter)
-  await holds(page, `location.hash === '#/tasks?q=invo' && text('h1') === '1 task fits'`)
+  await holds(page, `location.hash === '#/tasks?q=invo' && text('h1') === '1 matching task'`)
   await small(page, ['id', 'state', 'handler', 'schedule'])
   await fair(page, 'the tasks')
   await page.evaluate(`document.querySelector('.id a').click()`)
-  await holds(page, `text('.why').includes('failed for good') && text('pre').includes('onerror')`)
+  await holds(page, `text('.why').includes('failed permanently') && text('pre').includes('onerror')`)
   await fair(page, 'a task that failed')
   assert.notEqual(await page.evaluate('document.title'), 'taken')
 
   // A message lets a run go on, and the page sees it by itself.
   await page.evaluate(`location.hash = '#/tasks/order-9'`)
-  await holds(page, `text('.why').includes('waits for the message')`)
+  await holds(page, `text('.why').includes('is waiting for the message')`)
   await click(page, '.top .acts', 'Send a message')
   await fair(page, 'a dialog')
   await click(page, 'dialog', 'Send')
@@ -128,13 +128,13 @@ async function mesh(page: Chromium): Promise<void> {
 
   // Several at once; filters and the token outlast a reload.
   await page.evaluate(`location.hash = '#/tasks?name=beat'`)
-  await holds(page, `text('h1') === '2 tasks fit'`)
+  await holds(page, `text('h1') === '2 matching tasks'`)
   await page.evaluate(`document.querySelector('thead input').click()`)
   await click(page, '.bulk', 'Pause')
   await holds(page, `text('tbody').split('paused').length === 3`)
   assert.equal((await node.task('heartbeat'))?.state, 'paused')
   await page.show(`${url}/?again#/tasks?name=beat`)
-  await holds(page, `text('h1') === '2 tasks fit'`)
+  await holds(page, `text('h1') === '2 matching tasks'`)
 }
 
 /** A list has all of a row on a small screen, too. */
@@ -163,7 +163,7 @@ async function manyTasks(page: Chromium): Promise<void> {
   await holds(page, `document.querySelectorAll('tbody tr').length > 10`)
   await page.evaluate(`document.querySelector('thead input').click()`)
   // All of them are read for that.
-  await page.until(`document.querySelector('.bulk b')?.textContent === '100,000 picked'`, 90)
+  await page.until(`document.querySelector('.bulk b')?.textContent === '100,000 selected'`, 90)
   const frameMs = await page.evaluate(`(async () => {
     const from = performance.now()
     for (let n = 1; n <= 20; n++) {

@@ -172,14 +172,14 @@ async function killed(page: Chromium, calls: HttpClient): Promise<void> {
   await page.evaluate(`location.hash = '#/mesh'`)
   await holds(
     page,
-    `text('h1') === 'Four nodes, and all is well.' && document.querySelectorAll('.members tbody tr').length === 4`,
+    `text('h1') === '4 nodes, no issues.' && document.querySelectorAll('.members tbody tr').length === 4`,
   )
   await fair(page, 'the mesh')
   nodes[0]?.kill()
-  await holds(page, `text('.live').includes('instead of the one')`)
+  await holds(page, `text('.live').includes('(failover)')`)
   await holds(
     page,
-    `text('h1').startsWith('3 of 4 nodes are there') && text('.needs').includes('Start it again')`,
+    `text('h1').startsWith('3 of 4 nodes are live') && text('.needs').includes('Restart the node')`,
   )
   await fair(page, 'the mesh without a node')
   // It goes on to follow what happens, and to do what it is told.
@@ -191,13 +191,13 @@ async function killed(page: Chromium, calls: HttpClient): Promise<void> {
   await page.evaluate(
     `[...document.querySelectorAll('.top .acts button')].find(each => each.textContent === 'Pause').click()`,
   )
-  await holds(page, `text('.top').includes('It is paused')`)
+  await holds(page, `text('.top').includes('The task is paused')`)
   assert.equal((await calls.task('heartbeat'))?.state, 'paused')
   // Also who signs in now is let in by another node.
   await click(page, '.frame', 'Sign out')
   await holds(page, `document.querySelector('#token') !== null`)
   await signIn(page, TOKEN)
-  await holds(page, `text('.live').includes('instead of the one')`)
+  await holds(page, `text('.live').includes('(failover)')`)
 }
 
 /** A node that is alone goes, and comes back. */
@@ -214,7 +214,7 @@ async function silent(page: Chromium): Promise<void> {
   page.origins.push(url)
   await page.show(url)
   await signIn(page, TOKEN)
-  await holds(page, `text('h1') === '51 tasks, and all is well.' && text('.live').startsWith('live')`)
+  await holds(page, `text('h1') === '51 tasks, no issues.' && text('.live').startsWith('connected to')`)
   // All columns of the head stay above the rows, and runs are in the order of their ends.
   await page.evaluate(`location.hash = '#/tasks'`)
   await holds(page, `document.querySelectorAll('.tasks tbody .id').length > 30`)
@@ -229,19 +229,22 @@ async function silent(page: Chromium): Promise<void> {
   nodes.at(-1)?.kill()
   await holds(
     page,
-    `text('.live') === 'no answer, trying again' && text('.as-of').startsWith('No answer since')`,
+    `text('.live') === 'disconnected, retrying' && text('.as-of').startsWith('No response since')`,
   )
   // Also views that are opened only now have what they had.
   await page.evaluate(`location.hash = '#/tasks'`)
   await holds(page, `text('h1') === '51 tasks' && text('tbody').includes('heartbeat')`)
   await page.evaluate(`location.hash = '#/'`)
-  await holds(page, `text('h1') === '51 tasks, and all is well.' && text('.as-of') !== ''`)
+  await holds(page, `text('h1') === '51 tasks, no issues.' && text('.as-of') !== ''`)
   await fair(page, 'what was known of a node')
   begin()
-  await holds(page, `text('.live').startsWith('live') && document.querySelector('.as-of, .trouble') === null`)
+  await holds(
+    page,
+    `text('.live').startsWith('connected to') && document.querySelector('.as-of, .trouble') === null`,
+  )
 }
 
-/** The figures of docs/page.md. */
+/** Measures the size and CPU cost of the dashboard. */
 async function measure(page: Chromium, url: string, file: string): Promise<void> {
   const html = readFileSync(file, 'utf8')
   const [, script = ''] = /<script type="module">(.*?)<\/script>/s.exec(html) ?? []

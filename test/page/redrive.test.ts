@@ -68,7 +68,9 @@ test('runs go on as they were; one that has not failed any more is let be', asyn
   const runs = ['once', 'daily', 'ended', 'full'].map(task => failedRun(task))
   const outcome = await redrive(calls, runs)
   expect(asked).toEqual([['retry', ...runs.map(({ id }) => id)]])
-  expect(drivenText(outcome)).toBe('2 runs started again, 1 had no need of it any more, 1 not: later')
+  expect(drivenText(outcome)).toBe(
+    '2 runs retried, 1 no longer needed a retry, 1 could not be retried: later',
+  )
 })
 
 test('a one-shot gets the other payload, and a recurring task a stand-in that runs once', async () => {

@@ -55,14 +55,17 @@ async function enter(page: Chromium, { urls }: Scene): Promise<void> {
 }
 
 async function trouble(page: Chromium): Promise<void> {
-  await holds(page, `text('h1').includes('Five things need you')`)
+  await holds(page, `text('h1').includes('5 issues need attention')`)
   await holds(
     page,
-    `/Node node-. is gone/.test(text('.needs')) && /node-. is 800ms ahead/.test(text('.needs'))`,
+    `/Node node-. is presumed lost/.test(text('.needs')) && /node-. is 800ms ahead/.test(text('.needs'))`,
   )
   await holds(page, `document.querySelectorAll('.around .names li').length > 7`)
   // Each line of a chart has its name.
-  await holds(page, `text('.two').includes('failed') && text('.two').includes('99 % begin within')`)
+  await holds(
+    page,
+    `text('.two').includes('failed') && text('[aria-labelledby=late] .legend').includes('p99')`,
+  )
   await fair(page, 'the overview of a mesh in trouble')
   await picture(page, 'page-overview')
 
@@ -78,19 +81,19 @@ async function trouble(page: Chromium): Promise<void> {
   // A node died under it, and another began it again.
   await holds(
     page,
-    `text('.why').includes('begun more than once') && document.querySelectorAll('.attempts rect').length === 2`,
+    `text('.why').includes('started more than once') && document.querySelectorAll('.attempts rect').length === 2`,
   )
-  await holds(page, `/Node node-. began on time, and was lost after/.test(text('.why'))`)
-  await holds(page, `text('.legend').includes('begun twice') && text('.legend').includes('to come')`)
+  await holds(page, `/Attempt 1 started on time on node node-. and was lost after/.test(text('.why'))`)
+  await holds(page, `text('.legend').includes('started twice') && text('.legend').includes('upcoming')`)
   await fair(page, 'a run that was begun twice')
   await picture(page, 'page-task')
 
   await page.evaluate(`location.hash = '#/tasks/report.hourly?at=' + (Date.now() - 7_200_000)`)
-  await holds(page, `text('.why').startsWith(' It did not run')`)
+  await holds(page, `text('.why').startsWith(' This occurrence did not run')`)
   await page.evaluate(`location.hash = '#/tasks/invoice-7'`)
-  await holds(page, `text('.why').includes('failed for good')`)
+  await holds(page, `text('.why').includes('failed permanently')`)
   await page.evaluate(
-    `[...document.querySelectorAll('.card button')].find(each => each.textContent.startsWith('With another')).click()`,
+    `[...document.querySelectorAll('.card button')].find(each => each.textContent.startsWith('Edit and retry')).click()`,
   )
   await fair(page, 'a payload that is edited')
   await write(page, 'dialog textarea', '{ "to": "eve@example.com" }')

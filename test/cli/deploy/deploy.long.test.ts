@@ -157,7 +157,7 @@ test.runIf(chromiumPath)(
 
     await run(project, ['bash', '-ec', typed('kill -9')])
     const killedAt = Date.now()
-    await holds(page, `text('.live').includes('instead of the one') && text('.needs').includes('node-1')`)
+    await holds(page, `text('.live').includes('(failover)') && text('.needs').includes('node-1')`)
     await expect.poll(async () => (await instants()).at(-1), SLOWLY).toBeGreaterThan(killedAt)
     expect(await run(project, ['bash', '-ec', typed('carillon peers')])).toMatch(
       /node-1 +(away|gone).*completed/s,
