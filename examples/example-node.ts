@@ -1,4 +1,4 @@
-/** One node of the example mesh: a `carillon up` in a process of its own, and what it tells. */
+/** Runs one node of the example mesh as a `carillon up` child process, and forwards its output. */
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -6,16 +6,16 @@ import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 
 /** A line of `carillon up --json`. */
-export interface Told {
+export interface LogEntry {
   readonly type: string
   readonly [field: string]: unknown
 }
 
 export interface ExampleNodeEvents {
-  told(node: ExampleNode, told: Told): void
-  /** Its process has ended, and nobody asked for that. */
+  logged(node: ExampleNode, entry: LogEntry): void
+  /** Called when the process exits unexpectedly. */
   died(node: ExampleNode, pid: number, how: string): void
-  /** What it writes on stderr. */
+  /** Called for each line that the process writes to stderr. */
   warned(node: ExampleNode, line: string): void
 }
 
@@ -44,7 +44,7 @@ export class ExampleNode {
     this.#events = events
   }
 
-  /** Undefined: it does not run. */
+  /** The process id, or `undefined` while the node is stopped. */
   get pid(): number | undefined {
     return this.#child?.pid
   }
@@ -52,7 +52,7 @@ export class ExampleNode {
   start(): void {
     const { number, address, peers, dataDir, secret, http, crontabs } = this.options
     const args = ['up', '--json', '--handlers', here('handlers.ts'), '--data', dataDir, '--http', http]
-    // One schedules the tasks; as they have ids it does not matter which.
+    // Only one node needs to schedule the tasks.
     if (number === 1) args.push('--handlers', here('tasks.ts'))
     for (const crontab of crontabs) args.push('--crontab', crontab)
     args.push('--listen', address, '--expect', String(peers.length + 1))
@@ -63,14 +63,14 @@ export class ExampleNode {
       {
         env: { ...process.env, CARILLON_SECRET: secret },
         stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
-        // A group of its own: a Ctrl-C comes from here, once.
+        // A separate process group keeps Ctrl-C from reaching the child twice.
         detached: true,
       },
     )
     this.#child = child
     const { stdout, stderr, pid } = child
     if (stdout !== null)
-      createInterface(stdout).on('line', line => this.#events.told(this, JSON.parse(line) as Told))
+      createInterface(stdout).on('line', line => this.#events.logged(this, JSON.parse(line) as LogEntry))
     if (stderr !== null) createInterface(stderr).on('line', line => this.#events.warned(this, line))
     child.once('close', (code, signal) => {
       this.#child = undefined
@@ -78,7 +78,7 @@ export class ExampleNode {
     })
   }
 
-  /** Resolves when it has ended. A second call does not let it finish. */
+  /** Stops the node gracefully, and resolves when it has exited. A second call kills the node. */
   async stop(): Promise<void> {
     const child = this.#child
     if (child === undefined) return

@@ -1,6 +1,6 @@
 /**
- * What goes wrong outside, and the guards that mend it: an answer that is lost, a handler that fails after its commit, and an attempt that was held
- * up and comes after a newer one. `node examples/guard.ts` shows it.
+ * Protects external side effects against three failures: a lost response, a handler that fails after its commit,
+ * and a stale attempt that finishes after a newer attempt. Run it with `node examples/guard.ts`.
  */
 
 import { once as event } from 'node:events'
@@ -10,13 +10,13 @@ import { DatabaseSync } from 'node:sqlite'
 import { fetchOnce, guardTables, latest, once } from '../src/guard/index.ts'
 import { createNode, type Run } from '../src/index.ts'
 
-/** Stands for the bank: it knows each payment by its Idempotency-Key, and loses its first answer. */
+/** A fake bank that deduplicates payments by Idempotency-Key and drops its first response. */
 const payments = new Set<unknown>()
 const bank = createServer((request, response) => {
   const key = request.headers['idempotency-key']
   const isKnown = payments.has(key)
   payments.add(key)
-  console.log(isKnown ? 'bank: that payment is made already' : 'bank: paid, but the answer gets lost')
+  console.log(isKnown ? 'bank: duplicate payment ignored' : 'bank: paid, but the response was lost')
   if (isKnown) response.end('paid')
   else request.socket.destroy()
 })
@@ -38,9 +38,9 @@ function ship(run: Run): void {
   if (once(db, run)) {
     db.prepare('insert into parcels values (?)').run('tea')
     console.log('ship: one parcel')
-  } else console.log(`ship: attempt ${run.attempt} finds it done`)
+  } else console.log(`ship: attempt ${run.attempt} skips the duplicate`)
   db.exec('commit')
-  if (run.attempt === 1) throw new Error('something after the commit fails')
+  if (run.attempt === 1) throw new Error('simulated failure after the commit')
 }
 
 const newer = Promise.withResolvers<void>()
@@ -48,13 +48,13 @@ const older = Promise.withResolvers<void>()
 
 async function price(run: Run): Promise<void> {
   const found = run.attempt === 1 ? 6 : 7
-  // As in a process that stands still: it does not hear that its time is over, and goes on where it was.
+  // Simulates a suspended process, which misses its timeout and later continues where it stopped.
   if (run.attempt === 1) await newer.promise
   db.exec('begin immediate')
   if (latest(db, run)) {
     db.prepare('update prices set price = ?').run(found)
     console.log(`price: attempt ${run.attempt} writes ${found}`)
-  } else console.log(`price: attempt ${run.attempt} comes late with ${found}, and is refused`)
+  } else console.log(`price: attempt ${run.attempt} arrives late with ${found} and is rejected`)
   db.exec('commit')
   ;(run.attempt === 1 ? older : newer).resolve()
 }

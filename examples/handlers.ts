@@ -1,4 +1,4 @@
-/** The handlers of the example mesh, the same on each node: small, and without effects outside their process. */
+/** The handlers that every node of the example mesh registers. They have no external side effects. */
 
 import type { Run } from '../src/index.ts'
 
@@ -6,7 +6,7 @@ function heartbeat(run: Run<{ of: string }>): string {
   return run.payload.of
 }
 
-/** Pretends to send a mail; the first attempt of every third one fails, to show a retry. */
+/** Simulates sending an email. Every third email fails on its first attempt, to demonstrate a retry. */
 async function sendEmail(run: Run<{ to: string; n: number }>): Promise<{ sentTo: string }> {
   await new Promise(resolve => setTimeout(resolve, 30))
   run.log('connected for', run.payload.to)
@@ -14,7 +14,7 @@ async function sendEmail(run: Run<{ to: string; n: number }>): Promise<{ sentTo:
   return { sentTo: run.payload.to }
 }
 
-/** Builds a report, and has it sent: the mail is scheduled together with this completion, or not at all. */
+/** Builds a report. The follow-up email is scheduled atomically with the completion of this run. */
 async function buildReport(run: Run<{ n: number }>): Promise<{ rows: number }> {
   for (const percent of [25, 50, 75, 100]) {
     if (run.signal.aborted) throw run.signal.reason

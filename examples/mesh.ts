@@ -1,6 +1,6 @@
 /**
- * `npm start`: a mesh of three nodes on this machine, each a process of its own with the same handlers and crontab. It
- * shows which node fires what, and what happens when one is killed: it is started again a while later.
+ * `npm start` runs a three-node mesh on this machine, one process per node, and shows which node runs each task.
+ * Kill a node to watch the failover. The node restarts after 10 seconds.
  */
 
 import { randomBytes } from 'node:crypto'
@@ -17,7 +17,7 @@ import { UpReport } from '../src/cli/up/up-report.ts'
 import { CarillonError } from '../src/errors.ts'
 import { parseDuration } from '../src/task/schedule/duration.ts'
 import type { EngineEvent } from '../src/wire/calls.ts'
-import { ExampleNode, type Told } from './example-node.ts'
+import { ExampleNode, type LogEntry } from './example-node.ts'
 
 const SIZE = 3
 const FIRST_PORT = 7401
@@ -30,7 +30,7 @@ const say = (line: string): void => void world.stdout.write(`${line}\n`)
 const context = new CommandContext({ ...world, stdout: { ...world.stdout, write: withNode } }, false)
 const report = new UpReport(context, { quiet: false, own: new Set() })
 const nodes: ExampleNode[] = []
-/** Who fired a task last. */
+/** The node that last ran each task. */
 const firedBy = new Map<string, ExampleNode>()
 const started = new Set<ExampleNode>()
 const timers = new Set<NodeJS.Timeout>()
@@ -54,7 +54,7 @@ function settings(): { data: string; crontab: string[]; until: number | undefine
       },
     })
     if (values.http !== 'on' && values.http !== 'off')
-      throw new Error(`--http is '${values.http}': allowed are on and off`)
+      throw new Error(`--http is '${values.http}'. Expected on or off.`)
     return {
       data: values.data ?? relative('.', fileURLToPath(new URL('data', import.meta.url))),
       crontab: [relative('.', fileURLToPath(new URL('crontab', import.meta.url))), ...values.crontab],
@@ -69,7 +69,7 @@ function settings(): { data: string; crontab: string[]; until: number | undefine
   }
 }
 
-/** The secret of this mesh, made at its first start. */
+/** Returns the mesh secret, which is generated on the first start. */
 async function secretOf(directory: string): Promise<string> {
   await mkdir(directory, { recursive: true })
   const file = join(directory, 'SECRET')
@@ -81,7 +81,7 @@ async function secretOf(directory: string): Promise<string> {
   return (await readFile(file, 'utf8')).trim()
 }
 
-/** The ports from `first` on that are free now; any others where they are not. */
+/** Returns consecutive ports starting at `first`. A port in use is replaced by a random free port. */
 async function freePorts(first: number): Promise<number[]> {
   const ports: number[] = []
   for (let i = 0; i < SIZE; i++) ports.push((await isFree(first + i)) ?? (await isFree(0)) ?? 0)
@@ -99,9 +99,9 @@ function isFree(port: number): Promise<number | undefined> {
   })
 }
 
-// --- what is shown
+// --- Output
 
-/** What the report prints of a run has the node that fired it between `late` and `what`. */
+/** Prints a report line with an extra column for the node that executed the run. */
 function withNode(text: string): boolean {
   const [, time = '', late = '', what = ''] =
     /^( {2}[\d-]{10} \d\d:\d\d:\d\d) {2}(.{7,}?) {2}(.*)\n$/s.exec(text) ?? []
@@ -109,41 +109,41 @@ function withNode(text: string): boolean {
   return world.stdout.write(`${time}  ${late}  node ${speaking?.number}  ${what}\n`)
 }
 
-function told(node: ExampleNode, { type, ...fields }: Told): void {
+function logged(node: ExampleNode, { type, ...fields }: LogEntry): void {
   speaking = node
   if (type === 'started') return nodeStarted(node, String(fields.url ?? ''), Number(fields.kept))
   if (type === 'crontab') return tookCrontab(node, fields)
   if (type === 'member' || type === 'stopping' || type === 'stopped' || isStopping) return
   if (type === 'run') tookOver(node, (fields.run as { task: string }).task)
-  // Each node has to find that out for itself, for a moment.
+  // Nodes briefly report missing handlers while they start.
   if (type === 'no-worker') return
   report.event({ type, ...fields } as EngineEvent)
 }
 
 function nodeStarted(node: ExampleNode, url: string, kept: number): void {
   started.add(node)
-  // Before it takes the crontabs. The others may have come when it had.
+  // Use the count from before node 1 imports the crontabs. Other nodes may start after the import.
   if (node.number === 1) keptCount = kept
   hasApi ||= url !== ''
   if (isHeaded) say(`  node ${node.number} is back: process ${node.pid}`)
   else head()
 }
 
-/** Once all nodes are up, and the first one has taken the crontabs. */
+/** Prints the header once all nodes are up and node 1 has imported the crontabs. */
 function head(): void {
   if (started.size < SIZE || tookCount < crontab.length) return
   isHeaded = true
-  say(`carillon: three nodes of one mesh, data in ${data}. Ctrl-C ends them.\n`)
+  say(`carillon: started a three-node mesh, data in ${data}. Press Ctrl-C to stop.\n`)
   for (const { number, pid, options } of nodes)
     say(
       `  node ${number}  process ${String(pid).padEnd(7)}  at ${options.address}${options.http === 'off' ? '' : `  HTTP API at http://${options.http}`}`,
     )
   for (const line of taken) say(line)
-  if (keptCount > 0) say(`\n  kept from the last start: ${counted(keptCount, 'task')}`)
-  say(`\n  Each task is kept by all three, and fired by one. Kill one, and see:  kill -9 ${nodes[1]?.pid}`)
+  if (keptCount > 0) say(`\n  loaded from disk: ${counted(keptCount, 'task')}`)
+  say(`\n  Each task is replicated to all three nodes and runs on one. To see a failover:  kill -9 ${nodes[1]?.pid}`)
   if (hasApi) {
     const { http, dataDir } = nodes[0]?.options ?? {}
-    say(`  In a browser:         http://${http}  with the token in ${dataDir}/TOKEN`)
+    say(`  Dashboard:            http://${http}  with the token in ${dataDir}/TOKEN`)
     say(`  In another terminal:  npm run carillon -- peers --data ${dataDir}`)
   }
   say('\n  fired                late     by      what')
@@ -155,8 +155,8 @@ function tookCrontab(node: ExampleNode, fields: Record<string, unknown>): void {
   if (node.number !== 1 || isHeaded) return
   const lines = fields.lines as readonly unknown[]
   const refused = fields.notTaken as ReadonlyArray<{ readonly line: number; readonly reason: string }>
-  taken.push(`  ${fields.file}: ${lines.length} lines taken, ${refused.length} not`)
-  for (const { line, reason } of refused) taken.push(`  ${fields.file}:${line} is not taken: ${reason}`)
+  taken.push(`  ${fields.file}: ${lines.length} lines imported, ${refused.length} rejected`)
+  for (const { line, reason } of refused) taken.push(`  ${fields.file}:${line} was rejected: ${reason}`)
   tookCount++
   if (!isHeaded) head()
 }
@@ -165,7 +165,7 @@ function tookOver(node: ExampleNode, task: string): void {
   const before = firedBy.get(task)
   firedBy.set(task, node)
   if (before !== undefined && before !== node && before.pid === undefined)
-    say(`  ${task}, which node ${before.number} fired, is fired by node ${node.number} now`)
+    say(`  failover: ${task} moved from node ${before.number} to node ${node.number}`)
 }
 
 function died(node: ExampleNode, pid: number, how: string): void {
@@ -173,7 +173,7 @@ function died(node: ExampleNode, pid: number, how: string): void {
   if (!isHeaded) return void failed(node)
   const others = nodes.filter(each => each !== node && each.pid !== undefined)
   say(
-    `  node ${node.number} (process ${pid}) has died: ${how}. ${others.length === 0 ? 'None is left' : `${others.map(({ number }) => `node ${number}`).join(' and ')} ${others.length === 1 ? 'goes' : 'go'} on`}; it is started again in ${RESTART_MS / 1000} s`,
+    `  node ${node.number} (process ${pid}) died: ${how}. Restarting it in ${RESTART_MS / 1000} s. Still running: ${others.map(({ number }) => \`node ${number}\`).join(', ') || 'none'}`,
   )
   const timer = setTimeout(() => {
     timers.delete(timer)
@@ -182,20 +182,20 @@ function died(node: ExampleNode, pid: number, how: string): void {
   timers.add(timer)
 }
 
-// --- the start, and the end
+// --- Startup and shutdown
 
-/** What a node says on its way out is a JSON object; all else is for people. */
+/** Handles a node's stderr. A fatal error arrives as JSON, and warnings arrive as plain text. */
 function warned(node: ExampleNode, line: string): void {
   const message = /^\{"error":/.test(line) ? (JSON.parse(line).error.message as string) : undefined
   if (message !== undefined && !isHeaded) whyNot ??= message
   else process.stderr.write(`node ${node.number}: ${message ?? line}\n`)
 }
 
-/** One of them could not start: the others are ended. */
+/** Stops the whole mesh after a node has failed to start. */
 async function failed(node: ExampleNode): Promise<void> {
   if (isStopping) return
   process.exitCode = 1
-  process.stderr.write(`carillon: node ${node.number} can't start: ${whyNot ?? 'see above'}\n`)
+  process.stderr.write(`carillon: node ${node.number} failed to start: ${whyNot ?? 'see above'}\n`)
   await stop()
 }
 
@@ -205,12 +205,12 @@ async function stop(): Promise<void> {
   for (const timer of timers) clearTimeout(timer)
   await Promise.all(nodes.map(node => node.stop()))
   if (isFirst && process.exitCode === undefined)
-    say('carillon: closed; what is scheduled stays, and goes on at the next start')
+    say('carillon: closed; scheduled tasks are saved and resume at the next start')
   process.exit()
 }
 
 const secret = await secretOf(data).catch((error: unknown) => {
-  throw new CarillonError('INVALID', `${data} can't be used: ${(error as Error).message}`)
+  throw new CarillonError('INVALID', `Cannot use ${data} as the data directory: ${(error as Error).message}`)
 })
 const addresses = (await freePorts(FIRST_PORT)).map(port => `127.0.0.1:${port}`)
 const httpPorts = await freePorts(FIRST_HTTP_PORT)
@@ -226,14 +226,14 @@ for (const [i, address] of addresses.entries()) {
   }
   nodes.push(
     new ExampleNode(options, {
-      told,
+      logged,
       died,
       warned,
     }),
   )
 }
 for (const node of nodes) node.start()
-// A fresh clone has none: it is there when somebody has read the address, and nodes serve it from then on.
+// A fresh clone has no dashboard build. The nodes serve it as soon as it exists.
 if (http && !existsSync(new URL('../dist/page/index.html', import.meta.url))) {
   const { buildPage } = await import('../scripts/page.ts')
   await buildPage()

@@ -1,6 +1,6 @@
 /**
- * An order in steps: charged, approved by a person over HTTP, shipped in parts, and refunded if that fails. While it waits, a new version
- * of its handler is deployed. `node examples/order.ts` takes some seconds.
+ * An order workflow: charge the customer, wait for approval over HTTP, ship each item, and refund if shipping
+ * fails. A new handler version is deployed while an order is waiting. Run it with `node examples/order.ts`.
  */
 
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -13,7 +13,7 @@ interface Order {
   readonly items: readonly string[]
 }
 
-/** Stands for the bank: it knows payments by the idempotency key of their step, so that none is made twice. */
+/** A fake bank that deduplicates payments by the step's idempotency key. */
 const payments = new Map<string, string>()
 const bank = {
   charge(key: string, customer: string): string {
@@ -27,7 +27,7 @@ const bank = {
   },
 }
 
-/** What both versions of the handler begin with. */
+/** The first step of both handler versions. */
 async function pay(run: Run<Order>): Promise<void> {
   const { customer } = run.payload
   await run.step('charge', ({ idempotencyKey }) => bank.charge(idempotencyKey, customer), {
@@ -43,14 +43,14 @@ async function firstVersion(run: Run<Order>): Promise<unknown> {
 
 async function secondVersion(run: Run<Order>): Promise<{ approvedBy: string; parcels: string[] }> {
   await pay(run)
-  // Orders that the first version began go on as they were: without this step.
+  // Orders that started on version 1 skip this step.
   if (run.version >= 2) await run.step('reserve', () => console.log(`reserved for ${run.payload.customer}`))
   const { by } = await run.waitFor<{ by: string }>('approved', { timeout: '7 days' })
   const parts = run.payload.items.map(item => ({ name: 'ship', payload: item, retry: false }) as const)
   try {
     return { approvedBy: by, parcels: await run.all<string>(parts) }
   } catch (error) {
-    // The run ends here, so what it has done is undone.
+    // Failing permanently runs the `undo` of each completed step, which refunds the payment.
     throw new NonRetryableError(`not shipped: ${(error as Error).message}`, { cause: error })
   }
 }
@@ -60,7 +60,7 @@ function ship(run: Run<string>): string {
   return `a parcel with ${run.payload}`
 }
 
-/** The HTTP API, as a page, a chat bot or a program in another language calls it. */
+/** Calls the HTTP API, as a web app, a chat bot or a program in another language would. */
 async function call(
   { http }: Pick<Node, 'http'>,
   method: string,
@@ -99,7 +99,7 @@ try {
   await after.schedule({ id: 'sky', name: 'order', payload: { customer: 'Bob', items: ['star', 'moon'] } })
   await waits(after, 'sky')
   for (const order of ['tea', 'sky']) {
-    // Somebody says yes.
+    // Approve the order.
     await call(after, 'POST', `${order}/messages`, { name: 'approved', value: { by: 'Cleo' } })
     const { run } = await call(after, 'GET', `${order}/result?wait=30s`)
     console.log(`${order} ${run.state}: ${run.error?.message ?? JSON.stringify(run.result)}`)

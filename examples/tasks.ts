@@ -2,7 +2,7 @@
 
 import type { TaskOptions } from '../src/index.ts'
 
-/** What has an id is left alone by a second start; the mail is sent each time. */
+/** Tasks with an id are not duplicated by a restart. The email has no id, so every start sends it. */
 export const tasks: readonly TaskOptions[] = [
   ...['red', 'green', 'blue', 'white', 'black', 'brown'].map(of => ({
     id: `heartbeat-${of}`,

@@ -1,8 +1,5 @@
-/**
- * For a child that must not outlive its parent, and gets its signals from that one alone: run by `node --import`. Losing
- * the parent is a SIGTERM.
- */
+/** Preload with `node --import` to make a child process shut down when its parent exits. */
 
 process.on('disconnect', () => process.kill(process.pid, 'SIGTERM'))
-// The channel to the parent is no reason to live on.
+// The IPC channel must not keep the process alive.
 process.channel?.unref()

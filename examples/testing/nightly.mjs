@@ -1,4 +1,7 @@
-/** The same without a test framework: `node --test examples/testing/nightly.mjs`, in a project that has carillon installed. */
+/**
+ * Tests schedules with the built-in test runner. With carillon installed, run `node --test
+ * examples/testing/nightly.mjs`.
+ */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -17,7 +20,7 @@ test('the digest goes out at nine in Paris, on workdays, in winter and in summer
   await mesh.close()
 })
 
-test('three nodes fire it once', async () => {
+test('a three-node mesh runs each occurrence once', async () => {
   const mesh = await createTestMesh({ nodes: 3, handlers: { digest: sendDigest } })
   await mesh.node.schedule({ id: 'd', name: 'digest', payload: 7, cron: '0 9 * * *' })
   await mesh.advance('3 weeks')

@@ -1,4 +1,4 @@
-/** How to test what you schedule, in vitest: one for each part of docs that has to do with time or failure. */
+/** Shows how to test schedules, retries and crashes with Vitest and a virtual clock. */
 
 import type { Node, Run } from 'carillon'
 import { createTestMesh } from 'carillon/testing'
@@ -6,7 +6,7 @@ import { describe, expect, test } from 'vitest'
 
 const HOUR = 3_600_000
 
-/** The code under test: handlers, and what is registered with the node that createNode gives out. */
+/** The code under test: the application's handlers, and the function that schedules its tasks. */
 const handlers = {
   'email.send': async (run: Run<{ to: string }>) => ({ sent: run.payload.to }),
 }
@@ -24,7 +24,7 @@ async function registerTasks(node: Node<typeof handlers>): Promise<void> {
 }
 
 describe('Quick start', () => {
-  test('a digest each six hours, and one on Mondays', async () => {
+  test('sends a digest every six hours and an email on Mondays', async () => {
     await using mesh = await createTestMesh({ handlers })
     await registerTasks(mesh.node)
     await mesh.advance('1 week')
@@ -34,7 +34,7 @@ describe('Quick start', () => {
     ])
   })
 
-  test('registering at each start changes nothing', async () => {
+  test('scheduling the same tasks after a restart creates no duplicates', async () => {
     await using mesh = await createTestMesh({ handlers })
     await registerTasks(mesh.node)
     await mesh.advance('9h')
@@ -46,7 +46,7 @@ describe('Quick start', () => {
 })
 
 describe('Schedules and time', () => {
-  test('what was missed is made up for once', async () => {
+  test('catches up once after missed runs', async () => {
     await using mesh = await createTestMesh({ handlers: { backup: () => 'done' } })
     await mesh.node.schedule({ id: 'nightly', name: 'backup', cron: '0 3 * * *' })
     mesh.crash(0)
@@ -57,8 +57,8 @@ describe('Schedules and time', () => {
   })
 })
 
-describe('Retries, timeouts, and what you can do to a task', () => {
-  test('an attempt that takes too long is aborted, and tried again', async () => {
+describe('Retries and timeouts', () => {
+  test('an attempt that times out is aborted and retried', async () => {
     await using mesh = await createTestMesh({
       handlers: {
         fetch: async run => {
@@ -75,8 +75,8 @@ describe('Retries, timeouts, and what you can do to a task', () => {
   })
 })
 
-describe('What is promised, on one node', () => {
-  test('a run that a crash cut off is run again with the same key, so a payment is made once', async () => {
+describe('Guarantees on a standalone node', () => {
+  test('a run interrupted by a crash is retried with the same idempotency key', async () => {
     const payments = new Map<string, number>()
     await using mesh = await createTestMesh({
       handlers: {
@@ -97,7 +97,7 @@ describe('What is promised, on one node', () => {
 })
 
 describe('The mesh', () => {
-  test('any node takes the call, one fires, and another takes over', async () => {
+  test('another node takes over when the owner of a task crashes', async () => {
     await using mesh = await createTestMesh({ nodes: 3, handlers: { report: () => 'built' } })
     await mesh.nodes[2]?.schedule({ id: 'report', name: 'report', cron: '0 * * * *' })
     await mesh.advance('1h')

@@ -1,4 +1,7 @@
-/** Handlers in each place where runs are carried out. `node examples/workers/main.ts` takes some seconds. */
+/**
+ * Runs handlers inline, in a worker thread, in a child process and in an HTTP service. Run it with `node
+ * examples/workers/main.ts`.
+ */
 
 import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
@@ -8,7 +11,7 @@ import { countingService } from './service.ts'
 type Primes = typeof import('./primes.ts')
 type Count = (run: Run<{ words: string }>) => { count: number }
 
-const SECRET = 'known to both'
+const SECRET = 'example shared secret'
 const service = countingService(SECRET).listen(0, '127.0.0.1')
 await once(service, 'listening')
 const { port } = service.address() as AddressInfo
@@ -26,7 +29,7 @@ const node = await createNode({
 for (const name of ['here', 'in-a-thread', 'in-a-process'] as const) {
   const task = await node.schedule({ name, payload: { below: 100_000 }, timeout: '1m' })
   const { count, isMainThread } = await task.result()
-  console.log(`${name}: ${count} primes, by the main thread: ${isMainThread}`)
+  console.log(`${name}: ${count} primes, on the main thread: ${isMainThread}`)
 }
 const task = await node.schedule({ name: 'at-a-service', payload: { words: 'one two three' } })
 console.log(`at-a-service: ${(await task.result()).count} words`)

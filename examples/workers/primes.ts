@@ -1,4 +1,4 @@
-/** A handler that keeps a CPU busy. The same file runs in this thread, in others, and in processes. */
+/** A CPU-bound handler. The same file can run inline, in a worker thread or in a child process. */
 
 import { isMainThread } from 'node:worker_threads'
 import type { Run } from '../../src/index.ts'

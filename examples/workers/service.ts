@@ -1,4 +1,4 @@
-/** A service that carries out runs over HTTP. In any language it checks the signature like this. */
+/** An HTTP service that executes runs. Services in other languages verify the signature the same way. */
 
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import { createServer, type IncomingHttpHeaders, type Server } from 'node:http'
@@ -10,7 +10,7 @@ export function countingService(secret: string): Server {
     const chunks: Buffer[] = []
     for await (const chunk of request) chunks.push(chunk as Buffer)
     const body = Buffer.concat(chunks).toString()
-    if (!isSigned(request.headers, body, secret)) return response.writeHead(401).end('who are you?')
+    if (!isSigned(request.headers, body, secret)) return response.writeHead(401).end('invalid signature')
     const { words } = JSON.parse(body) as { words: string }
     response.writeHead(200, { 'content-type': 'application/json' })
     response.end(JSON.stringify({ count: words.split(' ').length }))

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A worker in Python, without any package: it fetches runs from a node, and calls a function for each.
+"""A Python worker with no dependencies. It fetches runs from a node and calls a function for each run.
 
     CARILLON_URL=http://127.0.0.1:7410 CARILLON_TOKEN=... python3 worker.py
 """
@@ -10,7 +10,7 @@ ending = threading.Event()
 
 
 class Node:
-    """One node over one connection, which is opened again when it is gone."""
+    """A connection to one node, which reconnects automatically."""
 
     def __init__(self):
         self.url = urllib.parse.urlsplit(os.environ["CARILLON_URL"])
@@ -32,14 +32,14 @@ class Node:
                 if response.status < 500:
                     raise SystemExit(answer["error"]["message"])
             except (OSError, http.client.HTTPException):
-                pass  # It closes idle connections; or it is away, and keeps what it knows of this worker until the leases end.
+                pass  # The node closed an idle connection or is unreachable. Leases stay valid until they expire.
             self.connection = None
             if is_new and ending.wait(1):
-                raise SystemExit("the node is away")
+                raise SystemExit("the node is unreachable")
 
 
 def work(handlers, limit=10):
-    """Calls handlers[name](run) for each run until the process is told to end. run["over"]() says whether it still counts."""
+    """Calls handlers[name](run) for each run until SIGTERM. run["over"]() returns True if the handler should stop."""
     held, over = {}, set()
     signal.signal(signal.SIGTERM, lambda *_: ending.set())
 
@@ -61,11 +61,11 @@ def work(handlers, limit=10):
             run["over"] = lambda lease=run["lease"]: lease in over
             try:
                 result = handlers[run["name"]](run)
-                json.dumps(result)  # What is no JSON has failed.
+                json.dumps(result)  # Fails the run if the result cannot be serialized.
                 ends.append({"lease": run["lease"], "result": result})
             except Exception as error:
                 ends.append({"lease": run["lease"], "error": {"name": type(error).__name__, "message": str(error)}})
-            if run is runs[-1] or time.monotonic() > since + 1:  # What is told is not done again if this process dies.
+            if run is runs[-1] or time.monotonic() > since + 1:  # Report early, so a crash repeats fewer runs.
                 for refused in node.call("end", runs=ends)["refused"]:
                     print(refused["message"], flush=True)
                 ends, since = [], time.monotonic()

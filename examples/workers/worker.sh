@@ -1,5 +1,5 @@
 #!/bin/sh
-# A worker in shell, with curl and jq: it runs a program for each run of a handler, with the payload as its input.
+# A shell worker that uses curl and jq. For each run, it starts a program with the payload on stdin.
 #
 #     CARILLON_URL=http://127.0.0.1:7410 CARILLON_TOKEN=... ./worker.sh HANDLER PROGRAM [ARGUMENT...]
 set -u
@@ -9,14 +9,14 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 trap 'exit 0' TERM INT
 
-call() { # WHAT, with the body as its input
+call() { # Usage: call ENDPOINT < BODY
   curl --silent --show-error --max-time 90 --data-binary @- -H "Authorization: Bearer $CARILLON_TOKEN" \
     -H 'Content-Type: application/json' "$CARILLON_URL/v1/worker/$1"
 }
 
-keep() { # Says that the run is still worked at, and ends its program once it no longer counts, or nobody is left to tell its end.
+keep() { # Sends heartbeats. Stops the program if the lease ends or this script dies.
   while sleep 10; do
-    if ! kill -0 $$ 2>/dev/null; then kill "$program"; exit; fi # $$ is the script, also in here.
+    if ! kill -0 $$ 2>/dev/null; then kill "$program"; exit; fi # $$ is the main script, even in this subshell.
     over=$(jq -n --arg lease "$lease" '{runs: [{lease: $lease}]}' | call heartbeat | jq '.over | length')
     if [ "${over:-0}" -gt 0 ]; then kill "$program"; fi
   done
@@ -40,7 +40,7 @@ while :; do
   code=$?
   kill "$keeper"
 
-  # Its output is the result, as text; what it says beside that is the log.
+  # The program's stdout becomes the result, and its stderr becomes the log.
   jq -n --arg lease "$lease" --argjson code "$code" --rawfile out "$work/out" --rawfile log "$work/log" '
     {lease: $lease, log: ($log | split("\n") | map(select(. != "")))[:1000]} +
     if $code == 0 then {result: ($out | rtrimstr("\n"))} else {error: "exit code \($code)"} end | {runs: [.]}' |

@@ -9,13 +9,13 @@ import { ROOT } from '../house/source.ts'
 test('a payment, a parcel and a price are right, though an answer is lost and an attempt comes late', async () => {
   const { stdout } = await promisify(execFile)(process.execPath, [join(ROOT, 'examples/guard.ts')])
   expect(stdout.trimEnd().split('\n')).toEqual([
-    'bank: paid, but the answer gets lost',
-    'bank: that payment is made already',
+    'bank: paid, but the response was lost',
+    'bank: duplicate payment ignored',
     'pay: paid',
     'ship: one parcel',
-    'ship: attempt 2 finds it done',
+    'ship: attempt 2 skips the duplicate',
     'price: attempt 2 writes 7',
-    'price: attempt 1 comes late with 6, and is refused',
+    'price: attempt 1 arrives late with 6 and is rejected',
     'payments 1 parcels 1',
     'the price of tea is 7',
   ])

@@ -169,17 +169,19 @@ describe.concurrent('one node, as a user starts and ends it', () => {
 describe('npm start', () => {
   test('runs three nodes; one that is killed is told of, and comes back', async () => {
     const started = new Started(MESH, '--data', join(parent, 'mesh'))
-    await started.says(/three nodes of one mesh, data in .*mesh/)
+    await started.says(/started a three-node mesh, data in .*mesh/)
     // The lines may come one by one.
-    await started.says(/Each task is kept by all three/)
+    await started.says(/Each task is replicated to all three/)
     const pids = [...started.output.matchAll(/node \d {2}process (\d+)/g)].map(([, pid]) => Number(pid))
     expect(pids).toHaveLength(3)
-    expect(started.output).toMatch(/examples\/crontab:25 is not taken: .*61/)
+    expect(started.output).toMatch(/examples\/crontab:25 was rejected: .*61/)
     for (const of of ['red', 'green', 'blue', 'white', 'black', 'brown'])
       await started.says(new RegExp(`node \\d {2}heartbeat completed "${of}"`))
     const [, second] = pids as [number, number]
     process.kill(second, 'SIGKILL')
-    await started.says(`node 2 (process ${second}) has died: SIGKILL. node 1 and node 3 go on`)
+    await started.says(
+      `node 2 (process ${second}) died: SIGKILL. Restarting it in 10 s. Still running: node 1, node 3`,
+    )
     const after = started.output.length
     await expect
       .poll(() => started.output.slice(after).match(/heartbeat completed/g)?.length ?? 0)
@@ -188,7 +190,7 @@ describe('npm start', () => {
     started.signalGroup('SIGINT')
     const { code } = await started.ended()
     expect(code).toBe(0)
-    expect(started.output).toContain('what is scheduled stays, and goes on at the next start')
+    expect(started.output).toContain('scheduled tasks are saved and resume at the next start')
     for (const pid of pids) expect(() => process.kill(pid, 0)).toThrow()
   })
 
@@ -198,12 +200,12 @@ describe('npm start', () => {
     expect((await first.ended()).code).toBe(0)
     const second = new Started(MESH, '--data', data, '--for', '1s')
     expect((await second.ended()).code).toBe(0)
-    expect(second.output).toMatch(/kept from the last start: \d+ tasks/)
+    expect(second.output).toMatch(/loaded from disk: \d+ tasks/)
   })
 
   test('ends its nodes when it is killed itself', async () => {
     const started = new Started(MESH, '--data', join(parent, 'mesh-orphans'))
-    await started.says(/Each task is kept by all three/)
+    await started.says(/Each task is replicated to all three/)
     const pids = [...started.output.matchAll(/node \d {2}process (\d+)/g)].map(([, pid]) => Number(pid))
     started.signalGroup('SIGKILL')
     const isAlive = (pid: number): boolean => {

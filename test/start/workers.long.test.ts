@@ -9,9 +9,9 @@ import { ROOT } from '../house/source.ts'
 test('the same file runs here, in a thread and in a process, and a service checks who asks', async () => {
   const { stdout } = await promisify(execFile)(process.execPath, [join(ROOT, 'examples/workers/main.ts')])
   expect(stdout.trimEnd().split('\n')).toEqual([
-    'here: 9592 primes, by the main thread: true',
-    'in-a-thread: 9592 primes, by the main thread: false',
-    'in-a-process: 9592 primes, by the main thread: true',
+    'here: 9592 primes, on the main thread: true',
+    'in-a-thread: 9592 primes, on the main thread: false',
+    'in-a-process: 9592 primes, on the main thread: true',
     'at-a-service: 3 words',
   ])
 })

@@ -5,7 +5,7 @@ import express from 'express'
 
 async function remind(run: Run<{ to: string }>) {
   console.log(`reminding ${run.payload.to}`)
-  await setTimeout(1000) // as long as a mail takes
+  await setTimeout(1000) // simulates sending an email
   return `reminded ${run.payload.to}`
 }
 
@@ -28,6 +28,6 @@ const server = app.listen(Number(process.env.PORT ?? 3000), '127.0.0.1')
 
 for (const signal of ['SIGTERM', 'SIGINT'])
   process.once(signal, () => {
-    node.closePages() // the server would wait for each open page
+    node.closePages() // open dashboards would keep the server from closing
     server.close(() => node.close())
   })

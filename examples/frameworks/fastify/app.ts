@@ -6,7 +6,7 @@ import Fastify from 'fastify'
 
 async function remind(run: Run<{ to: string }>) {
   console.log(`reminding ${run.payload.to}`)
-  await setTimeout(1000) // as long as a mail takes
+  await setTimeout(1000) // simulates sending an email
   return `reminded ${run.payload.to}`
 }
 

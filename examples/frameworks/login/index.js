@@ -1,4 +1,4 @@
-// Stands for the login of your app: the user "admin" with the password in ADMIN_PASSWORD, by Basic authentication.
+// Replace this with your app's login. It accepts the user "admin" with ADMIN_PASSWORD, using Basic authentication.
 
 import { createHash, timingSafeEqual } from 'node:crypto'
 

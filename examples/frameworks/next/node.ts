@@ -4,11 +4,11 @@ import { sharedNode } from 'carillon/shared'
 
 async function remind(run: Run<{ to: string }>) {
   console.log(`reminding ${run.payload.to}`)
-  await setTimeout(1000) // as long as a mail takes
+  await setTimeout(1000) // simulates sending an email
   return `reminded ${run.payload.to}`
 }
 
-// `npm start` sets NEXT_MANUAL_SIG_HANDLE: else Next would end the process without waiting for runs.
+// `npm start` sets NEXT_MANUAL_SIG_HANDLE. Otherwise Next.js would exit without waiting for running handlers.
 export const getNode = sharedNode({ dataDir: './data', handlers: { remind }, signals: true })
 
 export async function start() {

@@ -14,7 +14,7 @@ export class Reminders implements OnModuleInit {
 
   async remind(to: string) {
     console.log(`reminding ${to}`)
-    await setTimeout(1000) // as long as a mail takes
+    await setTimeout(1000) // simulates sending an email
     return `reminded ${to}`
   }
 }

@@ -7,7 +7,7 @@ export async function init() {
   await node.schedule({ id: 'daily', name: 'remind', payload: { to: 'team' }, cron: '0 9 * * *' })
   if (dev) return
   node.closed.catch(() => process.exit(1))
-  // adapter-node closes its server at these signals, and would wait for each open page.
+  // adapter-node closes its server on these signals. Open dashboards would keep the server from closing.
   for (const signal of ['SIGTERM', 'SIGINT']) process.once(signal, () => node.closePages())
   process.once('sveltekit:shutdown', () => node.close())
 }

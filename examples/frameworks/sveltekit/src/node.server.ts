@@ -4,7 +4,7 @@ import { sharedNode } from 'carillon/shared'
 
 async function remind(run: Run<{ to: string }>) {
   console.log(`reminding ${run.payload.to}`)
-  await setTimeout(1000) // as long as a mail takes
+  await setTimeout(1000) // simulates sending an email
   return `reminded ${run.payload.to}`
 }
 
