@@ -116,7 +116,7 @@ test('a database that does not answer is one incident of all nodes, and no lack 
     { subject: '', text: 'the database is unreachable, so new tasks are rejected: db:5432 is silent' },
   ])
   const [full] = rules.incidents(DEFAULT_ALERT, { ...observed(silent), nameOf: () => 'pluto' })
-  expect(full?.text).toBe('pluto takes no new tasks: db:5432 is silent')
+  expect(full?.text).toBe('pluto is rejecting new tasks: db:5432 is silent')
 })
 
 test('copies are missing where one node stays away, not where each is started again', () => {

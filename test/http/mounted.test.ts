@@ -167,9 +167,9 @@ test('a login that fails, or says no role, lets nobody in, and only the log says
       expect.stringContaining("See the application's log"),
     ])
   }
-  expect(logged.filter(line => line.startsWith('authorize'))).toEqual([
+  expect(logged.filter(line => line.startsWith('The authorize'))).toEqual([
     expect.stringContaining('the secret of the database'),
-    ...Array(3).fill(expect.stringContaining('allowed are viewer, worker, operator, admin')),
+    ...Array(3).fill(expect.stringContaining('Return viewer, worker, operator, admin')),
   ])
 })
 
@@ -184,7 +184,7 @@ test.each([
 })
 
 test('a path that was left out is named', async () => {
-  expect(await (await (await serve(node.page()))('')).text()).toContain('node.page({ path')
+  expect(await (await (await serve(node.page()))('')).text()).toContain('node.dashboard({ path')
 })
 
 test('a node that closes ends its streams, so that the server of the app can close', async () => {

@@ -135,7 +135,7 @@ test('what is asked of a node that is started first waits for the others, howeve
   // Far longer than an engine takes a request for one of now.
   await bed.clock.advanceBy(600_000)
   expect(told).toEqual([])
-  expect((await bed.done(first.api.status())).mesh?.missing).toContain('of 3 expected nodes 1 is here')
+  expect((await bed.done(first.api.status())).mesh?.missing).toContain('1 of 3 expected nodes is connected')
   for (const node of others) await bed.done(node.start({ join, expect: 3 }), 5000)
   await bed.done(Promise.all(calls), 30_000)
   expect(told.toSorted()).toEqual(['cancel', 'ready', 'scheduled'])

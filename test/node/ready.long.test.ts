@@ -50,7 +50,7 @@ test('it takes calls at once, answers them when the mesh is there, and is ready 
   }
   expect(await probe()).toBe(503)
   await eventually(async () => (await missing()).includes(`${second}: connection refused`), 'who refuses')
-  expect(await missing()).toContain('of 4 expected nodes 1 is here')
+  expect(await missing()).toContain('1 of 4 expected nodes is connected')
   const stranger = started(third, 'another secret than the others have')
   await eventually(async () => (await missing()).includes('secret'), 'whose secret is another')
   expect((await node.status()).mesh?.missing).toContain('secret')

@@ -53,7 +53,7 @@ describe.each([1, 3])('%i nodes', nodes => {
       '01-04T09:00',
     ])
     expect(await reasonsOf(mesh, '01-01T09:00')).toBe(
-      'will-not-run\ncalendar: it is in the calendar "france" (Nouvel an)',
+      'will-not-run\ncalendar: The occurrence is excluded: it is in the calendar "france" (Nouvel an).',
     )
     await mesh.advance('2d')
     await mesh.node.calendars.set('france', { dates: '2026-01-03' })

@@ -186,7 +186,7 @@ describe('in a mesh with faults', () => {
     mesh.partition([2])
     await expect(mesh.node.freeze({ for: '1h' })).rejects.toMatchObject({
       code: 'UNCONFIRMED',
-      message: expect.stringMatching(/^node \S*2 has not confirmed the freeze/),
+      message: expect.stringMatching(/^The freeze was not confirmed by node \S*2\./),
     })
     const from = mesh.now
     await mesh.advance('10s')
