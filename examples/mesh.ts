@@ -140,7 +140,9 @@ function head(): void {
     )
   for (const line of taken) say(line)
   if (keptCount > 0) say(`\n  loaded from disk: ${counted(keptCount, 'task')}`)
-  say(`\n  Each task is replicated to all three nodes and runs on one. To see a failover:  kill -9 ${nodes[1]?.pid}`)
+  say(
+    `\n  Each task is replicated to all three nodes and runs on one. To see a failover:  kill -9 ${nodes[1]?.pid}`,
+  )
   if (hasApi) {
     const { http, dataDir } = nodes[0]?.options ?? {}
     say(`  Dashboard:            http://${http}  with the token in ${dataDir}/TOKEN`)
@@ -173,7 +175,7 @@ function died(node: ExampleNode, pid: number, how: string): void {
   if (!isHeaded) return void failed(node)
   const others = nodes.filter(each => each !== node && each.pid !== undefined)
   say(
-    `  node ${node.number} (process ${pid}) died: ${how}. Restarting it in ${RESTART_MS / 1000} s. Still running: ${others.map(({ number }) => \`node ${number}\`).join(', ') || 'none'}`,
+    `  node ${node.number} (process ${pid}) died: ${how}. Restarting it in ${RESTART_MS / 1000} s. Still running: ${others.map(({ number }) => `node ${number}`).join(', ') || 'none'}`,
   )
   const timer = setTimeout(() => {
     timers.delete(timer)

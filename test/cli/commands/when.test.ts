@@ -19,7 +19,9 @@ test('it is scheduled, listed, shown, previewed and explained', async () => {
   expect((await cli('preview', 'report')).out).toMatch(
     /^Task report has no scheduled times.* It is waiting for rates\.\n$/,
   )
-  expect((await cli('explain', 'report')).out).toMatch(/waiting for its dependencies\n +The task waits until rates has/)
+  expect((await cli('explain', 'report')).out).toMatch(
+    /waiting for its dependencies\n +The task waits until rates has/,
+  )
   expect(await cli('schedule', 'work', '--id', 'load', '--when', 'report')).toMatchObject({
     code: 2,
     err: expect.stringContaining('makes a circle'),
