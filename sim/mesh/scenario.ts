@@ -105,19 +105,19 @@ function onOneLine(value: unknown): string {
 export function checkScenario(value: unknown): Scenario {
   for (const [field, { description }] of Object.entries(NEEDED) as [string, { description?: string }][]) {
     if (typeof value === 'object' && value !== null && !(field in value))
-      throw new Error(`${field} is missing: allowed is ${description}`)
+      throw new Error(`${field} is missing. Expected ${description}`)
   }
   checkShape(value, '')
   const scenario = value as Scenario
   const count = typeof scenario.nodes === 'number' ? scenario.nodes : scenario.nodes.length
   const check = (field: string, node: number): void => {
     if (node >= count)
-      throw new Error(`${field} is ${node}: allowed is the number of a node, 0 to ${count - 1}`)
+      throw new Error(`${field} is ${node}. Expected the number of a node, 0 to ${count - 1}`)
   }
   for (const [i, { fault, nodes, others = [] }] of scenario.strikes.entries()) {
     if (BETWEEN.includes(fault) && others.length === 0)
       throw new Error(
-        `strikes[${i}].others is undefined: allowed is an array of numbers of nodes, the other side`,
+        `strikes[${i}].others is undefined. Expected an array of numbers of nodes, the other side`,
       )
     for (const [at, node] of nodes.entries()) check(`strikes[${i}].nodes[${at}]`, node)
     for (const [at, node] of others.entries()) check(`strikes[${i}].others[${at}]`, node)
@@ -127,9 +127,9 @@ export function checkScenario(value: unknown): Scenario {
   for (const [i, { client, tasks }] of (scenario.tasks?.calls ?? []).entries()) {
     if (client >= clients)
       throw new Error(
-        `tasks.calls[${i}].client is ${client}: allowed is the number of a client, 0 to ${clients - 1}`,
+        `tasks.calls[${i}].client is ${client}. Expected the number of a client, 0 to ${clients - 1}`,
       )
-    if (tasks.length === 0) throw new Error(`tasks.calls[${i}].tasks is []: allowed is an array of 1 or more`)
+    if (tasks.length === 0) throw new Error(`tasks.calls[${i}].tasks is []. Expected an array of 1 or more`)
   }
   return scenario
 }

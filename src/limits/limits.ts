@@ -227,9 +227,11 @@ export class Limits {
     if (!this.has(handler)) return undefined
     const { all, tenant: each } = this.#stated.get(handler) ?? {}
     if (all?.waiting !== undefined && waitingOf(handler) >= all.waiting)
-      return queueFull(`${all.waiting} runs of handler "${handler}" wait`)
+      return queueFull(`${all.waiting} runs of handler "${handler}" are waiting`)
     if (each?.waiting !== undefined && waitingOf(handler, tenant ?? '') >= each.waiting)
-      return queueFull(`${each.waiting} runs of handler "${handler}" wait for tenant "${tenant ?? ''}"`)
+      return queueFull(
+        `${each.waiting} runs of handler "${handler}" are waiting for tenant "${tenant ?? ''}"`,
+      )
     return undefined
   }
 
@@ -584,7 +586,7 @@ function needsPermits(bound: Bound | undefined): bound is Bound {
 function queueFull(what: string): CarillonError {
   return new CarillonError(
     'QUEUE_FULL',
-    `${what} at the node of this task, and its limit allows no more: try again later`,
+    `The queue is full: ${what} on the node that owns this task. Retry later, or raise the \`waiting\` limit.`,
   )
 }
 

@@ -177,8 +177,7 @@ export class Founder {
     if (!this.#founding.overfull) return
     const { expect } = this.#options
     this.stop(
-      `at least ${this.#founding.seen.size} fresh stores are here, expect says ${expect}: two meshes could be founded; ` +
-        'start only as many nodes as expect says (or raise it on all of them), and the others once the mesh is there',
+      `found at least ${this.#founding.seen.size} new nodes, but expect is ${expect}, so two separate meshes could form. Start only the expected number of nodes until the mesh has formed, or raise expect on all nodes`,
     )
   }
 

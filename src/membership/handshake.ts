@@ -139,7 +139,7 @@ export class Handshake {
       const founder = this.#context.founder()
       founder?.met(hello, now)
       if (founder !== undefined && hello.expect > 0 && hello.expect !== founder.expect) {
-        const line = `${self.node} says expect ${founder.expect}, ${record.node} says ${hello.expect}`
+        const line = `${self.node} has expect ${founder.expect}, but ${record.node} has ${hello.expect}. Set the same mesh.expect on all nodes`
         this.refuse(peer.node, record, 'EXPECT_DIFFERS', line)
       }
     }
@@ -172,7 +172,7 @@ export class Handshake {
       }
       this.#members.merge({ ...record, state: 'live' })
       if (!this.#members.roster.has(store)) {
-        const line = `the roster has ${this.#members.roster.size} stores, there is no room for ${peer.node}`
+        const line = `cannot admit ${peer.node}: the mesh already has the maximum of ${this.#members.roster.size} members`
         return this.refuse(peer.node, record, 'NOT_ADMITTED', line)
       }
     } else {
@@ -201,9 +201,7 @@ export class Handshake {
     if (records === undefined || !records.some(({ store }) => store === self.store)) return
     const founder = this.#context.founder()
     if (founder?.bound === true && founding.expect !== founder.expect) {
-      const line =
-        `this store took part in a founding with expect ${founder.expect}, the mesh ${founding.meshId} was founded ` +
-        `with ${founding.expect}: start with an empty data dir to join it`
+      const line = `this node began bootstrapping with expect ${founder.expect}, but mesh ${founding.meshId} was created with expect ${founding.expect}. Start with an empty data directory to join that mesh`
       this.#context.refusedBy('OTHER_MESH', line)
       return
     }
@@ -264,7 +262,7 @@ export class Handshake {
 
   #onForeign(peer: ConnectedPeer, hello: MemberHello, meshId: string, now: number): void {
     const { peers } = this.#context
-    const line = `${peer.node} belongs to mesh ${meshId}, this one is ${this.#context.mesh()?.meshId}: they never merge`
+    const line = `${peer.node} belongs to mesh ${meshId}, but this node belongs to mesh ${this.#context.mesh()?.meshId}. Separate meshes never merge`
     this.refuse(peer.node, hello.record, 'OTHER_MESH', line)
     this.#context.refusedBy('OTHER_MESH', line)
     if (peer.address !== undefined) peers.foreign(peer.address, now)
@@ -277,7 +275,10 @@ export class Handshake {
       return { code: 'REMOVED', line: `store ${record.store} was removed from the mesh` }
     }
     if (record.store === self.store) {
-      return { code: 'STORE_ROLLED_BACK', line: `store ${record.store} is also at ${self.node}` }
+      return {
+        code: 'STORE_ROLLED_BACK',
+        line: `store ${record.store} is already in use by ${self.node}. Do not copy data directories between nodes`,
+      }
     }
     const why = this.#members.judge(record.store, claimOf(hello))
     return why === undefined
@@ -287,10 +288,7 @@ export class Handshake {
 }
 
 function keptOnceLine(node: string): string {
-  return (
-    `the mesh of ${node} keeps each task once, in the database that its nodes share: ` +
-    'start this node with the same `store`, or found the mesh with mesh.replicas 3'
-  )
+  return `the mesh of ${node} stores tasks in a shared database without replication. Start this node with the same \`store\`, or create the mesh with mesh.replicas 3`
 }
 
 function ascii(line: string): string {

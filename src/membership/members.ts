@@ -206,7 +206,7 @@ export class Members {
   judge(store: StoreId, claim: StartClaim): string | undefined {
     const record = this.roster.get(store)
     if (record !== undefined && claim.boot < record.boot)
-      return `boot ${claim.boot} comes after boot ${record.boot}`
+      return `its data is from boot ${claim.boot}, but the mesh has already seen boot ${record.boot}`
     if (record !== undefined && claim.boot === record.boot && claim.startId !== record.startId) {
       return `boot ${claim.boot} was started twice: ${record.startId} and ${claim.startId}`
     }
@@ -372,7 +372,9 @@ export class Members {
     const own = this.#own
     if (record.boot < own.boot) return false
     if (record.boot > own.boot) {
-      this.#actions.rolledBack(`a member knows boot ${record.boot} of this store, this is boot ${own.boot}`)
+      this.#actions.rolledBack(
+        `this node's data is from boot ${own.boot}, but a member has already seen boot ${record.boot}`,
+      )
       return false
     }
     if (record.startId !== own.startId) {

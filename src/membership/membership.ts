@@ -372,7 +372,7 @@ export class Membership {
     }
     if (expect === undefined) return
     if (state !== undefined && state.expect !== expect) {
-      const line = `this store took part in a founding with expect ${state.expect}, now it is ${expect}: start it empty`
+      const line = `this node began bootstrapping with expect ${state.expect}, but expect is now ${expect}. Restore the old value, or start with an empty data directory`
       this.#calls.refused('EXPECT_DIFFERS', line)
       return
     }
@@ -480,8 +480,8 @@ export class Membership {
   }
 
   #assertMember(): void {
-    if (this.#state !== 'running') throw new CarillonError('CLOSED', 'membership is not running')
-    if (!this.#admitted) throw new CarillonError('CONFLICT', 'this store is no member of a mesh')
+    if (this.#state !== 'running') throw new CarillonError('CLOSED', 'The node is not running.')
+    if (!this.#admitted) throw new CarillonError('CONFLICT', 'This node has not joined a mesh yet.')
   }
 
   #loaded(): Members {
@@ -531,9 +531,12 @@ async function leaveMesh(self: StoreId, context: DepartureContext): Promise<void
 async function forgetStore(store: StoreId, members: Members): Promise<void> {
   if (members.roster.isRemoved(store)) return
   const record = members.roster.get(store)
-  if (record === undefined) throw new CarillonError('NOT_FOUND', `no store ${store} is in the roster`)
+  if (record === undefined) throw new CarillonError('NOT_FOUND', `No mesh member has the store id ${store}.`)
   if (record.state === 'live') {
-    throw new CarillonError('CONFLICT', `store ${store} at ${record.node} is live: let it leave`)
+    throw new CarillonError(
+      'CONFLICT',
+      `Cannot forget store ${store}, because its node ${record.node} is live. Make that node leave the mesh instead.`,
+    )
   }
   await new Promise<void>(resolve => {
     members.remove(store, resolve)

@@ -83,10 +83,14 @@ export class MembershipDisk {
       await cursor.close()
     }
     return {
-      mesh: mesh && openJson(mesh, "the mesh's founding", json => objectOf(json) as unknown as FoundingValue),
+      mesh:
+        mesh &&
+        openJson(mesh, 'the mesh identity record', json => objectOf(json) as unknown as FoundingValue),
       founding:
-        founding && openJson(founding, 'the founding', json => objectOf(json) as unknown as FoundingState),
-      starts: starts === undefined ? [] : openJson(starts, 'the starts', json => json as OwnStart[]),
+        founding &&
+        openJson(founding, 'the bootstrap record', json => objectOf(json) as unknown as FoundingState),
+      starts:
+        starts === undefined ? [] : openJson(starts, 'the list of node starts', json => json as OwnStart[]),
       members,
     }
   }
@@ -117,7 +121,7 @@ export class MembershipDisk {
   /** Resolves when what was put so far is synced. */
   synced(): Promise<void> {
     return new Promise((resolve, reject) => {
-      if (this.#closed) return reject(new CarillonError('CLOSED', 'membership was stopped'))
+      if (this.#closed) return reject(new CarillonError('CLOSED', 'The node has stopped.'))
       this.#rejects.push(reject)
       this.commit(resolve)
     })

@@ -37,7 +37,11 @@ type StartVerdict =
 export function checkRollback(memory: StoreMemory | undefined, claim: StartClaim): StartVerdict {
   const { boot, startId, startSeq, journalSeq } = claim
   if (memory === undefined) return { ok: true, memory: { boot, startId, journalSeq }, changed: true }
-  if (boot < memory.boot) return { ok: false, why: `boot ${boot} comes after boot ${memory.boot}` }
+  if (boot < memory.boot)
+    return {
+      ok: false,
+      why: `its data is from boot ${boot}, but the mesh has already seen boot ${memory.boot}`,
+    }
   if (boot === memory.boot) {
     if (startId !== memory.startId) {
       return { ok: false, why: `boot ${boot} was started twice: ${memory.startId} and ${startId}` }
@@ -46,11 +50,17 @@ export function checkRollback(memory: StoreMemory | undefined, claim: StartClaim
     return { ok: true, memory: { boot, startId, journalSeq }, changed: true }
   }
   if (startSeq < memory.journalSeq) {
-    return { ok: false, why: `boot ${boot} began at journal ${startSeq}, it had synced ${memory.journalSeq}` }
+    return {
+      ok: false,
+      why: `boot ${boot} began at journal position ${startSeq}, but position ${memory.journalSeq} had already been synced`,
+    }
   }
   const told = claim.starts.find(start => start.boot === memory.boot)
   if (told !== undefined && told.startId !== memory.startId) {
-    return { ok: false, why: `it says that boot ${told.boot} was ${told.startId}, it was ${memory.startId}` }
+    return {
+      ok: false,
+      why: `boot ${told.boot} has the start id ${told.startId}, but the mesh recorded ${memory.startId}`,
+    }
   }
   return {
     ok: true,

@@ -89,7 +89,11 @@ export class AllRanges {
     const byNode = new Map<string, Set<number>>()
     for (let range = 0; range < ranges; range++) {
       const nodes = replicas(range)
-      if (nodes.length === 0) throw new CarillonError('NOT_OWNER', `no node keeps range ${range} now`)
+      if (nodes.length === 0)
+        throw new CarillonError(
+          'NOT_OWNER',
+          `No node currently has a replica of range ${range}. Retry later.`,
+        )
       for (const node of nodes) byNode.set(node, (byNode.get(node) ?? new Set<number>()).add(range))
     }
     const told = [...byNode].map(([node, own]) =>
@@ -128,7 +132,7 @@ export class AllRanges {
       if (isCarillonError(error, 'INVALID') && error.field !== 'method') throw error
       if (isCarillonError(error)) return error
       if (!(error instanceof CorruptBytes)) throw error
-      return new CarillonError('UNREACHABLE', `node ${node} can not be understood: ${error.message}`, {
+      return new CarillonError('UNREACHABLE', `Node ${node} sent a malformed response: ${error.message}.`, {
         cause: error,
       })
     }
@@ -140,10 +144,10 @@ function unanswered(
   ranges: number,
   cause: CarillonError | undefined,
 ): CarillonError {
-  const why = cause === undefined ? 'no node that keeps them is connected' : cause.message
+  const why = cause === undefined ? 'No replica is connected.' : cause.message
   return new CarillonError(
     'NOT_OWNER',
-    `${left.size} of ${ranges} ranges can not be asked for their past runs: ${why}; ask again with the same cursor once their nodes are back`,
+    `Cannot read the run history of ${left.size} of ${ranges} ranges. Retry with the same cursor when their nodes are reachable. Cause: ${why}`,
     { cause },
   )
 }

@@ -166,22 +166,22 @@ export function givenUp(
   if (unanswered !== undefined && call.isChange) {
     return new CarillonError(
       'NOT_DURABLE',
-      `it was sent to node ${unanswered}, which acts for ${what} and has not answered in ${afterMs} ms: it may have been carried out or not; repeat the call with the same id or key to know`,
+      `Node ${unanswered}, which owns ${what}, did not respond within ${afterMs} ms. The call may or may not have taken effect. Retry with the same id or key.`,
     )
   }
   if (unanswered !== undefined) {
     return new CarillonError(
       'UNREACHABLE',
-      `node ${unanswered}, which acts for ${what}, has not answered in ${afterMs} ms: ask again, or at another node`,
+      `Node ${unanswered}, which owns ${what}, did not respond within ${afterMs} ms. Retry the call, or call another node.`,
     )
   }
   if (why !== undefined)
-    return new CarillonError('NOT_OWNER', `for ${afterMs} ms no node took the call about ${what}${why}`)
+    return new CarillonError('NOT_OWNER', `No node accepted the call for ${what} within ${afterMs} ms${why}`)
   return new CarillonError(
     'NOT_OWNER',
     rejection === undefined
-      ? `no node that acts for ${what} was found in ${afterMs} ms: nothing was done; call again once more nodes are there`
-      : `this node is in no mesh, so nobody acts for ${what}: nothing was done. ${rejection}`,
+      ? `No owner for ${what} was found within ${afterMs} ms. Nothing was changed. Retry when more nodes are reachable.`
+      : `This node has not joined a mesh, so ${what} has no owner. Nothing was changed. ${rejection}`,
   )
 }
 
@@ -261,7 +261,7 @@ export class CallLimits {
     const what = isByCount ? `${this.#items} tasks and calls` : `${this.#bytes} bytes of tasks`
     return new CarillonError(
       'TOO_MANY',
-      `${what} wait for other nodes, at most ${isByCount ? callsMax : bytesMax} may: await earlier ones first`,
+      `${what} are waiting for other nodes, and the limit is ${isByCount ? callsMax : bytesMax}. Await earlier calls first.`,
     )
   }
 }

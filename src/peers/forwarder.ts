@@ -333,7 +333,7 @@ export class Forwarder {
       return why && `: ${why}`
     }
     if (node === self || link(node) !== undefined) return undefined
-    return `: node ${node} acts for it, and is not connected to this one`
+    return `. The owner, node ${node}, is not connected to this node.`
   }
 
   /** Their clients have their answers, or want none. All are dropped first: none must go on because another one ends. */
@@ -363,12 +363,12 @@ function isUnsure({ unanswered, call }: CallPart, refusal: unknown): boolean {
 }
 
 function saidBy(node: string, error: CarillonError): string {
-  return `; node ${node} was asked last and said: ${error.message}`
+  return `. The last response came from node ${node}: ${error.message}`
 }
 
 function fullLink(node: string): CarillonError {
   return new CarillonError(
     'TOO_MANY',
-    `node ${node}, which acts for it, has too many calls of this node unanswered: await earlier ones first`,
+    `Too many calls are in flight to node ${node}, which owns the task. Await earlier calls first.`,
   )
 }

@@ -90,7 +90,7 @@ export class HistoryListing {
     if (away !== undefined)
       throw new CarillonError(
         'CONFLICT',
-        `node ${away.node} is away, and would lack the past runs: restore again once it is back, or forgotten`,
+        `Cannot restore the run history while node ${away.node} is unreachable. Restart or forget that node, then restore again.`,
       )
     await all.tell({
       request: ranges => ({ method: 'restore-history', copy, ranges }),

@@ -265,7 +265,9 @@ export function askLink(
   return new Promise((resolve, reject) => {
     if (link === undefined) return reject(silentNode(node))
     if (link.isFull)
-      return reject(new CarillonError('TOO_MANY', `node ${node} has too many calls unanswered`))
+      return reject(
+        new CarillonError('TOO_MANY', `Too many calls are in flight to node ${node}. Retry later.`),
+      )
     let call = 0
     const timer = clock.setTimer(withinMs, () => {
       link.forget(call)
@@ -284,7 +286,7 @@ export function askLink(
 }
 
 function silentNode(node: string): CarillonError {
-  return new CarillonError('UNREACHABLE', `node ${node} does not answer`)
+  return new CarillonError('UNREACHABLE', `Node ${node} is not responding.`)
 }
 
 // --- PeerLinks: a link to each member that is connected. One that ends while its node is still there is opened again after a moment; one to

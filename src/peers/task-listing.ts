@@ -137,7 +137,7 @@ export class Listing {
       if (node === self) throw error
       // Its disk is its own trouble, and so is what it says that can't be read: another node may own the range soon.
       if (error instanceof CorruptBytes || isCarillonError(error, 'STORE_FAILED'))
-        return new CarillonError('UNREACHABLE', `node ${node} can not list: ${error.message}`, {
+        return new CarillonError('UNREACHABLE', `Node ${node} cannot list tasks: ${error.message}`, {
           cause: error,
         })
       throw error
@@ -187,8 +187,8 @@ function cursor({ range, id }: RecordKey): string {
 }
 
 function nobody(range: number, away: string | undefined): CarillonError {
-  const why = away === undefined ? '' : `, as ${away}`
-  return new CarillonError('NOT_OWNER', `no node acts for range ${range} now${why}`)
+  const why = away === undefined ? '' : `, because ${away}`
+  return new CarillonError('NOT_OWNER', `Range ${range} currently has no owner${why}.`)
 }
 
 function gaveUp(
@@ -198,10 +198,10 @@ function gaveUp(
   cause: CarillonError | undefined,
   waitedMs: number,
 ): CarillonError {
-  const why = cause?.message ?? `node ${node} was asked, and does not act for it`
+  const why = cause?.message ?? `Node ${node} does not own the range.`
   return new CarillonError(
     'NOT_OWNER',
-    `the tasks of range ${range} (of ${ranges}) can not be listed: ${why}, for ${Math.round(waitedMs)} ms; ask again with the same cursor once it has an owner`,
+    `Could not list the tasks of range ${range} (of ${ranges}) within ${Math.round(waitedMs)} ms. Retry with the same cursor when the range has an owner. Cause: ${why}`,
     { cause },
   )
 }

@@ -181,6 +181,6 @@ export class Commits implements CommitLog {
 function notDurable(copies: number): CarillonError {
   return new CarillonError(
     'NOT_DURABLE',
-    `written, but too few nodes have confirmed it in time (${copies} have): it may last or be lost; repeat the call with the same id or key to know`,
+    `Too few replicas (${copies}) confirmed the write in time, so the change may be lost. Retry with the same id or key.`,
   )
 }

@@ -145,7 +145,7 @@ export class Owners implements Ownership {
     if (known === undefined) {
       return new CarillonError(
         'NOT_OWNER',
-        'this node belongs to no mesh yet: call again, or ask another node',
+        'This node has not joined a mesh yet. Retry later, or call another node.',
       )
     }
     const owner = known.owner(range)
@@ -194,8 +194,10 @@ export class Owners implements Ownership {
     if (error === undefined) {
       const node = owner === undefined ? undefined : this.#parts.nodeOf(owner)
       const who =
-        node === undefined ? 'no node acts for it at this moment: call again' : `node ${node} does: ask there`
-      error = new CarillonError('NOT_OWNER', `this node does not act for the task; ${who}`, { owner: node })
+        node === undefined
+          ? 'The task currently has no owner. Retry the call.'
+          : `Send the call to node ${node}.`
+      error = new CarillonError('NOT_OWNER', `This node does not own the task. ${who}`, { owner: node })
       this.#refusals.set(owner, error)
     }
     return error
@@ -210,7 +212,7 @@ export class Owners implements Ownership {
     if (this.#parts.contact.hasWriteQuorum) return undefined
     return new CarillonError(
       'NOT_OWNER',
-      'this node cannot reach a write quorum, so it has not executed the call: retry later, or call another node',
+      'This node cannot reach a write quorum, so it has not executed the call. Retry later, or call another node.',
     )
   }
 

@@ -357,13 +357,13 @@ export class Ranges {
     if (group === undefined || away.length === 0)
       throw new CarillonError(
         'CONFLICT',
-        'the nodes that decide about strict tasks are there: nothing is lost',
+        'No recovery is needed: the nodes that vote on at-most-once and exactly-once tasks are reachable.',
       )
     const others = left.map(id => this.#nodeOf(id))
     if (others.length > 0 && !others.includes(this.#parts.network.self))
       throw new CarillonError(
         'CONFLICT',
-        `${others.join(' or ')} knows more of what was decided about strict tasks: ask there`,
+        `Run the recovery on ${others.join(' or ')}, which has newer data about at-most-once and exactly-once tasks.`,
       )
     const missed = away.map(id => this.#nodeOf(id))
     await group.renew()

@@ -81,7 +81,7 @@ export async function backfill(parts: BackfillParts, request: Request, round: Ro
   const instants = instantsOf(exceptions?.recurrence() ?? own, span, task)
   const leftOut = exceptions === undefined ? [] : leftOutOf(exceptions, own, span)
   const older = dryRun === true ? [] : await parts.freeze.older()
-  if (older.length > 0) throw olderNodes(older, 'backfills', 'would tell no handler that it runs one')
+  if (older.length > 0) throw olderNodes(older, 'backfills', 'would not mark the runs as backfills')
   const all: Instant[] = []
   for (let from = 0; from < instants.length; from += BATCH) {
     const batch = instants
@@ -106,16 +106,16 @@ async function taskOf(parts: BackfillParts, { id }: Request, round: Round): Prom
   if (record === undefined) throw notFound(id)
   const why = whyNot(record.definition)
   if (why === undefined) return record.definition
-  throw new CarillonError('INVALID', `task "${id}" can't be backfilled: ${why}`, { field: 'id' })
+  throw new CarillonError('INVALID', `Cannot backfill task "${id}": ${why}.`, { field: 'id' })
 }
 
 function whyNot({ id, schedule }: Definition): string | undefined {
-  const instead = '`carillon trigger` runs it now'
-  if (schedule.kind === 'at') return `it runs once, and has no other instants; ${instead}`
+  const instead = 'Use `carillon trigger` to run it now'
+  if (schedule.kind === 'at') return `the task is not recurring. ${instead}`
   if (awaitedOf(schedule) !== undefined)
-    return `it runs when others have completed, and has no instants; ${instead}`
+    return `the task is triggered by its dependencies and has no schedule. ${instead}`
   if (schedule.kind === 'every' && schedule.from === 'completion')
-    return `each of its instants follows from the end of a run; ${instead}`
+    return `its interval is measured from the end of each run. ${instead}`
   return id.length > BACKFILLED_ID_MAX ? `its id is longer than ${BACKFILLED_ID_MAX} characters` : undefined
 }
 
@@ -126,7 +126,7 @@ function exceptionsOf({ lifecycle }: BackfillParts, task: Definition): Exception
   if (exceptions !== undefined) return exceptions
   throw new CarillonError(
     'CONFLICT',
-    `the instants of task "${task.id}" are not known, as a calendar of it is missing: \`carillon explain\` says which`,
+    `Cannot backfill task "${task.id}", because one of its calendars is missing. Run \`carillon explain\` to see which.`,
   )
 }
 
@@ -143,9 +143,8 @@ function spanOf(
   const { until: end = now() } = request
   const endAt = readPastInstant(end, 'until', context)
   const until = isDateOnly(end) ? endOfDay(endAt, context.tz) : endAt
-  if (since > now())
-    throw invalid('since', request.since, 'an instant of the past: the schedule runs the others')
-  if (until < since) throw invalid('until', request.until, 'an instant that is not before since')
+  if (since > now()) throw invalid('since', request.since, 'a time in the past')
+  if (until < since) throw invalid('until', request.until, 'a time that is not before `since`')
   // A bound that was copied from a list of runs already includes the jitter. Lists show whole seconds.
   const listedAt = (at: number): number | undefined => {
     if (jitter.delayMs === 0 || at < 0) return undefined
@@ -167,7 +166,7 @@ function instantsOf(recurrence: Recurrence, { since, last }: Span, { payload }: 
     else
       throw new CarillonError(
         'TOO_MANY',
-        `a backfill of this task has at most ${most} instants, which reach until ${new Date(instants.at(-1) ?? at).toISOString()}: go on from there with another one`,
+        `A backfill of this task is limited to ${most} occurrences. End this backfill at ${new Date(instants.at(-1) ?? at).toISOString()}, then start another for the rest.`,
       )
   }
   return instants

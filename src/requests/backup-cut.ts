@@ -96,12 +96,12 @@ export class BackupCoordinator {
   ): Promise<CallAnswers[M]> {
     const others = this.#parts.mesh()?.others
     if (others === undefined)
-      throw new CarillonError('NOT_FOUND', `this node is standalone and knows no node ${node}`)
+      throw new CarillonError('NOT_FOUND', `Cannot back up node ${node}, because this node is standalone.`)
     try {
       return (await others.ask(node, request as CallRequest, ANSWER_MS)) as CallAnswers[M]
     } catch (error) {
       if (isCarillonError(error) && error.field === 'method')
-        throw olderNodes([node], 'consistent backups', "can't take a snapshot")
+        throw olderNodes([node], 'consistent backups', 'cannot take a snapshot')
       if (isCarillonError(error, 'NOT_OWNER') || isCarillonError(error, 'INVALID')) throw error
       // Passing on another node's STORE_FAILED would stop this engine.
       throw snapshotLost((error as Error).message)

@@ -108,7 +108,7 @@ export class BackupParticipant {
     const { store, clock } = this.#parts
     const { ranges, inFlight, intents } = this.#intactHold(backup)
     if (!intents.every(intent => this.#isStored(intent)))
-      throw snapshotLost('strict tasks are changing their owners')
+      throw snapshotLost('at-most-once or exactly-once tasks are moving to another node')
     // The target may have taken its snapshot before the entry arrived, so neither snapshot would have the entry.
     if (!inFlight.every(entry => this.#isStored(entry))) throw snapshotLost('a follow-up was delivered late')
     if (this.#snapshots.has(backup)) throw snapshotLost('it was requested twice')
@@ -139,7 +139,7 @@ export class BackupParticipant {
   #intactHold(backup: string): Hold {
     const hold = this.#hold
     if (hold?.backup !== backup) throw snapshotLost('the nodes took too long to coordinate')
-    if (hold.hasOwnershipChanged) throw snapshotLost('ranges are changing their owners')
+    if (hold.hasOwnershipChanged) throw snapshotLost('tasks are moving to another node')
     return hold
   }
 

@@ -124,10 +124,13 @@ export function checkNewSchedule(exceptions: TaskExceptions, definition: Definit
   const isFromEnd = schedule.kind === 'every' && schedule.from === 'completion'
   if (isFromEnd ? Number.isFinite(made?.opensAt(since)) : made?.recurrence().next(since) !== undefined) return
   const field = schedule.only === undefined ? 'except' : 'only'
-  const hint = schedule.otherwise === undefined && !isFromEnd ? "; otherwise: 'next' would move them" : ''
+  const hint =
+    schedule.otherwise === undefined && !isFromEnd
+      ? ". Set otherwise: 'next' to move them to the next open day"
+      : ''
   throw invalid(
     field,
     schedule[field],
-    `a calendar that leaves the task an instant: all of the next ten years are closed${hint}`,
+    `a calendar that allows the task to run, but all occurrences in the next ten years are excluded${hint}`,
   )
 }

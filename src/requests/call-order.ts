@@ -108,5 +108,5 @@ class NumberedRound implements Round {
 /** One for all: a bulk call may get thousands. */
 const OUT_OF_ORDER = new CarillonError(
   'NOT_OWNER',
-  'this node acts for the task since just now, and refused what was sent before: call again',
+  'This node has just become the owner of the task and rejected the call to keep calls in order. Retry the call.',
 )

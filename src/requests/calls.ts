@@ -186,7 +186,11 @@ export class Calls {
     const { method } = request
     const kind = callOf(method)?.kind
     if (kind === undefined)
-      throw new CarillonError('INVALID', `unknown method "${method}"`, { field: 'method' })
+      throw new CarillonError(
+        'INVALID',
+        `This node does not support the method "${method}". Check that it runs the same Carillon version as the caller.`,
+        { field: 'method' },
+      )
     if (method === 'result' || method === 'end')
       return this.results.answer(asker, call, request.id, method === 'result', round)
     if (isCommand(request))
@@ -330,7 +334,7 @@ export class Calls {
   #exchange<R extends CallRequest<'past-runs' | 'run-notes'>>(request: R): Promise<CallAnswers[R['method']]> {
     const { history, copies } = this.#parts.store
     if (history.past === undefined || copies === undefined)
-      throw new CarillonError('CONFLICT', 'this node keeps no past runs')
+      throw new CarillonError('CONFLICT', 'This node does not store run history.')
     return answerExchange(copies, history.past, request) as Promise<CallAnswers[R['method']]>
   }
 
@@ -382,7 +386,7 @@ export class Calls {
     if (token !== undefined) return token
     throw new CarillonError(
       'CONFLICT',
-      'this node is alone, so nobody can join it: start it with `listen` (`carillon up --listen`)',
+      'Cannot create a join token on a standalone node. Start the node with `listen` (`carillon up --listen`).',
     )
   }
 
@@ -401,7 +405,7 @@ export class Calls {
     if (mesh === undefined)
       throw new CarillonError(
         'CONFLICT',
-        'this node is alone: it was started without `listen` (`carillon up --listen`)',
+        'This operation needs a mesh, but the node is standalone. Start the node with `listen` (`carillon up --listen`).',
       )
     return mesh
   }

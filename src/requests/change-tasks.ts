@@ -49,7 +49,10 @@ export function carryOut(
   if (method === 'cancel') return cancel(parts, id, record)
   if (record === undefined || record.cancelled) {
     const verb = method === 'send' ? 'send to' : method
-    throw new CarillonError('NOT_FOUND', `no task "${idOf(id)}" to ${verb}: it never was, or it has ended`)
+    throw new CarillonError(
+      'NOT_FOUND',
+      `Cannot ${verb} task "${idOf(id)}": the task does not exist or has already finished.`,
+    )
   }
   switch (method) {
     case 'pause':
@@ -122,7 +125,10 @@ function pause(parts: CommandParts, record: LiveRecord): object {
   const mayBeResumed = !isStrict(record.definition.policy) && parts.ownership.mayLackChanges(record.range)
   if (record.paused && !mayBeResumed) return answer
   if (!record.paused && record.nextAt === NEVER && !record.runs.some(run => run.state === 'waiting')) {
-    throw new CarillonError('CONFLICT', `task "${record.id}" has no instant ahead that could be paused`)
+    throw new CarillonError(
+      'CONFLICT',
+      `Cannot pause task "${record.id}": the task has no upcoming occurrence.`,
+    )
   }
   journal(parts, record, paused(parts, record, true, record.next), answer)
   parts.rearm(record)
@@ -161,7 +167,7 @@ function paused(parts: CommandParts, record: LiveRecord, isPaused: boolean, next
 
 function trigger(parts: CommandParts, record: LiveRecord): object {
   if (isOnlyRemembered(record))
-    throw new CarillonError('NOT_FOUND', `no task "${record.id}" to trigger: it has ended`)
+    throw new CarillonError('NOT_FOUND', `Cannot trigger task "${record.id}": the task has already finished.`)
   let instant = Math.floor(parts.now())
   // It names the run.
   while (record.findRun(instant) !== undefined || instant === record.lastAt || instant === record.next)
@@ -185,8 +191,8 @@ function retry(parts: CommandParts, id: string, record: LiveRecord, how: RetryHo
     throw new CarillonError(
       'NOT_FOUND',
       named === undefined
-        ? `task "${record.id}" has no failed run to retry${record.definition.recurring ? ' among its newest: earlier ones go by their own ids' : ''}`
-        : `task "${record.id}" has no failed run ${id} to retry`,
+        ? `Task "${record.id}" has no failed run to retry${record.definition.recurring ? ' among its recent runs. To retry an older run, pass its run id' : ''}.`
+        : `Task "${record.id}" has no failed run ${id} to retry.`,
     )
   }
   const runId = parts.lifecycle.runId(run)
@@ -194,12 +200,15 @@ function retry(parts: CommandParts, id: string, record: LiveRecord, how: RetryHo
   if (record.definition.policy.guarantee === 'at-most-once' && (!isHeld || how.from !== undefined)) {
     throw new CarillonError(
       'CONFLICT',
-      `run ${runId} is at-most-once: it is never started again; schedule a new task`,
+      `Cannot retry run ${runId}, because it is at-most-once. Schedule a new task instead.`,
     )
   }
   // An attempt that is lost goes back to the queue as well, but nobody may ask for that while it runs.
   if (!isRunEnd(run.state) && !isHeld)
-    throw new CarillonError('CONFLICT', `run ${runId} is ${run.state}: it has not failed`)
+    throw new CarillonError(
+      'CONFLICT',
+      `Cannot retry run ${runId}, because it is ${run.state} and has not failed.`,
+    )
   checkRequestedMove(runId, run.state, 'queued')
   const change = changeOfSteps(run, runId, how)
   // Child tasks and pieces of the steps that are done again.

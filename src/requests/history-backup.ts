@@ -39,7 +39,11 @@ export class HistoryBackup {
     const isShaped = [copy.runs, copy.counts].every(list => Array.isArray(list) && list.every(Array.isArray))
     const own = isShaped ? readable(() => copiedFrom(this.#placed(copy, ranges))) : undefined
     if (own === undefined)
-      throw new CarillonError('INVALID', 'past runs of a backup that can not be read', { field: 'runs' })
+      throw new CarillonError(
+        'INVALID',
+        'The run history in the backup is malformed. Use an unmodified backup.',
+        { field: 'runs' },
+      )
     await this.#copies().restore(own)
     return {}
   }
@@ -83,7 +87,7 @@ export class HistoryBackup {
 
   #copies(): PastCopies {
     const { copies } = this.#parts.store
-    if (copies === undefined) throw new CarillonError('CONFLICT', 'this node keeps no past runs')
+    if (copies === undefined) throw new CarillonError('CONFLICT', 'This node does not store run history.')
     return copies
   }
 }

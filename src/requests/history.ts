@@ -235,7 +235,7 @@ export function cursorPlace(after: string): Uint8Array {
     if (!(cause instanceof CorruptBytes)) throw cause
     throw new CarillonError(
       'INVALID',
-      `after is "${after}": give back the cursor that the page before came with`,
+      `after is "${after}". Expected the cursor returned with the previous page.`,
       { field: 'after', cause },
     )
   }
@@ -253,7 +253,7 @@ export async function answerExchange(
     const notes = readable(() => request.notes.map(notesFrom))
     const runs = readable(() => copiedFrom({ runs: request.runs, starts: {}, counts: [], after: null }).runs)
     if (notes === undefined || runs === undefined)
-      throw new CarillonError('INVALID', 'notes of runs that can not be read', { field: 'notes' })
+      throw new CarillonError('INVALID', 'The attempt logs in the request are malformed.', { field: 'notes' })
     await past.adoptNotes(notes)
     if (runs.length > 0) await past.adopt(runs, [])
     return {}

@@ -61,7 +61,7 @@ function endOfTask(tasks: readonly TaskView[], runs: readonly RunView[]): End {
 export function notReplicatedYet(id: string): CarillonError {
   return new CarillonError(
     'NOT_OWNER',
-    `the node that acts for "${id}" has not heard yet how it stands with it, or can't ask those who may know: call again`,
+    `The owner of task "${id}" has not yet received the task's state from the other replicas. Retry the call.`,
   )
 }
 

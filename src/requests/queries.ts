@@ -259,7 +259,7 @@ export class Queries {
     if (last !== undefined) return last
     // An id that the library made was that of a task.
     if (record === undefined && rangePartOf(taskId) === 0) throw notFound(id)
-    throw new CarillonError('NO_RESULT', `"${id}" has ended, and its result is no longer kept`)
+    throw new CarillonError('NO_RESULT', `"${id}" has finished, and its result is no longer retained.`)
   }
 
   /** From the ended record of a strict task. The caller needs that too, and it may leave memory while the history is read. */
@@ -336,7 +336,7 @@ export function placeOf(after: string): RecordKey {
   if (range === undefined || id === undefined) {
     throw new CarillonError(
       'INVALID',
-      `after is "${after}": give back the cursor that the page before came with`,
+      `after is "${after}". Expected the cursor returned with the previous page.`,
       { field: 'after' },
     )
   }
@@ -348,7 +348,10 @@ export const LAST_ID = '~~'
 
 export function notFound(id: string): CarillonError {
   const what = parseRunId(id) === undefined ? 'task' : 'run'
-  return new CarillonError('NOT_FOUND', `no ${what} "${id}": it never was, or it ended and is no longer kept`)
+  return new CarillonError(
+    'NOT_FOUND',
+    `Cannot find ${what} "${id}". It never existed, or it has finished and is no longer retained.`,
+  )
 }
 
 /** Instants that were passed over are among the past runs, and no run was made of them. */

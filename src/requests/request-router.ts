@@ -205,7 +205,10 @@ function listing({ taskListing, historyListing }: Peers, request: CallRequest): 
 }
 
 function notYours(): CarillonError {
-  return new CarillonError('CONFLICT', 'a node is closed, drained, or made to decide on its own machine only')
+  return new CarillonError(
+    'CONFLICT',
+    "A remote caller cannot close, drain or recover a node. Run the operation on the node's own machine.",
+  )
 }
 
 // --- The clients of an engine, as a reader of its events. Other nodes are told nothing but the end: each has its own events.

@@ -98,7 +98,7 @@ function isJson(text: string): boolean {
 function invalidInbox(id: string): CarillonError {
   return new CarillonError(
     'INVALID',
-    `the notices for task "${id}" are malformed: use an unmodified backup`,
+    `The pending notifications for task "${id}" are malformed. Use an unmodified backup.`,
     { field: 'notices' },
   )
 }

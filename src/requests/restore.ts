@@ -67,7 +67,11 @@ export function definitionOf({ id, definition }: RestoreRequest): Definition {
   const bytes = Buffer.from(definition, 'base64')
   const read = readable(() => new Definition(new ByteReader(bytes), bytes.length))
   if (read.id === id && !isHidden(id)) return read
-  throw new CarillonError('INVALID', `"${id}" is no id of a task that can be restored`, { field: 'id' })
+  throw new CarillonError(
+    'INVALID',
+    `Cannot restore "${id}": the id is reserved or does not match the exported record.`,
+    { field: 'id' },
+  )
 }
 
 function create(
@@ -116,9 +120,13 @@ function create(
   const isCounted = maxOf(definition.schedule) < NEVER
   if (!isSame && definition.recurring && isCounted) record.fired = fired ?? 0
   if (record.fired >= maxOf(definition.schedule) && definition.recurring && record.nextAt !== NEVER)
-    throw new CarillonError('INVALID', `task "${id}" has had all ${record.fired} of its occurrences`, {
-      field: 'max',
-    })
+    throw new CarillonError(
+      'INVALID',
+      `Cannot restore task "${id}": all ${record.fired} of its occurrences have already run.`,
+      {
+        field: 'max',
+      },
+    )
   for (const run of record.runs) Object.assign(run, { fence: 0, n: 0, journaledAttempts: run.attempt })
   for (const { steps } of record.runs) steps?.unsay()
   if (paused === true) record.setPaused(true, pausedAt ?? hlc(), record.actor)
@@ -170,7 +178,7 @@ function reschedule({ lifecycle, now }: RestoreParts, record: LiveRecord): void 
   if (next === undefined)
     throw new CarillonError(
       'INVALID',
-      `task "${record.id}" would never fire: its schedule has no instant left`,
+      `Cannot restore task "${record.id}": its schedule has no future occurrence.`,
       {
         field: 'schedule',
       },
@@ -259,8 +267,12 @@ function readable<T>(read: () => T): T {
     return read()
   } catch (error) {
     if (!(error instanceof CorruptBytes)) throw error
-    throw new CarillonError('INVALID', `the exported record can't be read: ${error.message}`, {
-      field: 'record',
-    })
+    throw new CarillonError(
+      'INVALID',
+      `Cannot read the exported record: ${error.message}. Use an unmodified export.`,
+      {
+        field: 'record',
+      },
+    )
   }
 }

@@ -194,7 +194,7 @@ export class ResultCalls {
 }
 
 function gone(key: string): CarillonError {
-  return new CarillonError('NOT_OWNER', `another node acts for "${key}" since just now: ask again`)
+  return new CarillonError('NOT_OWNER', `"${key}" has just moved to another node. Retry the call.`)
 }
 
 // --- Who waits, by id and by call: to give one up costs the same however many wait, as clients go away by the thousand.
@@ -224,7 +224,7 @@ export class ResultWaiters<Owner extends object = object> {
     if (this.#count >= this.#max) {
       throw new CarillonError(
         'TOO_MANY',
-        `${this.#max} calls already wait for results: await fewer at a time`,
+        `${this.#max} calls are already waiting for results, which is the maximum. Await fewer results at a time.`,
       )
     }
     const { owner, call } = waiter

@@ -185,7 +185,7 @@ export class ScheduleCalls {
       if (error instanceof CorruptBytes) {
         return new CarillonError(
           'INVALID',
-          `the definition of "${definition.id}" can't be read: ${error.message}`,
+          `Cannot read the definition of task "${definition.id}": ${error.message}.`,
         )
       }
       throw error
@@ -205,7 +205,10 @@ export class ScheduleCalls {
   followUpRefusal(list: readonly Uint8Array[]): CarillonError | undefined {
     const length = list.reduce((sum, bytes) => sum + bytes.length, 0)
     if (length > FOLLOW_UPS_BYTES_MAX)
-      return new CarillonError('TOO_MANY', `follow-ups of ${length} bytes, at most ${FOLLOW_UPS_BYTES_MAX}`)
+      return new CarillonError(
+        'TOO_MANY',
+        `The follow-up tasks total ${length} bytes, but the maximum is ${FOLLOW_UPS_BYTES_MAX}. Schedule fewer or smaller follow-up tasks.`,
+      )
     return undefined
   }
 
@@ -437,7 +440,7 @@ export class ScheduleCalls {
     if (definition.policy.guarantee !== record.definition.policy.guarantee) {
       throw new CarillonError(
         'CONFLICT',
-        `task "${record.id}" is ${record.definition.policy.guarantee} and can't become ${definition.policy.guarantee} while it lives: cancel it first, or use another id`,
+        `Cannot change the guarantee of task "${record.id}" from ${record.definition.policy.guarantee} to ${definition.policy.guarantee}. Cancel the task first, or use another id.`,
       )
     }
     const isReplaced = replaceTask(this.#parts, record, definition)
@@ -465,7 +468,7 @@ export class ScheduleCalls {
     if (first === undefined) {
       throw new CarillonError(
         'INVALID',
-        `task "${definition.id}" would never fire: its schedule has no instant left`,
+        `Task "${definition.id}" would never run, because its schedule has no future occurrence.`,
         { field: 'schedule' },
       )
     }

@@ -171,21 +171,21 @@ function readText(text: string, code: ErrorCode): Setting {
     return readSetting(text)
   } catch (cause) {
     if (!(cause instanceof CorruptBytes)) throw cause
-    throw new CarillonError(code, `the setting can't be read here: ${cause.message}`, { cause })
+    throw new CarillonError(code, `This node cannot read the setting: ${cause.message}.`, { cause })
   }
 }
 
 function checkedName(id: string): SettingName {
   const name = settingNameOf(id)
   if (name !== undefined) return name
-  throw new CarillonError('INVALID', `there is no setting "${id}"`, { field: 'id' })
+  throw new CarillonError('INVALID', `The setting "${id}" does not exist.`, { field: 'id' })
 }
 
 function definitionOf({ id, caller, n, madeAt }: ChangeRequest, text: string): Definition {
   if (Buffer.byteLength(text) > PAYLOAD_BYTES_MAX)
     throw new CarillonError(
       'TOO_MANY',
-      `the setting would have more than ${PAYLOAD_BYTES_MAX} bytes with this entry: remove others first`,
+      `Cannot add the entry, because the setting would exceed ${PAYLOAD_BYTES_MAX} bytes. Remove other entries first.`,
     )
   const out = new ByteWriter(text.length + 256)
   writeDefinition(
@@ -204,6 +204,6 @@ function definitionOf({ id, caller, n, madeAt }: ChangeRequest, text: string): D
 function conflict(entry: string): CarillonError {
   return new CarillonError(
     'CONFLICT',
-    `"${entry}" was changed meanwhile: read it again, and repeat the change`,
+    `"${entry}" was changed by another caller. Read it again and repeat your change.`,
   )
 }

@@ -39,13 +39,13 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
   if (!definition.recurring)
     throw new CarillonError(
       'CONFLICT',
-      `task "${id}" runs once, and has nothing to skip to: cancel it, or schedule it for another time`,
+      `Cannot skip task "${id}", because it is not recurring. Cancel or reschedule it instead.`,
     )
   const schedule = definition.schedule as RecurringSchedule
   if (awaitedOf(schedule) !== undefined)
     throw new CarillonError(
       'CONFLICT',
-      `task "${id}" runs when others have completed, and has no instant to skip: pause it, or skip one of those`,
+      `Cannot skip task "${id}", because it is triggered by its dependencies. Pause it, or skip a dependency.`,
     )
   const done = Math.min(doneUpTo(record), Math.max(record.lastAt, Math.floor(parts.now())))
   const before = schedule.skips ?? []
@@ -64,7 +64,7 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
     skips = withoutSpan(before, { from, to })
   } else {
     if (span === undefined && next === NEVER)
-      throw new CarillonError('CONFLICT', `task "${id}" has no instant ahead that could be skipped`)
+      throw new CarillonError('CONFLICT', `Task "${id}" has no upcoming occurrence to skip.`)
     span ??= { from: next, to: next }
     if (within(instants, span, done).length === 0) throw noInstant(at, span, instants, done)
     // A run that is open stays, also if the rest of its day is skipped: one within a skip is taken for that of an owner who had not heard of it.
@@ -81,7 +81,7 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
   if (skips.length > SKIPS_MAX)
     throw new CarillonError(
       'TOO_MANY',
-      `task "${id}" has ${SKIPS_MAX} skips, as many as it may: for more name a calendar with except`,
+      `Task "${id}" already has the maximum of ${SKIPS_MAX} skips. To exclude more dates, set \`except\` to a calendar.`,
     )
   if (JSON.stringify(skips) !== JSON.stringify(schedule.skips ?? [])) setSkips(parts, record, skips, done)
   const nextAt = record.definition.isVeiled ? exceptions.upcoming(record) : record.nextAt
@@ -101,7 +101,7 @@ function unskippedOf({ lifecycle }: SkipParts, record: LiveRecord): Recurrence {
   if (exceptions === undefined)
     throw new CarillonError(
       'CONFLICT',
-      `the instants of task "${record.id}" are not known, as a calendar of it is missing: \`carillon explain\` says which`,
+      `Cannot skip task "${record.id}", because one of its calendars is missing. Run \`carillon explain\` to see which.`,
     )
   if (nextAt === NEVER && !isFromCompletion(definition.schedule as RecurringSchedule))
     return { next: () => undefined }
@@ -120,8 +120,8 @@ function spanOf(at: number | string, tz: string, now: number): Skip {
   const [, first, last = first] = /^\s*(\d{4}-\d\d-\d\d)(?:\.\.(\d{4}-\d\d-\d\d))?\s*$/.exec(String(at)) ?? []
   const [from = 0, lastAt = 0] = [first ?? at, last ?? at].map(each => readInstant(each, 'at', { tz, now }))
   if (from < 0 || lastAt > INSTANT_MAX - 2 * DAY_MS)
-    throw invalid('at', at, 'an instant in the years 1970 to 9999')
-  if (lastAt < from) throw invalid('at', at, 'days of which the first is not after the last')
+    throw invalid('at', at, 'a time in the years 1970 to 9999')
+  if (lastAt < from) throw invalid('at', at, 'a date range whose first day is not after its last day')
   return { from, to: last === undefined ? from : localToInstant(Date.parse(last) + DAY_MS, tz) - 1 }
 }
 
@@ -146,13 +146,17 @@ function noInstant(at: unknown, { from, to }: Skip, instants: Recurrence, done: 
   const earlier = from === to ? within(instants, { from: from - DAY_MS / 2, to }, done) : []
   const before = earlier.length < TOLD_MAX ? earlier.at(-1) : undefined
   const none =
-    before === undefined ? 'it has none then' : `it has none then, but at ${new Date(before).toISOString()}`
-  const why = to <= done ? 'that is past' : none
+    before === undefined
+      ? 'the task has no occurrence at that time'
+      : `the task has no occurrence at that time (the previous one is ${new Date(before).toISOString()})`
+  const why = to <= done ? 'that time is in the past' : none
   const after =
-    next === undefined ? 'and none is known after it' : `the next one is ${new Date(next).toISOString()}`
+    next === undefined
+      ? 'and no later occurrence is known'
+      : `and the next occurrence is ${new Date(next).toISOString()}`
   return invalid(
     'at',
     typeof at === 'number' ? new Date(at) : at,
-    `an instant of the task that is still to come, or its day: ${why}, ${after}`,
+    `an upcoming occurrence of the task, or its day: ${why}, ${after}`,
   )
 }

@@ -83,7 +83,7 @@ export class AttemptLog {
   /** Instants that passed without a run, up to the last of them: no change tells of them. */
   passedOver(record: LiveRecord, state: 'missed' | 'skipped', missed: Missed, now: number): void {
     const { count, from, to, why, code, until } = missed
-    const message = count === 1 ? why : `${count} instants from ${iso(from)} on: ${why}`
+    const message = count === 1 ? why : `${count} occurrences starting at ${iso(from)}: ${why}`
     const body = leftOutBody(state, message, from, code, until)
     const run = Object.assign(new Run(missed.lastWithoutRun ?? to, false), { state, endedAt: now, body })
     oncePublished(record, () => this.#past?.addHere(record, run, until !== undefined))

@@ -92,13 +92,15 @@ export function oncePublished({ tenure }: LiveRecord, act: () => void): void {
 }
 
 const UNDECIDED =
-  'the owner of the strict task changed during the commit: repeat the call to learn whether it took effect'
+  'The owner of the task changed during the commit. Repeat the call to learn whether it took effect.'
 
 /** The error for a call that depends on a proposal with this fate. The node that received the call repeats it. */
 export function notCommitted(fate: Fate): CarillonError {
   return new CarillonError(
     'NOT_OWNER',
-    fate === 'unknown' ? UNDECIDED : 'a change of the strict task could not be committed: call again',
+    fate === 'unknown'
+      ? UNDECIDED
+      : 'The change to the at-most-once or exactly-once task could not be committed. Retry the call.',
   )
 }
 

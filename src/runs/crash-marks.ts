@@ -23,7 +23,7 @@ const ASIDE_FENCE = 2
 const ALONE_BODY = bodyOf({
   name: ALONE,
   message:
-    'a process has died while this run was in it, or due there: it was begun again, apart from others like it',
+    'A process crashed while this run was running or due there. The run was restarted in isolation from other suspects.',
   code: CODE,
 })
 
@@ -63,7 +63,7 @@ export function gotFurther({ steps, startedAt }: LiveRun): boolean {
 export function setAside(run: LiveRun, id: string): Uint8Array {
   run.fence = ASIDE_FENCE
   const { message: why } = JSON.parse(Buffer.from(run.body).toString()) as WireError
-  const message = `two workers have died while this run was in them, so it is not begun again: retry("${id}") does that, once its handler is mended. The last time ${bothEnds(why, ASIDE_WHY_BYTES_MAX)}`
+  const message = `Two workers crashed while executing this run, so it failed as a poison run. Fix the handler, then call retry("${id}"). Last crash: ${bothEnds(why, ASIDE_WHY_BYTES_MAX)}`
   return bodyOf({ name: 'SetAside', message, code: CODE })
 }
 

@@ -237,9 +237,9 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
         : !this.dispatcher.isServed(name)
           ? `no process with a handler "${name}" was up`
           : mustWait(run)
-            ? 'the run before it had not ended'
+            ? 'the previous run had not finished'
             : (limit?.replace(/^waits/, 'it waited') ?? `no worker of handler "${name}" was free`)
-    return `it had to begin within ${exactLength(policy.startWithinMs ?? 0)}, and ${why}`
+    return `the run had to start within ${exactLength(policy.startWithinMs ?? 0)}, but ${why}`
   }
 
   #canOpen(record: LiveRecord, now: number): boolean {
@@ -268,7 +268,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
         count: 1,
         from: at,
         to: at,
-        why: 'its calendars leave it no further instant',
+        why: 'the calendars of the task exclude all further occurrences',
         code: 'calendar',
       },
     )

@@ -257,16 +257,16 @@ export function mustWait(run: LiveRun): boolean {
 function whySkipped({ overlap }: Policy, open: readonly LiveRun[]): string {
   const [first] = open as readonly [LiveRun, ...LiveRun[]]
   const due = new Date(first.instant).toISOString()
-  const before = `the run of ${due} ${WHERE[first.state] ?? 'had not ended'}`
+  const before = `the run scheduled for ${due} ${WHERE[first.state] ?? 'had not finished'}`
   if (overlap === 'skip' || overlap === 'queue-one') return `${before}, and overlap is "${overlap}"`
-  return `${open.length} runs of the task had not ended, that of ${due} the oldest`
+  return `${open.length} runs of the task had not finished, the oldest scheduled for ${due}`
 }
 
 const WHERE: Readonly<Partial<Record<LiveRun['state'], string>>> = {
-  queued: 'had not begun',
-  running: 'was still going on',
+  queued: 'had not started',
+  running: 'was still running',
   waiting: 'was waiting in a step',
-  retrying: 'had failed, and was to be tried again',
+  retrying: 'was waiting for a retry',
 }
 
 function isAsked({ manual, retryRound }: LiveRun): boolean {

@@ -323,19 +323,19 @@ export class StepRecorder {
     if (run === undefined)
       throw new CarillonError(
         'NOT_FOUND',
-        `no run of "${id}" can get a message: ${record.nextAt === NEVER || parseRunId(id) !== undefined ? 'it has ended' : 'it waits for other tasks, and has none yet'}`,
+        `Cannot send a message to "${id}": ${record.nextAt === NEVER || parseRunId(id) !== undefined ? 'the run has finished' : 'the task is waiting for its dependencies and has no run yet'}.`,
       )
     run.steps ??= new Steps()
     const body = Buffer.from(json)
     // Before its instant a run may be moved to another, and pieces are found by that.
     const isFull = isEarly(run) && run.steps.recordBytes + body.length > RECORD_BYTES_MAX
     const lack = isFull
-      ? `${run.steps.recordBytes} bytes of messages, and can keep ${RECORD_BYTES_MAX} before it begins`
+      ? `${run.steps.recordBytes} bytes of messages (the limit is ${RECORD_BYTES_MAX} until the run starts)`
       : run.steps.lack(1, body.length)
     if (lack !== undefined)
       throw new CarillonError(
         'TOO_MANY',
-        `run ${runIdOf(record.id, record.life, record.firstLife, run.instant)} has kept ${lack}`,
+        `Cannot send the message: run ${runIdOf(record.id, record.life, record.firstLife, run.instant)} already stores ${lack}.`,
       )
     const isOther =
       run.steps.firstMessage(name) === undefined && run.steps.awaits() && !run.steps.awaits(name)

@@ -353,7 +353,7 @@ export class IndexReader<R extends Run> {
       return record
     } catch (cause) {
       if (!(cause instanceof CorruptBytes)) throw cause
-      throw new CarillonError('STORE_CORRUPT', `the record of task "${id}" is broken: ${cause.message}`, {
+      throw new CarillonError('STORE_CORRUPT', `The record of task "${id}" is corrupt: ${cause.message}.`, {
         cause,
       })
     }
@@ -366,7 +366,7 @@ export class IndexReader<R extends Run> {
     } catch (cause) {
       if (!(cause instanceof CorruptBytes)) throw cause
       if (this.#parts.repair) return undefined
-      throw new CarillonError('STORE_CORRUPT', `an ended run that was kept is broken: ${cause.message}`, {
+      throw new CarillonError('STORE_CORRUPT', `The record of a finished run is corrupt: ${cause.message}.`, {
         cause,
       })
     }

@@ -16,6 +16,7 @@
 import { CarillonError, invariant, storeFailed } from '../errors.ts'
 import { ByteWriter } from '../lib/bytes.ts'
 import { EarliestTimer } from '../lib/earliest-timer.ts'
+import { withFullStop } from '../lib/full-stop.ts'
 import { Buckets } from '../lib/histogram.ts'
 import type { Clock, Timer } from '../ports/clock.ts'
 import { type Actor, beginBlob, beginEntry, ENTRY, endEntry, sealBlob } from './journal-blob.ts'
@@ -447,7 +448,7 @@ export class Journal {
 
   #fail(cause: unknown): void {
     if (this.#dead !== undefined) return
-    const error = storeFailed('the disk failed', cause)
+    const error = storeFailed('Cannot write the journal', cause)
     this.#dead = error
     this.stop()
     this.#tell(error)
@@ -473,7 +474,6 @@ const NO_BODY = new Uint8Array(0)
 /** The refusal of a call whose change waits for the store. */
 export function notYetWritten(why: CarillonError): CarillonError {
   const kept =
-    'this change is kept, and written once that has passed, unless the node stops first; ' +
-    'to repeat it is safe with the same id or key'
-  return new CarillonError(why.code, `${why.message}: ${kept}`, { cause: why })
+    'The change is buffered in memory and will be written when storage recovers, unless the node stops first. Retrying with the same id or key is safe.'
+  return new CarillonError(why.code, `${withFullStop(why.message)} ${kept}`, { cause: why })
 }

@@ -424,7 +424,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     if (this.#applying.has(range)) return
     this.applyDue(range, before, segment)?.then(
       () => host.requestTurnEnd(),
-      (cause: unknown) => host.failed(storeFailed('records could not be read', cause)),
+      (cause: unknown) => host.failed(storeFailed('Cannot read task records', cause)),
     )
   }
 

@@ -224,7 +224,7 @@ export class MeshRequests implements Requests {
     }
     const callers = openJson(bytes, "the store's list of requests", value => {
       if (!Array.isArray(value) || !value.every(isStoredCaller))
-        throw new TypeError('it is no list of callers')
+        throw new TypeError('expected a list of callers')
       return value
     })
     let newestAt = 0

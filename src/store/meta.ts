@@ -136,7 +136,7 @@ function openText(boot: number): string {
 export function meshStore(): CarillonError {
   return new CarillonError(
     'MESH_STORE',
-    'this data directory belongs to a mesh: start the node with `listen` or `join` (`carillon up --listen`), or use another one',
+    'This data directory belongs to a mesh. Start the node with `listen` or `join` (`carillon up --listen`), or use another directory.',
   )
 }
 
@@ -180,7 +180,7 @@ export function storeIn(meta: Uint8Array): { readonly store: string; readonly ke
 export function noKeys(what: string): CarillonError {
   return new CarillonError(
     'STORE_ENCRYPTED',
-    `${what} encrypted, and no key is given: start the node with \`encryption: { keys }\` (--encryption-keys, CARILLON_ENCRYPTION_KEYS). Nothing was changed`,
+    `${what} encrypted, but no key is configured. Start the node with \`encryption: { keys }\` (--encryption-keys, CARILLON_ENCRYPTION_KEYS). Nothing was changed.`,
   )
 }
 
@@ -197,16 +197,17 @@ function decodeMeta(bytes: Uint8Array): Meta {
 
 function checkedMeta(value: unknown): Meta {
   const { format, store, boot, ranges, journalFrom } = value as Partial<Meta>
-  if (String(format) === ENCRYPTED) throw noKeys('the store is')
+  if (String(format) === ENCRYPTED) throw noKeys('The stored data is')
   if (format !== FORMAT && format !== 1) {
     throw new CarillonError(
       'STORE_FORMAT',
-      `the store has format ${String(format)}, this Carillon knows ${FORMAT}: use the version that wrote it`,
+      `The stored data has format ${String(format)}, but this Carillon version supports format ${FORMAT}. Use the version that wrote the data.`,
     )
   }
   const whole = [boot, ranges, journalFrom].every(n => Number.isSafeInteger(n) && (n as number) > 0)
-  if (!whole || (ranges as number) > RANGES_MAX) throw new CorruptBytes('a number of it is out of bounds')
-  if (typeof store !== 'string' || !/^[0-9a-f]{32}$/.test(store)) throw new CorruptBytes('it has no store id')
+  if (!whole || (ranges as number) > RANGES_MAX) throw new CorruptBytes('a number is out of bounds')
+  if (typeof store !== 'string' || !/^[0-9a-f]{32}$/.test(store))
+    throw new CorruptBytes('the store id is missing')
   return value as Meta
 }
 
@@ -252,7 +253,8 @@ export function decodeVector(bytes: Uint8Array | undefined, ranges: number): Ind
   return openJson(bytes, "the index's context", value => {
     const vector: IndexVector = new Map()
     for (const [actor, ns] of value as Array<[number, number[]]>) {
-      if (!Number.isSafeInteger(actor) || ns.length !== ranges) throw new CorruptBytes('it is not whole')
+      if (!Number.isSafeInteger(actor) || ns.length !== ranges)
+        throw new CorruptBytes('the record is incomplete')
       vector.set(actor, Float64Array.from(ns))
     }
     return vector

@@ -162,9 +162,13 @@ export async function readStates(
         } catch (cause) {
           if (!(cause instanceof CorruptBytes)) throw cause
           if (repair) continue
-          throw new CarillonError('STORE_CORRUPT', `the state of a range is broken: ${cause.message}`, {
-            cause,
-          })
+          throw new CarillonError(
+            'STORE_CORRUPT',
+            `The replication state of a range is corrupt: ${cause.message}.`,
+            {
+              cause,
+            },
+          )
         }
       }
     }

@@ -135,7 +135,7 @@ export function decodeSnapshot<R extends Run>(
 ): TaskRecord<R> {
   const reader = new ByteReader(bytes)
   const format = reader.u8()
-  if (format !== FORMAT) throw new CorruptBytes(`record format ${format}, known is ${FORMAT}`)
+  if (format !== FORMAT) throw new CorruptBytes(`unsupported record format ${format} (expected ${FORMAT})`)
   const sum = reader.u32le()
   if (sum !== crc32(bytes.subarray(5))) throw new CorruptBytes('the record does not match its checksum')
   const flags = reader.varuint()
@@ -215,7 +215,7 @@ function readClosed(reader: ByteReader, actors: ActorCodec): Closed[] {
   for (let i = 0; i < count; i++) {
     const version = readVersion(reader, actors)
     const closed = reader.f64()
-    if (Number.isNaN(closed)) throw new CorruptBytes('an instant that is not a number')
+    if (Number.isNaN(closed)) throw new CorruptBytes('a timestamp is not a number')
     list.push({ version, closed })
   }
   return list

@@ -148,7 +148,7 @@ export class Bases<R extends Run> {
       if (repair) return undefined
       throw new CarillonError(
         'STORE_CORRUPT',
-        `the record of task "${id}" is broken (${cause.message}): ${adviceFor(isInDatabase)}`,
+        `The record of task "${id}" is corrupt (${cause.message}). ${adviceFor(isInDatabase)}`,
         { cause },
       )
     }
@@ -184,7 +184,8 @@ class Replay<R extends Run> {
           page.flatMap(([key, bytes]) => readable(() => this.#open(numberOf(key), bytes)) ?? []),
         )
         for (const [key, bytes] of page) {
-          if (broken !== undefined) await this.#setAside(broken.seq, broken.cause, 'and others follow it')
+          if (broken !== undefined)
+            await this.#setAside(broken.seq, broken.cause, 'and it is not the last blob')
           broken = undefined
           const at = numberOf(key)
           const since = at === seq ? undefined : this.#missing(seq, at)
@@ -206,7 +207,8 @@ class Replay<R extends Run> {
       await this.#cutTail(broken.seq)
       // The next blob takes its number: a gap would look like a lost blob.
       seq = broken.seq
-    } else if (broken !== undefined) await this.#setAside(broken.seq, broken.cause, 'and its sum is right')
+    } else if (broken !== undefined)
+      await this.#setAside(broken.seq, broken.cause, 'although its checksum is valid')
     this.#checkBaseless()
     this.#input.history.past?.replaying(undefined)
     await store.clear({ gte: allOf('j').gte, lt: journalKey(firstSeq) })
@@ -222,7 +224,7 @@ class Replay<R extends Run> {
 
   #open(seq: number, bytes: Uint8Array): Written {
     const blob = openBlob(bytes)
-    if (blob.seq !== seq) throw new CorruptBytes(`blob ${seq} says it is blob ${blob.seq}`)
+    if (blob.seq !== seq) throw new CorruptBytes(`blob ${seq} has the sequence number ${blob.seq}`)
     const actor = this.#input.identity.actors.get(actorName(blob))
     if (actor === undefined) throw new CorruptBytes(`blob ${seq} was written by an unknown actor`)
     return { blob, actor }
@@ -247,7 +249,7 @@ class Replay<R extends Run> {
       const why = cause instanceof Error ? cause.message : String(cause)
       throw new CarillonError(
         'STORE_CORRUPT',
-        `journal blob ${seq} is broken (${why}), ${whyNotTorn}: ${adviceFor(isInDatabase)}`,
+        `Journal blob ${seq} is corrupt (${why}), ${whyNotTorn}. ${adviceFor(isInDatabase)}`,
         { cause },
       )
     }
@@ -264,7 +266,7 @@ class Replay<R extends Run> {
     if (!repair && !goesOnBehindGaps) {
       throw new CarillonError(
         'STORE_CORRUPT',
-        `journal blobs ${expected} to ${found - 1} are missing: ${adviceFor(isInDatabase)}`,
+        `Journal blobs ${expected} to ${found - 1} are missing. ${adviceFor(isInDatabase)}`,
       )
     }
     for (let seq = expected; seq < found; seq++) this.#cut.push(seq)
@@ -278,7 +280,7 @@ class Replay<R extends Run> {
     const [id] = baseless
     throw new CarillonError(
       'STORE_CORRUPT',
-      `the journal changes ${baseless.size} tasks that neither it nor the index has, such as "${id}": ${adviceFor(isInDatabase)}`,
+      `The journal has changes for ${baseless.size} tasks whose records are missing, such as "${id}". ${adviceFor(isInDatabase)}`,
     )
   }
 }
@@ -295,7 +297,7 @@ function isWhole(bytes: Uint8Array): boolean {
 
 function adviceFor(isInDatabase: boolean): string {
   const what = isInDatabase
-    ? 'the schema carillon, or the keys that begin with {carillon:, from a backup of the database'
-    : 'the data directory from a copy'
-  return `restore ${what}, or start once with \`repair: true\`, which sets broken blobs aside and goes on without them`
+    ? 'the schema carillon, or the keys that begin with {carillon:, from a database backup'
+    : 'the data directory from a backup'
+  return `Restore ${what}, or start once with \`repair: true\` to continue without the corrupt data.`
 }

@@ -49,7 +49,7 @@ export interface Requests {
 export function tooOld(caller: string, n: number, windowMs: number): CarillonError {
   return new CarillonError(
     'TOO_OLD',
-    `the call reached the engine more than ${windowMs} ms after it was made, or after its like (was the thread blocked, the clock set, an old requestId used again?): whether it was carried out is not known (request ${n} of ${caller})`,
+    `Request ${n} of ${caller} arrived outside the deduplication window of ${windowMs} ms, so it is unknown whether it was already executed. Check the task's state before retrying. Possible causes are a blocked event loop, a clock change or a reused requestId.`,
   )
 }
 
@@ -149,7 +149,7 @@ export class RequestLog implements Requests {
   /** Throws STORE_CORRUPT. */
   decode(bytes: Uint8Array): void {
     const callers = openJson(bytes, "the store's list of requests", value => {
-      if (!Array.isArray(value) || !value.every(isEntry)) throw new TypeError('it is no list of callers')
+      if (!Array.isArray(value) || !value.every(isEntry)) throw new TypeError('expected a list of callers')
       return value
     })
     for (const [name, caller] of callers) this.#callers.set(name, caller)

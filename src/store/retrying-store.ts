@@ -6,6 +6,7 @@
  */
 
 import { CarillonError, isCarillonError, isPassing } from '../errors.ts'
+import { withFullStop } from '../lib/full-stop.ts'
 import { sleep } from '../lib/try-again.ts'
 import type { Clock, Timer } from '../ports/clock.ts'
 import type { CursorOptions, KeyRange, Store, StoreCursor, StoreOp } from '../ports/store.ts'
@@ -183,8 +184,8 @@ export class RetryingStore {
 }
 
 function stoppedMeanwhile(why: CarillonError): CarillonError {
-  const state = why.code === 'STORE_FULL' ? 'the disk was full' : 'the database did not answer'
-  return new CarillonError(why.code, `stopped while ${state}: what was not acknowledged is lost`)
+  const state = why.code === 'STORE_FULL' ? 'the disk was full' : 'the database was unreachable'
+  return new CarillonError(why.code, `The node stopped while ${state}. Unacknowledged changes are lost.`)
 }
 
 // --- Reads for callers: while the database is away a caller waits for a bounded time, and is then told. What the engine reads for its
@@ -241,7 +242,7 @@ export class CallerReads {
       begin?.()
     } else if (waiting.hasWaited) {
       this.#waiting.delete(waiting)
-      waiting.refuse(new CarillonError(why.code, `${why.message}: ${NOT_READ}`, { cause: why }))
+      waiting.refuse(new CarillonError(why.code, `${withFullStop(why.message)} ${NOT_READ}`, { cause: why }))
     } else {
       const waited = this.#clock.monotonic() - waiting.since
       waiting.timer ??= this.#clock.setTimer(Math.max(0, this.#patienceMs - waited), () => {
@@ -252,4 +253,4 @@ export class CallerReads {
   }
 }
 
-const NOT_READ = 'this call has to read from there, and did nothing yet; to repeat it is safe'
+const NOT_READ = 'The call needs to read from storage and has not changed anything. Retrying is safe.'

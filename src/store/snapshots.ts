@@ -159,7 +159,7 @@ export class Snapshot<R extends Run> {
     const { memory, makeRun } = this.#parts
     const record = readable(() => decodeSnapshot(value, range, makeRun))
     if (record === undefined)
-      throw new CarillonError('STORE_CORRUPT', `the record of task "${id}" is corrupt`)
+      throw new CarillonError('STORE_CORRUPT', `The record of task "${id}" is corrupt.`)
     record.outbox = memory.isOutbox(range, id)
     return memory.replicated && hasEnded(record) ? undefined : record
   }
@@ -169,6 +169,6 @@ export class Snapshot<R extends Run> {
 export function snapshotLost(why: string): CarillonError {
   return new CarillonError(
     'NOT_OWNER',
-    `the snapshot for the backup is unavailable: ${why}. Run the backup again`,
+    `The snapshot for the backup is unavailable: ${why}. Run the backup again.`,
   )
 }

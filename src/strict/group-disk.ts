@@ -63,10 +63,10 @@ export class GroupDisk {
   async load(): Promise<KeptGroup | undefined> {
     const [state, base] = await this.#store.getMany([STATE_KEY, BASE_KEY])
     if (state === undefined) return undefined
-    const { self, generation, term, vote } = openJson(state, 'the vote of the group', known => {
+    const { self, generation, term, vote } = openJson(state, 'the Raft vote', known => {
       return known as { self: string; generation: Generation; term: number; vote: string | null }
     })
-    const kept = base === undefined ? undefined : opened(base, 'the state of the group', BASE)
+    const kept = base === undefined ? undefined : opened(base, 'the Raft snapshot', BASE)
     const entries: Entry[] = []
     let next = (kept?.base.index ?? 0) + 1
     const keys: Uint8Array[] = []
@@ -78,7 +78,7 @@ export class GroupDisk {
           const index = indexOf(key)
           if (index < next) continue
           if (index > next) throw lostEntry(next)
-          entries.push(opened(value, `entry ${index} of the group`, ENTRY))
+          entries.push(opened(value, `Raft log entry ${index}`, ENTRY))
           next++
         }
       }
@@ -170,15 +170,12 @@ function opened<T>(sealed: Uint8Array, what: string, layout: Layout<T>): T {
     return layout.read(new ByteReader(openBytes(sealed)))
   } catch (cause) {
     const why = cause instanceof Error ? cause.message : String(cause)
-    throw new CarillonError('STORE_CORRUPT', `${what} can't be read: ${why}`, { cause })
+    throw new CarillonError('STORE_CORRUPT', `Cannot read ${what}: ${why}`, { cause })
   }
 }
 
 function lostEntry(index: number): CarillonError {
-  return new CarillonError(
-    'STORE_CORRUPT',
-    `entry ${index} of the group is missing, and later ones are there`,
-  )
+  return new CarillonError('STORE_CORRUPT', `The Raft log has a gap: entry ${index} is missing.`)
 }
 
 function entryKey(index: number): Uint8Array {

@@ -126,17 +126,20 @@ export class StrictRanges {
 
   refusal(range: number): CarillonError | undefined {
     if (this.isHeld(range)) return undefined
-    return new CarillonError('NOT_OWNER', `strict tasks wait: ${this.#why(range)}`)
+    return new CarillonError(
+      'NOT_OWNER',
+      `At-most-once and exactly-once tasks are unavailable: ${this.#why(range)}. Retry later.`,
+    )
   }
 
   #why(range: number): string {
     const state = this.#ranges.get(range)?.state
     const missed = this.#parts.missed()
     if (missed.length > 0)
-      return `they need a majority of the voters, and ${missed.join(', ')} can't be reached`
+      return `they need a majority of the voting nodes, and ${missed.join(', ')} cannot be reached`
     if (state === 'lacking') return 'the new owner of the task has not yet received all committed changes'
     if (state === 'held') return 'too few nodes have confirmed an earlier change'
-    return 'the voters have not yet confirmed the owner of the task'
+    return 'the voting nodes have not yet confirmed the owner of the task'
   }
 
   /** This node has become the owner of these ranges. */

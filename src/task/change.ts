@@ -362,7 +362,7 @@ export function writeTimes(out: ByteWriter, record: TaskRecord): void {
 export function readTimes(reader: ByteReader): Times {
   const times = { next: reader.f64(), fired: reader.varuint(), lastAt: reader.f64(), closed: reader.f64() }
   if (Number.isNaN(times.next) || Number.isNaN(times.lastAt) || Number.isNaN(times.closed)) {
-    throw new CorruptBytes('an instant that is not a number')
+    throw new CorruptBytes('a timestamp is not a number')
   }
   return times
 }
@@ -429,7 +429,7 @@ function readRunState<R extends Run>(
   }
   if ((bits & RETURNED) !== 0) run.returned = reader.varuint()
   if ((bits & EARLIER) !== 0) {
-    if (actors === undefined) throw new CorruptBytes('a version where there is none')
+    if (actors === undefined) throw new CorruptBytes('unexpected version field')
     run.version = readVersion(reader, actors)
   }
   if (hasSteps) run.steps = readSteps(reader)
@@ -438,7 +438,7 @@ function readRunState<R extends Run>(
 
 function instantIn(reader: ByteReader): number {
   const instant = reader.f64()
-  if (!Number.isFinite(instant)) throw new CorruptBytes(`instant ${instant}`)
+  if (!Number.isFinite(instant)) throw new CorruptBytes(`invalid timestamp ${instant}`)
   return instant
 }
 
@@ -454,7 +454,7 @@ export function readRuns<R extends Run>(
   news?: R[],
 ): R[] {
   const count = reader.varuint()
-  if (count > RUNS_MAX) throw new CorruptBytes(`${count} runs`)
+  if (count > RUNS_MAX) throw new CorruptBytes(`too many runs (${count})`)
   const runs: R[] = []
   for (let i = 0; i < count; i++) {
     const run = readRunState(reader, make, actors, news)

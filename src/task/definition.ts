@@ -168,7 +168,7 @@ export class Definition {
     this.end = end
     const format = reader.u8()
     if (format !== FORMAT && format !== FORMAT_WITH_EXTRAS)
-      throw new CorruptBytes(`definition format ${format}, known are 1 and 2`)
+      throw new CorruptBytes(`unsupported definition format ${format} (expected 1 or 2)`)
     this.flags = reader.u8()
     if (format === FORMAT && (this.flags & EXTRAS) !== 0) throw new CorruptBytes('extras in format 1')
     this.madeAt = reader.f64()
@@ -180,7 +180,7 @@ export class Definition {
     if ((this.flags & RECURRING) === 0) {
       this.at = reader.f64()
       this.scheduleText = ''
-      if (!Number.isFinite(this.at)) throw new CorruptBytes(`instant ${this.at}`)
+      if (!Number.isFinite(this.at)) throw new CorruptBytes(`invalid timestamp ${this.at}`)
     } else {
       this.at = Number.NaN
       this.scheduleText = reader.utf8(TEXT_MAX)

@@ -5,30 +5,38 @@
 
 import { shortNode } from '../lib/text.ts'
 
+/** A freeze: a period in which no node of the mesh starts new runs. */
 export interface FreezeView {
+  /** When the freeze began, in epoch milliseconds. */
   readonly since: number
-  /** It ends by itself then, by the clock of each node. */
+  /** When the freeze expires, in epoch milliseconds. Each node uses its own clock. */
   readonly until: number
+  /** The reason passed to `freeze()`. */
   readonly why?: string | undefined
 }
 
-/** How far a freeze has taken hold, as all nodes say at this moment. */
+/** The progress of a freeze across all nodes. */
 export interface FreezeProgress {
-  /** Null: the mesh is not frozen. */
+  /** The current freeze, or null if the mesh is not frozen. */
   readonly freeze: FreezeView | null
-  /** Every node has the freeze on its disk, and nothing runs at any. */
+  /** True when every node has stored the freeze and no attempt is running. */
   readonly isStill: boolean
-  /** Attempts that go on, and the ids of some of their runs. */
+  /** The number of attempts that are still running. */
   readonly running: number
+  /** The ids of some of the runs that are still running. */
   readonly runs: readonly string[]
-  /** Nodes that have not confirmed it: down, cut off, or of a version that knows no freeze. */
+  /** Nodes that have not confirmed the freeze because they are down, unreachable or too old to support it. */
   readonly silent: readonly string[]
 }
 
+/** The result of `thaw()`. */
 export interface Thawed {
-  /** False: the mesh was not frozen. */
+  /** True if a freeze was lifted, or false if the mesh was not frozen. */
   readonly thawed: boolean
-  /** Nodes that have not heard of it. One that is frozen stays so until it reaches another one, or the time is over. */
+  /**
+   * Nodes that have not confirmed the thaw. Such a node stays frozen until it reaches another node or the freeze
+   * expires.
+   */
   readonly silent: readonly string[]
 }
 
@@ -78,7 +86,7 @@ export const UNHEARD = 'FREEZE_UNHEARD'
 
 /** `node`: 'node n1', 'the owner of the task'. */
 export function unheardText(node: string): string {
-  return `${node} starts nothing, as no member has told it since it joined whether the mesh is frozen: start one of the nodes that were there before it, or, if nothing is to be frozen, run \`carillon thaw\``
+  return `${node} is not starting runs, because it has not learned since joining whether the mesh is frozen. Start a node that joined earlier, or run \`carillon thaw\` if the mesh should not be frozen`
 }
 
 /** As the reason why something did not run then. */

@@ -7,26 +7,36 @@
 
 import { roughLength } from './schedule/duration.ts'
 
-/** Of a recurring task; or of all other tasks of a handler, which mostly hang together. */
+/**
+ * Runs that are taking much longer than usual. Each entry covers one recurring task, or all one-shot tasks of a
+ * handler.
+ */
 export interface HangingRun {
-  /** The run that has gone on for longest. */
+  /** The id of the run that has been running longest. */
   readonly run: string
+  /** The id of that run's task. */
   readonly task: string
-  /** The handler. */
+  /** The handler name. */
   readonly name: string
-  /** What people call the task, or its handler. */
+  /** A display name for the task or handler. */
   readonly label: string
+  /** Whether the entry covers a recurring task. */
   readonly recurring: boolean
-  /** So many hang. */
+  /** The number of hung runs. */
   readonly count: number
+  /** When the longest run started, in epoch milliseconds. */
   readonly startedAt: number
-  /** How long such runs take, ms; missing: none has ended yet. */
+  /** The usual duration of a run, in milliseconds. Absent if no run has finished yet. */
   readonly usualMs?: number
-  /** When the task succeeded last; missing: it never has, as far as is known. */
+  /** When the task last succeeded, in epoch milliseconds. Absent if no success is known. */
   readonly succeededAt?: number
-  /** Instants of the task that passed behind it, without a run of their own or with one that waits. Counted up to BEHIND_MAX. */
+  /**
+   * The number of later occurrences that were skipped or are waiting because of the hung run. The count is capped.
+   */
   readonly behind: number
+  /** The node that executes the run. */
   readonly node?: string
+  /** The worker process that executes the run. */
   readonly worker?: string
 }
 
@@ -81,7 +91,7 @@ export function hangingTitle(
 ): string {
   if (behind > 0) return `${label} has not run since ${clock(startedAt)}`
   const runs = count === 1 ? `a run of ${label} has` : `${count} runs of ${label} have`
-  return `${runs} gone on for ${roughLength(now - startedAt)}`
+  return `${runs} been running for ${roughLength(now - startedAt)}`
 }
 
 /** 'a run has gone on for 10 min, it usually takes 40 s; …'. */
@@ -90,21 +100,23 @@ export function hangingReason(
   now: number,
   clock: (at: number) => string,
 ): string {
-  const usual = usualMs === undefined ? 'it is the first one' : `it usually takes ${roughLength(usualMs)}`
-  const most = behind >= BEHIND_MAX ? `${BEHIND_MAX} or more instants have` : `${behind} instants have`
+  const usual =
+    usualMs === undefined ? 'this is the first run' : `a run usually takes ${roughLength(usualMs)}`
+  const most =
+    behind >= BEHIND_MAX ? `${BEHIND_MAX} or more later occurrences have` : `${behind} later occurrences have`
   const texts = [
-    behind > 0 ? `a run has gone on for ${roughLength(now - startedAt)}, ${usual}` : usual,
-    behind > 0 ? `${behind === 1 ? 'one instant has' : most} passed behind it` : '',
+    behind > 0 ? `the current run started ${roughLength(now - startedAt)} ago (${usual})` : usual,
+    behind > 0 ? `${behind === 1 ? '1 later occurrence has' : most} been blocked` : '',
     !recurring
       ? ''
       : succeededAt === undefined
-        ? 'it has never succeeded'
-        : `it succeeded last at ${clock(succeededAt)}`,
-    worker === undefined || worker === '' ? '' : `it runs in ${worker}`,
+        ? 'the task has never succeeded'
+        : `last success at ${clock(succeededAt)}`,
+    worker === undefined || worker === '' ? '' : `running in ${worker}`,
   ]
   return texts.filter(text => text !== '').join('; ')
 }
 
 export function hangingAdvice({ run }: HangingRun): string {
-  return `\`carillon cancel ${run}\` ends it; with a timeout its task ends such runs itself`
+  return `cancel the run with \`carillon cancel ${run}\`, and set a timeout on the task to stop hung runs automatically`
 }

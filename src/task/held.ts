@@ -5,12 +5,12 @@ import type { HeldRuns } from './views.ts'
 
 export function heldTitle({ name, count, text }: HeldRuns): string {
   return count === 1
-    ? `1 run of ${name} is held ${text}`
-    : `${count} runs of ${name} are held, the first ${text}`
+    ? `1 run of ${name} is blocked ${text}`
+    : `${count} runs of ${name} are blocked, the first ${text}`
 }
 
 export function heldAdvice(run: string): string {
-  return `it goes on with a handler that fits (put back what is missing, or say \`was\` or \`added\`), or by \`carillon retry ${run} --as-it-is\``
+  return `deploy a handler that matches the stored steps (restore the missing step, or mark the change with \`was\` or \`added\`), or run \`carillon retry ${run} --ignore-step-changes\``
 }
 
 /** Those of all nodes, by handler. */
@@ -27,14 +27,19 @@ export function joinedHeld(all: readonly HeldRuns[]): HeldRuns[] {
 export function notKept(run: string, name: string, names: readonly string[]): CarillonError {
   const known =
     names.length === 0
-      ? 'it has none'
-      : `the last are ${names
+      ? 'The run has no steps'
+      : `Its latest steps are ${names
           .slice(-10)
           .map(each => `'${each}'`)
           .join(', ')}`
-  return new CarillonError('NOT_FOUND', `run ${run} has kept no step '${name}': ${known}`, { field: 'from' })
+  return new CarillonError('NOT_FOUND', `Run ${run} has no stored step '${name}'. ${known}.`, {
+    field: 'from',
+  })
 }
 
 export function wereUndone(run: string): CarillonError {
-  return new CarillonError('CONFLICT', `the steps of run ${run} were undone: a retry begins with the first`)
+  return new CarillonError(
+    'CONFLICT',
+    `Cannot retry run ${run} from a step, because its steps were compensated (undone). Retry the whole run.`,
+  )
 }

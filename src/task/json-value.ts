@@ -23,12 +23,14 @@ export function jsonText(value: unknown, lengthMax = Number.POSITIVE_INFINITY): 
     if (isPlain || (text !== undefined && text.length > lengthMax)) return { text: text as string }
     const wrong = wrongPart(value, 0)
     if (wrong !== undefined) return wrong
-    return text === undefined ? { path: '', found: 'an object whose toJSON gives no JSON' } : { text }
+    return text === undefined
+      ? { path: '', found: 'an object whose toJSON() returns no JSON value' }
+      : { text }
   } catch (cause) {
     const path = bigIntIn(value)
-    if (path !== undefined) return { path, found: 'a BigInt (write it as text)' }
-    const why = cause instanceof Error ? String(cause.message).split('\n')[0] : 'something was thrown'
-    return { path: '', found: `an object that JSON.stringify refuses (${why})` }
+    if (path !== undefined) return { path, found: 'a BigInt (convert it to a string)' }
+    const why = cause instanceof Error ? String(cause.message).split('\n')[0] : 'a non-Error value was thrown'
+    return { path: '', found: `an object that JSON.stringify rejects (${why})` }
   }
 }
 
@@ -80,7 +82,7 @@ function wrongPart(value: unknown, depth: number): { path: string; found: string
       return { path: '', found: `a ${typeof value}` }
   }
   if (value === null) return undefined
-  if (depth > DEPTH_MAX) return { path: '', found: `more than ${DEPTH_MAX} levels` }
+  if (depth > DEPTH_MAX) return { path: '', found: `nested more than ${DEPTH_MAX} levels deep` }
   if (typeof (value as { toJSON?: unknown }).toJSON === 'function') return wrongDate(value)
   if (Array.isArray(value)) {
     for (let i = 0; i < value.length; i++) {
@@ -93,7 +95,7 @@ function wrongPart(value: unknown, depth: number): { path: string; found: string
   if (prototype !== Object.prototype && prototype !== null) {
     const kind = KINDS_WITHOUT_JSON.find(each => value instanceof each)
     if (kind !== undefined) return { path: '', found: `a ${kind.name}` }
-    if (ArrayBuffer.isView(value)) return { path: '', found: 'bytes (write them as base64)' }
+    if (ArrayBuffer.isView(value)) return { path: '', found: 'binary data (encode it as base64)' }
   }
   for (const key in value) {
     const part = (value as Record<string, unknown>)[key]

@@ -6,15 +6,24 @@
 import { invalid, unknownNames } from './options/invalid-input.ts'
 import { parseDuration } from './schedule/duration.ts'
 
-/** What users write. */
+/** Concurrency, rate and queue limits for a handler. An omitted limit does not apply. */
 export interface LimitOptions {
-  /** Most runs at a time. */
+  /** The maximum number of concurrent runs across all nodes. */
   readonly concurrency?: number | undefined
-  /** Most runs that begin within a period: '100/m', '5/s', '1000/12h'. */
+  /**
+   * The maximum number of runs that start in any window of the given length, across all nodes: `'5/s'`, `'100/m'`
+   * or `'1000/12h'`. The window can be 100 ms to 31 days.
+   */
   readonly rate?: string | undefined
-  /** Most due runs that wait, of the tasks that one node owns: further tasks that are due at once are refused with QUEUE_FULL. */
+  /**
+   * The maximum number of due runs queued on each node. At the limit, scheduling a task that is due immediately
+   * fails with `QUEUE_FULL`.
+   */
   readonly waiting?: number | undefined
-  /** `tenant`: so many for each tenant. Default: for all runs of the handler together. */
+  /**
+   * Set to `'tenant'` to apply the limits to each tenant separately, for any number of tenants. By default, all
+   * runs of the handler share the limits.
+   */
   readonly per?: 'tenant' | undefined
 }
 
@@ -44,7 +53,7 @@ export const WAITING_MAX = 25_000
 const FIELDS = ['concurrency', 'rate', 'waiting', 'per']
 const LIMIT_TEXT =
   "an object { concurrency, rate, waiting, per }, like { concurrency: 5 } or { rate: '100/m', per: 'tenant' }"
-const RATE_TEXT = "a number of runs and a period from 100 ms to 31 days, like '100/m', '5/s' or '1000/12h'"
+const RATE_TEXT = "a rate such as '100/m', '5/s' or '1000/12h', with a period from 100 ms to 31 days"
 
 /** Throws INVALID. */
 export function handlerLimitOf(given: unknown, field = 'limit'): HandlerLimit {
@@ -69,7 +78,7 @@ function limitOf(given: unknown, field: string): HandlerLimit {
     throw invalid(`${field}.concurrency`, concurrency, `a whole number from 1 to ${CONCURRENCY_MAX}`)
   if (waiting !== undefined && !isCount(waiting, WAITING_MAX))
     throw invalid(`${field}.waiting`, waiting, `a whole number from 1 to ${WAITING_MAX}`)
-  if (per !== undefined && per !== 'tenant') throw invalid(`${field}.per`, per, "'tenant', or nothing")
+  if (per !== undefined && per !== 'tenant') throw invalid(`${field}.per`, per, "'tenant' or undefined")
   const bound: Bound = {
     ...(concurrency === undefined ? {} : { concurrency }),
     ...(rate === undefined ? {} : { rate: rateOf(rate, `${field}.rate`) }),

@@ -26,7 +26,7 @@ export class CopiesWatch {
     const starts = away.length === 0 ? [''] : away.map(({ store, boot }) => `${store} ${boot}`)
     this.#since = new Map(starts.map(start => [start, this.#since.get(start) ?? now]))
     const share = Math.max(1, Math.round((100 * belowReplicas) / of))
-    const text = `${share} % of all tasks have fewer copies than they should`
+    const text = `${share}% of all tasks have too few replicas`
     return { text, away, forMs: now - Math.min(...this.#since.values()) }
   }
 }

@@ -15,7 +15,7 @@ export const TENANT_LENGTH_MAX = 200
 export const TENANT_BYTES_MAX = 3 * TENANT_LENGTH_MAX
 /** No character that JSON would write in another way. */
 export const TENANT_PATTERN = /^[ !#-[\]-~\u00a0-\ud7ff\ue000-\ufffd]+$/
-export const TENANT_TEXT = `a text of 1 to ${TENANT_LENGTH_MAX} characters, without quotes and backslashes`
+export const TENANT_TEXT = `a string of 1 to ${TENANT_LENGTH_MAX} characters without quotes or backslashes`
 
 export function withTenant(policyText: string, tenant: string): string {
   const rest = policyText === '' || policyText === '{}' ? '}' : `,${policyText.slice(1)}`
@@ -40,6 +40,7 @@ export function withoutTenant(text: string, tenant: string): string {
 
 /** cli: `carillon schedule`. http: somebody else who called the HTTP API, as its page does. */
 export const ORIGINS = ['cli', 'http'] as const
+/** How a recurring task was created outside application code: by the CLI (`cli`), or by the HTTP API or dashboard (`http`). */
 export type Origin = (typeof ORIGINS)[number]
 
 const TAIL = new RegExp(`[{,]"origin":"(${ORIGINS.join('|')})"}$`)

@@ -6,53 +6,78 @@
 
 import type { RetryPolicy } from './retry.ts'
 
+/**
+ * The execution guarantee of a task.
+ *
+ * - `at-least-once`: a run may be repeated after a crash or during a network partition.
+ * - `at-most-once`: a run is never started twice. After a crash, its outcome may be unknown.
+ * - `exactly-once`: only one attempt's completion is committed. The handler may still start again after a failure,
+ *   so protect external side effects with `run.idempotencyKey` or `run.fence`.
+ */
 export type Guarantee = 'at-least-once' | 'at-most-once' | 'exactly-once'
-/** How far fires may be batched under load: high 100 ms, normal 1 s, low 10 s. */
+/** How long a run may be delayed for batching under load: 100 ms for `high`, 1 s for `normal` and 10 s for `low`. */
 export type Precision = 'high' | 'normal' | 'low'
-/** The policy for an instant that is reached while the run before is still going. */
+/**
+ * What happens when an occurrence is due while the previous run has not finished: run both (`allow`), drop the new
+ * occurrence (`skip`), let one run wait (`queue-one`), or cancel the previous run (`cancel-old`).
+ */
 export type Overlap = 'allow' | 'skip' | 'queue-one' | 'cancel-old'
 
+/** The `misfire` option of a task, with defaults applied. */
 export interface MisfirePolicy {
-  /**
-   * Which of the instants that were missed while no node ran are run: the latest only, all up to `max` (the latest ones), or
-   * none.
-   */
+  /** Which missed occurrences run. `once` runs the latest, `all` runs up to `max`, and `skip` runs none. */
   readonly kind: 'once' | 'all' | 'skip'
+  /** With `kind: 'all'`, the maximum number of missed occurrences to run. */
   readonly max: number
-  /** An occurrence counts as missed when it is late by more than this, ms. */
+  /** How late an occurrence may be before it counts as missed, in milliseconds. */
   readonly afterMs: number
 }
 
+/** The execution options of a task, with defaults applied. */
 export interface Policy {
+  /** The execution guarantee. */
   readonly guarantee: Guarantee
+  /** How long a run may be delayed for batching under load. */
   readonly precision: Precision
-  /** Higher first, -100 to 100. */
+  /** The priority among the queued runs of the same handler, from -100 to 100. Higher values run first. */
   readonly priority: number
+  /** How failed attempts are retried. */
   readonly retry: RetryPolicy
-  /** Per attempt, from the start of the handler, ms; 0: none. */
+  /** The time limit for each attempt, in milliseconds, or 0 for no limit. */
   readonly timeoutMs: number
+  /** How the task catches up on missed occurrences. */
   readonly misfire: MisfirePolicy
+  /** What happens when an occurrence is due while the previous run has not finished. */
   readonly overlap: Overlap
+  /** The tags of the task. */
   readonly tags: readonly string[]
-  /** A run that has not begun so long after its instant never does, ms. */
+  /** How long after its scheduled time a run may still start, in milliseconds. */
   readonly startWithinMs?: number | undefined
-  /** Only workers that state it run the task. */
+  /** The label that a worker needs to run the task. */
   readonly label?: string | undefined
-  /** It begins after those of its handler and tenant that came before it have ended (ids.ts). */
+  /** True if the task waits for earlier ordered tasks of the same handler and tenant. */
   readonly inOrder?: true | undefined
-  /** Calls are joined into one run, which comes when there has been none for so long, ms; `maxMs` after the first at the latest. */
+  /**
+   * The debounce timing, in milliseconds. The run starts `waitMs` after the latest call, but at most `maxMs` after
+   * the first.
+   */
   readonly debounce?: { readonly waitMs: number; readonly maxMs?: number | undefined } | undefined
-  /** Calls are joined into one run within each such stretch, ms. */
+  /** The throttle period, in milliseconds. */
   readonly throttleMs?: number | undefined
-  /** Of its ended runs; left out: as the node keeps them. */
+  /** The retention of the task's run history. If absent, the node's retention applies. */
   readonly keep?: KeepPolicy | undefined
-  /** It runs a past instant of the task `of`, in order with the others that do: so many of them go on at a time. */
+  /**
+   * Set on tasks created by a backfill. `of` is the id of the recurring task, and `concurrency` limits how many
+   * backfill runs execute at a time.
+   */
   readonly backfill?: { readonly of: string; readonly concurrency: number } | undefined
 }
 
+/** The retention of a task's run history. */
 export interface KeepPolicy {
+  /** How long finished runs are retained, in milliseconds. */
   readonly ageMs?: number | undefined
-  /** The newest so many; 0: they are only counted. */
+  /** How many of the latest runs are retained. With 0, runs are counted but not stored. */
   readonly runs?: number | undefined
 }
 
@@ -87,6 +112,13 @@ export function policyText(policy: Partial<Policy>): string {
 
 // --- Profiles: defaults for the policy of tasks.
 
+/**
+ * A preset for the default `guarantee` and `precision` of tasks.
+ *
+ * - `balanced`: at-least-once, with normal precision (1 s).
+ * - `performance`: exactly-once, with high precision (100 ms).
+ * - `economy`: at-most-once, with low precision (10 s). Failed or interrupted runs are not retried.
+ */
 export type Profile = 'performance' | 'balanced' | 'economy'
 
 /** performance: exactly once and ±100 ms; balanced: at least once and ±1 s; economy: at most once and ±10 s. */

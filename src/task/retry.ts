@@ -6,14 +6,17 @@
  * every owner waits for the same instant.
  */
 
+/** The `retry` option of a task, with defaults applied. */
 export type RetryPolicy = {
+  /** The backoff strategy. */
   readonly kind: 'immediate' | 'fixed' | 'exponential'
-  /** The delay (fixed), or the step before the first retry (exponential). */
+  /** The backoff before the first retry, in milliseconds. */
   readonly baseMs: number
+  /** The maximum delay between attempts, in milliseconds. */
   readonly maxDelayMs: number
-  /** Most attempts, the first one included. */
+  /** The maximum number of attempts, including the first. */
   readonly max: number
-  /** Draw the delay from [0, step). On by default for `exponential`, off for `fixed`. */
+  /** Whether each delay is chosen at random between 0 and the current backoff. */
   readonly jitter: boolean
 }
 

@@ -23,6 +23,16 @@ export const TASK_STATES = [
   'missed',
   'dead',
 ] as const
+/**
+ * The state of a task.
+ *
+ * - `scheduled`: the task has an upcoming occurrence, a queued run or a pending retry.
+ * - `running`: a run is executing, and the task has no upcoming occurrence.
+ * - `waiting`: the handler is sleeping, or waiting for a message or child tasks.
+ * - `paused`: the task was paused with `pause()`.
+ * - `completed`, `cancelled`, `missed`: the task has finished.
+ * - `dead`: the last run failed permanently or has an unknown outcome (a dead letter).
+ */
 export type TaskState = (typeof TASK_STATES)[number]
 /** Nothing more of it runs: it is only kept, for its key or its failure. */
 export const TASK_ENDS: readonly TaskState[] = ['completed', 'cancelled', 'missed', 'dead']
@@ -46,8 +56,22 @@ export const RUN_STATES = [
   'unknown',
   'waiting',
 ] as const
+/**
+ * The state of a run. An unfinished run is `queued` for a worker, `running`, `retrying` after a failed attempt, or
+ * `waiting` in a workflow step. See {@link RunEnd} for the final states.
+ */
 export type RunState = (typeof RUN_STATES)[number]
 export const RUN_ENDS = ['completed', 'failed', 'cancelled', 'missed', 'skipped', 'unknown'] as const
+/**
+ * The final state of a run.
+ *
+ * - `completed`: the handler succeeded.
+ * - `failed`: the run failed and will not be retried automatically.
+ * - `cancelled`: the run was cancelled or replaced.
+ * - `missed`: the run could not start in time.
+ * - `skipped`: the run was dropped, for example by the overlap policy or a calendar.
+ * - `unknown`: an at-most-once run started, but its outcome was lost.
+ */
 export type RunEnd = (typeof RUN_ENDS)[number]
 /** Failures in a row of a recurring task that are counted. */
 export const FAILURES_MAX = 20
@@ -86,7 +110,7 @@ export function checkRequestedMove(runId: string, from: RunState, to: RunState):
     const allowed = RUN_STATES.filter(state => canFollow(state, to)).join(', ')
     throw new CarillonError(
       'CONFLICT',
-      `run ${runId} is ${from}: only a run that is ${allowed} can become ${to}`,
+      `Run ${runId} cannot become ${to}, because it is ${from}. The run must be in one of these states: ${allowed}.`,
     )
   }
 }

@@ -107,11 +107,12 @@ export class Steps {
 
   /** Why there is no room for so many more entries with so many bytes; undefined: there is. */
   lack(count: number, bytes: number): string | undefined {
-    if (this.#count + count > STEPS_MAX) return `${this.#count} steps and messages, and can keep ${STEPS_MAX}`
+    if (this.#count + count > STEPS_MAX)
+      return `${this.#count} steps and messages (the limit is ${STEPS_MAX})`
     if (this.#bytes + bytes > STEPS_BYTES_MAX)
-      return `${this.#bytes} bytes of results and messages, and can keep ${STEPS_BYTES_MAX}`
+      return `${this.#bytes} bytes of results and messages (the limit is ${STEPS_BYTES_MAX})`
     if (this.#nameLength > STEP_NAMES_MAX)
-      return `names of ${this.#nameLength} characters, and can keep ${STEP_NAMES_MAX}`
+      return `${this.#nameLength} characters of step names (the limit is ${STEP_NAMES_MAX})`
     return undefined
   }
 

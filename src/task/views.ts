@@ -12,53 +12,75 @@ import type { Schedule } from './schedule/schedule.ts'
 import type { RunEnd, RunState, TaskState } from './states.ts'
 import { isWhen } from './when.ts'
 
+/** A snapshot of a task, as returned by `task()` and `tasks()`. */
 export interface TaskView {
+  /** The task id. */
   readonly id: string
+  /** The handler name. */
   readonly name: string
+  /** The current state of the task. */
   readonly state: TaskState
+  /** When the task runs. */
   readonly schedule: Schedule
+  /** The execution options, with defaults applied. */
   readonly policy: Policy
-  /** Whom it is for, if that was said. */
+  /** The tenant that the task belongs to, if any. */
   readonly tenant?: string | undefined
-  /** The JSON value as given. */
+  /** The payload passed to `schedule()`. */
   readonly payload: unknown
-  /** Only of a task with a key: how long that counts after the end. */
+  /** For a task with a `key`, how long the key prevents duplicates after the task finishes, in milliseconds. */
   readonly keyTtlMs?: number | undefined
+  /** When the task was created, in epoch milliseconds. */
   readonly createdAt: number
-  /** The next scheduled instant, or null. */
+  /** The time of the next occurrence, in epoch milliseconds, or null if there is none. */
   readonly nextAt: number | null
-  /** The latest scheduled instant that was reached, or null. */
+  /** The time of the latest occurrence that became due, in epoch milliseconds, or null if there is none. */
   readonly lastAt: number | null
-  /** Scheduled occurrences so far. */
+  /** The number of scheduled occurrences so far. */
   readonly occurrences: number
-  /** Runs that have not ended, oldest first. */
+  /** The unfinished runs, oldest first. */
   readonly open: readonly RunView[]
-  /** Of a task with `when`, not in lists: those that have not completed since its last run. */
+  /** For a task with `when`, the dependencies that have not completed since its last run. Omitted in task lists. */
   readonly waitsFor?: readonly string[]
-  /** Some of them do not know yet that it waits. */
+  /** True while the task has not yet been registered with all of its dependencies. */
   readonly isUntold?: true
-  /** Of a recurring task that no program schedules: who made it. Missing: a program did, or it is not known. */
+  /**
+   * The tool that created this recurring task. Absent if application code created the task or the origin is
+   * unknown.
+   */
   readonly origin?: Origin
-  /** Of a recurring task; missing: no run of it has ended, or none is kept. Also missing from nodes of earlier versions. */
+  /** The latest finished run of a recurring task. Absent if no such run is retained. */
   readonly lastRun?: LastRun
-  /** The run of a recurring task that completed last, for as long as the task is there. Missing: none did, or its node has an earlier version. */
+  /**
+   * When the latest successful run of a recurring task started and finished, in epoch milliseconds. Retained as
+   * long as the task exists.
+   */
   readonly lastSuccess?: { readonly startedAt: number; readonly endedAt: number }
-  /** All that its store has of it, for an import: only if that was asked for. */
+  /** The encoded storage record, used to restore the task. Present only when requested. */
   readonly record?: string
-  /** Beside the record: the ids of the hidden tasks that hold large results of its runs. `task(id)` gives each. */
+  /** Returned with `record`: the ids of the hidden tasks that store large step results. Read each with `task(id)`. */
   readonly pieces?: readonly string[]
 }
 
+/** The result of `backfill()`. */
 export interface BackfillView {
+  /** The id of the recurring task. */
   readonly task: string
+  /** The maximum number of backfill runs that execute at a time. */
   readonly concurrency: number
-  /** Oldest first, each with the id of the one-shot that runs it. `new`: by this call; else how it stands since an earlier one. */
+  /** The occurrences in the requested period, oldest first. */
   readonly instants: ReadonlyArray<{
+    /** The time of the occurrence, in epoch milliseconds. */
     readonly at: number
+    /** The id of the one-shot task that runs the occurrence. */
     readonly id: string
+    /** `new` if this call creates the task, or the task's state if an earlier backfill created it. */
     readonly state: TaskState | 'new'
   }>
-  /** Up to 100 instants at which a calendar or a skip allows no run; of those in a row with one reason the first. */
+  /**
+   * Up to 100 occurrences excluded by a calendar or skip. Of consecutive occurrences with the same reason, only
+   * the first is listed.
+   */
   readonly leftOut?: ReadonlyArray<{ readonly at: number; readonly why: string }>
 }
 
@@ -74,119 +96,164 @@ export function backfillTagOf(task: string): string {
   return `backfill:${task}`.slice(0, 100)
 }
 
-/** What a skip has changed. */
+/** The result of `skip()`. */
 export interface Skipped {
+  /** The task id. */
   readonly id: string
-  /** The instants that are skipped by it, or with `undo` run again; the first 100. */
+  /** The first 100 occurrences that were skipped, or restored with `undo`, in epoch milliseconds. */
   readonly instants: readonly number[]
-  /** The next instant that is run, or null. */
+  /** The next occurrence that will run, in epoch milliseconds, or null if there is none. */
   readonly nextAt: number | null
 }
 
-/** The run of a recurring task that ended last. */
+/** The latest finished run of a recurring task. */
 export interface LastRun {
+  /** The final state of the run. */
   readonly state: RunEnd
+  /** When the run finished, in epoch milliseconds. */
   readonly endedAt: number
-  /** Runs that have failed since the last one that completed, this one included; at most 20 are counted. */
+  /** The number of failed runs since the last successful run, including this run. Capped at 20. */
   readonly failures: number
 }
 
+/** A snapshot of a run: one execution of a task, including its retries. */
 export interface RunView {
-  /** The run id, which is the idempotency key. */
+  /** The run id, which is also the run's idempotency key. */
   readonly id: string
+  /** The task id. */
   readonly task: string
+  /** The handler name. */
   readonly name: string
+  /** The current state of the run. */
   readonly state: RunState
+  /** When the run was due, in epoch milliseconds. */
   readonly scheduledAt: number
-  /** True: triggered by hand, not scheduled. */
+  /** True if the run was triggered manually. */
   readonly manual: boolean
-  /** Of a backfill: the task whose past instant it runs. */
+  /** For a backfill run, the id of the recurring task. */
   readonly backfillOf?: string
-  /** Attempts started so far. */
+  /** The number of attempts started so far. */
   readonly attempt: number
+  /** When the run started, in epoch milliseconds, or null if it has not started. */
   readonly startedAt: number | null
+  /** When the run finished, in epoch milliseconds, or null if it has not finished. */
   readonly endedAt: number | null
-  /** When the next attempt starts, while it waits for one. */
+  /** When the next attempt is due, in epoch milliseconds, or null if no retry is pending. */
   readonly retryAt: number | null
+  /** The value that the handler returned. */
   readonly result?: unknown
+  /** The latest error, or the reason why the run did not execute. */
   readonly error?: {
     readonly name: string
     readonly message: string
     readonly code?: string | undefined
     readonly stack?: string | undefined
-    /** The output of a failed command. */
+    /** The standard output of a failed command. */
     readonly stdout?: string | undefined
+    /** The standard error output of a failed command. */
     readonly stderr?: string | undefined
   }
+  /** The latest value passed to `run.progress()`. */
   readonly progress?: unknown
-  /** While it is `waiting`: when it goes on by itself; null: only by a message, or the end of a child task. */
+  /**
+   * When a `waiting` run resumes, in epoch milliseconds. Null if only a message or a child task can resume the
+   * run.
+   */
   readonly wakeAt?: number | null
-  /** What its handler has done, and what it waits for; absent: it has no steps. */
+  /** The finished and pending workflow steps. Absent if the run has no steps. */
   readonly steps?: readonly StepView[]
-  /** It waits for a handler that fits its steps. */
+  /** Set while the run is blocked because the handler does not match its stored steps (a replay mismatch). */
   readonly held?: HoldView
   // Of runs that run or have ended, as far as they are known.
-  /** The node of its last attempt, as `carillon peers` names it; of a node that is alone its store. */
+  /**
+   * The id of the node that executed the latest attempt, as in `carillon peers`. A standalone node reports its
+   * store id.
+   */
   readonly node?: string
-  /** The process that ran it: its host or dyno, process id, and some letters of its own. */
+  /** The process that executed the run: its host or dyno, process id and a unique suffix. */
   readonly worker?: string
-  /** From the scheduled instant to the start of the first attempt, ms. */
+  /** The delay from the scheduled time to the start of the first attempt, in milliseconds. */
   readonly latenessMs?: number
 }
 
+/** A snapshot of one workflow step. */
 export interface StepView {
-  /** The name of a step or message; `sleep`, `all`. */
+  /** The name of the step or message. Unnamed calls appear as `sleep` or `all`. */
   readonly name: string
+  /** The type of step. `wait` is a `waitFor()` call, and `undo` is a compensation. */
   readonly kind: 'step' | 'sleep' | 'wait' | 'all' | 'undo'
-  /** `cancelled`: its handler no longer waits for it, as for the slower one of a race. */
+  /**
+   * The state of the step. `cancelled` means that the handler stopped waiting, for example for the loser of a
+   * `Promise.race()`.
+   */
   readonly state: 'waiting' | 'completed' | 'failed' | 'cancelled'
-  /** When it ended; null: it has not. */
+  /** When the step finished, in epoch milliseconds, or null if it has not finished. */
   readonly endedAt: number | null
-  /** While it waits: until when; null: for ever. */
+  /** The deadline of a waiting step, in epoch milliseconds, or null if it has no deadline. */
   readonly until?: number | null
-  /** While `all` waits: its child tasks, and the ids of the first ones that have not ended. */
+  /** The child task counts of a pending `run.all()`. `open` lists the ids of the first unfinished children. */
   readonly tasks?: {
     readonly count: number
     readonly ended: number
     readonly failed: number
     readonly open: readonly string[]
   }
+  /** The duration of the step, in milliseconds. */
   readonly ms?: number
+  /** The number of attempts of the step. */
   readonly attempt?: number
+  /** The value that the step returned. */
   readonly result?: unknown
+  /** The error of a failed step. */
   readonly error?: RunView['error']
-  /** The length of a result that is too large to be shown. */
+  /** The size of the result in bytes, if the result is too large to include. */
   readonly bytes?: number
-  /** It is kept, and its handler no longer asks for it. */
+  /** True if the step is stored but the current handler no longer calls it. */
   readonly unasked?: boolean
 }
 
-/** Why a run is held: its handler does not fit what it has done. */
+/**
+ * Why a workflow run is blocked. Usually the handler has changed and no longer matches the stored steps (a replay
+ * mismatch).
+ */
 export interface HoldView {
   /**
-   * `step`: it has come to a new step or wait, and not asked for kept ones. `tasks`: it asks for other child tasks in place of begun ones. `end`: it
-   * has ended without kept ones. `version`: a later handler began the run. `pieces`: a large result is missing from the store.
+   * The cause of the block.
+   *
+   * - `step`: the handler reached a new step or wait without calling all stored steps.
+   * - `tasks`: the handler requested different child tasks than those already started.
+   * - `end`: the handler returned without calling all stored steps.
+   * - `version`: a newer version of the handler started the run.
+   * - `pieces`: a large step result is missing from storage.
    */
   readonly why: 'step' | 'tasks' | 'end' | 'version' | 'pieces'
-  /** The name of what has not begun. */
+  /** The name of the step at which the run is blocked. */
   readonly at: string
-  /** The first of the kept steps that it has not asked for, and how many there are. */
+  /** The names of the first stored steps that the handler did not call. */
   readonly left: readonly string[]
+  /** The total number of stored steps that the handler did not call. */
   readonly count: number
-  /** Of the handler that began the run. */
+  /** The version of the handler that started the run. */
   readonly version?: number | undefined
+  /** When the run became blocked, in epoch milliseconds. */
   readonly since: number
-  /** All that, for people. */
+  /** A human-readable description of the mismatch. */
   readonly text: string
 }
 
-/** The held runs of one handler, and the one of them that has been held longest. */
+/** A summary of one handler's runs that are blocked by a replay mismatch. */
 export interface HeldRuns {
+  /** The handler name. */
   readonly name: string
+  /** The number of blocked runs. */
   readonly count: number
+  /** The task id of the run that has been blocked longest. */
   readonly task: string
+  /** The id of the run that has been blocked longest. */
   readonly run: string
+  /** A human-readable description of why `run` is blocked. */
   readonly text: string
+  /** When `run` became blocked, in epoch milliseconds. */
   readonly since: number
 }
 
@@ -196,187 +263,259 @@ export interface RunLine {
   readonly line: string
 }
 
-/** The lines of runs, each with the id of its run. */
+/** Log lines written by handlers, each with its run id and its time in epoch milliseconds. */
 export type RunLog = ReadonlyArray<{ readonly run: string; readonly at: number; readonly line: string }>
 
-/** Runs of one handler that ended in one hour. */
+/** The number of runs of one handler that finished in one hour, by final state. */
 export interface RunCount {
-  /** The hour's beginning. */
+  /** The start of the hour, in epoch milliseconds. */
   readonly hour: number
+  /** The handler name. */
   readonly name: string
+  /** The number of successful runs. */
   readonly completed: number
+  /** The number of permanently failed runs. */
   readonly failed: number
+  /** The number of cancelled runs. */
   readonly cancelled: number
+  /** The number of runs that could not start in time. */
   readonly missed: number
+  /** The number of skipped runs. */
   readonly skipped: number
+  /** The number of runs with an unknown outcome. */
   readonly unknown: number
 }
 
-/** The owners and stores of a mesh's ranges, as one node sees them. */
+/**
+ * How tasks are distributed across the mesh, as seen by one node. Each task id hashes to a range, and each range
+ * has an owner and replicas.
+ */
 export interface RingView {
-  /** 16 hex digits: equal on all nodes with the same view. */
+  /** A hash of the membership view, as 16 hex digits. Nodes that agree on the membership have the same hash. */
   readonly view: string
-  /** Q, and R: the number of stores that keep each range, if there are as many. */
+  /** The number of hash ranges. */
   readonly ranges: number
+  /** The number of replicas per range, if the mesh has that many members. */
   readonly replicas: number
+  /** The nodes of the mesh. */
   readonly nodes: ReadonlyArray<{
+    /** The node id. */
     readonly node: string
-    /** As in the status. */
+    /** The node's `nodeName`, if known. */
     readonly name?: string
+    /** The store ids and membership states of the node. */
     readonly stores: ReadonlyArray<{ readonly store: string; readonly state: 'live' | 'away' | 'gone' }>
+    /** The node's `mesh.weight`, which determines its share of the ranges. */
     readonly weight: number
-    /** Ranges that it owns, and ranges with it in their lists. */
+    /** The number of ranges that the node owns. */
     readonly owned: number
+    /** The number of ranges that the node replicates. */
     readonly kept: number
-    /** The fraction of all ranges that it owns, 0 to 1. */
+    /** The fraction of all ranges that the node owns, from 0 to 1. */
     readonly share: number
   }>
-  /** Of each range, in their order, the place of its owner in `nodes`; null: it has none. */
+  /** For each range, the index of its owner in `nodes`, or null if the range has no owner. */
   readonly owners: ReadonlyArray<number | null>
-  /** Ranges without an owner. */
+  /** The number of ranges without an owner. */
   readonly unowned: number
-  /** The range of the given id. */
+  /** The range of the requested task id, or null if no id was passed. */
   readonly range: RangeView | null
 }
 
+/** The hash range and replicas of one task. */
 export interface RangeView {
+  /** The task id. */
   readonly id: string
+  /** The number of the range that the id hashes to. */
   readonly range: number
-  /** In the order in which they would own it. */
+  /** The replicas of the range, in failover order. */
   readonly list: ReadonlyArray<{
     readonly store: string
     readonly node: string
     readonly state: 'live' | 'away' | 'gone'
+    /** True if this replica owns the range. */
     readonly acts: boolean
-    /** It has everything that was acknowledged before it came into the list; null: the asked node does not keep the range. */
+    /**
+     * True if the replica has caught up on all changes acknowledged before it was assigned. Null if the responding
+     * node does not replicate the range.
+     */
     readonly ready: boolean | null
   }>
 }
 
-/** The progress of a node that leaves the mesh. */
+/** The progress of a node that is leaving the mesh. */
 export interface DrainView {
-  /** Others take its ranges; its runs end; others copy what it holds; it leaves the roster; it has left. */
+  /**
+   * The current phase: handing over ownership (`ranges`), finishing `runs`, replicating data to other nodes
+   * (`copies`), `leaving` the member list, or `left`.
+   */
   readonly step: 'ranges' | 'runs' | 'copies' | 'leaving' | 'left'
-  /** Ranges that it still owns, attempts that still run here, and ranges that it still has copies of. */
+  /** The number of ranges that the node still owns. */
   readonly acting: number
+  /** The number of attempts still running on the node. */
   readonly running: number
+  /** The number of ranges that the node still stores. */
   readonly holding: number
 }
 
-/** What a node tells of itself to the others. */
+/** The status that a member reports to other nodes. */
 export interface StoreTold {
-  /** Of Carillon; missing: an earlier one, which does not tell it. */
+  /** The member's Carillon version, if reported. */
   readonly version?: string
+  /** When the member started, in epoch milliseconds. */
   readonly startedAt: number
+  /** The number of runs queued on the member. */
   readonly queued: number
+  /** The number of runs executing on the member. */
   readonly running: number
-  /** Copies of ranges that come there, or go out from there. */
+  /** The number of ranges being transferred to or from the member. */
   readonly copying: number
-  /** Its process is gone, and another one goes on in its place. */
+  /** True if the member's process has stopped and another process has taken over its tasks. */
   readonly isStandIn?: true
 }
 
-/** A node's view of its mesh. */
+/** The state of the Raft group that coordinates at-most-once and exactly-once tasks. */
 export interface StrictView {
-  /** The nodes of the stores that decide. */
+  /** The ids of the voting nodes. */
   readonly voters: readonly string[]
-  /** Null: none leads at this moment, as far as this node knows. */
+  /** The id of the leader, or null if this node knows of no leader. */
   readonly leader: string | null
-  /** Those of `voters` without which strict tasks wait; empty: they go on. */
+  /**
+   * The unreachable voters that at-most-once and exactly-once tasks are waiting for. Empty while these tasks can
+   * run.
+   */
   readonly missed: readonly string[]
 }
 
+/** The state of the mesh, as seen by one node. */
 export interface MeshView {
-  /** The mesh takes work through this node. Missing from nodes of earlier versions. */
+  /** True if the mesh accepts tasks through this node. */
   readonly ready?: boolean
-  /** The reason why it does not, in words. */
+  /** A human-readable reason why the mesh is not ready. */
   readonly missing?: string | null
-  /** 32 hex digits; null before it was founded, or joined. */
+  /** The mesh id, as 32 hex digits. Null until the node has created or joined a mesh. */
   readonly id: string | null
-  /** This store belongs to the mesh. */
+  /** True if this node has been admitted as a member. */
   readonly admitted: boolean
-  /** 16 hex digits: equal on all nodes with the same view. */
+  /** A hash of the membership view, as 16 hex digits. Nodes that agree on the membership have the same hash. */
   readonly view: string
-  /** W: copies that make a change acknowledged; null while this store belongs to no mesh. */
-  readonly quorum: number | null
   /**
-   * Ranges that this node owns; of these, those for which it may not know every acknowledged change; ranges that it keeps
-   * copies of; and the number of all ranges.
+   * The write quorum: how many replicas must store a change before it is acknowledged. Null until the node has
+   * joined a mesh.
    */
+  readonly quorum: number | null
+  /** Counts of the hash ranges into which tasks are partitioned. */
   readonly ranges: {
+    /** The number of ranges that this node owns. */
     readonly owned: number
+    /** The number of owned ranges for which this node may be missing acknowledged changes. */
     readonly unsure: number
+    /** The number of ranges that this node replicates. */
     readonly kept: number
+    /** The total number of ranges. */
     readonly of: number
-    /** Of all ranges: those with fewer live and ready copies than R, or than there are stores, as far as this node knows. */
+    /**
+     * The number of under-replicated ranges in the mesh. The target is `mesh.replicas` live and up-to-date
+     * replicas, or every member in a smaller mesh.
+     */
     readonly belowReplicas: number
-    /** Of all ranges: those with so few live stores that no change is acknowledged now. */
+    /** The number of ranges with too few live replicas to acknowledge a write. */
     readonly belowQuorum: number
-    /** Copies of ranges that come here, or go out from here. */
+    /** The number of ranges being transferred to or from this node. */
     readonly copying: number
   }
-  /** The stores that decide about strict tasks; null: nobody has had any. Missing from nodes of earlier versions. */
+  /** The Raft group for at-most-once and exactly-once tasks. Null until the first such task is scheduled. */
   readonly strict?: StrictView | null
+  /** The members of the mesh. */
   readonly stores: ReadonlyArray<{
+    /** The store id, which identifies the member's data directory or database slot. */
     readonly store: string
+    /** The node id. */
     readonly node: string
-    /** What its node is called (`nodeName`), with its id if others are called so too. Missing: it has not said it, or all have the same. */
+    /**
+     * The member's `nodeName`, with its id added if the name is not unique. Absent if the name is unknown or all
+     * members share it.
+     */
     readonly name?: string
+    /** How many times the member has started. */
     readonly boot: number
+    /** `live` if the member is reachable, `away` if it is unreachable, or `gone` after a long absence. */
     readonly state: 'live' | 'away' | 'gone'
-    /** Under suspicion: it counts as live until the suspicion ends. */
+    /** True if the member is suspected to have failed. It counts as live until the failure is confirmed. */
     readonly suspect: boolean
+    /** The member's `mesh.zone`. */
     readonly zone: string
+    /** The member's `mesh.weight`. */
     readonly weight: number
+    /** The addresses at which the member can be reached. */
     readonly addresses: readonly string[]
-    /** Its node's wall clock minus this one's, ms, as far as that is certain; null: not measured. */
+    /**
+     * How far the member's clock is known to be ahead of this node's clock, in milliseconds. Negative if behind,
+     * and null if not measured.
+     */
     readonly skewMs: number | null
-    /** What its node told of itself when this one was asked; missing: it did not answer. */
+    /** The status that the member reported. Absent if the member did not respond. */
     readonly told?: StoreTold
   }>
-  /** All stores are in one database: each task is kept there once. */
+  /** True if all members share a database that stores each task once, without replication between nodes. */
   readonly isKeptOnce?: true
-  /** Null: it is not leaving. */
+  /** The progress of `drain()`, or null if this node is not leaving. */
   readonly draining: DrainView | null
-  /** Why another node refused this one, or this one another, or its store had to stop: the latest of each kind. */
+  /** The latest membership error of each kind, such as a rejected join. `line` is the message. */
   readonly refusals: ReadonlyArray<{ readonly code: string; readonly line: string }>
 }
 
-/** A limit of a handler that holds now. */
+/** An active limit of a handler, with its current usage. */
 export interface LimitView {
+  /** The handler name. */
   readonly name: string
-  /** `tenant`: it holds for each of them. */
+  /** `'tenant'` if the limit applies to each tenant separately. */
   readonly per?: 'tenant'
+  /** The maximum number of concurrent runs. */
   readonly concurrency?: number
-  /** As it is written: '100/m'. */
+  /** The rate limit, such as `'100/m'`. */
   readonly rate?: string
-  /** Due runs that may wait at each node. */
+  /** The maximum number of due runs queued on each node. */
   readonly waitingMax?: number
-  /** Runs that go on under it, and those that it holds back. */
+  /** The number of runs executing under this limit. */
   readonly running: number
+  /** The number of runs waiting because of this limit. */
   readonly waiting: number
 }
 
-/** A process, and what it runs. */
+/** A worker process and its handlers. */
 export interface ProcessView {
-  /** Tasks with it run there alone. */
+  /** A label unique to the process. Tasks with this `label` run only in this process. */
   readonly label: string
-  /** With their labels, as `resize@gpu`. */
+  /** The handler names, with any label appended, as in `resize@gpu`. */
   readonly handlers: readonly string[]
 }
 
+/**
+ * The status of a node, as returned by `status()`. Nodes that run an older Carillon version may omit optional
+ * fields.
+ */
 export interface StatusView {
-  /** Of Carillon. Missing from nodes of earlier versions. */
+  /** The node's Carillon version. */
   readonly version?: string
-  /** What this node is called (`nodeName`). Missing from nodes of earlier versions. */
+  /** The node's `nodeName`. */
   readonly name?: string
+  /** The store id, which identifies the node's data directory or database slot. */
   readonly store: string
+  /** How many times the node has started with this data. */
   readonly boot: number
+  /** When the node started, in epoch milliseconds. */
   readonly startedAt: number
-  /** Since when some node of its mesh has been up without a break, as far as it knows. Missing: nobody was up before it. */
+  /**
+   * Since when at least one node of the mesh has been up continuously, in epoch milliseconds. Absent if no node
+   * was up before this node.
+   */
   readonly upSince?: number
+  /** The node's current time, in epoch milliseconds. */
   readonly now: number
+  /** False if the node stores tasks only in memory. */
   readonly durable: boolean
+  /** Whether writes are synced to disk before they are acknowledged (`sync`) or once a second (`interval`). */
   readonly durability: 'sync' | 'interval'
   /**
    * Whether this node accepts new tasks. `false` while its disk is full, its database is unreachable, or it is
@@ -385,14 +524,17 @@ export interface StatusView {
   readonly ready: boolean
   /** @deprecated Use `ready`. */
   readonly takesWork: boolean
-  /** Why it takes no work. */
+  /** The reason why the node is not accepting new tasks. */
   readonly refusal?: string
-  /** Nothing starts in the mesh. `except`: nodes that say that they are not frozen, as one of an earlier version. */
+  /** The current freeze, during which no runs start. `except` lists nodes that report not being frozen. */
   readonly freeze?: FreezeView & { readonly except?: readonly string[] }
-  /** Its process is gone: another one goes on in its place, until a new one comes. */
+  /** True if the node's process has stopped and another process is serving its tasks until a replacement starts. */
   readonly isStandIn?: true
+  /** The number of tasks loaded in memory, with an active timer (`armed`), and permanently failed (`dead`). */
   readonly tasks: { readonly inMemory: number; readonly armed: number; readonly dead: number }
+  /** The number of queued and running runs. */
   readonly runs: { readonly queued: number; readonly running: number }
+  /** Totals since the node started. */
   readonly counters: {
     readonly created: number
     readonly completed: number
@@ -400,32 +542,40 @@ export interface StatusView {
     readonly retried: number
     readonly missed: number
     readonly commits: number
-    /** Runs that began more than a minute late. Missing from nodes of earlier versions. */
+    /** The number of runs that started more than a minute late. */
     readonly late?: number
-    /** How far back the first instant lay that was passed over, at most, ms. Missing from nodes of earlier versions. */
+    /** The greatest age of a missed occurrence when it was detected, in milliseconds. */
     readonly missedMs?: number
   }
-  /** Handler start minus scheduled instant, of the runs since the start, ms. Runs of handlers with a rate are left out, as they wait for that. */
+  /**
+   * The delay from the scheduled time to the handler start, in milliseconds, for runs since the node started.
+   * Rate-limited handlers are excluded.
+   */
   readonly latenessMs: { readonly p50: number; readonly p99: number; readonly max: number }
-  /** Wake-ups of the scheduler since the start. */
+  /** How many times the scheduler has woken up since the node started. */
   readonly wakeUps: number
-  /** Handlers with a worker on this node, in the order of their names. */
+  /** The sorted names of the handlers that have a worker on this node. */
   readonly handlers: readonly string[]
-  /** Processes with handlers, of the whole mesh. Missing from nodes of earlier versions. */
+  /** The worker processes of the whole mesh. */
   readonly processes?: readonly ProcessView[]
-  /** Runs that go on far longer than such runs take, those that hold others up first; of the whole mesh. Missing from nodes of earlier versions. */
+  /**
+   * Runs anywhere in the mesh that are taking much longer than usual. Runs that block later occurrences come
+   * first.
+   */
   readonly hanging?: readonly HangingRun[]
-  /** Runs that do not fit their handlers. Missing from nodes of earlier versions. */
+  /** Runs blocked because their handler no longer matches their stored steps. */
   readonly held?: readonly HeldRuns[]
-  /** Handlers with waiting runs and no worker. */
+  /** Handlers that have queued runs but no worker. */
   readonly withoutWorker: ReadonlyArray<{ readonly name: string; readonly waiting: number }>
-  /** Limits of handlers; of the whole mesh what runs and waits. Missing from nodes of earlier versions. */
+  /** The limits of handlers, with their usage across the mesh. */
   readonly limits?: readonly LimitView[]
-  /** From when until when changes are missing, which the store had lost when the node started. Missing: none are. */
+  /** Set if the node found at startup that the storage backend had lost changes. */
   readonly lack?: Lack
+  /** The size of the write-ahead journal in bytes. */
   readonly journalBytes: number
+  /** The free storage space in bytes, or null if unknown or unlimited. */
   readonly freeBytes: number | null
-  /** Null: this node is alone. */
+  /** The state of the mesh, or null for a standalone node. */
   readonly mesh: MeshView | null
 }
 
@@ -444,43 +594,57 @@ export const VERDICTS = [
   'will-not-run',
   'unknown',
 ] as const
+/** The conclusion of `explain()`: whether an occurrence ran, is pending or will run. */
 export type Verdict = (typeof VERDICTS)[number]
 
+/** One reason in the result of `explain()`. */
 export interface Reason {
-  /** Stable, as `no-worker` or `paused`; docs/history.md lists them. */
+  /** A stable identifier, such as `no-worker` or `paused`. */
   readonly code: string
-  /** For people. */
+  /** A human-readable description. The wording may change between versions. */
   readonly text: string
 }
 
+/** One attempt of a run. */
 export interface AttemptView {
+  /** The attempt number, starting at 1. */
   readonly attempt: number
+  /** The node that executed the attempt. */
   readonly node: string
+  /** The worker process that executed the attempt. */
   readonly worker: string
-  /** Null: its handler was not entered, or nobody knows when. */
+  /** When the handler started, in epoch milliseconds. Null if the handler was not called or the time is unknown. */
   readonly startedAt: number | null
+  /** When the attempt finished, in epoch milliseconds, or null if no end was recorded. */
   readonly endedAt: number | null
+  /** The outcome of the attempt, such as `completed`, `failed` or `lost`. */
   readonly end: string
-  /** From the scheduled instant to its start, ms. */
+  /** The delay from the scheduled time to the start of the attempt, in milliseconds. */
   readonly latenessMs: number | null
+  /** The error message of a failed attempt. */
   readonly error?: string
 }
 
+/** The result of `explain()`: why an occurrence of a task did or did not run. */
 export interface Explanation {
+  /** The task id. */
   readonly task: string
+  /** The handler name. */
   readonly name: string
-  /** The instant that is explained; null: the task has none. */
+  /** The time of the explained occurrence, in epoch milliseconds, or null if the task has none. */
   readonly at: number | null
+  /** Whether the occurrence ran, is pending or will run. */
   readonly verdict: Verdict
-  /** The most telling one first. */
+  /** The reasons for the verdict, most important first. */
   readonly reasons: readonly Reason[]
+  /** The run for the occurrence, or null if there is none. */
   readonly run: RunView | null
-  /** Of that run, as far as they are known. */
+  /** The known attempts of the run. */
   readonly attempts: readonly AttemptView[]
-  /** The next instant of the task; null: there is none. */
+  /** The time of the next occurrence, in epoch milliseconds, or null if there is none. */
   readonly nextAt: number | null
-  /** The node that owns the task now. */
+  /** The node that currently owns the task. */
   readonly owner: string
-  /** The one that owned it at an instant that is past, so that it had to start the run; null: that is not known. */
+  /** The node that owned the task at the time of a past occurrence, or null if unknown. */
   readonly ownerThen: string | null
 }

@@ -11,8 +11,9 @@ import { NAME_PATTERN } from './ids.ts'
 import { invalid } from './options/invalid-input.ts'
 import type { EverySchedule, Schedule } from './schedule/schedule.ts'
 
+/** The dependencies of a task. */
 export interface WhenOptions {
-  /** The ids of 1 to 32 other tasks, which may be made later. */
+  /** The ids of 1 to 32 tasks that must all complete first. These tasks do not have to exist yet. */
   readonly all: readonly string[]
 }
 
@@ -37,20 +38,21 @@ function checkedWhen(when: unknown, field: string): readonly string[] {
     throw invalid(
       field,
       when,
-      `{ all: ${JSON.stringify([when].flat())} } for other tasks; for an instant write at`,
+      `{ all: ${JSON.stringify([when].flat())} } to depend on other tasks. To run at a given time, use \`at\``,
     )
   if (typeof when !== 'object' || when instanceof Date)
-    throw invalid(field, when, '{ all: [ids of tasks] }; for an instant write at in its place')
+    throw invalid(field, when, '{ all: [task ids] }. To run at a given time, use `at`')
   const [other] = Object.keys(others)
   if (other !== undefined)
-    throw invalid(`${field}.${other}`, others[other as never], 'nothing here: when has only all')
+    throw invalid(`${field}.${other}`, others[other as never], 'no value, because `when` supports only `all`')
   if (!Array.isArray(all) || all.length === 0 || all.length > AWAITED_MAX)
     throw invalid(`${field}.all`, all, `the ids of 1 to ${AWAITED_MAX} tasks, like ['load', 'rates']`)
   for (const [i, id] of all.entries()) {
     const at = `${field}.all[${i}]`
-    if (typeof id?.id === 'string') throw invalid(at, id, 'the id of a task: write .id behind it')
+    if (typeof id?.id === 'string')
+      throw invalid(at, id, 'a task id. Pass task.id instead of the task object')
     if (typeof id !== 'string' || !NAME_PATTERN.test(id)) throw invalid(at, id, 'the id of a task')
-    if (all.indexOf(id) < i) throw invalid(at, id, 'each id once')
+    if (all.indexOf(id) < i) throw invalid(at, id, 'each id to appear only once')
   }
   return [...all]
 }
@@ -100,7 +102,7 @@ export function circleText([id, ...rest]: readonly string[]): string {
 export function circleError(circle: readonly string[], field: string): CarillonError {
   return new CarillonError(
     'INVALID',
-    `${field} makes a circle, in which nothing would ever run: ${circleText(circle)}`,
+    `${field} creates a dependency cycle: ${circleText(circle)}. Remove one of these dependencies.`,
     {
       field,
     },

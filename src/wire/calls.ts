@@ -605,7 +605,7 @@ export interface FreezesElsewhere {
 export function olderNodes(nodes: readonly string[], what: string, harm: string): CarillonError {
   return new CarillonError(
     'CONFLICT',
-    `${nodesText(nodes)} of the mesh ${nodes.length === 1 ? 'has' : 'have'} a version of Carillon without ${what}, and ${harm}: upgrade all nodes first`,
+    `${nodesText(nodes)} ${nodes.length === 1 ? 'runs' : 'run'} an older Carillon version that does not support ${what} and ${harm}. Upgrade all nodes first.`,
   )
 }
 

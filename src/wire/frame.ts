@@ -74,18 +74,25 @@ export type ScheduleStatus = (typeof SCHEDULE_STATUS)[number]
 /** Instead of a status: the same error as the previous refused item. A whole batch is often refused for one reason. */
 export const SAME_ERROR = SCHEDULE_STATUS.length
 
-/** An error in the form for channels. */
+/** An error serialized as a plain object. */
 export interface WireError {
+  /** The name of the error class. */
   readonly name: string
+  /** The error message. */
   readonly message: string
+  /** The error code, if the error has one. */
   readonly code?: string | undefined
+  /** The stack trace. */
   readonly stack?: string | undefined
+  /** For `INVALID`, the path of the rejected option. */
   readonly field?: string | undefined
+  /** For `NOT_OWNER`, the node that owns the task, if known. */
   readonly owner?: string | undefined
-  /** Of a step: its error is not to be retried. */
+  /** False if the failed step must not be retried. */
   readonly retryable?: false | undefined
-  /** The output of a failed command. Earlier versions pass both on unread. */
+  /** The standard output of a failed command. */
   readonly stdout?: string | undefined
+  /** The standard error output of a failed command. */
   readonly stderr?: string | undefined
 }
 

@@ -307,7 +307,7 @@ export const ABORT_TEXT: Readonly<Record<AbortReason, string>> = {
   replaced: 'the task was replaced',
   overlap: 'the next occurrence of the task is due (overlap: cancel-old)',
   closing: 'the node is closing',
-  elsewhere: 'the run has ended at another node',
+  elsewhere: 'the run has finished on another node',
 }
 
 /** Those that end the run, and not only its attempt: it is cleaned up. */

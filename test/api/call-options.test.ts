@@ -26,25 +26,25 @@ test('a signal of another realm is one', () => {
 })
 
 test.each<[unknown, RegExp]>([
-  [null, /^options is null: allowed is an object \{ signal \}/],
-  [5000, /^options is 5000: allowed is an object \{ signal \}/],
+  [null, /^options is null\. Expected an object \{ signal \}/],
+  [5000, /^options is 5000\. Expected an object \{ signal \}/],
   ['soon', /^options is "soon"/],
   [[], /^options is \[\]/],
   [
     new AbortController().signal,
-    /^options is an AbortSignal: allowed is an object with it: write \{ signal \}/,
+    /^options is an AbortSignal\. Expected an object with it: write \{ signal \}/,
   ],
   [
     { signal: new AbortController() },
-    /^signal is an AbortController: allowed is its signal: write controller.signal/,
+    /^signal is an AbortController\. Expected its signal: write controller.signal/,
   ],
-  [{ signal: 5000 }, /^signal is 5000: allowed is an AbortSignal, like AbortSignal.timeout\(5000\)/],
-  [{ signal: null }, /^signal is null: allowed is an AbortSignal/],
-  [{ signl: 5 }, /^signl is not known: did you mean signal\? Allowed are signal$/],
-  [{ timeout: 5 }, /^timeout is not known: .* write signal: AbortSignal.timeout\(5000\)/],
+  [{ signal: 5000 }, /^signal is 5000\. Expected an AbortSignal, like AbortSignal.timeout\(5000\)/],
+  [{ signal: null }, /^signal is null\. Expected an AbortSignal/],
+  [{ signl: 5 }, /^signl is not a known option. Did you mean signal\? Valid options: signal\.$/],
+  [{ timeout: 5 }, /^timeout is not a known option: .* write signal: AbortSignal.timeout\(5000\)/],
   [
     { payload: 5, priority: 1 },
-    /^payload is not known: it belongs to the task: .*; priority is not known: it belongs/,
+    /^payload is not a known option: it belongs to the task: .*\. priority is not a known option: it belongs/,
   ],
 ])('options of a call: %o', (options, message) => {
   expect(refusal(() => optionsOf(options as object, ['signal' as never]))).toMatch(message)
@@ -59,16 +59,16 @@ describe('of a handler', () => {
   test.each<[unknown, RegExp]>([
     [
       3,
-      /^options is 3: allowed is an object \{ concurrency, limit, version, capture, payload, batch, broadcast \}/,
+      /^options is 3\. Expected an object \{ concurrency, limit, version, capture, payload, batch, broadcast \}/,
     ],
-    [{ concurrency: '3' }, /^concurrency is "3": allowed is a whole number from 1 to 100000/],
+    [{ concurrency: '3' }, /^concurrency is "3"\. Expected a whole number from 1 to 100000/],
     [{ concurrency: 0 }, /^concurrency is 0/],
-    [{ version: 1.5 }, /^version is 1.5: allowed is a whole number/],
+    [{ version: 1.5 }, /^version is 1.5\. Expected a whole number/],
     [{ concurrency: Number.POSITIVE_INFINITY }, /^concurrency is Infinity/],
-    [{ Concurrency: 3 }, /^Concurrency is not known: did you mean concurrency\?/],
-    [{ teamSize: 3 }, /^teamSize is not known: write concurrency/],
-    [{ attempts: 3 }, /^attempts is not known: it belongs to the task/],
-    [{ retry: 3 }, /^retry is not known: it belongs to the task/],
+    [{ Concurrency: 3 }, /^Concurrency is not a known option. Did you mean concurrency\?/],
+    [{ teamSize: 3 }, /^teamSize is not a known option: write concurrency/],
+    [{ attempts: 3 }, /^attempts is not a known option: it belongs to the task/],
+    [{ retry: 3 }, /^retry is not a known option: it belongs to the task/],
   ])('%o', (options, message) => {
     expect(refusal(() => handlerOptionsOf(options as object))).toMatch(message)
   })
@@ -83,9 +83,9 @@ describe('of close()', () => {
   )
 
   test.each<[object, RegExp]>([
-    [{ graceMs: -1 }, /^graceMs is -1: allowed is milliseconds/],
+    [{ graceMs: -1 }, /^graceMs is -1\. Expected milliseconds/],
     [{ graceMs: Number.NaN }, /^graceMs is NaN/],
-    [{ timeout: 5000 }, /^timeout is not known: write graceMs, in milliseconds/],
+    [{ timeout: 5000 }, /^timeout is not a known option: write graceMs, in milliseconds/],
   ])('%o', (options, message) => {
     expect(graceOf({ graceMs: 5 })).toBe(5)
     expect(refusal(() => graceOf(options))).toMatch(message)

@@ -30,6 +30,6 @@ test('a line end behind an address or a token is none of it', () => {
 test('the URL of a database is no address to join at, and is not repeated', () => {
   const url = 'postgres://app:hidden@db.internal/app'
   const refused = () => entrySettings([url], { secret: SECRET })
-  expect(refused).toThrow(/^join\[0\] is the URL of a database: .* HTTP API .* start a node with this URL/)
+  expect(refused).toThrow(/^join\[0\] is a database URL\. .* HTTP API .* start a node with this URL/)
   expect(refused).not.toThrow(/hidden/)
 })

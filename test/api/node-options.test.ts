@@ -19,11 +19,11 @@ class Jobs {
 }
 
 test.each<[unknown, RegExp]>([
-  [new Map([['mail', mail]]), /^handlers is a Map: allowed is an object of functions by their names/],
-  [new Jobs(), /^handlers is a Jobs: allowed is an object of functions/],
-  [{ mail: 'mail' }, /^handlers\["mail"\] is "mail": allowed is a function/],
-  [{ email: { send: mail } }, /^handlers\["email"\] is .*: allowed is a function/],
-  [{ 'a b': mail }, /^handlers\["a b"\] is "a b": allowed is 1 to 200 of letters/],
+  [new Map([['mail', mail]]), /^handlers is a Map\. Expected an object of functions by their names/],
+  [new Jobs(), /^handlers is a Jobs\. Expected an object of functions/],
+  [{ mail: 'mail' }, /^handlers\["mail"\] is "mail"\. Expected a function/],
+  [{ email: { send: mail } }, /^handlers\["email"\] is .*\. Expected a function/],
+  [{ 'a b': mail }, /^handlers\["a b"\] is "a b"\. Expected 1 to 200 letters/],
 ])('%o is refused', (handlers, message) => {
   expect(() => checkHandlers(handlers as never)).toThrow(message)
 })

@@ -96,7 +96,7 @@ describe('missing copies', () => {
     warnings.event(member('live'))
     await pass(COPIES_MS)
     expect(lines).toEqual([
-      '50 % of all tasks have fewer copies than they should, as node 12345678 at 10.0.0.2:7400 is away',
+      '50% of all tasks have too few replicas, as node 12345678 at 10.0.0.2:7400 is away',
       'all tasks have all their copies again',
     ])
   })

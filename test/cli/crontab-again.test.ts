@@ -132,7 +132,7 @@ test('a command in Latin-1 is refused by its line, and keeps the task that it ha
   await carillon(['import', 'crontab', fileAt('crontab', Buffer.from(text))], { node })
   const path = fileAt('crontab', Buffer.from(text, 'latin1'))
   const { out, err } = await carillon(['import', 'crontab', path, '--prune'], { node })
-  expect(err).toContain(':1 is not taken: is not UTF-8 (byte FC): save the file as UTF-8')
+  expect(err).toContain(':1 is not taken: is not valid UTF-8 (byte FC). Save the file as UTF-8')
   expect(out).toContain('0 added, 0 changed, 1 unchanged, 1 kept as it was, as its line is not taken')
   expect(node.tasksById.size).toBe(2)
 })

@@ -49,7 +49,8 @@ test('runs that hang come before all else, with the command that ends them', asy
     count: 1,
   }
   node.hanging = [{ ...hang, startedAt: NOW - 600_000, usualMs: 40_000, behind: 10 }]
-  const text = /^backup has not run since \d\d:\d\d:\d\d; a run has gone on for 10 min, it usually takes 40 s/
+  const text =
+    /^backup has not run since \d\d:\d\d:\d\d; the current run started 10 min ago \(a run usually takes 40 s\)/
   const { code, out } = await carillon(['doctor', '--json', '--url', 'http://there'], { ...HERE, node })
   expect(code).toBe(1)
   expect((JSON.parse(out) as { findings: Finding[] }).findings[0]).toMatchObject({

@@ -95,7 +95,7 @@ describe('a real mesh', () => {
     const { code, out } = await carillon(['status', '--json', '--join', token], options)
     expect([code, JSON.parse(out).store]).toEqual([0, (await node.node.status()).store])
     const { code: again, err } = await carillon(['ls', '--join', token], options)
-    expect([again, err]).toEqual([3, expect.stringContaining('the join token was used before')])
+    expect([again, err]).toEqual([3, expect.stringContaining('join token has already been used')])
   })
 
   test('says what is wrong in one line', async () => {

@@ -111,7 +111,7 @@ describe.concurrent('an error at the start is one line, without a stack trace', 
     await refused(
       ['up', '--http', 'off', '--data', data],
       1,
-      /^carillon: the data directory .* is in use by process \d+/,
+      /^carillon: The data directory .* is in use by process \d+/,
     )
     await node.close()
   })
@@ -156,7 +156,7 @@ describe.concurrent('an error at the start is one line, without a stack trace', 
     await refused(
       ['up', '--http', 'off', '--data', join(secret, 'data')],
       1,
-      /no permission to read and write the data directory/,
+      /No permission to read and write the data directory/,
       options,
     )
     await refused(

@@ -130,7 +130,7 @@ describe('the commands and a real node', () => {
     expect(invalid.err).toMatch(/^carillon: --at is 'some day'\. Expected .*\n$/)
     const none = await cli(['pause', 'none'])
     expect(none.code).toBe(1)
-    expect(none.err).toMatch(/^carillon: no task "none"/)
+    expect(none.err).toMatch(/^carillon: Cannot pause task "none": the task does not exist/)
     const lines =
       '{"name":"email.send","id":"f1"}\n{"name":"email.send","every":"never"}\n{"name":"email.send","id":"f2"}'
     const file = await cli(['schedule', '--file', '-'], undefined, lines)

@@ -59,7 +59,7 @@ describe('a client', () => {
     await bed.open()
     const told: string[] = []
     bed.client.on('no-worker', ({ name }) => told.push(name))
-    expect(() => bed.client.on('stopped' as 'run', () => undefined)).toThrow('allowed is one of run, retry')
+    expect(() => bed.client.on('stopped' as 'run', () => undefined)).toThrow('Expected one of run, retry')
     const { engine } = bed.gateway.session
     engine.event({ type: 'started', replayed: 0, startMs: 1, durable: true })
     engine.event({ type: 'no-worker', name: 'x', waiting: 1 })
@@ -222,7 +222,9 @@ describe('runs', () => {
     first.die()
     await bed.advance(50)
     const { engine } = bed.gateway.session
-    expect(runs.get('a')?.run.signal.reason).toMatchObject({ message: 'the run has ended at another node' })
+    expect(runs.get('a')?.run.signal.reason).toMatchObject({
+      message: 'the run has finished on another node',
+    })
     expect(engine.of('hello').map(({ hello }) => hello)).toMatchObject([
       { worker: 'client', running: [], handlers: [{ name: 'x' }] },
     ])

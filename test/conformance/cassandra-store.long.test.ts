@@ -145,17 +145,17 @@ describe.runIf(hasCassandra)('on a server that syncs each write', () => {
 
   test('refuses a keyspace that is missing, would lose tasks, or is used with another quorum', async () => {
     await expect(opened(server.urlOf('none'))).rejects.toThrow(
-      "has no such keyspace. Make it: create keyspace none with replication = {'class': 'NetworkTopologyStrategy', 'datacenter1': 3}",
+      "does not have this keyspace. Create it with: create keyspace none with replication = {'class': 'NetworkTopologyStrategy', 'datacenter1': 3}",
     )
     await server.cql(
       "create keyspace unlogged_one with replication = {'class': 'SimpleStrategy', 'replication_factor': 1} and durable_writes = false",
     )
     await expect(opened(server.urlOf('unlogged_one'))).rejects.toThrow('Set durable_writes to true')
     const url = await server.empty()
-    await expect(opened(`${url}?datacenter=elsewhere`)).rejects.toThrow('add ?datacenter=datacenter1')
+    await expect(opened(`${url}?datacenter=elsewhere`)).rejects.toThrow('Add ?datacenter=datacenter1')
     await (await opened(`${url}?datacenter=datacenter1`)).close()
     await expect(opened(`${url}?consistency=quorum`)).rejects.toThrow(
-      'is used with datacenter=datacenter1, not consistency=quorum',
+      'was set up with datacenter=datacenter1, but this node uses consistency=quorum',
     )
   })
 
@@ -235,7 +235,7 @@ describe.runIf(hasCassandra)('on a server with passwords and TLS, which syncs no
     await expect(opened(url)).rejects.toMatchObject({
       code: 'UNSUPPORTED',
       message: expect.stringContaining(
-        "Set commitlog_sync to batch or group (it is periodic), or give durability: 'interval'",
+        "Change commitlog_sync from periodic to batch or group, or accept the risk with durability: 'interval'",
       ),
     })
     await (await createNode({ store: url, durability: 'interval', log: false })).close()
@@ -244,7 +244,7 @@ describe.runIf(hasCassandra)('on a server with passwords and TLS, which syncs no
   test('refuses a wrong password, and none, without showing it', async () => {
     const refused = createNode({ store: url.replace(':cassandra@', ':hidden@') })
     await expect(refused).rejects.toThrow(
-      `the store in ${url.replace(':cassandra@', '@')}: Provided username cassandra and/or password are incorrect`,
+      `Storage error at ${url.replace(':cassandra@', '@')}: Provided username cassandra and/or password are incorrect`,
     )
     await expect(opened(url.replace('cassandra:cassandra@', ''))).rejects.toThrow('requires authentication')
   })
@@ -259,7 +259,7 @@ describe.runIf(hasCassandra)('on a server with passwords and TLS, which syncs no
     await (await opened(own, LAX)).close()
     const told: string[] = []
     await (await opened(limited, { tell: line => told.push(line) })).write([put('a', 'a')], SYNC)
-    expect(told).toEqual([expect.stringContaining('does not show system_views.settings')])
+    expect(told).toEqual([expect.stringContaining('Cannot read system_views.settings')])
   })
 
   test('is spoken to by TLS only if its certificate is right', async () => {
@@ -282,7 +282,7 @@ describe.runIf(hasCassandra)('on a server with passwords and TLS, which syncs no
     await server.crash()
     await server.up()
     await expect.poll(() => store.reopen().catch(error => error)).toBeUndefined()
-    expect(told).toEqual([expect.stringContaining('this node has written it again')])
+    expect(told).toEqual([expect.stringContaining('This node has written them again')])
     await store.close()
     const next = await opened(own, LAX)
     expect(await Promise.all(['a', 'b', 'c'].map(key => textAt(next, key)))).toEqual(['a', 'b', 'c'])

@@ -60,9 +60,9 @@ describe('refuses', () => {
 
   test.each([
     ['null', 'the argument is null'],
-    ['[]', 'allowed is 1 to 10000 tasks'],
+    ['[]', 'Expected 1 to 10000 tasks'],
     ['{"name":"double","cron":"61 * * * *"}', "cron '61 * * * *' has the minute '61'"],
-    ['[{"name":"double"},{"name":"double","aftr":5}]', 'aftr is not known: did you mean after?'],
+    ['[{"name":"double"},{"name":"double","aftr":5}]', 'aftr is not a known option. Did you mean after?'],
     ['{"name":"double","at":{}}', 'at is {}'],
     ['{"name":"double","id":"a b"}', 'id is "a b"'],
   ])('the task %s', async (text, message) => {
@@ -89,7 +89,7 @@ describe('refuses', () => {
     [
       'the words of others',
       '{"name":"double","data":1,"delay":5}',
-      'data is not known: write payload: 1; delay is not known: write after: 5',
+      'data is not a known option: write payload: 1. delay is not a known option: write after: 5.',
     ],
   ])('what would change in silence: %s', async (_, body, message) => {
     const headers = { authorization: `Bearer ${bed.token}`, 'content-type': 'application/json' }
@@ -108,7 +108,7 @@ describe('refuses', () => {
     const { status, body } = await bed.request('POST', '/v1/tasks/plain/trigger', { payload: 5 })
     expect([status, body.error?.message]).toEqual([
       400,
-      'the body is "{\\"payload\\":5}": allowed is an empty body, because POST /v1/tasks/{id}/trigger takes no options in the body',
+      'the body is "{\\"payload\\":5}". Expected an empty body, because POST /v1/tasks/{id}/trigger takes no options in the body.',
     ])
     expect((await bed.request('POST', '/v1/tasks/plain/trigger', {})).status).toBe(200)
     expect((await bed.request('POST', '/v1/tasks/plain/trigger')).status).toBe(200)
@@ -197,7 +197,7 @@ describe('problem details', () => {
       {
         title: 'Bad Request',
         status: 400,
-        detail: 'limit is 0: allowed is a whole number from 1 to 1000: tasks per page, 100 by default',
+        detail: 'limit is 0. Expected a whole number from 1 to 1000: tasks per page, 100 by default.',
         code: 'INVALID',
         field: 'limit',
       },

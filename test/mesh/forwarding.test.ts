@@ -267,7 +267,7 @@ test('a call that is about no task is not sent on, whatever fields it has', asyn
   }
   await bed.advance(100)
   expect(answers.join()).toContain('"status":{')
-  expect(answers.join()).toContain('unknown method')
+  expect(answers.join()).toContain('does not support the method')
 })
 
 test('nodes compare their clocks', async () => {

@@ -156,7 +156,7 @@ test('takes in no store that nobody would take over', async () => {
   expect(stranger.engine.mesh?.status()).toMatchObject({
     admitted: false,
     refusals: [
-      { code: 'NOT_ADMITTED', line: expect.stringContaining('start this node with the same `store`') },
+      { code: 'NOT_ADMITTED', line: expect.stringContaining('Start this node with the same `store`') },
     ],
   })
   expect(bed.nodes[0]?.engine.mesh?.membership.view.stores).toHaveLength(2)

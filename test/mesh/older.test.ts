@@ -22,14 +22,14 @@ beforeEach(async () => {
 
 afterEach(() => bed.stop())
 
-const REFUSED = { code: 'CONFLICT', message: expect.stringMatching(/^node n2 .* upgrade all nodes first$/) }
+const REFUSED = { code: 'CONFLICT', message: expect.stringMatching(/^node n2 .* Upgrade all nodes first\.$/) }
 
 test('a backfill is refused, whichever node owns the task', async () => {
   for (let i = 0; i < 12; i++) {
     await bed.done(node.schedule({ id: `t${i}`, name: 'work', every: '1h' }))
     await expect(bed.done(node.backfill(`t${i}`, { since: '1d' }))).rejects.toMatchObject({
       code: 'CONFLICT',
-      message: expect.stringMatching(/without backfills.* upgrade all nodes first$/),
+      message: expect.stringMatching(/(?:without|does not support) backfills.* upgrade all nodes first\.?$/i),
     })
   }
 })

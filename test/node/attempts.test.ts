@@ -61,7 +61,7 @@ describe('an attempt that fails', () => {
     for (const run of all) expect(await bed.done(bed.node.runs(run.id))).toEqual([run])
     await expect(bed.done(bed.node.runs('a@5'))).rejects.toMatchObject({
       code: 'NOT_FOUND',
-      message: expect.stringContaining('no run "a@5"'),
+      message: expect.stringContaining('Cannot find run "a@5"'),
     })
   })
 

@@ -116,7 +116,7 @@ describe('a client of one node', () => {
     const again = createClient({ join: [token] })
     await expect(again).rejects.toMatchObject({
       code: 'TOKEN_REFUSED',
-      message: expect.stringContaining('was used before'),
+      message: expect.stringContaining('has already been used'),
     })
   })
 

@@ -88,7 +88,9 @@ describe.concurrent('a data directory', () => {
     await writeFile(join(dataDir, 'FORMAT'), text)
     const opening = createNode({ dataDir })
     await expect(opening).rejects.toMatchObject({ code: 'STORE_FORMAT' })
-    await expect(opening).rejects.toThrow(/is of format 99, and this Carillon knows format 1/)
+    await expect(opening).rejects.toThrow(
+      /specifies data format 99, but this Carillon version supports format 1/,
+    )
     expect(await readdir(dataDir)).toEqual(['FORMAT'])
     expect(await readFile(join(dataDir, 'FORMAT'), 'utf8')).toBe(text)
   })

@@ -214,7 +214,7 @@ describe.concurrent.each([
     const alone = await createNode({ store })
     await expect(createNode({ store, listen: '127.0.0.1:0' })).rejects.toMatchObject({
       code: 'STORE_LOCKED',
-      message: expect.stringContaining('a node that is alone: start that one with `listen`, too'),
+      message: expect.stringContaining('a standalone node. Start that node with `listen` too'),
     })
     await alone.close()
   })

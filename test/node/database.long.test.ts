@@ -51,7 +51,7 @@ describe.concurrent('the option store', () => {
     const refused = createNode({ store: 'postgres://ann:hidden@127.0.0.1:1/name' })
     await expect(refused).rejects.toMatchObject({
       code: 'STORE_UNREACHABLE',
-      message: 'the store in postgres://ann@127.0.0.1:1/name: connect ECONNREFUSED 127.0.0.1:1',
+      message: 'Storage error at postgres://ann@127.0.0.1:1/name: connect ECONNREFUSED 127.0.0.1:1',
     })
   })
 
@@ -148,10 +148,10 @@ describe.runIf(hasPostgres).concurrent('a node over PostgreSQL', () => {
     const waiting = node.schedule({ name: 'work', tags: ['kept'], after: '1h' })
     await expect(waiting).rejects.toMatchObject({
       code: 'STORE_UNREACHABLE',
-      message: expect.stringContaining('this change is kept'),
+      message: expect.stringContaining('The change is buffered in memory'),
     })
     await expect(node.schedule({ name: 'work' })).rejects.toMatchObject({ code: 'STORE_UNREACHABLE' })
-    expect(told[0]).toMatch(/^the store in postgres:.* no new work is taken until that has passed$/)
+    expect(told[0]).toMatch(/^Storage error at postgres:.* no new work is taken until that has passed$/)
     proxy.isClosed = false
     const again = (): Promise<string> =>
       node.schedule({ name: 'work' }).then(
@@ -199,7 +199,7 @@ describe.concurrent.each(SERVERS)('calls that have to read from %s', (_, isInsta
             code: 'STORE_UNREACHABLE',
             // A write may have noticed first: then new work is refused at once.
             message: expect.stringMatching(
-              /^the store in .*127\.0\.0\.1.*to repeat it is safe$|^New tasks are rejected until .*127\.0\.0\.1/,
+              /^Storage error at .*127\.0\.0\.1.*Retrying is safe\.$|^New tasks are rejected until .*127\.0\.0\.1/,
             ),
           }),
         ),
@@ -304,7 +304,7 @@ describe.runIf(hasPostgres).concurrent('an error that nobody knows', () => {
     goOn()
     await expect.poll(() => told.length).toBe(2)
     expect(told).toEqual([
-      expect.stringMatching(/^the store in postgres:.*: no room in the pool: no new work is taken/),
+      expect.stringMatching(/^Storage error at postgres:.*: no room in the pool: no new work is taken/),
       'new work is taken again',
     ])
     expect(await node.schedule({ name: 'work', after: '1h' })).toMatchObject({ name: 'work' })

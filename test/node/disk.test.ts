@@ -82,7 +82,7 @@ describe('a full disk', () => {
     bed.disk.full(true)
     const waiting = expect(bed.node.schedule({ id: 'a', name: 'quick' })).rejects.toMatchObject({
       code: 'STORE_FULL',
-      message: expect.stringContaining('this change is kept'),
+      message: expect.stringContaining('The change is buffered in memory'),
     })
     await bed.clock.advanceBy(10)
     const refused = bed.node.schedule({ id: 'b', name: 'quick' })
@@ -115,7 +115,7 @@ describe('a full disk', () => {
   test('nor is a call refused that is repeated while it is full: it was taken, and waits', async () => {
     bed.disk.full(true)
     const task = { id: 'a', name: 'quick' } as const
-    const kept = { code: 'STORE_FULL', message: expect.stringContaining('this change is kept') }
+    const kept = { code: 'STORE_FULL', message: expect.stringContaining('The change is buffered in memory') }
     await bed.done(expect(bed.node.schedule(task)).rejects.toMatchObject(kept), 6000)
     await bed.done(expect(bed.node.schedule(task)).rejects.toMatchObject(kept), 6000)
     const again = bed.node.schedule(task)

@@ -79,7 +79,7 @@ describe('explain', () => {
     expect(await told('unserved')).toEqual(['will-run', 'scheduled', 'no-worker'])
     await bed.until(5 * HOUR)
     expect(await told('hourly', 6 * HOUR)).toEqual(['will-not-run', 'ended'])
-    await expect(why('nothing')).rejects.toThrow('no task')
+    await expect(why('nothing')).rejects.toThrow('Cannot find task')
   })
 
   test('the past: what ran, with each attempt; what was missed, paused, left out, or never due', async () => {
@@ -145,14 +145,14 @@ describe('explain', () => {
       (await bed.done(listed(node.runs({}))))
         .filter(({ task, startedAt }) => task === id && startedAt === null)
         .map(({ state, error }) => `${state}: ${error?.message}`)
-    const first = 'the run of 2025-01-01T00:01:00.000Z was still going on'
+    const first = 'the run scheduled for 2025-01-01T00:01:00.000Z was still running'
     expect(await outcomes('backup')).toEqual(
       Array.from({ length: 4 }, () => `skipped: ${first}, and overlap is "skip"`),
     )
     expect(new Set(await outcomes('strict'))).toEqual(
-      new Set(['missed: it had to begin within 10s, and the run before it had not ended']),
+      new Set(['missed: the run had to start within 10s, but the previous run had not finished']),
     )
-    const span = '5 instants from 2025-01-01T00:01:00.000Z on'
+    const span = '5 occurrences starting at 2025-01-01T00:01:00.000Z'
     expect(await outcomes('held')).toEqual([`skipped: ${span}: the task was paused`])
     const nobody = `${span}: no process with a handler "nobody" was up, and misfire is "skip"`
     expect(await outcomes('lonely')).toEqual([`missed: ${nobody}`])

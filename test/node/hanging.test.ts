@@ -35,7 +35,7 @@ test('a run that hangs is told with what it holds up, and is gone once it is can
   const [found, ...others] = await hanging()
   expect(others).toEqual([])
   expect(textOf(found as HangingRun)).toBe(
-    'backup has not run since 00:06; a run has gone on for 10 min, it usually takes 40 s; 10 instants have passed behind it; it succeeded last at 00:05; it runs in bed',
+    'backup has not run since 00:06; the current run started 10 min ago (a run usually takes 40 s); 10 later occurrences have been blocked; last success at 00:05; running in bed',
   )
   const { verdict, reasons } = await bed.done(bed.node.explain('backup'))
   expect([verdict, ...reasons.map(({ code }) => code)]).toEqual(['running', 'hanging', 'running'])
@@ -71,10 +71,10 @@ test('jobs of one handler that hang are told together, and a first run by what p
   const [first, second] = (await hanging()) as [HangingRun, HangingRun]
   expect(first).toMatchObject({ label: 'poll', behind: 8 })
   expect(textOf(first)).toContain(
-    'it is the first one; 8 instants have passed behind it; it has never succeeded',
+    '(this is the first run); 8 later occurrences have been blocked; the task has never succeeded',
   )
   expect(second).toMatchObject({ label: 'fetch', count: 10, recurring: false })
-  expect(textOf(second)).toMatch(/^10 runs of fetch have gone on for 90 s; it usually takes 100 ms/)
+  expect(textOf(second)).toMatch(/^10 runs of fetch have been running for 90 s; a run usually takes 100 ms/)
 })
 
 test('when a task succeeded last is known as long as it is there, though none of its runs is kept', async () => {

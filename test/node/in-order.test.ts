@@ -129,9 +129,11 @@ test('a key counts for each tenant, and is found by its name', async () => {
 test('refuses what can not run in order', async () => {
   const node = await start({ handlers: { sync: () => undefined } })
   const task = { name: 'sync', inOrder: true } as const
-  await expect(node.schedule(task)).rejects.toThrow(/inOrder is true: allowed is a tenant beside it/)
-  await expect(node.schedule({ ...task, tenant: 'a', every: '1m' })).rejects.toThrow(/nothing beside every/)
-  await expect(node.schedule({ ...task, tenant: 'a', id: 'mine' })).rejects.toThrow(/no id beside inOrder/)
+  await expect(node.schedule(task)).rejects.toThrow(/inOrder is true\. Expected `tenant` to be set/)
+  await expect(node.schedule({ ...task, tenant: 'a', every: '1m' })).rejects.toThrow(
+    /either inOrder or every/,
+  )
+  await expect(node.schedule({ ...task, tenant: 'a', id: 'mine' })).rejects.toThrow(/no id, because inOrder/)
 })
 
 test('a run by hand takes its turn, and gives it back though its task is for later', async () => {

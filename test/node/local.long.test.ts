@@ -84,7 +84,7 @@ describe('processes that were told nothing but a secret and local', { timeout: 6
     const node = start('a')
     await eventually(() => (node.said.refused?.length ?? 0) > 0, 'it says so')
     expect(node.said.refused).toEqual([
-      expect.stringMatching(/^UNREACHABLE: 127\.0\.0\.1:\d+, .* does not answer as a node of a mesh does/),
+      expect.stringMatching(/^UNREACHABLE: Local discovery .* 127\.0\.0\.1:\d+: .* is not a Carillon node/),
     ])
     expect(node.said.mesh).toBeUndefined()
     await new Promise(resolve => server.close(resolve))
@@ -113,17 +113,17 @@ describe('what is wrong about it is said', () => {
     })
 
   test('no secret', () =>
-    refused({ join: ['local'] }, 'mesh.secret', 'give all of them the same mesh.secret'))
+    refused({ join: ['local'] }, 'mesh.secret', 'Set the same mesh.secret on all nodes'))
   test('two ports', () =>
     refused({ join: ['local', 'local:7500'], mesh: { secret: SECRET } }, 'join', 'one port of this host'))
   test('no port', () =>
-    refused({ join: ['local:0'], mesh: { secret: SECRET } }, 'join[0]', 'the port at which'))
+    refused({ join: ['local:0'], mesh: { secret: SECRET } }, 'join[0]', 'the port that the node listens on'))
   test('beside others it needs to be told where it listens', () =>
     refused({ join: ['local', 'b.example'], mesh: { secret: SECRET } }, 'listen', 'without listen'))
   test('it is no address of a node', () =>
     refused(
       { listen: '127.0.0.1:0', advertise: 'local', mesh: { secret: SECRET } },
       'advertise',
-      'how a node finds',
+      'Discovery methods belong in `join`',
     ))
 })

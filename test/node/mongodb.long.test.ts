@@ -16,7 +16,7 @@ test('servers that are not there are named, without the password', async () => {
   )
   expect(refusal).toMatchObject({
     code: 'STORE_UNREACHABLE',
-    message: expect.stringContaining(`the store in mongodb://ann@${hosts}/app: `),
+    message: expect.stringContaining(`Storage error at mongodb://ann@${hosts}/app: `),
   })
   expect(refusal.message).not.toContain('hidden')
 })
@@ -24,8 +24,8 @@ test('servers that are not there are named, without the password', async () => {
 test.each([
   ['mongodb://ann:hidden@127.0.0.1/app?colour=red', 'contains unsupported options'],
   ['mongodb://ann:hidden:2@127.0.0.1/app', 'Password contains unescaped characters'],
-  ['mongodb://ann:hidden@/app', 'no connection string of MongoDB'],
-  ['mongodb+srv://ann:hidden@127.0.0.1:1/app', 'no connection string of MongoDB'],
+  ['mongodb://ann:hidden@/app', 'MongoDB connection string is invalid'],
+  ['mongodb+srv://ann:hidden@127.0.0.1:1/app', 'MongoDB connection string is invalid'],
 ])('%s is refused without what it hides', async (store, why) => {
   const refusal = await createNode({ store, log: false }).catch(error => error)
   expect(refusal).toMatchObject({ code: 'INVALID', field: 'store', message: expect.stringContaining(why) })

@@ -144,7 +144,7 @@ describe('past runs', () => {
     await bed.until(6.6 * HOUR)
     const [missed] = await all({ state: 'missed' })
     expect(missed).toMatchObject({ task: 'hourly', startedAt: null, error: { name: 'Missed' } })
-    expect(missed?.error?.message).toMatch(/^5 instants from 2025-01-01T02:00/)
+    expect(missed?.error?.message).toMatch(/^5 occurrences starting at 2025-01-01T02:00/)
   })
 
   test('refuse what they can not be asked for', async () => {

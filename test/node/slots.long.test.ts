@@ -50,7 +50,7 @@ describe('the slots of a data directory', () => {
     await eventually(() => more.said.error !== undefined, 'a fourth is refused')
     expect(more.said.error).toMatchObject({
       code: 'STORE_LOCKED',
-      message: expect.stringContaining('all 3 slots'),
+      message: expect.stringContaining('All 3 slots'),
     })
 
     const dead = nodes.find(({ said }) => said.slot === 2) as NodeProcess

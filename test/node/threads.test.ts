@@ -53,7 +53,7 @@ function nextEvent<T extends EngineEvent['type']>(
 
 test('an event that is none is refused, as its listener would never be called', async () => {
   const { node } = await started()
-  expect(() => node.on('runs' as 'run', () => undefined)).toThrow(/type is "runs": allowed is one of run, /)
+  expect(() => node.on('runs' as 'run', () => undefined)).toThrow(/type is "runs"\. Expected one of run, /)
   expect(() => node.on('run', undefined as never)).toThrow(/listener is undefined/)
 })
 

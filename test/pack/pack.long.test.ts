@@ -160,9 +160,7 @@ describe('the packed command line', () => {
     const main = join(user, 'node_modules', 'carillon', 'dist', 'cli', 'main.js')
     const { code, stderr } = await run(nodeOf(TOO_OLD), [main, 'ls'], { cwd: user })
     expect(code).toBe(1)
-    expect(stderr).toBe(
-      `carillon needs Node >= 22.12, and this is Node ${TOO_OLD}: update Node, or run it with a newer one\n`,
-    )
+    expect(stderr).toBe(`carillon needs Node >= 22.12, and this is Node ${TOO_OLD}. Upgrade Node.js.\n`)
   })
 })
 

@@ -224,7 +224,7 @@ test('what needs somebody has its reason, and the tasks that can run again', () 
   expect(first).toMatchObject({ isBad: true, end: 'backup@1', see: { id: 'backup' } })
   expect(first?.title).toMatch(/^backup has not run since \d\d:\d\d/)
   expect(first?.reason).toMatch(
-    /^A run has gone on for 10 min, it usually takes 40 s; 10 instants have passed/,
+    /^The current run started 10 min ago \(a run usually takes 40 s\); 10 later occurrences have been blocked/,
   )
   expect(needs[1]).toMatchObject({ reason: '550 no such user', dead: ['m-1', 'm-2'] })
   expect(

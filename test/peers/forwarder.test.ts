@@ -143,12 +143,12 @@ test('what waits for an owner is bounded, a command like a batch, and the refusa
     bed.forwarder.call(client, i, { method: 'cancel', id: `0-0-${i}-0`, caller: '00', n: i, madeAt: 0 })
   expect(client.answers.get(2)?.[0]?.[0]).toMatchObject({
     code: 'TOO_MANY',
-    message: '2 tasks and calls wait for other nodes, at most 2 may: await earlier ones first',
+    message: '2 tasks and calls are waiting for other nodes, and the limit is 2. Await earlier calls first.',
   })
   const small = new ForwarderBed(1, { bytesMax: 5 })
   schedule(small, client, 7)
   schedule(small, client, 8)
-  expect(client.answers.get(8)?.[0]?.[0]?.message).toContain('7 bytes of tasks wait')
+  expect(client.answers.get(8)?.[0]?.[0]?.message).toContain('7 bytes of tasks are waiting')
 })
 
 test('a node that begins to own a range between two changes of a task carries out neither before the other', async () => {
@@ -276,25 +276,25 @@ test('who gives up names the node that did not answer, and quotes only who was a
   const away = (bed: ForwarderBed): void => {
     bed.known = () => 'c'
   }
-  expect(await said(silent, refusedElsewhere)).toMatch(/^NOT_DURABLE it was sent to node a, /)
-  expect(await said(silent, bed => bed.lose('a'))).toMatch(/^NOT_DURABLE it was sent to node a, /)
+  expect(await said(silent, refusedElsewhere)).toMatch(/^NOT_DURABLE Node a, which owns /)
+  expect(await said(silent, bed => bed.lose('a'))).toMatch(/^NOT_DURABLE Node a, which owns /)
   expect(await said(away, () => undefined)).toBe(
-    'NOT_OWNER for 1000 ms no node took the call about the task: node c acts for it, and is not connected to this one',
+    'NOT_OWNER No node accepted the call for the task within 1000 ms. The owner, node c, is not connected to this node.',
   )
   expect(await said(refusedElsewhere, bed => bed.open('b'))).toBe(
-    'NOT_OWNER for 1000 ms no node took the call about the task; node b was asked last and said: not b',
+    'NOT_OWNER No node accepted the call for the task within 1000 ms. The last response came from node b: not b',
   )
   expect(
     await said(
       () => undefined,
       () => undefined,
     ),
-  ).toMatch(/^NOT_OWNER no node that acts for the task was found in 1000 ms/)
+  ).toMatch(/^NOT_OWNER No owner for the task was found within 1000 ms/)
   const stranger = (bed: ForwarderBed): void => {
     bed.rejection = 'a.example did not let this node in'
   }
   expect(await said(stranger, () => undefined)).toBe(
-    'NOT_OWNER this node is in no mesh, so nobody acts for the task: nothing was done. a.example did not let this node in',
+    'NOT_OWNER This node has not joined a mesh, so the task has no owner. Nothing was changed. a.example did not let this node in',
   )
 })
 

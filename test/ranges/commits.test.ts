@@ -79,14 +79,16 @@ test('without enough copies in time it is told that this is not known, and no mo
 
 test.each([
   ['STORE_FULL', 'no space left on device'],
-  ['STORE_UNREACHABLE', 'the store in redis://host: no answer'],
+  ['STORE_UNREACHABLE', 'Storage error at redis://host: no answer'],
 ] as const)('a caller is told why its change is not written yet: %s', (code, why) => {
   const { commits, at } = bed({ writesWait: new CarillonError(code, why) })
   const told: Array<CarillonError | undefined> = []
   commits.committed(TWO, error => told.push(error))
   at.now = 6000
   commits.tick()
-  expect(told).toMatchObject([{ code, message: expect.stringMatching(`^${why}: this change is kept`) }])
+  expect(told).toMatchObject([
+    { code, message: expect.stringMatching(`^${why}. The change is buffered in memory`) },
+  ])
 })
 
 test('firm is what all stores have in time', () => {

@@ -15,6 +15,6 @@ test('the page has the words that errors know', () => {
 
 test.each(answered)('the page and the error about $word lead to the same option', ({ word, ours }) => {
   // What ends goes by itself, so the error asks for no option; a rate is one of the limits of the handler.
-  const said = { keep: 'is kept for a while', limit: 'it belongs to the handler' }[ours]
+  const said = { keep: 'after the retention period', limit: 'set it on the handler' }[ours]
   expect(optionHint(word, 5)).toContain(said ?? ours)
 })

@@ -33,7 +33,7 @@ test('a call is given up alone, an owner with all its calls', () => {
 test('no more than are allowed', () => {
   const resultWaiters = new ResultWaiters(1)
   resultWaiters.add('a', { owner: anna, call: 1 })
-  expect(() => resultWaiters.add('b', { owner: anna, call: 2 })).toThrow(/1 calls already wait/)
+  expect(() => resultWaiters.add('b', { owner: anna, call: 2 })).toThrow(/1 calls are already waiting/)
   resultWaiters.take('a')
   resultWaiters.add('b', { owner: anna, call: 2 })
 })

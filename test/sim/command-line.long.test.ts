@@ -55,7 +55,7 @@ describe('a scenario', () => {
     const file = join(dir, 'wrong.json')
     writeFileSync(file, JSON.stringify({ about: '', seed: 1, minutes: 1, nodes: 3, strikes: 7 }))
     expect(() => readOptions(['--scenario', file])).toThrow(
-      `${file}: strikes is 7: allowed is an array of strikes`,
+      `${file}: strikes is 7. Expected an array of strikes`,
     )
     expect(await simulate('--scenario', file)).toEqual({ code: 2, output: '' })
   })

@@ -237,7 +237,7 @@ const SCENARIOS = {
       standby.promote()
       app.moveTo(standby.port)
     })
-    const restored = app.lines.filter(line => line.includes('has written it again'))
+    const restored = app.lines.filter(line => line.includes('has written them again'))
     scene.check(
       restored.length >= 3,
       `not each instance has written again what the replica lacks: ${app.lines.join('\n')}`,

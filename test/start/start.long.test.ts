@@ -159,7 +159,7 @@ describe.concurrent('one node, as a user starts and ends it', () => {
     const node = await createNode({ dataDir: data })
     const second = new Started(ONE, '--data', data)
     expect((await second.ended()).code).toBe(1)
-    expect(second.output).toMatch(/carillon: the data directory .*in-use is in use by process \d+ on host/)
+    expect(second.output).toMatch(/carillon: The data directory .*in-use is in use by process \d+ on host/)
     expect(second.output).not.toMatch(/\n +at /)
     await node.close()
   })

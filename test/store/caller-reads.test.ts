@@ -3,7 +3,7 @@ import { VirtualClock } from '../../sim/virtual-clock.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { CallerReads } from '../../src/store/retrying-store.ts'
 
-const AWAY = new CarillonError('STORE_UNREACHABLE', 'the store in redis://host: no answer')
+const AWAY = new CarillonError('STORE_UNREACHABLE', 'Storage error at redis://host: no answer')
 const FULL = new CarillonError('STORE_FULL', 'no space left')
 
 let clock: VirtualClock
@@ -43,7 +43,9 @@ test('a caller waits for as long as it may, whether the database went away befor
 test('says what is away, and that nothing was done', async () => {
   reads.storeWaits(AWAY)
   const refused = expect(reads.patiently(() => new Promise(() => undefined))).rejects.toMatchObject({
-    message: expect.stringMatching(/^the store in redis:\/\/host: no answer: .*did nothing.*repeat.*safe/),
+    message: expect.stringMatching(
+      /^Storage error at redis:\/\/host: no answer\. .*has not changed anything\. Retrying is safe/,
+    ),
     cause: AWAY,
   })
   await clock.advanceBy(5000)

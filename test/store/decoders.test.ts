@@ -378,7 +378,7 @@ describe('the meta record', () => {
     for (const format of [0, 3, 99, '1', null, undefined]) {
       expect(await started(sealJson({ ...META, format }))).toMatchObject({
         code: 'STORE_FORMAT',
-        message: `the store has format ${String(format)}, this Carillon knows 2: use the version that wrote it`,
+        message: `The stored data has format ${String(format)}, but this Carillon version supports format 2. Use the version that wrote the data.`,
       })
     }
   })

@@ -22,7 +22,7 @@ interface State {
 }
 
 export function noAnswer(): CarillonError {
-  return new CarillonError('STORE_UNREACHABLE', 'the store in memory: no answer')
+  return new CarillonError('STORE_UNREACHABLE', 'Storage error at memory: no answer')
 }
 
 export class MemoryDatabase {

@@ -251,7 +251,11 @@ describe('readChange', () => {
   test.each([
     ['a state that is none', (bytes: Uint8Array) => bytes.set([10], 15), /unknown state/],
     ['a manual state that is none', (bytes: Uint8Array) => bytes.set([128 + 10], 15), /unknown state/],
-    ['an instant that is not finite', (bytes: Uint8Array) => bytes.set([0xf0, 0x7f], 22), /instant Infinity/],
+    [
+      'an instant that is not finite',
+      (bytes: Uint8Array) => bytes.set([0xf0, 0x7f], 22),
+      /timestamp Infinity/,
+    ],
   ])('a run with %s is corrupt', (_, spoil, why) => {
     const bytes = written(out => writeEnded(out, recordOf(), runOf(0, { state: 'failed' }), WRITER))
     spoil(bytes)

@@ -146,8 +146,8 @@ describe('Definition', () => {
 
   test.each([
     ['of an unknown format', byHand({ format: 3 }), /format 3/],
-    ['at an instant that is none', byHand({ at: Number.NaN }), /instant NaN/],
-    ['at no instant', byHand({ at: Number.POSITIVE_INFINITY }), /instant Infinity/],
+    ['at an instant that is none', byHand({ at: Number.NaN }), /timestamp NaN/],
+    ['at no instant', byHand({ at: Number.POSITIVE_INFINITY }), /timestamp Infinity/],
     [
       'with a payload that it does not announce',
       byHand({ rest: out => out.u8(1) }),

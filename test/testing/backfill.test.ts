@@ -140,13 +140,13 @@ test('thousands run in their order, none of the future, and strict ones too', as
 test.each([
   ['nightly', {}, 'since', /from when on/],
   ['nightly', { since: '2030-02-30' }, 'since', /no such day/],
-  ['nightly', { since: '2031-01-01' }, 'since', /of the past/],
-  ['nightly', { since: '2030-04-02', until: '2030-04-01' }, 'until', /not before since/],
+  ['nightly', { since: '2031-01-01' }, 'since', /in the past/],
+  ['nightly', { since: '2030-04-02', until: '2030-04-01' }, 'until', /not before `since`/],
   ['nightly', { from: '2030-04-01' }, 'from', /since/],
   ['nightly', { ...WEEK, concurrency: 0 }, 'concurrency', /1 to 1000/],
   ['nightly', { ...WEEK, key: 'a/b' }, 'key', /letters/],
-  ['once', WEEK, 'id', /runs once/],
-  ['rests', WEEK, 'id', /end of a run/],
+  ['once', WEEK, 'id', /is not recurring/],
+  ['rests', WEEK, 'id', /end of each run/],
 ])('%s with %o is refused', async (id, options, field, message) => {
   const mesh = await meshOf({ startAt, handlers: { work } })
   await mesh.node.schedule([
@@ -166,7 +166,7 @@ test('an unknown task is refused, and so are too many instants, with how far one
   await mesh.node.schedule({ id: 'often', name: 'work', every: '1m' })
   await expect(mesh.node.backfill('often', WEEK)).rejects.toMatchObject({
     code: 'TOO_MANY',
-    message: expect.stringContaining('until 2030-04-03T22:39:00.000Z'),
+    message: expect.stringContaining('End this backfill at 2030-04-03T22:39:00.000Z'),
   })
   expect(mesh.runs).toEqual([])
 })

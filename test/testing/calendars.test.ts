@@ -297,29 +297,29 @@ test('bad input is refused when it is given, with what was meant', async () => {
     [
       () => node.schedule({ ...DAILY, cron: '0 9 * * 0', except: 'weekend' }),
       'INVALID',
-      /otherwise: 'next' would move them/,
+      /otherwise: 'next' to move them/,
     ],
     [() => node.schedule({ ...DAILY, otherwise: 'next' }), 'INVALID', /goes with except or only/],
     [
       () => node.schedule({ name: 'job', after: '1h', except: 'weekend' }),
       'INVALID',
-      /goes with every, cron or rrule/,
+      /requires `every`, `cron` or `rrule`/,
     ],
     [() => node.schedule({ name: 'job', rrule: '' }), 'INVALID', /rrule is ""/],
     [
       () => node.schedule({ name: 'job', rrule: 'FREQ=YEARLY;BYMONTH=2;BYMONTHDAY=30' }),
       'INVALID',
-      /no day and time fits/,
+      /no date matches all parts/,
     ],
-    [() => node.schedule({ name: 'job', rrule: 'FREQ=DAILY;UNTIL=20200101' }), 'INVALID', /are past/],
+    [() => node.schedule({ name: 'job', rrule: 'FREQ=DAILY;UNTIL=20200101' }), 'INVALID', /are in the past/],
     [() => node.schedule({ name: 'job', rrule: 'FREQ=DAILY', tz: 'Paris' }), 'INVALID', /Europe\/Paris/],
     [() => node.calendars.set('x', { hours: 'sat', tz: 'Paris' }), 'INVALID', /Europe\/Paris/],
     [() => node.calendars.set('a b', { hours: 'sat' }), 'INVALID', /name of a calendar/],
-    [() => node.skip('daily', '2026-01-02T10:00'), 'INVALID', /the next one is 2026-01-03T09:00/],
-    [() => node.skip('daily', '2025-12-24'), 'INVALID', /that is past/],
+    [() => node.skip('daily', '2026-01-02T10:00'), 'INVALID', /the next occurrence is 2026-01-03T09:00/],
+    [() => node.skip('daily', '2025-12-24'), 'INVALID', /that time is in the past/],
     [() => node.skip('daily', '2026-02-30'), 'INVALID', /no such day/],
-    [() => node.skip('once'), 'CONFLICT', /cancel it/],
-    [() => node.skip('nobody'), 'NOT_FOUND', /no task/],
+    [() => node.skip('once'), 'CONFLICT', /Cancel or reschedule it/],
+    [() => node.skip('nobody'), 'NOT_FOUND', /the task does not exist/],
   ]
   for (const [call, code, message] of refusals)
     await expect(call()).rejects.toMatchObject({ code, message: expect.stringMatching(message) })

@@ -160,12 +160,12 @@ test('a mistyped option of a method is refused, with the name that it may have m
   const mesh = await meshOf({ nodes: 2, handlers: { tick: () => 1 } })
   const wrong = (value: object): never => value as never
   expect(() => mesh.crash(0, wrong({ powercut: true }))).toThrow(
-    'powercut is not known: did you mean powerCut?',
+    'powercut is not a known option. Did you mean powerCut?',
   )
-  await expect(mesh.restart(0, wrong({ wiped: true }))).rejects.toThrow('did you mean wipe?')
-  expect(() => mesh.ran(wrong({ handlr: 'tick' }))).toThrow('did you mean handler?')
-  expect(() => mesh.partition(wrong([0]), 1 as never)).toThrow('allowed is groups of nodes')
-  await expect(mesh.until(5 as never)).rejects.toThrow('what is 5: allowed is a promise')
+  await expect(mesh.restart(0, wrong({ wiped: true }))).rejects.toThrow('Did you mean wipe?')
+  expect(() => mesh.ran(wrong({ handlr: 'tick' }))).toThrow('Did you mean handler?')
+  expect(() => mesh.partition(wrong([0]), 1 as never)).toThrow('Expected groups of nodes')
+  await expect(mesh.until(5 as never)).rejects.toThrow('what is 5. Expected a promise')
   await expect(mesh.until(() => false, { within: '1s' })).rejects.toThrow("{ within: '3 weeks' }")
 })
 

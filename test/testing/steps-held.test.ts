@@ -198,7 +198,10 @@ test('a handler that ends without a kept step is held while it has attempts, and
   const { mesh, use, last } = await deployed(order(did, 'charge'))
   use(run => run.sleep('1h'))
   await mesh.advance('5h')
-  expect(await last()).toMatchObject({ attempt: 1, held: { text: "at its end (without 'charge')" } })
+  expect(await last()).toMatchObject({
+    attempt: 1,
+    held: { text: "at the end of the handler (which no longer calls 'charge')" },
+  })
   await mesh.node.retry('a', { asItIs: true })
   await mesh.advance('1s')
   expect([(await last())?.state, did]).toEqual(['completed', ['charge']])

@@ -51,7 +51,7 @@ test('what can not be done is refused, and changes nothing', async () => {
   const { mesh } = await failed()
   for (const dryRun of [true, undefined])
     await expect(mesh.node.retry('a', { from: 'chrage', dryRun } as never)).rejects.toThrow(
-      /no step 'chrage'.*'charge'/,
+      /no stored step 'chrage'.*'charge'/,
     )
   await expect(mesh.node.retry('a', { form: 'charge' } as never)).rejects.toMatchObject({ code: 'INVALID' })
   await expect(mesh.node.retry('a', { asItIs: 'yes' } as never)).rejects.toMatchObject({ field: 'asItIs' })

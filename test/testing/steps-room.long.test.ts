@@ -140,7 +140,7 @@ test('an exported run is held until its pieces have come, and has its steps afte
   to.crash(0)
   await to.restart(0)
   await to.advance('2h')
-  expect((await to.node.runs('a'))[0]?.held?.text).toBe("as the result of 'load' is not in the store")
+  expect((await to.node.runs('a'))[0]?.held?.text).toBe("because the stored result of 'load' is missing")
   await to.node.scheduleEach(pieces.map(piece => ({ ...exportedTask(piece as never), paused: false })))
   expect([(await to.until(to.node.result('a'), { within: '5m' })).result, calls]).toEqual([true, 1])
 })

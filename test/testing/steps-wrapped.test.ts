@@ -94,6 +94,6 @@ describe.each<[string, (work: Work) => Work]>([
       run => run.all([{ name: 'part', payload: 'price' }]).then(() => run.waitFor('go')),
       run => run.all([{ name: 'part', payload: 'stock' }]).then(() => run.waitFor('go')),
     )
-    expect(held).toContain('other tasks in place of 1')
+    expect(held).toContain('different child tasks in place of 1')
   })
 })

@@ -214,12 +214,12 @@ describe('when', () => {
   const REPORT = { id: 'report', name: 'job', when: { all: ['daily'] } }
 
   test.each<[Partial<TaskOptions>, string]>([
-    [{ rrule: 'FREQ=DAILY' }, 'as soon as the others have completed'],
-    [{ first: 'now' }, 'trigger(id) runs it now'],
-    [{ except: 'closed' }, 'give the calendar to one of those'],
-    [{ only: 'closed' }, 'give the calendar to one of those'],
-    [{ otherwise: 'next' }, 'nothing beside when'],
-    [{ jitter: 'auto' }, 'nothing beside when'],
+    [{ rrule: 'FREQ=DAILY' }, 'as soon as its dependencies complete'],
+    [{ first: 'now' }, 'trigger(id) to run the task now'],
+    [{ except: 'closed' }, 'Set the calendar on a dependency'],
+    [{ only: 'closed' }, 'Set the calendar on a dependency'],
+    [{ otherwise: 'next' }, 'no value, because a task with `when`'],
+    [{ jitter: 'auto' }, 'no value, because a task with `when`'],
   ])('%j beside it is refused', async (option, text) => {
     const mesh = await meshOf({ handlers })
     await expect(mesh.node.schedule({ ...REPORT, ...option })).rejects.toMatchObject({
@@ -233,7 +233,7 @@ describe('when', () => {
     const mesh = await meshOf({ handlers })
     await mesh.node.calendars.set('closed', { dates: '2026-01-01' })
     await mesh.node.schedule([REPORT, { ...RULE, except: 'closed' }])
-    await expect(mesh.node.skip('report')).rejects.toThrow(/no instant to skip: pause it/)
+    await expect(mesh.node.skip('report')).rejects.toThrow(/triggered by its dependencies\. Pause it/)
     await mesh.node.skip('daily')
     expect((await mesh.node.explain('report')).reasons.map(({ text }) => text).join()).toContain(
       '2026-01-03T09:00',

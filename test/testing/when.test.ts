@@ -202,8 +202,8 @@ test('a backfill of an awaited task does not count, and no message is taken befo
   await mesh.node.backfill('load', { since: '400d' })
   await mesh.advance('1s')
   expect(mesh.runs.map(({ task }) => task)).toEqual(['load'])
-  await expect(mesh.node.send('report', 'go')).rejects.toThrow(/waits for other tasks/)
-  await expect(mesh.node.backfill('report', { since: '1d' })).rejects.toThrow(/has no instants/)
+  await expect(mesh.node.send('report', 'go')).rejects.toThrow(/waiting for its dependencies/)
+  await expect(mesh.node.backfill('report', { since: '1d' })).rejects.toThrow(/has no schedule/)
 })
 
 test('a circle is refused, in one list and over several calls, and nothing of the list is made', async () => {
@@ -215,7 +215,7 @@ test('a circle is refused, in one list and over several calls, and nothing of th
   expect(await Array.fromAsync(mesh.node.tasks())).toEqual([])
   await mesh.node.schedule([behind('a', 'b'), behind('b', 'c')])
   await expect(mesh.nodes[1]?.schedule(behind('c', 'a'))).rejects.toThrow(
-    'when makes a circle, in which nothing would ever run: "c" waits for "a", which waits for "b", which waits for "c"',
+    'when creates a dependency cycle: "c" waits for "a", which waits for "b", which waits for "c". Remove one of these dependencies.',
   )
   await mesh.node.schedule([behind('c', 'a'), yearly('b')])
 })
@@ -235,13 +235,13 @@ test('a circle that two nodes close at the same moment is told by explain', asyn
 
 test.each([
   [{ when: ['load'] }, 'when', /\{ all: \["load"\] \}/],
-  [{ when: new Date(0) }, 'when', /write at/],
-  [{ when: { any: ['load'] } }, 'when.any', /only all/],
+  [{ when: new Date(0) }, 'when', /use `at`/],
+  [{ when: { any: ['load'] } }, 'when.any', /only `all`/],
   [{ when: { all: [] } }, 'when.all', /1 to 32/],
-  [{ when: { all: ['load', 'load'] } }, 'when.all[1]', /each id once/],
-  [{ when: { all: [{ id: 'load' }] } }, 'when.all[0]', /write \.id/],
-  [{ when: { all: ['report'] } }, 'when', /circle/],
-  [{ cron: '@daily' }, 'cron', /nothing beside when/],
+  [{ when: { all: ['load', 'load'] } }, 'when.all[1]', /each id to appear only once/],
+  [{ when: { all: [{ id: 'load' }] } }, 'when.all[0]', /Pass task\.id/],
+  [{ when: { all: ['report'] } }, 'when', /dependency cycle/],
+  [{ cron: '@daily' }, 'cron', /no value, because a task with `when`/],
   [{ max: 0 }, 'max', /from 1/],
 ])('%j is refused', async (options, field, message) => {
   const mesh = await meshOf({ handlers: { work } })

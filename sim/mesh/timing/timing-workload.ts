@@ -217,6 +217,7 @@ function notFound(error: unknown): false {
 
 /** The instant has come while the call was under way, or by the clock of the owner. */
 function isPast(error: unknown): undefined {
-  if (isCarillonError(error, 'INVALID') && error.message.includes('that is past')) return undefined
+  if (isCarillonError(error, 'INVALID') && error.message.includes('that time is in the past'))
+    return undefined
   throw error
 }

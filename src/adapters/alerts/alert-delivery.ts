@@ -54,7 +54,7 @@ async function post(url: string, message: SentMessage): Promise<void> {
   } catch (error) {
     const { cause, message: why } = error as Error
     // The path of a webhook is its secret.
-    throw new Error(`no answer from ${target.origin}: ${cause instanceof Error ? cause.message : why}`)
+    throw new Error(`no response from ${target.origin}: ${cause instanceof Error ? cause.message : why}`)
   }
   if (status < 200 || status > 299) throw new Error(`${target.origin} answered with HTTP ${status}`)
 }

@@ -7,6 +7,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 export const RUNTIMES = ['docker', 'podman', 'runc'] as const
+/** The command-line tool that runs containers. */
 export type RuntimeName = (typeof RUNTIMES)[number]
 
 export interface ContainerSpec {

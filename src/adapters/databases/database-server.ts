@@ -211,13 +211,13 @@ export class SilenceWatch<Connection> {
     const lost = late.filter(each => this.#waiting.has(each))
     if (lost.length === 0) return
     this.#lost.gaveUp()
-    const line = `the store in ${this.#parts.name}: a connection was lost without a word`
+    const line = `Storage error at ${this.#parts.name}: a connection was dropped silently`
     this.#giveUp(lost, new CarillonError('STORE_UNREACHABLE', line))
   }
 
   #giveUpAll(cause: unknown): void {
     this.#silent.gaveUp()
-    const line = `the store in ${this.#parts.name}: the server does not answer`
+    const line = `Storage error at ${this.#parts.name}: the server is not responding`
     this.#giveUp([...this.#waiting], new SilentServer('STORE_UNREACHABLE', line, { cause }))
   }
 

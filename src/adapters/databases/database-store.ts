@@ -183,7 +183,10 @@ export class DatabaseStore implements Store {
     const { space, slots } = database
     await writes.reopen(async () => {
       if (space !== undefined && (await space.ask()).freeBytes <= 0)
-        throw new CarillonError('STORE_FULL', `the store in ${slots.name} has ${space.full}`)
+        throw new CarillonError(
+          'STORE_FULL',
+          `The database ${slots.name} has ${space.full}. Free some space or raise the limit.`,
+        )
     })
   }
 
@@ -215,7 +218,7 @@ export class DatabaseStore implements Store {
 
   #opened(): Parts {
     if (this.#parts !== undefined && this.#closed === undefined) return this.#parts
-    throw new CarillonError('CLOSED', 'the store is not open')
+    throw new CarillonError('CLOSED', 'The storage backend is not open.')
   }
 
   async #read<T>(read: () => Promise<{ readonly mark: string; readonly found: T }>): Promise<T> {

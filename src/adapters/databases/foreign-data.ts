@@ -102,7 +102,7 @@ export async function readPostgres(
 
 function checkUrl(url: string, protocol: RegExp, example: string): void {
   if (!protocol.test(URL.parse(url)?.protocol ?? ''))
-    throw new CarillonError('INVALID', `the source is no address like ${example}`)
+    throw new CarillonError('INVALID', `The import source must be a URL such as ${example}`)
 }
 
 /** Gives the errors of a driver the name of its database. */
@@ -117,7 +117,7 @@ function askerOf(url: string): <T>(ask: () => Promise<T>) => Promise<T> {
           : ''
       throw new CarillonError(
         'UNREACHABLE',
-        `${databaseName(url)} can't be read: ${message || code}${advice}`,
+        `Cannot read ${databaseName(url)}: ${message || code}${advice}`,
         {
           cause,
         },

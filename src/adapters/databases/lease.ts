@@ -107,7 +107,7 @@ export class Lease {
       return true
     throw new CarillonError(
       'STORE_UNREACHABLE',
-      `${slotText(slot, this.#databaseSlots)} is that of an older copy, in which another node still has it`,
+      `Cannot use ${slotText(slot, this.#databaseSlots)} yet: the database was rolled back to a state in which another node holds the lease.`,
     )
   }
 
@@ -119,8 +119,7 @@ export class Lease {
     const other = held.find(({ slot }) => slot === this.slot)
     this.#lost ??= new CarillonError(
       'STORE_LOCKED',
-      `${slotText(this.slot, this.#databaseSlots)} was taken by ${other === undefined ? 'another node' : holderText(other.holder)} ` +
-        'while this one did not renew its lease: what was acknowledged goes on there',
+      `This node did not renew its lease in time, so ${slotText(this.slot, this.#databaseSlots)} was taken by ${other === undefined ? 'another node' : holderText(other.holder)}. That node continues all acknowledged tasks.`,
     )
     return this.#lost
   }
@@ -142,7 +141,7 @@ export class Lease {
 }
 
 function slotText(slot: number, { name }: DatabaseSlots): string {
-  return slot === 1 ? `the store in ${name}` : `place ${slot} in ${name}`
+  return slot === 1 ? `the database ${name}` : `slot ${slot} in ${name}`
 }
 
 /** Renews a lease now and then, until it is stopped. */
@@ -307,7 +306,10 @@ export class LeasedWrites<S extends Statement, Answer> {
       this.#restores++
       return
     }
-    throw new CarillonError('STORE_UNREACHABLE', `the store in ${name}: other statements are still under way`)
+    throw new CarillonError(
+      'STORE_UNREACHABLE',
+      `Storage error at ${name}: earlier statements are still in flight.`,
+    )
   }
 
   async #look(seen: string | undefined): Promise<void> {
@@ -338,15 +340,12 @@ export class LeasedWrites<S extends Statement, Answer> {
 function rolledBack(name: string): CarillonError {
   return new CarillonError(
     'STORE_ROLLED_BACK',
-    `the store in ${name} is an older copy of itself, which lacks more than this node can write again: start it again, and it goes on with what is there`,
+    `The database ${name} was rolled back and lost more writes than this node can repeat. Restart the node to continue with the remaining data.`,
   )
 }
 
 function restoredLine(name: string, lost: readonly Step<Statement>[]): string {
   const timeOf = (step: Step<Statement> | undefined): string =>
     new Date(performance.timeOrigin + (step?.at ?? 0)).toISOString()
-  return (
-    `the store in ${name} came back without what was written from ${timeOf(lost[0])} to ${timeOf(lost.at(-1))}: ` +
-    'this node has written it again'
-  )
+  return `The database ${name} lost the writes from ${timeOf(lost[0])} to ${timeOf(lost.at(-1))}. This node has written them again.`
 }

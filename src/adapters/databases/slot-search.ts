@@ -131,7 +131,7 @@ async function takeDeadSlot(
   if (epoch === undefined)
     throw new CarillonError(
       'STORE_LOCKED',
-      `place ${slot} in ${databaseSlots.name} was taken by another node`,
+      `Slot ${slot} in ${databaseSlots.name} was taken by another node.`,
     )
   return new Lease(databaseSlots, slot, token, epoch, renewMs)
 }
@@ -139,23 +139,18 @@ async function takeDeadSlot(
 function allHeld({ name }: DatabaseSlots, count: number, [holder]: readonly HeldSlot[]): CarillonError {
   const message =
     count === 1
-      ? `${name} is in use by ${holder === undefined ? 'another node' : holderText(holder.holder)}. ` +
-        "A node that is alone has a database for itself. To share the work start all of them with listen: '0.0.0.0', or with listen: 'database' " +
-        "where they can't reach each other; otherwise stop that one, or name another database"
-      : `all ${count} places in ${name} are taken. Give more slots, the same number to all, or end one of them`
+      ? `${name} is in use by ${holder === undefined ? 'another node' : holderText(holder.holder)}. A standalone node needs its own database. To share the database, start all nodes with listen: '0.0.0.0', or with listen: 'database' if they cannot reach each other. Otherwise, stop the other node or use another database.`
+      : `All ${count} slots in ${name} are taken. Raise \`slots\` to the same number on all nodes, or stop a node.`
   return new CarillonError('STORE_LOCKED', message)
 }
 
 function isAlone({ name }: DatabaseSlots, { holder }: HeldSlot): CarillonError {
   return new CarillonError(
     'STORE_LOCKED',
-    `${name} is in use by ${holderText(holder)}, a node that is alone: start that one with \`listen\`, too, or name another database`,
+    `${name} is in use by ${holderText(holder)}, a standalone node. Start that node with \`listen\` too, or use another database.`,
   )
 }
 
 function waitingLine({ name }: DatabaseSlots, { holder }: HeldSlot): string {
-  return (
-    `${name} has no mesh yet: this node waits for ${holderText(holder)}, which has found none at its \`join\` addresses. ` +
-    'Nodes of one database need no `join`'
-  )
+  return `${name} has no mesh yet. This node is waiting for ${holderText(holder)}, which has not found a mesh at its \`join\` addresses. Remove \`join\`: nodes that share a database do not need it.`
 }

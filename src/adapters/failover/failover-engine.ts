@@ -82,7 +82,9 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
   void ended.then(() => clearTimeout(tooLong))
   // What could not be written is written by who takes the slot next: it is in the journal, or was never acknowledged.
   const giveUp = (cause?: unknown): void =>
-    engine.failed(new CarillonError('ENGINE_STOPPED', 'it could not end in order', { cause }))
+    engine.failed(
+      new CarillonError('ENGINE_STOPPED', 'The failover engine could not shut down cleanly.', { cause }),
+    )
   return {
     ended,
     stop: () => {

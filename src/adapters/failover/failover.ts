@@ -197,7 +197,9 @@ export class Failover {
       })
       // One that has closed is no news: each deploy does that.
       if (held !== undefined)
-        this.#parts.log(`node ${node} has ended without closing: this process goes on with its tasks`)
+        this.#parts.log(
+          `Node ${node} stopped without a graceful shutdown. This process is taking over its tasks.`,
+        )
     } catch (error) {
       // Another node was faster.
       if (isCarillonError(error, 'STORE_LOCKED') || this.#isStopped) return
@@ -206,7 +208,7 @@ export class Failover {
       if (this.#told === why) return
       this.#told = why
       this.#parts.log(
-        `the tasks of node ${node}, which is gone, wait, as this process can't go on with them: ${why}`,
+        `The tasks of the stopped node ${node} are waiting, because this process cannot take them over: ${why}`,
       )
     }
   }

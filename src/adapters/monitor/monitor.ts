@@ -98,7 +98,7 @@ async function ofProcess(
   return [
     {
       name: 'carillon_event_loop_delay_seconds',
-      help: 'The longest time that a thread was blocked, in the last half to whole minute',
+      help: 'Longest event loop delay of a thread in the last 30 to 60 seconds',
       type: 'gauge',
       samples: Object.entries(loops).map(([thread, { longestMs }]) => ({
         labels: { thread },
@@ -107,9 +107,14 @@ async function ofProcess(
     },
     ...(storeBytes === undefined
       ? []
-      : [plain('carillon_store_bytes', 'gauge', 'Space that the tasks take on the disk', storeBytes)]),
+      : [plain('carillon_store_bytes', 'gauge', 'Disk space used by stored tasks', storeBytes)]),
     plain('process_cpu_seconds_total', 'counter', 'CPU time of the process', (user + system) / 1e6),
-    plain('process_resident_memory_bytes', 'gauge', 'Memory of the process', process.memoryUsage.rss()),
+    plain(
+      'process_resident_memory_bytes',
+      'gauge',
+      'Resident memory of the process',
+      process.memoryUsage.rss(),
+    ),
   ]
 }
 
@@ -154,7 +159,7 @@ export async function startMonitor(host: MonitorHost, options: MonitorOptions): 
     (request, response) => {
       answer(host, wanted, request).then(
         said => send(request, response, said),
-        (error: unknown) => send(request, response, { status: 500, text: `a fault of the node: ${error}` }),
+        (error: unknown) => send(request, response, { status: 500, text: `Internal error: ${error}` }),
       )
     },
   )
@@ -172,7 +177,7 @@ async function answer(
   if (path !== '/healthz' && path !== '/readyz' && path !== '/metrics')
     return {
       status: 404,
-      text: 'there are /healthz, /readyz and /metrics; the HTTP API has an address of its own',
+      text: 'Not found. This port serves /healthz, /readyz and /metrics. The HTTP API has a separate address.',
     }
   if (method !== 'GET' && method !== 'HEAD')
     return { status: 405, text: `${method} is not allowed`, headers: { allow: 'GET, HEAD' } }
@@ -185,10 +190,10 @@ async function answer(
     return { status: 503, text: isKnown ? `not ready: ${missing}` : 'not ready' }
   }
   if (!isKnown) {
-    const what = given === undefined ? 'there is no token' : 'the token is not the right one'
+    const what = given === undefined ? 'The token is missing' : 'The token is invalid'
     return {
       status: 401,
-      text: `${what}: send "Authorization: Bearer TOKEN"; it is in the file METRICS_TOKEN of the data directory, unless the node was given another`,
+      text: `${what}. Send "Authorization: Bearer TOKEN". By default, the token is in the file METRICS_TOKEN in the data directory.`,
       headers: { 'www-authenticate': 'Bearer' },
     }
   }
@@ -212,17 +217,18 @@ function send(
 }
 
 const WHY: Readonly<Record<string, string>> = {
-  EADDRINUSE: 'another process listens there: stop it, or choose another port',
-  EACCES: 'no permission: choose a port of 1024 or more',
-  EADDRNOTAVAIL: 'it is no address of this machine: 127.0.0.1 and 0.0.0.0 always work',
-  ENOTFOUND: 'no such host is known: 127.0.0.1 and 0.0.0.0 always work',
+  EADDRINUSE: 'the port is in use. Stop the other process, or choose another port',
+  EACCES: 'permission denied. Choose a port of 1024 or more',
+  EADDRNOTAVAIL:
+    'the address does not belong to this machine. Use a local address such as 127.0.0.1 or 0.0.0.0',
+  ENOTFOUND: 'the host name cannot be resolved. Use a local address such as 127.0.0.1 or 0.0.0.0',
 }
 
 function listen(server: Server, { host, port }: MonitorOptions): Promise<void> {
   return new Promise((resolve, reject) => {
     server.once('error', (error: NodeJS.ErrnoException) => {
       const why = WHY[error.code ?? ''] ?? error.message
-      const message = `can't listen on ${addressText(host, port)} for metrics and health: ${why}`
+      const message = `Cannot listen on ${addressText(host, port)} for metrics and health checks: ${why}.`
       reject(new CarillonError('LISTEN_FAILED', message, { cause: error }))
     })
     // Otherwise Node's cluster would share one port between all its processes.

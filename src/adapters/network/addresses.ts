@@ -25,7 +25,7 @@ export interface Endpoint {
 
 const DEFAULT_PORT = 7400
 const ALLOWED =
-  "host and port, like '10.0.0.2:7400', '[fd00::2]:7400', 'node-1.example:7400', or a host alone for port 7400"
+  "host and port, like '10.0.0.2:7400', '[fd00::2]:7400' or 'node-1.example:7400'. The port defaults to 7400"
 /** Most addresses of one name that are tried. */
 const RESOLVED_MAX = 64
 
@@ -41,7 +41,7 @@ export const LOOPBACK = '127.0.0.1'
 /** The host may be a name. Throws INVALID for `field`. */
 export function parseAddress(text: string, field: string): Endpoint {
   if (text.includes('@'))
-    throw invalid(field, `${JSON.stringify(redactUrl(text).slice(0, 100))}: allowed is ${ALLOWED}`)
+    throw invalid(field, `${JSON.stringify(redactUrl(text).slice(0, 100))}. Expected ${ALLOWED}`)
   checkScope(text, field)
   const [, six, host = six, digits = String(DEFAULT_PORT)] =
     /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:[\]/]+))(?::(\d{1,5}))?$/.exec(text) ?? []
@@ -49,7 +49,7 @@ export function parseAddress(text: string, field: string): Endpoint {
   const found = bare ?? host
   const port = bare === undefined ? Number(digits) : DEFAULT_PORT
   if (found === undefined || port > 65_535 || (six !== undefined && !isIPv6(six))) {
-    throw invalid(field, `${JSON.stringify(text.slice(0, 100))}: allowed is ${ALLOWED}`)
+    throw invalid(field, `${JSON.stringify(text.slice(0, 100))}. Expected ${ALLOWED}`)
   }
   return { host: found, port }
 }
@@ -63,7 +63,7 @@ function checkScope(text: string, field: string): void {
   if (!isOfOneLink && !/^\[?[0-9a-f:.]*:[0-9a-f:.]*%/i.test(text)) return
   throw invalid(
     field,
-    `${JSON.stringify(text.slice(0, 100))}, an address ${isOfOneLink ? 'of one link alone (fe80::)' : 'with the name of an interface (%)'}: allowed is one that other machines can use too, like '10.0.0.2:7400' or '[fd00::2]:7400'; to listen on all, '[::]:7400'`,
+    `${JSON.stringify(text.slice(0, 100))}, ${isOfOneLink ? 'a link-local address (fe80::)' : 'an address with an interface name (%)'}. Expected an address that other machines can reach, like '10.0.0.2:7400' or '[fd00::2]:7400'. To listen on all interfaces, use '[::]:7400'`,
   )
 }
 
@@ -101,24 +101,20 @@ export function localEndpoint(address: string): Endpoint | undefined {
 const URL_OF_DATABASE = /^(postgres(ql)?|rediss?|mongodb(\+srv)?|cassandra|etcds?):\/\//i
 /** Without the URL, which may have a password. */
 const WITHOUT_ADDRESS =
-  "the URL of a database: allowed is the address of a node. Nodes with listen: 'database' have none: use their HTTP API " +
-  "(createHttpClient of carillon/http, `--url` of the commands), or start a node with this URL as its `store` and listen: 'database'"
+  "a database URL. Expected the address of a node. Nodes with listen: 'database' have no address. Use their HTTP API (createHttpClient from carillon/http, or `--url` in the CLI), or start a node with this URL as its `store` and listen: 'database'"
 
 /** Throws INVALID for an address that can't be joined at. */
 export function checkJoinAddress(address: string, field: string): void {
   if (URL_OF_DATABASE.test(address)) throw invalid(field, WITHOUT_ADDRESS)
   const { host, port } = parseAddress(address, field)
   const shown = JSON.stringify(address)
-  if (port === 0) throw invalid(field, `${shown}: allowed is the port at which a node listens`)
+  if (port === 0) throw invalid(field, `${shown}. Expected the port that the node listens on, not 0`)
   if (host === MDNS && !isMdns(address))
-    throw invalid(
-      field,
-      `${shown}: mdns has no port, as each node announces its own; allowed is "mdns" alone`,
-    )
+    throw invalid(field, `${shown}. Expected "mdns" without a port, because each node announces its own port`)
 }
 
 function invalid(field: string, rest: string): CarillonError {
-  return new CarillonError('INVALID', `${field} is ${rest}`, { field })
+  return new CarillonError('INVALID', `${field} is ${rest}.`, { field })
 }
 
 /** All endpoints of an address at the moment; none if the name is unknown. */

@@ -52,14 +52,14 @@ export class MeshFiles implements Credentials {
     try {
       const text = await readIfThere(path)
       if (text !== undefined) {
-        await assertPrivate(path, 'key file', 'delete it, and the node gets another id')
+        await assertPrivate(path, 'key file', 'delete the file to give the node a new id')
         return seedOf(text, path)
       }
       const seed = freshNodeKey()
       await writeWhole(this.#directory, KEY_FILE, `ed25519:${Buffer.from(seed).toString('base64url')}\n`)
       return seed
     } catch (error) {
-      throw error instanceof CarillonError ? error : storeError(error, `could not read or write ${path}`)
+      throw error instanceof CarillonError ? error : storeError(error, `Cannot read or write ${path}`)
     }
   }
 
@@ -74,7 +74,7 @@ export class MeshFiles implements Credentials {
       const why = error instanceof SyntaxError ? 'it is not JSON' : (error as Error).message
       throw new CarillonError(
         'INVALID',
-        `the file ${join(this.#directory, SECRET_FILE)} can't be used (${why}): restore it, or delete it and give mesh.secret`,
+        `The file ${join(this.#directory, SECRET_FILE)} is invalid (${why}). Restore it, or delete it and set mesh.secret.`,
       )
     }
   }
@@ -95,7 +95,7 @@ export class MeshFiles implements Credentials {
     try {
       return await readIfThere(path)
     } catch (error) {
-      throw storeError(error, `could not read ${path}`)
+      throw storeError(error, `Cannot read ${path}`)
     }
   }
 
@@ -103,7 +103,7 @@ export class MeshFiles implements Credentials {
     try {
       await writeWhole(this.#directory, file, `${JSON.stringify(content)}\n`)
     } catch (error) {
-      throw storeError(error, `could not write ${join(this.#directory, file)}`)
+      throw storeError(error, `Cannot write ${join(this.#directory, file)}`)
     }
   }
 }
@@ -122,7 +122,7 @@ function seedOf(text: string, path: string): Uint8Array {
   if (seed.length === SEED_BYTES) return seed
   throw new CarillonError(
     'INVALID',
-    `the key file ${path} holds no key: restore it, or delete it, and the node gets another id`,
+    `The key file ${path} does not contain a valid key. Restore it, or delete it to give the node a new id.`,
   )
 }
 

@@ -70,7 +70,7 @@ export function readToken(text: string): JoinToken {
 }
 
 function invalid(): CarillonError {
-  const message = `the join token is not one: allowed is what a member printed, whole, like ${PREFIX}…`
+  const message = `The join token is malformed. Copy the complete output of \`carillon token\`, which starts with ${PREFIX}`
   return new CarillonError('INVALID', message, { field: 'token' })
 }
 

@@ -84,8 +84,7 @@ export class MdnsLan implements Lan {
       response: (packet, from) => this.#onResponse(packet, from),
       failed: (address, why) =>
         tell(
-          `mdns does not work over ${address} (${why}): nodes there are not found, and don't find this one. Allow ` +
-            'multicast to 224.0.0.251, port 5353, or name addresses of nodes in join',
+          `mDNS discovery does not work on ${address} (${why}). Allow multicast to 224.0.0.251, port 5353, or list node addresses in \`join\`.`,
         ),
     })
   }

@@ -98,9 +98,13 @@ export class Libp2pNetwork implements Network {
     for (const address of advertised(options)) checkAdvertised(address)
     const hasSecret = (options.mesh?.secrets.length ?? 0) > 0
     if (!hasSecret && token === undefined) {
-      throw new CarillonError('INVALID', 'mesh.secret is missing: allowed is a secret, or a join token', {
-        field: 'mesh.secret',
-      })
+      throw new CarillonError(
+        'INVALID',
+        'mesh.secret is missing. Set mesh.secret, or pass a join token in `join`.',
+        {
+          field: 'mesh.secret',
+        },
+      )
     }
     const keys = options.mesh !== undefined && hasSecret ? await meshKeys(options.mesh) : undefined
     const limits = { ...NETWORK_LIMITS, ...options.limits }
@@ -266,7 +270,7 @@ export class Libp2pNetwork implements Network {
     if (this.#keys === undefined || key === undefined) {
       throw new CarillonError(
         'CONFLICT',
-        'this node has not joined the mesh yet: only a member makes join tokens',
+        'Cannot create a join token, because this node has not joined the mesh yet. Create the token on a member.',
       )
     }
     const id = this.#ports.random.bytes(TOKEN_ID_BYTES)
@@ -289,7 +293,7 @@ export class Libp2pNetwork implements Network {
         return this.#wire.listen({ ...wanted, port: 0 })
       throw new CarillonError(
         'LISTEN_FAILED',
-        `can't listen at ${endpointText(wanted)}: ${why}; name another address, or stop who has it`,
+        `Cannot listen on ${endpointText(wanted)}: ${why}. Choose another address, or stop the process that is using it.`,
         { cause: error },
       )
     })
@@ -438,8 +442,9 @@ function advertised({ advertise }: Libp2pNetworkOptions): readonly string[] {
 function checkAdvertised(address: string): void {
   parseAddress(address, 'advertise')
   if (!isLocal(address) && !isMdns(address)) return
-  const why = 'that is how a node finds others; allowed is where others find this one'
-  throw new CarillonError('INVALID', `advertise is ${JSON.stringify(address)}: ${why}`, {
+  const why =
+    'Expected the address at which other nodes can reach this node. Discovery methods belong in `join`.'
+  throw new CarillonError('INVALID', `advertise is ${JSON.stringify(address)}. ${why}`, {
     field: 'advertise',
   })
 }
@@ -447,9 +452,13 @@ function checkAdvertised(address: string): void {
 async function listenEndpoint(text: string): Promise<Endpoint> {
   const [endpoint] = await resolve(parseAddress(text, 'listen'))
   if (endpoint !== undefined) return endpoint
-  throw new CarillonError('INVALID', `listen is ${JSON.stringify(text)}: nobody knows that name`, {
-    field: 'listen',
-  })
+  throw new CarillonError(
+    'INVALID',
+    `listen is ${JSON.stringify(text)}, but that host name cannot be resolved. Check the name, or use an IP address.`,
+    {
+      field: 'listen',
+    },
+  )
 }
 
 /** Lets `count` callers in at a time; the others wait in order. */

@@ -36,7 +36,7 @@ const SCRYPT = { N: 32_768, r: 8, p: 1, maxmem: 64 * 1024 * 1024 }
 export function accessIn(text: string): MeshAccess {
   const { mesh, secrets } = JSON.parse(text) as { mesh: unknown; secrets: unknown }
   if (typeof mesh !== 'string' || !Array.isArray(secrets) || secrets.length === 0)
-    throw new Error('of another form')
+    throw new Error('unexpected format')
   for (const secret of secrets) checkSecret(secret)
   return { name: mesh, secrets: secrets as string[] }
 }
@@ -52,7 +52,7 @@ export async function meshKeys({ name, secrets }: MeshAccess): Promise<MeshKeys>
   if (secrets.length > SECRETS_MAX) {
     throw invalid(
       'mesh.secret',
-      `${secrets.length} secrets: allowed are ${SECRETS_MAX}, while one replaces the other`,
+      `${secrets.length} secrets. Expected at most ${SECRETS_MAX}: the old and the new secret during a rotation`,
     )
   }
   for (const secret of secrets) checkSecret(secret)
@@ -63,7 +63,7 @@ export async function meshKeys({ name, secrets }: MeshAccess): Promise<MeshKeys>
 
 function checkName(name: unknown): void {
   if (typeof name === 'string' && name.length >= 1 && name.length <= NAME_LENGTH_MAX) return
-  throw invalid('mesh.name', `${JSON.stringify(name)}: allowed are 1 to ${NAME_LENGTH_MAX} characters`)
+  throw invalid('mesh.name', `${JSON.stringify(name)}. Expected 1 to ${NAME_LENGTH_MAX} characters`)
 }
 
 /** Throws INVALID; the message doesn't hold the secret. */
@@ -73,14 +73,12 @@ function checkSecret(secret: unknown): void {
   if (!isShort && Buffer.byteLength(secret as string) <= SECRET_BYTES_MAX) return
   throw invalid(
     'mesh.secret',
-    `${typeof secret === 'string' ? `a text of ${length} characters` : typeof secret}: allowed are ` +
-      `${SECRET_LENGTH_MIN} characters to ${SECRET_BYTES_MAX} bytes, the same on all nodes; ` +
-      '`openssl rand -base64 32` prints a good one',
+    `${typeof secret === 'string' ? `a string of ${length} characters` : typeof secret}. Expected at least ${SECRET_LENGTH_MIN} characters and at most ${SECRET_BYTES_MAX} bytes. Generate a secret with \`openssl rand -base64 32\` and use it on all nodes`,
   )
 }
 
 function invalid(field: string, rest: string): CarillonError {
-  return new CarillonError('INVALID', `${field} is ${rest}`, { field })
+  return new CarillonError('INVALID', `${field} is ${rest}.`, { field })
 }
 
 function derived(secret: string, name: string): Promise<Uint8Array> {

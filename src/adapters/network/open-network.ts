@@ -90,7 +90,7 @@ export async function openNetwork(
   if ((await database?.addresses())?.some(address => address.startsWith(`${DATABASE}:`)) === true)
     throw new CarillonError(
       'CONFLICT',
-      `the nodes of this database reach each other through it alone: all of them need the same way. Start this one with listen: '${DATABASE}', too, or stop those first`,
+      `The other nodes communicate through the database, and all nodes must use the same transport. Start this node with listen: '${DATABASE}' too, or stop the other nodes first.`,
       { field: 'listen' },
     )
   const isFounded = (await database?.isFounded()) === true
@@ -176,11 +176,11 @@ async function accessOf(
   if (secrets !== undefined) return { name, secrets }
   if (join.length > 0) {
     const what = join.some(each => isLocal(each) || isMdns(each))
-      ? 'give all of them the same mesh.secret (`openssl rand -base64 32` prints a good one)'
-      : 'give mesh.secret (the file MESH_SECRET of a member has it)'
+      ? 'Set the same mesh.secret on all nodes (generate it with `openssl rand -base64 32`)'
+      : 'Set mesh.secret (see the file MESH_SECRET on a member)'
     throw new CarillonError(
       'INVALID',
-      `join is given without a secret: ${what}, or join with a token (\`carillon token\` on a member prints one)`,
+      `join is set without a secret. ${what}, or join with a token (run \`carillon token\` on a member).`,
       { field: 'mesh.secret' },
     )
   }

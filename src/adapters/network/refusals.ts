@@ -91,22 +91,22 @@ function codeOf(reason: RefusalReason): ConnectionRefusalCode | undefined {
 
 function lineOf({ address, peer, reason, byThem, version, mesh }: RefusalFacts): string {
   const who = `${address} (node ${peer})`
-  const what = byThem ? `${who} did not let this node in: ` : `${who} was not let in: `
+  const what = byThem ? `${who} rejected this node: ` : `${who} was rejected: `
   switch (reason) {
     case 'version': {
       const [ours, theirs] = [ADMISSION_VERSION, version]
-      return `${what}it speaks version ${theirs} of the mesh's protocol, this node version ${ours}. Run the same release of Carillon on both`
+      return `${what}that node uses mesh protocol version ${theirs}, and this node uses version ${ours}. Run the same release of Carillon on both`
     }
     case 'mesh':
-      return `${what}it belongs to another mesh than "${mesh}". Check the mesh's name here and there, or the address`
+      return `${what}that node does not belong to the mesh "${mesh}". Check the address, and mesh.name on both nodes`
     case 'secret':
       return `${what}the secrets for the mesh "${mesh}" differ. Start both nodes with the same secret, or join with a token`
     case 'token expired':
-      return `${what}the join token has expired. Make a new one on a member`
+      return `${what}the join token has expired. Run \`carillon token\` on a member to create a new token`
     case 'token used':
-      return `${what}the join token was used before; each lets one node in. Make a new one on a member`
+      return `${what}the single-use join token has already been used. Run \`carillon token\` on a member to create a new token`
     case 'token unknown':
-      return `${what}the join token was not made there, or before the mesh's secret was changed. Make a new one on a member`
+      return `${what}the join token was issued by another node, or before the mesh secret changed. Run \`carillon token\` on a member to create a new token`
     default:
       return what
   }

@@ -56,7 +56,7 @@ export class Rendezvous {
     if (how.why === 'refused') return (await this.#take()) ? { kind: 'self' } : how
     this.#strange += how.why === 'timeout' ? STRANGE_MAX : 1
     if (how.isTold !== true && this.#strange >= STRANGE_MAX)
-      this.#tell('who has it does not answer as a node of a mesh does. Stop it')
+      this.#tell('the process on that port is not a Carillon node. Stop that process')
     return how
   }
 
@@ -69,14 +69,14 @@ export class Rendezvous {
       const why = listenError(error)
       // Another process was quicker: the next dial finds it.
       if (why === 'EADDRINUSE') return false
-      this.#tell(`nobody listens there, and this node can't (${why}). Start one that can`)
+      this.#tell(`this node cannot listen on that port (${why}). Start a node that can`)
       return false
     }
   }
 
   #tell(what: string): void {
     const { host, port } = this.#endpoint
-    const where = `${host}:${port}, where nodes of this host meet (join "${this.#address}")`
-    this.#parts.tell(`${where}: ${what}, or name another port on all of them, like "local:7500"`)
+    const where = `Local discovery (join "${this.#address}") failed at ${host}:${port}`
+    this.#parts.tell(`${where}: ${what}, or set another port on all nodes, like "local:7500".`)
   }
 }

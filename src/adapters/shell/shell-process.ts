@@ -45,7 +45,7 @@ export async function startShell(
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException
     const where = cwd === undefined ? '' : ` in ${cwd}`
-    const failed = new Error(`${shell} can't be started${where}: ${message}`, { cause: error })
+    const failed = new Error(`Cannot start ${shell}${where}: ${message}`, { cause: error })
     throw code === 'E2BIG' ? Object.assign(failed, { retryable: false }) : failed
   }
 }

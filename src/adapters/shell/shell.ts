@@ -149,7 +149,7 @@ function instantOf(
 }
 
 export function notAllowed(command: string): string {
-  return `the command ${JSON.stringify(command)} is not allowed on this node: start it with \`commands\` that list it (\`carillon up --commands\`)`
+  return `The command ${JSON.stringify(command)} is not allowed on this node. Add it to \`commands\` (\`carillon up --commands\`).`
 }
 
 export function isAllowed(command: string, allow: ShellHandlerOptions['allow']): boolean {
@@ -160,15 +160,15 @@ export function isAllowed(command: string, allow: ShellHandlerOptions['allow']):
 function commandOf(payload: unknown): ShellCommand {
   const { command, shell, cwd, env, stdin, as } = (payload ?? {}) as Record<string, unknown>
   if (typeof command !== 'string' || command === '')
-    throw fatal('a shell task needs a command: { command: "..." }')
+    throw fatal('A shell task needs a command: { command: "..." }')
   for (const [field, value] of Object.entries({ shell, cwd, stdin })) {
     if (value !== undefined && typeof value !== 'string')
-      throw fatal(`${field} of a shell task is a text, not ${typeof value}`)
+      throw fatal(`${field} of a shell task must be a string, not ${typeof value}.`)
   }
   const isEnv =
     typeof env === 'object' && env !== null && Object.values(env).every(value => typeof value === 'string')
-  if (env !== undefined && !isEnv) throw fatal('env of a shell task is an object of texts')
-  if (as !== undefined && as !== 'cron') throw fatal("as of a shell task is 'cron', or left out")
+  if (env !== undefined && !isEnv) throw fatal('env of a shell task must be an object with string values.')
+  if (as !== undefined && as !== 'cron') throw fatal("`as` of a shell task must be 'cron' or undefined.")
   return {
     command,
     as,

@@ -64,7 +64,7 @@ export async function openDataDir(givenPath: string, options: DataDirOptions): P
     await writeWhole(path, 'OWNER', `${JSON.stringify(owner)}\n`)
   } catch (error) {
     await store.close().finally(() => lock.release())
-    throw storeError(error, `could not write ${ownerPath}`)
+    throw storeError(error, `Cannot write ${ownerPath}`)
   }
   let closed: Promise<void> | undefined
   const close = async (): Promise<void> => {
@@ -94,17 +94,21 @@ async function makeDirectory(path: string): Promise<string> {
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException
     if (code === 'ENOTDIR' || code === 'EEXIST') {
-      throw new CarillonError('INVALID', `the data directory ${path} is not a directory`, { cause: error })
+      throw new CarillonError(
+        'INVALID',
+        `The data directory ${path} is not a directory. Choose another path.`,
+        { cause: error },
+      )
     }
     if (code === 'EROFS') {
-      const message = `the data directory ${path} is on a file system that can only be read (EROFS)`
+      const message = `The data directory ${path} is on a read-only file system (EROFS). Use a writable volume.`
       throw new CarillonError('STORE_FAILED', message, { cause: error })
     }
     if (code === 'EACCES' || code === 'EPERM') {
-      const message = `no permission to read and write the data directory ${path} (${code}); it must belong to the user that runs Carillon`
+      const message = `No permission to read and write the data directory ${path} (${code}). It must belong to the user that runs Carillon.`
       throw new CarillonError('STORE_FAILED', message, { cause: error })
     }
-    throw storeError(error, `could not make the data directory ${path}`)
+    throw storeError(error, `Cannot create the data directory ${path}`)
   }
 }
 
@@ -145,22 +149,20 @@ async function checkFormat(path: string): Promise<void> {
   const formatPath = join(path, 'FORMAT')
   // First: another process that opens it just now makes FORMAT before all else.
   const names = await readdir(path).catch((error: unknown) => {
-    throw storeError(error, `could not read ${path}`)
+    throw storeError(error, `Cannot read ${path}`)
   })
   const text = await readFormat(formatPath)
   if (text !== undefined) return assertKnown(text, formatPath)
   // Allowed are the leftovers of an interrupted opening, and what mkfs puts into a fresh file system.
   const foreign = names.filter(name => !/^FORMAT$|^FORMAT\..*\.tmp$|^lost\+found$/.test(name))
   if (foreign.length > 0) {
-    const message =
-      `${path} is not a data directory of Carillon: it has no FORMAT file, and it is not empty (it holds ` +
-      `${foreign.slice(0, 3).join(', ')}${foreign.length > 3 ? ', …' : ''}). Name an empty or a new directory`
+    const message = `${path} is not a Carillon data directory: it has no FORMAT file and is not empty (it contains ${foreign.slice(0, 3).join(', ')}${foreign.length > 3 ? ', …' : ''}). Use an empty or new directory.`
     throw new CarillonError('STORE_FORMAT', message)
   }
   try {
     await writeFirst(path, 'FORMAT', `${JSON.stringify({ format, product })}\n`)
   } catch (error) {
-    throw storeError(error, `could not write ${formatPath}`)
+    throw storeError(error, `Cannot write ${formatPath}`)
   }
 }
 
@@ -169,7 +171,7 @@ async function readFormat(formatPath: string): Promise<string | undefined> {
     return await readFile(formatPath, 'utf8')
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
-    throw storeError(error, `could not read ${formatPath}`)
+    throw storeError(error, `Cannot read ${formatPath}`)
   }
 }
 
@@ -185,12 +187,9 @@ function assertKnown(text: string, formatPath: string): void {
   const says = text.length > 80 ? `${text.slice(0, 80)}…` : text
   const message =
     record.product === product
-      ? `is of format ${JSON.stringify(record.format)}, and this Carillon knows format ${format}. Use the Carillon that wrote it`
-      : `says ${JSON.stringify(says)} where ${JSON.stringify({ format, product })} was expected. It is not Carillon's, or damaged`
-  throw new CarillonError(
-    'STORE_FORMAT',
-    `the data directory's ${formatPath} ${message}, or name another directory`,
-  )
+      ? `specifies data format ${JSON.stringify(record.format)}, but this Carillon version supports format ${format}. Use the version that wrote the data`
+      : `contains ${JSON.stringify(says)} instead of ${JSON.stringify({ format, product })}. It is corrupt or belongs to another program. Restore the file`
+  throw new CarillonError('STORE_FORMAT', `The file ${formatPath} ${message}, or use another data directory.`)
 }
 
 interface LockedStore {
@@ -221,7 +220,7 @@ async function openLocked(path: string): Promise<LockedStore> {
     const database = join(path, 'db')
     // It may be open by version 0.1.0 of this package, or where LevelDB's lock is the only one.
     if (isOpenHere(join(database, 'LOCK'))) {
-      throw new CarillonError('STORE_LOCKED', `this process has the store in ${database} open`)
+      throw new CarillonError('STORE_LOCKED', `This process has already opened the database in ${database}.`)
     }
     const store = new LevelStore(database)
     await store.open()
@@ -238,7 +237,7 @@ function lockFormat(path: string): FileLock {
   try {
     lock = lockFile(formatPath)
   } catch (error) {
-    throw storeError(error, `could not lock ${formatPath}`)
+    throw storeError(error, `Cannot lock ${formatPath}`)
   }
   if (lock === undefined) throw new CarillonError('STORE_LOCKED', `${formatPath} is locked`)
   return lock
@@ -249,9 +248,7 @@ async function locked(path: string, cause: unknown): Promise<CarillonError> {
   const who =
     pid === process.pid && host === hostname() ? 'this process itself' : `process ${pid} on host ${host}`
   const since = `since ${startedAt}`
-  const message =
-    `the data directory ${path} is in use by ${pid === undefined ? 'another process' : `${who}, ${since}`}. ` +
-    'A directory belongs to one node at a time: stop that one, or name another directory'
+  const message = `The data directory ${path} is in use by ${pid === undefined ? 'another process' : `${who}, ${since}`}. Each node needs its own directory. Stop the other node, or use another directory.`
   return new CarillonError('STORE_LOCKED', message, { cause })
 }
 
@@ -299,15 +296,11 @@ async function assertNoNodes(path: string): Promise<void> {
     () => false,
   )
   if (!isNode) return
-  const message =
-    `${path} is the data directory of one node that was started without slots: move what is in it to ` +
-    `${slotPath(path, 1)} while that node is closed, or name another directory`
+  const message = `${path} belongs to a node that was started without \`slots\`. Stop that node and move the contents to ${slotPath(path, 1)}, or use another directory.`
   throw new CarillonError('STORE_FORMAT', message)
 }
 
 function allTaken(path: string, count: number, cause: unknown): CarillonError {
-  const message =
-    `all ${count} slots of the data directory ${path} are taken. ` +
-    'Give more slots, the same number to all, or end one of them'
+  const message = `All ${count} slots of the data directory ${path} are taken. Raise \`slots\` to the same number on all nodes, or stop a node.`
   return new CarillonError('STORE_LOCKED', message, { cause })
 }

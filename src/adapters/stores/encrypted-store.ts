@@ -68,14 +68,13 @@ export async function encrypted(
 function checkOthers(slots: readonly KnownSlot[], ciphers: readonly Cipher[]): void {
   const used = slots.flatMap(({ key }) => key ?? [])
   if (used.length > 0 && !ciphers.some(({ id }) => used.includes(id)))
-    throw lacking('other stores of the database are', used[0] as string, ciphers)
+    throw lacking('The data of other nodes in this database is', used[0] as string, ciphers)
 }
 
 function lacking(what: string, id: string, ciphers: readonly Cipher[]): CarillonError {
   return new CarillonError(
     'STORE_ENCRYPTED',
-    `${what} encrypted by a key (${id}) that is none of those given (${ciphers.map(each => each.id).join(', ')}): ` +
-      'add it to `encryption.keys` (--encryption-keys, CARILLON_ENCRYPTION_KEYS). Nothing was changed',
+    `${what} encrypted with key ${id}, which is not among the configured keys (${ciphers.map(each => each.id).join(', ')}). Add it to \`encryption.keys\` (--encryption-keys, CARILLON_ENCRYPTION_KEYS). Nothing was changed.`,
   )
 }
 
@@ -87,7 +86,7 @@ async function rewrite(
 ): Promise<void> {
   const cipherOf = (id: string): Cipher => {
     const found = ciphers.find(each => each.id === id)
-    if (found === undefined) throw lacking('the store is', id, ciphers)
+    if (found === undefined) throw lacking('The stored data is', id, ciphers)
     return found
   }
   const { from: first = FIRST_KEY, key = null } = state.rest ?? {}
@@ -113,7 +112,7 @@ async function rewrite(
   await store.compact?.()
   await store.write([metaOp(undefined)], { sync: true })
   tell(
-    `the store is encrypted by the key ${next.id} now${key === null ? '' : `, and needs ${key} no longer`}`,
+    `The stored data is now encrypted with key ${next.id}.${key === null ? '' : ` This node no longer needs key ${key}.`}`,
   )
 }
 

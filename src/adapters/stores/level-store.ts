@@ -145,7 +145,10 @@ export class LevelStore implements Store {
     this.#lock = replaceProcessLock(join(this.#path, 'LOCK'))
     if (this.#lock === undefined) {
       await level.close()
-      throw new CarillonError('STORE_LOCKED', `another process opens the store in ${this.#path} just now`)
+      throw new CarillonError(
+        'STORE_LOCKED',
+        `Another process is opening the database in ${this.#path}. Each node needs its own data directory.`,
+      )
     }
     this.#level = level
     // Before a compaction takes the space that was just released.
@@ -207,7 +210,7 @@ export class LevelStore implements Store {
       freeBytes = (await this.#spaceOf(this.#path)).freeBytes
     }
     if (freeBytes < neededBytes) {
-      const message = `the disk of ${this.#path} has ${freeBytes} bytes free and needs ${neededBytes} to go on`
+      const message = `The disk of ${this.#path} has ${freeBytes} bytes free, but the node needs ${neededBytes}. Free some disk space.`
       throw new CarillonError('STORE_FULL', message)
     }
     await this.#tryToOpenFile()
@@ -287,7 +290,7 @@ export class LevelStore implements Store {
       if (blocks === 0) return { freeBytes: Number.POSITIVE_INFINITY, totalBytes: Number.POSITIVE_INFINITY }
       return { freeBytes: bavail * bsize, totalBytes: blocks * bsize }
     } catch (error) {
-      throw this.#translate(error, 'look at the space of')
+      throw this.#translate(error, 'check the free space for')
     }
   }
 
@@ -306,7 +309,7 @@ export class LevelStore implements Store {
 
   #opened(): LevelDatabase {
     if (this.#level !== undefined) return this.#level
-    throw this.#failure ?? new CarillonError('CLOSED', `the store in ${this.#path} is not open`)
+    throw this.#failure ?? new CarillonError('CLOSED', `The database in ${this.#path} is not open.`)
   }
 
   #enqueue(sync: boolean, work: PendingWrite['work']): Promise<void> {
@@ -345,7 +348,7 @@ export class LevelStore implements Store {
     const names = await readdir(this.#path).catch((): string[] => [])
     const remains = names.filter(name => /^\d+\.(log|ldb|sst)$/.test(name))
     if (remains.length === 0 || names.includes('CURRENT')) return
-    const message = `the store in ${this.#path} has lost its file CURRENT, and ${remains.length} files of data are left`
+    const message = `The database in ${this.#path} has ${remains.length} data files, but its CURRENT file is missing. Restore the data directory from a backup.`
     throw new CarillonError('STORE_CORRUPT', message)
   }
 
@@ -366,7 +369,7 @@ export class LevelStore implements Store {
 
   #translate(error: unknown, doing: string): CarillonError {
     if (isCarillonError(error)) return error
-    return storeError(error, `could not ${doing} the store in ${this.#path}`)
+    return storeError(error, `Cannot ${doing} the database in ${this.#path}`)
   }
 }
 

@@ -82,7 +82,7 @@ export class MemoryStore implements Store {
   }
 
   #assertOpen(): void {
-    if (!this.#open) throw new CarillonError('CLOSED', 'the memory store is not open')
+    if (!this.#open) throw new CarillonError('CLOSED', 'The memory store is not open.')
   }
 }
 

@@ -55,7 +55,7 @@ async function withKeys<Open extends OpenStore | OpenDatabase>(
       // A new store would copy the tasks of the others, and write them into the same database as they are.
       const isNew = shared !== undefined && (await open.store.get(META_KEY)) === undefined
       if (isNew && (await shared.slots()).some(({ key }) => key !== undefined))
-        throw noKeys('other stores of the database are')
+        throw noKeys('The data of other nodes in this database is')
       return open
     }
     const slots = (await shared?.slots()) ?? []

@@ -49,14 +49,14 @@ export async function accessToken(
   try {
     const known = await readIfThere(path)
     if (known !== undefined) {
-      await assertPrivate(path, 'token file', 'delete it for a new token')
+      await assertPrivate(path, 'token file', 'delete the file to generate a new token')
       return checkToken(known.trim(), path)
     }
     const token = freshToken()
     await writeWhole(resolve(dataDir), file, `${token}\n`)
     return token
   } catch (error) {
-    throw error instanceof CarillonError ? error : storeError(error, `could not read or write ${path}`)
+    throw error instanceof CarillonError ? error : storeError(error, `Cannot read or write ${path}`)
   }
 }
 
@@ -98,6 +98,6 @@ function checkToken(token: string, path: string): string {
   if (TOKEN_PATTERN.test(token)) return token
   throw new CarillonError(
     'INVALID',
-    `the token file ${path} holds no token: allowed are 16 to 512 printable characters; delete it for a new one`,
+    `The token file ${path} does not contain a valid token (16 to 512 printable characters). Delete the file to generate a new token.`,
   )
 }

@@ -66,7 +66,7 @@ export async function assertPrivate(path: string, what: string, remedy: string):
   const shown = (mode & 0o777).toString(8).padStart(4, '0')
   throw new CarillonError(
     'INVALID',
-    `the ${what} ${path} is open to others (mode ${shown}): allowed is 0600; \`chmod 600 ${path}\`, or ${remedy}`,
+    `The ${what} ${path} is accessible to other users (mode ${shown}). Run \`chmod 600 ${path}\`, or ${remedy}.`,
   )
 }
 
@@ -88,7 +88,7 @@ export function storeError(error: unknown, what: string): CarillonError {
   }
   // Temporary, like a full disk: open files are closed sooner or later.
   if (code === 'EMFILE' || code === 'ENFILE' || NO_DESCRIPTORS.test(message)) {
-    const why = `${text}; the program has as many files and connections open as it may (ulimit -n)`
+    const why = `${text}. The process has reached its limit of open files and connections. Raise the limit (ulimit -n).`
     return new CarillonError('STORE_FULL', why, { cause: error })
   }
   if (code === 'LEVEL_LOCKED') return new CarillonError('STORE_LOCKED', text, { cause: error })

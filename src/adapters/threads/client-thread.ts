@@ -50,7 +50,7 @@ async function run({ port, mesh, waitMs }: ClientThreadData): Promise<void> {
 }
 
 if (workerData === null)
-  throw new CarillonError('UNSUPPORTED', 'client-thread is started by createClient, not by itself')
+  throw new CarillonError('UNSUPPORTED', 'client-thread cannot be run directly. Use createClient().')
 run(workerData as ClientThreadData).catch((error: unknown) => {
   throw error
 })

@@ -169,7 +169,7 @@ async function endThread(closed: Promise<void>): Promise<void> {
 }
 
 if (workerData === null)
-  throw new CarillonError('UNSUPPORTED', 'engine-thread is started by createNode, not by itself')
+  throw new CarillonError('UNSUPPORTED', 'engine-thread cannot be run directly. Use createNode().')
 run(workerData as EngineThreadData).catch((error: unknown) => {
   throw error
 })

@@ -15,8 +15,7 @@ const PATIENCE_MS = 3000
 const REST_MS = 2000
 
 const USED_UP =
-  'Carillon can neither write nor read: every thread that this process has for files, DNS, crypto and zlib has been busy for 3 s. ' +
-  'Find the calls that hang, or start the process with more threads: UV_THREADPOOL_SIZE=64'
+  'Carillon cannot read or write data, because the libuv thread pool (files, DNS, crypto and zlib) has been busy for 3 s. Find the calls that block it, or start the process with more threads: UV_THREADPOOL_SIZE=64'
 
 let isOurs = false
 

@@ -107,9 +107,7 @@ export class StartedWorker implements WorkerChannel {
       },
       closed: (death = 'the worker ended') => {
         this.#death = death
-        ready.reject(
-          new CarillonError('INVALID', `the handler can't be loaded: ${death}`, { field: 'handler' }),
-        )
+        ready.reject(new CarillonError('INVALID', `Cannot load the handler: ${death}`, { field: 'handler' }))
         ended.resolve()
         if (!this.#isClosed) this.#events?.closed(death)
         this.#isClosed = true

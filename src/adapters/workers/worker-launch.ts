@@ -70,7 +70,7 @@ export function startWorkerThread(spec: WorkerSpec): WorkerBody {
 function deathBy(error: unknown, memoryMb: number | undefined): string {
   if ((error as { code?: unknown } | null)?.code === 'ERR_WORKER_OUT_OF_MEMORY')
     return `the handler's thread ran out of memory${memoryMb === undefined ? '' : ` (${memoryMb} MB)`}`
-  return `the handler's thread was ended by an error that nothing caught: ${error instanceof Error ? `${error.name}: ${error.message}` : String(error)}`
+  return `the handler's thread crashed with an uncaught exception: ${error instanceof Error ? `${error.name}: ${error.message}` : String(error)}`
 }
 
 /** V8 keeps its heap within the limit; what is beside that, buffers above all, is looked at so often, ms. */
@@ -116,7 +116,7 @@ export function startWorkerProcess(spec: WorkerSpec): WorkerBody {
       // What says something else than frames is no worker any more.
       channel.start({ frame: take, closed: kill })
       const watch = watchMemory(child.pid, memoryMb === undefined ? undefined : () => allowed, () => {
-        death = `the handler's process took more than ${memoryMb} MB of memory`
+        death = `the handler's process used more than ${memoryMb} MB of memory`
         kill()
       })
       child.once('error', error => closed(`the handler's process can't be started: ${error.message}`))

@@ -168,7 +168,7 @@ class WorkerPool {
       } catch (error) {
         if (this.#over.signal.aborted) return
         this.#parts.log(
-          `a worker of "${this.#name}" can't start, and is tried again: ${(error as Error).message}`,
+          `A worker for handler "${this.#name}" failed to start and will be restarted: ${(error as Error).message}`,
         )
         await sleep(REAL_TIME, backoffMs(AGAIN, pauses), this.#over.signal)
       }

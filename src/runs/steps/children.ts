@@ -119,7 +119,7 @@ export class Children {
     const isMended = ok && isSetAside(group)
     if (!isMended && group.state !== 'open') return true
     const lack = steps.lack(0, Buffer.byteLength(body ?? ''))
-    const told = lack === undefined ? body : tooLarge(`that has kept ${lack}`)
+    const told = lack === undefined ? body : tooLarge(`already stores ${lack}`)
     this.#give(run, {
       ...{ ...STEP_ENTRY, kind: 'child', key, order: steps.nextOrder, at: this.#parts.now() },
       state: ok && lack === undefined ? 'done' : 'failed',
@@ -211,7 +211,7 @@ function goesOnWithout({ state, record }: LiveRun, steps: Steps, group: StepEntr
 function childNotice(id: string, state: RunEnd, body: Uint8Array): Pick<ChildNotice, 'ok' | 'body'> {
   const isLarge = body.length > CHILD_RESULT_MAX
   if (state === 'completed') {
-    if (isLarge) return { ok: false, body: tooLarge(`that takes ${CHILD_RESULT_MAX} bytes of one child`) }
+    if (isLarge) return { ok: false, body: tooLarge(`accepts at most ${CHILD_RESULT_MAX} bytes per child`) }
     return body.length === 0 ? { ok: true } : { ok: true, body: utf8Of(body) }
   }
   if (state === 'failed' && body.length > 0 && !isLarge) return { ok: false, body: utf8Of(body) }
@@ -231,6 +231,6 @@ const ENDS: Readonly<Partial<Record<RunEnd, string>>> = {
 }
 
 function tooLarge(why: string): string {
-  const message = `the result is too large for the run that waits for it: ${why}; return where it lies`
+  const message = `The result is too large for the parent run, which ${why}. Store the result elsewhere and return a reference to it.`
   return JSON.stringify({ name: 'CarillonError', message, code: 'INVALID' } satisfies WireError)
 }

@@ -90,15 +90,16 @@ export function writeEndedRun(out: ByteWriter, ended: EndedRun, hasPayload: bool
 export function decodeEnded(bytes: Uint8Array, range: number): EndedRun {
   const reader = new ByteReader(bytes)
   const format = reader.u8()
-  if (format !== FORMAT) throw new CorruptBytes(`ended run format ${format}, known is ${FORMAT}`)
+  if (format !== FORMAT)
+    throw new CorruptBytes(`unsupported run record format ${format} (expected ${FORMAT})`)
   const sum = reader.u32le()
-  if (sum !== crc32(bytes.subarray(5))) throw new CorruptBytes('the ended run does not match its checksum')
+  if (sum !== crc32(bytes.subarray(5))) throw new CorruptBytes('the run record does not match its checksum')
   const taskId = reader.ascii()
   const name = reader.ascii()
   const life = reader.f64()
   const flags = reader.u8()
   const [run] = readRuns(reader, (instant, manual) => new Run(instant, manual))
-  if (run === undefined) throw new CorruptBytes('an ended run without its run')
+  if (run === undefined) throw new CorruptBytes('the run record is empty')
   const [firstLife, recurring] = [(flags & FIRST_LIFE) !== 0, (flags & RECURRING) !== 0]
   const task = (flags & TASK) === 0 ? undefined : readTask(reader)
   return { taskId, name, range, life, firstLife, recurring, run, task }

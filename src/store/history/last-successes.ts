@@ -178,7 +178,7 @@ export function successFrom(value: unknown): Success {
   const { life, startedAt, endedAt, took } = (value ?? {}) as { readonly [field in keyof Success]?: unknown }
   const areNumbers = [life, startedAt, endedAt].every(Number.isFinite)
   if (!areNumbers || !Array.isArray(took) || took.length > TOOK_MAX || !took.every(Number.isFinite))
-    throw new CorruptBytes('a last success of another form')
+    throw new CorruptBytes('malformed last-success record')
   return { life, startedAt, endedAt, took } as Success
 }
 

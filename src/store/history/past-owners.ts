@@ -60,7 +60,8 @@ export class PastOwners {
 
   /** `seen`: the value of SEEN_KEY, of the start before. */
   open(seen: Uint8Array | undefined): void {
-    if (seen !== undefined) this.#unseenFrom = openJson(seen, 'the time of the past owners', Number)
+    if (seen !== undefined)
+      this.#unseenFrom = openJson(seen, 'the timestamp of the ownership history', Number)
   }
 
   /** The view has changed: `ownerOf` tells the node that owns a range by it. */
@@ -116,7 +117,7 @@ export class PastOwners {
         const page = await cursor.next(PAGE)
         if (page.length === 0) return undefined
         for (const [, value] of page) {
-          const then = openJson(value, 'the owners of a past time', read => read as OwnersThen)
+          const then = openJson(value, 'the ownership history', read => read as OwnersThen)
           if (then.at <= at) return ownerOf(then, after, range, at)
           after = then
         }

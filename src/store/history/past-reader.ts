@@ -195,7 +195,7 @@ export class PastReader {
       return { ...decodePast(value, range), kind, value }
     } catch (cause) {
       if (!(cause instanceof CorruptBytes)) throw cause
-      throw new CarillonError('STORE_CORRUPT', `a past run that was kept is broken: ${cause.message}`, {
+      throw new CarillonError('STORE_CORRUPT', `A run history entry is corrupt: ${cause.message}.`, {
         cause,
       })
     }

@@ -91,7 +91,8 @@ const [inner, outer] = [new ByteWriter(), new ByteWriter()]
 export function decodePast(bytes: Uint8Array, range: number): Pick<PastRun, 'ended' | 'start'> {
   const reader = new ByteReader(bytes)
   const format = reader.u8()
-  if (format !== FORMAT) throw new CorruptBytes(`past run format ${format}, known is ${FORMAT}`)
+  if (format !== FORMAT)
+    throw new CorruptBytes(`unsupported run history format ${format} (expected ${FORMAT})`)
   const start = reader.bytes(START_PREFIX_BYTES)
   return { start, ended: decodeEnded(reader.lenBytes(ENTRY_BYTES_MAX), range) }
 }
@@ -141,7 +142,7 @@ export function placeKey({ endedAt, range, instant, id }: PastPlace): Uint8Array
 
 /** Throws CorruptBytes. */
 export function placeFrom(bytes: Uint8Array, at = 0): PastPlace {
-  if (bytes.length < at + 19) throw new CorruptBytes('a place among past runs that is too short')
+  if (bytes.length < at + 19) throw new CorruptBytes('truncated run history cursor')
   const endedAt = 0 - getF64(bytes, at)
   const range = ((bytes[at + 8] as number) << 8) | (bytes[at + 9] as number)
   return { endedAt, range, instant: getF64(bytes, at + 10), id: ascii(bytes, at + 18) }
@@ -191,7 +192,7 @@ export function pastOfTask(range: number, id: string): { gte: Uint8Array; lt: Ui
 /** The place that a key of pastTaskKey names. Throws CorruptBytes. */
 export function placeOfTaskKey(key: Uint8Array): PastPlace {
   const end = key.length - 17
-  if (end < 5 || key[end] !== 0) throw new CorruptBytes('a key of a past run that can not be read')
+  if (end < 5 || key[end] !== 0) throw new CorruptBytes('malformed run history key')
   const range = ((key[2] as number) << 8) | (key[3] as number)
   return {
     endedAt: 0 - getF64(key, end + 1),

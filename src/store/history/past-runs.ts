@@ -123,7 +123,7 @@ export class PastRuns {
     if (value === undefined) return
     const { countedSeq, classes, hasSuccesses } = openJson(
       value,
-      "the past runs' sizes",
+      'the size record of the run history',
       read => read as PastMeta,
     )
     this.#retention.hasSuccesses = hasSuccesses === true

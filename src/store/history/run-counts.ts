@@ -159,7 +159,7 @@ function encodeCounts(counts: HourCounts): Uint8Array {
 }
 
 function decodeCounts(value: Uint8Array): HourCounts {
-  return openJson(value, 'a count of past runs', read => countsFrom(read))
+  return openJson(value, 'a run history counter', read => countsFrom(read))
 }
 
 /** Throws an Error for anything else. */

@@ -61,15 +61,15 @@ export function variableOf(line: string): { name: string; value: string } | stri
   if (match === null) return undefined
   const name = match[1] ?? match[2] ?? match[3] ?? ''
   if (name.length > 255 || !/^[A-Za-z_][\w.-]*$/.test(name)) {
-    return "sets a variable whose name has other characters than letters, digits and '_.-'"
+    return "sets a variable with an invalid name. Use only letters, digits and '_.-'"
   }
   const text = afterBlanks(line.slice(match[0].length))
   const quote = text[0]
   if (quote !== '"' && quote !== "'") return { name, value: text.trimEnd() }
   const end = text.indexOf(quote, 1)
-  if (end < 0) return `sets ${name} to a text whose quote is not closed`
+  if (end < 0) return `sets ${name} to a value with no closing quote`
   if (text.slice(end + 1).trim() !== '')
-    return `has something after the closing quote of ${name}; a comment needs a line of its own`
+    return `has text after the closing quote of ${name}. Put comments on a separate line`
   return { name, value: text.slice(1, end) }
 }
 
@@ -157,7 +157,7 @@ export function patternOf(
       const size = high - low + 1
       if (Number(digits) <= size) return step
       remarks.push(
-        `has a step of ${digits.slice(0, 20)} ${units}: as in cron they begin anew with each ${round}, so it comes at the first of them only; an interval of its own ('every') has any length`,
+        `has a step of ${digits.slice(0, 20)} ${units}. As in cron, steps restart every ${round}, so only the first value matches. Use 'every' for a longer interval`,
       )
       return `/${size}`
     })
@@ -179,7 +179,7 @@ function picksOf(fields: readonly string[], seed: string): string[] | { readonly
       .map((item, j) => (item.includes('~') ? picked(item, RANGES[i], hash32(seed, i * 1024 + j)) : item))
     if (items.includes(undefined)) {
       return {
-        refused: `has '${field.slice(0, 40)}': a random range is written a~b or a~b/step, with a not after b`,
+        refused: `has the invalid random range '${field.slice(0, 40)}'. Use a~b or a~b/step, where a is not greater than b`,
       }
     }
     done.push(items.join(','))

@@ -53,65 +53,95 @@ const SHOWN_LENGTH_MAX = 200
 const EVERY_SECONDS_MAX = 10 * 366 * 86_400
 const RANDOM_DELAY_MINUTES_MAX = 24 * 60
 
+/** The schedule of a crontab entry. */
 type CrontabSchedule =
   | { readonly kind: 'cron'; readonly pattern: string; readonly tz: string }
-  /** `@60`: that long after the end of the previous run; the first that long after the import. */
+  /**
+   * An interval such as `@60`, measured from the end of the previous run. The first run is one interval after the
+   * import.
+   */
   | { readonly kind: 'every'; readonly everyMs: number; readonly from: 'completion' }
-  /** Once, when the machine starts; in Carillon when the node starts. */
+  /** `@reboot`: the command runs once when the node starts. */
   | { readonly kind: 'reboot' }
 
+/** A job parsed from one line of a crontab. */
 export interface CrontabEntry {
-  /** From 1. */
+  /** The line number, starting at 1. */
   readonly line: number
+  /** The text of the line. */
   readonly text: string
   /**
-   * Depends on the time, the user and the command as written (not on the line number or the variables). Equal lines are
-   * numbered. An edited line has another id: cancel those that a file no longer has.
+   * A task id derived from the schedule, user and command. Line numbers and variables do not affect the id, and
+   * identical lines get numbered ids. Editing a line changes its id, so cancel the tasks whose ids are no longer
+   * in the file.
    */
   readonly id: string
+  /** When the command runs. */
   readonly schedule: CrontabSchedule
+  /** The shell command. */
   readonly command: string
+  /** The standard input of the command: the text after the first unescaped `%`. */
   readonly stdin?: string
-  /** Only in the system form. FreeBSD's `user:group/class` is kept as it is. */
+  /** The user name, in system crontabs only. FreeBSD's `user:group/class` is returned unchanged. */
   readonly user?: string
-  /** The variables above the line; nothing in them is expanded, as in cron. */
+  /** The environment variables set above this line. As in cron, their values are not expanded. */
   readonly env: Readonly<Record<string, string>>
+  /** The shell that runs the command. */
   readonly shell: string
-  /** cron lets runs overlap; `skip` for OpenBSD's `-s`, and for `@60`. */
+  /** Whether runs may overlap. The value is `skip` for OpenBSD's `-s` flag and for intervals such as `@60`. */
   readonly overlap: 'allow' | 'skip'
-  /** RANDOM_DELAY, as a bound in ms; 0 if there is none. */
+  /** The maximum delay from `RANDOM_DELAY`, in milliseconds, or 0 for no delay. */
   readonly jitterMs: number
 }
 
-/** A line that was refused, or that differs from cron. */
+/** A crontab line that was rejected, or that behaves differently than in cron. */
 interface CrontabRemark {
+  /** The line number, starting at 1. */
   readonly line: number
-  /** At most 200 characters of it. */
+  /** The first 200 characters of the line. */
   readonly text: string
+  /** A description of the problem. */
   readonly reason: string
 }
 
+/**
+ * The result of {@link parseCrontab}. Every line except blank lines and comments appears in `entries`, `variables`
+ * or `refused`.
+ */
 export interface Crontab {
-  /** The form that was used: the requested one, or the result of `auto`. */
+  /** The crontab format that was requested or detected. */
   readonly form: CrontabForm
+  /** The jobs in the file. */
   readonly entries: readonly CrontabEntry[]
-  /** Each line that is not empty or a comment is here, in `entries` or in `variables`. */
+  /** The rejected lines, each with the reason. */
   readonly refused: readonly CrontabRemark[]
+  /** The variable assignments in the file. */
   readonly variables: readonly { readonly line: number; readonly name: string; readonly value: string }[]
+  /** Lines that were accepted but may not behave as intended. */
   readonly warnings: readonly CrontabRemark[]
 }
 
+/** Options for {@link parseCrontab}. */
 export interface CrontabOptions {
-  /** `user`: a command after the five fields. `system`: first the name of a user (/etc/crontab, /etc/cron.d). */
+  /**
+   * The crontab format. With `user`, the command follows the five time fields. With `system`, a user name precedes
+   * the command, as in /etc/crontab and /etc/cron.d. `auto` detects the format.
+   */
   readonly form: CrontabForm | 'auto'
   /**
-   * IANA zone until a CRON_TZ. Default: `UTC`, as this function does not depend on the machine. cron uses the machine's
-   * zone: `Intl.DateTimeFormat().resolvedOptions().timeZone`.
+   * The IANA time zone of entries before the first `CRON_TZ` line. To use the machine's zone as cron does, pass
+   * `Intl.DateTimeFormat().resolvedOptions().timeZone`.
+   * @default 'UTC'
    */
   readonly tz?: string | undefined
 }
 
-/** Throws only if `text` is no text, and for invalid options. */
+/**
+ * Parses the text of a crontab. Invalid lines are returned in `refused`. Throws `INVALID` only if `text` is not a
+ * string or an option is invalid.
+ * @example
+ * const { entries, refused } = parseCrontab('0 3 * * * backup.sh', { form: 'user' })
+ */
 export function parseCrontab(text: string, options: CrontabOptions): Crontab {
   if (typeof text !== 'string') throw invalid('text', text, 'the text of a crontab')
   const asked = options?.form
@@ -133,7 +163,7 @@ export function parseCrontab(text: string, options: CrontabOptions): Crontab {
     reader.refuse(
       CRONTAB_LINES_MAX + 1,
       rest[0],
-      `at most ${CRONTAB_LINES_MAX} lines are read: not this one, and none after it`,
+      `exceeds the limit of ${CRONTAB_LINES_MAX} lines. This line and all later lines are ignored`,
     )
   }
   const { entries, refused, variables, warnings } = reader
@@ -172,21 +202,19 @@ class CrontabReader {
   read(line: number, text: string): void {
     try {
       if (text.length > CRONTAB_LINE_LENGTH_MAX) {
-        throw new RefusedLine(`has ${text.length} characters; at most ${CRONTAB_LINE_LENGTH_MAX} are allowed`)
+        throw new RefusedLine(`has ${text.length} characters, but the maximum is ${CRONTAB_LINE_LENGTH_MAX}`)
       }
       if (isBlankOrComment(text)) return
       if (text.includes('\0')) throw new RefusedLine('has a NUL character')
       const byte = wrongByte(text)
       if (byte !== undefined)
-        throw new RefusedLine(
-          `is not UTF-8 (byte ${byte}): save the file as UTF-8; only in comments it does not matter`,
-        )
+        throw new RefusedLine(`is not valid UTF-8 (byte ${byte}). Save the file as UTF-8`)
       const variable = variableOf(text)
       if (typeof variable === 'string') throw new RefusedLine(variable)
       const isZoned = variable?.name === 'TZ' || variable?.name === 'CRON_TZ'
       if (isZoned && words(variable.value, 6).taken.length === 6)
         throw new RefusedLine(
-          'has a zone before its time: a crontab has CRON_TZ on a line of its own above it',
+          'has a time zone before its schedule. Put CRON_TZ on a separate line above the entry',
         )
       if (variable === undefined) this.#job(line, text)
       else this.#variable(line, text, variable.name, variable.value)
@@ -203,8 +231,8 @@ class CrontabReader {
   /** The form was guessed from this line. */
   doubt(line: number, text: string, word: string): void {
     const [taken, other, form] =
-      this.#form === 'user' ? ['a command', 'an account', 'system'] : ['an account', 'a command', 'user']
-    const reason = `begins with '${shown(word)}', which is taken for ${taken}; if it is ${other}, name the form: '${form}' (--form ${form})`
+      this.#form === 'user' ? ['a command', 'a user name', 'system'] : ['a user name', 'a command', 'user']
+    const reason = `starts with '${shown(word)}', which is read as ${taken}. If it is ${other}, set form: '${form}' (--form ${form})`
     this.#warn(line, text, reason)
   }
 
@@ -214,7 +242,7 @@ class CrontabReader {
 
   #variable(line: number, text: string, name: string, value: string): void {
     if (!this.#env.has(name) && this.#env.size >= VARIABLES_MAX) {
-      throw new RefusedLine(`is one variable too many: at most ${VARIABLES_MAX} are allowed`)
+      throw new RefusedLine(`exceeds the limit of ${VARIABLES_MAX} variables`)
     }
     if (name === 'CRON_TZ') this.#setZone(line, value)
     if (name === 'RANDOM_DELAY') this.#setDelay(line, text, value)
@@ -223,16 +251,20 @@ class CrontabReader {
     if (name === 'CRON_WITHIN' && value !== '')
       this.#warn(line, text, 'is only passed on to the command: a late run still starts')
     if (name === 'TZ')
-      this.#warn(line, text, 'is for the command only, as in cron; CRON_TZ is for the schedule')
+      this.#warn(
+        line,
+        text,
+        'applies only to the command, as in cron. Use CRON_TZ to set the time zone of the schedule',
+      )
     if (/^(?:PATH|HOME|SHELL)$/.test(name) && value.includes('$')) {
-      this.#warn(line, text, 'is taken as it stands: cron expands no variables')
+      this.#warn(line, text, 'is used literally, because cron does not expand variables')
     }
     this.variables.push({ line, name, value })
     if (name === 'LOGNAME' || name === 'USER') {
       this.#warn(
         line,
         text,
-        'is not passed on: as in cron it is the name of the account that runs the command',
+        'is ignored. As in cron, this variable always names the user that runs the command',
       )
       return
     }
@@ -259,7 +291,8 @@ class CrontabReader {
 
   #setDelay(line: number, text: string, value: string): void {
     const isWhole = /^\d{1,4}$/.test(value) && Number(value) <= RANDOM_DELAY_MINUTES_MAX
-    if (!isWhole) this.#warn(line, text, `sets no delay: 0-${RANDOM_DELAY_MINUTES_MAX} minutes are allowed`)
+    if (!isWhole)
+      this.#warn(line, text, `is ignored, because the delay must be 0 to ${RANDOM_DELAY_MINUTES_MAX} minutes`)
     this.#jitterMs = isWhole ? Number(value) * 60_000 : 0
   }
 
@@ -293,7 +326,7 @@ class CrontabReader {
     if (!isTimeField(first)) return
     const more = isTimeField(second) ? [first, second] : [first]
     throw new RefusedLine(
-      `has '${shown(first)}' after the time: a crontab has no field for seconds or years, and no delay${insteadOf([...fields, ...more])}`,
+      `has '${shown(first)}' after the five time fields, but a crontab has no field for seconds, years or a delay${insteadOf([...fields, ...more])}`,
     )
   }
 
@@ -305,7 +338,7 @@ class CrontabReader {
     if (first === '') throw new RefusedLine('has no command after the time')
     if (this.#form === 'user') return { rest: text }
     if (!USER.test(first))
-      throw new RefusedLine(`has '${shown(first)}' where the system form has the name of a user`)
+      throw new RefusedLine(`has '${shown(first)}' where a system crontab needs a user name`)
     if (rest === '') throw new RefusedLine(`has no command after the user '${first}'`)
     return { user: first, rest }
   }
@@ -313,9 +346,17 @@ class CrontabReader {
   #checkCommand(line: number, text: string, { command, flags }: CronCommand): void {
     if (command.trim() === '') throw new RefusedLine('has no command')
     if (/[nq]/.test(flags))
-      this.#warn(line, text, 'has -n or -q, which is not carried: every run is recorded, and no mail is sent')
+      this.#warn(
+        line,
+        text,
+        'has the flag -n or -q, which is ignored: every run is recorded, and no mail is sent',
+      )
     if (this.#form === 'user' && command.startsWith('root ')) {
-      this.#warn(line, text, "begins its command with 'root': is this a file of the system form?")
+      this.#warn(
+        line,
+        text,
+        "has a command that starts with 'root'. If this is a system crontab, use --form system",
+      )
     }
   }
 
@@ -336,7 +377,7 @@ class CrontabReader {
     const { pattern, remarks } = found
     this.#checkPattern(pattern, fields)
     if (this.#tz === undefined)
-      throw new RefusedLine(`has no time zone: the CRON_TZ of line ${this.#badTzLine} is none`)
+      throw new RefusedLine(`has no time zone, because CRON_TZ on line ${this.#badTzLine} is invalid`)
     for (const remark of remarks) this.#warn(line, text, remark)
     return { kind: 'cron', pattern, tz: this.#tz }
   }
@@ -346,7 +387,7 @@ class CrontabReader {
       // A pattern that is too long is refused without being read.
       this.#items += Math.min(pattern.split(',').length + 4, 256)
       if (this.#items > ITEMS_MAX)
-        throw new RefusedLine('has one pattern too many: the file has more different ones than can be read')
+        throw new RefusedLine('exceeds the limit on distinct cron patterns in one file. Split the file')
       this.#patterns.set(
         pattern,
         whyRefused(() => parseCron(pattern)),
@@ -372,7 +413,7 @@ function insteadOf(fields: readonly string[]): string {
   const ours = inCrontab(text)
   if (ours === undefined) return ''
   const ofQuartz = asQuartzMeansIt(text)
-  return `; write ${ours}${ofQuartz === undefined ? '' : `, or ${ofQuartz} if it is Quartz's, where Sunday is 1`}`
+  return `; write ${ours}${ofQuartz === undefined ? '' : `, or ${ofQuartz} if this is a Quartz pattern, where Sunday is 1`}`
 }
 
 function macroOf(macro: string): FoundPattern | undefined {
@@ -387,7 +428,7 @@ function timeFields(text: string): { fields: readonly string[]; rest: string } {
     throw new RefusedLine(`has ${taken.length} of the 5 time fields, and no command`)
   }
   if (taken.some(field => /[^\x20-\x7e]/.test(field))) {
-    throw new RefusedLine('has a character in its time that no time has; was a no-break space copied in?')
+    throw new RefusedLine('has an invalid character in its time fields, such as a pasted no-break space')
   }
   return { fields: taken, rest }
 }
@@ -395,7 +436,9 @@ function timeFields(text: string): { fields: readonly string[]; rest: string } {
 function everySeconds(digits: string): CrontabSchedule {
   const seconds = Number(digits)
   if (seconds < 1 || seconds > EVERY_SECONDS_MAX) {
-    throw new RefusedLine(`has @${shown(digits)}: 1 to ${EVERY_SECONDS_MAX} seconds are allowed`)
+    throw new RefusedLine(
+      `has the interval @${shown(digits)}, which must be 1 to ${EVERY_SECONDS_MAX} seconds`,
+    )
   }
   return { kind: 'every', everyMs: seconds * 1000, from: 'completion' }
 }

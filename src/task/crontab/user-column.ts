@@ -7,6 +7,7 @@
 
 import { afterBlanks, variableOf, words } from './lines.ts'
 
+/** The crontab format. A `system` crontab has a user name before each command, and a `user` crontab does not. */
 export type CrontabForm = 'user' | 'system'
 
 interface FoundForm {

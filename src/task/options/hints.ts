@@ -21,7 +21,7 @@ type Suggest = (value: unknown) => string
 const option =
   (name: string): Suggest =>
   value =>
-    isShown(value) ? `write ${name}: ${written(value)}` : `write ${name} in its place`
+    isShown(value) ? `write ${name}: ${written(value)}` : `write ${name} instead`
 const instead =
   (text: string): Suggest =>
   () =>
@@ -41,15 +41,15 @@ const attempts: Suggest = value => option('retry')(value === 1 ? false : value)
 /** For a number of retries, which does not include the first attempt. */
 const retries: Suggest = value =>
   typeof value === 'number' && value >= 0
-    ? `write retry: ${value === 0 ? 'false' : value + 1}, which counts the first attempt too`
-    : 'write retry, the number of all attempts'
+    ? `write retry: ${value === 0 ? 'false' : value + 1}, which includes the first attempt`
+    : 'write retry with the total number of attempts'
 const when: Suggest = value => {
   const ours = oursInWords(value)
   if (ours !== undefined) return ours
   if (typeof value === 'string' && CRON.test(value)) return option('cron')(value)
   if (value instanceof Date) return option('at')(value)
   if (typeof value === 'string' || typeof value === 'number') return option('every')(value)
-  return 'write one of after, at, every and cron beside name'
+  return 'write after, at, every or cron at the top level of the task options'
 }
 /** pg-boss: seconds, an instant, or a text of either. */
 const startAfter: Suggest = value => {
@@ -58,18 +58,18 @@ const startAfter: Suggest = value => {
 }
 const handler: Suggest = value =>
   typeof value === 'function'
-    ? 'a task names its handler: write name, and give the function to createNode({ handlers }) or handle()'
+    ? 'set name to the name of a handler, and pass the function to createNode({ handlers }) or handle()'
     : option('name')(value)
 const idOrKey: Suggest = value =>
   typeof value === 'string' && !NAME_PATTERN.test(value) ? option('key')(value) : option('id')(value)
-const kept = instead('leave it out: what has ended is kept for a while, and then goes by itself')
-const beside = instead('write what it holds beside name: all options of a task are in one object')
+const kept = instead('remove it, because finished tasks are deleted automatically after the retention period')
+const beside = instead('move its properties to the top level of the task options')
 const concurrency: Suggest = value =>
-  `it belongs to the handler: handle(name, handler, { concurrency${isShown(value) ? `: ${written(value)}` : ''} }), or createNode`
+  `set it on the handler with handle(name, handler, { concurrency${isShown(value) ? `: ${written(value)}` : ''} }), or in createNode()`
 const whenTrue =
   (text: string): Suggest =>
   value =>
-    value === false ? 'leave it out' : text
+    value === false ? 'remove it' : text
 
 /** `repeat` and `backoff` of BullMQ, part by part. */
 const parts =
@@ -93,7 +93,7 @@ const repeat = parts(
     startDate: 'start',
     endDate: 'end',
   },
-  value => (isShown(value) ? when(value) : 'write every or cron beside name'),
+  value => (isShown(value) ? when(value) : 'write every or cron at the top level of the task options'),
 )
 const backoff: Suggest = value => {
   if (typeof value === 'number') return `write retry: { kind: 'fixed', base: ${value} }`
@@ -118,10 +118,10 @@ const ANSWERS: Readonly<Record<string, Suggest>> = {
     option('key'),
   ),
   deduplication: parts({ id: 'key', ttl: 'keyTtl' }, instead('write key')),
-  unique: instead('write key: a task of the same name and key is made once'),
+  unique: instead('write key, which deduplicates tasks with the same name and key'),
   singletonseconds: value => `write key, and ${length('keyTtl', 's')(value).slice('write '.length)}`,
   singletonnextslot: instead(
-    'leave it out: a task with a key is made once, and a further one is not kept for later',
+    'remove it, because a task with a duplicate key is dropped and cannot be deferred',
   ),
   // One-shots.
   delay: length('after', 'ms'),
@@ -137,10 +137,7 @@ const ANSWERS: Readonly<Record<string, Suggest>> = {
   ...all(['date', 'datetime', 'time', 'eta'], option('at')),
   // Recurring tasks.
   repeat,
-  ...all(
-    ['dependson', 'dependencies', 'upstream', 'waitfor'],
-    instead('write when: { all: [ids of tasks] }'),
-  ),
+  ...all(['dependson', 'dependencies', 'upstream', 'waitfor'], instead('write when: { all: [task ids] }')),
   ...all(['interval', 'repeatinterval', 'repeatevery', 'schedule', 'rule', 'recurrence', 'oncalendar'], when),
   ...all(
     ['pattern', 'expression', 'cronexpression', 'cronpattern', 'crontime', 'crontab', 'scheduleexpression'],
@@ -155,19 +152,21 @@ const ANSWERS: Readonly<Record<string, Suggest>> = {
   recovermissedexecutions: whenTrue("write misfire: 'all'"),
   ...all(
     ['immediately', 'immediate', 'runoninit', 'runonstart', 'fireontick'],
-    whenTrue("write first: 'now', which runs it once when it is made; trigger(id) runs it at each start"),
+    whenTrue("write first: 'now' to run the task when it is created, or call trigger(id) at every startup"),
   ),
-  skipimmediate: instead("leave it out: only first: 'now' begins at once"),
+  skipimmediate: instead("remove it, because a recurring task runs immediately only with first: 'now'"),
   ...all(
     ['calendar', 'calendarname', 'holidays', 'exclude'],
-    instead('write except, or only, with the name of a calendar'),
+    instead('set `except` or `only` to the name of a calendar'),
   ),
   ...all(
     ['exdate', 'rdate', 'dtstart'],
-    instead("write it as a line of rrule: 'FREQ=DAILY EXDATE:20301224'"),
+    instead("include it in the rule, as in rrule: 'FREQ=DAILY EXDATE:20301224'"),
   ),
-  ...all(['paused', 'disabled'], whenTrue('pause(id) holds a task')),
-  ...all(['scheduled', 'enabled'], value => (value === false ? 'pause(id) holds a task' : 'leave it out')),
+  ...all(['paused', 'disabled'], whenTrue('call pause(id) to pause a task')),
+  ...all(['scheduled', 'enabled'], value =>
+    value === false ? 'call pause(id) to pause a task' : 'remove it',
+  ),
   // Failures and retries.
   ...all(['attempts', 'maxattempts', 'tries', 'maxtries'], attempts),
   ...all(['retries', 'retrylimit', 'maxretries', 'retrycount'], retries),
@@ -182,7 +181,7 @@ const ANSWERS: Readonly<Record<string, Suggest>> = {
   'retry.attempts': value => `write max: ${written(value)}`,
   'retry.limit': value => `write max: ${written(value)}`,
   'retry.retries': value =>
-    typeof value === 'number' ? `write max: ${value + 1}, all attempts` : 'write max',
+    typeof value === 'number' ? `write max: ${value + 1}, which includes the first attempt` : 'write max',
   'retry.delay': value => `write base: ${written(value)}`,
   'retry.type': value => `write kind: ${written(value)}`,
   'retry.backoff': value => `write kind: ${written(value)}`,
@@ -198,9 +197,9 @@ const ANSWERS: Readonly<Record<string, Suggest>> = {
   ...all(['concurrency', 'maxconcurrency', 'limiter', 'teamsize'], concurrency),
   ...all(['removeoncomplete', 'removeonfail', 'keepuntil', 'deleteafterseconds'], kept),
   ...all(['retentionseconds', 'retentionminutes', 'retentionhours', 'retentiondays', 'keeplogs'], kept),
-  ...all(['lifo', 'timestamp', 'stacktracelimit', 'sizelimit', 'heartbeatseconds'], instead('leave it out')),
-  ...all(['logger', 'suppressmissedwarning', 'shouldsaveresult'], instead('leave it out')),
-  deadletter: instead("leave it out: tasks({ state: 'dead' }) has what failed for good"),
+  ...all(['lifo', 'timestamp', 'stacktracelimit', 'sizelimit', 'heartbeatseconds'], instead('remove it')),
+  ...all(['logger', 'suppressmissedwarning', 'shouldsaveresult'], instead('remove it')),
+  deadletter: instead("remove it, and list permanently failed tasks with tasks({ state: 'dead' })"),
 }
 
 /** Like {@link nodeOptionFor}, for a client, which has no data directory and does not listen. */
@@ -218,31 +217,33 @@ export function nodeOptionFor(path: string, value: unknown): string | undefined 
 
 const NODE_ANSWERS: Readonly<Record<string, Suggest>> = {
   ...all(['dir', 'directory', 'path', 'folder', 'file', 'filename', 'storage'], option('dataDir')),
-  redis: instead("leave it out, and tasks are kept in dataDir; or write store: 'redis://…'"),
-  mongo: instead("leave it out, and tasks are kept in dataDir; or write store: 'mongodb://…'"),
+  redis: instead("write store: 'redis://…', or remove the option to store tasks in dataDir"),
+  mongo: instead("write store: 'mongodb://…', or remove the option to store tasks in dataDir"),
   // Its value may hold a password.
   ...all(
     ['connection', 'connectionstring', 'db', 'database', 'databaseurl', 'postgres', 'client'],
-    instead("leave it out, and tasks are kept in dataDir; or write store: 'postgres://…'"),
+    instead("write store: 'postgres://…', or remove the option to store tasks in dataDir"),
   ),
   port: value =>
-    `write http: '127.0.0.1:${isShown(value) ? String(value) : 7410}', or listen for other nodes`,
-  host: instead("write http: '127.0.0.1:7410', or listen for other nodes"),
+    `write http: '127.0.0.1:${isShown(value) ? String(value) : 7410}' for the HTTP API, or \`listen\` for connections from other nodes`,
+  host: instead(
+    "write http: '127.0.0.1:7410' for the HTTP API, or `listen` for connections from other nodes",
+  ),
   'http.port': instead("write listen: '127.0.0.1:7410', with host and port"),
   'http.host': instead("write listen: '127.0.0.1:7410', with host and port"),
-  token: instead('write http: { listen, token }; a join token stands in join'),
+  token: instead('write http: { listen, token } for an API token, or pass a join token in `join`'),
   secret: instead('write mesh: { secret }'),
   name: instead('write mesh: { name }'),
-  ...all(['expect', 'replicas', 'zone', 'weight'], instead('write it in mesh: { }')),
+  ...all(['expect', 'replicas', 'zone', 'weight'], instead('move it into mesh: { }')),
   ...all(['peers', 'nodes', 'seeds', 'bootstrap', 'cluster'], option('join')),
   ...all(['maxconcurrency', 'defaultconcurrency', 'workers'], option('concurrency')),
   ...all(
     ['timezone', 'tz', 'retry', 'attempts', 'timeout', 'guarantee'],
-    instead('it belongs to the task: give it to schedule()'),
+    instead('pass it to schedule(), because it is a task option'),
   ),
   ...all(
     ['processevery', 'pollinterval', 'pollingintervalseconds'],
-    instead('leave it out: nothing is polled'),
+    instead('remove it, because Carillon does not poll for tasks'),
   ),
   ...all(['jobs', 'tasks', 'processors', 'tasklist'], option('handlers')),
   gracefulshutdown: option('signals'),

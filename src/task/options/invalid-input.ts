@@ -11,7 +11,7 @@ import { jsonText } from '../json-value.ts'
 /** The error for an invalid value. */
 export function invalid(field: string, value: unknown, allowed: string, cause?: unknown): CarillonError {
   const safe = /(?:^|\.)url$/.test(field) ? withRedactedUrls(value) : value
-  return new CarillonError('INVALID', `${field} is ${shown(safe)}: allowed is ${allowed}`, { field, cause })
+  return new CarillonError('INVALID', `${field} is ${shown(safe)}. Expected ${allowed}.`, { field, cause })
 }
 
 function withRedactedUrls(value: unknown): unknown {
@@ -75,19 +75,23 @@ const UNKNOWN_SHOWN_MAX = 6
 export function unknownNames(names: readonly UnknownName[], known: readonly string[]): CarillonError {
   const strange = names.find(({ ours }) => ours === undefined)
   const answered = names.filter(({ ours }) => ours !== undefined).slice(0, UNKNOWN_SHOWN_MAX)
-  const texts = answered.map(({ field, ours }) => `${cut(field)} is not known: ${ours}`)
+  const texts = answered.map(({ field, ours }) => `${cut(field)} is not a known option: ${ours}.`)
   if (strange !== undefined) texts.unshift(unknownName(strange.field, strange.name, known).message)
   const first = strange ?? names[0]
-  return new CarillonError('INVALID', texts.join('; '), { field: cut(first?.field ?? '') })
+  return new CarillonError('INVALID', texts.join(' '), { field: cut(first?.field ?? '') })
 }
 
 /** The error for a name that an object may not have, with the nearest allowed one. */
 export function unknownName(field: string, wrong: string, known: readonly string[]): CarillonError {
   const near = nearest(wrong.slice(0, SHOWN_LENGTH_MAX), known)
-  const hint = near === undefined ? '' : `did you mean ${near}? `
-  return new CarillonError('INVALID', `${cut(field)} is not known: ${hint}Allowed are ${known.join(', ')}`, {
-    field: cut(field),
-  })
+  const hint = near === undefined ? '' : `Did you mean ${near}? `
+  return new CarillonError(
+    'INVALID',
+    `${cut(field)} is not a known option. ${hint}Valid options: ${known.join(', ')}.`,
+    {
+      field: cut(field),
+    },
+  )
 }
 
 // --- Messages for runs, as `node.send()` and the clients of the HTTP API take them: a name, and a JSON value. Browsers load this, too.
@@ -98,7 +102,7 @@ const NAME_MAX = 200
 export function checkStepName(name: unknown, field: string): string {
   const isName = typeof name === 'string' && name !== '' && name.length <= NAME_MAX && !/#\d+$/.test(name)
   if (isName) return name
-  throw invalid(field, name, `a text of 1 to ${NAME_MAX} characters that does not end with # and a number`)
+  throw invalid(field, name, `a string of 1 to ${NAME_MAX} characters that does not end with # and a number`)
 }
 
 /** The JSON of a message's value; without one null. Throws INVALID for what JSON would drop or change. */
@@ -107,7 +111,11 @@ export function messageText(value: unknown): string {
   const json = jsonText(value)
   if ('text' in json) return json.text
   const field = `value${json.path}`
-  throw new CarillonError('INVALID', `${field} can't be sent, it is ${json.found}: allowed is a JSON value`, {
-    field,
-  })
+  throw new CarillonError(
+    'INVALID',
+    `${field} cannot be sent, because it is ${json.found}. Expected a JSON value.`,
+    {
+      field,
+    },
+  )
 }

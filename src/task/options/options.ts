@@ -41,162 +41,321 @@ import {
 
 export type { Duration, Instant }
 
+/** How often a failed run is retried, and how long Carillon waits between attempts. */
 export interface RetryOptions {
-  /** Default: `exponential`. */
+  /**
+   * The backoff strategy. `exponential` starts at `base` and doubles after each failure, `fixed` always waits for
+   * `base`, and `immediate` does not wait.
+   * @default 'exponential'
+   */
   readonly kind?: 'immediate' | 'fixed' | 'exponential' | undefined
-  /** The first delay. Default: 1 s. */
+  /**
+   * The backoff before the first retry, as a duration string or milliseconds.
+   * @default '1s'
+   */
   readonly base?: Duration | undefined
-  /** Most attempts, the first one included, 1 to 1,000. Default: 5. */
+  /**
+   * The maximum number of attempts, including the first, from 1 to 1,000.
+   * @default 5
+   */
   readonly max?: number | undefined
-  /** The longest delay. Default: 1 h. */
+  /**
+   * The maximum delay between attempts, as a duration string or milliseconds.
+   * @default '1h'
+   */
   readonly maxDelay?: Duration | undefined
-  /** Draw the delay evenly from 0 to the step. Default: true for `exponential`, else false. */
+  /**
+   * Whether each delay is chosen at random between 0 and the current backoff (full jitter).
+   * @default true for exponential backoff, otherwise false
+   */
   readonly jitter?: boolean | undefined
 }
 
+/** How a recurring task catches up on missed occurrences, for example after downtime. */
 export interface MisfireOptions {
   /**
-   * Which of the instants that were missed while no node ran are run: the latest, all (the latest `max`), or none. Default:
-   * `once`.
+   * Which missed occurrences run. `once` runs the latest, `all` runs up to `max`, and `skip` runs none.
+   * @default 'once'
    */
   readonly kind?: 'once' | 'all' | 'skip' | undefined
-  /** For `all`. Default: 100, at most 1,000. */
+  /**
+   * With `kind: 'all'`, the maximum number of missed occurrences to run, from 1 to 1,000. The latest occurrences
+   * are chosen.
+   * @default 100
+   */
   readonly max?: number | undefined
-  /** Late by more than this counts as missed. Default: 1 min. */
+  /**
+   * How late an occurrence may be before it counts as missed, as a duration string or milliseconds.
+   * @default '1m'
+   */
   readonly after?: Duration | undefined
 }
 
 /**
- * A task. Its instants come from one of `after`, `at`, `every`, `cron`, `rrule` and `when`; with none of them it runs now.
+ * The definition of a task: a handler name, a payload and a schedule. Set at most one of `after`, `at`, `every`,
+ * `cron`, `rrule` and `when`. Without any of these options, the task runs immediately.
+ * @example
+ * await node.schedule({ id: 'nightly', name: 'report', cron: '0 3 * * *', tz: 'Europe/Paris' })
  */
 export interface TaskOptions<Name extends string = string, Payload = unknown> {
   /**
-   * 1 to 200 of letters, digits and `_ . : -`. Left out, the library generates one. An existing id gets the new schedule;
-   * the same definition again changes nothing, so a program can schedule recurring tasks at each start.
+   * The task id: 1 to 200 letters, digits or `_ . : -` characters. Scheduling an existing id replaces that task.
+   * An identical definition changes nothing, so an application can schedule its recurring tasks at every startup.
+   * @default a generated id
    */
   readonly id?: string | undefined
-  /** The handler that runs it. */
+  /** The name of the handler that runs the task. */
   readonly name: Name
-  /** Any JSON value, at most 256 KiB as JSON. */
+  /** The data passed to the handler as `run.payload`. Any JSON value of up to 256 KiB is allowed. */
   readonly payload?: Payload | undefined
-  /** Once, this long from now. */
+  /** Runs the task once after this delay, given as a string such as `'10m'` or in milliseconds. */
   readonly after?: Duration | undefined
-  /** Once, at this instant; one in the past runs now. */
+  /**
+   * Runs the task once at this time: a Date, epoch milliseconds or an ISO 8601 string. A string without a UTC
+   * offset requires `tz`. If the time is in the past, the task runs immediately.
+   */
   readonly at?: Instant | undefined
-  /** Again and again, at least 100 ms apart; phase-aligned to `anchor`, unless `from` says otherwise. */
+  /**
+   * Repeats the task at this interval, given as a string such as `'6h'` or in milliseconds. The minimum is 100 ms.
+   * See `anchor` and `from` for how the interval is aligned.
+   */
   readonly every?: Duration | undefined
-  /** With `every`: `phase` (default) at anchor + k * every; `completion`: that long after each end. */
+  /**
+   * How the `every` interval is measured. With `phase`, the task runs at `anchor` plus multiples of the interval.
+   * With `completion`, the interval starts when the previous run finishes.
+   * @default 'phase'
+   */
   readonly from?: 'phase' | 'completion' | undefined
-  /** With `every`: phase zero. Default: `start`, else 1970-01-01T00:00Z, so that the phase does not depend on now. */
+  /**
+   * The reference time for `every`. The task runs at this time plus multiples of the interval, so a restart does
+   * not shift the schedule.
+   * @default `start` if set, otherwise 1970-01-01T00:00Z
+   */
   readonly anchor?: Instant | undefined
-  /** A pattern of 5 or 6 fields (seconds first), or a macro like `@daily`. */
+  /**
+   * Repeats the task on a cron schedule in the time zone `tz`. Accepts 5 fields such as `'0 9 * * 1-5'`, 6 fields
+   * with seconds first, or a macro such as `'@daily'`.
+   */
   readonly cron?: string | undefined
   /**
-   * A recurrence rule of iCalendar, like `FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9`; also with the lines DTSTART, RDATE and EXDATE.
-   * Without DTSTART it counts from `start`, else from 1970-01-01T00:00 in `tz`.
+   * Repeats the task by an iCalendar recurrence rule, such as `FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9` for every
+   * other Monday at 09:00. DTSTART, RDATE and EXDATE lines are supported. Without DTSTART, the rule begins at
+   * `start`, or at 1970-01-01T00:00 in `tz`.
    */
   readonly rrule?: string | undefined
   /**
-   * Each time these tasks have all completed since its last run, or since it was made: `{ all: ['load', 'rates'] }`. With `max: 1` only the first
-   * time.
+   * Runs the task after other tasks, as in `{ all: ['load', 'rates'] }`. The task runs whenever all dependencies
+   * have completed since its previous run or its creation. Set `max: 1` to run only once.
    */
   readonly when?: WhenOptions | undefined
-  /** IANA zone of `cron` and `rrule`, of calendars without their own, and of an `at` without offset. Default: UTC. */
+  /**
+   * The IANA time zone, such as `'Europe/Paris'`, for `cron`, `rrule` and calendars that have no zone of their
+   * own. Required if `at` is a string without a UTC offset.
+   * @default 'UTC'
+   */
   readonly tz?: string | undefined
   /**
-   * The effect of a DST night on `cron` and `rrule`. `auto`, the default: none if its minutes or hours begin with `*`, as in cron;
-   * otherwise it follows the clock.
+   * How `cron` and `rrule` handle daylight saving transitions. By default, a task at a fixed time of day runs once
+   * on such a day, and a pattern with a wildcard hour or minute follows the clock, as in cron.
    */
   readonly dst?:
     | {
+        /**
+         * What happens to a local time that does not exist because clocks move forward. `skip` drops the
+         * occurrence, and `shift` delays it by the length of the gap. `auto` means `skip` if the minute or hour
+         * field starts with `*`, and `shift` otherwise.
+         * @default 'auto'
+         */
         readonly gap?: 'auto' | 'skip' | 'shift' | undefined
+        /**
+         * When clocks move back and a local time occurs twice, whether the task runs the `first` time, the
+         * `second` time or `both`. `auto` means `both` if the minute or hour field starts with `*`, and `first`
+         * otherwise.
+         * @default 'auto'
+         */
         readonly overlap?: 'auto' | 'first' | 'second' | 'both' | undefined
       }
     | undefined
-  /** Recurring: no occurrence before this instant. */
+  /** The earliest time for an occurrence of a recurring task. */
   readonly start?: Instant | undefined
-  /** Recurring: no occurrence after this instant. A date without a time, like `'2030-12-31'`, includes that whole day in `tz`. */
+  /**
+   * The latest time for an occurrence of a recurring task. A date without a time, such as `'2030-12-31'`, includes
+   * that whole day in `tz`.
+   */
   readonly end?: Instant | undefined
-  /** Recurring: at most this many occurrences. */
+  /**
+   * The maximum number of occurrences of a recurring task. The count survives restarts.
+   * @default unlimited
+   */
   readonly max?: number | undefined
   /**
-   * Recurring: each occurrence is later by the same share of this, which depends on the task's id only. `'auto'`: by as much as brings it to the
-   * quietest minute of the hour after it, as the mesh is when the task is made.
+   * Spreads load by delaying every occurrence of a recurring task by a fixed offset. With a duration such as
+   * `'30s'`, the offset is derived from the task id and is at most that long. `'auto'` picks the least busy minute
+   * of the following hour when the task is created.
+   * @default 0
    */
   readonly jitter?: Duration | 'auto' | undefined
-  /** Recurring: once when the task is made, then by its schedule; not again when it is scheduled again. */
+  /**
+   * Set to `'now'` to also run a recurring task once when it is created. Scheduling the same task again does not
+   * repeat that run.
+   */
   readonly first?: 'now' | undefined
-  /** Recurring: not within this calendar (`node.calendars`), or any of these. */
+  /**
+   * The names of one or more calendars (see `node.calendars`) during which a recurring task must not run, such as
+   * public holidays.
+   */
   readonly except?: string | readonly string[] | undefined
-  /** Recurring: only within this calendar. */
+  /**
+   * The name of a calendar (see `node.calendars`) outside which a recurring task must not run, such as business
+   * hours.
+   */
   readonly only?: string | undefined
   /**
-   * For an instant that a calendar forbids: `skip` it (default), or move it to the `next` or `previous` time that is allowed. Off a whole
-   * day it keeps its time of day.
+   * What happens to an occurrence that `except` or `only` excludes.
+   *
+   * - `skip`: the occurrence is dropped and does not count toward `max`.
+   * - `next`: the occurrence moves to the next allowed time.
+   * - `previous`: the occurrence moves to the last allowed minute before it.
+   *
+   * If the whole day is excluded, a moved occurrence keeps its time of day.
+   * @default 'skip'
    */
   readonly otherwise?: 'skip' | 'next' | 'previous' | undefined
+  /**
+   * The execution guarantee, which determines whether a run can be repeated after a failure. See {@link
+   * Guarantee}. The node's `profile` can change the default.
+   * @default 'at-least-once'
+   */
   readonly guarantee?: Guarantee | undefined
+  /**
+   * How long a run may be delayed so that work can be batched under load: 100 ms for `high`, 1 s for `normal` and
+   * 10 s for `low`. The node's `profile` can change the default.
+   * @default 'normal'
+   */
   readonly precision?: Precision | undefined
-  /** Higher first, -100 to 100. Default: 0. */
+  /**
+   * The priority among the queued runs of the same handler, from -100 to 100. Higher values run first.
+   * @default 0
+   */
   readonly priority?: number | undefined
   /**
-   * Whom the task is for: a customer, say. Of the waiting runs of a handler tenants take turns, so that one with many tasks does not hold
-   * up the others; a handler can have limits for each (`limit`). 1 to 200 characters.
+   * The customer or other group that the task belongs to: 1 to 200 characters without quotes or backslashes. A
+   * handler serves tenants round-robin, so a tenant with many tasks cannot starve the others. The handler's
+   * `limit` can also apply per tenant.
    */
   readonly tenant?: string | undefined
   /**
-   * With a `tenant`: its tasks with `inOrder` for this handler run one after the other, in the order in which they were scheduled. Each begins
-   * when the one before has ended for good, after all of its attempts. A `key` counts for each tenant then.
+   * Runs the tasks of one tenant and handler sequentially, in the order they were scheduled (FIFO). Each task
+   * starts after the previous `inOrder` task has finished, including its retries. Requires `tenant`, and makes
+   * `key` unique per tenant.
+   * @default false
    */
   readonly inOrder?: boolean | undefined
-  /** A run that has not begun so long after its instant is missed, and never begins: '5m'. Default: it waits. */
+  /**
+   * A deadline for starting each run, measured from its scheduled time, such as `'5m'`. A run that has not started
+   * by then is marked as missed and never starts.
+   * @default no deadline
+   */
   readonly startWithin?: Duration | undefined
-  /** Only workers that state this label (`labels` of a node) run the task: 'gpu'. */
+  /**
+   * Restricts the task to workers that have this label in their `labels` option, such as `'gpu'`. By default, any
+   * worker with the handler can run the task.
+   */
   readonly label?: string | undefined
-  /** `false`: one attempt. A number: that many attempts, with the other defaults. */
+  /**
+   * The retry policy. A number sets the total number of attempts, and `false` disables retries. At-most-once tasks
+   * are never retried.
+   * @default 5 attempts, with exponential backoff from 1 s to 1 h
+   */
   readonly retry?: RetryOptions | number | boolean | undefined
-  /** For each attempt, from the start of the handler. Default: none. */
+  /**
+   * The time limit for each attempt, measured from the start of the handler, from 1 ms to 24 days. At the limit,
+   * `run.signal` is aborted and the attempt fails.
+   * @default no timeout
+   */
   readonly timeout?: Duration | undefined
+  /**
+   * How a recurring task catches up on missed occurrences, for example after downtime.
+   *
+   * - `once`: runs the latest missed occurrence.
+   * - `all`: runs every missed occurrence, by default up to the latest 100.
+   * - `skip`: runs no missed occurrence.
+   *
+   * With `skip`, the latest occurrence still runs if it is at most a minute late. For intervals of a minute or
+   * less, it runs only if it has just become due.
+   * @default 'once'
+   */
   readonly misfire?: MisfireOptions | 'once' | 'all' | 'skip' | undefined
-  /** For an occurrence that is due while an earlier one has not ended. Default: `allow`. */
+  /**
+   * What happens when an occurrence is due while the previous run has not finished.
+   *
+   * - `allow`: both runs execute concurrently.
+   * - `skip`: the new occurrence is skipped.
+   * - `queue-one`: one new run waits for the previous run to finish.
+   * - `cancel-old`: the previous run is cancelled.
+   * @default 'allow'
+   */
   readonly overlap?: Overlap | undefined
-  /** At most 20, of 1 to 100 characters. */
+  /**
+   * Tags for finding the task with `tasks({ tag })`. Up to 20 tags of 1 to 100 characters are allowed.
+   * @default []
+   */
   readonly tags?: readonly string[] | undefined
   /**
-   * Idempotency key, 1 to 512 characters: a task of the same name and key is not created again, until `keyTtl` after
-   * its end. The key makes the id; give one or the other.
+   * A deduplication key of 1 to 512 characters. Scheduling the same `name` and `key` again changes nothing until
+   * `keyTtl` after the task has finished. The task id is derived from the key, so `key` cannot be combined with
+   * `id`.
    */
   readonly key?: string | undefined
-  /** Default: 24 h. */
+  /**
+   * How long `key` keeps preventing duplicates after the task has finished, as a duration string or milliseconds.
+   * @default '24h'
+   */
   readonly keyTtl?: Duration | undefined
   /**
-   * With a `key` or an `id`: runs once no call has scheduled the task for this long, with the payload of the latest call. `max`: but so long
-   * after the first at the latest.
+   * Combines `schedule()` calls with the same `key` or `id` into one run, which starts when no call has arrived
+   * for this long. The run gets the latest payload. Use `{ wait: '5s', max: '1m' }` to limit the total delay.
    */
   readonly debounce?: Duration | DebounceOptions | undefined
   /**
-   * With a `key` or an `id`: runs at most once within this time. The first call runs at once, further ones are joined into one run at its end,
-   * with the payload of the latest.
+   * Limits `schedule()` calls with the same `key` or `id` to one run per period, such as `'1m'`. The first call
+   * runs immediately. Later calls are combined into one run at the end of the period, with the latest payload.
    */
   readonly throttle?: Duration | undefined
-  /** How long its ended runs are kept, and how many of them: '90d', { runs: 100 }. Default: as the node keeps them. */
+  /**
+   * How much run history is retained for this task: an age such as `'90d'`, or `{ age, runs }`.
+   * @default the node's `keep` option
+   */
   readonly keep?: KeepOptions | Duration | undefined
 }
 
+/** The timing of a debounced task. */
 export interface DebounceOptions {
+  /** How long to wait after the latest `schedule()` call, as a duration string or milliseconds. */
   readonly wait: Duration
+  /**
+   * The maximum delay after the first call, even if more calls keep arriving.
+   * @default unlimited
+   */
   readonly max?: Duration | undefined
 }
 
+/** The retention of a task's run history. */
 export interface KeepOptions {
+  /**
+   * How long finished runs are retained, as a duration string or milliseconds.
+   * @default the node's `keep` option
+   */
   readonly age?: Duration | undefined
-  /** The newest so many; 0: none, they are only counted. */
+  /** How many of the latest runs are retained, up to 1,000,000. With 0, runs are counted but not stored. */
   readonly runs?: number | undefined
 }
 
-/** A shell task, run by a node with the option `commands`. */
+/** A task that runs a shell command. Only nodes with the `commands` option execute such tasks. */
 export interface CommandOptions extends Omit<TaskOptions, 'name' | 'payload'> {
+  /** The shell command, up to 65,536 characters. */
   readonly command: string
+  /** The name of the built-in shell handler. It can be omitted. */
   readonly name?: 'command' | undefined
 }
 
@@ -230,7 +389,7 @@ export const TASK_SCHEMA = object(
     anchor: INSTANT,
     cron: text(256, 'a cron pattern of 5 or 6 fields, or a macro like @daily'),
     rrule: text(RRULE_LENGTH_MAX, "a recurrence rule like 'FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9'"),
-    when: object({ all: Type.Array(NAME, 'the ids of 1 to 32 tasks') }, '{ all: [ids of tasks] }'),
+    when: object({ all: Type.Array(NAME, 'the ids of 1 to 32 tasks') }, '{ all: [task ids] }'),
     tz: text(100, "an IANA time zone such as 'Europe/Paris'"),
     dst: object({
       gap: oneOf(['auto', 'skip', 'shift']),
@@ -269,12 +428,12 @@ export const TASK_SCHEMA = object(
     keyTtl: DURATION,
     debounce: Type.Union(
       [DURATION, object({ wait: DURATION, max: DURATION }, 'an object')],
-      "how long no further call may come, like '5s', or { wait, max }",
+      "a quiet period such as '5s', or { wait, max }",
     ),
     throttle: DURATION,
     keep: Type.Union(
       [DURATION, object({ age: DURATION, runs: integer(0, 1_000_000) }, 'an object')],
-      "how long, like '90d', or { age, runs }",
+      "a retention period such as '90d', or { age, runs }",
     ),
   } satisfies Fields<TaskOptions & Pick<CommandOptions, 'command'>>,
   'an object of task options',
@@ -333,7 +492,7 @@ export const POLICY_OPTIONS: KeptOptions<Omit<Policy, 'debounce' | 'throttleMs' 
   inOrder: { option: 'inOrder', keep: inOrder => inOrder || undefined },
   startWithinMs: {
     option: 'startWithin',
-    keep: lengthUpTo(Number.POSITIVE_INFINITY, 'a duration from 1 ms'),
+    keep: lengthUpTo(Number.POSITIVE_INFINITY, 'a duration of at least 1 ms'),
   },
   retry: {
     option: 'retry',

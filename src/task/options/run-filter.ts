@@ -4,38 +4,50 @@ import type { RunEnd } from '../states.ts'
 import type { RunCount, RunView } from '../views.ts'
 import type { Duration, Instant } from './options.ts'
 
-/** What ended runs have to be to be listed; all that is given has to fit. */
+/** A filter for the run history. A run must match every field that is set. */
 export interface RunsFilter {
-  /** Ended at or after this: an instant, or how long ago ('24h'). */
+  /** Only runs that finished at or after this time. A duration such as `'24h'` means that long ago. */
   readonly since?: Instant | Duration | undefined
-  /** Ended before this. */
+  /** Only runs that finished before this time. A duration such as `'1h'` means that long ago. */
   readonly until?: Instant | Duration | undefined
+  /** Only runs that finished in this state. */
   readonly state?: RunEnd | undefined
-  /** The handler. */
+  /** Only runs of the handler with this name. */
   readonly name?: string | undefined
+  /** Only runs of tasks with this tag. */
   readonly tag?: string | undefined
-  /** The id of the task, or a part of it. */
+  /** Only runs whose task id contains this string. */
   readonly task?: string | undefined
-  /** The task's idempotency key. */
+  /** Only runs of tasks with this deduplication key. */
   readonly key?: string | undefined
-  /** The node that ran it, or the end of its name. */
+  /** Only runs executed by this node. The last characters of a node id are enough (at least 4). */
   readonly node?: string | undefined
-  /** False: not those that were retried by hand since, whatever came of it; true: only those. */
+  /** If true, only runs that were later retried manually, whatever the outcome. If false, only the other runs. */
   readonly retried?: boolean | undefined
-  /** At most so many in all. */
+  /**
+   * The maximum total number of runs to return.
+   * @default unlimited
+   */
   readonly limit?: number | undefined
-  /** Goes on behind a page. */
+  /** The cursor returned by `page()`, to continue after that page. */
   readonly cursor?: string | undefined
+  /** Aborts the query. */
   readonly signal?: AbortSignal | undefined
 }
 
-/** Ended runs of all tasks, newest first, read page by page while you iterate. */
+/** The finished runs of all tasks, newest first. Pages are fetched as you iterate. */
 export interface RunHistory extends AsyncIterable<RunView> {
-  /** One page: `limit` runs, at most 500, and the cursor of the next one; null: that was the last. */
+  /**
+   * Fetches one page of up to `limit` runs, at most 500. The returned cursor is null on the last page.
+   * @example
+   * const { runs, cursor } = await node.runs({ state: 'failed', limit: 50 }).page()
+   */
   page(): Promise<{ readonly runs: readonly RunView[]; readonly cursor: string | null }>
   /**
-   * How many runs ended, by handler and hour, newest first: also those that are not kept one by one. Whole hours; of the filter
-   * `since`, `until` and `name` count.
+   * Counts finished runs per handler and whole hour, newest first, including runs that are not retained
+   * individually. Only the `since`, `until` and `name` filters apply.
+   * @example
+   * const hours = await node.runs({ since: '24h' }).counts()
    */
   counts(): Promise<readonly RunCount[]>
 }

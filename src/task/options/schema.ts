@@ -19,7 +19,7 @@ import { invalid, unknownNames } from './invalid-input.ts'
 
 export { invalid, shown, unknownName } from './invalid-input.ts'
 
-export const NAME_TEXT = "1 to 200 of letters, digits and _ . : - (but not '.' or '..')"
+export const NAME_TEXT = "1 to 200 letters, digits or _ . : - characters (but not '.' or '..')"
 
 export const oneOf = (values: readonly string[]): Schema =>
   Type.Enum(values, `one of ${values.map(value => `'${value}'`).join(', ')}`)
@@ -44,7 +44,7 @@ export const DURATION = Type.Union(
 )
 export const INSTANT = Type.Union(
   [Type.String(), Type.Number(), Type.Instance<Date>()],
-  "an instant: a Date, epoch milliseconds, or ISO 8601 like '2030-01-31T09:00:00Z' (without an offset it needs tz)",
+  "a timestamp: a Date, epoch milliseconds, or ISO 8601 like '2030-01-31T09:00:00Z' (set tz if the string has no UTC offset)",
 )
 export const NAME = Type.String({ pattern: NAME_PATTERN.source, description: NAME_TEXT })
 export const LABEL = Type.String({ pattern: LABEL_PATTERN.source, description: LABEL_TEXT })
@@ -55,7 +55,7 @@ export const TENANT = Type.String({
   description: TENANT_TEXT,
 })
 export const TAG = text(100, 'a tag of 1 to 100 characters')
-export const KEY = text(512, 'a text of 1 to 512 characters')
+export const KEY = text(512, 'a string of 1 to 512 characters')
 
 export const checkFilterShape = checkerOf(
   object({ state: oneOf(TASK_STATES), name: NAME, tag: TAG, tenant: TENANT, key: KEY, whole: FLAG }),
@@ -64,16 +64,16 @@ export const checkFilterShape = checkerOf(
 export const checkRunsFilterShape = checkerOf(
   object({
     ...{ since: INSTANT, until: INSTANT, state: oneOf(RUN_ENDS), name: NAME, tag: TAG },
-    task: text(256, 'the id of a task, or a part of it'),
+    task: text(256, 'a task id or part of a task id'),
     key: KEY,
     node: Type.String({
       minLength: 4,
       maxLength: 200,
-      description: 'a node or a store, 4 characters at least',
+      description: 'at least 4 characters of a node id or store id',
     }),
     retried: FLAG,
     limit: integer(1, 1_000_000_000),
-    cursor: text(600, 'the cursor that a page came with'),
+    cursor: text(600, 'the cursor returned with the previous page'),
   }),
 )
 
@@ -110,8 +110,8 @@ function refusalOf(field: string, value: unknown, allowed: string): CarillonErro
   if (!isSecret || value === undefined || value === null || typeof value === 'boolean')
     return invalid(field, value, allowed)
   const kind = Array.isArray(value) ? 'an array' : `of type ${typeof value}`
-  const what = typeof value === 'string' ? `a text of ${value.length} characters` : kind
-  return new CarillonError('INVALID', `${field} is ${what} (it is not shown): allowed is ${allowed}`, {
+  const what = typeof value === 'string' ? `a string of ${value.length} characters` : kind
+  return new CarillonError('INVALID', `${field} is ${what} (value hidden). Expected ${allowed}.`, {
     field,
   })
 }
@@ -137,7 +137,7 @@ function descriptionAt(schema: Schema, path: readonly string[]): string {
     const { description } = schemaAt(schema, path.slice(0, depth)) ?? {}
     if (description !== undefined) return description
   }
-  return 'something else'
+  return 'a different value'
 }
 
 /** The keywords that messages and flags are made of. */

@@ -69,8 +69,8 @@ export function defineTask(
     if (error instanceof CarillonError) throw error
     // A getter, a proxy or a toJSON of the user's threw.
     const field = at === '' ? 'the task' : at
-    const why = error instanceof Error ? error.message : 'something else than an error was thrown'
-    throw new CarillonError('INVALID', `${field} can't be read: ${why}`, { field, cause: error })
+    const why = error instanceof Error ? error.message : 'a non-Error value was thrown'
+    throw new CarillonError('INVALID', `${field} cannot be read: ${why}`, { field, cause: error })
   }
 }
 
@@ -175,18 +175,22 @@ function carefully(
   const task: TaskOptions =
     command === undefined ? rest : { ...rest, name: rest.name ?? 'command', payload: { command } }
   if (command !== undefined && (rest.payload !== undefined || (rest.name ?? 'command') !== 'command')) {
-    throw invalid(`${prefix}command`, command, 'a command alone, without a name or a payload')
+    throw invalid(`${prefix}command`, command, 'either a command or a handler name and payload, but not both')
   }
   if (task.name === undefined) throw invalid(`${prefix}name`, undefined, 'the name of a handler')
   const madeAt = defaults.now()
   const { id, key } = task
   if (id !== undefined && key !== undefined) {
-    throw invalid(`${prefix}key`, key, 'either an id or a key: the key makes the id')
+    throw invalid(
+      `${prefix}key`,
+      key,
+      'either an id or a key, but not both, because the id is derived from the key',
+    )
   }
   // An exported task has the id that its key made, in place of the key.
   const isKeyed = key !== undefined || (task.keyTtl !== undefined && KEY_ID.test(id ?? ''))
   if (task.keyTtl !== undefined && !isKeyed)
-    throw invalid(`${prefix}keyTtl`, task.keyTtl, 'nothing here, as there is no key')
+    throw invalid(`${prefix}keyTtl`, task.keyTtl, '`key` to be set as well')
   const pace = paceOf(task, prefix)
   const written =
     pace.debounce === undefined
@@ -198,7 +202,7 @@ function carefully(
     throw invalid(
       `${prefix}tags`,
       task.tags,
-      `tags that have at most ${POLICY_BYTES_MAX} bytes together, as JSON`,
+      `tags with a total JSON size of at most ${POLICY_BYTES_MAX} bytes`,
     )
   }
   if (command === undefined) remember(task.name, task, defaults, policy)
@@ -234,9 +238,9 @@ const NOT_WITH_WHEN = [
 ]
 
 const INSTEAD_OF_WHEN: Readonly<Partial<Record<keyof TaskOptions, string>>> = {
-  first: '; trigger(id) runs it now',
-  except: '; give the calendar to one of those',
-  only: '; give the calendar to one of those',
+  first: '. Call trigger(id) to run the task now',
+  except: '. Set the calendar on a dependency instead',
+  only: '. Set the calendar on a dependency instead',
 }
 
 function whenOf(task: TaskOptions | CommandOptions, prefix: string): Schedule {
@@ -246,7 +250,7 @@ function whenOf(task: TaskOptions | CommandOptions, prefix: string): Schedule {
     throw invalid(
       `${prefix}${other}`,
       task[other],
-      `nothing beside when: the task runs as soon as the others have completed${INSTEAD_OF_WHEN[other] ?? ''}`,
+      `no value, because a task with \`when\` runs as soon as its dependencies complete${INSTEAD_OF_WHEN[other] ?? ''}`,
     )
   return task.max === undefined ? schedule : { ...schedule, max: task.max }
 }
@@ -254,15 +258,20 @@ function whenOf(task: TaskOptions | CommandOptions, prefix: string): Schedule {
 /** Where the tasks lie that run one after the other. */
 function placeInOrder({ name, tenant, id, ...rest }: TaskOptions, prefix: string): number {
   const refused = (allowed: string): CarillonError => invalid(`${prefix}inOrder`, true, allowed)
-  if (tenant === undefined) throw refused('a tenant beside it: the tasks of each run one after the other')
+  if (tenant === undefined) throw refused('`tenant` to be set as well, because tasks are ordered per tenant')
   const other = (['every', 'cron', 'rrule', 'debounce', 'throttle'] as const).find(
     field => rest[field] !== undefined,
   )
-  if (other !== undefined) throw refused(`nothing beside ${other}: a task in order runs once`)
+  if (other !== undefined)
+    throw refused(`either inOrder or ${other}, but not both, because an ordered task runs only once`)
   const place = placeOf(name, tenant)
   // An exported task has the id that was made for it.
   if (id !== undefined && !isAt(place, id))
-    throw invalid(`${prefix}id`, id, 'no id beside inOrder, which makes one; a key may be any text')
+    throw invalid(
+      `${prefix}id`,
+      id,
+      'no id, because inOrder generates the id. Use `key` to deduplicate ordered tasks',
+    )
   return place
 }
 
@@ -274,13 +283,15 @@ function paceOf(task: TaskOptions, prefix: string): Pick<Policy, 'debounce' | 't
   if (debounce === undefined && throttle === undefined) return {}
   const field = debounce === undefined ? 'throttle' : 'debounce'
   const refused = (allowed: string): CarillonError => invalid(`${prefix}${field}`, task[field], allowed)
-  if (debounce !== undefined && throttle !== undefined) throw refused('one of debounce and throttle')
+  if (debounce !== undefined && throttle !== undefined)
+    throw refused('either debounce or throttle, but not both')
   if (key === undefined && id === undefined)
-    throw refused('a key beside it, or an id: it joins the calls that have the same')
+    throw refused('`key` or `id` to be set as well, to identify the calls to combine')
   const other = (['after', 'at', 'every', 'cron', 'rrule', 'keyTtl'] as const).find(
     name => task[name] !== undefined,
   )
-  if (other !== undefined) throw refused(`nothing beside ${other}: it says when the task runs`)
+  if (other !== undefined)
+    throw refused(`no value when \`${other}\` is set, because both options determine when the task runs`)
   const length = (value: Duration, name: string): number => paceLength(value, `${prefix}${name}`)
   if (throttle !== undefined) return { throttleMs: length(throttle, 'throttle') }
   if (typeof debounce !== 'object') return { debounce: { waitMs: length(debounce as string, 'debounce') } }
@@ -307,7 +318,7 @@ function checkIdShape(options: unknown, at: string): void {
   throw invalid(
     at === '' ? 'id' : `${at}.id`,
     id,
-    `${NAME_TEXT}; a key may be any text: write key in the place of id`,
+    `${NAME_TEXT}. To identify a task by an arbitrary string, use \`key\` instead of \`id\``,
   )
 }
 
@@ -323,20 +334,24 @@ function scheduleOf(task: TaskOptions, madeAt: number, prefix: string): Schedule
     throw invalid(
       `${prefix}${given[1]}`,
       task[given[1] as 'at'],
-      `only one of ${KINDS.join(', ')}; ${given[0]} is given too`,
+      `only one of ${KINDS.join(', ')}, but \`${given[0]}\` is also set`,
     )
   const [kind] = given
   const recurring = kind === 'every' || kind === 'cron' || kind === 'rrule'
   for (const [, { option: field }] of RECURRING) {
     if (task[field] !== undefined && !recurring)
-      throw invalid(`${prefix}${field}`, task[field], 'nothing here: it goes with every, cron or rrule')
+      throw invalid(
+        `${prefix}${field}`,
+        task[field],
+        'no value, because this option requires `every`, `cron` or `rrule`',
+      )
   }
   for (const field of ['from', 'anchor'] as const) {
     if (task[field] !== undefined && kind !== 'every')
-      throw invalid(`${prefix}${field}`, task[field], 'nothing here: it goes with every')
+      throw invalid(`${prefix}${field}`, task[field], 'no value, because this option requires `every`')
   }
   if (task.dst !== undefined && kind !== 'cron' && kind !== 'rrule')
-    throw invalid(`${prefix}dst`, task.dst, 'nothing here: it goes with cron or rrule')
+    throw invalid(`${prefix}dst`, task.dst, 'no value, because this option requires `cron` or `rrule`')
   if (task.tz !== undefined) zone(task.tz, `${prefix}tz`)
   if (kind === undefined) return { kind: 'at', at: madeAt }
   if (kind === 'after') {
@@ -388,7 +403,7 @@ function recurringOf(task: TaskOptions, context: InstantContext, prefix: string)
   const recurring = keepInto<Recurring>({}, RECURRING, task, prefix, context)
   const { start, end } = recurring
   if (start !== undefined && end !== undefined && end < start)
-    throw invalid(`${prefix}end`, task.end, 'an instant that is not before start')
+    throw invalid(`${prefix}end`, task.end, 'a time that is not before `start`')
   const hasCalendars = (task.except ?? task.only ?? task.otherwise) !== undefined
   return hasCalendars ? { ...recurring, ...keptCalendars(task, prefix) } : recurring
 }
@@ -424,16 +439,20 @@ function checkFires(
   if (isOwnId && isPast(recurrence, schedule, madeAt)) return
   if (schedule.kind === 'cron' && schedule.isRrule) {
     const why = isPast(recurrence, schedule, madeAt)
-      ? 'all its instants are past'
-      : 'no day and time fits all its parts'
-    throw invalid(`${prefix}rrule`, schedule.pattern, `a rule that fires: ${why}, within its start and end`)
+      ? 'all its occurrences are in the past'
+      : 'no date matches all parts of the rule'
+    throw invalid(
+      `${prefix}rrule`,
+      schedule.pattern,
+      `a rule with an occurrence between \`start\` and \`end\`, but ${why}`,
+    )
   }
   const field = schedule.kind === 'cron' ? 'cron' : 'every'
   const value = schedule.kind === 'cron' ? schedule.pattern : schedule.everyMs
   throw invalid(
     `${prefix}${field}`,
     value,
-    'a schedule that fires: within its start, end and dst this one never does',
+    'a schedule with at least one occurrence. Check `start`, `end` and `dst`',
   )
 }
 
@@ -445,11 +464,19 @@ function policyOf(
 ): Partial<Policy> {
   const guarantee = task.guarantee ?? profile.guarantee ?? DEFAULT_POLICY.guarantee
   if (guarantee === 'at-most-once' && task.retry !== undefined && task.retry !== false) {
-    throw invalid(`${prefix}retry`, task.retry, 'no retry: an at-most-once task is started once')
+    throw invalid(
+      `${prefix}retry`,
+      task.retry,
+      'false or no value, because an at-most-once task is never retried',
+    )
   }
   const policy = keepInto({ ...profile, guarantee }, POLICY, task, prefix)
   if (schedule.kind === 'at' && task.overlap !== undefined)
-    throw invalid(`${prefix}overlap`, task.overlap, 'nothing here: it goes with every, cron or rrule')
+    throw invalid(
+      `${prefix}overlap`,
+      task.overlap,
+      'no value, because this option requires `every`, `cron` or `rrule`',
+    )
   return policy
 }
 
@@ -477,7 +504,7 @@ function payloadText(payload: unknown, prefix: string): string {
   const json = jsonText(payload, PAYLOAD_BYTES_MAX)
   if (!('text' in json)) {
     const field = `${prefix}payload${json.path}`
-    const message = `${field} can't be kept, it is ${json.found}: allowed is a JSON value`
+    const message = `${field} cannot be stored, because it is ${json.found}. Expected a JSON value.`
     throw new CarillonError('INVALID', message, { field })
   }
   const { text } = json
@@ -485,7 +512,7 @@ function payloadText(payload: unknown, prefix: string): string {
   const bytes = bytesOf(text)
   if (bytes > PAYLOAD_BYTES_MAX) {
     const field = `${prefix}payload`
-    const message = `${field} has ${bytes} bytes as JSON: at most ${PAYLOAD_BYTES_MAX} are allowed; keep what is large elsewhere, and put its address here`
+    const message = `${field} is ${bytes} bytes as JSON, but the maximum is ${PAYLOAD_BYTES_MAX}. Store large data elsewhere and pass a reference to it.`
     throw new CarillonError('INVALID', message, { field })
   }
   return text
@@ -500,7 +527,7 @@ function bytesOf(text: string): number {
 export function checkId(id: unknown): string {
   if (typeof id === 'string' && (NAME_PATTERN.test(id) || RUN_ID.test(id))) return id
   const isTask = typeof (id as { id?: unknown } | null | undefined)?.id === 'string'
-  throw invalid('id', id, `the id of a task, or of a run${isTask ? ': write .id behind it' : ''}`)
+  throw invalid('id', id, `a task id or run id${isTask ? '. Pass task.id instead of the task object' : ''}`)
 }
 
 /** Ids that begin with `~` are of hidden tasks (wire/settings.ts). */

@@ -139,7 +139,7 @@ export function writeEntries(out: ByteWriter, entries: Iterable<StepEntry>, coun
 export function readEntries(reader: ByteReader): StepEntry[] {
   const count = reader.varuint()
   // Each step may have an undo and a note.
-  if (count > 4 * STEPS_MAX) throw new CorruptBytes(`${count} steps`)
+  if (count > 4 * STEPS_MAX) throw new CorruptBytes(`too many steps (${count})`)
   const entries: StepEntry[] = []
   for (let i = 0; i < count; i++) {
     const bits = reader.u8()
@@ -149,7 +149,7 @@ export function readEntries(reader: ByteReader): StepEntry[] {
     const key = reader.utf8(4 * STEP_KEY_MAX)
     const order = reader.varuint()
     const at = reader.f64()
-    if (Number.isNaN(at)) throw new CorruptBytes('a step without an instant')
+    if (Number.isNaN(at)) throw new CorruptBytes('a step has no timestamp')
     const ms = reader.varuint()
     const tries = reader.varuint()
     const view = reader.lenBytes(STEP_BYTES_MAX)

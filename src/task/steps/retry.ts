@@ -24,11 +24,17 @@ export function changeOfSteps({ steps }: Run, id: string, { payload, from, asItI
   if (payload === undefined && from === undefined && (asItIs !== true || steps === undefined))
     return () => undefined
   if (steps === undefined || steps.version === 0)
-    throw new CarillonError('CONFLICT', `run ${id} has no steps that could stay done`)
+    throw new CarillonError(
+      'CONFLICT',
+      `Run ${id} has no stored steps to resume from. Retry it without options.`,
+    )
   const body = payload === undefined ? undefined : Buffer.from(payload)
   const lack = body && steps.lack(0, body.length)
   if (lack !== undefined)
-    throw new CarillonError('TOO_MANY', `run ${id} has no room for this payload: it has kept ${lack}`)
+    throw new CarillonError(
+      'TOO_MANY',
+      `Cannot retry run ${id} with this payload, because the run already stores ${lack}. Use a smaller payload.`,
+    )
   const first = from === undefined ? undefined : firstOf(steps, id, from)
   return () => {
     if (first !== undefined) goBack(steps, first)

@@ -76,7 +76,7 @@ test('places are all taken only when each has a holder that lives', async () => 
   slots.tokens.set(1, 'a').set(2, 'b')
   const options = { ...LEASE_OPTIONS, slots: 2, asMesh: true }
   const refused = expect(takeSlot(slots as unknown as DatabaseSlots, options)).rejects.toThrow(
-    'all 2 places in the database are taken',
+    'All 2 slots in the database are taken',
   )
   await vi.advanceTimersByTimeAsync(6000)
   await refused

@@ -127,7 +127,7 @@ describe('a node in place 1, beside one in place 2', () => {
 
   test('says that one has died', async () => {
     await shown(known(2, 5, { held: held({ addresses: ['database:2'], isOver: true }) }), 500)
-    expect([taken, lines]).toEqual([[2], [expect.stringContaining('has ended without closing')]])
+    expect([taken, lines]).toEqual([[2], [expect.stringContaining('stopped without a graceful shutdown')]])
   })
 
   test('gives a holder that it has not heard yet a whole lease, and one that has gone away less', async () => {

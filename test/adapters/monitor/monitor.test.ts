@@ -21,7 +21,7 @@ test('health needs no token, and metrics do', async () => {
   expect(answers.map(({ status }) => status)).toEqual([200, 200, 401])
   const wrong = await fetch(`${url}/metrics`, { headers: { authorization: 'Bearer another-token' } })
   expect(wrong.status).toBe(401)
-  expect(await wrong.text()).toContain('not the right one')
+  expect(await wrong.text()).toContain('The token is invalid')
   const right = await fetch(`${url}/metrics`, asOwner)
   expect([right.status, await right.text()]).toEqual([200, 'runs 1\n'])
 })

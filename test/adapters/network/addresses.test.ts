@@ -15,11 +15,11 @@ test.each<[string, string, number]>([
 })
 
 test.each<[string, RegExp]>([
-  ['fe80::1%eth0', /of one link alone .* '\[::\]:7400'/],
-  ['[fe80::1%25eth0]:7400', /of one link alone/],
-  ['FE80::1', /of one link alone/],
-  ['[febf::1]:7400', /of one link alone/],
-  ['fd00::2%eth0', /with the name of an interface/],
+  ['fe80::1%eth0', /a link-local address .* '\[::\]:7400'/],
+  ['[fe80::1%25eth0]:7400', /a link-local address/],
+  ['FE80::1', /a link-local address/],
+  ['[febf::1]:7400', /a link-local address/],
+  ['fd00::2%eth0', /with an interface name/],
   ['http://10.0.0.2:7400', /host and port, like/],
   ['10.0.0.2:99999', /host and port, like/],
   ['', /host and port, like/],

@@ -218,8 +218,8 @@ test('an interface that does not work is told in a line that says what to do', (
   return link.run(1).then(() => {
     link.fail('10.0.0.1', 'EADDRINUSE')
     expect(link.lines).toEqual([
-      "mdns does not work over 10.0.0.1 (EADDRINUSE): nodes there are not found, and don't find this one. Allow " +
-        'multicast to 224.0.0.251, port 5353, or name addresses of nodes in join',
+      'mDNS discovery does not work on 10.0.0.1 (EADDRINUSE). Allow ' +
+        'multicast to 224.0.0.251, port 5353, or list node addresses in `join`.',
     ])
   })
 })

@@ -57,7 +57,10 @@ describe('at the well-known port', () => {
   test('a node that may not listen reports why', async () => {
     const { it, lines, dialled } = rendezvous('EACCES')
     await dialled({ kind: 'failed', why: 'refused' })
-    expect([it.isHeld, lines]).toEqual([false, [expect.stringContaining("this node can't (EACCES)")]])
+    expect([it.isHeld, lines]).toEqual([
+      false,
+      [expect.stringContaining('this node cannot listen on that port (EACCES)')],
+    ])
   })
 
   test('another program on the port is reported, unless a node is just starting or ending there', async () => {
@@ -66,8 +69,8 @@ describe('at the well-known port', () => {
     expect(lines).toEqual([])
     await dialled(FAILED)
     expect(lines).toEqual([
-      '127.0.0.1:7500, where nodes of this host meet (join "local:7500"): who has it does not answer as a node ' +
-        'of a mesh does. Stop it, or name another port on all of them, like "local:7500"',
+      'Local discovery (join "local:7500") failed at 127.0.0.1:7500: the process on that port is not a ' +
+        'Carillon node. Stop that process, or set another port on all nodes, like "local:7500".',
     ])
     expect([it.isHeld, listened]).toEqual([false, []])
   })
@@ -155,7 +158,7 @@ describe('real nodes that were told a port of this host', () => {
     const node = await start(`local:${port}`, { refused: refusal => refusals.push(refusal) })
     await eventually(() => refusals.length > 0, 'it says so')
     expect(refusals).toMatchObject([
-      { code: 'UNREACHABLE', line: expect.stringContaining('does not answer as a node') },
+      { code: 'UNREACHABLE', line: expect.stringContaining('is not a Carillon node') },
     ])
     expect(node.isAtRendezvous).toBe(false)
   })

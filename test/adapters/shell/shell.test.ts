@@ -110,10 +110,10 @@ describe('a command', () => {
 
   test('whose shell or folder is not there is refused, and said', async () => {
     expect((await rejection(run({ command: 'ls', shell: '/no/such/shell' }))).message).toMatch(
-      /^\/no\/such\/shell can't be started: /,
+      /^Cannot start \/no\/such\/shell: /,
     )
     expect((await rejection(run({ command: 'ls', cwd: '/no/such/folder' }))).message).toMatch(
-      /can't be started in \/no\/such\/folder/,
+      /^Cannot start \S+ in \/no\/such\/folder/,
     )
   })
 })
@@ -300,7 +300,7 @@ describe('the handler', () => {
   ])('if %j is allowed: does %j run? %s', async (allow, command, runs) => {
     if (runs) return expect(await handle(allow, { command })).toMatchObject({ exitCode: 0 })
     const error = await rejection(handle(allow, { command }))
-    expect(error.message).toContain(`the command ${JSON.stringify(command)} is not allowed`)
+    expect(error.message).toContain(`The command ${JSON.stringify(command)} is not allowed`)
     expect(error.retryable).toBe(false)
   })
 
@@ -309,9 +309,9 @@ describe('the handler', () => {
     [{}, /needs a command/],
     [{ command: '' }, /needs a command/],
     [{ command: ['ls'] }, /needs a command/],
-    [{ command: 'ls', cwd: 5 }, /cwd of a shell task is a text, not number/],
-    [{ command: 'ls', shell: null }, /shell of a shell task is a text/],
-    [{ command: 'ls', stdin: {} }, /stdin of a shell task is a text/],
+    [{ command: 'ls', cwd: 5 }, /cwd of a shell task must be a string, not number/],
+    [{ command: 'ls', shell: null }, /shell of a shell task must be a string/],
+    [{ command: 'ls', stdin: {} }, /stdin of a shell task must be a string/],
     [{ command: 'ls', env: 'A=b' }, /env of a shell task/],
     [{ command: 'ls', env: { A: 1 } }, /env of a shell task/],
   ])('refuses the payload %j for good', async (payload, why) => {

@@ -157,13 +157,13 @@ describe('openDataDir', () => {
     [
       'a newer one',
       '{"format":2,"product":"carillon"}',
-      /format 2, .* knows format 1\. Use the Carillon that wrote it/,
+      /format 2, .* supports format 1\. Use the version that wrote the data/,
     ],
     ['no number', '{"format":"1","product":"carillon"}', /format "1"/],
-    ['another product', '{"format":1,"product":"bells"}', /not Carillon's, or damaged/],
-    ['null', 'null', /not Carillon's, or damaged/],
-    ['nothing', '', /not Carillon's, or damaged/],
-    ['garbage', '\u0000\u0001'.repeat(3000), /not Carillon's, or damaged/],
+    ['another product', '{"format":1,"product":"bells"}', /corrupt or belongs to another program/],
+    ['null', 'null', /corrupt or belongs to another program/],
+    ['nothing', '', /corrupt or belongs to another program/],
+    ['garbage', '\u0000\u0001'.repeat(3000), /corrupt or belongs to another program/],
   ]
 
   test.each(strangeFormats)(
@@ -184,7 +184,7 @@ describe('openDataDir', () => {
     await writeFile(join(path, 'thesis.tex'), 'x')
     const opening = openDataDir(path, { clock })
     await expect(opening).rejects.toMatchObject({ code: 'STORE_FORMAT' })
-    await expect(opening).rejects.toThrow(/not empty \(it holds thesis\.tex\)/)
+    await expect(opening).rejects.toThrow(/not empty \(it contains thesis\.tex\)/)
     expect(await readdir(path)).toEqual(['thesis.tex'])
   })
 
@@ -209,7 +209,7 @@ describe('openDataDir', () => {
     for (const name of ['/proc/carillon', '/proc/carillon/data']) {
       const opening = openDataDir(name, { clock })
       await expect(opening).rejects.toMatchObject({ code: 'STORE_FAILED' })
-      await expect(opening).rejects.toThrow(/could not make the data directory .*ENOENT/)
+      await expect(opening).rejects.toThrow(/Cannot create the data directory .*ENOENT/)
     }
   })
 
@@ -227,7 +227,7 @@ describe('openDataDir', () => {
     // Root may read everything: the call is made as a user without rights.
     const asked = await asNobody(parent, () => openDataDir(join(closed, 'data'), { clock }))
     expect(asked).toMatchObject({ code: 'STORE_FAILED' })
-    expect(String(asked)).toMatch(/no permission .*EACCES/)
+    expect(String(asked)).toMatch(/No permission .*EACCES/)
   })
 
   test('opens one of two that come at the same time', async () => {

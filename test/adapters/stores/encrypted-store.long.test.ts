@@ -94,7 +94,7 @@ test('`carillon up` takes keys from a file or a variable; doctor and version 0.1
   const up = [main, 'up', '--data', dataDir, '--http', 'off', '--for', '1ms']
   const says = (text: string) => expect.stringContaining(text)
 
-  expect(run(up)).toEqual([1, says('no key is given')])
+  expect(run(up)).toEqual([1, says('no key is configured')])
   expect(run(up, { CARILLON_ENCRYPTION_KEYS: '' })).toEqual([2, says('is empty')])
   expect(run(up, { CARILLON_ENCRYPTION_KEYS: `${B},${A}` })).toEqual([0, says('no longer')])
   writeFileSync(join(folder, 'keys'), `# the key of the store, since the first of May\r\n${B}\r\n# old\r\n`)

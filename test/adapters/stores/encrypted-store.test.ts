@@ -174,7 +174,7 @@ describe('a node with keys', { timeout: 60_000 }, () => {
     const lines: string[] = []
     await expectWhole(dataDir, [B, A], { log: (line: string) => lines.push(line) })
     expect(lines).toContain(
-      `the store is encrypted by the key ${new Cipher(B).id} now, and needs ${new Cipher(A).id} no longer`,
+      `The stored data is now encrypted with key ${new Cipher(B).id}. This node no longer needs key ${new Cipher(A).id}.`,
     )
     await expectWhole(dataDir, [`${B}\n`])
   })

@@ -94,7 +94,7 @@ describe('LevelStore on a full disk', () => {
     await writeUntilFull(store)
     // A table that LevelDB has begun in the background, of up to 400 KB, is deleted again.
     expect((await store.space()).freeBytes).toBeLessThan(MB)
-    await expect(store.reopen()).rejects.toThrow(/bytes free and needs 3145728/)
+    await expect(store.reopen()).rejects.toThrow(/bytes free, but the node needs 3145728/)
     expect(await store.get(key(1))).toEqual(blob(1, 100 * KB))
     rmSync(ballast)
     await store.reopen()

@@ -23,7 +23,7 @@ describe('LevelStore', () => {
     const before = await readdir(path)
     const opening = new LevelStore(path).open()
     await expect(opening).rejects.toMatchObject({ code: 'STORE_CORRUPT' })
-    await expect(opening).rejects.toThrow(/lost its file CURRENT/)
+    await expect(opening).rejects.toThrow(/its CURRENT file is missing/)
     expect(await readdir(path)).toEqual(before)
   })
 

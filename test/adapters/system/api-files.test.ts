@@ -32,7 +32,7 @@ describe('the token of a data directory', () => {
     await apiToken(dir)
     await chmod(join(dir, 'TOKEN'), 0o644)
     await expect(apiToken(dir)).rejects.toThrow(
-      /TOKEN is open to others \(mode 0644\): allowed is 0600; `chmod 600/,
+      /TOKEN is accessible to other users \(mode 0644\)\. Run `chmod 600/,
     )
   })
 
@@ -40,13 +40,13 @@ describe('the token of a data directory', () => {
     'that is none is refused: %j',
     async text => {
       await writeFile(join(dir, 'TOKEN'), text, { mode: 0o600 })
-      await expect(apiToken(dir)).rejects.toThrow(/holds no token/)
+      await expect(apiToken(dir)).rejects.toThrow(/does not contain a valid token/)
     },
   )
 
   test('that cannot be read or written is said, with its path', async () => {
     await expect(apiToken(join(dir, 'nowhere'))).rejects.toThrow(
-      /could not read or write .*nowhere\/TOKEN: ENOENT/,
+      /Cannot read or write .*nowhere\/TOKEN: ENOENT/,
     )
   })
 })

@@ -115,7 +115,7 @@ test('a task with a rule and a calendar is previewed, explained, skipped, listed
     /2050-12-26 08:00:00\), after a skip +rrule FREQ=DAILY \(Europe\/Paris\), except france, skips 2050-12-23 09:00, 2050-12-24\n/,
   )
   expect(await said('skip daily 2050-12-26 10:00')).toMatch(
-    /^2 .*\(Europe\/Paris\).*the next one is 2050-12-27 09:00:00/,
+    /^2 .*\(Europe\/Paris\).*the next occurrence is 2050-12-27 09:00:00/,
   )
   expect(await said('skip daily --undo')).toMatch(
     /^daily no longer skips 2050-12-23 09:00:00, 2050-12-24 09:00:00 /,
@@ -167,7 +167,7 @@ test('--except takes a list, and a skip at a time that is a little late names th
   )
   expect(await said('preview listed --count 1')).toMatch(/"one".*"two".*2050-03-03T00:00:00Z/s)
   expect(await said('skip listed 2050-03-04T01:00')).toMatch(
-    /^2 .*none then, but at 2050-03-04 00:00:00, the next one is 2050-03-05 00:00:00/,
+    /^2 .*no occurrence at that time \(the previous one is 2050-03-04 00:00:00\), and the next occurrence is 2050-03-05 00:00:00/,
   )
 })
 

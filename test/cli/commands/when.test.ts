@@ -24,7 +24,7 @@ test('it is scheduled, listed, shown, previewed and explained', async () => {
   )
   expect(await cli('schedule', 'work', '--id', 'load', '--when', 'report')).toMatchObject({
     code: 2,
-    err: expect.stringContaining('makes a circle'),
+    err: expect.stringContaining('creates a dependency cycle'),
   })
 })
 

@@ -116,7 +116,7 @@ describe.runIf(hasPostgres)('with PostgreSQL', { timeout: 120_000 }, () => {
   test('names a database that cannot be read, without its password', async () => {
     const { code, err } = await carillon(['import', 'pg-boss', server.url('missing', 'test:hush')])
     expect(code).toBe(3)
-    expect(err).toContain("/missing can't be read")
+    expect(err).toMatch(/Cannot read \S+\/missing: /)
     expect(err).not.toContain('hush')
   })
 })

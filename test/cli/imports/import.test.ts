@@ -71,5 +71,5 @@ test('refuses a wrong name, zone or address before it reads', async () => {
   const { cli } = await realNode({})
   expect((await cli('import', 'agenda', '-', '--name', 'a b')).err).toContain('--name')
   expect((await cli('import', 'agenda', '-', '--tz', 'Mars')).err).toContain("--tz 'Mars'")
-  expect((await cli('import', 'bullmq', 'queues')).err).toContain('no address like redis://')
+  expect((await cli('import', 'bullmq', 'queues')).err).toContain('must be a URL such as redis://')
 })

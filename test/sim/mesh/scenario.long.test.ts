@@ -96,34 +96,34 @@ describe('refuses', () => {
   const strike = { fault: 'crash', atMs: 1, lastsMs: 1, nodes: [0] }
   const call = { atMs: 1, client: 0, method: 'cancel', tasks: [{ id: 'a' }] }
   test.each([
-    [{ ...CALM, seed: undefined }, 'seed is missing: allowed is a whole number from 0'],
-    [{ ...CALM, minutes: -1 }, 'minutes is -1: allowed is a number of virtual minutes from 0'],
-    [{ ...CALM, nodes: 0 }, 'nodes is 0: allowed is a whole number from 1 to 100, or an array of'],
-    [{ ...CALM, profil: 'lan' }, 'profil is not known: did you mean profile?'],
-    [{ ...CALM, profile: 'moon' }, 'profile is "moon": allowed is one of local, lan, wan'],
+    [{ ...CALM, seed: undefined }, 'seed is missing. Expected a whole number from 0'],
+    [{ ...CALM, minutes: -1 }, 'minutes is -1. Expected a number of virtual minutes from 0'],
+    [{ ...CALM, nodes: 0 }, 'nodes is 0. Expected a whole number from 1 to 100, or an array of'],
+    [{ ...CALM, profil: 'lan' }, 'profil is not a known option. Did you mean profile?'],
+    [{ ...CALM, profile: 'moon' }, 'profile is "moon". Expected one of local, lan, wan'],
     [
       { ...CALM, strikes: [{ ...strike, fault: 'crush' }] },
-      'strikes[0].fault is "crush": allowed is one of crash,',
+      'strikes[0].fault is "crush". Expected one of crash,',
     ],
     [
       { ...CALM, strikes: [strike, { ...strike, nodes: [3] }] },
-      'strikes[1].nodes[0] is 3: allowed is the number of a node, 0 to 2',
+      'strikes[1].nodes[0] is 3. Expected the number of a node, 0 to 2',
     ],
     [
       { ...CALM, strikes: [{ ...strike, fault: 'halves' }] },
-      'strikes[0].others is undefined: allowed is an array of numbers of nodes',
+      'strikes[0].others is undefined. Expected an array of numbers of nodes',
     ],
     [
       { ...CALM, tasks: { calls: [{ ...call, method: 'kill' }] } },
-      'tasks.calls[0].method is "kill": allowed is one of schedule,',
+      'tasks.calls[0].method is "kill". Expected one of schedule,',
     ],
     [
       { ...CALM, tasks: { clients: 2, calls: [{ ...call, client: 2 }] } },
-      'tasks.calls[0].client is 2: allowed is the number of a client, 0 to 1',
+      'tasks.calls[0].client is 2. Expected the number of a client, 0 to 1',
     ],
     [
       { ...CALM, tasks: { calls: [{ ...call, tasks: [] }] } },
-      'tasks.calls[0].tasks is []: allowed is an array of 1 or more',
+      'tasks.calls[0].tasks is []. Expected an array of 1 or more',
     ],
   ])('%j', (value, why) => {
     expect(() => checkScenario(JSON.parse(JSON.stringify(value)))).toThrow(why)
@@ -135,6 +135,6 @@ describe('refuses', () => {
     writeFileSync(file, '{ "seed": 1,')
     expect(() => readScenario(file)).toThrow(file)
     writeFileSync(file, readFileSync(file, 'utf8').replace(',', '}'))
-    expect(() => readScenario(file)).toThrow(`${file}: about is missing: allowed is a text`)
+    expect(() => readScenario(file)).toThrow(`${file}: about is missing. Expected a text`)
   })
 })

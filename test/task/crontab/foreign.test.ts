@@ -165,13 +165,13 @@ test('whatever the fields of EventBridge are, the pattern of the hint comes at t
 test.each([
   ['10 * * * ? * /job', 'write 10 * * * *'],
   ['0 0 12 ? * 2-6 * /job', 'write 0 12 * * 1-5'],
-  ['0 0 12 ? * 2-6 /job', "2-6, or 0 12 * * 1-5 if it is Quartz's, where Sunday is 1"],
+  ['0 0 12 ? * 2-6 /job', '2-6, or 0 12 * * 1-5 if this is a Quartz pattern, where Sunday is 1'],
   ['0 0 12 * * MON-FRI /job', 'write 0 12 * * MON-FRI'],
   ['H 2 * * * /job', 'write ~ 2 * * *'],
   ['H(0-29)/10 * * * * /job', 'write 0~29/10 * * * *'],
   ['@every 5m /job', 'write */5 * * * *'],
-  ['CRON_TZ=Asia/Tokyo 0 6 * * * /job', 'on a line of its own'],
-  ['TZ=Asia/Tokyo 0 6 * * * /job', 'on a line of its own'],
+  ['CRON_TZ=Asia/Tokyo 0 6 * * * /job', 'on a separate line'],
+  ['TZ=Asia/Tokyo 0 6 * * * /job', 'on a separate line'],
 ])('a crontab with the line %s is told: %s', (line, hint) => {
   const { refused, entries } = parseCrontab(line, { form: 'user' })
   expect(entries).toEqual([])

@@ -176,7 +176,7 @@ describe('variables', () => {
     )
     expect(entries.map(({ command }) => command)).toEqual(['b', 'c', 'd'])
     expect(refused.map(({ line }) => line)).toEqual([1, 2])
-    expect(refused[1]?.reason).toBe('has no time zone: the CRON_TZ of line 1 is none')
+    expect(refused[1]?.reason).toBe('has no time zone, because CRON_TZ on line 1 is invalid')
   })
 
   test('LOGNAME and USER are those of the account, and can not be set', () => {
@@ -244,22 +244,22 @@ describe('a line that is not taken', () => {
     ['user', '1,,2 * * * * ls', /an item of the list is empty/],
     ['user', '*/0 * * * * ls', /a step is 1-60/],
     ['user', '0 0 30 feb * ls', /never fires/],
-    ['user', '1~2~3 * * * * ls', /a random range is written/],
+    ['user', '1~2~3 * * * * ls', /invalid random range/],
     ['user', '@ ls', /unknown time '@'/],
     ['user', '@99999999999 ls', /1 to 316224000 seconds/],
-    ['user', '*/5 * * * * * ls', /no field for seconds or years/],
-    ['user', '５ * * * * ls', /a character in its time/],
+    ['user', '*/5 * * * * * ls', /no field for seconds, years/],
+    ['user', '５ * * * * ls', /invalid character in its time/],
     ['user', '* * * * *', /no command after the time/],
     ['user', '* * *', /3 of the 5 time fields/],
     ['user', '* * * * * %x', /no command/],
     ['user', '* * * * * a\0b', /NUL/],
-    ['user', 'MY-VAR!=x', /a variable whose name/],
-    ['user', '1A=x', /a variable whose name/],
-    ['user', 'A="x', /quote is not closed/],
+    ['user', 'MY-VAR!=x', /a variable with an invalid name/],
+    ['user', '1A=x', /a variable with an invalid name/],
+    ['user', 'A="x', /no closing quote/],
     ['system', '* * * * * root', /no command after the user 'root'/],
     ['system', '@daily', /no command after the time/],
-    ['system', '* * * * * ro%ot ls', /'ro%ot' where the system form has the name of a user/],
-    ['system', '* * * * * -n root ls', /'-n' where the system form/],
+    ['system', '* * * * * ro%ot ls', /'ro%ot' where a system crontab needs a user name/],
+    ['system', '* * * * * -n root ls', /'-n' where a system crontab/],
   ])('in the %s form: %j', (form, line, reason) => {
     const crontab = parseCrontab(`# first\n${line}\n@daily root ls`, { form })
     expect(crontab.refused).toEqual([{ line: 2, text: line, reason: expect.stringMatching(reason) }])
@@ -269,7 +269,7 @@ describe('a line that is not taken', () => {
   test('is shown in part if it is long', () => {
     const [long] = user(`* * * * * ${'x'.repeat(CRONTAB_LINE_LENGTH_MAX)}`).refused
     expect(long?.reason).toBe(
-      `has ${CRONTAB_LINE_LENGTH_MAX + 10} characters; at most ${CRONTAB_LINE_LENGTH_MAX} are allowed`,
+      `has ${CRONTAB_LINE_LENGTH_MAX + 10} characters, but the maximum is ${CRONTAB_LINE_LENGTH_MAX}`,
     )
     expect(long?.text).toHaveLength(200)
   })
@@ -283,7 +283,7 @@ describe('a line that is not taken', () => {
     const many = (count: number, line: (i: number) => string): Crontab =>
       user(...Array.from({ length: count }, (_, i) => line(i)))
     expect(many(101, i => `V${i}=1`).refused).toMatchObject(
-      [{ line: 101, reason: /one variable too many/ }].map(each => ({
+      [{ line: 101, reason: /exceeds the limit of 100 variables/ }].map(each => ({
         ...each,
         reason: expect.stringMatching(each.reason),
       })),
@@ -291,18 +291,22 @@ describe('a line that is not taken', () => {
     const zones = Intl.supportedValuesOf('timeZone').slice(0, 201)
     expect(many(201, i => `CRON_TZ=${zones[i]}`).refused.map(({ line }) => line)).toEqual([201])
     const patterns = many(40_000, i => `${i % 60} ${Math.floor(i / 60) % 24} ${(i % 28) + 1},1 * * ls`)
-    expect(patterns.refused.every(({ reason }) => reason.includes('one pattern too many'))).toBe(true)
+    expect(patterns.refused.every(({ reason }) => reason.includes('limit on distinct cron patterns'))).toBe(
+      true,
+    )
     expect(patterns.entries.length + patterns.refused.length).toBe(40_000)
   })
 
   test('only a default zone that is none throws', () => {
     expect(() => parseCrontab('', { form: 'user', tz: 'Mars/Base' })).toThrow(/not an IANA time zone/)
-    expect(() => parseCrontab('', { form: 'user', zone: 'UTC' } as never)).toThrow(/^zone is not known/)
+    expect(() => parseCrontab('', { form: 'user', zone: 'UTC' } as never)).toThrow(
+      /^zone is not a known option/,
+    )
   })
 
   test('and, from plain JavaScript, a form or a text that is none', () => {
     const loose = parseCrontab as (text: unknown, options?: unknown) => unknown
-    expect(() => loose('')).toThrow(/form is undefined: allowed is 'auto'/)
+    expect(() => loose('')).toThrow(/form is undefined\. Expected 'auto'/)
     expect(() => loose('', { form: 'usr' })).toThrow(/form is "usr"/)
     expect(() => loose(undefined, { form: 'auto' })).toThrow(/text is undefined/)
   })

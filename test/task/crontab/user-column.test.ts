@@ -51,7 +51,7 @@ test.each(SYSTEM)('an account and its command: %s', rest => {
   expect([form, `${entries[0]?.user} ${entries[0]?.command}`]).toEqual(['system', rest.replace(' -q ', ' ')])
   expect(
     warnings.every(({ reason }) =>
-      /^has -n or -q|account.*name the form: 'user' \(--form user\)/.test(reason),
+      /^has the flag -n or -q|user name.*set form: 'user' \(--form user\)/.test(reason),
     ),
   ).toBe(true)
 })
@@ -59,9 +59,9 @@ test.each(SYSTEM)('an account and its command: %s', rest => {
 test.each(USER)('a command alone: %s', rest => {
   const { form, entries, warnings } = read(`*/5 * * * * ${rest}\n`)
   expect([form, entries[0]?.command]).toEqual(['user', rest])
-  expect(
-    warnings.every(({ reason }) => /command.*name the form: 'system' \(--form system\)/.test(reason)),
-  ).toBe(true)
+  expect(warnings.every(({ reason }) => /command.*set form: 'system' \(--form system\)/.test(reason))).toBe(
+    true,
+  )
 })
 
 test('a certain form is taken without a notice, and outweighs uncertain ones', () => {

@@ -313,18 +313,18 @@ describe('payloads', () => {
 })
 
 test.each<[unknown, string]>([
-  [5n, "payload can't be kept, it is a BigInt (write it as text): allowed is a JSON value"],
+  [5n, 'payload cannot be stored, because it is a BigInt (convert it to a string). Expected a JSON value.'],
   [
     { order: [1, { total: 5n }] },
-    "payload.order[1].total can't be kept, it is a BigInt (write it as text): allowed is a JSON value",
+    'payload.order[1].total cannot be stored, because it is a BigInt (convert it to a string). Expected a JSON value.',
   ],
   [
     { toJSON: () => undefined },
-    "payload can't be kept, it is an object whose toJSON gives no JSON: allowed is a JSON value",
+    'payload cannot be stored, because it is an object whose toJSON() returns no JSON value. Expected a JSON value.',
   ],
   [
     { toJSON: () => { throw new Error('no') } }, // biome-ignore format: one line
-    "payload can't be kept, it is an object that JSON.stringify refuses (no): allowed is a JSON value",
+    'payload cannot be stored, because it is an object that JSON.stringify rejects (no). Expected a JSON value.',
   ],
 ])('the refusal of payload %# is a sentence', (payload, message) => {
   expect(refusal({ name: 'x', payload }).message).toBe(message)
@@ -368,8 +368,8 @@ describe('refusals name the field, the value and what is allowed', () => {
     [{ name: 'x', cron: '0 9 * * *', dst: { gap: 'jump' } }, 'dst.gap', '"jump"', "'shift'"],
     [{ name: 'x', dst: {} }, 'dst', '{}', 'cron'],
     [{ name: 'x', every: '1h', start: NOW, end: NOW - 1 }, 'end', String(NOW - 1), 'start'],
-    [{ name: 'x', cron: '0 9 * * *', end: NOW - 1 }, 'cron', '0 9 * * *', 'fires'],
-    [{ name: 'x', max: 3 }, 'max', '3', 'every, cron or rrule'],
+    [{ name: 'x', cron: '0 9 * * *', end: NOW - 1 }, 'cron', '0 9 * * *', 'at least one occurrence'],
+    [{ name: 'x', max: 3 }, 'max', '3', '`every`, `cron` or `rrule`'],
     [{ name: 'x', every: '1h', max: 0 }, 'max', '0', 'from 1'],
     [{ name: 'x', guarantee: 'twice' }, 'guarantee', '"twice"', "'exactly-once'"],
     [{ name: 'x', precision: 1 }, 'precision', '1', "'high'"],
@@ -424,11 +424,11 @@ describe('refusals name the field, the value and what is allowed', () => {
   })
 
   test.each<[object, string, string]>([
-    [{ name: 'x', nmae: 'y' }, 'nmae', 'did you mean name?'],
-    [{ name: 'x', crons: '* * * * *' }, 'crons', 'did you mean cron?'],
-    [{ name: 'x', Priority: 1 }, 'Priority', 'did you mean priority?'],
-    [{ name: 'x', retry: { bsae: 5 } }, 'retry.bsae', 'did you mean base?'],
-    [{ name: 'x', dst: { gaps: 'skip' }, cron: '@daily' }, 'dst.gaps', 'did you mean gap?'],
+    [{ name: 'x', nmae: 'y' }, 'nmae', 'Did you mean name?'],
+    [{ name: 'x', crons: '* * * * *' }, 'crons', 'Did you mean cron?'],
+    [{ name: 'x', Priority: 1 }, 'Priority', 'Did you mean priority?'],
+    [{ name: 'x', retry: { bsae: 5 } }, 'retry.bsae', 'Did you mean base?'],
+    [{ name: 'x', dst: { gaps: 'skip' }, cron: '@daily' }, 'dst.gaps', 'Did you mean gap?'],
     [{ name: 'x', zzzzzz: 1 }, 'zzzzzz', 'payload'],
   ])('suggests the nearest name for %j', (options, field, hint) => {
     const error = refusal(options)

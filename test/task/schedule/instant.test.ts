@@ -75,14 +75,14 @@ test.each([
 ])('%.40s is refused, and quickly', text => {
   const refuse = (): void =>
     expect(refusal(text, { tz: 'UTC' })).toMatch(
-      /^at is .{2,110}: allowed is a Date, epoch milliseconds, or ISO/,
+      /^at is .{2,110}\. Expected a Date, epoch milliseconds, or ISO/,
     )
   expect(cpuMsOf(refuse)).toBeLessThan(500)
 })
 
 test('an offset that the zone beside it does not have then is refused', () => {
   expect(refusal('2030-01-31T10:00:00+02:00[Europe/Paris]')).toMatch(
-    /allowed is an offset that Europe\/Paris has/,
+    /Expected an offset that Europe\/Paris has/,
   )
 })
 
@@ -134,14 +134,14 @@ test.each<[unknown, string]>([
   [{ toDate: () => new Date() }, 'a Date: write .toDate() behind it'],
   [{ toJSDate: () => new Date() }, 'a Date: write .toJSDate() behind it'],
   [{ epochMilliseconds: 5 }, 'write .epochMilliseconds behind it'],
-  [new Date(Number.NaN), 'an invalid Date: allowed is'],
-  [Number.NaN, 'at is NaN: allowed is'],
-  [Number.POSITIVE_INFINITY, 'at is Infinity: allowed is'],
-  [null, 'at is null: allowed is'],
-  [true, 'at is true: allowed is'],
-  [{}, 'at is {}: allowed is'],
-  [[], 'at is []: allowed is'],
-  [5n, 'at is 5n: allowed is'],
+  [new Date(Number.NaN), 'an invalid Date. Expected'],
+  [Number.NaN, 'at is NaN. Expected'],
+  [Number.POSITIVE_INFINITY, 'at is Infinity. Expected'],
+  [null, 'at is null. Expected'],
+  [true, 'at is true. Expected'],
+  [{}, 'at is {}. Expected'],
+  [[], 'at is []. Expected'],
+  [5n, 'at is 5n. Expected'],
 ])('refuses %o', (value, text) => {
   expect(refusal(value)).toContain(text)
 })

@@ -166,7 +166,7 @@ export class Cluster {
   }
 
   async #carryOut<T>(work: () => Promise<T>): Promise<T> {
-    if (this.#isClosed) throw new CarillonError('CLOSED', `the store in ${this.name} is closed`)
+    if (this.#isClosed) throw new CarillonError('CLOSED', `The connection to ${this.name} is closed.`)
     try {
       return await work()
     } catch (error) {
@@ -185,7 +185,7 @@ export class Cluster {
       failure
     const { message, code } = error as Error & { readonly code?: unknown }
     const isNone = failure instanceof errors.NoHostAvailableError && error === failure
-    const text = `the store in ${this.name}: ${isNone ? 'no member of the cluster answers' : message}`
+    const text = `Storage error at ${this.name}: ${isNone ? 'no Cassandra node is responding' : message}`
     if (error instanceof errors.OperationTimedOutError) return new SilentServer('STORE_UNREACHABLE', text)
     // A table that another node has just made may not have reached each member.
     if (this.#isServing || /table (?:\S+\.)?carillon_\w+ does not exist/i.test(message))
@@ -245,7 +245,7 @@ async function cassandraDriver(): Promise<Driver> {
   try {
     return (await import('cassandra-driver')).default
   } catch (cause) {
-    const message = `the store is a Cassandra cluster, which needs the package cassandra-driver: ${installCommand('cassandra-driver')}`
+    const message = `Cassandra storage needs the package cassandra-driver. Install it with: ${installCommand('cassandra-driver')}`
     throw new CarillonError('UNSUPPORTED', message, { cause })
   }
 }

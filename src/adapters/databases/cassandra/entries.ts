@@ -283,6 +283,6 @@ function decodeIntent(bytes: Uint8Array, name: string): Intent {
   if (intent !== undefined) return intent
   throw new CarillonError(
     'STORE_CORRUPT',
-    `the store in ${name}: its last write is damaged, or of a later version`,
+    `Storage error at ${name}: the last write is corrupt or was made by a newer Carillon version. Upgrade Carillon, or restore a backup.`,
   )
 }

@@ -61,14 +61,13 @@ export function checkSync(
   if (isLax) return
   if (syncs.size === 0 && deadSlot === undefined)
     tell(
-      `the store in ${cluster.name} does not show system_views.settings to this node: see to it that commitlog_sync is batch or group`,
+      `Cannot read system_views.settings at ${cluster.name} to verify durability. Make sure that commitlog_sync is batch or group.`,
     )
   const [lax] = [...syncs].find(([, sync]) => sync === 'periodic') ?? []
   if (lax === undefined) return
   throw refusal(
     'UNSUPPORTED',
-    `${cluster.name} would lose tasks: ${lax} answers before its commit log is synced. ` +
-      "Set commitlog_sync to batch or group (it is periodic), or give durability: 'interval'",
+    `${cluster.name} could lose tasks: ${lax} acknowledges writes before syncing its commit log. Change commitlog_sync from periodic to batch or group, or accept the risk with durability: 'interval'`,
   )
 }
 
@@ -77,7 +76,7 @@ function datacenterOf({ name, datacenter }: CassandraUrl, all: readonly string[]
     return datacenter ?? (all[0] as string)
   throw refusal(
     'INVALID',
-    `${name} needs the datacenter of this node: add ${all.map(each => `?datacenter=${each}`).join(' or ')}`,
+    `${name} needs to know the datacenter of this node. Add ${all.map(each => `?datacenter=${each}`).join(' or ')} to the URL`,
   )
 }
 
@@ -93,15 +92,18 @@ async function checkReplication(
   const quoted = keyspace === keyspace.toLowerCase() ? keyspace : `"${keyspace}"`
   const wanted = `keyspace ${quoted} with replication = {'class': 'NetworkTopologyStrategy', '${datacenter}': 3}`
   if (row === undefined)
-    throw refusal('STORE_FAILED', `${name} has no such keyspace. Make it: create ${wanted}`)
+    throw refusal('STORE_FAILED', `${name} does not have this keyspace. Create it with: create ${wanted}`)
   if (!row.durable_writes)
     throw refusal(
       'UNSUPPORTED',
-      `${name} would lose tasks: its keyspace has no commit log. Set durable_writes to true`,
+      `${name} could lose tasks: its keyspace bypasses the commit log. Set durable_writes to true`,
     )
   const isSimple = row.replication.class?.endsWith('SimpleStrategy') === true
   if (isSimple ? cluster.datacenters.length > 1 : !(Number(row.replication[datacenter]) > 0))
-    throw refusal('UNSUPPORTED', `${name} names no replicas in ${datacenter}, as this would: alter ${wanted}`)
+    throw refusal(
+      'UNSUPPORTED',
+      `${name} has no replicas in datacenter ${datacenter}. Add them with: alter ${wanted}`,
+    )
 }
 
 async function checkMembers(cluster: Cluster, datacenter: string): Promise<Keyspace['syncs']> {
@@ -117,7 +119,7 @@ async function checkMembers(cluster: Cluster, datacenter: string): Promise<Keysp
       if (name === 'max_mutation_size' && Number(count) * (unit === 'M' ? 1024 : 1) < MUTATION_KIB_MIN)
         throw refusal(
           'UNSUPPORTED',
-          `${cluster.name} needs a max_mutation_size of 12MiB or more: ${address} has ${value}`,
+          `${cluster.name} needs a max_mutation_size of 12MiB or more, but ${address} has ${value}`,
         )
     }
   return syncs
@@ -149,10 +151,10 @@ async function checkQuorum(cluster: Cluster, quorum: string): Promise<void> {
   if (kept?.version !== undefined && kept.version !== quorum)
     throw refusal(
       'INVALID',
-      `${cluster.name} is used with ${kept.version}, not ${quorum}: all its nodes need the same`,
+      `${cluster.name} was set up with ${kept.version}, but this node uses ${quorum}. Use the same setting on all nodes`,
     )
 }
 
 function refusal(code: 'INVALID' | 'UNSUPPORTED' | 'STORE_FAILED', why: string): StartRefusal {
-  return new StartRefusal(code, `the store in ${why}`, { field: 'store' })
+  return new StartRefusal(code, `The database ${why}`, { field: 'store' })
 }

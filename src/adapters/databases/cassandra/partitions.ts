@@ -152,7 +152,10 @@ export class CassandraPartitions implements Partitions {
       const [row] = await this.#rows({ query, params: [this.#slot, partition, piece, key] })
       // A later holder of the slot has dropped the partition.
       if (!row?.value)
-        throw new CarillonError('STORE_UNREACHABLE', `the store in ${this.name}: a piece of a value is gone`)
+        throw new CarillonError(
+          'STORE_UNREACHABLE',
+          `Storage error at ${this.name}: a chunk of a stored value is missing.`,
+        )
       all.push(row.value)
     }
     return Buffer.concat(all)

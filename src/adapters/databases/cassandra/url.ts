@@ -37,12 +37,14 @@ export function readUrl(url: string): CassandraUrl {
     ports.some(port => port < 1 || port > 65_535)
   )
     throw invalid(
-      'a URL of Cassandra is cassandra://user:password@host:9042,other-host/keyspace, with %2F, %3F and %23 for /, ? and # in a password',
+      'expected a Cassandra URL such as cassandra://user:password@host:9042,other-host/keyspace. In a password, encode /, ? and # as %2F, %3F and %23',
     )
   const parameters = new URLSearchParams(query)
   for (const name of parameters.keys())
     if (!PARAMETERS.includes(name))
-      throw invalid(`a URL of Cassandra has no parameter '${name}', but ${PARAMETERS.join(', ')}`)
+      throw invalid(
+        `the Cassandra URL has the unknown parameter '${name}'. Valid parameters: ${PARAMETERS.join(', ')}`,
+      )
   return {
     name: `cassandra://${user ? `${user}@` : ''}${list}/${keyspace}`,
     hosts,
@@ -60,7 +62,9 @@ function tlsOf(parameters: URLSearchParams): ConnectionOptions | undefined {
   const mode = choice(parameters, 'sslmode', ['verify-full', 'verify-ca'])
   if (mode === undefined && files.length === 0) return undefined
   if (mode === 'verify-ca' && !parameters.has('sslrootcert'))
-    throw invalid('sslmode=verify-ca needs sslrootcert: else any certificate of a public authority would do')
+    throw invalid(
+      'sslmode=verify-ca needs sslrootcert. Without it, any certificate from a public authority would be accepted',
+    )
   // The driver's own default accepts any certificate.
   const tls: ConnectionOptions = { rejectUnauthorized: true }
   if (mode === 'verify-ca') tls.checkServerIdentity = () => undefined
@@ -69,7 +73,7 @@ function tlsOf(parameters: URLSearchParams): ConnectionOptions | undefined {
       tls[option] = readFileSync(parameters.get(name) as string, 'utf8')
     } catch (cause) {
       // Its value is not shown: it may be the key in place of its file.
-      throw invalid(`${name} can't be read: ${(cause as { code?: string }).code}`)
+      throw invalid(`cannot read the ${name} file: ${(cause as { code?: string }).code}`)
     }
   }
   return tls
@@ -78,17 +82,17 @@ function tlsOf(parameters: URLSearchParams): ConnectionOptions | undefined {
 function choice(parameters: URLSearchParams, name: string, values: readonly string[]): string | undefined {
   const value = parameters.get(name)?.toLowerCase()
   if (value === undefined || values.includes(value)) return value
-  throw invalid(`${name} in a URL of Cassandra is ${values.join(' or ')}`)
+  throw invalid(`${name} in a Cassandra URL must be ${values.join(' or ')}`)
 }
 
 function decoded(text: string): string {
   try {
     return decodeURIComponent(text)
   } catch {
-    throw invalid('a % in the user or the password of a URL is written as %25')
+    throw invalid('encode % as %25 in the user name and password of the URL')
   }
 }
 
 function invalid(why: string): CarillonError {
-  return new CarillonError('INVALID', `store: ${why}`, { field: 'store' })
+  return new CarillonError('INVALID', `store: ${why}.`, { field: 'store' })
 }

@@ -41,24 +41,27 @@ export function addressOf(url: string): Address {
     const origin = `${secure === undefined ? 'http' : 'https'}://${name}:${port}`
     if (name !== undefined && URL.canParse(origin)) return origin
     throw invalid(
-      'it is no URL like etcd://user:password@one:2379,two:2379/prefix. In a password, write / ? # as %2F %3F %23',
+      'expected an etcd URL such as etcd://user:password@one:2379,two:2379/prefix. In a password, encode / ? # as %2F %3F %23',
     )
   })
   const name = databaseName(url)
   const prefix = `${path.replace(/\/+$/, '') || PREFIX}/`
   if (!/^[\w./-]+$/.test(prefix) || prefix.length > PREFIX_LENGTH_MAX)
-    throw invalid(`the prefix of ${name} may have letters, digits and _ . / -, ${PREFIX_LENGTH_MAX} at most`)
+    throw invalid(
+      `the key prefix of ${name} must consist of at most ${PREFIX_LENGTH_MAX} letters, digits or _ . / - characters`,
+    )
   const files = new URLSearchParams(query)
   if ([...files.keys()].some(parameter => !FILES.has(parameter)))
-    throw invalid(`the parameters of ${name} may be ${[...FILES.keys()].join(', ')}`)
-  if (files.size > 0 && secure === undefined) throw invalid(`${name} has no TLS: begin it with etcds://`)
+    throw invalid(`${name} has an unknown parameter. Valid parameters: ${[...FILES.keys()].join(', ')}`)
+  if (files.size > 0 && secure === undefined)
+    throw invalid(`${name} has TLS parameters but does not use TLS. Start the URL with etcds://`)
   if (files.has('cert') !== files.has('key')) throw invalid(`${name} needs both cert and key, or neither`)
   const read = (parameter: string, file: string): Buffer => {
     try {
       return readFileSync(file)
     } catch (error) {
       // Its value is not shown: it may be the key in place of its file.
-      throw invalid(`the file at ${parameter} of ${name} can't be read: ${(error as { code?: string }).code}`)
+      throw invalid(`cannot read the ${parameter} file of ${name}: ${(error as { code?: string }).code}`)
     }
   }
   const tls = (): Tls =>
@@ -71,10 +74,10 @@ function userOf(text: string): Address['user'] {
     const [name = '', ...rest] = text.split(':').map(decodeURIComponent)
     return { name, password: rest.join(':') }
   } catch {
-    throw invalid('in the user or password of an etcd, write % as %25')
+    throw invalid('encode % as %25 in the user name and password of the URL')
   }
 }
 
 function invalid(why: string): CarillonError {
-  return new CarillonError('INVALID', `store: ${why}`, { field: 'store' })
+  return new CarillonError('INVALID', `store: ${why}.`, { field: 'store' })
 }

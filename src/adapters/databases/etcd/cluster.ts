@@ -80,8 +80,8 @@ export class Cluster {
         const now = performance.now()
         if (now - from >= 2 * answerMs) {
           if (isLate && this.#timeout.next(now) === answerMs) this.#timeout.gaveUp()
-          const why = isLate ? 'the server does not answer' : (error as Error).message
-          throw new SilentServer('STORE_UNREACHABLE', `the store in ${name}: ${why}`, { cause: error })
+          const why = isLate ? 'the server is not responding' : (error as Error).message
+          throw new SilentServer('STORE_UNREACHABLE', `Storage error at ${name}: ${why}`, { cause: error })
         }
         if (error instanceof Refusal) await sleep(REAL_TIME, PAUSE_MS)
       }
@@ -106,7 +106,7 @@ export class Cluster {
 
   #connected(): Connection {
     const { name, origins, tls } = this.#address
-    if (this.#isClosed) throw new CarillonError('STORE_UNREACHABLE', `the store in ${name} is closed`)
+    if (this.#isClosed) throw new CarillonError('STORE_UNREACHABLE', `The connection to ${name} is closed.`)
     if (this.#connection?.isOpen !== true) {
       if (this.#connection !== undefined) this.#leave(this.#connection)
       try {
@@ -150,7 +150,7 @@ export class Cluster {
     if (cause instanceof CarillonError && !this.#isServing) return cause
     const { name, prefix } = this.#address
     const { message, code = '', reason } = cause as Error & { code?: string; reason?: string }
-    const said = `the store in ${name}: ${reason ?? (message || code)}`
+    const said = `Storage error at ${name}: ${reason ?? (message || code)}`
     if (/database space exceeded/.test(message))
       return new CarillonError('STORE_FULL', `${said}. ${TO_FREE}`, { cause })
     const [, errorCode, advice] = SETTINGS.find(([words]) => words.test(`${code} ${message}`)) ?? []
@@ -167,26 +167,34 @@ export class Cluster {
   #hintAtTls(code: string): string | undefined {
     if (!/^(?:|ECONNRESET|EPIPE|ERR_HTTP2_\w+|ERR_SSL_\w+)$/.test(code)) return undefined
     return this.#address.origins[0]?.startsWith('https:')
-      ? 'If it has no TLS, begin the URL with etcd://; if it asks for a certificate, give cert and key'
-      : 'If it has TLS, begin the URL with etcds://'
+      ? 'If the server does not use TLS, start the URL with etcd://. If it requires a client certificate, add the cert and key parameters'
+      : 'If the server uses TLS, start the URL with etcds://'
   }
 }
 
-const TO_FREE = 'It takes writes again after etcdctl compact, defrag and alarm disarm'
+const TO_FREE = 'To make etcd accept writes again, run etcdctl compact, defrag and alarm disarm'
 
 /** Refusals that end a start, as they won't pass, with what to do. */
 const SETTINGS: ReadonlyArray<readonly [words: RegExp, code: ErrorCode, advice: string]> = [
   [/authentication failed/, 'STORE_UNREACHABLE', 'Check the user and the password'],
-  [/user name is empty/, 'STORE_UNREACHABLE', 'Give a user and a password, or a client certificate'],
-  [/permission denied/, 'STORE_FAILED', 'Its user needs readwrite on the prefix PREFIX'],
+  [
+    /user name is empty/,
+    'STORE_UNREACHABLE',
+    'Add a user and a password, or a client certificate, to the URL',
+  ],
+  [/permission denied/, 'STORE_FAILED', 'Grant the etcd user readwrite on the prefix PREFIX'],
   [/too many operations/, 'STORE_FAILED', 'Set --max-txn-ops to 128 or more'],
   [/request is too large|larger than max/, 'STORE_FAILED', 'Set --max-request-bytes to 1572864 or more'],
-  [/ALERT_\w*(?:CERTIFICATE|UNKNOWN_CA)/, 'STORE_UNREACHABLE', 'Give a cert and key that the server accepts'],
-  [/ALTNAME/, 'STORE_UNREACHABLE', 'Give a host that its certificate names'],
+  [
+    /ALERT_\w*(?:CERTIFICATE|UNKNOWN_CA)/,
+    'STORE_UNREACHABLE',
+    'Set the cert and key parameters to a client certificate that the server accepts',
+  ],
+  [/ALTNAME/, 'STORE_UNREACHABLE', 'Use a host name that is listed in the server certificate'],
   [
     /SELF_SIGNED|UNABLE_TO_(?:GET|VERIFY)/,
     'STORE_UNREACHABLE',
-    'Give the certificate of its authority as cacert',
+    'Set the cacert parameter to the CA certificate of the server',
   ],
-  [/ERR_OSSL/, 'STORE_FAILED', 'Check the files at cert and key'],
+  [/ERR_OSSL/, 'STORE_FAILED', 'Check the files in the cert and key parameters'],
 ]

@@ -87,7 +87,7 @@ export class Connection {
         clearTimeout(timer)
         const answer = answerOf(headers, chunks) ?? this.#trouble ?? failure
         if (answer instanceof Uint8Array) resolve(answer)
-        else reject(answer ?? new Error('the connection has ended'))
+        else reject(answer ?? new Error('the connection was closed'))
       })
       request.writeUInt32BE(request.length - FRAME_BYTES, 1)
       stream.end(request)

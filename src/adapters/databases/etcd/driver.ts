@@ -194,7 +194,7 @@ class EtcdDriver implements RecordDriver {
   #incomplete(): CarillonError {
     return new CarillonError(
       'STORE_UNREACHABLE',
-      `the store in ${this.name}: the server sent an incomplete reply`,
+      `Storage error at ${this.name}: the server sent an incomplete reply.`,
     )
   }
 

@@ -306,8 +306,7 @@ function codeOf(error: unknown): unknown {
 function standsAlone(name: string): CarillonError {
   return new CarillonError(
     'UNSUPPORTED',
-    `the store in ${name} is a server without a replica set, which has no transactions. ` +
-      'One member is enough: start mongod with --replSet rs0, and run rs.initiate() once in mongosh',
+    `The database ${name} is not a replica set, which MongoDB requires for transactions. One member is enough: start mongod with --replSet rs0, and run rs.initiate() once in mongosh.`,
     { field: 'store' },
   )
 }

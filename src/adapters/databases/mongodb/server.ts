@@ -85,7 +85,7 @@ export class Server {
   /** Rejects with UNSUPPORTED where `mongodb` is not installed. */
   static async of(url: string): Promise<Server> {
     const driver = await import('mongodb').catch((cause: unknown) => {
-      const message = `the store is a MongoDB database, which needs the package mongodb: ${installCommand('mongodb')}`
+      const message = `MongoDB storage needs the package mongodb. Install it with: ${installCommand('mongodb')}`
       throw new CarillonError('UNSUPPORTED', message, { cause })
     })
     return new Server(url, driver)
@@ -133,7 +133,7 @@ export class Server {
 
   #connect(): Promise<Connected> {
     if (this.#isClosed)
-      return Promise.reject(new CarillonError('CLOSED', `the store in ${this.name} is closed`))
+      return Promise.reject(new CarillonError('CLOSED', `The connection to ${this.name} is closed.`))
     if (this.#connected !== undefined) return this.#connected
     const connected = this.#newClient()
     this.#connected = connected
@@ -162,10 +162,8 @@ export class Server {
         /^(?:options? |connection string contains )[\w,: ]+$|^\w+ contains unescaped characters$/.test(
           message,
         )
-      const why = isShown
-        ? message
-        : 'it is no connection string of MongoDB, or its options do not go together'
-      throw new CarillonError('INVALID', `store: ${this.name} can't be used: ${why}`, { field: 'store' })
+      const why = isShown ? message : 'the MongoDB connection string is invalid or has conflicting options'
+      throw new CarillonError('INVALID', `store: cannot use ${this.name}: ${why}`, { field: 'store' })
     }
     try {
       await client.connect()
@@ -229,13 +227,17 @@ const SETTING =
 /** An error of the server or of its client as one of ours (../database-server.ts). `isServing`: it has carried out a write of this node. */
 export function serverError(cause: Error, name: string, isServing: boolean): CarillonError {
   const { message } = cause
-  const text = `the store in ${name}: ${message}`
+  const text = `Storage error at ${name}: ${message}`
   if (FULL.test(message)) return new CarillonError('STORE_FULL', text, { cause })
   if (!isServing && PASSWORD.test(message)) return new StartRefusal('STORE_UNREACHABLE', text, { cause })
   if (!isServing && SETTING.test(message)) return new StartRefusal('STORE_FAILED', text, { cause })
   if (cause.name !== 'MongoServerSelectionError')
     return new CarillonError('STORE_UNREACHABLE', text, { cause })
-  return new SilentServer('STORE_UNREACHABLE', `the store in ${name}: no primary is found (${message})`, {
-    cause,
-  })
+  return new SilentServer(
+    'STORE_UNREACHABLE',
+    `Storage error at ${name}: no primary was found (${message})`,
+    {
+      cause,
+    },
+  )
 }

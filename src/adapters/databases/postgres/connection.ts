@@ -59,7 +59,7 @@ export class Connection<Client extends DriverClient> {
   drop(): void {
     const client = this.#client
     if (client === undefined) return
-    this.#turn?.fail(new Error('a connection was lost without a word'))
+    this.#turn?.fail(new Error('a connection was dropped silently'))
     this.#forget(client)
     // Its goodbye is written first, if it has nothing under way: else the server logs a lost connection.
     client.end().catch(() => undefined)
@@ -75,7 +75,7 @@ export class Connection<Client extends DriverClient> {
   }
 
   async #carryOut<T>(turn: Turn, work: (client: Client) => Promise<T>): Promise<T> {
-    if (turn.isGivenUp) throw new Error('it was given up before there was a connection')
+    if (turn.isGivenUp) throw new Error('the query was abandoned while waiting for a connection')
     this.#turn = turn
     try {
       const answer = await new Promise<T>((resolve, reject) => {

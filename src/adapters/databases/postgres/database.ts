@@ -119,7 +119,7 @@ export class Database {
       return new Database(url, driver)
     } catch (cause) {
       const why = cause instanceof Error ? cause.message : String(cause)
-      throw new CarillonError('INVALID', `store: ${databaseName(url)} can't be used: ${why}`, {
+      throw new CarillonError('INVALID', `store: cannot use ${databaseName(url)}: ${why}`, {
         field: 'store',
       })
     }
@@ -200,7 +200,8 @@ export class Database {
     bytes: number,
     work: (query: Query) => Promise<T>,
   ): Promise<T> {
-    if (this.#closed !== undefined) throw new CarillonError('CLOSED', `the store in ${this.name} is closed`)
+    if (this.#closed !== undefined)
+      throw new CarillonError('CLOSED', `The connection to ${this.name} is closed.`)
     // It may be lost with others.
     if (!connection.isBusy && connection.heardAt < this.#lostSince) connection.drop()
     let session: Session | undefined
@@ -354,7 +355,7 @@ const SETTINGS_TEXT =
 export function databaseError(error: unknown, name: string, isServing: boolean): CarillonError {
   if (error instanceof CarillonError) return error
   const { code, message } = reasonOf(error)
-  const text = `the store in ${name}: ${message}`
+  const text = `Storage error at ${name}: ${message}`
   const options = { cause: error }
   if (CORRUPT.has(code)) return new CarillonError('STORE_CORRUPT', text, options)
   if (code === DISK_FULL || NO_SPACE.test(message)) return new CarillonError('STORE_FULL', text, options)
@@ -383,7 +384,7 @@ function reasonOf(error: unknown): { readonly code: string; readonly message: st
 /** Rejects with UNSUPPORTED where it is not installed. `what`: 'the store'. */
 export async function postgresDriver(what: string): Promise<typeof pg> {
   const { default: driver } = await import('pg').catch((cause: unknown) => {
-    const message = `${what} is a PostgreSQL database, which needs the package pg: ${installCommand('pg')}`
+    const message = `Using PostgreSQL as ${what} needs the package pg. Install it with: ${installCommand('pg')}`
     throw new CarillonError('UNSUPPORTED', message, { cause })
   })
   return driver

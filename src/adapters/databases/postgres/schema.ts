@@ -61,7 +61,7 @@ export async function prepareSchema(database: Database): Promise<void> {
   if (version > STEPS.length)
     throw new CarillonError(
       'STORE_FORMAT',
-      `the schema carillon in ${database.name} has version ${version}, and this Carillon knows ${STEPS.length}: use the version that made it`,
+      `The schema carillon in ${database.name} has version ${version}, but this Carillon version supports only up to ${STEPS.length}. Upgrade Carillon.`,
     )
   try {
     // One message is one transaction.
@@ -71,7 +71,7 @@ export async function prepareSchema(database: Database): Promise<void> {
     if (cause?.code !== '42501') throw error
     throw new CarillonError(
       'STORE_FAILED',
-      `${(error as Error).message}. Its role makes a schema of its own at the first start: grant it CREATE on the database, or make the schema for it with \`create schema carillon authorization ROLE\``,
+      `${(error as Error).message}. Carillon creates its schema at the first start. Grant the role CREATE on the database, or run \`create schema carillon authorization ROLE\`.`,
       { cause: error },
     )
   }

@@ -225,7 +225,10 @@ export class RecordEntries implements SlotEntries<Change> {
       const value = Buffer.concat(pieces.filter(piece => piece !== undefined))
       if (value.length === head.readUInt32LE(1)) return plainBytes(value)
     }
-    throw new CarillonError('STORE_CORRUPT', `the store in ${this.#driver.name}: a value is not whole`)
+    throw new CarillonError(
+      'STORE_CORRUPT',
+      `Storage error at ${this.#driver.name}: a stored value is incomplete. Restore the database from a backup.`,
+    )
   }
 }
 

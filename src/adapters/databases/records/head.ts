@@ -96,7 +96,7 @@ export class Head {
     if (parts !== undefined) return parts
     throw new CarillonError(
       'STORE_CORRUPT',
-      `the store in ${this.#driver.name}: its last batch can't be read`,
+      `Storage error at ${this.#driver.name}: the last write batch is unreadable. Restore the database from a backup.`,
     )
   }
 

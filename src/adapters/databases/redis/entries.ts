@@ -155,7 +155,7 @@ async function spaceOf(server: Server): Promise<Space> {
 
 async function checkServer(server: Server, isLax: boolean): Promise<void> {
   const refuse = (why: string): never => {
-    throw new CarillonError('UNSUPPORTED', `the store in ${server.name} would lose tasks: ${why}`, {
+    throw new CarillonError('UNSUPPORTED', `The database ${server.name} could lose tasks: ${why}.`, {
       field: 'store',
     })
   }
@@ -172,15 +172,13 @@ async function checkServer(server: Server, isLax: boolean): Promise<void> {
 
   const sync = await settingOf(server, 'appendfsync')
   if (sync === 'no')
-    refuse(
-      `it leaves it to the system when its log is synced. Set appendfsync to ${isLax ? 'everysec' : 'always'}`,
-    )
+    refuse(`it never syncs its append-only file to disk. Set appendfsync to ${isLax ? 'everysec' : 'always'}`)
   if (sync === 'everysec' && !isLax)
     refuse(
-      `it syncs its log once a second. Set appendfsync to always (it is ${sync}), or give durability: 'interval'`,
+      `it syncs its append-only file only once a second. Set appendfsync to always (it is ${sync}), or accept the risk with durability: 'interval'`,
     )
   if ((await settingOf(server, 'no-appendfsync-on-rewrite')) === 'yes')
-    refuse('it syncs nothing while it rewrites its log. Set no-appendfsync-on-rewrite to no')
+    refuse('it does not sync while rewriting its append-only file. Set no-appendfsync-on-rewrite to no')
 }
 
 /** Undefined: hosted servers don't tell. What they promise is theirs to say. */

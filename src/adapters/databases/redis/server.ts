@@ -69,7 +69,7 @@ export class Server {
       }) as unknown as RedisClientType
     } catch (cause) {
       const why = cause instanceof Error ? cause.message : String(cause)
-      throw new CarillonError('INVALID', `store: ${name} can't be used: ${why}`, { field: 'store' })
+      throw new CarillonError('INVALID', `store: cannot use ${name}: ${why}`, { field: 'store' })
     }
     const server = new Server(name, client)
     const { promise, reject } = Promise.withResolvers<never>()
@@ -151,7 +151,7 @@ export class Server {
     sent: ReadonlyArray<readonly Argument[]>,
     work: (client: RedisClientType) => Promise<T>,
   ): Promise<T> {
-    if (this.#isClosed) throw new CarillonError('CLOSED', `the store in ${this.name} is closed`)
+    if (this.#isClosed) throw new CarillonError('CLOSED', `The connection to ${this.name} is closed.`)
     let bytes = 0
     for (const args of sent) for (const value of args) if (typeof value === 'object') bytes += value.length
     if (!this.#client.isReady) await this.#ready()
@@ -224,7 +224,9 @@ export class Server {
     if (isRefusal(error)) return serverError(error, this.name, this.#isServing)
     // Errors of the client itself mean that there is no connection, or no answer in time.
     const message = error instanceof Error ? error.message : String(error)
-    return new CarillonError('STORE_UNREACHABLE', `the store in ${this.name}: ${message}`, { cause: error })
+    return new CarillonError('STORE_UNREACHABLE', `Storage error at ${this.name}: ${message}`, {
+      cause: error,
+    })
   }
 }
 
@@ -251,7 +253,7 @@ const SETTINGS: ReadonlyArray<readonly [words: RegExp, code: ErrorCode]> = [
  */
 export function serverError(refusal: Error, name: string, isServing: boolean): CarillonError {
   const { message } = refusal
-  const text = `the store in ${name}: ${message}`
+  const text = `Storage error at ${name}: ${message}`
   const options = { cause: refusal }
   if (FULL.test(message)) return new CarillonError('STORE_FULL', text, options)
   const setting = isServing ? undefined : SETTINGS.find(([words]) => words.test(message))
@@ -286,7 +288,7 @@ function isDemoted(error: unknown): boolean {
 /** Rejects with UNSUPPORTED where it is not installed. `what`: 'the store'. */
 export function redisDriver(what: string): Promise<typeof import('redis')> {
   return import('redis').catch((cause: unknown) => {
-    const message = `${what} is a Redis server, which needs the package redis: ${installCommand('redis')}`
+    const message = `Using Redis as ${what} needs the package redis. Install it with: ${installCommand('redis')}`
     throw new CarillonError('UNSUPPORTED', message, { cause })
   })
 }

@@ -410,7 +410,7 @@ export async function openDatabaseNetwork(
   if (other !== undefined)
     throw new CarillonError(
       'CONFLICT',
-      `listen is 'database', and a node of the same database is reached at ${other}: all of them need the same way. Stop those first, or give this one an address, like listen: '0.0.0.0'`,
+      `listen is 'database', but another node of this database listens on ${other}. All nodes must use the same transport. Stop the other nodes first, or give this node an address such as listen: '0.0.0.0'.`,
       { field: 'listen' },
     )
   const network = new DatabaseNetwork(
@@ -426,7 +426,7 @@ export async function openDatabaseNetwork(
     makeToken: () => {
       throw new CarillonError(
         'CONFLICT',
-        "this node is reached through its database alone, and nobody can join it by a token: a node needs only the same store and listen: 'database', and a client the HTTP API of a node",
+        "Cannot create a join token on a node with listen: 'database'. To add a node, start it with the same `store` and listen: 'database'. Clients must use the HTTP API.",
       )
     },
   }

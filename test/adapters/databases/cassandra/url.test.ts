@@ -23,16 +23,16 @@ test('a URL of Cassandra names members, a keyspace, a user and a quorum', () => 
 })
 
 test.each([
-  ['cassandra://ann:hidden@one', 'a URL of Cassandra is'],
-  ['cassandra://ann:hidden@one:99999/tasks', 'a URL of Cassandra is'],
-  ['cassandra://ann:hidden@one/a-b', 'a URL of Cassandra is'],
+  ['cassandra://ann:hidden@one', 'expected a Cassandra URL such as'],
+  ['cassandra://ann:hidden@one:99999/tasks', 'expected a Cassandra URL such as'],
+  ['cassandra://ann:hidden@one/a-b', 'expected a Cassandra URL such as'],
   ['cassandra://ann:1/hidden?hidden@one/tasks', '%2F'],
   ['cassandra://ann:hidden%@one/tasks', '%25'],
-  ['cassandra://one/tasks?password=hidden', "no parameter 'password'"],
+  ['cassandra://one/tasks?password=hidden', "unknown parameter 'password'"],
   ['cassandra://ann:hidden@one/tasks?consistency=one', 'local_quorum or quorum'],
   ['cassandra://ann:hidden@one/tasks?sslmode=verify-ca', 'needs sslrootcert'],
-  ['cassandra://ann:hidden@one/tasks?sslrootcert=no-such-file', "sslrootcert can't be read"],
-  ['cassandra://one/tasks?sslrootcert=BEGIN-hidden-END', "sslrootcert can't be read: ENOENT"],
+  ['cassandra://ann:hidden@one/tasks?sslrootcert=no-such-file', 'cannot read the sslrootcert file'],
+  ['cassandra://one/tasks?sslrootcert=BEGIN-hidden-END', 'cannot read the sslrootcert file: ENOENT'],
 ])('%s is refused without its password', (url, why) => {
   expect(() => readUrl(url)).toThrow(expect.objectContaining({ code: 'INVALID', field: 'store' }))
   expect(() => readUrl(url)).toThrow(why)

@@ -16,18 +16,18 @@ test('a URL names members, a user and a prefix', () => {
 })
 
 test.for([
-  ['etcd://', 'no URL like'],
-  ['etcd://ann:hidden@one,/a', 'no URL like'],
-  ['etcd://ann:hidden@one:99999', 'no URL like'],
-  ['etcd://ann:12/hidden@one', 'write / ? # as'],
-  ['etcd://ann:12?hidden@one', 'write / ? # as'],
-  ['etcd://ann:hidden%@one', 'write % as %25'],
-  ['etcd://ann:hidden@one/a*', 'may have letters'],
-  [`etcd://ann:hidden@one/${'a'.repeat(100)}`, '100 at most'],
-  ['etcds://one?password=hidden', 'may be cacert, cert, key'],
-  ['etcd://ann:hidden@one?cacert=a', 'begin it with etcds://'],
+  ['etcd://', 'expected an etcd URL'],
+  ['etcd://ann:hidden@one,/a', 'expected an etcd URL'],
+  ['etcd://ann:hidden@one:99999', 'expected an etcd URL'],
+  ['etcd://ann:12/hidden@one', 'encode / ? # as'],
+  ['etcd://ann:12?hidden@one', 'encode / ? # as'],
+  ['etcd://ann:hidden%@one', 'encode % as %25'],
+  ['etcd://ann:hidden@one/a*', 'letters, digits or _ . / -'],
+  [`etcd://ann:hidden@one/${'a'.repeat(100)}`, 'at most 100'],
+  ['etcds://one?password=hidden', 'Valid parameters: cacert, cert, key'],
+  ['etcd://ann:hidden@one?cacert=a', 'Start the URL with etcds://'],
   ['etcds://ann:hidden@one?cert=a', 'needs both cert and key'],
-  ['etcds://one?key=hidden&cert=a', "the file at key of etcds://one can't be read: ENOENT"],
+  ['etcds://one?key=hidden&cert=a', 'cannot read the key file of etcds://one: ENOENT'],
 ] as const)('%s is refused without what it hides', ([url, words]) => {
   const read = (): unknown => addressOf(url).tls()
   expect(read).toThrow(expect.objectContaining({ code: 'INVALID', field: 'store' }))

@@ -79,7 +79,7 @@ test('an etcd that is not there is named, without the password', async () => {
   const hosts = `127.0.0.1:${await freePort()},127.0.0.1:${await freePort()}`
   await expectRefused(
     `etcd://ann:hidden@${hosts}/a`,
-    `the store in etcd://ann@${hosts}/a: connect ECONNREFUSED`,
+    `Storage error at etcd://ann@${hosts}/a: connect ECONNREFUSED`,
   )
 })
 
@@ -199,7 +199,7 @@ describe.runIf(hasEtcd)('over etcd', () => {
     }).rejects.toThrow('space exceeded')
     const cancelled = node.cancel('a').catch(() => undefined)
     await expect.poll(async () => (await node.status()).refusal).toMatch(/space exceeded|no space left/)
-    await expectRefused(server.database(), 'after etcdctl compact, defrag and alarm disarm')
+    await expectRefused(server.database(), 'run etcdctl compact, defrag and alarm disarm')
 
     const { header } = await first.ask<{ header: { revision: string } }>('maintenance/status')
     await first.ask('kv/compaction', { revision: header.revision, physical: true })
@@ -223,8 +223,11 @@ describe.runIf(hasEtcd)('over etcd', () => {
     await expect.poll(() => scheduled(node, 'b')).toBe('taken')
     await expect.poll(async () => (await node.status()).freeBytes ?? 0).toBeGreaterThan(2 ** 30)
     await expectRefused(`etcd://ann:hidden@${at}/ann`, 'Check the user and the password')
-    await expectRefused(`etcd://${at}/ann`, 'Give a user and a password')
-    await expectRefused(`etcd://ann:hidden%2F1@${at}/bob`, 'needs readwrite on the prefix /bob/')
+    await expectRefused(`etcd://${at}/ann`, 'Add a user and a password')
+    await expectRefused(
+      `etcd://ann:hidden%2F1@${at}/bob`,
+      'Grant the etcd user readwrite on the prefix /bob/',
+    )
   })
 
   test('a client certificate names its user, and what is wrong with TLS is said', async () => {
@@ -262,14 +265,20 @@ describe.runIf(hasEtcd)('over etcd', () => {
     const node = await nodeOver(`${url}?${ca}&${own}`)
     await expect.poll(() => scheduled(node, 'a', 'x'.repeat(200_000))).toBe('taken')
     await expect.poll(async () => (await node.status()).freeBytes ?? 0).toBeGreaterThan(2 ** 30)
-    await expectRefused(`${url}?${own}`, 'Give the certificate of its authority as cacert')
+    await expectRefused(`${url}?${own}`, 'Set the cacert parameter to the CA certificate')
     await expectRefused(`${url}?${ca}`, 'cert and key')
-    await expectRefused(`${url}?${ca}&${cert}&key=${file('ca.key')}`, 'Check the files at cert and key')
+    await expectRefused(
+      `${url}?${ca}&${cert}&key=${file('ca.key')}`,
+      'Check the files in the cert and key parameters',
+    )
     await expectRefused(
       `${url.replace('127.0.0.1', 'localhost')}?${ca}&${own}`,
-      'a host that its certificate names',
+      'a host name that is listed in the server certificate',
     )
-    await expectRefused(url.replace('etcds', 'etcd'), 'If it has TLS, begin the URL with etcds://')
-    await expectRefused(`etcds://127.0.0.1:${server.port}`, 'If it has no TLS, begin the URL with etcd://')
+    await expectRefused(url.replace('etcds', 'etcd'), 'If the server uses TLS, start the URL with etcds://')
+    await expectRefused(
+      `etcds://127.0.0.1:${server.port}`,
+      'If the server does not use TLS, start the URL with etcd://',
+    )
   })
 })
