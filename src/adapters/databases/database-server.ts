@@ -17,6 +17,7 @@ import { existsSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { CarillonError, isCarillonError } from '../../errors.ts'
+import { redact } from '../../lib/redact.ts'
 
 /** `postgres://user@host:port/database`: a URL as messages show it, without password and parameters. */
 export function databaseName(url: string): string {
@@ -26,10 +27,12 @@ export function databaseName(url: string): string {
   const parsed = URL.parse(hosts === undefined ? url : `${before}host${after}`)
   // A password with a slash looks like a port or a host, and a path.
   if (parsed === null || `${parsed.pathname}${parsed.hash}`.includes('@')) return 'the database'
+  // A password with a question mark leaves its @ in the name of a parameter.
+  if (/[?&][^=&]*@/.test(parsed.search)) return 'the database'
   const { protocol, username, pathname } = parsed
   const host = hosts ?? parsed.host
   const scheme = protocol === 'postgresql:' ? 'postgres:' : protocol
-  return `${scheme}//${username === '' ? '' : `${username}@`}${host}${pathname}`
+  return `${scheme}//${username === '' ? '' : `${username}@`}${host}${redact(pathname)}`
 }
 
 /**

@@ -1,6 +1,7 @@
 /** Reads what other schedulers keep in Redis and PostgreSQL, for imports. Neither reader has a call that writes. */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
+import { redact } from '../../lib/redact.ts'
 import { databaseName } from './database-server.ts'
 
 export interface RedisReader {
@@ -105,7 +106,7 @@ function checkUrl(url: string, protocol: RegExp, example: string): void {
     throw new CarillonError('INVALID', `The import source must be a URL such as ${example}`)
 }
 
-/** Gives the errors of a driver the name of its database. */
+/** Adds the database name to driver errors. The original error is not kept as `cause`, because it may quote the URL's secrets. */
 function askerOf(url: string): <T>(ask: () => Promise<T>) => Promise<T> {
   return ask =>
     ask().catch((cause: unknown) => {
@@ -117,10 +118,7 @@ function askerOf(url: string): <T>(ask: () => Promise<T>) => Promise<T> {
           : ''
       throw new CarillonError(
         'UNREACHABLE',
-        `Cannot read ${databaseName(url)}: ${message || code}${advice}`,
-        {
-          cause,
-        },
+        `Cannot read ${databaseName(url)}: ${redact(message || String(code))}${advice}`,
       )
     })
 }

@@ -14,6 +14,7 @@
 
 import type pg from 'pg'
 import { CarillonError, type ErrorCode } from '../../../errors.ts'
+import { redact } from '../../../lib/redact.ts'
 import {
   databaseName,
   GrowingTimeout,
@@ -119,7 +120,7 @@ export class Database {
       return new Database(url, driver)
     } catch (cause) {
       const why = cause instanceof Error ? cause.message : String(cause)
-      throw new CarillonError('INVALID', `store: cannot use ${databaseName(url)}: ${why}`, {
+      throw new CarillonError('INVALID', `store: cannot use ${databaseName(url)}: ${redact(why)}`, {
         field: 'store',
       })
     }
