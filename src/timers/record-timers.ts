@@ -83,10 +83,10 @@ export class RecordTimers<R extends Run> {
     this.#timer = undefined
   }
 
-  /** The wall clock, epoch ms. A step back is noticed at once, because new calls would otherwise look too old. */
+  /** The wall clock, epoch ms. A step back is noticed at once, because runs would otherwise start early and new calls would look too old. */
   now(): number {
     const now = this.wall.now()
-    if (now - this.#clock.now() <= JUMP_MS) return now
+    if (now - this.#clock.now() <= GRAIN_MS) return now
     this.clockChanged()
     return this.wall.now()
   }

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { nodeClock } from '../../sim/mesh/node-clock.ts'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
 import { GuardedClock } from '../../src/node/guarded-clock.ts'
 import type { Run, TaskRecord } from '../../src/task/record.ts'
@@ -24,4 +25,16 @@ test('a record that is armed in the turn of a wake-up, before it, leaves one tim
   expect([dues, virtual.pending]).toEqual([1, 1])
   timers.stop()
   expect(virtual.pending).toBe(0)
+})
+
+test('a small step back of the clock counts before the next wake-up', () => {
+  const virtual = new VirtualClock()
+  let skewMs = 175
+  const clock = nodeClock(virtual, virtual, () => skewMs)
+  const host = { due: () => undefined, slept: () => undefined, clockJumped: () => undefined }
+  const timers = new RecordTimers<Run>({ clock }, { sleepMsMax: 1000, sliceMax: 16, sliceMs: 5 }, host)
+  timers.start()
+  skewMs = 0
+  expect(timers.now()).toBe(virtual.now())
+  timers.stop()
 })
