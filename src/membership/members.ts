@@ -118,9 +118,12 @@ export class Members {
       if (removed) this.roster.remove(store)
       if (memory !== undefined) this.#memories.set(store, memory)
       if (record === undefined || removed) continue
-      this.roster.merge(record)
-      this.detector.changed(record)
-      if (record.state === 'away') this.#awaySince.set(store, now)
+      // This node's former store has stopped. Its last boot may be unknown to the members, who would take it for a restart.
+      const isFormer = record.node === this.#own.node && store !== this.#own.store
+      const loaded: MemberRecord = isFormer && record.state === 'live' ? { ...record, state: 'away' } : record
+      this.roster.merge(loaded)
+      this.detector.changed(loaded)
+      if (loaded.state === 'away') this.#awaySince.set(store, now)
     }
   }
 

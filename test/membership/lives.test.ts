@@ -88,6 +88,27 @@ test('a node with a new store lives on in it: the old one is gone soon, also for
   expect(oldAt(newcomer)).toBe('gone')
 })
 
+test('a renewed store does not announce an unseen boot of its predecessor as live', async () => {
+  const mesh = new MeshOfTest('renewed')
+  const members = await mesh.mesh(3)
+  const [first, second, last] = members as [MemberOfTest, MemberOfTest, MemberOfTest]
+  const old = last.store
+  last.crash()
+  await mesh.run(3000)
+  const heal = mesh.switch.partition([last.host], [first.host, second.host])
+  last.start()
+  await mesh.run(500)
+  last.crash()
+  heal()
+  for (const member of members) member.views = []
+  last.options = { ...last.options, join: [first.host.address] }
+  last.start({ renew: true })
+  await mesh.run(10_000)
+  expect(first.sees(last)).toBe('live')
+  const seen = members.flatMap(({ views }) => views.flatMap(({ stores }) => stores))
+  expect(seen.filter(({ store, state }) => store === old && state === 'live')).toEqual([])
+})
+
 test('of two processes with one identity none is gone for good: the one that is left is live', async () => {
   const mesh = new MeshOfTest('twins')
   const members = await mesh.mesh(4)

@@ -58,7 +58,8 @@ export class MemberOfTest {
     return this.it.view.stores.find(store => store.store === other.store)?.state
   }
 
-  start(): void {
+  /** With `renew`, the store takes a new id and keeps its data. */
+  start({ renew = false } = {}): void {
     const { mesh } = this
     const process = new SimulatedProcess(mesh.clock, mesh.trace)
     const random = mesh.random.fork(`${this.host.name}/${this.boot}`)
@@ -69,7 +70,7 @@ export class MemberOfTest {
     const store = new ProcessStore(new SimulatedStore(this.disk), process)
     const life = async () => {
       await store.open()
-      const identity = await startIdentity({ store, random }, { ranges: 16, renew: false })
+      const identity = await startIdentity({ store, random }, { ranges: 16, renew })
       this.store = identity.meta.store as StoreId
       this.boot = identity.meta.boot
       const membership = new Membership(
