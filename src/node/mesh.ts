@@ -421,6 +421,10 @@ export class Mesh implements MeshCalls {
     return this.ranges.voters
   }
 
+  get isClockConfirmed(): boolean {
+    return this.clockSkews.isConfirmed
+  }
+
   get nodes(): readonly string[] {
     const { isAdmitted, view } = this.membership
     return isAdmitted ? [...new Set(view.stores.map(({ node }) => node))] : []

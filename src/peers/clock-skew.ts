@@ -33,6 +33,8 @@ interface Skew {
   readonly doubtMs: number
   /** The node has not answered since this node's clock was set. */
   readonly isAssumed?: boolean
+  /** The node reports that a majority agrees with its clock. */
+  readonly isConfirmed: boolean
 }
 
 export interface ClockSkewsOptions {
@@ -83,6 +85,13 @@ export class ClockSkews {
     return skew === undefined ? undefined : Math.round(certainMs(skew))
   }
 
+  /** This clock belongs to a majority of at least three known clocks. The last measurement of an unreachable node counts. */
+  get isConfirmed(): boolean {
+    const others = [...this.#byNode.values()]
+    const agreeing = others.filter(skew => Math.abs(certainMs(skew)) < RIGHT_MS)
+    return others.length >= 2 && agreeing.length * 2 >= others.length
+  }
+
   /** Whether this node's clock was held against those of the others; there may be none, or none that answers. */
   isCompared(): boolean {
     if (this.#isCompared || this.#since === undefined) return true
@@ -122,8 +131,8 @@ export class ClockSkews {
     const { clock, links, wasSet } = this.#parts
     if (this.#byNode.size === 0) return
     // A node that answers no more is thought to have kept its time.
-    for (const [node, { ms, doubtMs }] of this.#byNode)
-      this.#byNode.set(node, { ms: ms - stepMs, doubtMs, isAssumed: true })
+    for (const [node, skew] of this.#byNode)
+      this.#byNode.set(node, { ...skew, ms: skew.ms - stepMs, isAssumed: true })
     this.#correct()
     // Often set, it is compared all the same.
     if (this.#isCompared) this.#since = clock.monotonic()
@@ -173,7 +182,11 @@ export class ClockSkews {
           const doubtMs = (clock.monotonic() - from) / 2
           without()
           if (typeof now !== 'number') return
-          this.#byNode.set(link.node, { ms: now - (clock.now() - doubtMs), doubtMs })
+          this.#byNode.set(link.node, {
+            ms: now - (clock.now() - doubtMs),
+            doubtMs,
+            isConfirmed: answer.isConfirmed === true,
+          })
           this.#hasAnswer = true
           if (this.#isCompared) this.#judge()
           else this.isCompared()
@@ -185,9 +198,15 @@ export class ClockSkews {
     )
   }
 
+  /** A node that has restarted while most others are down knows only one other clock. That clock wins the tie if it is confirmed. */
+  #votes(): Skew[] {
+    const all = [...this.#byNode.values()]
+    return all.length === 1 && all[0]?.isConfirmed === true ? [...all, ...all] : all
+  }
+
   /** Nodes that no longer answer must not override a step of the clock that the answering nodes have made too. */
   #correct(): void {
-    const all = [...this.#byNode.values()]
+    const all = this.#votes()
     const measured = all.filter(({ isAssumed }) => isAssumed !== true)
     const agreeing = measured.filter(skew => Math.abs(certainMs(skew)) < RIGHT_MS)
     const isOverruled = this.#isWrong && agreeing.length * 2 <= measured.length
@@ -195,7 +214,7 @@ export class ClockSkews {
   }
 
   #judge(): void {
-    const skews = [...this.#byNode.values()].map(certainMs)
+    const skews = this.#votes().map(certainMs)
     const was = this.#isWrong
     this.#isWrong = isWrong(skews, was)
     this.#correct()

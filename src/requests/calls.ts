@@ -261,6 +261,7 @@ export class Calls {
     close: ({ graceMs }) => this.#parts.close(graceMs).then(() => ({})),
     clock: () => ({
       now: this.#parts.wallNow(),
+      isConfirmed: this.#parts.mesh()?.isClockConfirmed === true,
       group: this.#parts.mesh()?.voters ?? null,
       commitsFirst: true,
       name: this.#parts.mesh()?.name,

@@ -250,6 +250,8 @@ export const CALLS = {
     {},
     answer<{
       now: number
+      /** Most of the clocks that the node has measured agree with its own. Missing from older versions. */
+      isConfirmed?: boolean
       group?: KnownVoters | null
       /** The node commits strict changes before it applies them. Missing from older versions. */
       commitsFirst?: true
@@ -611,6 +613,7 @@ export function olderNodes(nodes: readonly string[], what: string, harm: string)
 
 /** Answers these calls. */
 export interface MeshCalls {
+  readonly isClockConfirmed: boolean
   /** As far as this node knows; undefined: it belongs to no mesh yet. */
   readonly voters: KnownVoters | undefined
   /** What people call this node. */

@@ -45,3 +45,20 @@ for (const off of ['1h', '-1h', '30s', '-30s']) {
     expect(mesh.runs.slice(before)).toHaveLength(TASKS * 24)
   })
 }
+
+test('a node that restarts with a fast clock starts nothing early while only one other node is up', async () => {
+  const mesh = await meshOf({ nodes: 3, handlers: { tick: () => 1 } })
+  await mesh.node.schedule(
+    Array.from({ length: TASKS }, (_, i) => ({ id: `t${i}`, name: 'tick', after: '10m' })),
+  )
+  await mesh.advance('5s')
+  mesh.crash(1)
+  mesh.crash(2)
+  mesh.skew(2, '1h')
+  await mesh.restart(2)
+  await mesh.advance('2m')
+  expect(mesh.runs).toHaveLength(0)
+  expect((await statusOf(mesh, 2)).refusals.map(({ code }) => code)).toEqual(['CLOCK_WRONG'])
+  await mesh.advance('10m')
+  expect(mesh.runs).toHaveLength(TASKS)
+})
