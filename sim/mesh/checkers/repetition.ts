@@ -170,7 +170,7 @@ function isPauseOf({ fault, nodes }: MeshHistory['strikes'][number], node: numbe
 }
 
 /** One of the nodes was held for away while its process ran, did not stand still, and was not stopping. */
-function isMistaken(
+export function isMistaken(
   history: MeshHistory,
   { at, node, about }: MeshHistory['alarms'][number],
   pair: readonly number[],

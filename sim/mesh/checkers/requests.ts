@@ -1,12 +1,13 @@
 /**
  * Each request is answered in the end, and creates one task, however often and to whichever nodes it was sent: an id that
  * was created once has one life, a one-shot one run, and each trigger one more. Only an at-least-once request may be
- * executed twice, around a crash or a partition.
+ * executed twice, around a crash, a partition or a failover.
  */
 
 import type { MeshHistory } from '../history.ts'
 import type { MeshOp, MeshStory } from '../tasks/task-history.ts'
 import type { MeshChecker } from './checker.ts'
+import { isMistaken } from './repetition.ts'
 import { guaranteeOf, told } from './task-story.ts'
 import { mostDown, reasonToBeApart, reasonToRepeat, SEVERAL } from './trouble.ts'
 
@@ -53,7 +54,11 @@ function reasonToForget(history: MeshHistory, op: MeshOp): string | undefined {
   const isAlone = everyNode(history).length === 1
   if (isAlone && hasDiedWith(history, op)) return 'the only node died'
   const apart = reasonToBeApart(history, sentAt, ackAt)
-  return apart ?? (mostDown(history, sentAt, ackAt) >= SEVERAL ? 'several down' : undefined)
+  if (apart !== undefined) return apart
+  // Clogged links act like a partition once a running node that has received the call is declared unreachable.
+  const receivers = op.isRouted ? everyNode(history) : op.sends.map(({ node }) => node)
+  if (history.alarms.some(alarm => isMistaken(history, alarm, receivers, sentAt, ackAt))) return 'failover'
+  return mostDown(history, sentAt, ackAt) >= SEVERAL ? 'several down' : undefined
 }
 
 /** A trigger went to more than one node, or to a process that has died: the next could not know. */

@@ -917,6 +917,24 @@ describe('requests', () => {
     expect(judged(requests)).toEqual([])
   })
 
+  test('clogged links excuse a second generation only if they cause a failover', () => {
+    const op = oneShot('a', 1000, 2000, { ackAt: 9000, isRouted: true })
+    ran(op, 2001)
+    ran(op, 8900, { life: 2 })
+    started(0, 0)
+    strike('swizzle', 500, 9000, [0, 1, 2])
+    expect(judged(requests)).toHaveLength(1)
+    history.alarms.push({
+      at: 7000,
+      node: 1,
+      about: 0,
+      state: 'away',
+      healthyMs: undefined,
+      excuse: undefined,
+    })
+    expect(judged(requests)).toEqual([])
+  })
+
   test('a task created while two of three were down may have two lives', () => {
     const op = oneShot('a', 1000, 2000, { ackAt: 9000 })
     ran(op, 2001, { end: 'failed' })
