@@ -158,6 +158,7 @@ export class Engine {
       endedElsewhere: record => this.#takeover.recordDropped(record),
       beforeCopy: (range, id) => this.#takeover.beforeCopy(range, id),
       keepsEnds: () => this.#mesh?.ranges.contact.mayHaveSecondQuorum === true,
+      hasSpares: () => this.#mesh?.ranges.contact.hasSpares === true,
       unreadable: (range, actor, n) => this.#mesh?.ranges.replica(range)?.remoteChanges.unreadable(actor, n),
       dropped: (range, life) => this.#mesh?.ranges.replica(range)?.dropped(life),
       full: full => this.#space.writesWait(full),

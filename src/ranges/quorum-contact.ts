@@ -79,8 +79,12 @@ export class QuorumContact {
     const view = this.#view
     if (view === undefined || !this.canDiverge) return false
     // One temporary replica is enough: the other members of its side may have returned without its changes.
-    const hasSpares = view.roster().length > this.#replicas
-    return this.#unreachableCount(view) >= (hasSpares ? 1 : view.quorum)
+    return this.#unreachableCount(view) >= (this.hasSpares ? 1 : view.quorum)
+  }
+
+  /** The mesh has more members than a range has replicas. In a partition, a member can then own a range without any of its data. */
+  get hasSpares(): boolean {
+    return this.canDiverge && (this.#view?.roster().length ?? 0) > this.#replicas
   }
 
   #unreachableCount(view: ReplicationView): number {

@@ -149,7 +149,8 @@ export class Explainer {
     const open = record?.runs.find(run => run.instant === at && !isRunEnd(run.state))
     // In a cut one half may have missed what the other has run.
     const ends = past.filter(({ ended: { run } }) => run.instant === at && run.attempt + run.endedAt > 0)
-    const ended = ends.find(({ ended }) => ended.run.state === 'completed') ?? meant ?? ends[0]
+    const ended =
+      ends.find(({ ended }) => ended.run.state === 'completed') ?? unlessCompleted(meant ?? ends[0], all)
     const count = ended === undefined ? (open?.attempt ?? 1) - 1 : ended.ended.run.attempt
     const noted = await this.#parts.noted.anywhere(taskId, at, Math.min(count, ATTEMPTS_MAX))
     const returned = noted.attempts.filter(({ end }) => end === 'returned')
@@ -662,6 +663,13 @@ function pauseChangedAt(record: LiveRecord | undefined): number | undefined {
 function pausedText(record: LiveRecord): string {
   const at = pauseChangedAt(record)
   return at === undefined ? 'The task is paused' : `The task has been paused since ${iso(at)}`
+}
+
+/** Both sides of a partition may have created the task. One generation may then have missed a run that the other has completed. */
+function unlessCompleted(end: PastRun | undefined, all: readonly PastRun[]): PastRun | undefined {
+  if (end === undefined || end.ended.run.attempt > 0) return end
+  const id = runIdOfPast(end.ended)
+  return all.find(({ ended }) => ended.run.state === 'completed' && runIdOfPast(ended) === id) ?? end
 }
 
 /** The error of the last attempt is that of the run. */

@@ -5,11 +5,11 @@ import type { InheritanceNotice } from '../task/notices.ts'
 import { wasScheduledBefore } from '../task/overridden.ts'
 import type { Skip } from '../task/schedule/schedule.ts'
 import { nameOfKey } from '../task/steps/keys.ts'
-import { isOver, setPaused } from '../task/transitions.ts'
+import { addManualRun, isOver, setPaused } from '../task/transitions.ts'
 import { awaitedOf } from '../task/when.ts'
 import { doneUpTo } from './exceptions.ts'
 import type { LifecycleParts, StepLifecycle } from './lifecycle-parts.ts'
-import type { LiveRecord, LiveRun } from './live-run.ts'
+import { type LiveRecord, LiveRun } from './live-run.ts'
 import { SKIPS_MAX, setSkips, withSpan } from './skips.ts'
 
 export interface InheritanceParts extends Pick<LifecycleParts, 'store' | 'now' | 'hlc'> {
@@ -24,7 +24,7 @@ export function inherit(
   { parent, inheritance }: InheritanceNotice,
 ): void {
   const { lifecycle, store } = parts
-  if (record.life !== parent.life || isOver(record)) return
+  if (record.life !== parent.life || (isOver(record) && inheritance.kind !== 'trigger')) return
   switch (inheritance.kind) {
     case 'cancel':
       if (inheritance.hlc !== undefined && !wasScheduledBefore(record, inheritance.hlc)) return
@@ -36,6 +36,11 @@ export function inherit(
     }
     case 'skips':
       return addSkips(parts, record, inheritance.skips)
+    case 'trigger': {
+      const { instant } = inheritance
+      if (record.findRun(instant) !== undefined || instant === record.next) return
+      return lifecycle.journal(record, addManualRun(record, new LiveRun(record, instant, true)))
+    }
     case 'message':
       return addMessage(parts, record, inheritance.key, inheritance.json)
   }

@@ -14,6 +14,7 @@ import { type Change, changeIdOf, definesTask, readChange, readMade, type Update
 import type { Definition } from '../task/definition.ts'
 import { requestNumberOf } from '../task/derived-ids.ts'
 import { takeRun } from '../task/merge.ts'
+import { isStrict } from '../task/policy.ts'
 import { NO_BYTES, Run, type TaskRecord } from '../task/record.ts'
 import { isStaged } from '../task/staged.ts'
 import type { Actors } from '../task/versions.ts'
@@ -32,6 +33,7 @@ import { canonical, decodeCopy, encodeCopy, headOf } from './record-codec.ts'
 import type { RangeClearing } from './spill.ts'
 
 interface MeshRecordsOptions {
+  readonly requestWindowMs: number
   readonly endedKeepMs: number
   readonly endedBytesMax: number
   readonly history: HistoryOptions
@@ -55,6 +57,8 @@ export interface MeshRecordsHost<R extends Run> extends DraftsHost<R> {
   endedElsewhere?(record: TaskRecord<R>): void
   /** The other side of a partition may create a task again without any replica of this side: cancels and the ends of children have to be remembered. */
   keepsEnds?(): boolean
+  /** Some members do not store every range, so a later partition may leave one side without any replica. */
+  hasSpares?(): boolean
   beforeCopy?(range: number, id: string): void
 }
 
@@ -98,6 +102,8 @@ const EARLY_MAX = 64
 const SETTLE_MS = 1000
 /** Beyond this size no more changes are deferred, and waiting ones are applied. */
 const BYTES_MAX = 64 * 1024 * 1024
+/** A cancel is retained for this many request windows after the creation. The excess covers the detection of a partition. */
+const RETRY_WINDOWS = 1.5
 const ALL = Number.POSITIVE_INFINITY
 const NONE = Number.NEGATIVE_INFINITY
 
@@ -550,11 +556,18 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     if (records === undefined) return
     const isKnownToAll = (record: TaskRecord<R>): boolean =>
       isCovered(record, vector) && !this.#hasDeferredOf(range, record.id)
+    const retriableSince =
+      host.hasSpares?.() === true
+        ? this.#parts.clock.now() - RETRY_WINDOWS * this.#options.requestWindowMs
+        : ALL
     let lifeMax = NONE
     for (const record of records.ended.values()) {
       if (!isKnownToAll(record)) continue
       const isChild = !record.outbox && record.definition.extras?.parent !== undefined
-      if ((record.cancelled || isChild) && host.keepsEnds?.() === true) {
+      if (
+        mayBeRevived(record, retriableSince) ||
+        ((record.cancelled || isChild) && host.keepsEnds?.() === true)
+      ) {
         this.#withKeptEnds.add(range)
         continue
       }
@@ -591,11 +604,11 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   #dropKeptEnds(): void {
     if (this.#withKeptEnds.size === 0 || this.#parts.host.keepsEnds?.() === true) return
-    for (const range of this.#withKeptEnds) {
+    for (const range of [...this.#withKeptEnds]) {
+      this.#withKeptEnds.delete(range)
       const stable = this.#stable.get(range)
       if (stable !== undefined) this.#dropStable(range, stable)
     }
-    this.#withKeptEnds.clear()
   }
 
   #dropEarly(record: TaskRecord<R>): void {
@@ -702,6 +715,13 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
   canonical(record: TaskRecord<R>, prunes = false): string {
     return canonical(record, this.#actors, prunes)
   }
+}
+
+/** The creation of this cancelled task may still be retried. A caller learns a generated id only after its last retry. */
+function mayBeRevived({ cancelled, definition }: TaskRecord, retriableSince: number): boolean {
+  return (
+    cancelled && definition.madeAt > retriableSince && !definition.isGenerated && !isStrict(definition.policy)
+  )
 }
 
 function isCovered({ pastDots, dotActor, dotN }: TaskRecord, vector: VersionVector): boolean {

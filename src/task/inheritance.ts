@@ -2,7 +2,7 @@
  * Both sides of a partition may create the same at-least-once task, for example when a call is retried. The merge keeps only the greater
  * generation, the winner. This file decides what the winner inherits from the loser, and encodes that as notices.
  *
- * The rule is the outcome without a partition. Scheduling a live task again keeps its pause, its skips and its messages. Scheduling a
+ * The rule is the outcome without a partition. Scheduling a live task again keeps its pause, its skips, its triggered runs and its messages. Scheduling a
  * cancelled task again creates a new task, unless the call repeats the original request.
  */
 
@@ -36,7 +36,10 @@ function inheritedFrom(loser: TaskRecord, winner: TaskRecord): Inheritance[] {
   if (loser.cancelled && cancelVersion !== undefined)
     return isSameRequest(loser, winner) || winner.hlc < cancelVersion.hlc ? [{ kind: 'cancel' }] : []
   if (hasEnded(loser)) return []
-  const inherited = loser.runs.flatMap(run => messagesOf(run, repeatsRun(loser, winner, run)))
+  const inherited = [
+    ...triggersOf(loser),
+    ...loser.runs.flatMap(run => messagesOf(run, repeatsRun(loser, winner, run))),
+  ]
   if (pausedVersion !== undefined) inherited.push({ kind: 'pause', paused, hlc: pausedVersion.hlc })
   const { schedule } = loser.definition
   if (loser.rev !== PARTIAL_REV && schedule.kind !== 'at' && schedule.skips !== undefined)
@@ -63,12 +66,22 @@ function repeatsRun(loser: TaskRecord, winner: TaskRecord, { instant }: Run): bo
   return !recurring && (at === instant || ifAbsent || isSameRequest(loser, winner))
 }
 
-/** A repeated run starts without steps, so it also needs the messages that were consumed. */
+/** The merge aborts the loser's triggered runs, and the winner's schedule does not repeat them. */
+function triggersOf(loser: TaskRecord): Inheritance[] {
+  return loser.runs
+    .filter(run => run.manual && loser.isOpen(run))
+    .map(({ instant }) => ({ kind: 'trigger', instant }))
+}
+
+/**
+ * A repeated run starts without steps and with its first payload, so it also needs the messages that were consumed. Of the messages before
+ * a restart, only small ones still have a body (steps/receipts.ts).
+ */
 function messagesOf({ steps, endedAt }: Run, isRepeated: boolean): Inheritance[] {
   if (steps === undefined || endedAt > 0) return []
   return [...steps.came()]
     .filter(each => each.kind === 'message' && !isInPieces(each))
-    .filter(({ state, tries }) => state === 'open' || (isRepeated && tries === 0))
+    .filter(({ state, tries, body }) => state === 'open' || (isRepeated && (tries === 0 || body.length > 0)))
     .sort((a, b) => a.order - b.order)
     .map(({ key, body }) => ({ kind: 'message', key, json: utf8Of(body) }))
 }

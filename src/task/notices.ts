@@ -48,6 +48,7 @@ export type Inheritance =
   | { readonly kind: 'cancel'; readonly hlc?: number; readonly against?: number }
   | { readonly kind: 'pause'; readonly paused: boolean; readonly hlc: number }
   | { readonly kind: 'skips'; readonly skips: readonly Skip[]; readonly against?: number }
+  | { readonly kind: 'trigger'; readonly instant: number }
   | { readonly kind: 'message'; readonly key: string; readonly json: string }
 
 export interface InheritanceNotice extends ChildNotice {

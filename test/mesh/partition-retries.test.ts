@@ -2,7 +2,8 @@
 
 import { afterEach, describe, expect, test } from 'vitest'
 import type { Node } from '../../src/api/types.ts'
-import { BEGAN_AT, type BedNode, MeshBed, type MeshBedOptions } from './bed.ts'
+import { rangeOf } from '../../src/lib/hash.ts'
+import { BEGAN_AT, type BedNode, MeshBed, type MeshBedOptions, RANGES } from './bed.ts'
 
 let bed: MeshBed
 
@@ -174,6 +175,69 @@ test('a cancel outlasts a retried creation whose only replica returns minutes af
   await bed.expectConverged()
 })
 
+describe('a task that is cancelled before a partition', () => {
+  const tasks = Array.from({ length: 40 }, (_, i) => ({ ...HOURLY, id: `t${i}` }))
+  const createAll = (node: Node) => node.schedule(tasks, { requestId: 'create' })
+
+  async function createAndCancel(): Promise<void> {
+    await start(4, 2)
+    await bed.call(createAll)
+    await bed.call(node => Promise.all(tasks.map(({ id }) => node.cancel(id))))
+    await bed.advance(3000)
+  }
+
+  test('stays cancelled if a side without its replicas executes the retried creation', async () => {
+    await createAndCancel()
+    const sides = partition(bed.nodes.slice(0, 2))
+    await bed.advance(35_000)
+    for (const side of sides) await on(side, createAll)
+    await bed.advance(120_000)
+    await heal()
+    for (const { id } of tasks) expect(await task(id)).toBeNull()
+    await bed.expectConverged()
+  })
+
+  test('is dropped when its creation can no longer be retried', async () => {
+    await createAndCancel()
+    const range = rangeOf('t0', RANGES)
+    const records = bed.ownerOf('t0').engine.mesh?.ranges.replica(range)?.parts.host.records
+    expect(records?.encodeRecord(range, 't0')).toBeDefined()
+    await bed.advance(100_000)
+    expect(records?.encodeRecord(range, 't0')).toBeUndefined()
+  })
+})
+
+test('a triggered run completes although the other side creates its task again', async () => {
+  await start(2, 2)
+  const [one, other] = await split()
+  const createSlow = (node: Node) =>
+    node.schedule({ id: 't', name: 'child', after: '1h' }, { requestId: 'create' })
+  await on(one, createSlow)
+  await on(one, node => node.trigger('t'))
+  await bed.advance(1000)
+  await on(other, createSlow)
+  await heal()
+  await bed.advance(30_000)
+  expect(await bed.call(node => node.runs('t'))).toMatchObject([
+    { id: bed.entered[0]?.key, state: 'completed' },
+  ])
+  await bed.expectConverged()
+})
+
+test('explain reports a run that one generation has completed and the other has missed', async () => {
+  await start(2, 2)
+  const [one, other] = await split()
+  const at = Math.ceil(BEGAN_AT + bed.now) + 1000
+  const createOnce = (node: Node) => node.schedule({ id: 't', name: 'work', at, misfire: 'skip' })
+  await on(one, createOnce)
+  await bed.advance(120_000)
+  await on(other, createOnce)
+  await bed.advance(1000)
+  await heal()
+  expect(bed.entered).toHaveLength(1)
+  expect(await bed.call(node => node.explain(`t@${at}`))).toMatchObject({ verdict: 'ran' })
+})
+
 test('a child reports to a parent that only the other side stores', async () => {
   await start(4, 2)
   const parents = Array.from({ length: 30 }, (_, i) => ({ id: `parent${i}`, name: 'parent' }))
@@ -314,6 +378,19 @@ describe('each message is consumed once', () => {
     const [one, other] = await split()
     await send(one, 'a')
     await send(other, ...values)
+    await heal()
+    await send(one, 'c')
+    expect(received).toEqual(['a', 'b', 'c'])
+  })
+
+  test('if the other side creates the task again after the run has restarted', async () => {
+    await start(2, 2)
+    const [one, other] = await split()
+    const collect = (node: Node) =>
+      node.schedule({ id: 't', name: 'collect', payload: [] }, { requestId: 'collect' })
+    await on(one, collect)
+    await send(one, 'a', 'b')
+    await on(other, collect)
     await heal()
     await send(one, 'c')
     expect(received).toEqual(['a', 'b', 'c'])

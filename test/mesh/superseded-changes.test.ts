@@ -24,18 +24,24 @@ async function create({ api }: BedNode, requestId: string): Promise<void> {
   await bed.advance(1000)
 }
 
-/** Executes the call at the loser. Returns a function that applies only its changes at the winner. */
-async function change(call: (node: Node) => Promise<unknown>): Promise<() => Promise<void>> {
-  const { actor, n } = recordsOf(winner).headOf(RANGE, copyFrom(loser)).dots[0] as Dot
+/** Returns a list that collects the node's changes from now on. */
+function recordChanges(node: BedNode): Uint8Array[] {
   const changes: Uint8Array[] = []
-  const replica = replicaOf(loser)
+  const replica = replicaOf(node)
   const wrote = replica.wrote.bind(replica)
-  const spy = vi.spyOn(replica, 'wrote').mockImplementation((bytes, dots) => {
+  vi.spyOn(replica, 'wrote').mockImplementation((bytes, dots) => {
     changes.push(bytes.slice())
     wrote(bytes, dots)
   })
+  return changes
+}
+
+/** Executes the call at the loser. Returns a function that applies only its changes at the winner. */
+async function change(call: (node: Node) => Promise<unknown>): Promise<() => Promise<void>> {
+  const { actor, n } = recordsOf(winner).headOf(RANGE, copyFrom(loser)).dots[0] as Dot
+  const written = recordChanges(loser)
   await bed.done(call(loser.api))
-  spy.mockRestore()
+  const changes = [...written]
   await bed.advance(1000)
   return () => {
     for (const [i, bytes] of changes.entries()) recordsOf(winner).apply(RANGE, actor, n + 1 + i, bytes)
@@ -94,4 +100,19 @@ test('a retried creation is cancelled although its sender has already discarded 
   recordsOf(loser).adopt(RANGE, copyFrom(winner), { sender: applied, receiver: applied })
   await bed.advance(3000)
   expect(await taskAt(loser)).toBeNull()
+})
+
+test('an inherited change that overtakes the surviving generation waits for it', async () => {
+  await create(winner, 'second')
+  await bed.done(loser.api.pause('t'))
+  const changes = recordChanges(winner)
+  const unpaused = copyFrom(winner)
+  recordsOf(winner).adopt(RANGE, copyFrom(loser))
+  await bed.advance(1)
+  const { actor, n } = recordsOf(loser).headOf(RANGE, unpaused).dots[0] as Dot
+  recordsOf(loser).apply(RANGE, actor, n + 1, changes[0] as Uint8Array)
+  await bed.advance(100)
+  recordsOf(loser).adopt(RANGE, unpaused)
+  await bed.advance(3000)
+  expect(await taskAt(loser)).toMatchObject({ state: 'paused' })
 })

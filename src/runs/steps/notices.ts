@@ -149,9 +149,12 @@ export class Notices {
   #apply(record: LiveRecord, target: LiveRecord): boolean {
     const { lifecycle, children } = this.#parts
     if (isCancel(record.definition)) lifecycle.cancelUnwanted(target)
-    else if (isInheritance(record.definition))
-      inherit(this.#parts, target, noticeIn(record) as InheritanceNotice)
-    else return children.ended(target, noticeIn(record))
+    else if (isInheritance(record.definition)) {
+      const notice = noticeIn(record) as InheritanceNotice
+      // The writer may know the surviving generation from an unfinished range copy, which causal order does not cover.
+      if (target.life < notice.parent.life) return false
+      inherit(this.#parts, target, notice)
+    } else return children.ended(target, noticeIn(record))
     return true
   }
 
