@@ -238,7 +238,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
           ? `no process with a handler "${name}" was up`
           : mustWait(run)
             ? 'the previous run had not finished'
-            : (limit?.replace(/^waits/, 'it waited') ?? `no worker of handler "${name}" was free`)
+            : (limit?.replace(/^is waiting/, 'it was waiting') ?? `no worker of handler "${name}" was free`)
     return `the run had to start within ${exactLength(policy.startWithinMs ?? 0)}, but ${why}`
   }
 

@@ -98,7 +98,7 @@ async function ofProcess(
   return [
     {
       name: 'carillon_event_loop_delay_seconds',
-      help: 'Longest event loop delay of a thread in the last 30 to 60 seconds',
+      help: 'Longest event loop delay in the last 30 to 60 seconds, by thread (engine or user)',
       type: 'gauge',
       samples: Object.entries(loops).map(([thread, { longestMs }]) => ({
         labels: { thread },
@@ -107,7 +107,14 @@ async function ofProcess(
     },
     ...(storeBytes === undefined
       ? []
-      : [plain('carillon_store_bytes', 'gauge', 'Disk space used by stored tasks', storeBytes)]),
+      : [
+          plain(
+            'carillon_store_bytes',
+            'gauge',
+            'Disk space used by stored tasks (only with a data directory)',
+            storeBytes,
+          ),
+        ]),
     plain('process_cpu_seconds_total', 'counter', 'CPU time of the process', (user + system) / 1e6),
     plain(
       'process_resident_memory_bytes',

@@ -157,7 +157,7 @@ const ANSWERS: Readonly<Record<string, Suggest>> = {
   skipimmediate: instead("remove it, because a recurring task runs immediately only with first: 'now'"),
   ...all(
     ['calendar', 'calendarname', 'holidays', 'exclude'],
-    instead('set `except` or `only` to the name of a calendar'),
+    instead('write except or only, with the name of a calendar'),
   ),
   ...all(
     ['exdate', 'rdate', 'dtstart'],
