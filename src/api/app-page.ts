@@ -1,11 +1,11 @@
-/** node.page(): its options, and the handler that an app mounts. The code of the API is loaded with the first request. */
+/** node.dashboard(): its options, and the handler that an app mounts. The code of the API is loaded with the first request. */
 
 import type { MountedApi, MountOptions } from '../http/mounted.ts'
 import { type Fields, Type } from '../lib/json-schema.ts'
 import { checkerOf, invalid, object } from '../task/options/schema.ts'
 import { apiTokenIn } from './environment.ts'
 import { TOKEN } from './options.ts'
-import type { PageHandler, PageOptions } from './types.ts'
+import type { DashboardHandler, DashboardOptions } from './types.ts'
 
 const checkShape = checkerOf(
   object(
@@ -13,17 +13,17 @@ const checkShape = checkerOf(
       authorize: Type.Unknown(),
       token: TOKEN,
       path: Type.String({ pattern: '^(/[\\w.~-]+)*/?$', description: "a path like '/jobs'" }),
-    } satisfies Fields<PageOptions<unknown>>,
+    } satisfies Fields<DashboardOptions<unknown>>,
     'an object of page options',
   ),
 )
 
 /** `ownToken`: of the node's own API, if that is open. Throws INVALID. */
 export function pageHandler<AppRequest>(
-  options: PageOptions<AppRequest>,
+  options: DashboardOptions<AppRequest>,
   ownToken: string | undefined,
   mount: (options: MountOptions) => Promise<MountedApi>,
-): PageHandler<AppRequest> {
+): DashboardHandler<AppRequest> {
   checkShape(options)
   const { authorize, path = '' } = options
   // A login that is undefined by mistake must not leave another way in.
@@ -41,5 +41,5 @@ export function pageHandler<AppRequest>(
     api ??= mount({ authorize: authorize as MountOptions['authorize'], token, path: path.replace(/\/$/, '') })
     return (await api).answer(request, response)
   }
-  return handler as PageHandler<AppRequest>
+  return handler as DashboardHandler<AppRequest>
 }

@@ -466,13 +466,18 @@ export class BaseClient implements Omit<Client, 'schedule' | 'alerts' | 'on' | '
     id: string,
     options?: RetryRunOptions & { readonly dryRun?: boolean },
   ): Promise<string | RetryPlan> {
-    const { payload, merge, from, asItIs, dryRun, ...call } = optionsOf(options, RETRY_OPTIONS)
+    const { payload, merge, from, ignoreStepChanges, asItIs, dryRun, ...call } = optionsOf(
+      options,
+      RETRY_OPTIONS,
+    )
     if (from !== undefined && (typeof from !== 'string' || from === ''))
       throw invalid('from', from, 'the name of a step')
-    for (const [field, flag] of Object.entries({ asItIs, dryRun }))
+    for (const [field, flag] of Object.entries({ ignoreStepChanges, asItIs, dryRun }))
       if (flag !== undefined && typeof flag !== 'boolean') throw invalid(field, flag, 'true or false')
     if (dryRun === true) return retryPlanOf(await runToRetry(this, id, call), from)
-    const steps = from !== undefined || asItIs === true ? { from, asItIs } : undefined
+    // The wire format keeps the old name, which nodes of earlier versions understand.
+    const ignores = ignoreStepChanges ?? asItIs
+    const steps = from !== undefined || ignores === true ? { from, asItIs: ignores } : undefined
     if (isChange({ payload, merge })) return this.#retryWith(id, { payload, merge }, steps, call)
     // An owner of an earlier version refuses what it does not know, rather than passing it over.
     return (
@@ -747,7 +752,16 @@ function ofOlder(what: string): (error: unknown) => never {
 }
 
 const BACKFILL_OPTIONS = ['since', 'until', 'concurrency', 'key', 'dryRun'] as const
-const RETRY_OPTIONS = ['payload', 'merge', 'from', 'asItIs', 'dryRun', 'signal', 'requestId'] as const
+const RETRY_OPTIONS = [
+  'payload',
+  'merge',
+  'from',
+  'ignoreStepChanges',
+  'asItIs',
+  'dryRun',
+  'signal',
+  'requestId',
+] as const
 
 function valueText(value: unknown): string {
   const text = messageText(value)

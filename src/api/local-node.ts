@@ -11,7 +11,7 @@ import { HttpAddresses, type OwnApi } from './api-addresses.ts'
 import { pageHandler } from './app-page.ts'
 import { BaseClient, type BaseClientOptions, type BaseClientParts } from './base-client.ts'
 import { NODE_EVENTS } from './listeners.ts'
-import type { Node, OpenApi, OpenMonitor, PageHandler, PageOptions } from './types.ts'
+import type { DashboardHandler, DashboardOptions, Node, OpenApi, OpenMonitor } from './types.ts'
 import { DuplicateScheduleCheck, type Log, Warnings } from './warnings.ts'
 import { LeasedRuns } from './workers/leased-runs.ts'
 
@@ -84,7 +84,7 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
     return this.#http && { url: this.#http.url, token: this.#http.token }
   }
 
-  page<AppRequest>(options: PageOptions<AppRequest> = {}): PageHandler<AppRequest> {
+  dashboard<AppRequest>(options: DashboardOptions<AppRequest> = {}): DashboardHandler<AppRequest> {
     return pageHandler(options, this.#http?.token, async settings => {
       const { mountApi } = await import('../http/mounted.ts')
       const api = mountApi(this, settings, this.#log)
@@ -94,7 +94,15 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
     })
   }
 
+  page<AppRequest>(options?: DashboardOptions<AppRequest>): DashboardHandler<AppRequest> {
+    return this.dashboard(options)
+  }
+
   closePages(): void {
+    this.closeDashboard()
+  }
+
+  closeDashboard(): void {
     this.#arePagesClosed = true
     for (const api of this.#mounted) api.close()
   }
@@ -154,7 +162,7 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
     this.workers.leave()
     // They end their runs over HTTP, for which the engine waits.
     if (!isLast && this.workers.isAtWork) return
-    this.closePages()
+    this.closeDashboard()
     this.#httpClosed ??= this.#http?.server.close()
     this.#http = undefined
     await this.#httpClosed

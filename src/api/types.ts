@@ -104,14 +104,14 @@ export interface Task<Result = unknown> {
 }
 
 /** A role, or one with a name for the event `changed`. Anything false: this user may not come in. */
-export type PageUser = Role | { readonly name: string; readonly role: Role } | false | null | undefined
+export type DashboardUser = Role | { readonly name: string; readonly role: Role } | false | null | undefined
 
-export interface PageOptions<AppRequest> {
+export interface DashboardOptions<AppRequest> {
   /**
    * The login of the app: gets each request as the framework has it, and says what its user may do. Left out: the page asks for a token or an
    * access key.
    */
-  readonly authorize?: ((request: AppRequest) => PageUser | Promise<PageUser>) | undefined
+  readonly authorize?: ((request: AppRequest) => DashboardUser | Promise<DashboardUser>) | undefined
   /**
    * Opens all of the API, and lets access keys in, also beside `authorize`. Default without `authorize`: the variable CARILLON_TOKEN, else the token
    * of the option `http`.
@@ -122,10 +122,17 @@ export interface PageOptions<AppRequest> {
 }
 
 /** A handler for Express, Fastify and node:http, which give it a response; and for Hono and whatever has a `Request`, which get one. */
-export interface PageHandler<AppRequest> {
+export interface DashboardHandler<AppRequest> {
   (request: AppRequest & ({ readonly req: { readonly raw: Request } } | Request)): Promise<Response>
   (request: AppRequest, response: object): Promise<void>
 }
+
+/** @deprecated Use {@link DashboardUser}. */
+export type PageUser = DashboardUser
+/** @deprecated Use {@link DashboardOptions}. */
+export type PageOptions<AppRequest> = DashboardOptions<AppRequest>
+/** @deprecated Use {@link DashboardHandler}. */
+export type PageHandler<AppRequest> = DashboardHandler<AppRequest>
 
 /** The events of a node; the type of each says when it comes. */
 export type NodeEvents = {
@@ -221,11 +228,16 @@ export interface Node<H = NoHandlers> extends CommonCalls {
    * `authorize`, a token or an access key. Throws INVALID.
    */
   // biome-ignore lint/suspicious/noExplicitAny: `authorize` gets the request of any framework, which nothing here can be inferred from
-  page<AppRequest = any>(options?: PageOptions<AppRequest>): PageHandler<AppRequest>
+  dashboard<AppRequest = any>(options?: DashboardOptions<AppRequest>): DashboardHandler<AppRequest>
+  /** @deprecated Use {@link Node.dashboard}. */
+  // biome-ignore lint/suspicious/noExplicitAny: same signature as `dashboard`
+  page<AppRequest = any>(options?: DashboardOptions<AppRequest>): DashboardHandler<AppRequest>
   /**
    * Ends the streams of events that `page()` serves, and refuses its further calls; the node goes on. Call it before you close the app's
    * server, which would wait for each open page. `close()` does it, too.
    */
+  closeDashboard(): void
+  /** @deprecated Use {@link Node.closeDashboard}. */
   closePages(): void
   /** The HTTP API, if it is open. */
   readonly http: OpenApi | undefined
@@ -259,7 +271,18 @@ export type ClientEvents = Omit<NodeEvents, 'started' | 'changed' | 'drained' | 
 export interface Client<H = NoHandlers>
   extends Omit<
     Node<H>,
-    'page' | 'closePages' | 'http' | 'monitor' | 'slot' | 'address' | 'drain' | 'recover' | 'on' | 'off'
+    | 'dashboard'
+    | 'closeDashboard'
+    | 'page'
+    | 'closePages'
+    | 'http'
+    | 'monitor'
+    | 'slot'
+    | 'address'
+    | 'drain'
+    | 'recover'
+    | 'on'
+    | 'off'
   > {
   /** Calls the listener at each such event. `run` and `retry` events cost something only while there is a listener. */
   on<Type extends keyof ClientEvents>(type: Type, listener: ClientEvents[Type]): this

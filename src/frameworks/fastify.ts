@@ -5,12 +5,15 @@
 import '../check-node.ts'
 import { createNode } from '../api/create-node.ts'
 import type { CreateNodeOptions } from '../api/options.ts'
-import type { Handlers, PageHandler, PageOptions } from '../api/types.ts'
+import type { DashboardHandler, DashboardOptions, Handlers } from '../api/types.ts'
 
 export interface CarillonPluginOptions extends Omit<CreateNodeOptions<Handlers>, 'signals'> {
-  /** Serves the page and the API, as `node.page()` does; `path` is '/jobs' by default. Left out: no route is added. */
+  /** Serves the page and the API, as `node.dashboard()` does; `path` is '/jobs' by default. Left out: no route is added. */
   // biome-ignore lint/suspicious/noExplicitAny: the request has what the app's own plugins have added
-  readonly page?: PageOptions<any> | undefined
+  readonly dashboard?: DashboardOptions<any> | undefined
+  /** @deprecated Use `dashboard`, which takes precedence if both are set. */
+  // biome-ignore lint/suspicious/noExplicitAny: same type as `dashboard`
+  readonly page?: DashboardOptions<any> | undefined
 }
 
 interface Instance {
@@ -22,7 +25,7 @@ interface Instance {
   register(plugin: (scope: Instance) => Promise<void>): void
   removeAllContentTypeParsers(): void
   addContentTypeParser(type: string, parse: () => Promise<undefined>): void
-  all(path: string, handler: PageHandler<object>): void
+  all(path: string, handler: DashboardHandler<object>): void
 }
 
 /**
@@ -31,16 +34,16 @@ interface Instance {
  */
 export async function carillon(instance: object, options: CarillonPluginOptions): Promise<void> {
   const fastify = instance as Instance
-  const { page, ...rest } = options
+  const { page, dashboard = page, ...rest } = options
   const log = fastify.log.level === undefined ? undefined : (line: string) => fastify.log.warn(line)
   const node = await createNode({ log, ...rest })
   try {
     fastify.decorate('carillon', node)
-    fastify.addHook('preClose', async () => node.closePages())
+    fastify.addHook('preClose', async () => node.closeDashboard())
     fastify.addHook('onClose', () => node.close())
-    if (page === undefined) return
-    const path = (page.path ?? '/jobs').replace(/\/$/, '')
-    const handler = node.page<object>({ ...page, path: fastify.prefix.replace(/\/$/, '') + path })
+    if (dashboard === undefined) return
+    const path = (dashboard.path ?? '/jobs').replace(/\/$/, '')
+    const handler = node.dashboard<object>({ ...dashboard, path: fastify.prefix.replace(/\/$/, '') + path })
     // A scope of its own: the API reads bodies itself, with its own limits, and refuses numbers that JSON.parse would round.
     fastify.register(async scope => {
       scope.removeAllContentTypeParsers()

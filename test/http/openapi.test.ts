@@ -46,8 +46,10 @@ const LOCAL: Readonly<Record<string, string>> = {
   on: 'listeners are code of a process',
   off: 'as on',
   close: 'a node is closed by its process; drain makes it leave',
-  page: 'it is the routes, for the server of an app',
-  closePages: 'as page',
+  dashboard: 'it is the routes, for the server of an app',
+  closeDashboard: 'as dashboard',
+  page: 'deprecated name of dashboard',
+  closePages: 'deprecated name of closeDashboard',
 }
 
 test('all that a node can do has a route, or a reason why not', () => {
