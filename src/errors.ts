@@ -201,12 +201,18 @@ export type ErrorCode =
    */
   | 'STUCK'
 
+/**
+ * The error that Carillon throws. Branch on `code`, because the wording of `message` may change between
+ * releases.
+ */
 export class CarillonError extends Error {
+  /** Always `'CarillonError'`. */
   override readonly name = 'CarillonError'
+  /** The kind of error. Codes are stable across releases. */
   readonly code: ErrorCode
-  /** The argument that was refused, as a path like `retry.max`; only for `INVALID`. */
+  /** For `INVALID` errors, the path of the rejected argument, such as `retry.max`. */
   readonly field: string | undefined
-  /** The owner, as far as the node knows that was asked; only for `NOT_OWNER`. */
+  /** For `NOT_OWNER` errors, the node that owns the task, if the responding node knows the owner. */
   readonly owner: string | undefined
 
   constructor(
@@ -221,7 +227,17 @@ export class CarillonError extends Error {
   }
 }
 
-/** True if `error` is a {@link CarillonError}, of the given code if one is given. */
+/**
+ * Checks whether a value is a {@link CarillonError}. If you pass `code`, the error must also have that code.
+ * @example
+ * ```ts
+ * try {
+ *   await node.retry('order-17')
+ * } catch (error) {
+ *   if (!isCarillonError(error, 'NOT_FOUND')) throw error
+ * }
+ * ```
+ */
 export function isCarillonError(error: unknown, code?: ErrorCode): error is CarillonError {
   return error instanceof CarillonError && (code === undefined || error.code === code)
 }

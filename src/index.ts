@@ -1,4 +1,4 @@
-/** Carillon's front door. */
+/** The main entry point. Start a node with `createNode()`, or connect to a mesh with `createClient()`. */
 
 /// <reference lib="esnext.disposable" preserve="true" />
 

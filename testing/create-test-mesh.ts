@@ -23,8 +23,18 @@ const OPTIONS: readonly (keyof TestMeshOptions)[] = [
 const NODES_MAX = 20
 
 /**
- * Starts one engine, or a mesh of them, on virtual time, a simulated network and simulated disks, all in this thread:
- * nothing is written, listened at, or waited for. Rejects with INVALID.
+ * Starts one or more nodes with a virtual clock, a simulated network and simulated disks. The nodes run in
+ * the calling thread, write no files and open no ports. Works with any test framework.
+ *
+ * Shell commands, the HTTP API and clients are not simulated.
+ * @throws `INVALID` if an option is invalid.
+ * @example
+ * ```ts
+ * await using mesh = await createTestMesh({ handlers: { report: () => 'done' } })
+ * await mesh.node.schedule({ name: 'report', cron: '0 9 * * *' })
+ * await mesh.advance('7d')
+ * assert.equal(mesh.ran('report').length, 7)
+ * ```
  */
 export async function createTestMesh<const H extends Handlers = NoHandlers>(
   options: TestMeshOptions<H> = {},

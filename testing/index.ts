@@ -1,4 +1,6 @@
-/** `carillon/testing`: the shipped engine on virtual time, for users' own tests. */
+/**
+ * `carillon/testing`: runs the real scheduler on a virtual clock, for testing your schedules and handlers.
+ */
 
 import '../src/check-node.ts'
 

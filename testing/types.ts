@@ -8,157 +8,303 @@ import type { CheckReport } from '../src/api/steps/rehearsal.ts'
 import type { Duration, Handlers, Instant, Node, NoHandlers } from '../src/api/types.ts'
 import type { Profile } from '../src/task/policy.ts'
 
+/** Options for `createTestMesh()`. */
 export interface TestMeshOptions<H = NoHandlers> {
-  /** The handlers of each node, as for createNode; also after a restart. */
+  /** The handlers to register on every node, including restarted nodes. */
   readonly handlers?: (H & Handlers) | undefined
-  /** 1 to 20. A single node is alone, as without `listen`; more are a mesh. Default: 1. */
+  /**
+   * The number of nodes, from 1 to 20. A single node is standalone.
+   * @default 1
+   */
   readonly nodes?: number | undefined
-  /** The seed of all randomness: the same seed and the same test give the same run. Default: 1. */
+  /**
+   * The random seed. The same test with the same seed produces the same runs in the same order.
+   * @default 1
+   */
   readonly seed?: number | string | undefined
-  /** Virtual time when createTestMesh resolves. Default: 2026-01-01T00:00:00Z. */
+  /**
+   * The initial time of the virtual clock.
+   * @default '2026-01-01T00:00:00Z'
+   */
   readonly startAt?: Instant | undefined
-  /** As for createNode. Default: 100. */
+  /**
+   * The maximum number of concurrent runs per handler on each node.
+   * @default 100
+   */
   readonly concurrency?: number | undefined
-  /** As for createNode. Default: `balanced`. */
+  /**
+   * Sets the default guarantee and timer precision of tasks, as in `createNode()`.
+   * @default 'balanced'
+   */
   readonly profile?: Profile | undefined
-  /** R, like `mesh.replicas` of createNode: the number of nodes that keep each task. Default: 3. */
+  /**
+   * The number of nodes that store each task.
+   * @default 3
+   */
   readonly replicas?: number | undefined
   /**
-   * Real ms that a handler may take while virtual time stands still for it. After that it counts as hanging, and waiting
-   * calls reject with STUCK. Default: 2,000, below the time limit of a test in vitest.
+   * How long a handler may take in real time, in milliseconds. If a handler takes longer, calls such as
+   * `advance()` reject with `STUCK`.
+   * @default 2000
    */
   readonly handlerMs?: number | undefined
-  /** `Date.now()` and `new Date()` give virtual time until the mesh is closed, in this whole process. Default: false. */
+  /**
+   * Makes `Date.now()` and `new Date()` return the virtual time in the whole process, until the test mesh
+   * closes.
+   * @default false
+   */
   readonly fakeDate?: boolean | undefined
 }
 
-/** One attempt: a handler was entered. A plain value that never changes. */
+/** An immutable record of one handler invocation in a test mesh. */
 export interface TestRun {
+  /** The task's id. */
   readonly task: string
   /** The handler's name. */
   readonly handler: string
-  /** The number of the node whose handler it was. */
+  /** The index of the node that ran the handler, starting at 0. */
   readonly node: number
-  /** The run's id, its idempotency key: the same for every attempt of one occurrence. */
+  /** The run's id and idempotency key, which is the same for every attempt. */
   readonly id: string
-  /** 1 for the first attempt. */
+  /** The attempt number, starting at 1. */
   readonly attempt: number
+  /** The task's payload. */
   readonly payload: unknown
+  /** The virtual time at which the run was due, in epoch milliseconds. */
   readonly scheduledAt: number
-  /** Only of a run that a backfill has asked for. */
+  /** Set if `node.backfill()` created the run. */
   readonly backfilled?: true
-  /** When the handler was entered, by the true virtual clock, even if the node's own is skewed. */
+  /** The virtual time at which the handler was called, in epoch milliseconds. Not affected by `skew()`. */
   readonly at: number
-  /** `at` minus `scheduledAt`. For a retry it includes the time since the first attempt. */
+  /**
+   * The delay between `scheduledAt` and `at`, in milliseconds. For a retry, the delay includes the earlier
+   * attempts and their backoff.
+   */
   readonly lateMs: number
   /**
-   * `running`: it has not ended yet. `waiting`: its handler was left while it sleeps, or waits for a message or other tasks; it is entered
-   * again as another of these. `aborted`: timed out, cancelled, or its node closed, regardless of what the handler did
-   * after that. `lost`: its node crashed.
+   * How the invocation ended.
+   * - `'running'`: the handler has not finished yet.
+   * - `'completed'`: the handler returned.
+   * - `'failed'`: the handler threw.
+   * - `'waiting'`: the workflow is waiting for a sleep, a message or child tasks. Resuming adds a new record.
+   * - `'aborted'`: the run timed out or was cancelled, or its node closed.
+   * - `'lost'`: the node crashed.
    */
   readonly outcome: 'running' | 'completed' | 'failed' | 'waiting' | 'aborted' | 'lost'
-  /** Null while it runs. */
+  /**
+   * The virtual time at which the invocation ended, in epoch milliseconds, or `null` while the handler is
+   * running.
+   */
   readonly endedAt: number | null
-  /** The handler's result; only for `completed`. */
+  /** The handler's return value, if the outcome is `'completed'`. */
   readonly result?: unknown
-  /** The handler's error, or the reason of the abort. */
+  /** The error that the handler threw, or the reason why the run was aborted. */
   readonly error?: unknown
 }
 
+/** A filter for {@link TestMesh.ran}. An invocation must match every field that is set. */
 export interface RunFilter {
+  /** The handler name to match. */
   readonly handler?: string | undefined
+  /** The task id to match. */
   readonly task?: string | undefined
+  /** The node index to match, starting at 0. */
   readonly node?: number | undefined
+  /** The outcome to match, such as `'failed'`. */
   readonly outcome?: TestRun['outcome'] | undefined
 }
 
+/** Options for {@link TestMesh.crash}. */
 export interface CrashOptions {
   /**
-   * True: its machine loses power too, so unsynced data may be lost, and the others are not notified. Default: false, `kill
-   * -9`.
+   * Simulates a power failure instead of `kill -9`. Unflushed writes may be lost, and the other nodes do not
+   * see their connections close.
+   * @default false
    */
   readonly powerCut?: boolean | undefined
 }
 
+/** Options for {@link TestMesh.restart}. */
 export interface RestartOptions {
-  /** It gets an empty disk: all its data is gone. Default: false. */
+  /**
+   * Restarts the node with an empty disk.
+   * @default false
+   */
   readonly wipe?: boolean | undefined
 }
 
+/** Options for {@link TestMesh.sleep}. */
 export interface SleepOptions {
-  /** Ends the sleep early: it rejects with the signal's reason. Pass `run.signal`. */
+  /** Aborts the sleep, which then rejects with the signal's reason. Usually `run.signal`. */
   readonly signal?: AbortSignal | undefined
 }
 
+/** Options for {@link TestMesh.until}. */
 export interface UntilOptions {
-  /** The most virtual time that may pass. Default: 1 day. */
+  /**
+   * The maximum amount of virtual time to wait.
+   * @default '1d'
+   */
   readonly within?: Duration | undefined
 }
 
 /**
- * Real engines on virtual time, a simulated network and simulated disks.
+ * One or more nodes with a virtual clock, a simulated network and simulated disks, returned by
+ * `createTestMesh()`.
  *
- * Virtual time stands still, except in `advance`, `advanceTo` and `until`; a call of a node takes no virtual time, unless
- * nodes are gone or cut off. Tasks that are due at this instant run as soon as anything is awaited.
+ * Move the clock with `advance()`, `advanceTo()` or `until()`. Calls to a node take no virtual time, unless
+ * some nodes are down or partitioned. Tasks that are already due run as soon as the test awaits a call.
  */
 export interface TestMesh<H = NoHandlers> {
-  /** The first node, for tests with a single one. */
+  /** The first node, equal to `nodes[0]`. Pass it to the code under test. */
   readonly node: Node<H>
-  /** The nodes, as createNode returns them. A restart replaces the object; the old one rejects calls. */
+  /**
+   * All nodes of the test mesh. `restart()` replaces a node's object, and the old object rejects further
+   * calls.
+   */
   readonly nodes: ReadonlyArray<Node<H>>
-  /** Virtual time, epoch ms. */
+  /** The current virtual time, in epoch milliseconds. */
   readonly now: number
 
   /**
-   * Lets virtual time pass, with everything that is due, up to and including that instant.
+   * Moves the virtual clock forward and runs every task that becomes due, including tasks due at the final
+   * millisecond.
    *
-   * While a handler works in real time, virtual time stands still until it settles, or waits for a call of a node, sleep()
-   * or meanwhile(). Rejects with STUCK if it takes longer than `handlerMs`, with INVALID, with CONFLICT while another
-   * advance is under way, and with the error of an engine that died.
+   * The clock pauses while a handler does real work. The clock continues when the handler finishes, or awaits
+   * a node call, `mesh.sleep()` or `mesh.meanwhile()`. If a node stops unexpectedly, the call rejects with
+   * that node's error.
+   * @throws `STUCK` if a handler takes longer than `handlerMs` in real time.
+   * @throws `CONFLICT` if another call is already moving the clock.
+   * @example
+   * ```ts
+   * await mesh.advance('3 weeks')
+   * ```
    */
   advance(duration: Duration): Promise<void>
-  /** The same, up to an instant, which may not be in the past. */
+  /**
+   * Moves the virtual clock to a given time and runs every task that becomes due.
+   * @throws `INVALID` if the time is before `mesh.now`.
+   * @example
+   * ```ts
+   * await mesh.advanceTo('2026-03-29T03:00:00Z')
+   * ```
+   */
   advanceTo(instant: Instant): Promise<void>
   /**
-   * Lets time pass until the promise settles, as in `await mesh.until(task.result())`, and returns its value; or until the
-   * function returns something true, called after each event. Rejects with STUCK if that does not happen within `within`.
+   * Moves the virtual clock until a promise settles or a function returns a truthy value, and returns that
+   * value. The function is called after each simulated event.
+   * @throws `STUCK` if the condition is not met in the time allowed by `within`.
+   * @example
+   * ```ts
+   * const task = await mesh.node.schedule({ name: 'report', after: '2h' })
+   * const result = await mesh.until(task.result())
+   * ```
    */
   until<T>(what: PromiseLike<T> | (() => T), options?: UntilOptions): Promise<T>
 
   /**
-   * What these handlers would make of the open runs, as `carillon check` tells it: each is entered with the kept steps, and stopped at the first
-   * new one. The mesh stays as it is. What a handler does outside of steps is done, as at each entry.
+   * Checks whether new handler code is compatible with the unfinished workflow runs, like `carillon check`.
+   * Each run is replayed up to its first step without a stored result. No step executes and no task changes,
+   * but handler code outside steps does execute.
+   * @example
+   * ```ts
+   * const report = await mesh.check({ order: newOrderHandler })
+   * assert.ok(report.ok, report.text)
+   * ```
    */
   check(handlers: Handlers): Promise<CheckReport>
 
-  /** All attempts so far, in the order in which their handlers were entered. */
+  /** Every handler invocation so far, oldest first. */
   readonly runs: readonly TestRun[]
-  /** The attempts that match: by the name of a handler, or by a filter. */
+  /**
+   * Returns the handler invocations that match a handler name or a filter, oldest first.
+   * @example
+   * ```ts
+   * assert.equal(mesh.ran({ handler: 'email', outcome: 'failed' }).length, 0)
+   * ```
+   */
   ran(filter?: string | RunFilter): readonly TestRun[]
 
   /**
-   * For handlers: waits in virtual time. If the node crashes it never ends, nor does its handler; otherwise only `signal`
-   * ends it early.
+   * Waits in virtual time. Call this method inside a handler to simulate slow work. If the handler's node
+   * crashes, the promise never settles.
+   * @example
+   * ```ts
+   * mesh.node.handle('upload', run => mesh.sleep('5m', { signal: run.signal }))
+   * ```
    */
   sleep(duration: Duration, options?: SleepOptions): Promise<void>
-  /** For handlers: time may pass while the promise is awaited, as if the handler waited for something slow outside. */
+  /**
+   * Lets the virtual clock advance while a handler awaits a promise. Use this method for a promise that your
+   * test resolves later.
+   * @example
+   * ```ts
+   * const upload = Promise.withResolvers<string>()
+   * mesh.node.handle('upload', () => mesh.meanwhile(upload.promise))
+   * ```
+   */
   meanwhile<T>(promise: PromiseLike<T>): Promise<T>
 
   /**
-   * Cuts the groups off from each other, until heal() or the returned function is called; all other nodes are one further
-   * group. Partitions add up. Throws INVALID.
+   * Creates a network partition between groups of node indexes. Any unlisted nodes form one more group.
+   * Several partitions can be active together.
+   * @returns A function that ends this partition.
+   * @throws `INVALID` if an index is unknown or appears twice.
+   * @example
+   * ```ts
+   * const reconnect = mesh.partition([0], [1, 2])
+   * await mesh.advance('1m')
+   * reconnect()
+   * ```
    */
   partition(...groups: ReadonlyArray<readonly number[]>): () => void
-  /** Ends all partitions. */
+  /**
+   * Ends all network partitions.
+   * @example
+   * ```ts
+   * mesh.heal()
+   * ```
+   */
   heal(): void
-  /** Kills the node's process. Its calls reject with ENGINE_STOPPED, its runs are lost; its disk stays. Throws CONFLICT if it is down. */
+  /**
+   * Kills the node with this index. Calls to the node reject with `ENGINE_STOPPED`, and its running attempts
+   * end as `'lost'`. The node's disk is preserved.
+   * @throws `CONFLICT` if the node is already down.
+   * @example
+   * ```ts
+   * mesh.crash(0, { powerCut: true })
+   * ```
+   */
   crash(node: number, options?: CrashOptions): void
-  /** Starts a node that has crashed, or was closed. Throws CONFLICT if it is up. */
+  /**
+   * Restarts a crashed or closed node and returns the new node object.
+   * @throws `CONFLICT` if the node is still running.
+   * @example
+   * ```ts
+   * mesh.crash(0)
+   * const node = await mesh.restart(0)
+   * ```
+   */
   restart(node: number, options?: RestartOptions): Promise<Node<H>>
-  /** Sets the node's wall clock: from now on it differs from the true time by this much ('-90s': behind). 0 sets it right. */
+  /**
+   * Offsets one node's clock from the virtual time. A negative duration puts the clock behind, and 0 removes
+   * the offset.
+   * @example
+   * ```ts
+   * mesh.skew(1, '-90s')
+   * ```
+   */
   skew(node: number, by: Duration): void
 
-  /** Closes all nodes, without grace for handlers, and restores the real Date. Safe to call twice. */
+  /**
+   * Closes all nodes without waiting for handlers, and restores the real `Date`. Calling `close()` twice is
+   * safe.
+   * @example
+   * ```ts
+   * afterEach(() => mesh.close())
+   * ```
+   */
   close(): Promise<void>
+  /** Calls `close()` at the end of an `await using` block. */
   [Symbol.asyncDispose](): Promise<void>
 }

@@ -6,9 +6,20 @@ import type { CreateClientOptions } from './options.ts'
 import type { Client, Handlers, NoHandlers } from './types.ts'
 
 /**
- * Joins a mesh without keeping or owning any tasks: schedules, asks, and runs handlers. Resolves once a node has accepted
- * the client. Rejects with INVALID, NOT_CONNECTED (no node accepted it in time), ABORTED, or the reason why the nodes refuse
- * it: SECRET_DIFFERS, OTHER_MESH, OTHER_VERSION, TOKEN_REFUSED.
+ * Connects to a mesh (a cluster of nodes) as a client. A client can schedule tasks, query them and run
+ * handlers, but stores no tasks and opens no port. Resolves when a node has accepted the connection.
+ * @throws `INVALID` if an option is invalid.
+ * @throws `NOT_CONNECTED` if no node responds within `waitMs`, or `ABORTED` if `signal` aborts first.
+ * @throws `SECRET_DIFFERS`, `OTHER_MESH`, `OTHER_VERSION` or `TOKEN_REFUSED` if the nodes reject the client.
+ * @example
+ * ```ts
+ * const client = await createClient({
+ *   join: ['10.0.0.1:7400', '10.0.0.2:7400'],
+ *   mesh: { secret: process.env.CARILLON_SECRET },
+ * })
+ * await client.schedule({ name: 'report' })
+ * await client.close()
+ * ```
  */
 export async function createClient<const H extends Handlers = NoHandlers>(
   options: CreateClientOptions<H>,

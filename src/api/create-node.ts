@@ -46,10 +46,27 @@ import type { Log } from './warnings.ts'
 widenThreadPool()
 
 /**
- * Starts a node: an engine in a thread of its own, and the handlers in this one.
+ * Starts a node, which stores tasks and runs their handlers when the tasks are due. The scheduler runs in a
+ * worker thread, and handlers run in the calling thread by default.
  *
- * Rejects with INVALID, STORE_LOCKED (another process has the data directory or the database, or others all its slots), STORE_FORMAT,
- * STORE_ENCRYPTED, STORE_CORRUPT, STORE_FULL, STORE_UNREACHABLE, STORE_FAILED, LISTEN_FAILED (of the HTTP API), or UNSUPPORTED.
+ * Set `dataDir` or `store` to persist tasks. Without either option, a standalone node loses its tasks when
+ * the process exits.
+ * @throws `INVALID` if an option is invalid.
+ * @throws `STORE_LOCKED` if another process is using the data directory or the database, or if all `slots`
+ * are in use.
+ * @throws `STORE_FORMAT`, `STORE_ENCRYPTED`, `STORE_CORRUPT`, `STORE_FULL`, `STORE_UNREACHABLE`,
+ * `STORE_FAILED` or `MESH_STORE` if the stored data cannot be opened.
+ * @throws `LISTEN_FAILED` if a port cannot be bound.
+ * @throws `UNSUPPORTED` if the platform lacks a required feature.
+ * @example
+ * ```ts
+ * const node = await createNode({
+ *   dataDir: './data',
+ *   handlers: { greet: (run: Run<string>) => `Hello, ${run.payload}` },
+ * })
+ * const task = await node.schedule({ name: 'greet', payload: 'Ann', after: '5s' })
+ * console.log(await task.result())
+ * ```
  */
 export async function createNode<const H extends Handlers = NoHandlers>(
   options: CreateNodeOptions<H> = {},

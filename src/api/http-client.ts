@@ -1,6 +1,6 @@
 /**
- * createHttpClient: the calls of a node over HTTP, for places that can't join a mesh: serverless functions, the edge, browsers. It is
- * an entry of the package (`carillon/http`), and neither it nor what it imports uses anything of Node.
+ * `carillon/http`: a client for the HTTP API, for serverless functions, edge runtimes and browsers. This
+ * module and its imports use no Node.js APIs.
  */
 
 import { CarillonError, PASSING_THERE } from '../errors.ts'
@@ -22,32 +22,64 @@ export { CarillonError, type ErrorCode, isCarillonError } from '../errors.ts'
 export type { RunView, StatusView, TaskView } from '../task/views.ts'
 export type { CallOptions, ChangeOptions, Task } from './types.ts'
 
+/** Options for {@link createHttpClient}. */
 export interface HttpClientOptions {
-  /** The address of a node's HTTP API, or those of several nodes of one mesh: if one does not answer, the next one is asked. */
+  /**
+   * The base URL of a node's HTTP API. Pass the URLs of several nodes to fail over when a node does not
+   * respond.
+   */
   readonly url: string | readonly string[]
-  /** The token of the API, or an access key. */
+  /** The node's API token, or an access key. */
   readonly token: string
-  /** The time limit of one attempt, ms. Default: 15,000. */
+  /**
+   * The timeout of each HTTP request, in milliseconds.
+   * @default 15000
+   */
   readonly timeoutMs?: number | undefined
-  /** For how long a call is repeated while no node answers it, ms, 0 to 40,000. Default: 30,000. */
+  /**
+   * How long to keep retrying a call while no node responds, in milliseconds, from 0 to 40,000.
+   * @default 30000
+   */
   readonly repeatMs?: number | undefined
-  /** In place of the global `fetch`. */
+  /**
+   * A custom `fetch` implementation.
+   * @default globalThis.fetch
+   */
   readonly fetch?: typeof globalThis.fetch | undefined
 }
 
 /**
- * The calls of a node, over HTTP. H: the type of the mesh's handlers, which gives payloads and results their types. A call that got no
- * answer is repeated by itself, and carried out once.
+ * A client that calls a node over HTTP, returned by {@link createHttpClient}. Calls that get no response are
+ * retried automatically, without duplicating their effect.
+ * @typeParam H - The mesh's handlers, from which payload and result types are inferred.
  */
 export interface HttpNode<H = NoHandlers> extends CommonCalls, Pick<Client<H>, 'schedule' | 'send'> {
-  /** Runs of a task, newest first. */
+  /**
+   * Returns the runs of one task, newest first.
+   * @example
+   * ```ts
+   * const [latest] = await api.runs('nightly-report', { limit: 1 })
+   * ```
+   */
   runs(
     id: string,
     options?: CallOptions & { readonly limit?: number | undefined },
   ): Promise<readonly RunView[]>
-  /** Ended runs of all tasks, newest first. */
+  /**
+   * Searches the finished runs of all tasks, newest first.
+   * @example
+   * ```ts
+   * for await (const run of api.runs({ since: '24h', state: 'failed' })) console.log(run.id)
+   * ```
+   */
   runs(filter: RunsFilter): RunHistory
-  /** The next `count` instants of a schedule from now, epoch ms. Nothing is scheduled. */
+  /**
+   * Returns the next `count` run times of a schedule, in epoch milliseconds. Nothing is scheduled.
+   * @example
+   * ```ts
+   * const times = await api.preview({ cron: '0 9 * * 1' }, 3)
+   * ```
+   */
   preview(schedule: OccurrenceSpec, count?: number, options?: CallOptions): Promise<readonly number[]>
 }
 
@@ -56,7 +88,16 @@ const REPEAT_MS = 30_000
 /** Nodes remember a request for a minute, and its last repetition has to arrive before that. */
 const REPEAT_MS_MAX = 40_000
 
-/** Makes a client; nothing is sent. Throws INVALID. */
+/**
+ * Creates a client for a node's HTTP API. The client needs only `fetch`, and sends no request until you call
+ * a method.
+ * @throws `INVALID` if an option is invalid.
+ * @example
+ * ```ts
+ * const api = createHttpClient({ url: 'https://jobs.example.com', token })
+ * await api.schedule({ name: 'email', payload: { to: 'ann@example.com' } })
+ * ```
+ */
 export function createHttpClient<H = NoHandlers>(options: HttpClientOptions): HttpNode<H> {
   const { url, token, timeoutMs = TIMEOUT_MS, repeatMs = REPEAT_MS, fetch } = options ?? {}
   const urls = typeof url === 'string' ? [url] : url

@@ -12,192 +12,351 @@ import type { Profile } from '../task/policy.ts'
 import { LABELS_MAX } from '../task/policy-text.ts'
 import type { Handlers, NamedLimits } from './types.ts'
 
+/** Options for `createNode()`. */
 export interface CreateNodeOptions<H> {
-  /** The folder for the tasks. Left out: in memory only, and nothing survives the process. */
+  /**
+   * The directory in which the node stores its tasks. Without `dataDir` or `store`, the node keeps its data
+   * in memory and loses the data when the process exits.
+   */
   readonly dataDir?: string | undefined
   /**
-   * The URL of a database that keeps the tasks in place of `dataDir`: 'postgres://user:password@host:5432/name', 'redis://…',
-   * 'mongodb://…' and others (docs/stores.md). It needs the package of that database, like `pg`.
+   * The URL of a database in which to store tasks, such as `'postgres://user:password@host:5432/name'` or
+   * `'redis://host:6379'`. Install the database's driver, such as `pg`, yourself. Cannot be combined with
+   * `dataDir`.
    */
   readonly store?: string | undefined
   /**
-   * How many processes may share the data directory, or the database, each a node of the mesh (PM2, `node:cluster`): each
-   * takes the lowest free of `slot-1`, `slot-2`, … in it, and in slot n adds n - 1 to the ports of `listen`, `advertise` and
-   * `http`. Left out: one process has it, and a second one is refused.
+   * The number of processes, from 1 to 64, that may share the data directory or database. Use this option
+   * with PM2 or `node:cluster`.
+   *
+   * Each process is a separate node and claims the lowest free slot (`slot-1`, `slot-2` and so on). The
+   * process in slot n adds n - 1 to the ports of `listen`, `advertise` and `http`. Without this option, a
+   * second process on the same data directory fails with `STORE_LOCKED`.
    */
   readonly slots?: number | undefined
   /**
-   * What this node is called in status, page, explain, alerts and log: 'web.1'. Default: the variable DYNO, FLY_MACHINE_ID, RENDER_INSTANCE_ID,
-   * RAILWAY_REPLICA_ID or HOSTNAME, else the name of the host.
+   * The node's display name in the status, the dashboard, alerts and logs, such as `'web.1'`.
+   * @default The environment variable `DYNO`, `FLY_MACHINE_ID`, `RENDER_INSTANCE_ID`, `RAILWAY_REPLICA_ID` or
+   * `HOSTNAME`, or else the host name.
    */
   readonly nodeName?: string | undefined
+  /**
+   * The handlers that this process runs, keyed by name. TypeScript infers the payload and result types of
+   * `schedule()` from these functions. You can add more handlers later with `handle()`.
+   */
   readonly handlers?: (H & Handlers) | undefined
-  /** `console`: what the handlers write to the console is kept with their runs, like run.log(). It is printed all the same. */
+  /**
+   * Set to `'console'` to store each handler's console output in the run's log, as `run.log()` does. The
+   * output is still printed.
+   */
   readonly capture?: 'console' | undefined
   /**
-   * How long ended runs are kept, and how many: '14d', or { failures: '90d', runs: 1000 }. Default: 3 days, failures 30 days, all
-   * within 128 MiB. What is kept no longer is counted for as long as failures are kept.
+   * How long finished runs stay in the run history. Pass a duration such as `'14d'`, or an object such as
+   * `{ failures: '90d', runs: 1000 }`. Hourly run counts are retained as long as failures.
+   * @default 3 days, or 30 days for failures, up to 128 MiB in total.
    */
   readonly keep?: KeepRunsOptions | Duration | undefined
-  /** Runs of one handler at a time, unless handle() says otherwise. Default: 100. */
+  /**
+   * The maximum number of concurrent runs per handler in this process, from 1 to 100,000. A handler's own
+   * `concurrency` option takes precedence.
+   * @default 100
+   */
   readonly concurrency?: number | undefined
-  /** Tasks that ask for one of these (`label`) run here, beside all that ask for none. At most 20. */
+  /**
+   * Up to 20 labels that describe this process, such as `['gpu', 'eu']`. A task with a `label` runs only in
+   * processes that have that label. Tasks without a label run in any process.
+   */
   readonly labels?: readonly string[] | undefined
-  /** Limits of handlers in the whole mesh, by their names: `{ mail: { rate: '100/m' } }`, as `limit` of handle(). */
+  /**
+   * Mesh-wide rate and concurrency limits, keyed by handler name, such as `{ email: { rate: '100/m' } }`.
+   * Equivalent to the `limit` option of `handle()`.
+   */
   readonly limits?: NamedLimits | undefined
   /**
-   * The default `guarantee` and `precision` of the tasks that are scheduled here.
-   * - `balanced`: at-least-once, normal precision.
-   * - `performance`: exactly-once, high precision. In a mesh, these tasks run only while a majority of the voters is reachable.
-   * - `economy`: **at-most-once**, low precision. A run that fails or is interrupted by a crash is never retried.
+   * Sets the default `guarantee` and timer `precision` for tasks that this process schedules.
+   * - `'balanced'`: at-least-once, normal precision.
+   * - `'performance'`: exactly-once, high precision. In a mesh, these tasks run only while a majority of the
+   *   voting nodes is reachable.
+   * - `'economy'`: **at-most-once**, low precision. A run that fails or is interrupted by a crash is never
+   *   retried.
    * @default 'balanced'
    */
   readonly profile?: Profile | undefined
-  /** `sync` (default): a task is acknowledged once it is synced to the disk. `interval`: when it is written; a power cut may take the last second. */
+  /**
+   * When a write is acknowledged.
+   * - `'sync'`: after the write is flushed to disk (fsync).
+   * - `'interval'`: before the flush, which happens once per second. A power failure can lose the last second
+   *   of writes.
+   * @default 'sync'
+   */
   readonly durability?: 'sync' | 'interval' | undefined
   /**
-   * Encrypts all that the node keeps of tasks and runs, in a data directory or a database. `keys`: random texts of at least 32 characters
-   * (`openssl rand -base64 32`), the newest first. A store that is plain, or of another of them, is encrypted by the first at the start.
-   * Default: the comma-separated keys in CARILLON_ENCRYPTION_KEYS, else no encryption.
+   * Encrypts stored tasks and runs, in a data directory or a database. At startup, data that is unencrypted
+   * or uses an older key is encrypted with the first key.
+   * @default The comma-separated keys in `CARILLON_ENCRYPTION_KEYS`, or else no encryption.
    */
-  readonly encryption?: { readonly keys: readonly string[] } | undefined
-  /** Set broken parts of the data directory aside, and start without them. Use it once, after STORE_CORRUPT. */
+  readonly encryption?:
+    | {
+        /**
+         * The encryption keys, newest first. Each key is a random string of at least 32 characters. Generate
+         * a key with `openssl rand -base64 32`.
+         */
+        readonly keys: readonly string[]
+      }
+    | undefined
+  /**
+   * Starts the node without the corrupt parts of its data directory. The node loses the data in those parts.
+   * Use this option once, after a `STORE_CORRUPT` error.
+   * @default false
+   */
   readonly repair?: boolean | undefined
-  /** Close the node on SIGINT and SIGTERM, then end the process; a second signal ends it at once. Default: false. */
+  /**
+   * Closes the node gracefully on SIGINT and SIGTERM, and then exits the process. A second signal exits
+   * immediately.
+   * @default false
+   */
   readonly signals?: boolean | undefined
   /**
-   * Opens the HTTP API: the address it listens at ('127.0.0.1:7410'; port 0 takes any), and its token. The token defaults to
-   * CARILLON_TOKEN, else to the data directory's file TOKEN, which is made at the first start. With `cert` and `key`, the paths of PEM files, it speaks TLS; they are read again when they change.
-   * `url` is how browsers and programs elsewhere call it, if that is not where it listens; the pages of the mesh use it. In a mesh the token of
-   * one node opens the others, too; with `ownTokenOnly` this one takes its own alone, which opens no other. Default: no API.
+   * Starts an HTTP server for the API and the dashboard. Pass an address such as `'127.0.0.1:7410'`, or an
+   * object to configure the token and TLS. Without this option, no server starts.
    */
   readonly http?:
     | string
     | {
+        /** The `host:port` to listen on. Port 0 selects a free port. */
         readonly listen: string
+        /**
+         * The bearer token that grants full access: 16 to 512 printable characters without spaces.
+         * @default `CARILLON_TOKEN`, or else the file `TOKEN` in the data directory, which is generated at
+         * the first start.
+         */
         readonly token?: string | undefined
+        /**
+         * The path of a PEM certificate file. Set `cert` and `key` to serve HTTPS. Both files are reloaded
+         * when they change.
+         */
         readonly cert?: string | undefined
+        /** The path of the PEM private key file for `cert`. */
         readonly key?: string | undefined
+        /**
+         * The public URL of this API, if it differs from `listen`, for example behind a proxy. The dashboards
+         * of other nodes use this URL.
+         */
         readonly url?: string | undefined
+        /**
+         * Normally, the token of any node works on every node of the mesh. If `true`, this node rejects the
+         * tokens of other nodes, and other nodes reject this node's token.
+         * @default false
+         */
         readonly ownTokenOnly?: boolean | undefined
       }
     | undefined
   /**
-   * The address of `/healthz`, `/readyz` and `/metrics` ('0.0.0.0:7411'), which answer also while a handler blocks this thread. The
-   * metrics need a token: by default CARILLON_METRICS_TOKEN, else the data directory's file METRICS_TOKEN, which is made at the first start; `false`:
-   * anybody may read them. Default: no such address.
+   * Serves `/healthz`, `/readyz` and `/metrics` at an address such as `'0.0.0.0:7411'`. These endpoints
+   * respond even while a handler blocks the event loop. Without this option, no monitoring server starts.
    */
   readonly monitor?:
     | string
-    | { readonly listen: string; readonly token?: string | false | undefined }
+    | {
+        /** The `host:port` to listen on. Port 0 selects a free port. */
+        readonly listen: string
+        /**
+         * The bearer token for `/metrics`, or `false` to make the metrics public.
+         * @default `CARILLON_METRICS_TOKEN`, or else the file `METRICS_TOKEN` in the data directory, which is
+         * generated at the first start.
+         */
+        readonly token?: string | false | undefined
+      }
     | undefined
   /**
-   * The address for other nodes, like '0.0.0.0:7400' or '[::]:7400'; port 0 takes any. A host alone, like '0.0.0.0', means
-   * port 7400, or a free one if that is taken (see `address`), unless `advertise` is given. With `listen` or `join` the node
-   * is one of a mesh, otherwise it is alone. 'database': the nodes of the `store` reach each other through it alone.
+   * The address on which to accept connections from other nodes, such as `'0.0.0.0:7400'` or `'[::]:7400'`. A
+   * node without `listen` and `join` is standalone.
+   * - Port 0 selects a free port. `node.address` reports the selected port.
+   * - A host without a port uses port 7400. If that port is in use and `advertise` is not set, a free port is
+   *   selected.
+   * - `'database'` opens no port. The nodes communicate through the database in `store`.
    */
   readonly listen?: string | undefined
-  /** Where others can dial this node, if that is not where it listens: 'host:port', behind NAT or by a name. */
+  /**
+   * The `host:port` that other nodes should connect to, for example when this node is behind NAT.
+   * @default The `listen` address.
+   */
   readonly advertise?: string | undefined
   /**
-   * Addresses of any members: 'host:port', 'host' (port 7400), a DNS name with several records; or one join token. Left out:
-   * the nodes of the same database, if `store` names one; otherwise the node founds a mesh.
+   * How to find the other nodes of the mesh. Each entry is one of the following:
+   * - The address of any member: `'host:port'`, `'host'` (port 7400), or a DNS name with several records.
+   * - A join token from `node.token()`. A token must be the only entry.
+   * - `'local'`: finds nodes on this host through loopback port 7400 (`'local:7500'` uses port 7500). The
+   *   first node creates the mesh. If this is the only entry, `listen` defaults to `'127.0.0.1'`, which other
+   *   hosts cannot reach.
+   * - `'mdns'`: finds nodes on the LAN by multicast DNS. Creating a new mesh this way requires `mesh.expect`.
    *
-   * 'local': the members on this host, found by port 7400 of its loopback ('local:7500': by that port). One of them holds
-   * the port, and founds the mesh if none answers. If `join` has nothing else, `listen` is '127.0.0.1', which other hosts
-   * don't reach.
-   *
-   * 'mdns': the members on the LAN that answer by multicast DNS; they have to reach this node at `listen`. `expect` says how
-   * many nodes found the mesh, as none does so alone.
+   * A node with `listen` and without `join` finds the other nodes in its `store` database. Without a
+   * database, such a node creates a new mesh.
    */
   readonly join?: readonly string[] | undefined
+  /** Cluster settings, such as the shared secret and the number of replicas. */
   readonly mesh?: MeshOptions | undefined
-  /** How far the nodes are from each other: it sets the times of failure detection. Default: `lan`. */
+  /**
+   * The kind of network between the nodes, which sets the failure detection timeouts. Use `'local'` for one
+   * host, `'lan'` for one data centre and `'wan'` across regions.
+   * @default 'lan'
+   */
   readonly network?: 'local' | 'lan' | 'wan' | undefined
   /**
-   * Where to report problems without a listener, each in one line, once: a run that failed for good, a name that no process
-   * has a handler for, missing copies. Default: on stderr; `false`: nowhere; or a function that takes the line.
+   * Receives warnings, such as a permanently failed run, a missing handler or an unreachable replica. Each
+   * problem is logged once, as one line, unless you listen for the matching event. Pass `false` to disable
+   * warnings.
+   * @default Writes to stderr.
    */
   readonly log?: false | ((line: string) => void) | undefined
-  /** Let tasks run shell commands on this machine: all of them, or those listed (a trailing `*` stands for anything). Default: false. */
+  /**
+   * Allows tasks to run shell commands on this machine. Pass `true` to allow every command, or a list of
+   * allowed commands. A trailing `*` in an entry is a wildcard.
+   * @default false
+   */
   readonly commands?: boolean | readonly string[] | undefined
 }
 
-/** What a node keeps of ended runs. A task may say something else for its own (`keep`). */
+/** Retention limits for a node's run history. A task's own `keep` option takes precedence. */
 export interface KeepRunsOptions {
+  /**
+   * How long to retain finished runs, other than failures.
+   * @default '3d'
+   */
   readonly age?: Duration | undefined
-  /** Runs that failed for good or were missed. */
+  /**
+   * How long to retain runs that failed permanently, were missed or have an unknown outcome.
+   * @default 30 days, or `age` if that is longer.
+   */
   readonly failures?: Duration | undefined
-  /** Of each handler so many successes an hour, and then 20 a minute. Default: 5000. */
+  /**
+   * How many successful runs to record per handler per hour. Beyond this number, 20 runs per minute are
+   * recorded and the rest are only counted. Pass 0 to record no successful runs.
+   * @default 5000
+   */
   readonly runs?: number | undefined
-  /** On this node's disk; beyond it the oldest go, failures last. */
+  /**
+   * The maximum size of the run history on this node, in bytes. At the limit, the oldest runs are deleted
+   * first, and failures are deleted last.
+   * @default 128 MiB
+   */
   readonly bytes?: number | undefined
 }
 
+/** Settings for a mesh, which is a cluster of nodes that share and replicate tasks. */
 export interface MeshOptions {
-  /** Tells meshes apart. Default: 'carillon'. */
+  /**
+   * The name of the mesh. Nodes connect only to nodes with the same mesh name.
+   * @default 'carillon'
+   */
   readonly name?: string | undefined
   /**
-   * The secret admits a node to the mesh: 16 characters to 256 bytes, the same on all nodes; while it is changed, the new
-   * one and the old one. Left out (not undefined): CARILLON_SECRET, else the data directory's file MESH_SECRET, made at the first start of
-   * a node that joins no other.
+   * The shared secret that authenticates nodes and clients: at least 16 characters and at most 256 bytes. To
+   * rotate the secret, pass `[newSecret, oldSecret]`. An explicit `undefined` is rejected, to catch an unset
+   * environment variable.
+   * @default `CARILLON_SECRET`, or else the file `MESH_SECRET` in the data directory, which the first node
+   * generates.
    */
   readonly secret?: string | readonly string[] | undefined
   /**
-   * How many nodes found the mesh together. Needed if each joins the others. Left out, a node that joins no other founds it
-   * alone.
+   * The number of nodes that must connect before a new mesh is created. Required if every node lists the
+   * others in `join`. Without this option, a node that has no `join` creates the mesh by itself.
    */
   readonly expect?: number | undefined
   /**
-   * R: on how many nodes each task is kept; fixed when the mesh is founded. Default: 3; 1 where the nodes find each other in their
-   * database, which has each task once then.
+   * The number of nodes that store each task, from 1 to 16. Cannot be changed after the mesh is created.
+   * @default 3, or 1 if the nodes find each other through a shared database.
    */
   readonly replicas?: number | undefined
   /**
-   * `spread` (default): each node owns a part of the tasks. `single`: one owns all, the others keep copies and stand by.
-   * Fixed when the mesh is founded, and the same on all nodes.
+   * Which nodes own tasks. The owner of a task starts the task's runs when they are due.
+   * - `'spread'`: each node owns a share of the tasks.
+   * - `'single'`: one node owns all tasks, and the other nodes are standby replicas.
+   *
+   * The value must be the same on all nodes, and cannot be changed after the mesh is created.
+   * @default 'spread'
    */
   readonly ownership?: 'spread' | 'single' | undefined
-  /** The zone of this node: the copies of a task go to distinct zones first. */
+  /**
+   * The availability zone or rack of this node. A task's replicas are placed in different zones where
+   * possible.
+   */
   readonly zone?: string | undefined
-  /** The share of the tasks that this node takes, relative to others. Default: 1. */
+  /**
+   * This node's share of the tasks relative to other nodes, from 1 to 1,000. A node with weight 2 gets about
+   * twice as many tasks as a node with weight 1.
+   * @default 1
+   */
   readonly weight?: number | undefined
   /**
-   * For nodes whose disks end with them: a store that has been gone for so long, like '10m', is forgotten, as soon as each task has all its
-   * copies without it. A node that hears that its own store was forgotten ends with REMOVED. Default: only `forget()` forgets.
+   * Automatically removes members that have been down for this long, such as `'10m'`. Use this option for
+   * containers without persistent volumes. Choose at least 1 minute, and longer than any network partition
+   * that you expect.
+   *
+   * A member is removed only if a majority is live and all tasks are fully replicated without that member. A
+   * removed node that reconnects stops with the error `REMOVED`.
+   * @default Members are never removed automatically.
    */
   readonly forgetAfter?: Duration | undefined
 }
 
+/** Options for `createClient()`. */
 export interface CreateClientOptions<H> {
   /**
-   * Addresses of any nodes of the mesh, as for createNode ('local' and 'mdns' too): they tell it the others. Or one join
-   * token, good for one start.
+   * The `host:port` addresses of one or more nodes, from which the client discovers the other nodes.
+   * `'local'` and `'mdns'` work as in `createNode()`. Alternatively, pass a single join token, which is valid
+   * for one start of the client.
    */
   readonly join: readonly string[]
-  /** The mesh's name and secret, as its nodes have them; left out with a join token, which brings them. The secret defaults to CARILLON_SECRET. */
+  /**
+   * The name and secret of the mesh. The secret defaults to `CARILLON_SECRET`. Omit this option if you use a
+   * join token.
+   */
   readonly mesh?: Pick<MeshOptions, 'name' | 'secret'> | undefined
-  /** A client may run handlers like any node. */
+  /**
+   * The handlers that this process runs, keyed by name. TypeScript infers the payload and result types of
+   * `schedule()` from these functions. You can add more handlers later with `handle()`.
+   */
   readonly handlers?: (H & Handlers) | undefined
-  /** `console`: what the handlers write to the console is kept with their runs, like run.log(). It is printed all the same. */
+  /**
+   * Set to `'console'` to store each handler's console output in the run's log, as `run.log()` does. The
+   * output is still printed.
+   */
   readonly capture?: 'console' | undefined
-  /** Runs of one handler at a time, unless handle() says otherwise. Default: 100. */
+  /**
+   * The maximum number of concurrent runs per handler in this process, from 1 to 100,000. A handler's own
+   * `concurrency` option takes precedence.
+   * @default 100
+   */
   readonly concurrency?: number | undefined
-  /** Tasks that ask for one of these (`label`) run here, beside all that ask for none. At most 20. */
+  /**
+   * Up to 20 labels that describe this process, such as `['gpu', 'eu']`. A task with a `label` runs only in
+   * processes that have that label. Tasks without a label run in any process.
+   */
   readonly labels?: readonly string[] | undefined
-  /** Limits of handlers in the whole mesh, by their names: `{ mail: { rate: '100/m' } }`, as `limit` of handle(). */
+  /**
+   * Mesh-wide rate and concurrency limits, keyed by handler name, such as `{ email: { rate: '100/m' } }`.
+   * Equivalent to the `limit` option of `handle()`.
+   */
   readonly limits?: NamedLimits | undefined
   /**
-   * The default `guarantee` and `precision` of the tasks that are scheduled here.
-   * - `balanced`: at-least-once, normal precision.
-   * - `performance`: exactly-once, high precision. In a mesh, these tasks run only while a majority of the voters is reachable.
-   * - `economy`: **at-most-once**, low precision. A run that fails or is interrupted by a crash is never retried.
+   * Sets the default `guarantee` and timer `precision` for tasks that this process schedules.
+   * - `'balanced'`: at-least-once, normal precision.
+   * - `'performance'`: exactly-once, high precision. In a mesh, these tasks run only while a majority of the
+   *   voting nodes is reachable.
+   * - `'economy'`: **at-most-once**, low precision. A run that fails or is interrupted by a crash is never
+   *   retried.
    * @default 'balanced'
    */
   readonly profile?: Profile | undefined
-  /** How long to wait for a first node, ms, before createClient rejects. Default: 10,000. */
+  /**
+   * How long to wait for the first connection, in milliseconds. After this time, `createClient()` rejects
+   * with `NOT_CONNECTED`.
+   * @default 10000
+   */
   readonly waitMs?: number | undefined
-  /** Gives up waiting for a first node. */
+  /** Aborts the wait for the first connection. */
   readonly signal?: AbortSignal | undefined
 }
 

@@ -39,91 +39,142 @@ export type { EventType, MeshEvent } from '../wire/events.ts'
 export type { Register, TaskFor } from './handlers/handler-types.ts'
 
 /**
- * Runs one attempt. Its return value (or what it resolves to) is kept as the result, as JSON; an exception fails the
- * attempt, which is retried by the task's retry policy. It may be called twice for one occurrence, around a crash.
+ * A function that executes one attempt of a run. The return value is stored as JSON (up to 256 KiB) and
+ * becomes the run's result. If the handler throws, the run is retried according to the task's `retry` option.
+ *
+ * By default, a crash can cause a handler to be called again for the same run. Use `run.idempotencyKey` to
+ * deduplicate side effects.
  */
 // biome-ignore lint/suspicious/noExplicitAny: a handler of any payload is a handler
 export type Handler<Payload = any, Result = unknown> = (run: Run<Payload, any>) => Result | Promise<Result>
 
-/** Gets several runs at once (`batch`). It returns nothing, or an array with the result of each, or an Error for one that failed. */
+/**
+ * A handler that receives several runs in one call. Register it with the `batch` option.
+ *
+ * Return nothing to complete all runs, or return an array with one result per run. An `Error` in the array
+ * fails only the corresponding run. Throwing fails every run in the batch.
+ */
 // biome-ignore lint/suspicious/noExplicitAny: a handler of any payload is a handler
 export type BatchHandler<Payload = any> = (runs: ReadonlyArray<Run<Payload, any>>) => unknown
+/** Handler options in which `batch` is required. */
 export type BatchHandlerOptions = HandlerOptions & { readonly batch: NonNullable<HandlerOptions['batch']> }
 
+/** Handler functions, keyed by the `name` that tasks use to refer to them. */
 export type Handlers = Readonly<Record<string, Handler>>
+/** Mesh-wide rate and concurrency limits, keyed by handler name. */
 export type NamedLimits = Readonly<Record<string, LimitOptions | readonly LimitOptions[]>>
-/** No handler is known by type: every name is allowed. */
+/** The default handler type. Any task name is accepted, and payloads and results are not type-checked. */
 export type NoHandlers = Record<never, never>
 
-/** The task handles of a list of tasks, position by position. */
+/** Maps a list of task definitions to the list of {@link Task} handles that `schedule()` returns. */
 export type TasksOf<H, List extends readonly unknown[]> = {
   -readonly [I in keyof List]: List[I] extends { readonly name: infer Name } ? Task<ResultOf<H, Name>> : Task
 }
 
-/** The same, by the names of the tasks; a command has none. */
+/** Maps a list of handler names to a list of {@link Task} handles with the matching result types. */
 type TasksNamed<H, Names extends readonly unknown[]> = {
   -readonly [I in keyof Names]: Task<ResultOf<H, Names[I]>>
 }
 
-/** An open HTTP API: its URL, and the token for calls. */
+/** The URL and token of a node's running HTTP API. */
 export interface OpenApi {
+  /** The base URL of the HTTP API. */
   readonly url: string
+  /** The bearer token that grants full access to the HTTP API. */
   readonly token: string
 }
 
-/** Where metrics and health are: the URL, and the token for metrics; undefined if they need none. */
+/** The URL and token of a node's metrics and health endpoints. */
 export interface OpenMonitor {
+  /** The base URL of `/metrics`, `/healthz` and `/readyz`. */
   readonly url: string
+  /** The bearer token for `/metrics`, or `undefined` if the metrics are public. */
   readonly token: string | undefined
 }
 
+/** Options for one `schedule()` call. The options of the task itself go in the first argument. */
 export interface ScheduleOptions extends ChangeOptions {
   /**
-   * When as many runs of the handler wait as its limit allows (`waiting`): `refuse` (default) rejects with QUEUE_FULL, `wait` resolves once
-   * there was room, or rejects with ABORTED by the signal.
+   * What to do when the handler's queue has reached its `limit.waiting`.
+   * - `'refuse'`: reject with `QUEUE_FULL`.
+   * - `'wait'`: wait until the queue has room. If `signal` aborts first, reject with `ABORTED`.
+   *
+   * The HTTP client (`createHttpClient()`) does not support `'wait'` and always rejects.
+   * @default 'refuse'
    */
   readonly whenFull?: 'refuse' | 'wait' | undefined
 }
 
-/** A task that was scheduled. */
+/** A handle to a scheduled task, returned by `schedule()`. */
 export interface Task<Result = unknown> {
+  /** The task's id. Pass it to methods such as `node.task()` and `node.cancel()`. */
   readonly id: string
+  /** The name of the handler that runs the task. */
   readonly name: string
-  /** `created`; `replaced`: the id existed with another definition; `exists`: nothing was changed. */
+  /**
+   * What the `schedule()` call did.
+   * - `'created'`: a new task was stored.
+   * - `'replaced'`: an existing task was updated with the new definition.
+   * - `'exists'`: the task already existed and was not changed.
+   */
   readonly status: 'created' | 'replaced' | 'exists'
-  /** The task has had its `max`, or its `end` is past: it does not begin again. Only there if so; `status` is `exists` then. */
+  /**
+   * Set if the recurring task has already reached its `max` runs or its `end` date. The task is not
+   * restarted, and `status` is `'exists'`.
+   */
   readonly ended?: true
-  /** How many stores have synced it. */
+  /** The number of replicas that had stored the task when `schedule()` resolved. */
   readonly copies: number
   /**
-   * Waits for the end: of a one-shot, or of the next run of a recurring task. Resolves with what the handler returned.
-   * Rejects with RUN_FAILED (`cause` is the handler's error), RUN_CANCELLED, RUN_MISSED, RUN_LOST, or NO_RESULT if it
-   * ended too long ago.
+   * Waits for the task to finish and returns the handler's result. For a recurring task, waits for the next
+   * run to finish.
+   * @throws `RUN_FAILED` if the run failed permanently. The error's `cause` is the handler's error.
+   * @throws `RUN_CANCELLED` if the run was cancelled, or `RUN_MISSED` if it was missed or skipped.
+   * @throws `RUN_LOST` if an at-most-once run started and its outcome is unknown.
+   * @throws `NO_RESULT` if the result is no longer in the run history.
+   * @example
+   * ```ts
+   * const task = await node.schedule({ name: 'report' })
+   * const report = await task.result({ signal: AbortSignal.timeout(60_000) })
+   * ```
    */
   result(options?: CallOptions): Promise<Result>
 }
 
-/** A role, or one with a name for the event `changed`. Anything false: this user may not come in. */
+/**
+ * The return value of the dashboard's `authorize` function. Return a role to grant access, or `false`, `null`
+ * or `undefined` to deny access. Return `{ name, role }` to include the user's name in `changed` events.
+ */
 export type DashboardUser = Role | { readonly name: string; readonly role: Role } | false | null | undefined
 
+/** Options for {@link Node.dashboard}. */
 export interface DashboardOptions<AppRequest> {
   /**
-   * The login of the app: gets each request as the framework has it, and says what its user may do. Left out: the page asks for a token or an
-   * access key.
+   * Connects the dashboard to your application's login. The function receives your framework's request object
+   * and returns the user's role: `'viewer'`, `'worker'`, `'operator'` or `'admin'`. Return `false` to deny
+   * access.
+   *
+   * Without this option, the dashboard asks for the API token or an access key.
    */
   readonly authorize?: ((request: AppRequest) => DashboardUser | Promise<DashboardUser>) | undefined
   /**
-   * Opens all of the API, and lets access keys in, also beside `authorize`. Default without `authorize`: the variable CARILLON_TOKEN, else the token
-   * of the option `http`.
+   * A token that grants full access to the HTTP API. If you set both `token` and `authorize`, the token and
+   * access keys are accepted in addition to your login.
+   * @default Without `authorize`, `CARILLON_TOKEN` or else the token of the node's `http` option.
    */
   readonly token?: string | undefined
-  /** Where the app serves it, like '/jobs'. Express takes that off each request by itself. */
+  /**
+   * The path at which your application mounts the dashboard, such as `'/jobs'`. Express does not need this
+   * option, because Express removes the mount path from the URL.
+   */
   readonly path?: string | undefined
 }
 
-/** A handler for Express, Fastify and node:http, which give it a response; and for Hono and whatever has a `Request`, which get one. */
+/** A request handler that serves the dashboard and the HTTP API, returned by {@link Node.dashboard}. */
 export interface DashboardHandler<AppRequest> {
+  /** Handles a Fetch API `Request` or a Hono context, and returns a `Response`. */
   (request: AppRequest & ({ readonly req: { readonly raw: Request } } | Request)): Promise<Response>
+  /** Handles an Express, Fastify or `node:http` request by writing to `response`. */
   (request: AppRequest, response: object): Promise<void>
 }
 
@@ -134,67 +185,144 @@ export type PageOptions<AppRequest> = DashboardOptions<AppRequest>
 /** @deprecated Use {@link DashboardHandler}. */
 export type PageHandler<AppRequest> = DashboardHandler<AppRequest>
 
-/** The events of a node; the type of each says when it comes. */
+/** The listener type for each event that a node emits. {@link EngineEvent} describes the events. */
 export type NodeEvents = {
   [Type in EngineEvent['type']]: (event: Extract<EngineEvent, { type: Type }>) => void
 }
 
-/** One node: schedules tasks, fires them on time, and runs their handlers in this thread. */
+/**
+ * A running scheduler, returned by `createNode()`. A node stores tasks and runs their handlers when the tasks
+ * are due. Several nodes can form a mesh (a cluster), in which any node accepts calls about any task.
+ * @typeParam H - The node's handlers, from which payload and result types are inferred.
+ */
 export interface Node<H = NoHandlers> extends CommonCalls {
   /**
-   * Schedules a task. Resolves once it is synced to the disk. Rejects with INVALID (nothing was sent), STORE_FULL,
-   * TOO_MANY, CONFLICT, or ENGINE_STOPPED.
+   * Schedules a task, and resolves when the task is stored. A task without a time or a schedule runs
+   * immediately. If no process has registered the handler yet, the task waits for the handler.
+   *
+   * Give a recurring task an `id`, so that restarting your application does not create a duplicate.
+   * @throws `INVALID` if an option is invalid. Nothing is scheduled.
+   * @throws `CONFLICT` if the existing task with this id cannot be changed as requested.
+   * @throws `QUEUE_FULL`, `TOO_MANY` or `STORE_FULL` if there is no capacity for the task.
+   * @throws `NOT_DURABLE` if the write was not confirmed in time. Repeat the call with the same `id` or
+   * `key`.
+   * @throws `CLOSED` or `ENGINE_STOPPED` if the node is no longer running.
+   * @example
+   * ```ts
+   * await node.schedule({ name: 'email', payload: { to: 'ann@example.com' }, after: '10m' })
+   * await node.schedule({ id: 'weekly', name: 'report', cron: '0 9 * * 1', tz: 'Europe/Paris' })
+   * ```
    */
   schedule<const Name extends string, Payload = unknown>(
     task: GivenTask<H, Name, Payload>,
     options?: ScheduleOptions,
   ): Promise<Task<ResultOf<H, Name>>>
+  /**
+   * Schedules a shell command. The node that runs the command must allow it with the `commands` option.
+   * @example
+   * ```ts
+   * await node.schedule({ id: 'backup', command: './backup.sh', cron: '0 3 * * *' })
+   * ```
+   */
   schedule(task: CommandOptions, options?: ScheduleOptions): Promise<Task>
   /**
-   * Schedules many at once, which is much faster. All are checked before any is sent. If the engine refuses some, it rejects
-   * with the first refusal, whose `results` has the outcome of each; the others are scheduled.
+   * Schedules several tasks in one call, which is much faster than awaiting one call per task.
+   *
+   * If any task fails validation, no task is scheduled. If some tasks are rejected for another reason, such
+   * as a full queue, the other tasks are still scheduled. The call then rejects with the first error, whose
+   * `results` property lists the outcome of each task.
+   * @example
+   * ```ts
+   * await node.schedule(['ann', 'bob'].map(user => ({ name: 'email', payload: { user } })))
+   * ```
    */
   schedule<const Names extends readonly unknown[]>(
     tasks: GivenTasks<H, Names>,
     options?: ScheduleOptions,
   ): Promise<TasksNamed<H, Names>>
-  /** One or many. TypeScript tells what is wrong with a call by the last of these, so it takes all that the others take. */
+  /** Schedules either one task or an array of tasks, and resolves when they are stored. */
   schedule<const Name extends string, const Names extends readonly unknown[], Payload = unknown>(
     tasks: GivenTask<H, Name, Payload> | GivenTasks<H, Names>,
     options?: ScheduleOptions,
   ): Promise<Task | Task[]>
   /**
-   * Makes a task for each process of the mesh that has the handler, and the `label` if the task asks for one: to empty caches, say. One that
-   * ends before its task begins is passed over after a minute (`startWithin`).
+   * Runs a task once in every process that registered the handler with `broadcast: true`. Returns one task
+   * handle per process. If the task has a `label`, only processes with that label are included.
+   *
+   * The task cannot have an `id` or a `key`. If a process exits before starting its run, that run is marked
+   * as missed after `startWithin` (1 minute by default). Broadcasts support up to 33 nodes.
+   * @example
+   * ```ts
+   * node.handle('clear-cache', () => cache.clear(), { broadcast: true })
+   * await node.broadcast({ name: 'clear-cache' })
+   * ```
    */
   broadcast<const Name extends string, Payload = unknown>(
     task: GivenTask<H, Name, Payload>,
     options?: ChangeOptions,
   ): Promise<Array<Task<ResultOf<H, Name>>>>
-  /** Sets the handler of a name, now or later. */
+  /**
+   * Registers the handler for tasks with this name. Replaces any handler that this process registered under
+   * the same name.
+   * @example
+   * ```ts
+   * node.handle<{ to: string }>('email', run => sendEmail(run.payload.to), {
+   *   concurrency: 10,
+   *   limit: { rate: '100/m' },
+   * })
+   * ```
+   */
   handle<Payload = unknown>(
     name: string,
     handler: Handler<Payload>,
     options?: HandlerOptions & { readonly batch?: undefined },
   ): void
-  /** Sets a handler that gets several runs at once. */
+  /**
+   * Registers a batch handler, which receives several runs in one call.
+   * @example
+   * ```ts
+   * const insert = async (runs: readonly Run[]) => {
+   *   await table.insert(runs.map(run => run.payload))
+   * }
+   * node.handle('insert', insert, { batch: { max: 100, wait: '50ms' } })
+   * ```
+   */
   handle<Payload = unknown>(name: string, handler: BatchHandler<Payload>, options: BatchHandlerOptions): void
-  /** The same with options of the type HandlerOptions, which leaves open whether they have a `batch`. */
+  /** Registers a handler with options that are typed as {@link HandlerOptions}. */
   handle<Payload = unknown, Options extends HandlerOptions = HandlerOptions>(
     name: string,
     handler: Handler<Payload>,
     options: Options & AnyHandlerOptions<Options>,
   ): void
   /**
-   * The same, where the handler is the default export of a file, which can be carried out elsewhere than in this thread (`run`). Resolves
-   * once it is there; rejects with INVALID if the file is not there, can't be loaded, or exports no function. `handlerAt` is for `handlers`.
+   * Registers a file's default export, or an HTTP endpoint, as a handler. The `run` option selects where the
+   * handler executes. Resolves when the handler is loaded.
+   * @throws `INVALID` if the file is missing, fails to load or has no function as its default export.
+   * @example
+   * ```ts
+   * await node.handle('resize', new URL('./resize.js', import.meta.url), { run: 'thread' })
+   * ```
    */
   handle(name: string, at: URL, options?: HandlerAtOptions): Promise<void>
-  /** The same, for the program of an image. */
+  /**
+   * Registers a container image as a handler. Each run starts a new container.
+   * @example
+   * ```ts
+   * await node.handle('thumbnail', 'example/thumbnail:2', { run: 'container', memoryMb: 512 })
+   * ```
+   */
   handle(name: string, image: string, options: ContainerOptions): Promise<void>
   /**
-   * Gives a run a message, for `run.waitFor(name)`: the open run of a task, or its next one; or that of a run id. Returns the run's id.
-   * Messages of one name come in the order in which they were sent.
+   * Sends a message to a run, which receives it with `run.waitFor(name)`. The message is stored until the run
+   * reads it or finishes. Messages with the same name arrive in the order in which they were sent.
+   * @param id - A run id or a task id. A task id selects the task's unfinished run, or else its next run.
+   * @param name - The message name.
+   * @param value - Any JSON value.
+   * @returns The id of the run that receives the message.
+   * @example
+   * ```ts
+   * await node.send('order-17', 'approved', { by: 'ann' })
+   * ```
    */
   send<const Name extends string>(
     id: string,
@@ -202,30 +330,82 @@ export interface Node<H = NoHandlers> extends CommonCalls {
     value?: MessageFor<H, Name>,
     options?: ChangeOptions,
   ): Promise<string>
-  /** The next `count` instants of a schedule with calendars, which have to be asked for. */
+  /**
+   * Returns the next `count` run times (5 by default) of a schedule that uses calendars, in epoch
+   * milliseconds. This form is asynchronous because the calendars must be loaded.
+   * @example
+   * ```ts
+   * const times = await node.preview({ cron: '0 9 * * 1-5', except: 'holidays' })
+   * ```
+   */
   preview(schedule: OccurrenceSpec & WithCalendars, count?: number): Promise<readonly number[]>
-  /** The next `count` instants of a schedule from now, epoch ms. Nothing is scheduled. */
+  /**
+   * Returns the next `count` run times (5 by default) of a schedule, in epoch milliseconds. Nothing is
+   * scheduled.
+   * @example
+   * ```ts
+   * const times = node.preview({ cron: '0 9 * * 1', tz: 'Europe/Paris' }, 3)
+   * ```
+   */
   preview(schedule: OccurrenceSpec, count?: number): readonly number[]
   /**
-   * Lets strict tasks go on after most of the nodes that decide about them (`status().mesh.strict`) are lost for good: from now on this one
-   * decides. What only the lost ones knew may run again. Returns their ids. Rejects with CONFLICT if they are there, or if this node
-   * does not know what they had decided.
+   * Resumes at-most-once and exactly-once tasks after a disaster. These tasks need a majority of the voting
+   * nodes, which are listed in `status().mesh.strict`. If that majority is permanently lost, this call makes
+   * the current node the only voter.
+   *
+   * **Runs that were recorded only on the lost nodes may run again.**
+   * @returns The ids of the lost voters.
+   * @throws `CONFLICT` if a majority of the voters is still reachable, or if this node has no copy of their
+   * state.
+   * @example
+   * ```ts
+   * await node.recover({ acceptDuplicates: true })
+   * ```
    */
   recover(options: RecoverOptions): Promise<readonly string[]>
   /**
-   * Begins to leave the mesh for good, or reports the progress: others take over the ranges that this node owns, its runs
-   * end, others copy all that it holds, and it leaves the roster. Then it closes (`closed` resolves). If it is closed before
-   * that, it stays a member. Rejects with CONFLICT if no other node is live.
+   * Starts removing this node from the mesh permanently, and returns the progress. Call the method again to
+   * check the progress.
+   *
+   * The node hands its tasks to other nodes, finishes its runs, waits until its data is replicated, and then
+   * closes. A node that is closed before draining finishes remains a member. For a restart or a deploy, use
+   * `close()` instead.
+   * @throws `CONFLICT` if no other node is live.
+   * @example
+   * ```ts
+   * await node.drain()
+   * await node.closed
+   * ```
    */
   drain(options?: CallOptions): Promise<DrainView>
-  /** What the whole mesh alerts of, and where to. */
+  /** Lists, creates, tests and removes alerts. Alerts apply to the whole mesh. */
   readonly alerts: Alerts
-  /** Calls the listener at each such event. `run` and `retry` events cost something only while there is a listener. */
+  /**
+   * Adds an event listener. The `run` and `retry` events add overhead only while they have a listener. To
+   * receive events from the whole mesh, use `watch()`.
+   * @example
+   * ```ts
+   * node.on('no-worker', event => console.warn(`No handler for ${event.name}`))
+   * ```
+   */
   on<Type extends keyof NodeEvents>(type: Type, listener: NodeEvents[Type]): this
+  /**
+   * Removes a listener that was added with `on()`.
+   * @example
+   * ```ts
+   * node.off('run', listener)
+   * ```
+   */
   off<Type extends keyof NodeEvents>(type: Type, listener: NodeEvents[Type]): this
   /**
-   * The page and the HTTP API as a handler for the app's own server: `app.use('/jobs', node.page({ authorize }))`. Nobody gets in without
-   * `authorize`, a token or an access key. Throws INVALID.
+   * Returns a request handler that serves the dashboard and the HTTP API from your own web server. The
+   * handler works with Express, Fastify, Hono and `node:http`. Users must be approved by `authorize`, or
+   * present a token or an access key.
+   * @throws `INVALID` if an option is invalid.
+   * @example
+   * ```ts
+   * app.use('/jobs', node.dashboard({ authorize: request => request.user?.isAdmin && 'admin' }))
+   * ```
    */
   // biome-ignore lint/suspicious/noExplicitAny: `authorize` gets the request of any framework, which nothing here can be inferred from
   dashboard<AppRequest = any>(options?: DashboardOptions<AppRequest>): DashboardHandler<AppRequest>
@@ -233,40 +413,76 @@ export interface Node<H = NoHandlers> extends CommonCalls {
   // biome-ignore lint/suspicious/noExplicitAny: same signature as `dashboard`
   page<AppRequest = any>(options?: DashboardOptions<AppRequest>): DashboardHandler<AppRequest>
   /**
-   * Ends the streams of events that `page()` serves, and refuses its further calls; the node goes on. Call it before you close the app's
-   * server, which would wait for each open page. `close()` does it, too.
+   * Ends the event streams of every `dashboard()` handler and rejects further dashboard requests. The node
+   * keeps running.
+   *
+   * Call this method before you close your web server. Otherwise an open dashboard tab prevents the server
+   * from closing. `close()` also closes the dashboard.
+   * @example
+   * ```ts
+   * node.closeDashboard()
+   * server.close(() => node.close())
+   * ```
    */
   closeDashboard(): void
   /** @deprecated Use {@link Node.closeDashboard}. */
   closePages(): void
-  /** The HTTP API, if it is open. */
+  /** The URL and token of the HTTP API, or `undefined` if the `http` option is not set. */
   readonly http: OpenApi | undefined
-  /** The address of metrics and health, if it is open. */
+  /**
+   * The URL and token of the metrics and health endpoints, or `undefined` if the `monitor` option is not set.
+   */
   readonly monitor: OpenMonitor | undefined
-  /** Its slot of the data directory, from 1; undefined without `slots`. */
+  /**
+   * The slot number that this process claimed, starting at 1, or `undefined` if the `slots` option is not
+   * set.
+   */
   readonly slot: number | undefined
-  /** Its address for other nodes, with the actual port; undefined for a node that is alone. */
+  /** The `host:port` at which other nodes reach this node, or `undefined` for a standalone node. */
   readonly address: string | undefined
-  /** Resolves when the node has closed; rejects with ENGINE_STOPPED if its engine died. */
+  /**
+   * Resolves when the node has closed. Rejects with `ENGINE_STOPPED` if the scheduler thread stopped
+   * unexpectedly.
+   */
   readonly closed: Promise<void>
   /**
-   * Takes and starts no more work, lets running handlers end for `graceMs` (default 10,000), aborts the rest, syncs, and
-   * closes. Aborted runs run again at the next start. Safe to call twice.
+   * Shuts the node down gracefully. The node stops accepting tasks and starting runs, waits up to `graceMs`
+   * for running handlers, and then aborts the remaining handlers. Calling `close()` twice is safe.
+   *
+   * An aborted run starts again on another node or after a restart, unless its task is at-most-once.
+   * @example
+   * ```ts
+   * process.once('SIGTERM', () => node.close({ graceMs: 25_000 }))
+   * ```
    */
-  close(options?: { readonly graceMs?: number | undefined }): Promise<void>
+  close(options?: {
+    /**
+     * How long to wait for running handlers before aborting them, in milliseconds.
+     * @default 10000
+     */
+    readonly graceMs?: number | undefined
+  }): Promise<void>
+  /** Calls `close()` at the end of an `await using` block. */
   [Symbol.asyncDispose](): Promise<void>
 }
 
-/** The events of a client: those of the node that it is connected to, and of its runs. */
+/**
+ * The listener type for each event that a client emits. The events come from the connected node and from the
+ * client's own runs.
+ */
 export type ClientEvents = Omit<NodeEvents, 'started' | 'changed' | 'drained' | 'stopped'>
 
 /**
- * A client of a mesh: it keeps and owns no tasks, and its calls go to one node at a time. If that node is lost they go to
- * another, by themselves; unanswered calls are sent again, and carried out once. While no node is reached, calls wait up to
- * 10 s, then reject with NOT_CONNECTED (`result()` waits on). `status()` is that of the node that it is connected to.
+ * A connection to a mesh, returned by `createClient()`. A client schedules tasks and runs handlers like a
+ * node, but stores no tasks.
  *
- * Its handlers run tasks like those of a node. Their runs go on when a node closes or dies. If no node is reached for 20 s
- * they are aborted (`run.signal`), and have run again elsewhere with the same `idempotencyKey`.
+ * The client sends its calls to one node at a time, and `status()` describes that node. If the node fails,
+ * the client resends unanswered calls to another node without duplicating their effect. While no node is
+ * reachable, calls wait up to 10 seconds and then reject with `NOT_CONNECTED`. Only `result()` keeps waiting.
+ *
+ * The client's running handlers continue when a node closes or crashes. If the mesh loses the client for 5
+ * seconds, the client's runs restart elsewhere with the same `idempotencyKey`, except for at-most-once runs.
+ * After 20 seconds without a node, the client aborts its handlers through `run.signal`.
  */
 export interface Client<H = NoHandlers>
   extends Omit<
@@ -284,17 +500,44 @@ export interface Client<H = NoHandlers>
     | 'on'
     | 'off'
   > {
-  /** Calls the listener at each such event. `run` and `retry` events cost something only while there is a listener. */
+  /**
+   * Adds an event listener. The `run` and `retry` events add overhead only while they have a listener.
+   * @example
+   * ```ts
+   * client.on('no-worker', event => console.warn(`No handler for ${event.name}`))
+   * ```
+   */
   on<Type extends keyof ClientEvents>(type: Type, listener: ClientEvents[Type]): this
+  /**
+   * Removes a listener that was added with `on()`.
+   * @example
+   * ```ts
+   * client.off('run', listener)
+   * ```
+   */
   off<Type extends keyof ClientEvents>(type: Type, listener: ClientEvents[Type]): this
-  /** Resolves when the client has closed; rejects with ENGINE_STOPPED if its thread died. */
+  /**
+   * Resolves when the client has closed. Rejects with `ENGINE_STOPPED` if the client's connection thread
+   * crashed.
+   */
   readonly closed: Promise<void>
   /**
-   * Takes no more runs, lets running handlers end for `graceMs` (default 10,000), aborts the rest, which run again
-   * elsewhere, and closes. Safe to call twice.
+   * Disconnects gracefully. The client stops accepting runs, waits up to `graceMs` for running handlers, and
+   * then aborts the remaining handlers. An aborted run starts again in another process, unless its task is
+   * at-most-once. Calling `close()` twice is safe.
+   * @example
+   * ```ts
+   * await client.close({ graceMs: 25_000 })
+   * ```
    */
-  close(options?: { readonly graceMs?: number | undefined }): Promise<void>
+  close(options?: {
+    /**
+     * How long to wait for running handlers before aborting them, in milliseconds.
+     * @default 10000
+     */
+    readonly graceMs?: number | undefined
+  }): Promise<void>
 }
 
-/** A schedule that names a calendar. */
+/** A schedule that refers to a calendar through `except` or `only`. */
 export type WithCalendars = { readonly except: string | readonly string[] } | { readonly only: string }

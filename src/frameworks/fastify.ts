@@ -1,14 +1,16 @@
-/**
- * `carillon/fastify`: a node as a plugin. Fastify is not imported: a plugin is a function, and what it needs of an instance is declared here.
- */
+/** `carillon/fastify`: a Fastify plugin that starts a node. This module does not import Fastify. */
 
 import '../check-node.ts'
 import { createNode } from '../api/create-node.ts'
 import type { CreateNodeOptions } from '../api/options.ts'
 import type { DashboardHandler, DashboardOptions, Handlers } from '../api/types.ts'
 
+/** Options for the Fastify plugin: `dashboard`, and all options of `createNode()` except `signals`. */
 export interface CarillonPluginOptions extends Omit<CreateNodeOptions<Handlers>, 'signals'> {
-  /** Serves the page and the API, as `node.dashboard()` does; `path` is '/jobs' by default. Left out: no route is added. */
+  /**
+   * Serves the dashboard and the HTTP API under `path`, which defaults to `'/jobs'`. Without this option, the
+   * plugin adds no routes.
+   */
   // biome-ignore lint/suspicious/noExplicitAny: the request has what the app's own plugins have added
   readonly dashboard?: DashboardOptions<any> | undefined
   /** @deprecated Use `dashboard`, which takes precedence if both are set. */
@@ -29,8 +31,18 @@ interface Instance {
 }
 
 /**
- * Starts a node, which is `fastify.carillon` from then on. `fastify.close()` ends the streams of the page, answers the requests under way,
- * and then closes the node.
+ * A Fastify plugin that starts a node and exposes it as `fastify.carillon`. Warnings go to Fastify's logger
+ * if logging is enabled. `fastify.close()` closes the dashboard, finishes the requests in flight and then
+ * closes the node.
+ * @example
+ * ```ts
+ * await app.register(carillon, {
+ *   dataDir: './data',
+ *   handlers,
+ *   dashboard: { authorize: request => request.user?.isAdmin && 'admin' },
+ * })
+ * await app.carillon.schedule({ name: 'remind', after: '10m' })
+ * ```
  */
 export async function carillon(instance: object, options: CarillonPluginOptions): Promise<void> {
   const fastify = instance as Instance

@@ -1,8 +1,8 @@
 /**
- * `carillon/shared`: one node for a process in which a module is evaluated more than once. Next.js does that for each of its bundles, and
- * development servers after each edit; a second node would find the data directory locked, or run old handlers beside the new ones.
+ * `carillon/shared`: one node per process, for frameworks that evaluate a module several times. Next.js does
+ * so for each bundle, and development servers do so after each edit.
  *
- * Nothing starts on import, as a build imports the modules of an app, too: it must run no task.
+ * Nothing starts on import, because a build also imports the application's modules.
  */
 
 import '../check-node.ts'
@@ -25,8 +25,19 @@ const NOT_TAKEN =
   'sharedNode() has other options than the node of this process: its handlers are taken, the others at the next start of the process'
 
 /**
- * Returns a function that gives the node of this process, and starts it at its first call. Where the module is evaluated again, the first call
- * gives its handlers to the node that runs. A start that has failed is tried again by the next call; a node that has closed stays so.
+ * Returns a getter for a process-wide node, for frameworks with hot reloading such as Next.js and SvelteKit.
+ * The node starts when the getter is first called. If the start fails, the next call tries again. A closed
+ * node is not restarted.
+ *
+ * After a hot reload, the getter registers the new handlers on the running node. Changes to other options
+ * require a process restart.
+ * @example
+ * ```ts
+ * const getNode = sharedNode({ dataDir: './data', handlers })
+ *
+ * // Inside a route or an action:
+ * const node = await getNode()
+ * ```
  */
 export function sharedNode<const H extends Handlers = NoHandlers>(
   options: CreateNodeOptions<H> = {},

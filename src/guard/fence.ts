@@ -9,14 +9,17 @@ import { backoffMs, sleep } from '../lib/try-again.ts'
 import { hashText } from '../task/derived-ids.ts'
 import { invalid } from '../task/options/invalid-input.ts'
 
-/** A run, or a step of it. */
+/** An object with an idempotency key, such as a handler's `run` or a step's context. */
 export interface KeyedRun {
+  /** A key that is the same for every attempt of the run or step. */
   readonly idempotencyKey: string
 }
 
-/** A run of a strict task; or any other holder of a fence that grows. */
+/** An object with a fencing token, such as the `run` of an at-most-once or exactly-once task. */
 export interface FencedRun {
+  /** The task's id. Fencing tokens can be compared only within one task. */
   readonly taskId: string
+  /** The fencing token, which increases with every attempt. `undefined` is rejected with `INVALID`. */
   readonly fence: string | number | bigint | undefined
 }
 
@@ -58,22 +61,28 @@ export function fenceOf({ fence }: Partial<Pick<FencedRun, 'fence'>>): string {
 //
 // A fence says which attempt of one task is the newer; it says nothing between tasks. So a value belongs to one task.
 
-/** What the store has. */
+/** A stored value with its fencing token and version, returned by {@link Cell.read}. */
 export interface Kept<Value, Version> {
+  /** The stored value. */
   readonly value: Value
-  /** The text that `write` got with it; none of a value that was written without a guard. */
+  /**
+   * The `fence` string that was passed to `write()`. Absent if the value was written without
+   * `compareAndSet()`.
+   */
   readonly fence?: string | null | undefined
-  /** Another one after each write. */
+  /** A value that changes with every write, such as a row version or an ETag. */
   readonly version: Version
 }
 
-/** A place in a store. */
+/**
+ * An adapter that you implement so that {@link compareAndSet} can read and write one value in your storage.
+ */
 export interface Cell<Value, Version> {
-  /** Undefined: nothing is there. */
+  /** Returns the stored record, or `undefined` if the record does not exist. */
   read(): Kept<Value, Version> | undefined | Promise<Kept<Value, Version> | undefined>
   /**
-   * Keeps both if the version is still that one (undefined: if nothing is there still), in one step. False: it was not, and nothing was
-   * written.
+   * Atomically stores `value` and `fence` if the stored version still equals `version`. If `version` is
+   * `undefined`, the record must not exist yet. Returns whether the write happened.
    */
   write(value: Value, fence: string, version: Version | undefined): boolean | Promise<boolean>
 }
@@ -82,10 +91,22 @@ const TRIES_MAX = 50
 const PAUSE_MS_MAX = 100
 
 /**
- * Writes what `change` makes of the value. False: a newer attempt of the task has written, and nothing was done.
- *
- * `isOurs`: this run has written what is there, by this attempt or an earlier one whose end got lost. A change that must not be made twice
- * returns the value as it is then. `change` is called again when somebody else writes at the same time.
+ * Updates a value in external storage, unless a newer attempt of the task has already written the value.
+ * Requires an at-most-once or exactly-once task.
+ * @param change - Computes the new value, and is called again after a concurrent write. `isOurs` is `true` if
+ * an attempt of this run wrote the current value. In that case, return the value unchanged to avoid applying
+ * the change twice.
+ * @returns `true` if the value was written, or `false` if a newer attempt wrote first.
+ * @throws `CONFLICT` if a different task wrote the value.
+ * @throws `TOO_MANY` after 50 conflicts with concurrent writes.
+ * @example
+ * ```ts
+ * const cell: Cell<number, string> = {
+ *   read: () => table.get('tea'),
+ *   write: (value, fence, version) => table.putIf('tea', { value, fence }, version),
+ * }
+ * await compareAndSet(run, cell, (stock = 0, isOurs) => (isOurs ? stock : stock + 5))
+ * ```
  */
 export async function compareAndSet<Value, Version>(
   run: FencedRun & KeyedRun & { readonly signal?: AbortSignal },

@@ -14,20 +14,34 @@ import type { Duration } from '../task/options/options.ts'
 import { parseDuration } from '../task/schedule/duration.ts'
 import { fenceOf, type KeyedRun, keyOf } from './fence.ts'
 
+/** Options for {@link fetchOnce}, in addition to the standard `fetch` options. */
 export interface FetchOnceOptions extends RequestInit {
-  /** Tells several requests of one run apart. Without one it is the run's only request. */
+  /** A name that is added to the idempotency key. Required if a run sends several different requests. */
   readonly name?: string | undefined
-  /** False: the far side does not know Idempotency-Key. Then only what it surely has not done is repeated. Default: true. */
+  /**
+   * Whether the server supports the `Idempotency-Key` header. If `false`, a request is retried only if the
+   * server certainly did not process it, or if the method is idempotent, such as PUT.
+   * @default true
+   */
   readonly keyed?: boolean | undefined
-  /** How long one answer may take. Default: 30 s. */
+  /**
+   * How long to wait for the response headers of each request.
+   * @default '30s'
+   */
   readonly timeout?: Duration | undefined
-  /** No repetition begins later than so long after the first request. Default: 1 minute; 0: none. */
+  /**
+   * How long after the first request a retry may start. Pass 0 to disable retries.
+   * @default '1m'
+   */
   readonly repeatFor?: Duration | undefined
-  /** In place of the global `fetch`. */
+  /**
+   * A custom `fetch` implementation.
+   * @default globalThis.fetch
+   */
   readonly fetch?: typeof globalThis.fetch | undefined
 }
 
-/** What a request needs of its run, or of a step of it. */
+/** A handler's `run` or a step's context. */
 interface SendingRun extends KeyedRun {
   readonly signal: AbortSignal
   readonly fence?: string | undefined
@@ -49,8 +63,21 @@ const PAUSES = { firstMs: 200, mostMs: 10_000 }
 const sent = new WeakMap<object, Map<string, string>>()
 
 /**
- * `fetch` with the run's Idempotency-Key, and its fence as Fencing-Token if it has one. Ends with the run's signal. Headers of those names that
- * are given stay as they are.
+ * Calls `fetch` with the run's key in the `Idempotency-Key` header, so that the server can deduplicate
+ * retries. If the run has a fencing token, the token is sent as `Fencing-Token`. Headers that you set
+ * yourself take precedence, and `run.signal` aborts the request.
+ *
+ * The request is retried after network errors, timeouts and the statuses 408, 409, 425, 429, 502, 503 and
+ * 504. Retries honour `Retry-After`. When `repeatFor` has passed, the last response is returned or the last
+ * network error is thrown.
+ * @example
+ * ```ts
+ * const response = await fetchOnce(run, 'https://bank.example/charges', {
+ *   method: 'POST',
+ *   body: JSON.stringify(run.payload),
+ * })
+ * if (!response.ok) throw new Error(`The charge failed with HTTP ${response.status}.`)
+ * ```
  */
 export async function fetchOnce(
   run: SendingRun,

@@ -33,11 +33,28 @@ interface Question {
 }
 
 /**
- * True if the work of this run is to be done now, in this transaction; false if a transaction with it was committed, by whichever attempt.
- *
- * `name` tells several effects of one run apart. With a synchronous database it answers at once, without a promise.
+ * Records the run in your open SQLite transaction, so that the run's changes are committed only once. Call
+ * `guardTables()` at startup to create the required table.
+ * @param name - Distinguishes several transactions within one run.
+ * @returns `true` if you should do the work, or `false` if an attempt of this run has already committed it.
+ * @example
+ * ```ts
+ * sqlite.exec('begin immediate')
+ * if (once(sqlite, run)) sqlite.exec('update stock set count = count - 1')
+ * sqlite.exec('commit')
+ * ```
  */
 export function once(transaction: SyncDatabase, run: KeyedRun, name?: string): boolean
+/**
+ * Records the run in your open transaction, so that the run's changes are committed only once. A concurrent
+ * attempt waits until your transaction ends. Call `guardTables()` at startup to create the required table.
+ * @param name - Distinguishes several transactions within one run.
+ * @returns `true` if you should do the work, or `false` if an attempt of this run has already committed it.
+ * @example
+ * ```ts
+ * if (await once(tx, run)) await tx.query('update stock set count = count - 1')
+ * ```
+ */
 export function once(transaction: Transaction, run: KeyedRun, name?: string): Promise<boolean>
 export function once(
   transaction: Transaction,
@@ -58,11 +75,28 @@ export function once(
 }
 
 /**
- * True if no newer attempt of this task was here: what the transaction writes then is the latest. False for an attempt that comes late.
- *
- * Strict tasks only, as others have no fence. `name` tells several things apart that one task writes.
+ * Checks the run's fencing token in your open SQLite transaction, so that an old attempt cannot overwrite a
+ * newer attempt's data. Requires an at-most-once or exactly-once task, and the tables of `guardTables()`.
+ * @param name - Distinguishes several resources that one task writes.
+ * @returns `true` if you may write, or `false` if a newer attempt of the task has already committed.
+ * @example
+ * ```ts
+ * sqlite.exec('begin immediate')
+ * if (latest(sqlite, run)) sqlite.exec('update prices set amount = 7')
+ * sqlite.exec('commit')
+ * ```
  */
 export function latest(transaction: SyncDatabase, run: FencedRun, name?: string): boolean
+/**
+ * Checks the run's fencing token in your open transaction, so that an old attempt cannot overwrite a newer
+ * attempt's data. Requires an at-most-once or exactly-once task, and the tables of `guardTables()`.
+ * @param name - Distinguishes several resources that one task writes.
+ * @returns `true` if you may write, or `false` if a newer attempt of the task has already committed.
+ * @example
+ * ```ts
+ * if (await latest(tx, run)) await tx.query('update prices set amount = $1', [run.payload.amount])
+ * ```
+ */
 export function latest(transaction: Transaction, run: FencedRun, name?: string): Promise<boolean>
 export function latest(transaction: Transaction, run: FencedRun, name?: string): boolean | Promise<boolean> {
   const id = keyOf(run.taskId, name)

@@ -1,11 +1,9 @@
 /**
- * Guards: what a run does outside happens once, or is refused if a newer attempt was there, with the help of the side that it is done to.
- *
- * | the far side | |
- * |---|---|
- * | a database, in the user's own transaction | `once`, `latest`; `guardTables` makes their tables |
- * | an HTTP API that knows Idempotency-Key | `fetchOnce` |
- * | any store that can compare and set | `compareAndSet` |
+ * `carillon/guard`: helpers that prevent a retried run from repeating an external side effect.
+ * - For a SQL database, call `once()` or `latest()` inside your transaction. `guardTables()` creates their
+ *   tables.
+ * - For an HTTP API that supports the `Idempotency-Key` header, use `fetchOnce()`.
+ * - For any storage with conditional writes, use `compareAndSet()`.
  */
 
 export type { Pool, SqlTag, SyncDatabase, Transaction } from '../outbox/sql.ts'

@@ -25,18 +25,31 @@ import type { Duration } from '../task/options/options.ts'
 import { parseDuration } from '../task/schedule/duration.ts'
 import { KEY_LENGTH_MAX } from './fence.ts'
 
+/** Options for {@link guardTables}. */
 export interface GuardTablesOptions {
   /**
-   * How long rows are kept that nobody has asked for. Default: 30 days. Less: a run that is tried again later than that is taken for a new
-   * one. More: a larger table.
+   * How long to retain a row after its last use. Choose a period longer than any retry, because a run whose
+   * row was deleted repeats its work.
+   * @default '30 days'
    */
   readonly keep?: Duration | undefined
-  /** Takes a line when old rows can't be deleted, once as long as it goes on. Default: stderr. */
+  /**
+   * Receives warnings, for example when expired rows cannot be deleted. An ongoing problem is logged once.
+   * @default Writes to stderr.
+   */
   readonly log?: ((line: string) => void) | undefined
 }
 
+/** A handle to the hourly clean-up that {@link guardTables} starts. */
 export interface GuardTables {
-  /** Ends the deletion of old rows, after the one at hand. It also ends with its node. */
+  /**
+   * Stops deleting expired rows, after the current batch. The clean-up also stops when the node closes.
+   * @example
+   * ```ts
+   * const tables = await guardTables(node, pool)
+   * await tables.close()
+   * ```
+   */
   close(): Promise<void>
 }
 
@@ -53,8 +66,13 @@ type Table = keyof typeof COLUMNS
 const TABLES = Object.keys(COLUMNS) as Table[]
 
 /**
- * Makes the tables of `once` and `latest` if they are not there, and deletes old rows each hour until the node closes. `db`: the pool of
- * `pg`, `mysql2` or `mariadb`, or a SQLite database.
+ * Creates the tables `carillon_once` and `carillon_fences`, which `once()` and `latest()` need, if they do
+ * not exist. Then deletes expired rows every hour until the node closes.
+ * @param db - A `pg`, `mysql2` or `mariadb` pool, or a SQLite database.
+ * @example
+ * ```ts
+ * await guardTables(node, pool, { keep: '90d' })
+ * ```
  */
 export async function guardTables(
   node: Pick<Node | Client, 'closed'>,

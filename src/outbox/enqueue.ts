@@ -7,12 +7,13 @@ import { invalid } from '../task/options/schema.ts'
 import { defineTask, type TaskDefaults } from '../task/options/validate.ts'
 import { asciiOf, isSync, promised, run, statement, type Transaction } from './sql.ts'
 
-/** A task of the outbox: once it is relayed, `node.task(id)` finds it. */
+/** A task that `enqueue()` wrote to the outbox table. */
 export interface EnqueuedTask {
+  /** The task's id. `node.task(id)` finds the task after the relay has scheduled it. */
   readonly id: string
 }
 
-/** `key` names it for ever: the library makes one. */
+/** A task definition without `id`. Use `key` to deduplicate outbox tasks. */
 type Options = Omit<TaskOptions, 'id'> | Omit<CommandOptions, 'id'>
 
 const DEFAULTS: TaskDefaults = {
@@ -27,12 +28,28 @@ const TASKS_MAX = 1000
 const CHARACTERS_MAX = 8_000_000
 
 /**
- * Schedules a task in the given transaction: it is there once that is committed, and never if it is rolled back.
+ * Writes a task to the `carillon_outbox` table in your transaction. If the transaction commits,
+ * `relayOutbox()` schedules the task. If the transaction rolls back, the task is never scheduled.
  *
- * `after`, and a task that is due at once, count from this call. Refuses what `schedule` refuses, before anything is written;
- * with a synchronous database it throws at once, so that a synchronous transaction is rolled back.
+ * The task takes the same options as in `node.schedule()`, except `id`. An `after` delay counts from this
+ * call.
+ * @throws `INVALID` if the task is invalid. With SQLite, the error is thrown synchronously.
+ * @example
+ * ```ts
+ * await tx.query('insert into orders (id) values ($1)', [17])
+ * await enqueue(tx, { name: 'confirm', payload: { order: 17 } })
+ * await tx.query('commit')
+ * ```
  */
 export function enqueue(transaction: Transaction, task: Options): Promise<EnqueuedTask>
+/**
+ * Writes up to 1,000 tasks to the outbox table in your transaction. The tasks are scheduled only if the
+ * transaction commits.
+ * @example
+ * ```ts
+ * await enqueue(tx, [{ name: 'confirm' }, { name: 'remind', after: '3d' }])
+ * ```
+ */
 export function enqueue(transaction: Transaction, tasks: readonly Options[]): Promise<EnqueuedTask[]>
 export function enqueue(
   transaction: Transaction,

@@ -1,8 +1,9 @@
 /**
- * The outbox: tasks that are scheduled within a transaction of the user's own database, or not at all.
+ * `carillon/outbox`: schedules tasks as part of a transaction in your own database.
  *
- * `enqueue` writes a row in that transaction; `relayOutbox`, at any node or client, schedules what is committed, and deletes the row.
- * Each row has an idempotency key. So a relay that dies between the two leaves a row whose task is known already.
+ * `enqueue()` inserts a row in your transaction. `relayOutbox()` schedules the tasks of committed rows and
+ * then deletes the rows. Each task has a deduplication key, so a relay that crashes between these two actions
+ * creates no duplicate.
  */
 
 export { type EnqueuedTask, enqueue } from './enqueue.ts'

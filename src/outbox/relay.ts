@@ -30,15 +30,32 @@ import {
   textFor,
 } from './sql.ts'
 
+/** Options for {@link relayOutbox}. */
 export interface RelayOptions {
-  /** How often it looks for rows, ms. Default: 50. More: later tasks, fewer statements. */
+  /**
+   * How often to poll the outbox table, in milliseconds. A longer interval sends fewer queries but delays
+   * tasks.
+   * @default 50
+   */
   readonly pollMs?: number | undefined
-  /** Takes a line about what went wrong, once as long as it goes on. Default: stderr. */
+  /**
+   * Receives warnings, for example when the database is unreachable. An ongoing problem is logged once.
+   * @default Writes to stderr.
+   */
   readonly log?: ((line: string) => void) | undefined
 }
 
+/** A running outbox relay, returned by {@link relayOutbox}. */
 export interface OutboxRelay {
-  /** Ends after the rows at hand. The relay also ends with its node; a client over HTTP has no end of its own. */
+  /**
+   * Stops the relay after the current batch of rows. The relay also stops when its node closes. If the relay
+   * uses an HTTP client, you must call this method yourself.
+   * @example
+   * ```ts
+   * const relay = await relayOutbox(node, pool)
+   * await relay.close()
+   * ```
+   */
   close(): Promise<void>
 }
 
@@ -57,14 +74,22 @@ const PAUSE_MS_MAX = 5000
 const LOOK = 'select id, tasks, refused from carillon_outbox where 1 = 0'
 const SELECT = `select id, tasks from carillon_outbox where refused is null order by id limit ${ROWS_MAX}`
 
-/** What `createNode`, `createClient` or `createHttpClient` returns. */
+/** A node, a client or an HTTP client. */
 interface Scheduling extends Partial<Pick<Node | Client, 'closed'>> {
   schedule(tasks: readonly TaskOptions[]): Promise<unknown>
 }
 
 /**
- * Schedules what is committed in the outbox of this database, until the node closes. Makes the table `carillon_outbox` if it is not
- * there. `db`: the pool of `pg`, `mysql2` or `mariadb`, or a SQLite database.
+ * Starts a relay, which schedules the tasks that `enqueue()` wrote and then deletes their rows. Creates the
+ * `carillon_outbox` table if it does not exist. Several processes can relay from the same table.
+ *
+ * A row that can never be scheduled stays in the table, with the reason in the `refused` column. Set that
+ * column to null to retry the row.
+ * @param db - A `pg`, `mysql2` or `mariadb` pool, or a dedicated SQLite connection.
+ * @example
+ * ```ts
+ * await relayOutbox(node, pool, { pollMs: 200 })
+ * ```
  */
 export async function relayOutbox(
   node: Scheduling,

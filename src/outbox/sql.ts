@@ -13,22 +13,35 @@ import { REAL_TIME } from '../adapters/system/real-time.ts'
 import { tryAgain } from '../lib/try-again.ts'
 import { invalid } from '../task/options/invalid-input.ts'
 
-/** Runs the statement of a template literal, with the values as parameters. */
+/**
+ * A tagged template function that executes SQL with the values as parameters. Use it to connect an ORM or a
+ * query builder. For `once()` and `latest()`, the function must return the result rows.
+ * @example
+ * ```ts
+ * const sql: SqlTag = (parts, ...values) => prismaTransaction.$queryRaw(parts, ...values)
+ * ```
+ */
 export type SqlTag = (strings: TemplateStringsArray, ...values: string[]) => unknown
 
-/** A database in a file; its calls are synchronous. */
+/** A synchronous SQLite connection from `node:sqlite`, `better-sqlite3` or `bun:sqlite`. */
 export interface SyncDatabase {
+  /** Prepares a SQL statement. */
   prepare(text: string): { run(...values: string[]): unknown; all(...values: string[]): unknown }
 }
 
+/** A `pg`, `mysql2` or `mariadb` connection. */
 interface Connection {
+  /** Executes a SQL statement with parameters. */
   query(text: string, values?: unknown[]): unknown
 }
 
-/** A transaction, or the connection that has one open. */
+/**
+ * A database connection with an open transaction, or a {@link SqlTag} that executes SQL in that transaction.
+ * Do not pass a pool, because a pool executes statements outside your transaction.
+ */
 export type Transaction = SqlTag | SyncDatabase | Connection
 
-/** Where connections come from: the pool of `pg`, `mysql2` or `mariadb`. */
+/** A connection pool from `pg`, `mysql2` or `mariadb`. */
 export type Pool =
   | { connect(): Promise<unknown>; readonly totalCount: number }
   | { getConnection(...args: never[]): unknown }

@@ -13,10 +13,14 @@ import { abortRun, completed, failed } from './inline-executor.ts'
 import { type PayloadSchema, runWithPayload } from './payload-schema.ts'
 import type { Executor, ExecutorHost, HandlerRun } from './run.ts'
 
+/** Controls how runs are grouped for a batch handler. */
 export interface BatchOptions {
-  /** Most runs that the handler gets at once. */
+  /** The maximum number of runs in a batch, from 1 to 1,000. */
   readonly max: number
-  /** How long the first run waits for others. Default: not at all. */
+  /**
+   * How long to wait for a batch to fill, in milliseconds or as a string such as `'50ms'`, up to 1 minute.
+   * @default 0
+   */
   readonly wait?: Duration | undefined
 }
 

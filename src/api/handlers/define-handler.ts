@@ -20,30 +20,56 @@ import type { HandlerRun, Run } from './run.ts'
 const CONCURRENCY_MAX = 100_000
 const VERSION_MAX = 1_000_000_000
 
+/** Options for `node.handle()` and `defineHandler()`. */
 export interface HandlerOptions {
-  /** Its runs at a time in this process. */
+  /**
+   * The maximum number of concurrent runs of this handler in this process. For a batch handler, the maximum
+   * number of concurrent batches. Use `limit` for a mesh-wide maximum.
+   * @default The node's `concurrency` (100), or 1 for a batch handler.
+   */
   readonly concurrency?: number | undefined
   /**
-   * Of its runs in the whole mesh: `{ concurrency: 5 }` at a time, `{ rate: '100/m' }` that begin; with `per: 'tenant'` for each tenant; or
-   * several of these in a list. The strictest holds that a live process states. Default: none.
+   * Limits this handler across the whole mesh, such as `{ concurrency: 5 }` or `{ rate: '100/m' }`. Add
+   * `per: 'tenant'` to limit each tenant separately, or pass an array to combine limits. If live processes
+   * declare different limits, the strictest limit applies.
+   * @default No limit.
    */
   readonly limit?: LimitOptions | readonly LimitOptions[] | undefined
-  /** Of a handler with steps: greater than that of the one before if its steps differ (`run.version`). Default: 1. */
+  /**
+   * The version of a workflow's code. Increase the number when you remove steps, and branch on `run.version`
+   * to support older runs. A run that a newer version started does not execute on an older version.
+   * @default 1
+   */
   readonly version?: number | undefined
-  /** `console`: what it writes to the console is kept with its runs, like run.log(). Default: as the node does. */
+  /**
+   * Set to `'console'` to store the handler's console output in the run's log, as `run.log()` does.
+   * @default The node's `capture` option.
+   */
   readonly capture?: 'console' | undefined
   /**
-   * A schema of zod, valibot, arktype or any other that speaks Standard Schema: it refuses payloads when they are scheduled here, and when they
-   * run; the handler gets what it makes of them.
+   * A Zod, Valibot, ArkType or other Standard Schema that validates payloads. The handler receives the parsed
+   * value.
+   *
+   * In a process that has this handler, `schedule()` rejects an invalid payload with `INVALID`. If the task
+   * was scheduled elsewhere or the schema is asynchronous, the run fails without retries instead.
    */
   readonly payload?: PayloadSchema | undefined
-  /** `node.broadcast()` reaches it in this process, too. */
+  /**
+   * Lets this process receive `node.broadcast()` tasks for this handler.
+   * @default false
+   */
   readonly broadcast?: boolean | undefined
-  /** The handler gets an array of up to so many runs: `100`, or `{ max: 100, wait: '50ms' }`. `concurrency` counts such batches; default: 1. */
+  /**
+   * Passes runs to the handler in arrays. Set a maximum size such as `100`, or an object such as
+   * `{ max: 100, wait: '50ms' }`. Batch handlers cannot use workflow methods such as `run.step()`.
+   */
   readonly batch?: number | BatchOptions | undefined
 }
 
-/** Options whose type is HandlerOptions itself. Where it says more, it also says whether they have a `batch`. */
+/**
+ * Matches options that are typed as {@link HandlerOptions}, where the type does not show whether `batch` is
+ * set.
+ */
 export type AnyHandlerOptions<Options extends HandlerOptions> = HandlerOptions extends Options
   ? Options
   : never
@@ -66,25 +92,60 @@ type InBatches = HandlerOptions & { readonly batch: number | BatchOptions }
 /** Shared by all copies of the package. */
 const DEFINED = Symbol.for('carillon.handler')
 
-/** Takes up to so many runs at once. */
+/**
+ * Attaches options to a handler, for use in the `handlers` option or in a handlers file. The result is an
+ * ordinary function that unit tests can call.
+ *
+ * This form defines a batch handler whose payloads are validated by a schema.
+ * @example
+ * ```ts
+ * const insert = defineHandler({ batch: 100, payload: z.object({ to: z.string() }) }, async runs => {
+ *   await table.insert(runs.map(run => run.payload))
+ * })
+ * ```
+ */
 export function defineHandler<S extends PayloadSchema>(
   options: InBatches & { readonly payload: S },
   handler: (runs: ReadonlyArray<Run<OutputOf<S>>>) => unknown,
 ): (run: RunArgument<InputOf<S>>) => Promise<unknown>
+/**
+ * Defines a batch handler, which receives several runs in one call.
+ * @example
+ * ```ts
+ * const insert = defineHandler({ batch: 100 }, async runs => {
+ *   await table.insert(runs.map(run => run.payload))
+ * })
+ * ```
+ */
 export function defineHandler<Payload = unknown>(
   options: InBatches & { readonly payload?: undefined },
   handler: (runs: ReadonlyArray<Run<Payload>>) => unknown,
 ): (run: RunArgument<Payload>) => Promise<unknown>
-/** Gets what the schema makes of the payload. */
+/**
+ * Defines a handler whose payload is validated by a schema. The payload type is inferred from the schema.
+ * @example
+ * ```ts
+ * const payload = z.object({ to: z.string() })
+ * const email = defineHandler({ payload }, run => sendEmail(run.payload.to))
+ * ```
+ */
 export function defineHandler<S extends PayloadSchema, Result>(
   options: OneByOne & { readonly payload: S },
   handler: (run: Run<OutputOf<S>>) => Result,
 ): (run: RunArgument<InputOf<S>>) => Result
+/**
+ * Attaches options to a handler, for use in the `handlers` option or in a handlers file.
+ * @example
+ * ```ts
+ * const email = defineHandler({ limit: { rate: '100/m' } }, run => sendEmail(run.payload))
+ * const node = await createNode({ handlers: { email } })
+ * ```
+ */
 export function defineHandler<Payload = unknown, Result = unknown>(
   options: OneByOne & { readonly payload?: undefined },
   handler: (run: Run<Payload>) => Result,
 ): (run: RunArgument<Payload>) => Result
-/** The same with options of the type HandlerOptions, which leaves open whether they have a `batch`. */
+/** Defines a handler with options that are typed as {@link HandlerOptions}. */
 export function defineHandler<
   Payload = unknown,
   Result = unknown,

@@ -21,7 +21,10 @@ import {
   type HttpOptions,
 } from './place-options.ts'
 
-/** The handler of a module (`typeof import('./resize.ts')`), or of a type of function. */
+/**
+ * The handler type that `handlerAt()` returns. `M` is a module type, such as `typeof import('./resize.ts')`,
+ * or a function type.
+ */
 export type HandlerOf<M> = (M extends { readonly default: infer F } ? F : M) extends (
   ...run: infer Args
 ) => infer Result
@@ -50,12 +53,25 @@ export interface Place {
 const PLACE = Symbol.for('carillon.place')
 
 /**
- * The default export of a file as a handler, for `handlers` and `handle()`. Its types come from the file:
- *
- *   resize: handlerAt<typeof import('./resize.ts')>(new URL('./resize.ts', import.meta.url), { run: 'thread' })
+ * Creates a handler from a file's default export or from an HTTP endpoint. The `run` option selects where the
+ * handler executes: `'inline'`, `'thread'`, `'process'` or `'http'`. The `payload` and `batch` options are
+ * not accepted here.
+ * @typeParam M - The file's module type, such as `typeof import('./resize.ts')`, from which payload and
+ * result types are inferred.
+ * @example
+ * ```ts
+ * const resize = handlerAt(new URL('./resize.js', import.meta.url), { run: 'thread' })
+ * const node = await createNode({ handlers: { resize } })
+ * ```
  */
 export function handlerAt<M = Handler>(at: URL, options?: HandlerAtOptions): HandlerOf<M>
-/** The program of an image, by its name. */
+/**
+ * Creates a handler that starts a container from this image for each run.
+ * @example
+ * ```ts
+ * const thumbnail = handlerAt('example/thumbnail:2', { run: 'container', memoryMb: 512 })
+ * ```
+ */
 export function handlerAt<M = Handler>(image: string, options: ContainerOptions): HandlerOf<M>
 export function handlerAt<M = Handler>(at: URL | string, options: HandlerAtOptions = {}): HandlerOf<M> {
   const place = placeAt(at, options)

@@ -21,55 +21,122 @@ import type {
   WaitOptions,
 } from '../steps/step-options.ts'
 
-/** No messages are known by type: every name is allowed. */
+/** The default message type. Any message name is accepted, and values are not type-checked. */
 type NoMessages = Record<never, never>
 
 /**
- * One attempt of a run, as its handler sees it. `Messages` has the values of the messages that it waits for, by their names:
- * `Run<Order, { approved: { by: string } }>`.
+ * The argument of a handler. A run is one execution of a task, and may take several attempts. This object
+ * provides the payload, details of the current attempt, and the methods for durable workflows.
+ * @typeParam Payload - The type of the task's payload.
+ * @typeParam Messages - The value types for `waitFor()`, keyed by message name, such as
+ * `{ approved: { by: string } }`.
  */
 export interface Run<Payload = unknown, Messages = NoMessages> {
-  /** What was given to schedule(), as JSON; undefined if nothing was. */
+  /**
+   * The payload that was passed to `schedule()`, or `undefined` if there was none. Payloads are stored as
+   * JSON, so a `Date` arrives as a string.
+   */
   readonly payload: Payload
-  /** The run's id, as `node.runs()` and `carillon explain` have it: the same for every attempt. */
+  /**
+   * The run's id, which is the same for every attempt. Pass it to `node.explain()`, `node.logs()` or
+   * `node.retry()`.
+   */
   readonly id: string
+  /** The id of the task that this run belongs to. */
   readonly taskId: string
   /** The handler's name. */
   readonly name: string
-  /** Whom the task is for; undefined: it has no tenant. */
+  /** The task's `tenant` option, such as a customer id, or `undefined` if the task has no tenant. */
   readonly tenant: string | undefined
-  /** 1 for the first try. A retry, and a re-run after a crash, count on. */
+  /**
+   * The attempt number, starting at 1. The number increases with each retry, including a retry after a crash.
+   */
   readonly attempt: number
-  /** The scheduled instant, epoch ms. */
+  /** The time at which the run was due, in epoch milliseconds. */
   readonly scheduledAt: number
-  /** That instant is past, and a backfill has asked for it. Messages reach such a run by its `id`. */
+  /**
+   * Whether `node.backfill()` created this run for a past time. To send a message to a backfilled run, use
+   * the run id instead of the task id.
+   */
   readonly backfilled: boolean
-  /** The same text as `id`, by the name under which services take it: give it to whatever must not happen twice. */
+  /**
+   * A key that is the same for every attempt of this run, and equal to `id`. Pass the key to external
+   * services, such as a payment API, so that a retry does not repeat a side effect.
+   */
   readonly idempotencyKey: string
-  /** Strict tasks only: text that sorts as it grows with every attempt; a store that remembers the greatest can refuse older ones. */
+  /**
+   * A fencing token: a string that sorts higher with every attempt of the task. An external system that
+   * stores the highest token can reject writes from older attempts. Only at-most-once and exactly-once tasks
+   * have a token.
+   */
   readonly fence: string | undefined
   /**
-   * Asks the others whether this attempt still counts, and throws `NOT_OWNER` if not: it was cancelled, or another attempt has taken its
-   * place. `UNCONFIRMED`: too few of them answer. To be awaited before a step that can't be taken back; what comes a moment later is for
-   * the fence.
+   * Checks that this attempt has not been cancelled or replaced by a newer attempt. Call the method before an
+   * irreversible side effect. The attempt can still be replaced right after the check, so also use `fence`
+   * where possible.
+   * @throws `NOT_OWNER` if the attempt was cancelled or replaced.
+   * @throws `UNCONFIRMED` if too few nodes respond within 10 seconds.
+   * @example
+   * ```ts
+   * await run.assertOwned()
+   * await sendEmail(run.payload.to)
+   * ```
    */
   assertOwned(): Promise<void>
-  /** Aborts when the run is cancelled, times out, or the node closes; `reason` is a CarillonError that says which. */
+  /**
+   * Aborts when the run is cancelled, the run times out, or the node's shutdown grace period ends.
+   * `signal.reason` is a `CarillonError` that states the cause. Pass the signal to `fetch` and other slow
+   * operations.
+   */
   readonly signal: AbortSignal
-  /** Keeps the latest progress (a JSON value), visible in runs(). */
+  /**
+   * Reports the run's progress as a JSON value of up to 8,192 characters. `node.runs()` and the dashboard
+   * show the latest value.
+   * @example
+   * ```ts
+   * run.progress({ percent: 50 })
+   * ```
+   */
   progress(value: unknown): void
-  /** Keeps a line, formatted as console.log does; at most 8 KiB a line and 1,000 lines a run. */
+  /**
+   * Adds a line to the run's log, formatted like `console.log`. Read the log with `node.logs()`. Lines are
+   * truncated at 8,192 characters, and lines after the first 1,000 are dropped.
+   * @example
+   * ```ts
+   * run.log('Imported %d rows', 120)
+   * ```
+   */
   log(...values: unknown[]): void
   /**
-   * A follow-up task: made together with this run's completion, or not at all if the run does not complete. Returns
-   * its id.
+   * Schedules a follow-up task and returns its id. The task is created only if this run completes, in the
+   * same write as the run's result. Inside a step, the task is created when that step completes.
+   *
+   * A follow-up cannot have an `id` or a `key`. A run can schedule up to 1,000 follow-ups, with a total size
+   * of 2 MiB.
+   * @example
+   * ```ts
+   * run.schedule({ name: 'reminder', payload: run.payload, after: '3d' })
+   * ```
    */
   schedule<const Name extends string>(task: TaskFor<Registered, Name> & { readonly name: Name }): string
-  /** The version of the handler that began this run (`handle(name, handler, { version })`): a new one can go on with old steps by it. */
+  /**
+   * The `version` option of the handler that started this run. Branch on this value to keep executing old
+   * steps for runs that started before a deploy.
+   */
   readonly version: number
   /**
-   * Does `fn` once: its result (a JSON value) is kept before it is given, and an attempt that comes later gets it at once. Steps are known by
-   * their names, the second of a name as `name#2`. Without `retry` an error is thrown here at once.
+   * Executes `fn` as a durable step and stores its result. After a crash, a retry or a wait, the handler is
+   * called again from the start, and completed steps return their stored results without executing.
+   *
+   * The result is stored as JSON (up to 4 MiB), so a `Date` is returned as a string. A step that is
+   * interrupted by a crash executes again. A step cannot call `step()`, `waitFor()` or `all()`.
+   * @param name - Identifies the step within the run. Repeated names are numbered, as in `charge#2`. Use
+   * distinct names in parallel branches.
+   * @param fn - The work to do. Without the `retry` option, the step rejects as soon as `fn` throws.
+   * @example
+   * ```ts
+   * const receipt = await run.step('charge', ({ idempotencyKey }) => charge(run.payload, idempotencyKey))
+   * ```
    */
   step<T>(
     name: string,
@@ -77,69 +144,162 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
     options?: StepOptions<NoInfer<KeptResult<T>>>,
     ...none: NoInfer<IfChanged<T>>
   ): Promise<KeptResult<T>>
+  /**
+   * Executes `fn` as a durable step and stores its result. After a crash, a retry or a wait, the handler is
+   * called again from the start, and completed steps return their stored results without executing.
+   *
+   * The result is stored as JSON (up to 4 MiB), so a `Date` is returned as a string. A step that is
+   * interrupted by a crash executes again. A step cannot call `step()`, `waitFor()` or `all()`.
+   * @param name - Identifies the step within the run. Repeated names are numbered, as in `charge#2`. Use
+   * distinct names in parallel branches.
+   * @param fn - The work to do. Without the `retry` option, the step rejects as soon as `fn` throws.
+   * @example
+   * ```ts
+   * const receipt = await run.step('charge', ({ idempotencyKey }) => charge(run.payload, idempotencyKey))
+   * ```
+   */
   step<T>(name: string, fn: (context: StepContext) => T | Promise<T>, options?: StepOptions<T>): Promise<T>
-  /** Waits so long. Longer waits hold no place and no memory: the handler is left, and later entered again. */
+  /**
+   * Pauses the run for a duration, in milliseconds or as a string such as `'3d'`. The sleep survives
+   * restarts.
+   *
+   * A sleep of more than 1 second frees the handler's concurrency slot. The handler is later called again
+   * from the start, so put side effects inside `step()`.
+   * @example
+   * ```ts
+   * await run.sleep('14d', { name: 'trial' })
+   * ```
+   */
   sleep(duration: Duration, options?: SleepOptions): Promise<void>
   /**
-   * Sleeps until a time: a `Date`, epoch milliseconds, or an ISO 8601 string with an offset. A time in the past ends the sleep immediately.
-   *
-   * @example await run.sleepUntil(run.payload.appointment)
+   * Pauses the run until a time: a `Date`, epoch milliseconds, or an ISO 8601 string with an offset. A time
+   * in the past ends the sleep immediately. Like `sleep()`, the wait survives restarts.
+   * @example
+   * ```ts
+   * await run.sleepUntil('2030-02-03T09:00:00+01:00', { name: 'appointment' })
+   * ```
    */
   sleepUntil(time: Instant, options?: SleepOptions): Promise<void>
-  /** Waits for a message of that name: `node.send(taskId, name, value)`. One that was sent before is kept. */
+  /**
+   * Waits for a message from `node.send()` and returns the message's value. Messages that were sent before
+   * this call are also delivered, each once and in order. Like `sleep()`, the wait survives restarts.
+   * @throws `TIMEOUT` if no message arrives before the `timeout` or `deadline`.
+   * @example
+   * ```ts
+   * const approval = await run.waitFor<{ by: string }>('approved', { timeout: '7d' })
+   * ```
+   */
   waitFor<const Name extends keyof Messages & string>(
     name: Name,
     options?: WaitOptions,
   ): Promise<Messages[Name]>
+  /**
+   * Waits for a message from `node.send()` and returns the message's value. Messages that were sent before
+   * this call are also delivered, each once and in order. Like `sleep()`, the wait survives restarts.
+   * @throws `TIMEOUT` if no message arrives before the `timeout` or `deadline`.
+   * @example
+   * ```ts
+   * const approval = await run.waitFor<{ by: string }>('approved', { timeout: '7d' })
+   * ```
+   */
   waitFor<T = unknown>(name: string, options?: WaitOptions): Promise<T>
   /**
-   * Runs other tasks, on any node, and waits for their results, which come in the same order. Handlers that are registered (`Register`) give
-   * payloads and results their types; for others `run.all<Result>(tasks)` says what comes.
+   * Runs up to 1,000 child tasks in parallel and returns each task's outcome, in the format of
+   * `Promise.allSettled()`.
+   * @example
+   * ```ts
+   * const outcomes = await run.all([{ name: 'email' }, { name: 'sms' }], { until: 'settled' })
+   * ```
    */
   all<const List extends ChildTasks>(
     tasks: List & Checked<List>,
     options: ChildrenOptions & { readonly until: 'settled' },
   ): Promise<SettledOf<List>>
+  /**
+   * Runs up to 1,000 child tasks in parallel, on any node, and returns their results in input order. Payload
+   * and result types are inferred from the handlers in {@link Register}.
+   * @throws `RUN_FAILED` if a child task fails permanently.
+   * @example
+   * ```ts
+   * const [invoice, parcel] = await run.all([{ name: 'invoice' }, { name: 'ship' }])
+   * ```
+   */
   all<const List extends ChildTasks>(
     tasks: List & Checked<List>,
     options?: ChildrenOptions,
   ): Promise<ResultsOf<List>>
+  /**
+   * Runs child tasks with an explicit result type and returns each task's outcome, in the format of
+   * `Promise.allSettled()`.
+   */
   all<Result = never>(
     tasks: TasksGiving<Result>,
     options: ChildrenOptions & { readonly until: 'settled' },
   ): Promise<Array<PromiseSettledResult<Result>>>
+  /**
+   * Runs child tasks with an explicit result type and returns their results in input order.
+   * @throws `RUN_FAILED` if a child task fails permanently.
+   * @example
+   * ```ts
+   * const urls = await run.all<string>([80, 320].map(width => ({ name: 'resize', payload: { width } })))
+   * ```
+   */
   all<Result = never>(tasks: TasksGiving<Result>, options?: ChildrenOptions): Promise<Result[]>
-  /** Ends this attempt, and begins the run anew with that payload and without its steps: for runs that would keep ever more. */
+  /**
+   * Discards the run's stored steps and starts the handler again with a new payload. Use this method in long
+   * loops, because a run can store at most 100,000 steps and 64 MiB. The returned promise never resolves.
+   * @example
+   * ```ts
+   * await run.sleep('30d')
+   * await run.restart({ month: run.payload.month + 1 })
+   * ```
+   */
   restart(payload: unknown): Promise<never>
 }
 
-/** To be extended by users, with `handlers`. */
+/**
+ * Augment this interface with your handlers, so that `run.all()` and `run.schedule()` type-check payloads and
+ * infer results.
+ * @example
+ * ```ts
+ * declare module 'carillon' {
+ *   interface Register {
+ *     handlers: typeof handlers
+ *   }
+ * }
+ * ```
+ */
 // biome-ignore lint/suspicious/noEmptyInterface: only an interface can be extended from outside
 export interface Register {}
 
-/** The handlers that handlers know by type. */
+/** The handlers that the application declared in {@link Register}. */
 type Registered = Register extends { readonly handlers: infer H } ? H : Record<never, never>
 
+/** The payload type of the handler `Name`, or `unknown` if `H` has no such handler. */
 type PayloadOf<H, Name> = Name extends keyof H
   ? H[Name] extends (run: Run<infer Payload, infer _>) => unknown
     ? Payload
     : unknown
   : unknown
 
+/** The result type of the handler `Name`, or `unknown` if `H` has no such handler. */
 export type ResultOf<H, Name> = Name extends keyof H
   ? H[Name] extends (...args: never[]) => infer Result
     ? Awaited<Result>
     : unknown
   : unknown
 
-/** A task for one of the handlers H, or for any other name. */
+/**
+ * A task definition whose payload must match the handler `Name` in `H`. If `H` has no such handler, any
+ * payload is accepted.
+ */
 export type TaskFor<H, Name extends string = string> = Name extends keyof H & string
   ? TaskOptions<Name, PayloadOf<H, Name>>
   : TaskOptions<Name>
 
 /**
- * The task of a schedule() call. `Payload` is the type of the payload that it has, so that one without can be told from one whose type
- * makes it optional, like a TaskFor.
+ * The task argument of `schedule()`: {@link TaskOptions} with a payload that matches the handler. `Payload`
+ * is inferred from the call to detect a missing payload.
  */
 export type GivenTask<H, Name extends string, Payload> = [keyof H] extends [never]
   ? TaskOptions<Name>
@@ -149,7 +309,10 @@ export type GivenTask<H, Name extends string, Payload> = [keyof H] extends [neve
         Payload
       >
 
-/** The tasks of a schedule() call, by their names, as TypeScript finds an unknown option only in types that it does not infer. */
+/**
+ * The array argument of `schedule()`. Only the names are inferred, so that TypeScript still reports unknown
+ * options.
+ */
 export type GivenTasks<H, Names extends readonly unknown[]> = {
   readonly [I in keyof Names]: ListedTask<H, Names[I]> | CommandOptions
 }
@@ -189,7 +352,9 @@ type Declared<H, Name> = {
     : never
 }[keyof H]
 
-/** What `send()` takes for a message of this name: a handler declares its messages as the second type of its Run. */
+/**
+ * The value type of the message `Name`, as declared in the second type parameter of a handler's {@link Run}.
+ */
 export type MessageFor<H, Name> = [Declared<H, Name>] extends [never] ? unknown : Declared<H, Name>
 
 /** Any text, beside which the known names stay apart. */
@@ -201,21 +366,25 @@ type KnownTask = {
 
 type ChildTasks = ReadonlyArray<KnownTask | TaskOptions<AnyName>>
 
-/** Child tasks, each as its handler takes it. */
+/** Child task definitions whose payloads match their handlers. */
 export type Checked<List extends ChildTasks> = {
   readonly [I in keyof List]: TaskFor<Registered, List[I]['name']>
 }
 
-/** Tasks whose results are named by hand. Without that this is the last thing that TypeScript tries, and its text the error. */
+/**
+ * Child tasks with an explicit result type. Without a result type, this resolves to the text that TypeScript
+ * shows as the error.
+ */
 type TasksGiving<Result> = [Result] extends [never]
   ? 'a task has an option that does not exist, or a payload that its handler does not take'
   : readonly TaskOptions[]
 
-/** The results of child tasks, position by position. */
+/** The result types of child tasks, in input order. */
 type ResultsOf<List extends ChildTasks> = {
   -readonly [I in keyof List]: ResultOf<Registered, List[I]['name']>
 }
 
+/** The settled outcomes of child tasks, in input order. */
 type SettledOf<List extends ChildTasks> = {
   -readonly [I in keyof List]: PromiseSettledResult<ResultOf<Registered, List[I]['name']>>
 }

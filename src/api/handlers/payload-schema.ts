@@ -15,20 +15,28 @@ type Checked<Output> =
   | { readonly value: Output; readonly issues?: undefined }
   | { readonly issues: readonly Issue[] }
 
-/** The part of Standard Schema, version 1, that is used here. */
+/**
+ * A validator that implements [Standard Schema](https://standardschema.dev) version 1, such as a Zod, Valibot
+ * or ArkType schema.
+ */
 export interface PayloadSchema<Input = unknown, Output = Input> {
+  /** The Standard Schema properties, which the validation library provides. */
   readonly '~standard': {
+    /** The version of the Standard Schema specification. */
     readonly version: 1
+    /** The name of the validation library. */
     readonly vendor: string
+    /** Validates a value, and returns either the parsed value or a list of issues. */
     readonly validate: (value: unknown) => Checked<Output> | Promise<Checked<Output>>
+    /** The schema's input and output types, used only for type inference. */
     readonly types?: { readonly input: Input; readonly output: Output } | undefined
   }
 }
 
 type TypesOf<S extends PayloadSchema> = NonNullable<S['~standard']['types']>
-/** What is scheduled. */
+/** The payload type that `schedule()` accepts for this schema. */
 export type InputOf<S extends PayloadSchema> = TypesOf<S>['input']
-/** What the handler gets. */
+/** The payload type that the handler receives after validation. */
 export type OutputOf<S extends PayloadSchema> = TypesOf<S>['output']
 
 export function isPayloadSchema(value: unknown): value is PayloadSchema {

@@ -8,67 +8,152 @@ import { optionsOf } from '../call-options.ts'
 import { type HandlerOptions, handlerOptionsOf } from './define-handler.ts'
 import type { HttpTarget } from './http-handler.ts'
 
+/** Options for a handler file that executes in your application's thread. */
 export interface InlineOptions extends HandlerOptions {
-  /** In the user's thread. */
+  /**
+   * Executes the handler in your application's thread, which suits I/O-bound work. A timeout aborts
+   * `run.signal`, but cannot stop a handler that ignores the signal.
+   * @default 'inline'
+   */
   readonly run?: 'inline' | undefined
 }
 
+/** Options shared by handlers in worker threads and child processes. */
 interface OwnWorkersOptions extends HandlerOptions {
-  /** How many of them: each carries out one run at a time. Default: as many as there are CPUs, at most 4. */
+  /**
+   * The number of threads or processes for this handler. Each executes one run at a time.
+   * @default The number of CPUs, up to 4.
+   */
   readonly concurrency?: number | undefined
-  /** How long a run may go on after its timeout or its cancel; then its worker is ended. Default: 5 s. */
+  /**
+   * How long a run may continue after a timeout or cancellation before its thread or process is terminated.
+   * Pass milliseconds or a duration string, up to 1 hour.
+   * @default '5s'
+   */
   readonly grace?: string | number | undefined
 }
 
+/** Options for a handler file that executes in a pool of worker threads. Not supported by clients. */
 export interface ThreadOptions extends OwnWorkersOptions {
-  /** In threads: for work that keeps the CPU busy. */
+  /**
+   * Executes the handler in worker threads, which suits CPU-bound work. A crashed thread is replaced, and
+   * only its current run is affected.
+   */
   readonly run: 'thread'
-  /** The heap of each thread. A run that needs more ends its thread. Default: as Node does. */
+  /**
+   * The heap limit of each thread, in megabytes (at least 16). A thread that exceeds the limit is terminated.
+   * @default The Node.js heap limit.
+   */
   readonly memoryMb?: number | undefined
 }
 
+/** Options for a handler file that executes in a pool of child processes. Not supported by clients. */
 export interface ProcessOptions extends OwnWorkersOptions {
-  /** In processes, which are kept for the next runs: for what can crash, or fill the memory. */
+  /**
+   * Executes the handler in child processes, which suits native modules and memory-intensive work. Processes
+   * are reused between runs. When a process exits, the programs that it started are also terminated, unless
+   * they are detached.
+   */
   readonly run: 'process'
-  /** The memory of each process. A run by which it gets more ends it. Default: as Node does. */
+  /**
+   * The memory limit of each process, in megabytes (at least 16). On Linux, the limit includes memory outside
+   * the heap. A process is terminated if a run exceeds the limit.
+   * @default The Node.js heap limit.
+   */
   readonly memoryMb?: number | undefined
 }
 
+/**
+ * Options for a handler that is an HTTP endpoint. Each run is a POST request with the payload as its JSON
+ * body. The response determines the outcome:
+ * - 2xx: the run completes. The result is the response body, which is parsed if its content type is JSON.
+ * - 429 or 503 with `Retry-After`: this process pauses the handler's requests, and no attempt is counted.
+ * - 408, 409, 425, 429, 5xx or no response: the attempt fails, and the task's retry policy applies.
+ * - Any other status, including a redirect: the run fails permanently.
+ *
+ * Each request has the headers `idempotency-key`, `carillon-attempt` and `carillon-scheduled-at`. Where
+ * applicable, it also has `carillon-backfilled`, `carillon-tenant` (percent-encoded) and `carillon-fence`. An
+ * at-most-once run is not resent if the endpoint may have processed it.
+ */
 export interface HttpOptions extends HandlerOptions {
-  /** By another service: a run is a POST to the URL, and the answer its result. */
+  /** Sends each run to the handler's URL as a POST request. */
   readonly run: 'http'
-  /** Signs each request (`carillon-signature`), so that the service knows who has sent it. */
+  /**
+   * A secret for signing requests, so that the endpoint can verify the sender. Adds the header
+   * `carillon-signature: t=SECONDS,v1=HEX`. `HEX` is the HMAC-SHA256 of four values joined by newlines: `t`,
+   * the idempotency key, the fencing token (or an empty string) and the body.
+   */
   readonly secret?: string | undefined
-  /** More headers, like `authorization`. */
+  /** Additional request headers, such as `authorization`. */
   readonly headers?: Readonly<Record<string, string>> | undefined
-  /** How long the service may take to answer. Default: 1 minute. */
+  /**
+   * How long to wait for the response, in milliseconds or as a duration string.
+   * @default '1m'
+   */
   readonly timeout?: string | number | undefined
 }
 
+/**
+ * Options for a handler that is a container image. The program reads the JSON payload from stdin, writes its
+ * result to stdout (JSON or text, up to 256 KiB) and logs to stderr. The exit code determines the outcome:
+ * - 0: the run completes.
+ * - 65 (`EX_DATAERR`): the run fails permanently. The error includes the last log line.
+ * - Any other code, or a kill: the attempt fails, and the task's retry policy applies.
+ *
+ * The environment contains `CARILLON_RUN` (the idempotency key), `CARILLON_ATTEMPT` and
+ * `CARILLON_SCHEDULED_AT`. Where applicable, it also contains `CARILLON_BACKFILLED`, `CARILLON_TENANT` and
+ * `CARILLON_FENCE`.
+ */
 export interface ContainerOptions extends HandlerOptions {
-  /** In a container of its own for each run: for any program, with limits that hold. */
+  /** Starts a new container for each run, and removes the container afterwards. */
   readonly run: 'container'
-  /** The program and its arguments. Default: what the image says. */
+  /**
+   * The program to start, followed by its arguments.
+   * @default The image's own command.
+   */
   readonly command?: readonly string[] | undefined
-  /** What runs it. Default: docker. */
+  /**
+   * The container runtime: `'docker'`, `'podman'` or `'runc'`. `'runc'` requires root and `command`, and
+   * takes the file URL of a root file system instead of an image name.
+   * @default 'docker'
+   */
   readonly runtime?: RuntimeName | undefined
-  /** How many at a time. Default: as many as there are CPUs, at most 4. */
+  /**
+   * The maximum number of containers that this process runs concurrently for the handler.
+   * @default The number of CPUs, up to 4.
+   */
   readonly concurrency?: number | undefined
-  /** Default: no limit. */
+  /**
+   * The memory limit of each container, in megabytes. A container that exceeds the limit is killed.
+   * @default No limit.
+   */
   readonly memoryMb?: number | undefined
-  /** How many CPUs it may keep busy, like 0.5. Default: no limit. */
+  /**
+   * The CPU limit of each container, in cores, such as `0.5`.
+   * @default No limit.
+   */
   readonly cpus?: number | undefined
-  /** True: that of the runtime; a text: the one of that name. Default: none. */
+  /**
+   * The container's network: `false` for no network, `true` for the runtime's default network, or the name of
+   * a network. With `'runc'`, `true` selects the host's network.
+   * @default false
+   */
   readonly network?: boolean | string | undefined
-  /** Its environment, beside that of the image. */
+  /** Additional environment variables for the program. The values do not appear on any command line. */
   readonly env?: Readonly<Record<string, string>> | undefined
-  /** More flags for `docker run` or `podman run`, like `--volume=/data:/data`. */
+  /** Additional flags for `docker run` or `podman run`, such as `--volume=/data:/data`. */
   readonly flags?: readonly string[] | undefined
-  /** From SIGTERM at a timeout or a cancel to its end. Default: 5 s. */
+  /**
+   * After a timeout or cancellation, the time between sending SIGTERM and removing the container. Pass
+   * milliseconds or a duration string, up to 1 hour.
+   * @default '5s'
+   */
   readonly grace?: string | number | undefined
 }
 
+/** Options for a handler that is the default export of a file. */
 export type FileOptions = InlineOptions | ThreadOptions | ProcessOptions
+/** Options for `handlerAt()`. The `run` property selects where the handler executes. */
 export type HandlerAtOptions = FileOptions | HttpOptions | ContainerOptions
 
 interface CheckedFilePlace {

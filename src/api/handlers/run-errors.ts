@@ -4,9 +4,18 @@ import { CarillonError } from '../../errors.ts'
 import type { RunView } from '../../task/views.ts'
 import type { WireError } from '../../wire/frame.ts'
 
-/** Thrown by a handler: the run has failed for good, and is not tried again. */
+/**
+ * Throw this error from a handler to fail the run permanently, without further retries. Any error with the
+ * property `retryable: false` has the same effect.
+ * @example
+ * ```ts
+ * if (!run.payload.to) throw new NonRetryableError('The recipient is missing.')
+ * ```
+ */
 export class NonRetryableError extends Error {
+  /** The error name that appears in the run history. */
   override readonly name: string = 'NonRetryableError'
+  /** Always `false`, which disables retries. */
   readonly retryable = false
 }
 

@@ -27,28 +27,45 @@ export interface StoredTask {
   readonly pieces: Readonly<Record<string, string>>
 }
 
-/** What would become of one run. */
+/** The predicted effect of new handler code on one unfinished run. */
 export interface CheckedRun {
+  /** The run's id. */
   readonly run: string
-  /** Its handler. */
+  /** The handler's name. */
   readonly name: string
-  /** `unknown`: the handler could not be followed far enough, or is not among those that were given. */
+  /**
+   * The predicted outcome.
+   * - `'goes-on'`: the run would continue.
+   * - `'held'`: the run would be blocked, because the handler does not match the stored steps.
+   * - `'fails'`: the handler would throw.
+   * - `'unknown'`: the handler is missing, or could not be replayed far enough.
+   */
   readonly verdict: 'goes-on' | 'held' | 'fails' | 'unknown'
-  /** For people; '' of one that goes on. */
+  /** A human-readable explanation. Empty if the run would continue. */
   readonly text: string
 }
 
+/** The result of replaying unfinished workflow runs against new handler code. */
 export interface CheckReport {
-  /** No run would be held or fail. */
+  /**
+   * Whether the check found no run that would be blocked or fail. Runs with the verdict `'unknown'` do not
+   * affect this value.
+   */
   readonly ok: boolean
-  /** Open runs that have steps. */
+  /** The number of unfinished runs that have stored steps. */
   readonly runs: number
+  /** The number of runs that would continue normally. */
   readonly goOn: number
-  /** The others, those with the same words together; the first few runs of each. */
+  /** The runs that would be blocked, would fail or could not be checked, grouped by cause. */
   readonly findings: ReadonlyArray<
-    Omit<CheckedRun, 'run'> & { readonly count: number; readonly runs: readonly string[] }
+    Omit<CheckedRun, 'run'> & {
+      /** The number of runs in this group. */
+      readonly count: number
+      /** The ids of up to 3 runs in this group. */
+      readonly runs: readonly string[]
+    }
   >
-  /** All that in one line. */
+  /** A one-line summary of the report. */
   readonly text: string
 }
 

@@ -18,17 +18,20 @@ import type { Turns } from './turns.ts'
 
 export { checkStepName }
 
-/** What a step gets. */
+/** The argument of a step function. */
 export interface StepContext {
-  /** The same for each try of this step: give it to whatever must not happen twice. */
+  /**
+   * A key that is unique to this step and the same for all its attempts. Pass the key to external services,
+   * so that a retry does not repeat a side effect.
+   */
   readonly idempotencyKey: string
-  /** 1 for the first try. */
+  /** The step's attempt number, starting at 1. */
   readonly attempt: number
-  /** Aborts at the step's timeout, and with `run.signal`. */
+  /** Aborts when the step times out or `run.signal` aborts. */
   readonly signal: AbortSignal
 }
 
-/** A result as it is kept, and as a step gives it, the first time too: a `Date` is a text. */
+/** The type of a step result after a round trip through JSON. For example, `Date` becomes `string`. */
 export type KeptResult<T> = T extends { toJSON(): infer Json }
   ? Json
   : T extends readonly unknown[]
@@ -44,46 +47,92 @@ type KeptList<T extends readonly unknown[]> = number extends T['length']
     : ReadonlyArray<KeptResult<T[number]>>
   : { [Key in keyof T]: KeptResult<T[Key]> }
 
-/** No arguments, if JSON makes something else of a T. Of a type that is not known yet, as in a generic function, it is not taken so. */
+/**
+ * Selects the `step()` overload: an empty argument list if JSON serialisation is known to change the type
+ * `T`.
+ */
 export type IfChanged<T> = 0 extends 1 & T ? [never] : [T] extends [KeptResult<T>] ? [never] : []
 
-/** For a deploy that changes a handler under its open runs. */
+/** Options for changing a workflow's code while some of its runs are unfinished. */
 export interface DeployOptions {
-  /** Its former name, or names: a run that has kept it under one of these gets that result. */
+  /**
+   * The previous name, or names, of a renamed step, sleep or wait. A run that stored a result under a
+   * previous name reuses that result instead of executing the call again.
+   */
   readonly was?: string | readonly string[] | undefined
-  /** It is no former one by another name: it begins also in runs that have kept others which the handler has not come to yet. */
+  /**
+   * Declares that this call was inserted, and is not a renamed call. The call then also executes in
+   * unfinished runs that had already passed this point.
+   * @default false
+   */
   readonly added?: boolean | undefined
 }
 
+/** Options for `run.step()`. */
 export interface StepOptions<T> extends DeployOptions {
-  /** As `retry` of a task. Default: one attempt; its error is thrown where the step stands. */
+  /**
+   * The step's retry policy, in the same format as a task's `retry` option. Retries of a step do not count as
+   * attempts of the run.
+   * @default false
+   */
   readonly retry?: TaskOptions['retry']
+  /**
+   * The time limit for each attempt of the step, in milliseconds or as a string such as `'30s'`, up to 24
+   * days. A slower attempt fails with `TIMEOUT`.
+   * @default No limit.
+   */
   readonly timeout?: string | number | undefined
-  /** Takes the step back if the run fails for good, or is cancelled: those that were done last come first. It gets the step's result. */
+  /**
+   * A compensation function that reverses the step if the run later fails permanently or is cancelled. The
+   * function receives the step's result. Compensations execute in reverse order, with up to 3 attempts each.
+   */
   readonly undo?: ((result: T, context: StepContext) => unknown) | undefined
-  /** It is done in the clean-up of a cancelled run, too: for a step in `finally`. Others throw the reason of the cancel there. */
+  /**
+   * Executes the step even after the run is cancelled. Use this option for clean-up steps in a `finally`
+   * block. In a cancelled run, other new steps throw the cancellation error.
+   * @default false
+   */
   readonly always?: boolean | undefined
 }
 
+/** Options for `run.sleep()` and `run.sleepUntil()`. */
 export interface SleepOptions extends Pick<DeployOptions, 'was'> {
-  /** By which the run knows it again, if its handler changes. Default: its number among those without a name. */
+  /**
+   * A name that identifies this call within the run. Unnamed calls are identified by their order, which can
+   * shift when you edit the handler. Name the calls in workflows that outlive a deploy.
+   */
   readonly name?: string | undefined
 }
 
+/** Options for `run.waitFor()`. */
 export interface WaitOptions extends SleepOptions, DeployOptions {
-  /** After that the wait throws TIMEOUT. Default: it waits for ever. */
+  /**
+   * How long to wait before throwing `TIMEOUT`, in milliseconds or as a string such as `'7d'`.
+   * @default No limit.
+   */
   readonly timeout?: string | number | undefined
-  /** The time at which the wait throws TIMEOUT: a `Date`, epoch milliseconds, or an ISO 8601 string with an offset. Excludes `timeout`. */
+  /**
+   * The time at which the wait throws `TIMEOUT`: a `Date`, epoch milliseconds, or an ISO 8601 string with an
+   * offset. Cannot be combined with `timeout`.
+   */
   readonly deadline?: Instant | undefined
 }
 
+/** Options for `run.all()`. */
 export interface ChildrenOptions extends Pick<SleepOptions, 'name'>, Pick<DeployOptions, 'added'> {
   /**
-   * `all` (default): waits for all, and throws RUN_FAILED if any has failed. `first-failure`: throws as soon as one has, and cancels the
-   * others. `settled`: waits for all, and resolves with what `Promise.allSettled` would.
+   * How to handle failed child tasks.
+   * - `'all'`: wait for every child, then throw `RUN_FAILED` if any child failed.
+   * - `'first-failure'`: throw as soon as one child fails, and cancel the other children.
+   * - `'settled'`: wait for every child and return the outcomes, like `Promise.allSettled()`.
+   * @default 'all'
    */
   readonly until?: 'all' | 'first-failure' | 'settled' | undefined
-  /** The children go on if the run is cancelled, or ends before them. Default: they are cancelled. */
+  /**
+   * Lets the child tasks continue if the parent run is cancelled or finishes first. Otherwise the children
+   * are cancelled.
+   * @default false
+   */
   readonly detached?: boolean | undefined
 }
 
