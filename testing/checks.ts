@@ -5,7 +5,7 @@ import { invalid, unknownName } from '../src/task/options/schema.ts'
 /** Throws INVALID. */
 export function checkNames(field: string, value: unknown, known: readonly string[]): void {
   if (typeof value !== 'object' || value === null)
-    throw invalid(field, value, `an object of ${known.join(', ')}`)
+    throw invalid(field, value, `an object with the options ${known.join(', ')}`)
   const wrong = Object.keys(value).find(name => !known.includes(name))
   if (wrong !== undefined) throw unknownName(wrong, wrong, known)
 }

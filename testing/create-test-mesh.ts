@@ -48,7 +48,8 @@ function settingsOf(options: TestMeshOptions<Handlers>): MeshSettings {
   checkNames('options', options, OPTIONS)
   checkHandlers(options.handlers)
   const { nodes = 1, seed = 1, profile = 'balanced', fakeDate = false, handlerMs = 2000 } = options
-  if (typeof seed !== 'number' && typeof seed !== 'string') throw invalid('seed', seed, 'a number or a text')
+  if (typeof seed !== 'number' && typeof seed !== 'string')
+    throw invalid('seed', seed, 'a number or a string')
   if (!Object.hasOwn(PROFILES, profile))
     throw invalid('profile', profile, `one of ${Object.keys(PROFILES).join(', ')}`)
   if (typeof fakeDate !== 'boolean') throw invalid('fakeDate', fakeDate, 'true or false')

@@ -128,7 +128,7 @@ export class Driver {
     const forget = realTimer(HINT_MS, () => {
       if (this.#isAdvancing || this.#moves !== moved || this.#parts.log.isRunning) return
       process.emitWarning(
-        `${what} waits for virtual time, which nobody moves: await mesh.advance(...) before, or mesh.until(task.result())`,
+        `The test is waiting for ${what}, but virtual time is not advancing. Call await mesh.advance(...) first, or use mesh.until(task.result()).`,
         { code: 'CARILLON_TESTING' },
       )
     })
@@ -151,9 +151,15 @@ export class Driver {
 
   async #advancing<T>(act: () => Promise<T>): Promise<T> {
     if (this.#parts.log.isInside)
-      throw new CarillonError('CONFLICT', 'a handler does not move time: await mesh.sleep() there')
+      throw new CarillonError(
+        'CONFLICT',
+        'A handler cannot advance virtual time. Use await mesh.sleep() inside handlers.',
+      )
     if (this.#isAdvancing)
-      throw new CarillonError('CONFLICT', 'another advance or until is under way: await it before the next')
+      throw new CarillonError(
+        'CONFLICT',
+        'Another advance() or until() call is in progress. Await that call first.',
+      )
     this.#isAdvancing = true
     this.#moves++
     try {
@@ -230,7 +236,7 @@ export class Driver {
       const { handler, task, node } = holder
       throw new CarillonError(
         'STUCK',
-        `the handler ${handler} (task ${task}, node ${node}) has not settled within ${this.#options.handlerMs} ms of real time, for which virtual time stands still: what is to take virtual time has to await mesh.sleep() or mesh.meanwhile(); for slow real work raise handlerMs`,
+        `Handler ${handler} (task ${task}, node ${node}) did not finish within ${this.#options.handlerMs} ms of real time. Virtual time is paused while a handler works. To wait in virtual time, await mesh.sleep() or mesh.meanwhile(). For slow real work, increase handlerMs.`,
       )
     }
   }

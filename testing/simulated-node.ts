@@ -170,7 +170,7 @@ export class SimulatedNode {
     if (process === undefined || process.isDead) return
     process.die(powerCut)
     this.#disk.crash({ powerCut })
-    this.#died?.(new CarillonError('ENGINE_STOPPED', `node ${this.number} was crashed by the test`))
+    this.#died?.(new CarillonError('ENGINE_STOPPED', `Node ${this.number} was crashed by the test.`))
     this.#events.ended(undefined)
   }
 

@@ -113,14 +113,14 @@ export class SimulatedTestMesh implements TestMesh {
     const isFounded = (): boolean =>
       nodes.length === 1 || nodes.reduce((sum, node) => sum + node.ownedRanges(), 0) === RANGES
     if (!(await this.#driver.until(isFounded, this.#clock.now() + FOUNDING_MS_MAX)))
-      throw new CarillonError('STUCK', 'the mesh was not founded: this is a fault of Carillon')
+      throw new CarillonError('STUCK', 'The test mesh failed to start. This is a bug in Carillon.')
     await this.#driver.advanceTo(startAt)
     if (this.#settings.fakeDate) this.#realDate = fakeDate(() => this.now)
   }
 
   async check(handlers: Handlers): Promise<CheckReport> {
     if (typeof handlers !== 'object' || handlers === null)
-      throw invalid('handlers', handlers, 'an object of handlers by their names')
+      throw invalid('handlers', handlers, 'an object of handlers by name')
     const node = this.#fronts[
       Math.max(
         0,
@@ -169,7 +169,7 @@ export class SimulatedTestMesh implements TestMesh {
     if (at < this.now)
       throw new CarillonError(
         'INVALID',
-        `instant is ${new Date(at).toISOString()}: virtual time is ${new Date(this.now).toISOString()} already`,
+        `Cannot advance to ${new Date(at).toISOString()}, because the virtual time is already ${new Date(this.now).toISOString()}. Pass a later time.`,
         { field: 'instant' },
       )
     await this.#driver.advanceTo(at)
@@ -178,7 +178,11 @@ export class SimulatedTestMesh implements TestMesh {
   async until<T>(what: PromiseLike<T> | (() => T), options: UntilOptions = {}): Promise<Awaited<T>> {
     checkNames('options', options, ['within'])
     if (typeof what !== 'function' && typeof what?.then !== 'function')
-      throw invalid('what', what, 'a promise, or a function that is asked until it says something true')
+      throw invalid(
+        'what',
+        what,
+        'a promise, or a function that returns a truthy value when the wait is over',
+      )
     const { within = DAY_MS } = options
     const withinMs = parseDuration(within, 'within')
     let isDone = (): boolean => false
@@ -198,7 +202,7 @@ export class SimulatedTestMesh implements TestMesh {
     if (!(await this.#driver.until(() => isDone(), this.now + withinMs)))
       throw new CarillonError(
         'STUCK',
-        `what until() waits for has not come by ${new Date(this.now).toISOString()}, within ${withinMs} ms of virtual time: for more give it { within: '3 weeks' }, and if it is a task, look whether its handler has the name that it asks for`,
+        `until() timed out at ${new Date(this.now).toISOString()}, after ${withinMs} ms of virtual time. To wait longer, pass an option like { within: '3 weeks' }. If you are waiting for a task, check that its handler is registered.`,
       )
     return (await value) as Awaited<T>
   }
@@ -263,7 +267,8 @@ export class SimulatedTestMesh implements TestMesh {
     checkNames('options', options, ['powerCut'])
     const { powerCut = false } = options
     const node = this.#at(number, 'node')
-    if (!node.isUp) throw new CarillonError('CONFLICT', `node ${number} is down already`)
+    if (!node.isUp)
+      throw new CarillonError('CONFLICT', `Cannot crash node ${number}, because it is already down.`)
     this.#driver.disturbed()
     node.kill(powerCut)
   }
@@ -272,8 +277,12 @@ export class SimulatedTestMesh implements TestMesh {
     checkNames('options', options, ['wipe'])
     const { wipe = false } = options
     const node = this.#at(number, 'node')
-    if (node.isUp) throw new CarillonError('CONFLICT', `node ${number} is up: crash or close it before`)
-    if (this.#closing !== undefined) throw new CarillonError('CLOSED', 'the test mesh was closed')
+    if (node.isUp)
+      throw new CarillonError(
+        'CONFLICT',
+        `Cannot restart node ${number}, because it is still running. Crash or close the node first.`,
+      )
+    if (this.#closing !== undefined) throw new CarillonError('CLOSED', 'The test mesh was closed.')
     this.#driver.disturbed()
     if (wipe) node.wipe()
     await this.#driver.call(this.#start(node, undefined))
@@ -333,7 +342,7 @@ export class SimulatedTestMesh implements TestMesh {
   #at(number: number, field: string): SimulatedNode {
     const node = this.#simulated[number]
     if (node === undefined)
-      throw invalid(field, number, `the number of a node, 0 to ${this.#simulated.length - 1}`)
+      throw invalid(field, number, `a node index from 0 to ${this.#simulated.length - 1}`)
     return node
   }
 }

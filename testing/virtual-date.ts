@@ -7,10 +7,7 @@ let isFaked = false
 /** Makes `new Date()` and `Date.now()` use `now`; the returned function restores the real one. */
 export function fakeDate(now: () => number): () => void {
   if (isFaked)
-    throw new CarillonError(
-      'CONFLICT',
-      'Date tells the time of another test mesh, with fakeDate: close that one before',
-    )
+    throw new CarillonError('CONFLICT', 'Another test mesh is already using fakeDate. Close that mesh first.')
   const RealDate = globalThis.Date
   const VirtualDate = new Proxy(RealDate, {
     construct: (target, args, newTarget) =>

@@ -66,7 +66,7 @@ export class AccessKeys implements AccessKeyCalls {
 
   async add({ name, role, ttl }: NewAccessKey): Promise<AccessKeyView & { readonly key: string }> {
     if (typeof name !== 'string' || !NAME_PATTERN.test(name) || name === OWNER)
-      throw invalid('name', name, `1 to 100 of letters, digits and _ . : @ - (but not '${OWNER}')`)
+      throw invalid('name', name, `a name of 1 to 100 letters, digits and _ . : @ - other than '${OWNER}'`)
     if (!ROLES.includes(role)) throw invalid('role', role, `one of ${ROLES.join(', ')}`)
     const createdAt = Math.floor(this.#now())
     const endsAt = ttl === undefined ? null : createdAt + parseDuration(ttl, 'ttl')
@@ -78,7 +78,7 @@ export class AccessKeys implements AccessKeyCalls {
       if (!isCarillonError(error, 'CONFLICT')) throw error
       throw new CarillonError(
         'CONFLICT',
-        `there is a key ${name} already: revoke it first, or choose another name`,
+        `An access key named ${name} already exists. Revoke it first, or choose another name.`,
       )
     }
     return { name, role, createdAt, endsAt, key }
@@ -108,7 +108,7 @@ export class AccessKeys implements AccessKeyCalls {
       if (!over.aborted) throw error
       throw new CarillonError(
         'NOT_OWNER',
-        'the access keys are not known, as the mesh does not answer: call again',
+        'Cannot load the access keys, because the mesh is not responding. Try again.',
       )
     }
   }

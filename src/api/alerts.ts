@@ -50,10 +50,13 @@ export class AlertCalls implements Alerts {
 
   async test(name: string, options?: CallOptions): Promise<void> {
     const entry = (await this.#settings.read('alerts', options)).get(checkAlertName(name))
-    if (entry === undefined) throw new CarillonError('NOT_FOUND', `there is no alert "${name}"`)
+    if (entry === undefined) throw new CarillonError('NOT_FOUND', `Alert "${name}" does not exist.`)
     if (this.#deliver === undefined)
-      throw new CarillonError('UNSUPPORTED', 'a client sends no alerts: test it at a node, by its HTTP API')
-    const text = `this is a test of the alert "${name}"`
+      throw new CarillonError(
+        'UNSUPPORTED',
+        'A client cannot send alerts. Test the alert on a node, or through the HTTP API.',
+      )
+    const text = `This is a test of the alert "${name}".`
     const message = {
       alert: name,
       kind: 'test',
@@ -66,7 +69,7 @@ export class AlertCalls implements Alerts {
     } catch (error) {
       throw new CarillonError(
         'ALERT_FAILED',
-        `the alert "${name}" did not arrive: ${(error as Error).message}`,
+        `Alert "${name}" could not be delivered: ${(error as Error).message}`,
         {
           cause: error,
         },

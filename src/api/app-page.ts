@@ -14,7 +14,7 @@ const checkShape = checkerOf(
       token: TOKEN,
       path: Type.String({ pattern: '^(/[\\w.~-]+)*/?$', description: "a path like '/jobs'" }),
     } satisfies Fields<DashboardOptions<unknown>>,
-    'an object of page options',
+    'an object of dashboard options',
   ),
 )
 
@@ -31,7 +31,7 @@ export function pageHandler<AppRequest>(
     throw invalid(
       'authorize',
       authorize,
-      'a function that returns the role of a request, like request => request.user?.isAdmin && "admin"',
+      'a function that returns the user\'s role, like request => request.user?.isAdmin && "admin"',
     )
   const token =
     options.token?.trim() ?? (authorize === undefined ? (apiTokenIn(process.env) ?? ownToken) : undefined)

@@ -291,14 +291,14 @@ export class BaseClient implements Omit<Client, 'schedule' | 'alerts' | 'on' | '
     if (handler instanceof URL || (typeof handler === 'string' && options?.run === 'container'))
       return this.#handlers.set(name, handlerAt(handler as URL, options) as AnyHandler)
     if (typeof handler !== 'function')
-      throw invalid('handler', handler, 'a function, and its options after it')
+      throw invalid('handler', handler, 'a function. Call handle(name, handler, options)')
     const checked = handlerOptionsOf(options)
     const hasMore = checked.payload !== undefined || checked.batch !== undefined
     if (hasMore && placeOf(handler) !== undefined)
       throw invalid(
         'handler',
         'handlerAt()',
-        'a function: payload and batch stand where that is, in defineHandler()',
+        'a plain function when payload or batch is set. Use defineHandler() in the handler file instead',
       )
     const act = hasMore ? defined(checked, handler as (of: unknown) => unknown) : handler
     return this.#handlers.set(name, act as AnyHandler, checked)
@@ -500,7 +500,10 @@ export class BaseClient implements Omit<Client, 'schedule' | 'alerts' | 'on' | '
     const { signal } = call
     const task = await this.task(parseRunId(checkId(id))?.taskId ?? id, { signal })
     if (task === null)
-      throw new CarillonError('NOT_FOUND', `no task "${id}" to retry: it never was, or it has ended`)
+      throw new CarillonError(
+        'NOT_FOUND',
+        `Cannot retry task "${id}", because it does not exist or has already finished.`,
+      )
     const changed = changedPayload(task, change)
     const last = await runToRetry(this, id, call)
     // What may run at most once is never retried by hand: it gets a new run.
@@ -543,7 +546,11 @@ export class BaseClient implements Omit<Client, 'schedule' | 'alerts' | 'on' | '
     checkBackfillShape(asked)
     const { since, until, concurrency = 1, key, dryRun } = asked as Partial<BackfillOptions>
     if (since === undefined)
-      throw invalid('since', since, "from when on, like '2030-01-24', or how long ago, like '7d'")
+      throw invalid(
+        'since',
+        since,
+        "the start of the backfill: a date like '2030-01-24', or a duration before now like '7d'",
+      )
     const sent = (at: Instant, field: string): number | string =>
       typeof at === 'string' ? at : readInstant(at, field, { now: this.#defaults.now() })
     const range = { since: sent(since, 'since'), until: until === undefined ? until : sent(until, 'until') }
@@ -587,7 +594,7 @@ export class BaseClient implements Omit<Client, 'schedule' | 'alerts' | 'on' | '
       throw invalid(
         'acceptDuplicates',
         acceptDuplicates,
-        'true: runs that only the lost nodes knew of may come twice',
+        'true, to confirm that runs recorded only on the lost nodes may run twice',
       )
     return (await this.#ask('recover', {}, { signal })).missed
   }
@@ -651,7 +658,7 @@ export class BaseClient implements Omit<Client, 'schedule' | 'alerts' | 'on' | '
   async #close(graceMs: number): Promise<void> {
     const passed = this.#heldCallsPassed?.(graceMs)
     if (passed !== undefined) await passed
-    const closed = new CarillonError('CLOSED', `the ${this.#kind.what} was closed`)
+    const closed = new CarillonError('CLOSED', `The ${this.#kind.what} was closed.`)
     this.settings.stop()
     this.feed.stop()
     this.#readyWait.stop(closed)
@@ -686,7 +693,9 @@ export class BaseClient implements Omit<Client, 'schedule' | 'alerts' | 'on' | '
 
   #onEvent(event: EngineEvent): void {
     if (event.type === 'stopped' && event.error !== null && this.#closing === undefined) {
-      this.#settle.reject(new CarillonError('ENGINE_STOPPED', `the engine stopped: ${event.error.message}`))
+      this.#settle.reject(
+        new CarillonError('ENGINE_STOPPED', `The scheduler engine stopped: ${event.error.message}`),
+      )
       void this.closeRest()
     }
     this.listeners.emit(event)
@@ -746,7 +755,7 @@ export class BaseClient implements Omit<Client, 'schedule' | 'alerts' | 'on' | '
 function ofOlder(what: string): (error: unknown) => never {
   return error => {
     if (!isCarillonError(error, 'INVALID') || error.field !== 'method') throw error
-    const why = `a node of the mesh has a version of Carillon without ${what}: upgrade all nodes first`
+    const why = `A node in the mesh runs a Carillon version that does not support ${what}. Upgrade all nodes first.`
     throw new CarillonError('CONFLICT', why, { cause: error })
   }
 }
@@ -767,7 +776,7 @@ function valueText(value: unknown): string {
   const text = messageText(value)
   const bytes = Buffer.byteLength(text)
   if (bytes <= PAYLOAD_BYTES_MAX) return text
-  const why = `value has ${bytes} bytes as JSON: at most ${PAYLOAD_BYTES_MAX} are allowed; keep what is large elsewhere, and send its address`
+  const why = `value is ${bytes} bytes as JSON, which exceeds the limit of ${PAYLOAD_BYTES_MAX}. Store large data elsewhere and send a reference to it.`
   throw new CarillonError('INVALID', why, { field: 'value' })
 }
 

@@ -72,7 +72,7 @@ export class CalendarCalls implements Calendars {
       const named = `${users.slice(0, NAMED_MAX).sort().join(', ')}${users.length > NAMED_MAX ? ' and more' : ''}`
       throw new CarillonError(
         'CONFLICT',
-        `the calendar "${name}" is in use by ${named}: schedule them without it, or cancel them, first`,
+        `Cannot remove calendar "${name}", because it is in use by ${named}. Reschedule those tasks without the calendar, or cancel them.`,
       )
     }
     await settings.update('calendars', name, () => null, options)

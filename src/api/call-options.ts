@@ -22,7 +22,7 @@ export function optionsOf<T extends object>(
     throw invalid('options', options, `an object { ${known.join(', ')} }`)
   for (const name in options) {
     if ((known as readonly string[]).includes(name)) continue
-    if (isSignal(options)) throw invalid('options', options, 'an object with it: write { signal }')
+    if (isSignal(options)) throw invalid('options', options, 'an options object. Write { signal }')
     const wrong = Object.keys(options).filter(each => !(known as readonly string[]).includes(each))
     throw unknownNames(
       (wrong.length === 0 ? [name] : wrong).map(each => ({ name: each, field: each, ours: advice(each) })),
@@ -41,7 +41,9 @@ export function checkSignal(signal: unknown): void {
   throw invalid(
     'signal',
     signal,
-    isController ? 'its signal: write controller.signal' : 'an AbortSignal, like AbortSignal.timeout(5000)',
+    isController
+      ? 'an AbortSignal. Write controller.signal'
+      : 'an AbortSignal, like AbortSignal.timeout(5000)',
   )
 }
 
@@ -55,8 +57,8 @@ const TIMES = ['timeout', 'timeoutms', 'wait', 'waitms', 'maxwait', 'deadline']
 
 function adviceForCall(name: string): string | undefined {
   if (TIMES.includes(name.toLowerCase()))
-    return 'a call is given up by its signal: write signal: AbortSignal.timeout(5000)'
-  return isOfTask(name) ? 'it belongs to the task: give it to schedule(), in the object with name' : undefined
+    return 'to set a timeout for the call, write signal: AbortSignal.timeout(5000)'
+  return isOfTask(name) ? 'it is a task option, so pass it in the first argument of schedule()' : undefined
 }
 
 const GRACE_MS_MAX = 86_400_000

@@ -293,7 +293,9 @@ export class EngineCalls implements LinkUser {
   }
 
   closed(): void {
-    this.stop(new CarillonError('ENGINE_STOPPED', 'the engine has stopped'))
+    this.stop(
+      new CarillonError('ENGINE_STOPPED', 'The scheduler engine has stopped. Create a new node or client.'),
+    )
   }
 
   /** Rejects every waiting and every later call with this error. */
@@ -425,7 +427,7 @@ export class EngineCalls implements LinkUser {
     if (this.#outstanding + count > this.#options.outstandingMax) {
       return new CarillonError(
         'TOO_MANY',
-        `${this.#outstanding} tasks wait for their acknowledgement, at most ${this.#options.outstandingMax}: await earlier schedule() calls first`,
+        `Cannot schedule more tasks: ${this.#outstanding} tasks are waiting for acknowledgement, and the limit is ${this.#options.outstandingMax}. Await earlier schedule() calls first.`,
       )
     }
     return undefined
@@ -449,13 +451,13 @@ async function joined(
 }
 
 function stoppedError(cause: CarillonError): CarillonError {
-  return new CarillonError('ENGINE_STOPPED', `the engine stopped: ${cause.message}`, { cause })
+  return new CarillonError('ENGINE_STOPPED', `The scheduler engine stopped: ${cause.message}`, { cause })
 }
 
 function abortError(signal: AbortSignal): CarillonError {
   return new CarillonError(
     'ABORTED',
-    'the call was aborted by its signal; what it asked for may have happened',
+    'The call was aborted by its signal. The operation may still have taken effect.',
     { cause: signal.reason },
   )
 }

@@ -127,10 +127,12 @@ async function startNode(options: CreateNodeOptions<Handlers>): Promise<LocalNod
     node.tell(log)
     if (process.pid === 1 && leavesProcesses(options))
       log(
-        'this is process 1 of its container, and Node does not wait for what commands and handlers leave in the background, so dead processes add up: start the container with --init (`init: true` in Compose)',
+        'Node.js is running as PID 1 and does not reap the background processes of commands and handlers, so zombie processes will accumulate. Start the container with --init (`init: true` in Compose).',
       )
     if (store === undefined && options.dataDir === undefined && Object.hasOwn(options, 'dataDir'))
-      log('dataDir is given, and undefined: tasks are kept in memory only')
+      log(
+        'dataDir is undefined, so tasks are stored in memory only and are lost on exit. Set dataDir to persist them.',
+      )
     const warning = unusedTokenWarning(options, process.env)
     if (warning !== undefined) log(warning)
   }
@@ -181,7 +183,7 @@ async function openApi(
       token === process.env.CARILLON_TOKEN?.trim() &&
       (await hasOtherToken(dataDir, token))
     )
-      log?.(`the HTTP API uses the token in CARILLON_TOKEN and rejects the one in ${dataDir}/TOKEN`)
+      log?.(`The HTTP API uses the token in CARILLON_TOKEN and rejects the one in ${dataDir}/TOKEN.`)
     const signIn = given === undefined && dataDir !== undefined ? 'file' : 'given'
     const { startHttp } = await import('../http/server.ts')
     const server = await startHttp(node, { ...address, port, token, tls: tlsOf(http), signIn })
@@ -209,14 +211,18 @@ function tlsOf(http: CreateNodeOptions<Handlers>['http']): TlsFiles | undefined 
       throw invalid(field, 'the contents of a PEM file', 'the path of that file')
   if (cert !== undefined && key !== undefined) return { cert, key }
   const field = cert === undefined ? 'http.cert' : 'http.key'
-  throw invalid(field, undefined, 'the path of a file, as the other of http.cert and http.key is given')
+  throw invalid(
+    field,
+    undefined,
+    'the path of a PEM file, because http.cert and http.key must be set together',
+  )
 }
 
 /** Where warnings without a listener go. */
 function logOf({ log }: CreateNodeOptions<Handlers>): Log | undefined {
   if (log === false) return undefined
   if (log === undefined) return line => void process.stderr.write(`carillon: ${redact(line)}\n`)
-  if (typeof log !== 'function') throw invalid('log', log, 'false, or a function that takes a line')
+  if (typeof log !== 'function') throw invalid('log', log, 'false, or a function that receives each log line')
   return line => log(redact(line))
 }
 

@@ -54,7 +54,7 @@ export function parseKeys(text: string, source: string): NonNullable<Options['en
   const rejection = (why: string): Error =>
     new CarillonError('INVALID', `${source}${why}`, { field: 'encryption' })
   if (keys.length === 0)
-    throw rejection(' is empty: it holds the keys, the newest first, with commas or line breaks between them')
+    throw rejection(' is empty. Expected encryption keys, newest first, separated by commas or line breaks.')
   try {
     encryptionKeys({ encryption: { keys } })
   } catch (error) {
@@ -67,7 +67,7 @@ export function parseKeys(text: string, source: string): NonNullable<Options['en
 export function unusedTokenWarning({ http }: Options, env: Environment): string | undefined {
   const needsToken = http !== undefined && (typeof http === 'string' || http.token === undefined)
   if (!needsToken || !holdsAccessKey(env)) return undefined
-  return 'CARILLON_TOKEN holds an access key, so this node does not use it as its own token. The key keeps its role'
+  return 'CARILLON_TOKEN holds an access key, so this node does not use it as its own token. The key keeps its role.'
 }
 
 function holdsAccessKey(env: Environment): boolean {

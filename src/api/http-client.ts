@@ -102,11 +102,13 @@ export function createHttpClient<H = NoHandlers>(options: HttpClientOptions): Ht
   const { url, token, timeoutMs = TIMEOUT_MS, repeatMs = REPEAT_MS, fetch } = options ?? {}
   const urls = typeof url === 'string' ? [url] : url
   if (!Array.isArray(urls) || urls.length === 0 || !urls.every(isUrl))
-    throw invalid('url', url, "the address of a node, like 'http://127.0.0.1:7410', or an array of them")
-  if (typeof token !== 'string') throw invalid('token', typeof token, 'the token of the API, a text')
-  if (!(timeoutMs > 0 && timeoutMs <= 86_400_000)) throw invalid('timeoutMs', timeoutMs, 'ms, more than 0')
+    throw invalid('url', url, "the URL of a node, like 'http://127.0.0.1:7410', or an array of URLs")
+  if (typeof token !== 'string')
+    throw invalid('token', typeof token, 'the API token or an access key, as a string')
+  if (!(timeoutMs > 0 && timeoutMs <= 86_400_000))
+    throw invalid('timeoutMs', timeoutMs, 'a positive number of milliseconds, up to 1 day')
   if (!(repeatMs >= 0 && repeatMs <= REPEAT_MS_MAX))
-    throw invalid('repeatMs', repeatMs, `ms from 0 to ${REPEAT_MS_MAX}`)
+    throw invalid('repeatMs', repeatMs, `milliseconds from 0 to ${REPEAT_MS_MAX}`)
   return new HttpCalls({ url: urls, token, timeoutMs, repeatMs, fetch }, repeatMs) as unknown as HttpNode<H>
 }
 
@@ -179,9 +181,13 @@ function checkPayload(task: TaskOptions, prefix: string): void {
   const json = payload === undefined ? undefined : jsonText(payload)
   if (json === undefined || 'text' in json) return
   const field = `${prefix}payload${json.path}`
-  throw new CarillonError('INVALID', `${field} can't be kept, it is ${json.found}: allowed is a JSON value`, {
-    field,
-  })
+  throw new CarillonError(
+    'INVALID',
+    `${field} cannot be stored, because it is ${json.found}. Expected a JSON value.`,
+    {
+      field,
+    },
+  )
 }
 
 function resultOf(answer: ScheduledBody | ErrorBody): CarillonError | ScheduledBody['status'] {

@@ -64,7 +64,8 @@ function checkOptions(options: CreateClientOptions<Handlers>): void {
     throw invalid('options', options, 'an object of client options')
   checkClientShape(options)
   const { join, handlers, signal } = options
-  if (join === undefined) throw invalid('join', join, 'an array of addresses of nodes, or of one join token')
+  if (join === undefined)
+    throw invalid('join', join, 'an array of node addresses, or an array with one join token')
   checkHandlers(handlers)
   checkedLimits(options.limits)
   if (signal !== undefined) checkSignal(signal)

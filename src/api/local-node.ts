@@ -68,7 +68,7 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
         if (handlerWorkers !== undefined) return handlerWorkers.connect()
         throw new CarillonError(
           'UNSUPPORTED',
-          'no worker can fetch from this node: it has no thread for that',
+          'This node cannot serve HTTP workers, because it has no scheduler thread. Use a node from createNode().',
         )
       },
     })

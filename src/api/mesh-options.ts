@@ -28,7 +28,7 @@ export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings
     if (idle === undefined) return undefined
     throw new CarillonError(
       'INVALID',
-      `${idle} is given without listen: say where other nodes reach this one, like listen: '0.0.0.0:7400'`,
+      `${idle} requires listen. Set the address at which other nodes reach this node, like listen: '0.0.0.0:7400'.`,
       { field: 'listen' },
     )
   }
@@ -36,13 +36,13 @@ export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings
     throw invalid(
       'slots',
       options.slots,
-      'none without dataDir or store: slots are parts of a data directory, or of a database',
+      'no slots unless dataDir or store is set, because slots divide a data directory or a database',
     )
   // Other nodes have to reach this one to ask for the ranges that it owns.
   if (listen === undefined)
     throw new CarillonError(
       'INVALID',
-      "join is given without listen: a node is reached by the others, so give listen: '0.0.0.0:7400' (who only schedules is a client)",
+      "join requires listen, so that other nodes can connect to this node. Set listen: '0.0.0.0:7400', or use createClient() if this process should not store tasks.",
       { field: 'listen' },
     )
   if (listen === DATABASE && options.store !== undefined) checkDatabaseOnly(options)
@@ -51,7 +51,7 @@ export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings
     throw invalid(
       'mesh.expect',
       mesh.expect,
-      'none where nodes find each other in their database, which says who founds the mesh',
+      'no value, because nodes that share a database create the mesh automatically',
     )
   return {
     listen,
@@ -77,7 +77,7 @@ function forgetAfterMsOf({ forgetAfter }: MeshOptions): number | undefined {
   throw invalid(
     'mesh.forgetAfter',
     forgetAfter,
-    "a minute or more, like '10m': longer than any cut of the network",
+    "at least 1 minute, like '10m'. Choose a duration longer than any network partition",
   )
 }
 
@@ -85,7 +85,11 @@ function forgetAfterMsOf({ forgetAfter }: MeshOptions): number | undefined {
 function checkDatabaseOnly({ join, advertise }: CreateNodeOptions<Handlers>): void {
   for (const [field, value] of Object.entries({ join, advertise }))
     if (value !== undefined)
-      throw invalid(field, value, `none with listen: '${DATABASE}', as nodes find each other there`)
+      throw invalid(
+        field,
+        value,
+        `no value with listen: '${DATABASE}', because the nodes find each other through the database`,
+      )
 }
 
 /** How a node or a client joins the mesh: by secret and addresses, or by a token. Throws INVALID. */
@@ -100,7 +104,7 @@ export function entrySettings(
   if (token !== undefined) return { join: [], token, name: mesh.name, secrets }
   for (const [i, address] of join.entries()) checkJoinAddress(address, `join[${i}]`)
   if (new Set(join.filter(isLocal)).size > 1)
-    throw invalid('join', join, 'one port of this host: local, or local:PORT')
+    throw invalid('join', join, 'only one local entry: local or local:PORT')
   return { join: [...new Set(join)], token, name: mesh.name, secrets }
 }
 
@@ -115,7 +119,7 @@ function secretsOf(mesh: object): readonly string[] | undefined {
     throw invalid(
       'mesh.secret',
       secret,
-      'a text of at least 16 characters, the same on all nodes; was it to come from the environment?',
+      'a string of at least 16 characters, the same on all nodes. If the value comes from an environment variable, check that the variable is set',
     )
   return typeof secret === 'string' ? (ofFile(secret) ?? withoutLineEnd(secret)) : secret
 }
@@ -134,8 +138,8 @@ function ofFile(text: string): readonly string[] | undefined {
   } catch {
     throw invalid(
       'mesh.secret',
-      'a part of a file MESH_SECRET',
-      'the whole text of the file, or a secret of it',
+      'an incomplete MESH_SECRET file',
+      'the full contents of the file, or one secret from the file',
     )
   }
 }
@@ -144,8 +148,16 @@ function tokenOf(join: readonly string[], secrets: readonly string[] | undefined
   const token = join.find(each => each.startsWith(TOKEN_PREFIX))
   if (token === undefined) return undefined
   if (join.length > 1)
-    throw invalid('join', 'a token and others', 'one join token alone: it knows where its issuer is')
+    throw invalid(
+      'join',
+      'a join token and other entries',
+      'only the join token, which already contains the address of a node',
+    )
   if (secrets !== undefined)
-    throw invalid('mesh.secret', 'a secret', 'none beside a join token, which brings it')
+    throw invalid(
+      'mesh.secret',
+      'a secret',
+      'no secret when joining with a token, because the token provides the secret',
+    )
   return token
 }

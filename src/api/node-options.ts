@@ -22,7 +22,7 @@ export function checkHandlers(handlers: Handlers | undefined): void {
     throw invalid(
       'handlers',
       handlers,
-      'an object of functions by their names: what a Map or a class has is not seen',
+      'a plain object of functions by name. Maps and class instances are not supported',
     )
   for (const [name, handler] of Object.entries(handlers ?? {})) {
     checkName(name, `handlers["${name}"]`)
@@ -48,7 +48,7 @@ function isPlain(value: object): boolean {
 }
 
 const KINDS = DATABASE_KINDS.map(({ name, schemes }) => `${name} (${schemes[0]}://)`).join(', ')
-const STORES_ALLOWED = `the URL of a database, like 'postgres://user@host:5432/name': ${KINDS}`
+const STORES_ALLOWED = `a database URL like 'postgres://user@host:5432/name'. Supported databases: ${KINDS}`
 
 /**
  * The option `store`: undefined if tasks are kept in the data directory, or in memory. The URL may hold a password: no
@@ -60,21 +60,26 @@ export function storeUrl(options: CreateNodeOptions<Handlers>): string | undefin
   if (store === undefined) {
     // It was to come from somewhere: in memory nothing would be kept.
     if (Object.hasOwn(options, 'store') && dataDir === undefined)
-      throw refused(`undefined: allowed is ${STORES_ALLOWED}; was it to come from the environment?`)
+      throw refused(
+        `undefined. If the value comes from an environment variable, check that the variable is set. Expected ${STORES_ALLOWED}`,
+      )
     return undefined
   }
-  if (typeof store !== 'string') throw refused(`of type ${typeof store}: allowed is ${STORES_ALLOWED}`)
+  if (typeof store !== 'string') throw refused(`of type ${typeof store}. Expected ${STORES_ALLOWED}`)
   const url = store.trim()
   const [, scheme] = /^([a-z][a-z\d+.-]*):\/\//i.exec(url) ?? []
-  if (scheme === undefined) throw refused(`no URL (it is not shown): allowed is ${STORES_ALLOWED}`)
-  if (kindOf(url) === undefined) throw refused(`a URL of ${scheme}: allowed is ${STORES_ALLOWED}`)
+  if (scheme === undefined) throw refused(`not a URL (the value is not shown). Expected ${STORES_ALLOWED}`)
+  if (kindOf(url) === undefined)
+    throw refused(`a URL with the unsupported scheme ${scheme}. Expected ${STORES_ALLOWED}`)
   if (dataDir !== undefined)
-    throw refused('given beside dataDir: tasks are kept in one of them, so leave the other out')
+    throw refused(
+      'set together with dataDir. A node stores its tasks in one place, so remove one of the two options',
+    )
   return url
 }
 
 function refused(what: string): CarillonError {
-  return new CarillonError('INVALID', `store is ${what}`, { field: 'store' })
+  return new CarillonError('INVALID', `store is ${what}.`, { field: 'store' })
 }
 
 const KEY_LENGTH_MIN = 32
@@ -85,7 +90,7 @@ export function encryptionKeys({ encryption }: CreateNodeOptions<Handlers>): rea
   if (encryption === undefined) return undefined
   const { keys, ...others } = (encryption ?? {}) as { readonly keys?: unknown }
   if (!Array.isArray(keys) || keys.length === 0 || keys.length > KEYS_MAX || Object.keys(others).length > 0) {
-    const why = `encryption can't be used (it is not shown): allowed is { keys: [newest, ...older] }, with 1 to ${KEYS_MAX} keys`
+    const why = `encryption is invalid (the value is not shown). Expected { keys: [newest, ...older] } with 1 to ${KEYS_MAX} keys.`
     throw new CarillonError('INVALID', why, { field: 'encryption' })
   }
   return Array.from(keys, (key: unknown, i) => {
@@ -93,8 +98,8 @@ export function encryptionKeys({ encryption }: CreateNodeOptions<Handlers>): rea
     if (typeof key === 'string' && key.trim().length >= KEY_LENGTH_MIN) return key.trim()
     const field = `encryption.keys[${i}]`
     const what =
-      typeof key === 'string' ? `a text of ${key.trim().length} characters` : `of type ${typeof key}`
-    const why = `${field} is ${what}: allowed is a random text of at least ${KEY_LENGTH_MIN} characters (\`openssl rand -base64 32\` prints one)`
+      typeof key === 'string' ? `a string of ${key.trim().length} characters` : `of type ${typeof key}`
+    const why = `${field} is ${what}. Expected a random string of at least ${KEY_LENGTH_MIN} characters. Generate a key with \`openssl rand -base64 32\`.`
     throw new CarillonError('INVALID', why, { field })
   })
 }
@@ -134,8 +139,7 @@ export function beatFor({ userLoop }: MonitorSettings, closed: Promise<void>): v
   closed.then(stop, stop)
 }
 
-const ADDRESS_ALLOWED =
-  "host and port, like '127.0.0.1:7410', '[::1]:7410', or with port 0 for any that is free"
+const ADDRESS_ALLOWED = "a host and port, like '127.0.0.1:7410' or '[::1]:7410' (port 0 selects a free port)"
 
 /** The address of an option that is one, or has one as `listen`. Throws INVALID. */
 export function parseListen(
@@ -156,7 +160,7 @@ export function parseAddress(text: string, field: string): Endpoint {
     throw invalid(
       field,
       text,
-      `${ADDRESS_ALLOWED}, without the name of an interface (%), which no URL can have`,
+      `${ADDRESS_ALLOWED}. Remove the interface name (%), which a URL cannot contain`,
     )
   const [, six, other, digits] = /^(?:\[([0-9a-fA-F:.]+)\]|([^\s:[\]/]+)):(\d{1,5})$/.exec(text) ?? []
   const host = six ?? other

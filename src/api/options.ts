@@ -363,9 +363,10 @@ export interface CreateClientOptions<H> {
 // --- What is allowed.
 
 export const API_URL_TEXT =
-  "the address by which others call the API, like 'https://a.example.com:7410', without a path, a user or a password"
+  "the public URL of the API, like 'https://a.example.com:7410', without a path, a user or a password"
 const MESH_ADDRESS_TEXT = "an address like '10.0.0.2:7400', '[::1]:7400' or 'host' (port 7400)"
-const ADDRESS_TEXT = "an address to listen on, like '127.0.0.1:7410', '[::1]:7410', or with port 0 for any"
+const ADDRESS_TEXT =
+  "an address to listen on, like '127.0.0.1:7410' or '[::1]:7410' (port 0 selects a free port)"
 const TOKEN_TEXT = 'a secret of 16 to 512 printable characters without spaces'
 
 const ADDRESS = Type.String({ minLength: 1, maxLength: 300 })
@@ -377,7 +378,7 @@ export const TOKEN = Type.String({
   description: TOKEN_TEXT,
 })
 const PEM_FILE = Type.String({ minLength: 1, description: 'the path of a PEM file' })
-const JOINED = text(4096, `${MESH_ADDRESS_TEXT}; local, mdns, or a join token`)
+const JOINED = text(4096, `${MESH_ADDRESS_TEXT}, or local, mdns or a join token`)
 
 const HTTP = {
   ...{ listen: LISTEN, token: TOKEN, cert: PEM_FILE, key: PEM_FILE },
@@ -387,7 +388,7 @@ const HTTP = {
 
 const METRICS_TOKEN = Type.Union(
   [TOKEN, { ...Type.Boolean(), ...{ const: false } }],
-  `${TOKEN_TEXT}; or false, and anybody may read the metrics`,
+  `${TOKEN_TEXT}, or false to make the metrics public`,
 )
 
 const KEEP = {
@@ -401,7 +402,7 @@ const MESH = {
   name: text(100, 'a name of 1 to 100 characters'),
   secret: Type.Union(
     [Type.String(), Type.Array(Type.String(), { minItems: 1, maxItems: 2 })],
-    'a text of at least 16 characters; or the new and the old one, while it is changed',
+    'a string of at least 16 characters, or [newSecret, oldSecret] during a rotation',
   ),
   expect: integer(1, 48),
   replicas: integer(1, 16),
@@ -420,7 +421,7 @@ const WORK = {
   capture: oneOf(['console']),
   handlers: Type.Any('an object of functions by name'),
   concurrency: integer(1, 100_000),
-  limits: Type.Any("limits by the names of handlers, like { mail: { concurrency: 5, rate: '100/m' } }"),
+  limits: Type.Any("limits by handler name, like { mail: { concurrency: 5, rate: '100/m' } }"),
   labels: Type.Array(LABEL, {
     maxItems: LABELS_MAX,
     description: `at most ${LABELS_MAX} labels, like ['gpu']`,
@@ -440,7 +441,7 @@ export const NODE_SCHEMA = object(
     }),
     keep: Type.Union(
       [DURATION, object(KEEP, 'an object')],
-      "how long, like '14d', or { age, failures, runs, bytes }",
+      "a duration like '14d', or { age, failures, runs, bytes }",
     ),
     ...WORK,
     durability: oneOf(['sync', 'interval']),
@@ -448,23 +449,23 @@ export const NODE_SCHEMA = object(
     encryption: Type.Unknown(),
     repair: FLAG,
     signals: FLAG,
-    http: Type.Union([ADDRESS, object(HTTP)], `${ADDRESS_TEXT}; or { ${Object.keys(HTTP).join(', ')} }`),
+    http: Type.Union([ADDRESS, object(HTTP)], `${ADDRESS_TEXT}, or { ${Object.keys(HTTP).join(', ')} }`),
     monitor: Type.Union(
       [ADDRESS, object({ listen: LISTEN, token: METRICS_TOKEN })],
-      `${ADDRESS_TEXT}; or { listen, token }`,
+      `${ADDRESS_TEXT}, or { listen, token }`,
     ),
     listen: text(300, MESH_ADDRESS_TEXT),
     advertise: text(300, MESH_ADDRESS_TEXT),
     join: Type.Array(JOINED, {
       maxItems: 100,
-      description: 'an array of at most 100 addresses, or of one join token',
+      description: 'an array of at most 100 addresses, or an array with one join token',
     }),
     mesh: object(MESH),
     network: oneOf(['local', 'lan', 'wan']),
     log: Type.Unknown(),
     commands: Type.Union(
       [Type.Boolean(), Type.Array(Type.String({ minLength: 1 }))],
-      'true, false, or an array of the commands that are allowed (a trailing * stands for anything)',
+      'true, false, or an array of allowed commands (a trailing * is a wildcard)',
     ),
   } satisfies Fields<CreateNodeOptions<Handlers>>,
   'an object of node options',
@@ -475,7 +476,7 @@ const CLIENT_SCHEMA = object(
     join: Type.Array(JOINED, {
       minItems: 1,
       maxItems: 100,
-      description: 'an array of 1 to 100 addresses of nodes, or of one join token',
+      description: 'an array of 1 to 100 node addresses, or an array with one join token',
     }),
     mesh: object({ name: MESH.name, secret: MESH.secret }),
     ...WORK,

@@ -187,7 +187,7 @@ export class ReadyWait {
   #tooMany(): CarillonError {
     return new CarillonError(
       'TOO_MANY',
-      `${this.#count} tasks and calls wait for the mesh, at most ${this.#options.heldMax} may: ${this.missing}`,
+      `${this.#count} tasks and calls are already waiting, and the limit is ${this.#options.heldMax}. Await ready() first. The mesh is not ready: ${this.missing}`,
     )
   }
 }
@@ -196,7 +196,7 @@ function givenUp(signal: AbortSignal, missing: string | null): CarillonError {
   const why = missing === null ? '' : `: ${missing}`
   return new CarillonError(
     'ABORTED',
-    `the call was aborted by its signal while the mesh took no work, so nothing was done${why}`,
+    `The call was aborted by its signal and had no effect. The mesh was not ready${why || '.'}`,
     { cause: signal.reason },
   )
 }
@@ -204,6 +204,6 @@ function givenUp(signal: AbortSignal, missing: string | null): CarillonError {
 function rejected(missing: string | null): CarillonError {
   return new CarillonError(
     'NOT_OWNER',
-    `this node is in no mesh, so nobody acts for the task, and nothing was done: ${missing}`,
+    `The call had no effect, because this node could not join the mesh: ${missing}`,
   )
 }

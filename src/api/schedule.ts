@@ -86,7 +86,7 @@ export class Scheduling {
     const { signal, requestId } = changeOf(options)
     const named = (['id', 'key'] as const).find(field => task?.[field] !== undefined)
     if (named !== undefined)
-      throw invalid(named, task[named], 'none here: each process gets a task of its own')
+      throw invalid(named, task[named], 'no id or key in a broadcast, because each process gets its own task')
     // What is wrong with it is said also where nobody has the handler.
     this.#define([task], {}, () => '')
     await this.#parts.readyWait.ready(signal)
@@ -94,7 +94,11 @@ export class Scheduling {
     const wanted = labelled(task.name, task.label)
     const there = processes.filter(each => each.handlers.includes(wanted))
     if (there.length === 0 && handlers.includes(task.name))
-      throw invalid('name', task.name, 'a handler that takes broadcasts: give it the option broadcast: true')
+      throw invalid(
+        'name',
+        task.name,
+        'a handler that accepts broadcasts. Register the handler with broadcast: true',
+      )
     const each = there.map(({ label }) =>
       this.#scheduleOne(
         { ...task, label, startWithin: task.startWithin ?? BROADCAST_WITHIN },
@@ -112,7 +116,10 @@ export class Scheduling {
       const silent = status.mesh?.stores.find(({ state, told }) => state === 'live' && told === undefined)
       if (silent === undefined) return status
       if (asked === BROADCAST_ASKS_MAX)
-        throw new CarillonError('CONFLICT', `node ${nodeText(silent)} has not said what it runs: try again`)
+        throw new CarillonError(
+          'CONFLICT',
+          `Cannot broadcast, because node ${nodeText(silent)} has not reported its handlers. Try again.`,
+        )
     }
   }
 
@@ -408,7 +415,7 @@ function isOver(task: TaskView | null): boolean {
 
 const PAUSES = { firstMs: 50, mostMs: 1000 }
 const ABORTED_WHILE_FULL =
-  'the call was aborted while the queue of the handler was full: some tasks may not be made'
+  "The call was aborted while the handler's queue was full. Some tasks may not have been scheduled."
 
 type Send = (inputs: readonly DefinitionInput[]) => Promise<ScheduleAnswers>
 

@@ -70,7 +70,7 @@ export function startThread<File extends keyof ThreadData>(
   return tryAgain(REAL_TIME, start, {
     ...{ pauseMs: PAUSE_MS, forMs: RETRY_MS_MAX },
     mayPass: error => error === passing,
-    waits: ({ message }) => tell?.(`${message}: the start waits for that`),
+    waits: ({ message }) => tell?.(`Startup is waiting and will retry: ${message}`),
   })
 }
 
@@ -90,9 +90,7 @@ async function startOnce<File extends keyof ThreadData>(
   const started = ready(port1, thread)
   const died = new Promise<never>((_, reject) => {
     thread.once('error', error => reject(threadDied(file, error)))
-    thread.once('exit', code =>
-      reject(threadDied(file, new Error(`its thread ended with exit code ${code}`))),
-    )
+    thread.once('exit', code => reject(threadDied(file, new Error(`its thread exited with code ${code}`))))
   })
   died.catch(() => undefined)
   let abort: () => void = () => undefined
@@ -114,7 +112,7 @@ async function startOnce<File extends keyof ThreadData>(
 }
 
 export function abortError(signal: AbortSignal): CarillonError {
-  return new CarillonError('ABORTED', 'the start was aborted by its signal', { cause: signal.reason })
+  return new CarillonError('ABORTED', 'Startup was aborted by its signal.', { cause: signal.reason })
 }
 
 /**
@@ -147,7 +145,7 @@ function entryOf(file: string): URL {
   if (entry !== null && existsSync(entry)) return entry
   throw new CarillonError(
     'UNSUPPORTED',
-    'Carillon is in a bundle, without the files that its thread starts from: leave it out of the bundle (`--external:carillon` of esbuild, `--external carillon` of rolldown), and keep node_modules',
+    'Carillon cannot find its worker thread files, because it was bundled. Exclude it from the bundle (`--external:carillon` in esbuild, `--external carillon` in rolldown) and deploy node_modules.',
   )
 }
 
@@ -172,7 +170,7 @@ function ready(port: MessagePort, thread: Thread): Promise<EngineThreadReady> {
 function threadDied(file: keyof ThreadData, cause: unknown): CarillonError {
   const why = cause instanceof Error ? cause.message : String(cause)
   const what = file === 'engine-thread' ? 'engine' : 'client'
-  return new CarillonError('ENGINE_STOPPED', `the ${what} died: ${why}`, { cause })
+  return new CarillonError('ENGINE_STOPPED', `The ${what} crashed: ${why}`, { cause })
 }
 
 /** Workers of a handler that says nothing else: as many as there are CPUs, and no more than this. Each takes memory also at rest. */
@@ -235,7 +233,7 @@ export class HandlerWorkers {
         if (error === undefined) resolve()
         else reject(rebuiltError(error))
       })
-      port1.once('close', () => reject(new CarillonError('CLOSED', 'the node was closed')))
+      port1.once('close', () => reject(new CarillonError('CLOSED', 'The node was closed.')))
       this.#thread.postMessage({ ...request, port: port2 } satisfies PoolRequest, [port2])
     })
   }

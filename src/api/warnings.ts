@@ -54,18 +54,18 @@ export class Warnings {
     else if (event.type === 'failing' && !hasListener('run')) log(failureText(event))
     else if (event.type === 'held')
       log(
-        `run ${short(event.run)} of ${short(event.name)} is held ${printable(event.text)}: ${heldAdvice(short(event.run))}`,
+        `Run ${short(event.run)} of ${short(event.name)} is blocked ${printable(event.text)}. To continue, ${heldAdvice(short(event.run))}.`,
       )
     else if (event.type === 'member') this.#lookForCopies()
     else if (event.type === 'store-full')
       log(
         event.full
-          ? `${event.why ?? 'the disk is full, or too many files are open'}: no new work is taken until that has passed`
-          : 'new work is taken again',
+          ? `This node is temporarily rejecting new tasks: ${event.why ?? 'the disk is full, or too many files are open'}`
+          : 'This node is accepting new tasks again.',
       )
     else if (event.type === 'refused') this.#refused(event.code, event.line)
     else if (event.type === 'stopped' && event.error !== null)
-      log(`the engine stopped: ${short(event.error.message)}. Nothing of this node runs any more`)
+      log(`The scheduler engine stopped, so this node runs no more tasks: ${short(event.error.message)}`)
   }
 
   /**
@@ -76,7 +76,7 @@ export class Warnings {
     this.#parts.later(() => {
       const missing = this.#parts.waitsFor()
       if (missing !== undefined)
-        this.#parts.log(`the mesh takes no work yet, and calls wait: ${short(missing)}`)
+        this.#parts.log(`The mesh is not ready yet, so calls are waiting: ${short(missing)}`)
     }, READY_MS)
   }
 
@@ -85,7 +85,7 @@ export class Warnings {
     this.#parts.later(() => {
       for (const name of missing())
         this.#parts.log(
-          `\`limits\` has a limit of handler "${printable(name)}", which this process does not have: it holds for nothing`,
+          `\`limits\` has an entry for handler "${printable(name)}", which is not registered in this process. The limit has no effect. Check the name.`,
         )
     }, HANDLER_MS)
   }
@@ -110,8 +110,10 @@ export class Warnings {
   #tellOfHandler(name: string): void {
     const waiting = this.#withoutHandler.get(name)
     if (waiting === undefined || this.#parts.hasListener('no-worker')) return
-    const runs = waiting === 1 ? '1 run waits' : `${waiting} runs wait`
-    this.#parts.log(`no process has a handler "${printable(name)}": ${runs} for it`)
+    const runs = waiting === 1 ? '1 run is waiting' : `${waiting} runs are waiting`
+    this.#parts.log(
+      `No process has registered handler "${printable(name)}", and ${runs} for it. Register the handler, or check the task's name.`,
+    )
   }
 
   #refused(code: string, line: string): void {
@@ -138,7 +140,7 @@ export class Warnings {
     if (mesh === null || hasListener('member')) return
     const missing = this.#copies.look(mesh, now)
     if (missing === undefined) {
-      if (this.#copiesMissing) log('all tasks have all their copies again')
+      if (this.#copiesMissing) log('All tasks are fully replicated again.')
       this.#copiesMissing = false
       return
     }
@@ -149,15 +151,15 @@ export class Warnings {
       ({ node, addresses }) =>
         `${nodeNamer(mesh.stores)(node)}${addresses.length === 0 ? '' : ` at ${addresses[0]}`}`,
     )
-    log(`${missing.text}${away.length === 0 ? '' : `, as node ${away.slice(0, 5).join(', ')} is away`}`)
+    log(`${missing.text}.${away.length === 0 ? '' : ` Unreachable nodes: ${away.slice(0, 5).join(', ')}.`}`)
   }
 }
 
 function failureText({ run, count }: Extract<EngineEvent, { type: 'failing' }>): string {
   const tries = run.attempt === 1 ? '1 attempt' : `${run.attempt} attempts`
   const why = run.error === undefined ? '' : `: ${short(`${run.error.name}: ${run.error.message}`)}`
-  const more = count === 1 ? '' : ` (${count - 1} more of this name since the last such line)`
-  return `run ${run.id} of "${printable(run.name)}" has failed for good after ${tries}${why}${more}`
+  const more = count === 1 ? '' : ` (${count - 1} more of this handler's runs failed since the last warning)`
+  return `Run ${run.id} of "${printable(run.name)}" failed permanently after ${tries}${why}${more}`
 }
 
 interface ScheduleCheckParts {
@@ -199,7 +201,7 @@ export class DuplicateScheduleCheck {
     if (alike.every(each => isOfOneCaller(each, id))) return
     const count = `${after === null ? '' : 'at least '}${new Set([id, ...alike]).size} times`
     log(
-      `"${name}" is scheduled ${count} alike, as its tasks have no id: give it one, so that a start finds it again`,
+      `Recurring task "${name}" is scheduled ${count} with the same schedule and payload. Give the task an id so that restarts do not duplicate it, and cancel the duplicates.`,
     )
   }
 }

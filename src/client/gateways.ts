@@ -137,16 +137,16 @@ export class Gateways {
 }
 
 const DIAL_FAILED: Readonly<Record<DialFailure, string>> = {
-  refused: 'nobody listens there',
-  unreachable: 'it cannot be reached',
-  timeout: 'no answer in time',
-  rejected: 'it let nobody in: its mesh.name or mesh.secret is another, or it is no node',
+  refused: 'connection refused',
+  unreachable: 'host unreachable',
+  timeout: 'connection timed out',
+  rejected: 'handshake rejected: mesh.name or mesh.secret differs, or this is not a Carillon node',
 }
 
 const DISCONNECTED: Readonly<Record<DisconnectReason, string>> = {
-  closed: 'it closed the connection',
-  reset: 'the connection broke',
-  timeout: 'it no longer answered',
+  closed: 'the node closed the connection',
+  reset: 'connection lost',
+  timeout: 'the node stopped responding',
 }
 
 // --- Where nodes may be dialled: the addresses that a client was given, those that its gateway told it, and how each failed.

@@ -156,7 +156,7 @@ export class ClientProxy {
     if (this.#state === 'over') return this.stopped
     this.#state = 'over'
     for (const timer of [this.#tick, this.#deadline, this.#end]) timer?.cancel()
-    this.#first?.reject(new CarillonError('CLOSED', 'the client was closed'))
+    this.#first?.reject(new CarillonError('CLOSED', 'The client was closed.'))
     const session = this.#session
     this.#session = undefined
     session?.close()
@@ -201,7 +201,7 @@ export class ClientProxy {
       const node = this.#gateways.choose()
       if (node === undefined) break
       const channel = this.#channels.open(node, 'client')
-      if (channel === undefined) this.#gateways.failed(node, 'the connection broke')
+      if (channel === undefined) this.#gateways.failed(node, 'connection lost')
       else this.#begin(node, channel)
     }
     this.#armDeadline()
@@ -244,12 +244,16 @@ export class ClientProxy {
       }
     },
     heard: (session: GatewaySession): void => {
-      if (this.#isLeaving && this.#session === session) this.#lost(session, 'it is closing')
+      if (this.#isLeaving && this.#session === session) this.#lost(session, 'the node is closing')
       this.#flush()
     },
     ended: (session: GatewaySession, isBroken: boolean): void => {
       if (this.#session !== session) return
-      this.#lost(session, isBroken ? 'it said what cannot be read' : 'it ended the session', isBroken)
+      this.#lost(
+        session,
+        isBroken ? 'the node sent an invalid message' : 'the node ended the session',
+        isBroken,
+      )
       this.#flush()
     },
   }
@@ -293,7 +297,8 @@ export class ClientProxy {
       if (now - this.#peersAt >= peersMs) this.#askPeers(session)
       // Of all calls the one that costs least: there is no call 0.
       else session.ask({ method: 'forget', call: 0 }, now)
-    } else if (now - session.silentSince >= silenceMs) this.#lost(session, 'it no longer answered', true)
+    } else if (now - session.silentSince >= silenceMs)
+      this.#lost(session, 'the node stopped responding', true)
     this.#lookAtLeft(now)
     this.#flush()
     this.#again()
@@ -338,7 +343,7 @@ export class ClientProxy {
     // Answered, refused or given up before.
     if (message === undefined) return
     if (message.kind !== kind || message.count !== count)
-      throw new CorruptBytes(`call ${call} has an answer that is not its own`)
+      throw new CorruptBytes(`the response to call ${call} does not match the request`)
     // Nothing was done there: the next gateway is asked.
     if (codes.includes('CLOSED') || codes.includes('ENGINE_STOPPED')) {
       this.#isLeaving = true
@@ -359,7 +364,7 @@ export class ClientProxy {
   #aborted(session: GatewaySession, reader: ByteReader): void {
     const handle = reader.varuint()
     const reason = ABORT_REASONS[reader.u8()]
-    if (reason === undefined) throw new CorruptBytes('an abort for no known reason')
+    if (reason === undefined) throw new CorruptBytes('unknown abort reason')
     if (handle !== LEAVES) this.#runs.aborted(handle, reason)
     // The only gateway is kept to its end: it takes outcomes.
     else if (this.#gateways.hasOther(session.node)) this.#isLeaving = true
@@ -413,7 +418,7 @@ export class ClientProxy {
       return
     }
     const { size, bytes } = this.#unanswered
-    const why = `${size} messages of ${bytes} bytes wait for their answers: await earlier calls first`
+    const why = `Too many requests are waiting for a response (${size} requests, ${bytes} bytes). Await earlier calls first.`
     this.#outbox.refuse(asked, new CarillonError('TOO_MANY', why))
   }
 
@@ -501,8 +506,8 @@ export class ClientProxy {
   #notConnected(waitedMs: number): CarillonError {
     return new CarillonError(
       'NOT_CONNECTED',
-      `no node of the mesh answered for ${waitedMs} ms: tried ${this.#gateways.text}; ` +
-        'see that one of them runs and can be reached from here, then call again. What was under way may have been carried out',
+      `No node of the mesh responded for ${waitedMs} ms. Tried ${this.#gateways.text}. ` +
+        'Check that a node is running and reachable, then try again. Calls in flight may have taken effect.',
     )
   }
 

@@ -22,7 +22,7 @@ const STARTED = Symbol.for('carillon.node')
 const global = globalThis as { [STARTED]?: Started | undefined }
 
 const NOT_TAKEN =
-  'sharedNode() has other options than the node of this process: its handlers are taken, the others at the next start of the process'
+  'sharedNode() was called with different options than the running node. The handlers were updated. Restart the process to apply the other options.'
 
 /**
  * Returns a getter for a process-wide node, for frameworks with hot reloading such as Next.js and SvelteKit.

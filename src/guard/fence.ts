@@ -31,9 +31,9 @@ const DIGITS_MAX = 20
 /** Of the effect of that name; without one of the run's only effect. */
 export function keyOf(key: string, name?: string): string {
   if (typeof key !== 'string' || key === '')
-    throw invalid('idempotencyKey', key, 'that of a run, or of a step')
+    throw invalid('idempotencyKey', key, 'the idempotency key of a run or a step')
   if (name !== undefined && (typeof name !== 'string' || name === ''))
-    throw invalid('name', name, 'a text that tells this effect from the others of the run')
+    throw invalid('name', name, 'a non-empty string that identifies this side effect within the run')
   const text = name === undefined ? plain(key) : `${plain(key)}+${plain(name)}`
   return text.length <= KEY_LENGTH_MAX ? text : `${text.slice(0, 200)}..${hashText(text)}`
 }
@@ -52,7 +52,7 @@ export function fenceOf({ fence }: Partial<Pick<FencedRun, 'fence'>>): string {
   throw invalid(
     'fence',
     fence,
-    "that of a run whose task has guarantee: 'exactly-once' or 'at-most-once'; others have none, and can use once()",
+    "a fencing token, which requires guarantee: 'exactly-once' or 'at-most-once'. Use once() for other tasks",
   )
 }
 
@@ -123,7 +123,7 @@ export async function compareAndSet<Value, Version>(
     if (keptTask !== undefined && keptTask !== task)
       throw new CarillonError(
         'CONFLICT',
-        `the value is task ${keptTask}'s, whose fences say nothing of those of ${task}: give each task a value of its own, or clear the fence`,
+        `Task ${task} cannot update a value that task ${keptTask} wrote, because fencing tokens of different tasks cannot be compared. Use a separate value for each task, or clear the stored fence.`,
       )
     if (keptFence > fence) return false
     const value = await change(kept?.value, keptKey === key)
@@ -132,6 +132,6 @@ export async function compareAndSet<Value, Version>(
   }
   throw new CarillonError(
     'TOO_MANY',
-    `others write the value all the time: given up after ${TRIES_MAX} tries`,
+    `compareAndSet() gave up after ${TRIES_MAX} conflicts with concurrent writes. Try again later.`,
   )
 }

@@ -133,7 +133,7 @@ async function sameEachTime(
     throw invalid(
       'name',
       undefined,
-      'a name for each request of a run, as this one differs from the one before',
+      'a distinct name for each request of a run, because a different request already used this idempotency key',
     )
   known.set(given, what)
   return { method, headers, body }
@@ -149,7 +149,7 @@ async function attempt(
 ): Promise<{ readonly response?: Response; readonly error?: unknown }> {
   const late = new AbortController()
   const timer = setTimeout(
-    () => late.abort(new DOMException(`no answer within ${timeoutMs} ms`, 'TimeoutError')),
+    () => late.abort(new DOMException(`The server did not respond within ${timeoutMs} ms.`, 'TimeoutError')),
     timeoutMs,
   )
   try {

@@ -137,7 +137,7 @@ function valueIn(answer: unknown): unknown {
   throw invalid(
     'transaction',
     answer,
-    'a function that gives the rows of its statement, like $queryRaw of Prisma (not $executeRaw)',
+    "a function that returns the result rows, like Prisma's $queryRaw (not $executeRaw)",
   )
 }
 
@@ -174,5 +174,9 @@ function refuseOutside(db: Transaction): void {
 function outside(db: Transaction): CarillonError {
   // Not its settings, which may have a password.
   const kind = db.constructor.name
-  return invalid('transaction', kind, 'a connection that has a transaction open, once its begin is answered')
+  return invalid(
+    'transaction',
+    kind,
+    'a connection with an open transaction. Await BEGIN first, and do not pass a pool',
+  )
 }

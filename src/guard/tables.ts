@@ -88,7 +88,7 @@ export async function guardTables(
     async () => {
       for (const table of TABLES) await complete(database, table)
     },
-    why => log(`the tables of the guards wait: ${printable(why)}`),
+    why => log(`guardTables() is waiting for the database: ${printable(why)}`),
   )
   const sweeper = new Sweeper(database, keepMs, log)
   node.closed.then(
@@ -147,7 +147,7 @@ class Sweeper implements GuardTables {
     } catch (error) {
       const why = error instanceof Error ? error.message : String(error)
       if (!this.#isClosed && why !== this.#told)
-        this.#log(`old rows of the guards can't be deleted: ${printable(why)}`)
+        this.#log(`guardTables() could not delete expired rows: ${printable(why)}`)
       this.#told = why
     }
     if (this.#isClosed) return

@@ -66,7 +66,7 @@ function enqueueNow(
 ): Promise<EnqueuedTask | EnqueuedTask[]> {
   const isList = Array.isArray(tasks)
   const list = (isList ? tasks : [tasks]) as readonly TaskOptions[]
-  if (list.length > TASKS_MAX) throw invalid('tasks', list.length, `at most ${TASKS_MAX} in a call`)
+  if (list.length > TASKS_MAX) throw invalid('tasks', list.length, `at most ${TASKS_MAX} tasks per call`)
   if (list.length === 0) return Promise.resolve([])
   const row = rowId()
   const ids: EnqueuedTask[] = []
@@ -76,7 +76,7 @@ function enqueueNow(
       throw invalid(
         isList ? `${at}.id` : 'id',
         options.id,
-        'a key in its place: it makes the id, and the task once',
+        'no id, because the outbox derives the id from the key. Use key to deduplicate the task',
       )
     const { after: _, ...rest } = { ...options, key: options?.key ?? `outbox ${row} ${i}` }
     const { id, schedule, payload } = defineTask(

@@ -97,14 +97,14 @@ export async function relayOutbox(
   options: RelayOptions = {},
 ): Promise<OutboxRelay> {
   if (typeof (node as Scheduling | undefined)?.schedule !== 'function')
-    throw invalid('node', node, 'what createNode, createClient or createHttpClient returns')
+    throw invalid('node', node, 'the result of createNode(), createClient() or createHttpClient()')
   const { pollMs = 50, log = line => process.stderr.write(`carillon: ${line}\n`) } = options
-  if (!Number.isFinite(pollMs) || pollMs < 1) throw invalid('pollMs', pollMs, 'a number of ms from 1')
+  if (!Number.isFinite(pollMs) || pollMs < 1) throw invalid('pollMs', pollMs, 'at least 1 millisecond')
   const rows = isSync(db) ? new FileRows(db) : new ServerRows(db)
   hearErrors(db)
   await retryAtStart(
     () => rows.prepare(),
-    why => log(`the outbox waits: ${printable(why)}`),
+    why => log(`The outbox relay failed and will retry: ${printable(why)}`),
   )
   const relay = new Relay(rows, tasks => node.schedule(tasks), { pollMs, log })
   node.closed?.then(
@@ -166,13 +166,14 @@ class Relay implements OutboxRelay {
       do {
         count = await this.#rows.take(rows => this.#relay(rows))
         this.#failures = 0
-        if (this.#told.size > 0) this.#options.log('the outbox goes on')
+        if (this.#told.size > 0) this.#options.log('The outbox relay has recovered.')
         this.#told.clear()
       } while (count >= ROWS_MAX && !this.#isClosed)
     } catch (error) {
       this.#failures++
       const why = error instanceof Error ? error.message : String(error)
-      if (!this.#isClosed && !this.#told.has(why)) this.#options.log(`the outbox waits: ${printable(why)}`)
+      if (!this.#isClosed && !this.#told.has(why))
+        this.#options.log(`The outbox relay failed and will retry: ${printable(why)}`)
       this.#told.add(why)
     }
     if (this.#isClosed) return
@@ -200,7 +201,7 @@ class Relay implements OutboxRelay {
       refused.set(owners[i] as string, (error as Error).message)
     }
     for (const [id, why] of refused)
-      this.#options.log(`row ${id} of the outbox can't be scheduled: ${printable(why)}`)
+      this.#options.log(`Outbox row ${id} cannot be scheduled: ${printable(why)}`)
     return { done: rows.map(row => String(row.id)).filter(id => !refused.has(id)), refused }
   }
 
@@ -227,7 +228,7 @@ function tasksOf({ tasks }: Row, refuse: (why: string) => void): TaskOptions[] {
   try {
     const list: unknown = typeof tasks === 'string' ? JSON.parse(tasks) : tasks
     if (Array.isArray(list)) return list as TaskOptions[]
-    refuse('its tasks are no list')
+    refuse('The tasks column is not a JSON array.')
   } catch (error) {
     refuse(error instanceof Error ? error.message : String(error))
   }
@@ -243,7 +244,7 @@ class ServerRows implements Rows {
       throw invalid(
         'db',
         pool,
-        'a pool of pg, mysql2 or mariadb, or a SQLite database: a connection may be within a transaction',
+        'a pool of pg, mysql2 or mariadb, or a SQLite database. The relay opens its own transactions, so it cannot share a single connection',
       )
     this.#pool = pool
   }

@@ -48,7 +48,7 @@ export function checkBatch(batch: number | BatchOptions): { readonly max: number
   if (!Number.isSafeInteger(max) || max < 1 || max > BATCH_MAX)
     throw invalid('batch', batch, `a whole number from 1 to ${BATCH_MAX}, or { max, wait: '50ms' }`)
   const waitMs = wait === 0 ? 0 : parseDuration(wait, 'batch.wait')
-  if (waitMs > WAIT_MS_MAX) throw invalid('batch.wait', wait, 'at most a minute')
+  if (waitMs > WAIT_MS_MAX) throw invalid('batch.wait', wait, 'a duration up to 1 minute')
   return { max, waitMs }
 }
 
@@ -166,7 +166,7 @@ export class BatchExecutor implements Executor {
 const noSteps = (): never => {
   throw new CarillonError(
     'UNSUPPORTED',
-    'a run that came in a batch has no steps: leave `batch` out of this handler',
+    'A batch handler cannot use steps, sleeps, waits or child tasks. Remove the `batch` option from this handler.',
   )
 }
 const WITHOUT_STEPS = {
@@ -185,7 +185,7 @@ function resultsOf(results: unknown, count: number): readonly unknown[] {
   // What it did is done: another try would do it again.
   const error = new CarillonError(
     'INVALID',
-    `a handler that takes ${count} runs at once returned ${what}: return nothing, or an array with a result (or an Error) for each`,
+    `The batch handler received ${count} runs but returned ${what}. Return nothing, or an array with one result or Error per run.`,
     { field: 'result' },
   )
   throw Object.assign(error, { retryable: false })

@@ -41,7 +41,7 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
       const why = cause instanceof Error ? cause.message : String(cause)
       throw new CarillonError(
         'UNCONFIRMED',
-        `nobody has said whether attempt ${attempt} of run ${id} still counts: ${why}`,
+        `Could not confirm that attempt ${attempt} of run ${id} is still the current attempt: ${why}`,
         { cause },
       )
     }
@@ -59,14 +59,14 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
       throw invalid(
         field,
         given ?? key,
-        `no ${field}: a follow-up's id comes from its run; use ${this.#what}.schedule() to choose one`,
+        `no ${field}, because a follow-up's id is derived from its run. Use ${this.#what}.schedule() to set the ${field}`,
       )
     }
     if (task?.when !== undefined)
       throw invalid(
         'when',
         task.when,
-        `nothing here: what waits for other tasks is scheduled with ${this.#what}.schedule()`,
+        `no dependencies on a follow-up task. Use ${this.#what}.schedule() for a task that waits for other tasks`,
       )
     const by = step === undefined ? '' : `/s${hashText(step).slice(0, 12)}`
     const made = followUpId(`${followUpHead(run.idempotencyKey)}${by}`, index)
@@ -85,21 +85,23 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
     const { message, idempotencyKey } = run
     // Its key tells it from the others of its run.
     const { key, ...rest } = task ?? {}
-    if (rest.id !== undefined) throw invalid('id', rest.id, "nothing here: a child's id comes from its run")
-    if (key !== undefined && (typeof key !== 'string' || key === '')) throw invalid('key', key, 'a text')
+    if (rest.id !== undefined)
+      throw invalid('id', rest.id, "no id, because a child task's id is derived from its parent run")
+    if (key !== undefined && (typeof key !== 'string' || key === ''))
+      throw invalid('key', key, 'a non-empty string')
     const input = defineTask(rest, this.#defaults)
     this.#check(input)
     if (task.inOrder === true)
       throw invalid(
         'inOrder',
         true,
-        `nothing here: what runs in order is scheduled with ${this.#what}.schedule()`,
+        `no inOrder option on a child task. Use ${this.#what}.schedule() for tasks that must run in order`,
       )
     if (input.schedule.kind !== 'at')
       throw invalid(
         task.when === undefined ? 'every' : 'when',
         task.when ?? task.every ?? task.cron,
-        'no schedule: a run waits for what ends',
+        'a child task that runs once, without every, cron or when',
       )
     const parent = { task: message.taskId, life: message.life, instant: message.scheduledAt, child }
     return definitionOf(

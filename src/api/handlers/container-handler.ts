@@ -39,31 +39,39 @@ export function containerHandler(spec: ContainerSpec, graceMs: number): AnyHandl
     })
     if (isOutputTooLong)
       throw fatal(
-        `the container wrote more than the ${RESULT_BYTES_MAX} bytes of a result; logs go to stderr`,
+        `The container wrote more than ${RESULT_BYTES_MAX} bytes to stdout, which is the limit for a result. Write logs to stderr.`,
       )
     if (signal.aborted) throw signal.reason
     if (exitCode === 0) return resultOf(output)
     const why = last === '' ? '' : `: ${last.slice(0, 500)}`
     if (exitCode === WRONG_DATA)
-      throw fatal(`the container refused its payload (exit code ${WRONG_DATA})${why}`)
+      throw fatal(`The container rejected its payload (exit code ${WRONG_DATA})${why}`)
     if (exitCode === NOT_RUN && spec.runtime !== 'runc')
       throw new Error(`${spec.runtime} could not run the container${why}`)
-    throw new Error(`the container ended with exit code ${exitCode}${memoryOf(exitCode, spec)}${why}`)
+    throw new Error(`The container exited with code ${exitCode}${memoryOf(exitCode, spec)}${why}`)
   }
 }
 
 /** Rejects with INVALID if there is no such program, or no such folder. */
 export async function checkRuntime({ runtime, image }: ContainerSpec): Promise<void> {
   if (runtime === 'runc' && !existsSync(image))
-    throw new CarillonError('INVALID', `there is no folder ${image}`, { field: 'handler' })
+    throw new CarillonError(
+      'INVALID',
+      `The root file system ${image} does not exist. Check the handler's path.`,
+      { field: 'handler' },
+    )
   try {
     await promisify(execFile)(runtime, ['--version'])
   } catch (cause) {
-    const why = (cause as NodeJS.ErrnoException).code === 'ENOENT' ? 'is not installed' : 'does not work'
-    throw new CarillonError('INVALID', `${runtime} ${why}, which is to run the container`, {
-      cause,
-      field: 'runtime',
-    })
+    const why = (cause as NodeJS.ErrnoException).code === 'ENOENT' ? 'is not installed' : 'failed to start'
+    throw new CarillonError(
+      'INVALID',
+      `Cannot run containers, because ${runtime} ${why}. Check the installation, or set the runtime option.`,
+      {
+        cause,
+        field: 'runtime',
+      },
+    )
   }
 }
 
@@ -98,8 +106,8 @@ function resultOf(output: string): unknown {
 function memoryOf(exitCode: number | null, { memoryMb }: ContainerSpec): string {
   if (exitCode !== KILLED) return ''
   return memoryMb === undefined
-    ? ' (it was killed)'
-    : ` (it was killed: most likely it needed more than its ${memoryMb} MB)`
+    ? ' (killed)'
+    : ` (killed, probably for exceeding its memory limit of ${memoryMb} MB)`
 }
 
 function fatal(message: string): Error {

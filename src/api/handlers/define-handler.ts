@@ -211,7 +211,7 @@ export function handlerOptionsOf(options: HandlerOptions | undefined): HandlerOp
     throw invalid(
       'payload',
       checked.payload,
-      'a schema that speaks Standard Schema, as those of zod, valibot and arktype do',
+      'a Standard Schema validator, such as a Zod, Valibot or ArkType schema',
     )
   if (checked.batch !== undefined) checkBatch(checked.batch)
   if (checked.broadcast !== undefined && typeof checked.broadcast !== 'boolean')
@@ -249,8 +249,8 @@ function adviceForHandler(name: string): string | undefined {
   if (CONCURRENCY.includes(plain)) return 'write concurrency'
   if (plain === 'limiter' || plain === 'ratelimit') return "write limit, like limit: { rate: '100/m' }"
   if (plain === 'batchsize') return 'write batch'
-  if (plain.startsWith('polling')) return 'leave it out'
+  if (plain.startsWith('polling')) return 'remove it, because Carillon does not poll for tasks'
   return isOfTask(name) || OF_TASK.includes(plain)
-    ? 'it belongs to the task: give it to schedule()'
+    ? 'it is a task option, so pass it to schedule()'
     : undefined
 }

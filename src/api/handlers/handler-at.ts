@@ -93,7 +93,7 @@ function placeAt(at: URL | string, given: HandlerAtOptions): Place {
   if (given?.run === 'http') return httpPlace(at, given)
   const { run, options, ...bounds } = checkedFilePlace(given)
   if (!(at instanceof URL) || at.protocol !== 'file:')
-    throw invalid('handler', at, 'a function, or the file of one: new URL("./file.ts", import.meta.url)')
+    throw invalid('handler', at, 'a function, or a file URL like new URL("./file.ts", import.meta.url)')
   const load = (): Promise<AnyHandler> => loadHandler(at.href)
   return run === 'inline' ? { options, load } : { options, load, workers: { run, file: at.href, ...bounds } }
 }
@@ -115,7 +115,7 @@ function httpPlace(url: URL | string, given: HttpOptions): Place {
     throw invalid(
       'handler',
       redactUrl(String(url)),
-      'the address of a service: new URL("https://example.com/resize")',
+      'an HTTP or HTTPS URL like new URL("https://example.com/resize")',
     )
   const handler = new HttpHandler({ url, ...target })
   return { options, load: async () => handler.handle, close: () => handler.close() }

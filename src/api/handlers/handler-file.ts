@@ -12,7 +12,7 @@ export async function loadHandler(url: string): Promise<AnyHandler> {
   const full = fileURLToPath(url)
   const nearby = relative(process.cwd(), full)
   const path = nearby.startsWith('..') ? full : nearby
-  if (!existsSync(full)) throw wrong(`there is no file ${path}`)
+  if (!existsSync(full)) throw wrong(`File ${path} does not exist.`)
   if (/\.[cm]?ts$/.test(path) && !THIS_NODE.stripsTypes) throw wrong(noTypes(path, THIS_NODE.nodeVersion))
   let main: unknown
   try {
@@ -23,7 +23,7 @@ export async function loadHandler(url: string): Promise<AnyHandler> {
   // Compilers to CommonJS put it one level deeper.
   const handle = typeof main === 'object' ? (main as { default?: unknown } | null)?.default : main
   if (typeof handle === 'function') return handle as AnyHandler
-  throw wrong(`${path} has no function as its default export: write \`export default function (run) {}\``)
+  throw wrong(`${path} has no function as its default export. Write \`export default function (run) {}\`.`)
 }
 
 function wrong(why: string): CarillonError {
@@ -50,37 +50,37 @@ interface LoadedFile extends Runtime {
 
 /** Why a file of the user's can't be loaded, in one line with the place, and what to do. */
 export function moduleFailure(error: unknown, { path, full, nodeVersion }: LoadedFile): string {
-  if (!(error instanceof Error)) return `${path} can't be loaded: it threw ${String(error)}`
+  if (!(error instanceof Error)) return `${path} threw an error while loading: ${String(error)}`
   const { code } = error as NodeJS.ErrnoException
   const [message = ''] = error.message.split('\n')
   if (code === 'ERR_UNKNOWN_FILE_EXTENSION' && /\.[cm]?tsx?\b/.test(message))
     return noTypes(path, nodeVersion)
   if (code === 'ERR_UNSUPPORTED_TYPESCRIPT_SYNTAX')
-    return `${placeOf(error, full) ?? path}: ${message}: Node only strips types; compile the file, or do without`
+    return `${placeOf(error, full) ?? path}: ${message}. Node.js only strips types, so compile the file or avoid this syntax.`
   if (code === 'ERR_MODULE_NOT_FOUND' || code === 'MODULE_NOT_FOUND' || code === 'ERR_UNSUPPORTED_DIR_IMPORT')
     return notFound(error.message, path, full)
   if (error.name === 'SyntaxError') {
     const place = placeOf(error, full) ?? checkedPlace(full) ?? path
     return `${place}: ${error.name}: ${message}${moduleAdvice(message, path)}`
   }
-  return `${placeOf(error, full) ?? path} threw while it was loaded: ${error.name}: ${message}`
+  return `${placeOf(error, full) ?? path} threw an error while loading: ${error.name}: ${message}`
 }
 
 export function noTypes(path: string, version: string): string {
-  return `${path} is TypeScript, and this Node (${version}) can't strip types: use Node 22.18 or newer, set NODE_OPTIONS=--experimental-strip-types, or compile it to JavaScript`
+  return `${path} is TypeScript, and this Node.js version (${version}) cannot strip types. Use Node 22.18 or newer, set NODE_OPTIONS=--experimental-strip-types, or compile the file to JavaScript.`
 }
 
 /** A missing import. Node looks for the exact file name, while compilers and bundlers try endings. */
 function notFound(message: string, path: string, full: string): string {
   const missing = /(?:Cannot find (?:package|module)|Directory import) '([^']+)'/.exec(message)?.[1]
-  if (missing === undefined) return `${path} imports what is not there: ${message.split('\n')[0]}`
+  if (missing === undefined) return `${path} imports a module that was not found: ${message.split('\n')[0]}`
   const from = /(?:imported from |Require stack:\n- )([^\n]+)/.exec(message)?.[1] ?? full
   const importer = from === full ? path : from
   if (!/^[./]|^[A-Za-z]:/.test(missing)) {
     const advice = /^[@~#]\/|^#/.test(missing)
-      ? 'Node knows no paths of a tsconfig.json; write a relative one'
-      : `npm install ${packageOf(missing)}`
-    return `${importer} imports '${missing}', which is not there: ${advice}`
+      ? 'Node.js ignores the path aliases in tsconfig.json, so use a relative path'
+      : `Run \`npm install ${packageOf(missing)}\``
+    return `${importer} imports '${missing}', which was not found. ${advice}.`
   }
   const folder = dirname(from)
   const target = resolve(folder, missing)
@@ -90,8 +90,8 @@ function notFound(message: string, path: string, full: string): string {
     target.replace(/\.([cm]?)jsx?$/, '.$1ts'),
   ].find(each => each !== target && existsSync(each))
   const written = specifierOf(folder, target)
-  const advice = meant === undefined ? 'check the path' : `write '${specifierOf(folder, meant)}'`
-  return `${importer} imports '${written}', which is not there: ${advice}`
+  const advice = meant === undefined ? 'Check the path' : `Write '${specifierOf(folder, meant)}'`
+  return `${importer} imports '${written}', which was not found. ${advice}.`
 }
 
 const ENDINGS = ['.ts', '.mts', '.cts', '.js', '.mjs', '.cjs', '.json']
@@ -106,9 +106,9 @@ function specifierOf(folder: string, target: string): string {
 function moduleAdvice(message: string, path: string): string {
   // Types are removed before loading, so Node can't tell that the import meant one.
   if (/does not provide an export named/.test(message) && /\.[cm]?ts$/.test(path))
-    return ': if it is a type, write `import type`'
+    return '. If the import is a type, write `import type`.'
   if (!/token 'export'|import statement outside/.test(message) || !/\.[jt]s$/.test(path)) return ''
-  return `: the package.json there makes it CommonJS; name it ${path.replace(/([jt]s)$/, 'm$1')}, or run \`npm pkg set type=module\``
+  return `. The nearest package.json makes this file CommonJS. Rename the file to ${path.replace(/([jt]s)$/, 'm$1')}, or run \`npm pkg set type=module\`.`
 }
 
 /** The place of the error in the user's file: 'handlers.ts:3:12'. */

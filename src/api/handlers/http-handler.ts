@@ -93,7 +93,9 @@ export class HttpHandler {
 
   async #untilOpen(run: HandlerRun): Promise<void> {
     for (let leftMs = this.#openAt - Date.now(); leftMs > 0; leftMs = this.#openAt - Date.now()) {
-      run.log(`${this.#target.url.origin} is busy: waits for ${Math.ceil(leftMs / 1000)} s, as it asks`)
+      run.log(
+        `${this.#target.url.origin} is busy. Waiting ${Math.ceil(leftMs / 1000)} s, as requested by its Retry-After header.`,
+      )
       await sleep(leftMs, undefined, { signal: run.signal })
     }
   }
@@ -123,7 +125,7 @@ export class HttpHandler {
         const failed =
           error instanceof CarillonError
             ? error
-            : new Error(`no answer from ${this.#target.url.origin}: ${textOf(error)}`, { cause: error })
+            : new Error(`No response from ${this.#target.url.origin}: ${textOf(error)}`, { cause: error })
         throw isOnce && isConnected && isRetryable(error) ? new EndUnknown(failed) : failed
       }
     }
@@ -144,9 +146,9 @@ export class HttpHandler {
     let isConnected = false
     let isAnswered = false
     const answer = new Promise<Answer>((resolve, reject) => {
-      const stop = (): void => void request.destroy(new CarillonError('ABORTED', 'the run was aborted'))
+      const stop = (): void => void request.destroy(new CarillonError('ABORTED', 'The run was aborted.'))
       const timer = setTimeout(() => {
-        const why = `${url.origin} has not answered within ${timeoutMs} ms`
+        const why = `${url.origin} did not respond within ${timeoutMs} ms. Check the service, or increase the handler's timeout option.`
         request.destroy(new CarillonError('TIMEOUT', why))
       }, timeoutMs)
       if (signal.aborted) stop()
@@ -203,7 +205,7 @@ export class HttpHandler {
 
   #failure({ status, body }: Answer): Error {
     const reason = body.trim().slice(0, REASON_LENGTH_MAX)
-    const text = `${this.#target.url.origin} answered with HTTP ${status}${reason === '' ? '' : `: ${reason}`}`
+    const text = `${this.#target.url.origin} responded with HTTP ${status}${reason === '' ? '' : `: ${reason}`}`
     const isPassing = status >= 500 || PASSING.includes(status)
     return Object.assign(new Error(text), isPassing ? {} : { retryable: false })
   }
@@ -237,16 +239,19 @@ function resultOf({ headers, body }: Answer): unknown {
     return JSON.parse(body)
   } catch (cause) {
     // It has done the work: again would be no better.
-    throw Object.assign(new Error(`the answer is no JSON, as it says: ${textOf(cause)}`), {
-      retryable: false,
-    })
+    throw Object.assign(
+      new Error(`The response has a JSON content type, but its body is not valid JSON: ${textOf(cause)}`),
+      {
+        retryable: false,
+      },
+    )
   }
 }
 
 function tooLong(): Error {
   const error = new CarillonError(
     'INVALID',
-    `the answer is longer than the ${RESULT_BYTES_MAX} bytes of a result`,
+    `The response exceeds the result limit of ${RESULT_BYTES_MAX} bytes. Return a smaller body.`,
   )
   return Object.assign(error, { retryable: false })
 }

@@ -70,7 +70,7 @@ function tellLost(run: HandlerRun, result: unknown, text: string): void {
   const lost = lostPart(result, text)
   if (lost !== undefined)
     run.log(
-      'carillon: the result is kept as JSON, which has no place for result%s: it is %s',
+      'carillon: Results are stored as JSON, which cannot represent result%s (%s).',
       lost.path,
       lost.found,
     )
@@ -89,7 +89,7 @@ function withSteps(run: HandlerRun, host: ExecutorHost, result: unknown): void {
     // Released programs count on an end where no attempt is left.
     if (run.message.isLast !== true) return steps.holdAtEnd(forgotten)
     const names = forgotten.map(entry => `"${shownName(entry)}"`).join(', ')
-    const why = `the run has done ${names} before, which its handler no longer asks for: put that back and retry the run, or retry it as it is`
+    const why = `The handler returned without calling ${names}, which this run completed earlier. Restore the missing steps and retry the run, or retry with ignoreStepChanges.`
     const error = new CarillonError('STEPS_CHANGED', why)
     steps.fail(error)
     host.ended(run, 'failed', errorText(thrownError(error)), true)
@@ -128,14 +128,14 @@ export function resultText(result: unknown): string | undefined {
     const why = cause instanceof Error ? cause.message : String(cause)
     throw new CarillonError(
       'INVALID',
-      `the handler completed, but its result can't be kept as JSON: ${why}`,
+      `The handler completed, but its result cannot be stored as JSON: ${why}`,
       { cause, field: 'result' },
     )
   }
   if (text === undefined) {
     throw new CarillonError(
       'INVALID',
-      `the handler completed, but its result is a ${typeof result}, which JSON has no place for`,
+      `The handler completed, but its result is a ${typeof result}, which cannot be stored. Return a JSON value.`,
       { field: 'result' },
     )
   }
@@ -143,7 +143,7 @@ export function resultText(result: unknown): string | undefined {
   if (bytes > RESULT_BYTES_MAX) {
     throw new CarillonError(
       'INVALID',
-      `the handler completed, but its result has ${bytes} bytes of JSON; at most ${RESULT_BYTES_MAX} are kept`,
+      `The handler completed, but its result is ${bytes} bytes as JSON, which exceeds the limit of ${RESULT_BYTES_MAX}. Store large data elsewhere and return a reference to it.`,
       { field: 'result' },
     )
   }

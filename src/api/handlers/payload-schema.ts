@@ -75,7 +75,7 @@ function refused(issues: readonly Issue[], name: string, field: string): Carillo
   const rest = issues.length > ISSUES_MAX ? `, and ${issues.length - ISSUES_MAX} more` : ''
   return new CarillonError(
     'INVALID',
-    `${field} is not what the handler "${name}" takes: ${texts.join('; ')}${rest}`,
+    `${field} does not match the schema of handler "${name}": ${texts.join('; ')}${rest}`,
     { field },
   )
 }

@@ -186,7 +186,7 @@ export function checkedFilePlace(given: FileOptions): CheckedFilePlace {
       throw invalid(
         field,
         value,
-        "nothing, as a handler in the user's thread has no bounds: write run: 'thread'",
+        "no value, because this limit cannot be enforced on an inline handler. Remove the option, or write run: 'thread'",
       )
   }
   checkMemory(memoryMb)
@@ -222,9 +222,9 @@ export function checkedHttpPlace(given: HttpOptions): CheckedHttpPlace {
   const { run: _, secret, headers = {}, timeout, ...rest } = optionsOf(given, HTTP_KNOWN)
   const options = handlerOptionsOf(rest)
   if (secret !== undefined && (typeof secret !== 'string' || secret === ''))
-    throw invalid('secret', undefined, 'a text that the service knows, too')
+    throw invalid('secret', undefined, 'a non-empty string that is shared with the service')
   if (typeof headers !== 'object' || headers === null)
-    throw invalid('headers', headers && typeof headers, 'an object of texts')
+    throw invalid('headers', headers && typeof headers, 'an object with string values')
   const { validateHeaderName, validateHeaderValue } = process.getBuiltinModule('node:http')
   for (const [name, value] of Object.entries(headers)) {
     try {
@@ -232,7 +232,11 @@ export function checkedHttpPlace(given: HttpOptions): CheckedHttpPlace {
       validateHeaderValue(name, value)
     } catch {
       // Its value may be a secret.
-      throw invalid(`headers["${name}"]`, undefined, 'a header of HTTP')
+      throw invalid(
+        `headers["${name}"]`,
+        undefined,
+        'a valid HTTP header name and value (the value is not shown)',
+      )
     }
   }
   const timeoutMs = parseDuration(timeout ?? TIMEOUT, 'timeout')
@@ -270,23 +274,32 @@ export function checkedContainerPlace(at: unknown, given: ContainerOptions): Che
   if (!RUNTIMES.includes(runtime)) throw invalid('runtime', runtime, `one of ${RUNTIMES.join(', ')}`)
   const isRunc = runtime === 'runc'
   if (command !== undefined && (!areTexts(command) || command.length === 0))
-    throw invalid('command', command, 'an array of texts: a program, and its arguments')
+    throw invalid('command', command, 'an array of strings: the program, followed by its arguments')
   if (command === undefined && isRunc)
-    throw invalid('command', command, 'an array of texts, as runc has no image that says what to run')
+    throw invalid('command', command, 'an array of strings, because runc has no image with a default command')
   checkMemory(memoryMb)
   if (cpus !== undefined && !(typeof cpus === 'number' && cpus >= CPUS_MIN && Number.isFinite(cpus)))
-    throw invalid('cpus', cpus, `a number from ${CPUS_MIN}`)
+    throw invalid('cpus', cpus, `a number of at least ${CPUS_MIN}`)
   const isNetwork = typeof network === 'boolean' || (typeof network === 'string' && !isRunc && network !== '')
   if (!isNetwork)
     throw invalid('network', network, isRunc ? 'true or false' : 'true, false, or the name of a network')
-  if (typeof env !== 'object' || env === null) throw invalid('env', env && typeof env, 'an object of texts')
+  if (typeof env !== 'object' || env === null)
+    throw invalid('env', env && typeof env, 'an object with string values')
   for (const [name, value] of Object.entries(env)) {
     // Its value may be a secret.
     if (typeof value !== 'string' || value.includes('\0') || !VARIABLE.test(name))
-      throw invalid(`env.${name}`, undefined, 'a text, under a name of letters, digits and _')
+      throw invalid(
+        `env.${name}`,
+        undefined,
+        'a string value (not shown), and a name of letters, digits and _',
+      )
   }
   if (!areTexts(flags) || (isRunc && flags.length > 0))
-    throw invalid('flags', flags, isRunc ? 'none for runc' : 'an array of texts')
+    throw invalid(
+      'flags',
+      flags,
+      isRunc ? 'no flags, because runc does not support them' : 'an array of strings',
+    )
   const image = isRunc ? folderOf(at) : imageOf(at)
   const spec = { runtime, image, command, memoryMb, cpus, network, env, flags }
   return { options, spec, graceMs: checkedGrace(grace) }
@@ -300,7 +313,7 @@ function imageOf(at: unknown): string {
 
 function folderOf(at: unknown): string {
   if (at instanceof URL && at.protocol === 'file:') return fileURLToPath(at)
-  throw invalid('handler', at, 'the folder of a root file system: new URL("./root/", import.meta.url)')
+  throw invalid('handler', at, 'the file URL of a root file system, like new URL("./root/", import.meta.url)')
 }
 
 function areTexts(value: unknown): boolean {

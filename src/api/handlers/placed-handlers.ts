@@ -125,7 +125,7 @@ export class PlacedHandlers {
     if (handlerWorkers === undefined)
       throw new CarillonError(
         'UNSUPPORTED',
-        `handler "${name}" is to run in a ${place.run}, which a ${what} does not do: a node does`,
+        `Handler "${name}" has run: '${place.run}', which this ${what} does not support. Register the handler on a node, or use run: 'inline'.`,
         { field: 'run' },
       )
     const { concurrency = HandlerWorkers.countByDefault, version = 1, broadcast } = options

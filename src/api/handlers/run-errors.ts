@@ -60,7 +60,7 @@ export function thrownError(error: unknown): WireError {
       ...(typeof stderr === 'string' && stderr !== '' ? { stderr } : {}),
     }
   } catch {
-    return { name: 'Error', message: "the handler threw something that can't be read" }
+    return { name: 'Error', message: 'The handler threw a value that cannot be read.' }
   }
 }
 
@@ -100,7 +100,7 @@ export function endError(run: RunView): CarillonError {
   const why = cause === undefined ? '' : `: ${cause.message}`
   return new CarillonError(
     code,
-    `run ${run.id} of "${run.name}" is ${run.state} after ${run.attempt} ${run.attempt === 1 ? 'attempt' : 'attempts'}${why}`,
+    `Run ${run.id} of "${run.name}" ended as ${run.state} after ${run.attempt} ${run.attempt === 1 ? 'attempt' : 'attempts'}${why || '.'}`,
     { cause },
   )
 }

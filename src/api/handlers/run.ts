@@ -236,7 +236,7 @@ export class HandlerRun implements Run {
     if (isOwned) return
     throw new CarillonError(
       'NOT_OWNER',
-      `this attempt of run ${this.idempotencyKey} no longer counts: it was cancelled or has ended, or another has taken its place`,
+      `This attempt of run ${this.idempotencyKey} was cancelled, has finished or was replaced by a newer attempt. Stop working on it.`,
     )
   }
 
@@ -254,9 +254,13 @@ export class HandlerRun implements Run {
     if (this.#ended) return
     const json = JSON.stringify(value) ?? 'null'
     if (json.length > LINE_MAX)
-      throw new CarillonError('INVALID', `progress of ${json.length} characters, at most ${LINE_MAX}`, {
-        field: 'progress',
-      })
+      throw new CarillonError(
+        'INVALID',
+        `progress is ${json.length} characters as JSON, which exceeds the limit of ${LINE_MAX}. Report a smaller value.`,
+        {
+          field: 'progress',
+        },
+      )
     this.#host.progress(this.message.handle, json)
     latestProgress.set(this, json)
   }
@@ -278,20 +282,23 @@ export class HandlerRun implements Run {
     if (this.#ended) {
       throw new CarillonError(
         'CONFLICT',
-        `run ${this.idempotencyKey} has ended: schedule follow-ups before the handler returns`,
+        `Cannot schedule a follow-up, because run ${this.idempotencyKey} has ended. Call run.schedule() before the handler returns.`,
       )
     }
     // What a step has scheduled comes with its result: the step is not done again.
     const step = this.#steps?.current
     const followUps = (step === undefined ? this.#followUps : step.followUps) ?? []
     if (followUps.length >= FOLLOW_UPS_MAX) {
-      throw new CarillonError('TOO_MANY', `a run can schedule ${FOLLOW_UPS_MAX} follow-ups`)
+      throw new CarillonError(
+        'TOO_MANY',
+        `A run can schedule at most ${FOLLOW_UPS_MAX} follow-ups. Use node.schedule() for more tasks.`,
+      )
     }
     const { id, bytes } = this.#host.followUp(this, task, followUps.length, step?.key)
     if (this.#followUpBytes + bytes.length > FOLLOW_UPS_BYTES_MAX) {
       throw new CarillonError(
         'TOO_MANY',
-        `the follow-ups of a run can have ${FOLLOW_UPS_BYTES_MAX} bytes in all: give them less payload, or schedule them from several runs`,
+        `The follow-ups of this run exceed the total limit of ${FOLLOW_UPS_BYTES_MAX} bytes. Use smaller payloads, or schedule the tasks from several runs.`,
       )
     }
     this.#followUpBytes += bytes.length
@@ -376,7 +383,7 @@ class HostOfSteps implements StepsHost {
   warn(text: string): void {
     const { name, message } = this.#run
     this.#host.log(message.handle, JSON.stringify({ at: this.now(), line: `carillon: ${text}` }))
-    this.#host.steps.warn?.(`handler "${name}": ${text}`)
+    this.#host.steps.warn?.(`Handler "${name}": ${text}`)
   }
 
   cancel(reason: Error): void {

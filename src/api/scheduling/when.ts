@@ -78,7 +78,8 @@ export class WhenCalls {
     const changed = waiting.filter(({ id }, i) => given.get(id)?.join() !== before[i]?.join())
     if (changed.length === 0) return
     const older = await this.#parts.older(signal)
-    if (older.length > 0) throw olderNodes(older, 'when', 'would tell nobody of completions')
+    if (older.length > 0)
+      throw olderNodes(older, 'when', 'would not notify dependent tasks of completed runs')
     for (const task of changed) {
       const circle = await circleOf(task.id, async id => (given.has(id) ? given.get(id) : storedOf(id)))
       if (circle !== undefined)
@@ -93,7 +94,7 @@ export class WhenCalls {
       if (clock.monotonic() >= until)
         throw new CarillonError(
           'NOT_DURABLE',
-          `task "${id}" is made, but the nodes of the tasks that it waits for have not confirmed that: what completes before they do may not count. Repeat the call`,
+          `Task "${id}" was created, but the nodes that own its dependencies have not confirmed it yet. Dependencies that complete before then may be overlooked. Repeat the call.`,
         )
       await sleep(clock, backoffMs(PAUSES, pauses), signal)
     }

@@ -72,7 +72,7 @@ export function childrenPlan(
 ): ChildrenPlan {
   const checked = optionsOf(options, ['name', 'until', 'detached', 'added'])
   const { name = 'all', until = 'all', detached = false } = checked
-  if (checkStepName(name, 'name').includes('/')) throw invalid('name', name, 'a text without a slash')
+  if (checkStepName(name, 'name').includes('/')) throw invalid('name', name, 'a string without a slash')
   if (!['all', 'first-failure', 'settled'].includes(until))
     throw invalid('until', until, "one of 'all', 'first-failure', 'settled'")
   if (!Array.isArray(tasks) || tasks.length > FOLLOW_UPS_MAX)
@@ -267,7 +267,7 @@ export class ChildGroups {
     const failed = ends.filter(end => end?.state === 'failed')
     if (failed[0] === undefined) return ends.map(end => valueIn(end?.body ?? NO_BODY))
     const cause = errorIn(failed[0].body)
-    const text = `${failed.length} of ${children.length} child tasks failed, the first with: ${cause.message}`
+    const text = `${failed.length} of ${children.length} child tasks failed. First error: ${cause.message}`
     throw new CarillonError('RUN_FAILED', text, { cause })
   }
 

@@ -111,7 +111,7 @@ export class Rehearsal {
         run: runIdOf(id, life, firstLife, run.instant),
         name,
         ...(handler === undefined
-          ? { verdict: 'unknown' as const, text: `as there is no handler ${name} among these` }
+          ? { verdict: 'unknown' as const, text: `because handler ${name} was not provided` }
           : await this.#enter(handler, record, run, pieces)),
       })),
     )
@@ -151,7 +151,7 @@ export class Rehearsal {
     const timer = clock.setTimer(ENTRY_MS, () =>
       end({
         verdict: 'unknown',
-        text: `as the handler was still at work outside of steps after ${ENTRY_MS / 1000} s`,
+        text: `because the handler was still executing code outside of steps after ${ENTRY_MS / 1000} s`,
       }),
     )
     const end = (found: Found): void => {
@@ -221,18 +221,24 @@ function outlookOf(run: HandlerRun): Found {
   if (doubtful !== undefined) return { verdict: 'held', text: holdText(doubtOf(doubtful)) }
   if (left.length === 0 || at === '') return GOES_ON
   const names = namesText(reasonOf('end', at, left))
-  if (!isNew) return { verdict: 'held', text: `after '${at}' (without ${names})` }
-  return { verdict: 'unknown', text: `beyond the new '${at}' (is ${names} still to come?)` }
+  if (!isNew) return { verdict: 'held', text: `after '${at}' (the handler no longer calls ${names})` }
+  return {
+    verdict: 'unknown',
+    text: `beyond the new step '${at}' (make sure that the handler still calls ${names})`,
+  }
 }
 
 function failureOf(json: string): Found {
   const { message = '', stack = '' } = JSON.parse(json) as Partial<WireError>
   if (!`${message} ${stack}`.includes(KEPT_FROM))
     return { verdict: 'fails', text: `with: ${message.slice(0, 200)}` }
-  return { verdict: 'unknown', text: 'as the handler writes, connects or starts a program outside of steps' }
+  return {
+    verdict: 'unknown',
+    text: 'because the handler writes files, opens connections or starts programs outside of steps',
+  }
 }
 
-const WORDS = { held: 'would be held', fails: 'would fail', unknown: 'could not be followed' } as const
+const WORDS = { held: 'would be blocked', fails: 'would fail', unknown: 'could not be checked' } as const
 
 export class CheckTally {
   #runs = 0
@@ -266,9 +272,11 @@ export class CheckTally {
     const parts = [...alike].map(
       ([words, each]) => `${each.reduce((sum, { count }) => sum + count, 0)} ${words}`,
     )
-    const all = [`${goOn} ${goOn === 1 ? 'goes' : 'go'} on`, ...parts].join(', ')
+    const all = [`${goOn} would continue`, ...parts].join(', ')
     const text =
-      runs === 0 ? 'no run with steps waits' : `${runs} ${runs === 1 ? 'run waits' : 'runs wait'}: ${all}`
+      runs === 0
+        ? 'No unfinished runs have stored steps.'
+        : `${runs} unfinished ${runs === 1 ? 'run' : 'runs'}: ${all}`
     const ok = findings.every(({ verdict }) => verdict === 'unknown')
     return { ok, runs, goOn, findings, text: printable(text) }
   }

@@ -139,7 +139,7 @@ export class RunSteps {
     if (step === undefined) return
     const error = new CarillonError(
       'INVALID',
-      `${what}${name} begins within step "${firstKey(step.key)}", which is kept as a whole: let it begin before or after that`,
+      `Cannot start ${what}${name} inside step "${firstKey(step.key)}", because steps cannot be nested. Move the call before or after that step.`,
     )
     throw Object.assign(error, { retryable: false })
   }
@@ -149,7 +149,7 @@ export class RunSteps {
   step<T>(name: string, fn: StepFunction<T>, options?: StepOptions<T>): Promise<T> {
     this.#checkOutside('step ', name)
     checkStepName(name, 'name')
-    if (typeof fn !== 'function') throw invalid('fn', fn, 'a function that does the step')
+    if (typeof fn !== 'function') throw invalid('fn', fn, 'a function that executes the step')
     const plan = planOf(options)
     if (plan.always) this.#cleanUp?.cleansUp()
     return this.#inBranch('step', name, '', () => {

@@ -200,7 +200,7 @@ export class StepCalls {
         timer = host.setTimer(timeoutMs, () => {
           const error = new CarillonError(
             'TIMEOUT',
-            `step "${firstKey(key)}" did not end within ${timeoutMs} ms`,
+            `Step "${firstKey(key)}" timed out after ${timeoutMs} ms.`,
           )
           controller.abort(error)
           reject(error)

@@ -80,7 +80,7 @@ export class StepLog {
     throw Object.assign(
       new CarillonError(
         'TOO_MANY',
-        `the run has kept ${lack}: keep less of each, or go on anew with run.restart(payload)`,
+        `The run has stored ${lack}. Store less data, or start over with run.restart(payload).`,
       ),
       { retryable: false },
     )

@@ -14,18 +14,20 @@ export function bodyOf(value: unknown): Uint8Array {
     text = JSON.stringify(value)
   } catch (cause) {
     throw notKept(
-      `can't be written as JSON: ${cause instanceof Error ? cause.message : String(cause)}`,
+      `cannot be stored as JSON: ${cause instanceof Error ? cause.message : String(cause)}`,
       cause,
     )
   }
-  if (text === undefined) throw notKept(`is a ${typeof value}, which JSON has no place for`)
+  if (text === undefined) throw notKept(`is a ${typeof value}, which cannot be stored. Return a JSON value.`)
   const body = Buffer.from(text)
   if (body.length <= STEP_BYTES_MAX) return body
-  throw notKept(`has ${body.length} bytes of JSON; at most ${STEP_BYTES_MAX} are kept`)
+  throw notKept(
+    `is ${body.length} bytes as JSON, which exceeds the limit of ${STEP_BYTES_MAX}. Store large data elsewhere and return a reference to it.`,
+  )
 }
 
 function notKept(why: string, cause?: unknown): CarillonError {
-  const error = new CarillonError('INVALID', `the step is done, but its result ${why}`, {
+  const error = new CarillonError('INVALID', `The step completed, but its result ${why}`, {
     cause,
     field: 'result',
   })
@@ -54,7 +56,10 @@ export function errorIn(body: Uint8Array): Error {
   return rebuilt(body.length === 0 ? GIVEN_UP : (valueIn(body) as StepError))
 }
 
-const GIVEN_UP: WireError = { name: 'Error', message: 'it was given up' }
+const GIVEN_UP: WireError = {
+  name: 'Error',
+  message: 'The step or child task was abandoned before it finished.',
+}
 
 function rebuilt({ fields, cause, ...wire }: StepError): Error {
   const { name, code, message, retryable } = wire

@@ -36,7 +36,7 @@ interface UndoParts {
 
 const TRIES = 3
 const RETRY_MS = 1000
-const UNTOLD = 'its handler did not come to it'
+const UNTOLD = 'the handler did not reach this step during replay'
 
 export class UndoSteps {
   readonly #parts: UndoParts

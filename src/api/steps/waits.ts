@@ -136,7 +136,7 @@ export class Waits {
           log.receive(entry, message)
           resolve(valueIn(message.body) as T)
         } else if (host.now() >= entry.at)
-          reject(log.fail(entry, timeoutError(`no message "${names.at(-1)}" came in time`)))
+          reject(log.fail(entry, timeoutError(`Timed out waiting for message "${names.at(-1)}".`)))
         else return false
         return true
       })

@@ -79,7 +79,8 @@ export class LeasedRuns implements WorkerCalls {
       if (!isQueue(handler, part => NAME_PATTERN.test(part))) checkName(handler, `handlers[${i}]`)
     const waitMs = within(options.wait ?? WAIT, 'wait', 0, WAIT_MS_MAX)
     const leaseMs = within(options.lease ?? LEASE, 'lease', LEASE_MS_MIN, LEASE_MS_MAX)
-    if (this.#isClosing) throw new CarillonError('CLOSED', 'the node is closing: ask another')
+    if (this.#isClosing)
+      throw new CarillonError('CLOSED', 'The node is closing. Fetch runs from another node.')
     const worker = this.#workerOf(name)
     const over = new AbortController()
     const timer = this.#parts.clock.setTimer(waitMs, () => over.abort())
@@ -138,7 +139,7 @@ export class LeasedRuns implements WorkerCalls {
   #end({ lease, result, error, returned = false, log = [] }: RunEnd): CarillonError | undefined {
     const leased = this.#held.get(lease)?.leased
     if (leased === undefined)
-      return this.#ended.has(lease) ? undefined : leaseLost(lease, 'its lease is over')
+      return this.#ended.has(lease) ? undefined : leaseLost(lease, 'the lease expired')
     for (const line of log) leased.run.log('%s', line)
     const { over } = leased
     if (returned) this.#take(lease, 'unstarted')
@@ -171,7 +172,10 @@ export class LeasedRuns implements WorkerCalls {
     const known = this.#workers.get(name)
     if (known !== undefined) return known
     if (this.#workers.size >= WORKERS_MAX)
-      throw new CarillonError('TOO_MANY', `${WORKERS_MAX} workers fetch from this node: ask another`)
+      throw new CarillonError(
+        'TOO_MANY',
+        `This node already serves ${WORKERS_MAX} HTTP workers, the maximum. Fetch runs from another node.`,
+      )
     const { connect, ...parts } = this.#parts
     const worker = new PullWorker(name, {
       ...parts,
@@ -201,15 +205,18 @@ export class LeasedRuns implements WorkerCalls {
 
 const OVER_TEXT: Readonly<Record<string, string>> = {
   cancelled: 'the run was cancelled',
-  timeout: 'it has taken longer than its timeout',
+  timeout: 'the run timed out',
   replaced: 'the task was replaced',
   overlap: 'the next occurrence of the task was due',
   closing: 'the node is closing',
-  elsewhere: 'the run has ended at another node',
+  elsewhere: 'the run finished on another node',
 }
 
 function leaseLost(lease: string, why: string): CarillonError {
-  return new CarillonError('LEASE_LOST', `the attempt ${lease} no longer counts: ${why}`)
+  return new CarillonError(
+    'LEASE_LOST',
+    `Lease ${lease} is no longer valid, because ${why}. Stop working on this run.`,
+  )
 }
 
 function within(value: string | number, field: string, min: number, max: number): number {

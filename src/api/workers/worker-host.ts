@@ -111,7 +111,10 @@ if (parentPort !== null) {
 } else {
   const [, , spec] = process.argv
   if (spec === undefined)
-    throw new CarillonError('UNSUPPORTED', 'worker-host is started by a node, not by itself')
+    throw new CarillonError(
+      'UNSUPPORTED',
+      'worker-host cannot be run directly. A node starts it automatically.',
+    )
   const input = new Socket({ fd: INPUT, readable: true, writable: false })
   // The node is gone, or done with this worker.
   input.once('close', () => process.exit())
