@@ -10,7 +10,7 @@ test.each<[string, object]>([
 })
 
 test.each<[string, RegExp]>([
-  ['[fe80::1%eth0]:7410', /without the name of an interface/],
+  ['[fe80::1%eth0]:7410', /Remove the interface name/],
   ['127.0.0.1', /host and port, like '127.0.0.1:7410'/],
   ['7410', /host and port, like/],
   ['127.0.0.1:65536', /host and port, like/],

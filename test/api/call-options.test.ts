@@ -32,11 +32,11 @@ test.each<[unknown, RegExp]>([
   [[], /^options is \[\]/],
   [
     new AbortController().signal,
-    /^options is an AbortSignal\. Expected an object with it: write \{ signal \}/,
+    /^options is an AbortSignal\. Expected an options object\. Write \{ signal \}/,
   ],
   [
     { signal: new AbortController() },
-    /^signal is an AbortController\. Expected its signal: write controller.signal/,
+    /^signal is an AbortController\. Expected an AbortSignal\. Write controller.signal/,
   ],
   [{ signal: 5000 }, /^signal is 5000\. Expected an AbortSignal, like AbortSignal.timeout\(5000\)/],
   [{ signal: null }, /^signal is null\. Expected an AbortSignal/],
@@ -44,7 +44,7 @@ test.each<[unknown, RegExp]>([
   [{ timeout: 5 }, /^timeout is not a known option: .* write signal: AbortSignal.timeout\(5000\)/],
   [
     { payload: 5, priority: 1 },
-    /^payload is not a known option: it belongs to the task: .*\. priority is not a known option: it belongs/,
+    /^payload is not a known option: it is a task option, .*\. priority is not a known option: it is a task option/,
   ],
 ])('options of a call: %o', (options, message) => {
   expect(refusal(() => optionsOf(options as object, ['signal' as never]))).toMatch(message)
@@ -67,8 +67,8 @@ describe('of a handler', () => {
     [{ concurrency: Number.POSITIVE_INFINITY }, /^concurrency is Infinity/],
     [{ Concurrency: 3 }, /^Concurrency is not a known option. Did you mean concurrency\?/],
     [{ teamSize: 3 }, /^teamSize is not a known option: write concurrency/],
-    [{ attempts: 3 }, /^attempts is not a known option: it belongs to the task/],
-    [{ retry: 3 }, /^retry is not a known option: it belongs to the task/],
+    [{ attempts: 3 }, /^attempts is not a known option: it is a task option/],
+    [{ retry: 3 }, /^retry is not a known option: it is a task option/],
   ])('%o', (options, message) => {
     expect(refusal(() => handlerOptionsOf(options as object))).toMatch(message)
   })

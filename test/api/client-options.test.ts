@@ -9,7 +9,7 @@ test('a client that reaches nobody is told where it tried, and can be given up b
   const join = [`127.0.0.1:${await freePort()}`]
   await expect(createClient({ join, mesh, waitMs: 300 })).rejects.toMatchObject({
     code: 'NOT_CONNECTED',
-    message: expect.stringContaining(`${join[0]} (nobody listens there)`),
+    message: expect.stringContaining(`${join[0]} (connection refused)`),
   })
   const signal = AbortSignal.timeout(300)
   await expect(createClient({ join, mesh, signal })).rejects.toMatchObject({ code: 'ABORTED' })
@@ -18,8 +18,8 @@ test('a client that reaches nobody is told where it tried, and can be given up b
 describe('a wrong option of a client', () => {
   const join = ['127.0.0.1:7400']
   test.each<[string, object, string, string]>([
-    ['no addresses', {}, 'join', 'an array of addresses of nodes, or of one join token'],
-    ['an empty list', { join: [] }, 'join', '1 to 100 addresses'],
+    ['no addresses', {}, 'join', 'an array of node addresses, or an array with one join token'],
+    ['an empty list', { join: [] }, 'join', '1 to 100 node addresses'],
     ['what is no address', { join: ['a b'] }, 'join[0]', 'host and port'],
     ['port 0', { join: ['127.0.0.1:0'] }, 'join[0]', 'the port that the node listens on'],
     [
@@ -28,10 +28,20 @@ describe('a wrong option of a client', () => {
       'token',
       'Copy the complete output of `carillon token`',
     ],
-    ['a token and an address', { join: ['crl1.what', ...join] }, 'join', 'one join token alone'],
-    ['a token and a secret', { join: ['crl1.what'], mesh: { secret: SECRET } }, 'mesh.secret', 'none beside'],
+    ['a token and an address', { join: ['crl1.what', ...join] }, 'join', 'only the join token'],
+    [
+      'a token and a secret',
+      { join: ['crl1.what'], mesh: { secret: SECRET } },
+      'mesh.secret',
+      'no secret when joining',
+    ],
     ['no secret', { join }, 'mesh.secret', 'join with a token'],
-    ['a variable that is not set', { join, mesh: { secret: undefined } }, 'mesh.secret', 'the environment'],
+    [
+      'a variable that is not set',
+      { join, mesh: { secret: undefined } },
+      'mesh.secret',
+      'an environment variable',
+    ],
     ['a short secret', { join, mesh: { secret: 'short' } }, 'mesh.secret', '16 characters'],
     [
       'an option of nodes',

@@ -36,8 +36,8 @@ test('a recurring task that each start adds again is told, once a start', async 
   await start([REPORT], 1)
   await start([REPORT], 2)
   expect(lines).toEqual([
-    '"report" is scheduled 2 times alike, as its tasks have no id: give it one, so that a start finds it again',
-    '"report" is scheduled 3 times alike, as its tasks have no id: give it one, so that a start finds it again',
+    'Recurring task "report" is scheduled 2 times with the same schedule and payload. Give the task an id so that restarts do not duplicate it, and cancel the duplicates.',
+    'Recurring task "report" is scheduled 3 times with the same schedule and payload. Give the task an id so that restarts do not duplicate it, and cancel the duplicates.',
   ])
 })
 

@@ -10,7 +10,7 @@ test('the whole text of a MESH_SECRET is taken for the secrets in it', () => {
     SECRET,
     'the secret before it',
   ])
-  expect(() => secretsOf('{"mesh":"carillon","sec')).toThrow('the whole text of the file')
+  expect(() => secretsOf('{"mesh":"carillon","sec')).toThrow('the full contents of the file')
 })
 
 test('a secret with a line end behind it is known without it, too', () => {

@@ -3,7 +3,7 @@ import { checkHandlers } from '../../src/api/node-options.ts'
 
 const mail = (): void => undefined
 
-test('functions by their names are taken, also those of a module', async () => {
+test('functions by name are taken, also those of a module', async () => {
   for (const handlers of [
     undefined,
     {},
@@ -19,8 +19,8 @@ class Jobs {
 }
 
 test.each<[unknown, RegExp]>([
-  [new Map([['mail', mail]]), /^handlers is a Map\. Expected an object of functions by their names/],
-  [new Jobs(), /^handlers is a Jobs\. Expected an object of functions/],
+  [new Map([['mail', mail]]), /^handlers is a Map\. Expected a plain object of functions by name/],
+  [new Jobs(), /^handlers is a Jobs\. Expected a plain object of functions/],
   [{ mail: 'mail' }, /^handlers\["mail"\] is "mail"\. Expected a function/],
   [{ email: { send: mail } }, /^handlers\["email"\] is .*\. Expected a function/],
   [{ 'a b': mail }, /^handlers\["a b"\] is "a b"\. Expected 1 to 200 letters/],

@@ -44,8 +44,8 @@ describe('a run that failed for good', () => {
     warnings.event(failing(1))
     warnings.event(failing(12))
     expect(lines).toEqual([
-      'run mail@17 of "mail" has failed for good after 5 attempts: Error: no\\nluck',
-      'run mail@17 of "mail" has failed for good after 5 attempts: Error: no\\nluck (11 more of this name since the last such line)',
+      'Run mail@17 of "mail" failed permanently after 5 attempts: Error: no\\nluck',
+      'Run mail@17 of "mail" failed permanently after 5 attempts: Error: no\\nluck (11 more of this handler\'s runs failed since the last warning)',
     ])
   })
 
@@ -66,7 +66,9 @@ describe('a name without a handler', () => {
     await pass(HANDLER_MS)
     warnings.event(waiting(4))
     await pass(HANDLER_MS)
-    expect(lines).toEqual(['no process has a handler "mail": 3 runs wait for it'])
+    expect(lines).toEqual([
+      'No process has registered handler "mail", and 3 runs are waiting for it. Register the handler, or check the task\'s name.',
+    ])
   })
 
   test('is not told if a handler comes soon', async () => {
@@ -96,8 +98,8 @@ describe('missing copies', () => {
     warnings.event(member('live'))
     await pass(COPIES_MS)
     expect(lines).toEqual([
-      '50% of all tasks have too few replicas, as node 12345678 at 10.0.0.2:7400 is away',
-      'all tasks have all their copies again',
+      '50% of all tasks have too few replicas. Unreachable nodes: 12345678 at 10.0.0.2:7400.',
+      'All tasks are fully replicated again.',
     ])
   })
 
@@ -125,7 +127,7 @@ test('a mesh that takes no work after a while says so, with what is missing', as
   missing = undefined
   warnings.lookForMesh()
   await pass(READY_MS)
-  expect(lines).toEqual(['the mesh takes no work yet, and calls wait: of 3 expected nodes 1 is here'])
+  expect(lines).toEqual(['The mesh is not ready yet, so calls are waiting: of 3 expected nodes 1 is here'])
 })
 
 test('refused nodes, a full disk and a dead engine are reported, the first of them once', () => {
@@ -136,7 +138,7 @@ test('refused nodes, a full disk and a dead engine are reported, the first of th
   warnings.event({ type: 'stopped', error: { name: 'Error', message: 'the disk failed' } })
   expect(lines).toEqual([
     'OTHER_MESH: a line',
-    'the disk is full, or too many files are open: no new work is taken until that has passed',
-    'the engine stopped: the disk failed. Nothing of this node runs any more',
+    'This node is temporarily rejecting new tasks: the disk is full, or too many files are open',
+    'The scheduler engine stopped, so this node runs no more tasks: the disk failed',
   ])
 })

@@ -75,9 +75,12 @@ test('check tells what new handlers would do, of a node and of its export', asyn
     const held = await cli('check', renamed, ...from)
     expect([held.code, held.out.split('\n')[0]]).toEqual([
       1,
-      `3 runs wait: 0 go on, 3 would be held ${renameText('charge card', 'charge')}`,
+      `3 unfinished runs: 0 would continue, 3 would be blocked ${renameText('charge card', 'charge')}`,
     ])
-    expect(await cli('check', told, ...from)).toEqual({ code: 0, out: '3 runs wait: 3 go on\n' })
+    expect(await cli('check', told, ...from)).toEqual({
+      code: 0,
+      out: '3 unfinished runs: 3 would continue\n',
+    })
   }
   expect((await cli('check', handlers('removed', "await run.waitFor('packed')"))).out).toContain(
     "held after 'packed' (without 'charge')",
@@ -108,7 +111,10 @@ test('check --app finds the handlers that an application registers, and leaves i
       bootstrap()`,
     )
   const inserted = app("await run.step('screen', () => 1); await run.step('charge', () => 1)")
-  expect(await cli('check', inserted, '--app')).toEqual({ code: 0, out: '3 runs wait: 3 go on\n' })
+  expect(await cli('check', inserted, '--app')).toEqual({
+    code: 0,
+    out: '3 unfinished runs: 3 would continue\n',
+  })
   expect(await cli('check', app("await run.step('pay', () => 1)"), '--app')).toEqual({
     code: 1,
     out: expect.stringContaining(renameText('pay', 'charge')),
@@ -130,16 +136,16 @@ test('no effect of a handler leaves it, within steps or outside', async () => {
     for (const each of [asks, handlers('writes', write)])
       expect(await cli('check', each)).toMatchObject({
         code: 0,
-        out: expect.stringContaining('3 could not be followed as the handler writes'),
+        out: expect.stringContaining('3 could not be checked because the handler writes'),
       })
     const steps = handlers(
       'steps',
       `run.schedule({ name: 'order' }); await run.step('charge', () => 1); await run.step('new', () => ${write})`,
     )
-    expect((await cli('check', steps, '--with-effects')).out).toBe('3 runs wait: 3 go on\n')
+    expect((await cli('check', steps, '--with-effects')).out).toBe('3 unfinished runs: 3 would continue\n')
     expect([requests, existsSync(path), (await Array.fromAsync(node.tasks())).length]).toEqual([0, false, 3])
     expect([(await cli('check', asks, '--with-effects')).out, requests]).toEqual([
-      '3 runs wait: 3 go on\n',
+      '3 unfinished runs: 3 would continue\n',
       3,
     ])
   } finally {

@@ -107,6 +107,6 @@ describe('a real mesh', () => {
     const nowhere = await carillon(['ls', '--join', 'a b'], options)
     expect([nowhere.code, nowhere.err]).toEqual([2, expect.stringContaining('join[0] is "a b"')])
     const nobody = await carillon(['ls', '--join', `127.0.0.1:${await freePort()}`], options)
-    expect([nobody.code, nobody.err]).toEqual([3, expect.stringContaining('(nobody listens there)')])
+    expect([nobody.code, nobody.err]).toEqual([3, expect.stringContaining('(connection refused)')])
   })
 })

@@ -180,25 +180,33 @@ describe.concurrent('an error at the start is one line, without a stack trace', 
     [
       'package.mjs',
       "import 'not-there-package'\n",
-      /imports 'not-there-package', which is not there: npm install not-there-package/,
+      /imports 'not-there-package', which was not found\. Run `npm install not-there-package`/,
     ],
     [
       'throws.mjs',
       'throw new TypeError("no\\nway")\n',
-      /throws\.mjs:1:7 threw while it was loaded: TypeError: no/,
+      /throws\.mjs:1:7 threw an error while loading: TypeError: no/,
     ],
     ['empty.mjs', 'export const a = 1\n', /exports no handlers/],
-    ['util.ts', "import './util'\n", /util\.ts imports '\.\/util', which is not there: write '\.\/util\.ts'/],
+    [
+      'util.ts',
+      "import './util'\n",
+      /util\.ts imports '\.\/util', which was not found\. Write '\.\/util\.ts'/,
+    ],
     [
       'built.ts',
       "import './built.js'\n",
-      /imports '\.\/built\.js', which is not there: write '\.\/built\.ts'/,
+      /imports '\.\/built\.js', which was not found\. Write '\.\/built\.ts'/,
     ],
-    ['alias.ts', "import '@/util'\n", /imports '@\/util', .*: Node knows no paths of a tsconfig\.json/],
+    [
+      'alias.ts',
+      "import '@/util'\n",
+      /imports '@\/util', .*\. Node\.js ignores the path aliases in tsconfig\.json/,
+    ],
     [
       'type.ts',
       "import { T } from './type.ts'\nexport type T = 1\n",
-      /: if it is a type, write `import type`/,
+      /\. If the import is a type, write `import type`/,
     ],
   ])('handlers that are wrong, where and what: %s', async (name, text, why) => {
     await refused(['up', '--memory', '--http', 'off', '--handlers', await handlers(name, text)], 2, why)

@@ -283,7 +283,7 @@ describe('runs', () => {
     expect(engine.isClosed).toBe(true)
     expect(await refusal(bed.client.schedule({ name: 'x' }))).toMatchObject({
       code: 'CLOSED',
-      message: 'the client was closed',
+      message: 'The client was closed.',
     })
     expect(bed.process.clock.pending).toBe(0)
   })
@@ -307,10 +307,10 @@ describe('without a gateway', () => {
     const join = [bed.node(0).address, bed.node(1).address, 'nowhere']
     const { code, message } = await refused(bed.open({ join, waitMs: 6000 }))
     expect(code).toBe('NOT_CONNECTED')
-    expect(message).toContain('no node of the mesh answered for 6000 ms')
-    expect(message).toContain(`${bed.node(0).address} (nobody listens there)`)
-    expect(message).toContain(`${bed.node(1).address} (no answer in time)`)
-    expect(message).toContain('nowhere (it cannot be reached)')
+    expect(message).toContain('No node of the mesh responded for 6000 ms')
+    expect(message).toContain(`${bed.node(0).address} (connection refused)`)
+    expect(message).toContain(`${bed.node(1).address} (connection timed out)`)
+    expect(message).toContain('nowhere (host unreachable)')
   })
 
   test('a start ends with the reason as soon as nobody there lets it in', async () => {
@@ -352,7 +352,7 @@ describe('without a gateway', () => {
     expect(bed.answers.size).toBe(1)
     const { code, message } = await bed.done(second)
     expect(code).toBe('NOT_CONNECTED')
-    expect(message).toContain(`${bed.node(0).address} (nobody listens there)`)
+    expect(message).toContain(`${bed.node(0).address} (connection refused)`)
   })
 
   test('what does not fit is refused as too many', async () => {

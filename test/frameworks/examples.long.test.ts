@@ -150,7 +150,7 @@ describe.each(Object.entries(EXAMPLES))('%s', { timeout: LONG_MS }, (name, handl
     }
     await expect.poll(afterEdit, PATIENT).toEqual(['told bob', 'told cy', 'told di'])
     // A second node would find the data directory locked.
-    expect(app.output()).not.toMatch(/STORE_LOCKED|has other options|carillon: undefined/)
+    expect(app.output()).not.toMatch(/STORE_LOCKED|with different options|carillon: undefined/)
   })
 })
 

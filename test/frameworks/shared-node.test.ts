@@ -28,7 +28,7 @@ test('the handlers of the newest copy run, also when a former one is called agai
   expect([await say(first), await say(copy('new')), await say(first)]).toEqual(['old', 'new', 'new'])
   expect(lines).toEqual([])
   expect(await say(copy('newest', 6))).toBe('newest')
-  expect(lines).toEqual([expect.stringContaining('has other options')])
+  expect(lines).toEqual([expect.stringContaining('with different options')])
 })
 
 test('a start that has failed is tried again; a closed node is not started again', async () => {

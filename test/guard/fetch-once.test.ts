@@ -107,7 +107,7 @@ test('an answer that does not come is given up, and asked for again', async () =
   const other = newRun()
   server.plan(other.idempotencyKey, ['silent'])
   await expect(fetchOnce(other, server.url, { timeout: 100, repeatFor: 0 })).rejects.toThrow(
-    'no answer within 100 ms',
+    'did not respond within 100 ms',
   )
 })
 

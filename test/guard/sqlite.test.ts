@@ -77,7 +77,7 @@ test('refuses what would drop the work, or do it without a guard', async () => {
   expect(() => once(db, { idempotencyKey: '' })).toThrow(/idempotencyKey/)
   await expect(Promise.resolve(once(undefined as never, run))).rejects.toThrow(/transaction/)
   // As $executeRaw of Prisma answers: how many rows, but not which.
-  await expect(once(() => 1, run)).rejects.toThrow(/rows .*\$queryRaw/)
+  await expect(once(() => 1, run)).rejects.toThrow(/rows, .*\$queryRaw/)
   await expect(once(() => [], run)).rejects.toThrow(/rows/)
   db.exec('rollback')
 })

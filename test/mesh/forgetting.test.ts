@@ -158,5 +158,5 @@ test('the option is a duration of a minute or more', () => {
   const settings = (forgetAfter: string | number) =>
     meshSettings({ listen: '127.0.0.1', mesh: { forgetAfter } })
   expect(settings('10m')?.forgetAfterMs).toBe(600_000)
-  expect(() => settings(600)).toThrow(/mesh\.forgetAfter.*a minute or more/)
+  expect(() => settings(600)).toThrow(/mesh\.forgetAfter.*at least 1 minute/)
 })

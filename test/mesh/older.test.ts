@@ -29,7 +29,7 @@ test('a backfill is refused, whichever node owns the task', async () => {
     await bed.done(node.schedule({ id: `t${i}`, name: 'work', every: '1h' }))
     await expect(bed.done(node.backfill(`t${i}`, { since: '1d' }))).rejects.toMatchObject({
       code: 'CONFLICT',
-      message: expect.stringMatching(/(?:without|does not support) backfills.* upgrade all nodes first\.?$/i),
+      message: expect.stringMatching(/does not support backfills.* Upgrade all nodes first\.$/),
     })
   }
 })

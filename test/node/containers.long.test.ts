@@ -86,11 +86,11 @@ describe.runIf(canRunContainers())('a handler in a container', () => {
   test('fails by its exit code, and for good if that says so', async () => {
     await add('fail', 'echo first >&2; echo no such customer >&2; exit 3')
     await add('refuse', 'echo not a number >&2; exit 65')
-    expect((await ran('fail')).error?.message).toBe('the container ended with exit code 3: no such customer')
+    expect((await ran('fail')).error?.message).toBe('The container exited with code 3: no such customer')
     const refused = await ran('refuse', { retry: { max: 5, base: 1 } })
     expect([refused.attempt, refused.error?.message]).toEqual([
       1,
-      'the container refused its payload (exit code 65): not a number',
+      'The container rejected its payload (exit code 65): not a number',
     ])
   })
 
@@ -225,7 +225,7 @@ esac
     expect((await ran('missing')).error?.message).toBe(
       'docker could not run the container: Unable to find image',
     )
-    expect((await ran('big')).error?.message).toMatch(/exit code 137 .*more than its 64 MB/)
+    expect((await ran('big')).error?.message).toMatch(/code 137 .*exceeding its memory limit of 64 MB/)
   })
 
   test('are not left at an image that they still fetch when the run is over', async () => {
@@ -256,7 +256,7 @@ esac
     refused('image', { grace: 'soon' }, 'grace')
     const nowhere = pathToFileURL(join(folder, 'nowhere/'))
     const inNothing = handlerAt(nowhere, { run: 'container', runtime: 'runc', command: ['sh'] })
-    await expect(node.handle('nowhere', inNothing)).rejects.toThrow('there is no folder')
+    await expect(node.handle('nowhere', inNothing)).rejects.toThrow(/root file system .* does not exist/)
     vi.stubEnv('PATH', folder)
     const here = handlerAt('image', { run: 'container', runtime: 'podman' })
     await expect(node.handle('here', here)).rejects.toThrow('podman is not installed')

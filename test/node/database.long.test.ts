@@ -31,10 +31,10 @@ const SERVERS = [
 
 describe.concurrent('the option store', () => {
   test.for([
-    ['mysql://ann:hidden@host/name', 'store is a URL of mysql: allowed is'],
-    ['ann:hidden@host', 'store is no URL'],
+    ['mysql://ann:hidden@host/name', 'store is a URL with the unsupported scheme mysql. Expected'],
+    ['ann:hidden@host', 'store is not a URL'],
     [{ password: 'hidden' }, 'store is of type object'],
-    [undefined, 'was it to come from the environment?'],
+    [undefined, 'If the value comes from an environment variable'],
   ])('is refused without what it hides: %o', async ([store, message], { expect }) => {
     const refused = createNode({ store: store as string })
     await expect(refused).rejects.toMatchObject({ code: 'INVALID', field: 'store' })
@@ -151,7 +151,7 @@ describe.runIf(hasPostgres).concurrent('a node over PostgreSQL', () => {
       message: expect.stringContaining('The change is buffered in memory'),
     })
     await expect(node.schedule({ name: 'work' })).rejects.toMatchObject({ code: 'STORE_UNREACHABLE' })
-    expect(told[0]).toMatch(/^Storage error at postgres:.* no new work is taken until that has passed$/)
+    expect(told[0]).toMatch(/^This node is temporarily rejecting new tasks: Storage error at postgres:/)
     proxy.isClosed = false
     const again = (): Promise<string> =>
       node.schedule({ name: 'work' }).then(
@@ -290,7 +290,9 @@ describe.runIf(hasPostgres).concurrent('an error that nobody knows', () => {
     const told: string[] = []
     fail()
     const starting = createNode({ store, log: line => told.push(line) })
-    await expect.poll(() => told).toEqual([expect.stringMatching(/no room in the pool: the start waits/)])
+    await expect
+      .poll(() => told)
+      .toEqual([expect.stringMatching(/^Startup is waiting and will retry: .*no room in the pool/)])
     goOn()
     const node = await starting
     onTestFinished(() => node.close())
@@ -304,8 +306,10 @@ describe.runIf(hasPostgres).concurrent('an error that nobody knows', () => {
     goOn()
     await expect.poll(() => told.length).toBe(2)
     expect(told).toEqual([
-      expect.stringMatching(/^Storage error at postgres:.*: no room in the pool: no new work is taken/),
-      'new work is taken again',
+      expect.stringMatching(
+        /^This node is temporarily rejecting new tasks: Storage error at postgres:.*: no room in the pool/,
+      ),
+      'This node is accepting new tasks again.',
     ])
     expect(await node.schedule({ name: 'work', after: '1h' })).toMatchObject({ name: 'work' })
   })

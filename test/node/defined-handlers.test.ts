@@ -60,7 +60,7 @@ test('a payload is refused when it is scheduled, with the place of each fault', 
   await expect(node.schedule({ name: 'mail', payload: { to: 'ann' } })).rejects.toMatchObject({
     code: 'INVALID',
     field: 'payload',
-    message: 'payload is not what the handler "mail" takes: to: expected an address',
+    message: 'payload does not match the schema of handler "mail": to: expected an address',
   })
   const list = [
     { name: 'mail', payload: { to: 'ann@example.com' } },
@@ -188,5 +188,5 @@ test('a defined handler keeps its options where handle() gives it more', async (
   const task = await node.schedule({ name: 'more', payload: { to: 'A@b.c' } })
   expect(await resultOf(task)).toEqual([3, { to: 'a@b.c', sentBy: 'us' }])
   const file = handlerAt(new URL('file:///there.ts')) as () => unknown
-  expect(() => node.handle('file', file, { batch: 5 })).toThrow('in defineHandler()')
+  expect(() => node.handle('file', file, { batch: 5 })).toThrow('Use defineHandler()')
 })

@@ -105,7 +105,7 @@ test.each([
   answer = status(code, { location: '/other' }, 'no such picture')
   const run = await ran()
   expect([run.state, run.attempt, received.length]).toEqual(['failed', attempts, attempts])
-  expect(run.error?.message).toBe(`${url().origin} answered with HTTP ${code}: no such picture`)
+  expect(run.error?.message).toBe(`${url().origin} responded with HTTP ${code}: no such picture`)
   expect(new Set(received.map(({ headers }) => headers['idempotency-key']))).toEqual(new Set([run.id]))
 })
 
@@ -125,7 +125,9 @@ test('a service that does not answer is given up, at its own time limit or at th
   answer = (_, response) => void response.once('close', () => closed++)
   const slow = await ran({ retry: false })
   expect([slow.state, slow.error?.code]).toEqual(['failed', 'TIMEOUT'])
-  expect(slow.error?.message).toBe(`${url().origin} has not answered within 3000 ms`)
+  expect(slow.error?.message).toBe(
+    `${url().origin} did not respond within 3000 ms. Check the service, or increase the handler's timeout option.`,
+  )
   const aborted = await ran({ retry: false, timeout: 1500 })
   expect(aborted.error?.message).toBe('the handler did not end within 1500 ms')
   await eventually(() => closed === 2, 'both requests are closed')
@@ -147,8 +149,8 @@ test.each([
     'unknown',
     /socket hang up/,
   ],
-  ['is cut in its answer', beginOnly, 'unknown', /no answer/],
-  ['is not answered', () => undefined, 'unknown', /has not answered within 3000 ms/],
+  ['is cut in its answer', beginOnly, 'unknown', /No response/],
+  ['is not answered', () => undefined, 'unknown', /did not respond within 3000 ms/],
   [
     'is refused for a while',
     (response: ServerResponse): void => void response.writeHead(503, { 'retry-after': '0' }).end(),
@@ -195,11 +197,13 @@ function beginOnly(response: ServerResponse): void {
 
 test('wrong answers and places are refused with the reason', async () => {
   answer = status(200, { 'content-type': 'application/json' }, '{')
-  expect((await ran()).error?.message).toMatch(/^the answer is no JSON, as it says/)
+  expect((await ran()).error?.message).toMatch(
+    /^The response has a JSON content type, but its body is not valid JSON/,
+  )
   answer = status(200, {}, 'x'.repeat(300_000))
   expect(await ran()).toMatchObject({
     attempt: 1,
-    error: { message: expect.stringContaining('longer than') },
+    error: { message: expect.stringContaining('exceeds the result limit') },
   })
   const wrong = (at: URL, options: object): void =>
     expect(() => handlerAt(at, { run: 'http', ...options })).toThrow(

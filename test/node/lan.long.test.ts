@@ -30,7 +30,7 @@ test('machines on a LAN find each other, and two meshes do not mix', { timeout: 
 })
 
 test.each([
-  [{ join: ['mdns'] }, 'listen', 'without listen'],
+  [{ join: ['mdns'] }, 'listen', 'requires listen'],
   [{ listen: '127.0.0.1:0', join: ['mdns'] }, 'mesh.secret', 'Set the same mesh.secret on all nodes'],
   [{ listen: '127.0.0.1:0', join: ['mdns:7400'] }, 'join[0]', '"mdns" without a port'],
 ])('%j is refused with what to do', async (options, field, message) => {

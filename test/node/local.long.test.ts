@@ -115,11 +115,11 @@ describe('what is wrong about it is said', () => {
   test('no secret', () =>
     refused({ join: ['local'] }, 'mesh.secret', 'Set the same mesh.secret on all nodes'))
   test('two ports', () =>
-    refused({ join: ['local', 'local:7500'], mesh: { secret: SECRET } }, 'join', 'one port of this host'))
+    refused({ join: ['local', 'local:7500'], mesh: { secret: SECRET } }, 'join', 'only one local entry'))
   test('no port', () =>
     refused({ join: ['local:0'], mesh: { secret: SECRET } }, 'join[0]', 'the port that the node listens on'))
   test('beside others it needs to be told where it listens', () =>
-    refused({ join: ['local', 'b.example'], mesh: { secret: SECRET } }, 'listen', 'without listen'))
+    refused({ join: ['local', 'b.example'], mesh: { secret: SECRET } }, 'listen', 'requires listen'))
   test('it is no address of a node', () =>
     refused(
       { listen: '127.0.0.1:0', advertise: 'local', mesh: { secret: SECRET } },

@@ -131,9 +131,9 @@ describe.each(['thread', 'process'] as const)('a handler in a %s', run => {
 
   test('that can’t be loaded is refused at once, with the reason', async () => {
     const why = {
-      'gone.mjs': /there is no file .*gone\.mjs/,
+      'gone.mjs': /File .*gone\.mjs does not exist/,
       'no-default.mjs': /no-default\.mjs has no function as its default export/,
-      'throws.mjs': /throws\.mjs:\d+:\d+ threw while it was loaded: Error: no settings/,
+      'throws.mjs': /throws\.mjs:\d+:\d+ threw an error while loading: Error: no settings/,
       'syntax.mjs': /syntax\.mjs.*SyntaxError/,
     }
     const place = (file: string): URL => pathToFileURL(join(broken, file))

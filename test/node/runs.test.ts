@@ -92,15 +92,15 @@ describe('what a handler sees and says', () => {
   })
 
   test.each([
-    [{ a: [new Map([[1, 2]])] }, 'result.a[0]: it is a Map'],
-    [{ a: Number.NaN }, 'result.a: it is NaN'],
+    [{ a: [new Map([[1, 2]])] }, 'result.a[0] (a Map).'],
+    [{ a: Number.NaN }, 'result.a (NaN).'],
     [{ none: null, empty: {}, left: undefined, since: new Date(0) }, undefined],
   ])('what JSON loses of the result %j is told in the log of its run', async (result, lost) => {
     bed.node.handle('gives', () => result)
     const { id } = await bed.done(bed.node.schedule({ name: 'gives' }))
     await bed.clock.advanceBy(100)
     const lines = await bed.done(bed.node.logs(id))
-    const text = `carillon: the result is kept as JSON, which has no place for ${lost}`
+    const text = `carillon: Results are stored as JSON, which cannot represent ${lost}`
     expect(lines.map(({ line }) => line)).toEqual(lost === undefined ? [] : [text])
   })
 
@@ -132,7 +132,7 @@ describe('what a handler sees and says', () => {
     const messages: Array<string | undefined> = []
     for (const id of ids) messages.push((await bed.done(bed.node.runs(id)))[0]?.error?.message)
     expect(messages.slice(0, 3)).toEqual(['a text', '{"some":"object"}', 'undefined'])
-    expect(messages[3]).toContain("can't be read")
+    expect(messages[3]).toContain('cannot be read')
   })
 
   test('a result that is no JSON fails the run for good, and says why', async () => {
@@ -152,7 +152,7 @@ describe('what a handler sees and says', () => {
     for (const id of ids) {
       const [run] = await bed.done(bed.node.runs(id))
       expect(run).toMatchObject({ state: 'failed', attempt: 1, error: { code: 'INVALID' } })
-      expect(run?.error?.message).toContain('the handler completed, but its result')
+      expect(run?.error?.message).toContain('The handler completed, but its result')
       expect(bed.startsOf(id)).toHaveLength(1)
     }
   })

@@ -25,8 +25,8 @@ test('a run that failed for good, and a name without a handler, are told once', 
   await node.schedule({ name: 'never-made' })
   await eventually(async () => lines.length === 2, 'two lines')
   expect(lines).toEqual([
-    expect.stringMatching(/^run \S+ of "fails" has failed for good after 1 attempt: TypeError: no luck$/),
-    'no process has a handler "never-made": 1 run waits for it',
+    expect.stringMatching(/^Run \S+ of "fails" failed permanently after 1 attempt: TypeError: no luck$/),
+    'No process has registered handler "never-made", and 1 run is waiting for it. Register the handler, or check the task\'s name.',
   ])
 })
 

@@ -180,7 +180,7 @@ describe('an engine that dies', () => {
     const waiting = expect(kept.result()).rejects.toMatchObject({ code: 'ENGINE_STOPPED' })
     const closed = expect(node.closed).rejects.toMatchObject({
       code: 'ENGINE_STOPPED',
-      message: expect.stringContaining('the engine died'),
+      message: expect.stringContaining('The engine crashed'),
     })
     // Its start is written a little later. With a write under way LevelDB may take the whole process along: it has
     // threads of its own, and nothing in the library ends the engine's thread from outside.

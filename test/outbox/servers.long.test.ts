@@ -113,7 +113,7 @@ describe.runIf(hasPostgres)('PostgreSQL', () => {
     relays.push(await relayOutbox(dying as unknown as typeof node, other, { log }))
     await until(async () => isCut && (await count()) === 0)
     expect(ran).toEqual(['once'])
-    expect(lines.join()).toMatch(/the outbox waits: /)
+    expect(lines.join()).toMatch(/The outbox relay failed and will retry: /)
     await relays.pop()?.close()
     await other.end()
   })

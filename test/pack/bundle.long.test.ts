@@ -30,5 +30,7 @@ test.each([
   const names = { entryFileNames: `[name].${extension}`, chunkFileNames: `[name].${extension}` }
   await build({ input, platform: 'node', logLevel: 'silent', output: { dir, format, ...names } })
   const said = execFileSync(process.execPath, [join(dir, `program.${extension}`)], { encoding: 'utf8' })
-  expect(said).toMatch(/^UNSUPPORTED Carillon is in a bundle.*--external/)
+  expect(said).toMatch(
+    /^UNSUPPORTED Carillon cannot find its worker thread files, because it was bundled.*--external/,
+  )
 })

@@ -149,7 +149,7 @@ describe('the packed command line', () => {
     expect(JSON.parse(typed.stderr)).toMatchObject({
       error: {
         message: expect.stringContaining(
-          `handlers.ts is TypeScript, and this Node (v${OLDEST}) can't strip types`,
+          `handlers.ts is TypeScript, and this Node.js version (v${OLDEST}) cannot strip types`,
         ),
       },
     })

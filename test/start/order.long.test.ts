@@ -17,6 +17,6 @@ test('an order is charged once, though its handler is replaced, and refunded if 
     'sky: charge completed, reserve completed, approved waiting',
     'tea completed: {"approvedBy":"Cleo","parcels":["a parcel with tea","a parcel with cups"]}',
     'refunded Bob',
-    'sky failed: not shipped: 1 of 2 child tasks failed, the first with: no parcel is large enough for a moon',
+    'sky failed: not shipped: 1 of 2 child tasks failed. First error: no parcel is large enough for a moon',
   ])
 })

@@ -138,7 +138,7 @@ test('thousands run in their order, none of the future, and strict ones too', as
 })
 
 test.each([
-  ['nightly', {}, 'since', /from when on/],
+  ['nightly', {}, 'since', /the start of the backfill/],
   ['nightly', { since: '2030-02-30' }, 'since', /no such day/],
   ['nightly', { since: '2031-01-01' }, 'since', /in the past/],
   ['nightly', { since: '2030-04-02', until: '2030-04-01' }, 'until', /not before `since`/],

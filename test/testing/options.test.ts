@@ -16,9 +16,9 @@ test.each<[string, unknown[], RegExp]>([
   [
     'handle',
     ['mail', { concurrency: 5 }, () => 1],
-    /^handler is .*\. Expected a function, and its options after it/,
+    /^handler is .*\. Expected a function\. Call handle\(name, handler, options\)/,
   ],
-  ['trigger', ['id', { payload: 5 }], /^payload is not a known option: it belongs to the task/],
+  ['trigger', ['id', { payload: 5 }], /^payload is not a known option: it is a task option/],
   ['trigger', ['id', { timeout: 5 }], /^timeout is not a known option: .* write signal: AbortSignal.timeout/],
   ['retry', ['id', { max: 5 }], /^max is not a known option/],
   ['cancel', ['id', true], /^options is true/],

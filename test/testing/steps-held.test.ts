@@ -400,7 +400,7 @@ test('a check tells once of handlers that share a renamed step', async () => {
   await mesh.advance('1m')
   const { text, findings } = await mesh.check(handlers('pay'))
   expect([text, findings.length]).toEqual([
-    `2 runs wait: 0 go on, 2 would be held ${renameText('pay', 'charge')}`,
+    `2 unfinished runs: 0 would continue, 2 would be blocked ${renameText('pay', 'charge')}`,
     2,
   ])
 })

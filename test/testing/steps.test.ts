@@ -177,7 +177,7 @@ describe('child tasks', () => {
   const three = [1, 2, 3].map(payload => ({ name: 'child', payload }))
 
   test.each([
-    ['all', { name: 'CarillonError', message: /1 of 3 child tasks failed, the first with: two/ }],
+    ['all', { name: 'CarillonError', message: /1 of 3 child tasks failed\. First error: two/ }],
     ['first-failure', { name: 'CarillonError', message: /1 of 3/ }],
   ] as const)('a failure with `%s`', async (until, error) => {
     const parent = (run: Run) => run.all(three, { until }).catch(({ name, message }) => ({ name, message }))

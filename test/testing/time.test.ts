@@ -204,11 +204,11 @@ describe('errors', () => {
     const first = mesh.advance('1s')
     await expect(mesh.advance('1s')).rejects.toMatchObject({ code: 'CONFLICT' })
     await first
-    expect(() => mesh.crash(2)).toThrow('the number of a node, 0 to 1')
+    expect(() => mesh.crash(2)).toThrow('a node index from 0 to 1')
     expect(() => mesh.partition([0], [0, 1])).toThrow('no node in common')
     await expect(mesh.restart(0)).rejects.toMatchObject({ code: 'CONFLICT' })
     mesh.crash(0)
-    expect(() => mesh.crash(0)).toThrow('down already')
+    expect(() => mesh.crash(0)).toThrow('already down')
     await mesh.close()
     await mesh.close()
     const late = mesh.nodes[1]?.schedule({ name: 'x' })

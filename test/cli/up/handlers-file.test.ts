@@ -52,7 +52,7 @@ describe('a handlers file', () => {
   test('in a package of CommonJS, as npm init makes it, is refused with what to do', async () => {
     const failed = new SyntaxError("Unexpected token 'export'")
     await expect(loadHandlers(path, { ...SYSTEM_LOAD, load: () => Promise.reject(failed) })).rejects.toThrow(
-      `makes it CommonJS; name it ${path.replace('.ts', '.mts')}, or run`,
+      `makes this file CommonJS. Rename the file to ${path.replace('.ts', '.mts')}, or run`,
     )
   })
 
@@ -66,7 +66,7 @@ describe('a handlers file', () => {
     await expect(
       loadHandlers(path, { load: async () => ({ a: fn }), stripsTypes: false, nodeVersion: 'v22.12.0' }),
     ).rejects.toThrow(
-      `${path} is TypeScript, and this Node (v22.12.0) can't strip types: use Node 22.18 or newer, set NODE_OPTIONS=--experimental-strip-types, or compile it to JavaScript`,
+      `${path} is TypeScript, and this Node.js version (v22.12.0) cannot strip types. Use Node 22.18 or newer, set NODE_OPTIONS=--experimental-strip-types, or compile the file to JavaScript.`,
     )
   })
 })

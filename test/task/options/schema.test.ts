@@ -45,7 +45,7 @@ test('a refusal does not show a secret', () => {
   )
   expect(refused).not.toThrow('of mine')
   expect(() => checkNodeShape({ mesh: { secret: ['the old one', 'the new one', 'the next one'] } })).toThrow(
-    /^mesh.secret is an array \(value hidden\)\. Expected a text of at least 16/,
+    /^mesh.secret is an array \(value hidden\)\. Expected a string of at least 16/,
   )
 })
 
