@@ -144,6 +144,14 @@ describe('a deploy during a sleep', () => {
     ])
   })
 
+  test('holds the run if it removes that sleep directly before a later sleepUntil', async () => {
+    const trial: Work = run => run.sleepUntil(run.scheduledAt + 20 * HOUR)
+    const { mesh, deploy, outcome } = await started(run => run.sleep('10m').then(() => trial(run)), '1m')
+    expect([await deploy(trial), await outcome()]).toEqual([false, expect.stringMatching(DOUBT)])
+    await mesh.node.retry('a', { ignoreStepChanges: true })
+    expect(await outcome()).toBe(20)
+  })
+
   test('may insert a step before a sleep that has finished', async () => {
     const rest: Work = async run => {
       for (const duration of ['1h', '2h', '3h']) await run.sleep(duration)

@@ -224,9 +224,14 @@ export class WaitIdentity {
   /** If the first of two consecutive sleeps is removed, the second one has the position of the first. */
   #mayBeNeighbour({ kind, name, form, length = 0 }: WaitCall, entry: StepEntry): boolean {
     if (kind !== 'sleep') return false
-    const { isConstant } = this.#parts
-    if (entry.state === 'open')
-      return length > (this.#originOf(entry)?.[0] ?? 0) && form !== 'time' && isConstant()
+    const { order, isConstant } = this.#parts
+    if (entry.state === 'open') {
+      const [storedLength = 0, , certainty] = this.#originOf(entry) ?? []
+      if (form !== 'time') return length > storedLength && isConstant()
+      // An open `sleepUntil` stores its end as its length. A much smaller length was therefore stored by `sleep`.
+      const wasDuration = storedLength < entry.at / 2
+      return wasDuration && length > entry.at + TOLERANCE_MS && order.isDeterministic && certainty === 2
+    }
     const next = this.#originOf({ kind, key: keyOf(kind, name, numbered(entry.key)[1] + 1) })
     return next?.[0] === length && (form === 'time' || isConstant())
   }
