@@ -73,5 +73,7 @@ test('a program that makes several alike by itself is not told, and each name is
     duplicateScheduleCheck.made({ id: own[0] as string, name })
   await new Promise(setImmediate)
   expect(asked).toEqual(['few', 'many'])
-  expect(lines).toEqual([expect.stringMatching(/^"many" is scheduled at least 3 times alike/)])
+  expect(lines).toEqual([
+    expect.stringMatching(/^Recurring task "many" is scheduled at least 3 times with the same schedule/),
+  ])
 })

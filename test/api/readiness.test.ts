@@ -63,7 +63,7 @@ test('a call that its caller gave up is not sent, and fails with what was missin
   giveUp.abort()
   await expect(given).rejects.toMatchObject({
     code: 'ABORTED',
-    message: expect.stringMatching(/nothing was done: two nodes$/),
+    message: expect.stringMatching(/had no effect\. The mesh was not ready: two nodes$/),
   })
   await bed.answer(NOW)
   await stays
