@@ -1,6 +1,6 @@
 /**
  * The one error class of Carillon. Callers branch on `code`, which is stable; people read `message`, which says
- * what was wrong, with which value, and what to do. Each code has a line in docs/errors.md.
+ * what was wrong, with which value, and what to do. Each code has a line in docs/reference/errors.md.
  */
 
 export type ErrorCode =

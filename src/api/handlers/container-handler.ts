@@ -1,6 +1,6 @@
 /**
  * Runs that a program in a container carries out: it reads the payload, writes the result, and logs on stderr. Its exit code says whether it has
- * completed (docs/workers.md).
+ * completed (docs/guides/sandboxed-handlers.md).
  */
 
 import { execFile } from 'node:child_process'

@@ -1,6 +1,6 @@
 /**
  * Runs that another service carries out: each is a POST, whose answer is the result. The service may get one more than once, with the same
- * `idempotency-key`, and knows by the signature who has sent it (docs/workers.md).
+ * `idempotency-key`, and knows by the signature who has sent it (docs/guides/http-handlers.md).
  *
  * A service that is too busy says until when: this process sends nothing there until then, and the runs that wait count no attempt.
  *
