@@ -2,7 +2,7 @@
  * The attempts of a client, and the messages of the worker protocol on their way through it. An engine numbers its attempts by itself, so two
  * gateways may use the same number for different ones; here each gets a number that never comes again.
  *
- * An attempt belongs to the client (docs/protocols.md, "Runs that outlive their engine"). When its gateway or its owner is lost it is left: it
+ * An attempt belongs to the client. When its gateway or its owner is lost it is left: it
  * goes on, what it says is kept, and the engine that asks for it gets all of that. Outcomes are kept for a while after they were sent, as nothing
  * confirms them.
  */

@@ -20,7 +20,7 @@ test('its calls wait as long as their callers do, and are told what is missing',
   const giveUp = new AbortController()
   const given = expect(bed.client.cancel('a', { signal: giveUp.signal })).rejects.toMatchObject({
     code: 'ABORTED',
-    message: expect.stringContaining('nothing was done: two nodes'),
+    message: expect.stringContaining('had no effect. The mesh was not ready: two nodes'),
   })
   await bed.advance(60_000)
   giveUp.abort()

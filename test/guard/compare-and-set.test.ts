@@ -109,7 +109,7 @@ test('fences of different tasks are not compared, and a value that never stands 
   const cell = new Memory()
   await compareAndSet(runOf(1, 1), cell, () => 1)
   const other = { taskId: 'audit', idempotencyKey: 'audit@1', fence: 2 }
-  await expect(compareAndSet(other, cell, () => 2)).rejects.toThrow(/task report.* audit/)
+  await expect(compareAndSet(other, cell, () => 2)).rejects.toThrow(/Task audit .* task report/)
   const aborted = { ...runOf(2, 2), signal: AbortSignal.abort(new Error('cancelled')) }
   await expect(compareAndSet(aborted, cell, () => 2)).rejects.toThrow('cancelled')
   expect(cell.kept?.value).toBe(1)

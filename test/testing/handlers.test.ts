@@ -45,7 +45,7 @@ test('a handler that hangs is named, with what to do', async () => {
   await mesh.node.schedule({ id: 'job', name: 'hang', after: '1m' })
   await expect(mesh.advance('2m')).rejects.toMatchObject({
     code: 'STUCK',
-    message: expect.stringMatching(/handler hang \(task job, node 0\).*50 ms.*mesh\.sleep\(\)/),
+    message: expect.stringMatching(/Handler hang \(task job, node 0\).*50 ms.*mesh\.sleep\(\)/),
   })
   expect(mesh.ran({ outcome: 'running' })).toHaveLength(1)
 })

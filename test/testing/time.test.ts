@@ -121,7 +121,7 @@ describe('virtual time', () => {
     await expect.poll(() => told.mock.calls.length).toBeGreaterThan(0)
     expect(told.mock.calls).toEqual([
       [
-        expect.stringMatching(/^the result of third \(mail\) waits.*mesh\.advance/),
+        expect.stringMatching(/^The test is waiting for the result of third \(mail\).*mesh\.advance/),
         { code: 'CARILLON_TESTING' },
       ],
     ])
