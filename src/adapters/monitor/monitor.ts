@@ -85,9 +85,9 @@ export async function openMonitor(
   return { url, token }
 }
 
-async function ofProcess(
-  store: Store | undefined,
-  loops: Readonly<Record<string, LoopDelay>>,
+export async function ofProcess(
+  store: Pick<Store, 'bytes'> | undefined,
+  loops: Readonly<Record<string, Pick<LoopDelay, 'longestMs'>>>,
 ): Promise<Metric[]> {
   const { user, system } = process.cpuUsage()
   const storeBytes = await store?.bytes?.().catch((error: unknown) => {

@@ -122,7 +122,7 @@ test('the new project starts, passes its tests, and has the right types', async 
 
 test('an installed Carillon makes a project, too', async () => {
   await carillon('init', '../second', '--skip-install')
-  const packed = await run(scratch, ['tar', 'tzf', 'second/vendor/carillon-0.1.0.tgz'])
+  const packed = await run(scratch, ['tar', 'tzf', 'second/vendor/carillon-0.4.0.tgz'])
   expect(packed.split('\n')).toEqual(
     expect.arrayContaining(['package/dist/cli/main.js', 'package/templates/project/gitignore']),
   )

@@ -1,0 +1,51 @@
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { type DefaultTheme, defineConfig } from 'vitepress'
+import { contentsOf, type Entry, slugOf } from '../contents.ts'
+import { asIndex, githubMarkdown } from './markdown.ts'
+import { SEARCH } from './search.ts'
+
+const site = fileURLToPath(new URL('..', import.meta.url))
+const docs = join(site, '..', 'docs')
+const read = (page: string): string => readFileSync(join(docs, page), 'utf8')
+const { version, description } = JSON.parse(read('../package.json'))
+
+export default defineConfig({
+  title: 'Carillon',
+  description,
+  srcDir: docs,
+  rewrites: asIndex,
+  // Without this, every page embeds the whole sidebar configuration.
+  metaChunk: true,
+  head: [['link', { rel: 'icon', href: 'data:,' }]],
+  // Tutorials link to servers that the reader starts.
+  ignoreDeadLinks: 'localhostLinks',
+  markdown: {
+    anchor: { slugify: slugOf },
+    // Braces are ordinary text, as in `GET /v1/tasks/{id}`.
+    attrs: { disable: true },
+    config: md => githubMarkdown(md, docs),
+  },
+  themeConfig: {
+    siteTitle: `Carillon ${version}`,
+    sidebar: contentsOf(read).map(sidebarItem),
+    outline: [2, 3],
+    search: { provider: 'local', options: SEARCH },
+  },
+  vite: {
+    // Pages compile to modules in docs/, from where site/node_modules cannot be resolved.
+    resolve: { alias: { 'vue/server-renderer': join(site, 'node_modules/vue/server-renderer/index.mjs') } },
+    esbuild: { tsconfigRaw: '{}' },
+    // The search index is one large chunk, which loads on the first search.
+    build: { chunkSizeWarningLimit: 3000 },
+  },
+})
+
+function sidebarItem({ title, page, children }: Entry): DefaultTheme.SidebarItem {
+  return {
+    text: title,
+    ...(page !== undefined && { link: `/${asIndex(page).replace(/(?:index)?\.md$/, '')}` }),
+    ...(children.length > 0 && { collapsed: true, items: children.map(sidebarItem) }),
+  }
+}

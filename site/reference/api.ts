@@ -1,0 +1,80 @@
+/** The API reference, which TypeDoc generates from the doc comments of the package's entry points. */
+
+import { globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join, sep } from 'node:path'
+import { Application, Converter, type TypeDocOptions } from 'typedoc'
+import type { PluginOptions } from 'typedoc-plugin-markdown'
+import { NOTICE, type Pages, page } from './markdown.ts'
+
+const root = join(import.meta.dirname, '../..').replaceAll(sep, '/')
+
+const OPTIONS: TypeDocOptions & PluginOptions & { placeInternalsInOwningModule: boolean } = {
+  plugin: ['typedoc-plugin-markdown', 'typedoc-plugin-missing-exports'],
+  tsconfig: `${root}/tsconfig.build.json`,
+  // `npm run types` checks the source with the project's own compiler.
+  skipErrorChecking: true,
+  logLevel: 'Warn',
+  readme: 'none',
+  // Line numbers would make the committed pages change with every edit.
+  disableSources: true,
+  excludeExternals: true,
+  excludeInternal: true,
+  excludeProtected: true,
+  placeInternalsInOwningModule: true,
+  hideBreadcrumbs: true,
+  hidePageHeader: true,
+  useCodeBlocks: true,
+  expandParameters: true,
+  parametersFormat: 'table',
+  typeDeclarationFormat: 'table',
+  pageTitleTemplates: { member: '{rawName}' },
+}
+
+const INTRODUCTION = `Start with [createNode](carillon/functions/createNode.md) and its [options](carillon/interfaces/CreateNodeOptions.md).
+[Node](carillon/interfaces/Node.md) lists the methods of a node, [TaskOptions](carillon/interfaces/TaskOptions.md) lists the options of a task, and [Run](carillon/interfaces/Run.md) describes the argument of a handler.
+
+The package has the following entry points. Their pages also describe supporting types that appear in signatures but cannot be imported by name.`
+
+export async function apiPages(): Promise<Pages> {
+  const entries = entryPoints()
+  const out = mkdtempSync(join(tmpdir(), 'carillon-api-'))
+  try {
+    const entryPoints = [...entries.keys()].map(path => `${root}/${path}.ts`)
+    const app = await Application.bootstrapWithPlugins({ ...OPTIONS, entryPoints, out })
+    app.converter.on(Converter.EVENT_RESOLVE_BEGIN, ({ project }) => {
+      for (const module of project.children ?? [])
+        module.name = entries.get(module.name) ?? entries.get(`${module.name}/index`) ?? module.name
+    })
+    const project = await app.convert()
+    if (project !== undefined) await app.generateOutputs(project)
+    if (app.logger.hasErrors()) throw new Error('TypeDoc failed. See its errors above.')
+    const pages: Pages = {}
+    for (const path of globSync('**/*.md', { cwd: out }))
+      pages[`api/${path.replaceAll(sep, '/')}`] = `${tidy(readFileSync(join(out, path), 'utf8'))}\n\n${NOTICE}\n`
+    const list = [...entries.values()].map(name => `- [${name}](${name}/README.md)`)
+    return { ...pages, 'api/README.md': page('API reference', INTRODUCTION, list.join('\n')) }
+  } finally {
+    rmSync(out, { recursive: true, force: true })
+  }
+}
+
+/** Import specifiers by source path (without extension), from `exports` in package.json. */
+function entryPoints(): Map<string, string> {
+  const { name, exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
+  return new Map(
+    Object.entries<{ types?: string }>(exports).flatMap(([subpath, { types }]) => {
+      if (types === undefined) return []
+      const path = types.slice('./dist/'.length, -'.d.ts'.length)
+      return [[path.startsWith('testing/') ? path : `src/${path}`, name + subpath.slice(1)] as const]
+    }),
+  )
+}
+
+/** Drops inheritance notes, and turns labels such as "Returns" into bold text so that each member is one search result. */
+function tidy(markdown: string): string {
+  return markdown
+    .replace(/^#+ (?:Inherited from|Overrides)\n\n(?:```[^`]*```|.+)\n*/gm, '')
+    .replace(/^#+ (Call Signature|Default|Deprecated|Examples?|(?:Type )?Parameters|Returns|Throws|Type Declaration)$/gm, '**$1**')
+    .trim()
+}
