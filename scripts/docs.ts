@@ -29,7 +29,8 @@ if (scripts === undefined) {
 }
 
 install()
-for (const script of scripts) exitOnFailure(spawnSync(process.execPath, script, { cwd: site, stdio: 'inherit' }))
+for (const script of scripts)
+  exitOnFailure(spawnSync(process.execPath, script, { cwd: site, stdio: 'inherit' }))
 
 /** Installs the site's dependencies, unless the current lockfile is already installed. */
 function install(): void {
@@ -38,7 +39,9 @@ function install(): void {
   if (existsSync(installed) && readFileSync(installed, 'utf8') === lockfile) return
   console.log('Installing the dependencies of the documentation site.')
   // On Windows, npm is a batch file and needs a shell.
-  exitOnFailure(spawnSync('npm ci --include=dev --ignore-scripts', { cwd: site, stdio: 'inherit', shell: true }))
+  exitOnFailure(
+    spawnSync('npm ci --include=dev --ignore-scripts', { cwd: site, stdio: 'inherit', shell: true }),
+  )
   writeFileSync(installed, lockfile)
 }
 

@@ -29,7 +29,7 @@ export default defineConfig({
   },
   themeConfig: {
     siteTitle: `Carillon ${version}`,
-    sidebar: contentsOf(read).map(sidebarItem),
+    sidebar: contentsOf(read).map(entry => sidebarItem(entry, 0)),
     outline: [2, 3],
     search: { provider: 'local', options: SEARCH },
   },
@@ -42,10 +42,15 @@ export default defineConfig({
   },
 })
 
-function sidebarItem({ title, page, children }: Entry): DefaultTheme.SidebarItem {
+function sidebarItem({ title, page, children }: Entry, depth: number): DefaultTheme.SidebarItem {
   return {
     text: title,
     ...(page !== undefined && { link: `/${asIndex(page).replace(/(?:index)?\.md$/, '')}` }),
-    ...(children.length > 0 && { collapsed: true, items: children.map(sidebarItem) }),
+    // Deeper levels would add hundreds of API types to every page.
+    ...(depth < 2 &&
+      children.length > 0 && {
+        collapsed: true,
+        items: children.map(child => sidebarItem(child, depth + 1)),
+      }),
   }
 }

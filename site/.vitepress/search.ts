@@ -4,12 +4,24 @@ import type { DefaultTheme } from 'vitepress'
 
 export const SEARCH = {
   detailedView: true,
+  // These pages repeat the methods of `Node`, so only their titles are indexed.
+  _render: (source, env, md) =>
+    md.render(
+      /\/(?:Client|HttpNode|CommonCalls|Carillon)\.md$/.test(env.relativePath)
+        ? source.replace(/^## .*/ms, '')
+        : source,
+      env,
+    ),
   miniSearch: {
     options: {
       // Drops the filler words of a question, and strips suffixes so that "retries" matches "retrying".
       processTerm: (term: string) => {
         const word = term.toLowerCase()
-        if (/^(?:an?|and|are|be|can|do|does|for|from|how|i|if|in|is|it|my|of|or|should|that|the|to|what|with)$/.test(word))
+        if (
+          /^(?:an?|and|are|be|can|do|does|for|from|how|i|if|in|is|it|my|of|or|should|that|the|to|what|with)$/.test(
+            word,
+          )
+        )
           return null
         const stem = word
           .replace(/(?<=..)ie[sd]$/, 'y')

@@ -9,32 +9,36 @@ import { NOTICE, type Pages, page } from './markdown.ts'
 
 const root = join(import.meta.dirname, '../..').replaceAll(sep, '/')
 
-const OPTIONS: TypeDocOptions & PluginOptions & { placeInternalsInOwningModule: boolean } = {
-  plugin: ['typedoc-plugin-markdown', 'typedoc-plugin-missing-exports'],
-  tsconfig: `${root}/tsconfig.build.json`,
-  // `npm run types` checks the source with the project's own compiler.
-  skipErrorChecking: true,
-  logLevel: 'Warn',
-  readme: 'none',
-  // Line numbers would make the committed pages change with every edit.
-  disableSources: true,
-  excludeExternals: true,
-  excludeInternal: true,
-  excludeProtected: true,
-  placeInternalsInOwningModule: true,
-  hideBreadcrumbs: true,
-  hidePageHeader: true,
-  useCodeBlocks: true,
-  expandParameters: true,
-  parametersFormat: 'table',
-  typeDeclarationFormat: 'table',
-  pageTitleTemplates: { member: '{rawName}' },
-}
+/** Collects the types that appear in public signatures but are not exported. */
+const SUPPORTING = 'supporting-types'
+
+const OPTIONS: TypeDocOptions & PluginOptions & { internalModule: string } =
+  {
+    plugin: ['typedoc-plugin-markdown', 'typedoc-plugin-missing-exports'],
+    tsconfig: `${root}/tsconfig.build.json`,
+    // `npm run types` checks the source with the project's own compiler.
+    skipErrorChecking: true,
+    logLevel: 'Warn',
+    readme: 'none',
+    // Line numbers would make the committed pages change with every edit.
+    disableSources: true,
+    excludeExternals: true,
+    excludeInternal: true,
+    excludeProtected: true,
+    internalModule: SUPPORTING,
+    hideBreadcrumbs: true,
+    hidePageHeader: true,
+    useCodeBlocks: true,
+    expandParameters: true,
+    parametersFormat: 'table',
+    typeDeclarationFormat: 'table',
+    pageTitleTemplates: { member: '{rawName}' },
+  }
 
 const INTRODUCTION = `Start with [createNode](carillon/functions/createNode.md) and its [options](carillon/interfaces/CreateNodeOptions.md).
 [Node](carillon/interfaces/Node.md) lists the methods of a node, [TaskOptions](carillon/interfaces/TaskOptions.md) lists the options of a task, and [Run](carillon/interfaces/Run.md) describes the argument of a handler.
 
-The package has the following entry points. Their pages also describe supporting types that appear in signatures but cannot be imported by name.`
+The package has the following entry points. Types listed under "supporting-types" appear in signatures, but cannot be imported by name.`
 
 export async function apiPages(): Promise<Pages> {
   const entries = entryPoints()
@@ -51,7 +55,8 @@ export async function apiPages(): Promise<Pages> {
     if (app.logger.hasErrors()) throw new Error('TypeDoc failed. See its errors above.')
     const pages: Pages = {}
     for (const path of globSync('**/*.md', { cwd: out }))
-      pages[`api/${path.replaceAll(sep, '/')}`] = `${tidy(readFileSync(join(out, path), 'utf8'))}\n\n${NOTICE}\n`
+      pages[`api/${path.replaceAll(sep, '/')}`] =
+        `${tidy(readFileSync(join(out, path), 'utf8'))}\n\n${NOTICE}\n`
     const list = [...entries.values()].map(name => `- [${name}](${name}/README.md)`)
     return { ...pages, 'api/README.md': page('API reference', INTRODUCTION, list.join('\n')) }
   } finally {
@@ -75,6 +80,9 @@ function entryPoints(): Map<string, string> {
 function tidy(markdown: string): string {
   return markdown
     .replace(/^#+ (?:Inherited from|Overrides)\n\n(?:```[^`]*```|.+)\n*/gm, '')
-    .replace(/^#+ (Call Signature|Default|Deprecated|Examples?|(?:Type )?Parameters|Returns|Throws|Type Declaration)$/gm, '**$1**')
+    .replace(
+      /^#+ (Call Signature|Default|Deprecated|Examples?|(?:Type )?Parameters|Returns|Throws|Type Declaration)$/gm,
+      '**$1**',
+    )
     .trim()
 }

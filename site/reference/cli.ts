@@ -57,7 +57,8 @@ Errors go to stderr as one line that starts with \`carillon:\`. With \`--json\`,
 
 export function cliPages(): Pages {
   const list = COMMAND_GROUPS.map(
-    ({ id, title, commands }) => `- [${title}](${id}.md): ${commands.map(({ name }) => code(name)).join(', ')}`,
+    ({ id, title, commands }) =>
+      `- [${title}](${id}.md): ${commands.map(({ name }) => code(name)).join(', ')}`,
   )
   const pages: Pages = {
     'cli/README.md': page(
@@ -75,7 +76,15 @@ export function cliPages(): Pages {
   return pages
 }
 
-function section({ name, summary, details = '', words, options, examples, also = [] }: CommandSpec): string[] {
+function section({
+  name,
+  summary,
+  details = '',
+  words,
+  options,
+  examples,
+  also = [],
+}: CommandSpec): string[] {
   const hasShared = NODE.every(option => options.includes(option))
   const usage = words.map(word => {
     const text = word.many ? `${word.name}...` : word.name
@@ -88,7 +97,10 @@ function section({ name, summary, details = '', words, options, examples, also =
     fence('sh', examples.join('\n')),
     // A paragraph with indentation or columns depends on its layout.
     ...details.split('\n\n').map(text => (text.includes('  ') ? fence('text', text) : escaped(text))),
-    table(['Argument', 'Description'], words.map(word => [code(word.name), describe(word)])),
+    table(
+      ['Argument', 'Description'],
+      words.map(word => [code(word.name), describe(word)]),
+    ),
     optionTable(options.filter(option => !hasShared || !NODE.includes(option))),
     hasShared ? 'This command also accepts the [shared options](README.md#shared-options).' : '',
     also.length > 0 ? `Aliases: ${also.map(alias).join(', ')}.` : '',
@@ -101,9 +113,14 @@ function alias(text: string): string {
 }
 
 function optionTable(options: readonly OptionSpec[]): string {
-  return table(['Option', 'Description'], options.map(option => [code(option.flags), describe(option)]))
+  return table(
+    ['Option', 'Description'],
+    options.map(option => [code(option.flags), describe(option)]),
+  )
 }
 
 function describe({ text, choices }: Pick<OptionSpec, 'text' | 'choices'>): string {
-  return choices === undefined ? sentence(text) : `${sentence(text)} Choices: ${choices.map(code).join(', ')}.`
+  return choices === undefined
+    ? sentence(text)
+    : `${sentence(text)} Choices: ${choices.map(code).join(', ')}.`
 }

@@ -27,7 +27,8 @@ export function errorsPage(): string {
   const source = readFileSync(join(import.meta.dirname, '../../src/errors.ts'), 'utf8')
   const union = /^export type ErrorCode =\n.*?\n\n/ms.exec(source)?.[0] ?? ''
   const blocks = [...union.matchAll(/^ {2}\/\/ ([^\n]+)|(\/\*\*.*?\*\/)\s*\| '(\w+)'/gms)].map(
-    ([, section, comment = '', code]) => (section === undefined ? `### ${code}\n\n${commentText(comment)}` : `## ${section}`),
+    ([, section, comment = '', code]) =>
+      section === undefined ? `### ${code}\n\n${commentText(comment)}` : `## ${section}`,
   )
   return page('Error codes', INTRODUCTION, ...blocks, WARNINGS)
 }

@@ -22,11 +22,19 @@ const UNIONS = [
 export function eventsPage(): string {
   const program = ts.createProgram(
     UNIONS.map(({ file }) => file),
-    { strict: true, exactOptionalPropertyTypes: true, module: ts.ModuleKind.NodeNext, lib: ['lib.es2024.d.ts'], types: [] },
+    {
+      strict: true,
+      exactOptionalPropertyTypes: true,
+      module: ts.ModuleKind.NodeNext,
+      lib: ['lib.es2024.d.ts'],
+      types: [],
+    },
   )
   const checker = program.getTypeChecker()
   const blocks = UNIONS.flatMap(({ file, name, heading, text }) => {
-    const alias = program.getSourceFile(file)?.statements.find(each => ts.isTypeAliasDeclaration(each) && each.name.text === name)
+    const alias = program
+      .getSourceFile(file)
+      ?.statements.find(each => ts.isTypeAliasDeclaration(each) && each.name.text === name)
     if (alias === undefined) throw new Error(`${file} does not declare ${name}.`)
     const { types } = checker.getTypeAtLocation(alias) as ts.UnionType
     return [`## ${heading}`, text, ...types.map(event => section(event, checker)).sort()]
@@ -51,7 +59,9 @@ function section(event: ts.Type, checker: ts.TypeChecker): string {
       code(checker.typeToString(checker.getTypeOfSymbol(field)).replace(' | undefined', '')),
       sentence(ts.displayPartsToString(field.getDocumentationComment(checker))),
     ])
-  return [`### ${code(name)}`, sentence(description), table(['Field', 'Type', 'Description'], rows)].join('\n\n').trim()
+  return [`### ${code(name)}`, sentence(description), table(['Field', 'Type', 'Description'], rows)]
+    .join('\n\n')
+    .trim()
 }
 
 /** Finds the comment above the `type` field, or above the union member or interface that contains the field. */

@@ -22,7 +22,13 @@ interface Schema {
 type Content = Readonly<Record<string, { readonly schema: Schema }>>
 
 interface Operation {
-  readonly parameters?: ReadonlyArray<{ name: string; in: string; required: boolean; description?: string; schema: Schema }>
+  readonly parameters?: ReadonlyArray<{
+    name: string
+    in: string
+    required: boolean
+    description?: string
+    schema: Schema
+  }>
   readonly requestBody?: { readonly required: boolean; readonly content: Content }
   readonly responses: Readonly<Record<number, { readonly description: string; readonly content: Content }>>
 }
@@ -47,7 +53,11 @@ export function httpPage(): string {
     '## Routes',
     ...ROUTES.flatMap(route => section(route, paths[route.path]![route.method.toLowerCase()]!)),
     '## Schemas',
-    ...Object.entries(components.schemas).flatMap(([name, schema]) => [`### ${name}`, sentence(schema.description), fieldTable(schema)]),
+    ...Object.entries(components.schemas).flatMap(([name, schema]) => [
+      `### ${name}`,
+      sentence(schema.description),
+      fieldTable(schema),
+    ]),
   )
 }
 
@@ -63,7 +73,10 @@ function roleTable(): string {
   return table(['Minimum role', 'Requests'], rows)
 }
 
-function section({ at, summary, role, elevated, otherStatus }: Route, { parameters = [], requestBody, responses }: Operation): string[] {
+function section(
+  { at, summary, role, elevated, otherStatus }: Route,
+  { parameters = [], requestBody, responses }: Operation,
+): string[] {
   return [
     `### ${code(at)}`,
     `${sentence(summary)} ${role === 'anyone' ? 'No token is required.' : `Minimum role: ${code(role)}.`}`,
@@ -79,14 +92,19 @@ function section({ at, summary, role, elevated, otherStatus }: Route, { paramete
     ),
     ...body(requestBody?.required ? 'Request body' : 'Optional request body', requestBody?.content),
     ...body('Response', responses[200]?.content),
-    otherStatus === undefined ? '' : `**Status ${otherStatus.status}:** ${sentence(responses[otherStatus.status]?.description)}`,
+    otherStatus === undefined
+      ? ''
+      : `**Status ${otherStatus.status}:** ${sentence(responses[otherStatus.status]?.description)}`,
   ]
 }
 
 function body(label: string, content: Content = {}): string[] {
   return Object.entries(content).flatMap(([mediaType, { schema }]) => {
     const format = mediaType === 'application/json' ? '' : ` (${code(mediaType)})`
-    return [`**${label}:** ${typeOf(schema)}${format}. ${sentence(schema.description)}`.trim(), fieldTable(schema)]
+    return [
+      `**${label}:** ${typeOf(schema)}${format}. ${sentence(schema.description)}`.trim(),
+      fieldTable(schema),
+    ]
   })
 }
 
@@ -101,7 +119,10 @@ function fieldsOf({ anyOf, items, properties = {}, required = [] }: Schema, pare
   return Object.entries(properties).flatMap(([name, field]) => {
     const path = parent === '' ? name : `${parent}.${name}`
     const description = field.description ?? field.anyOf?.find(each => each.description)?.description
-    return [[code(required.includes(name) ? path : `${path}?`), typeOf(field), sentence(description)], ...fieldsOf(field, path)]
+    return [
+      [code(required.includes(name) ? path : `${path}?`), typeOf(field), sentence(description)],
+      ...fieldsOf(field, path),
+    ]
   })
 }
 
@@ -112,5 +133,7 @@ function typeOf(schema: Schema): string {
   if (values !== undefined) return values.map(value => code(String(value))).join(', ')
   if (schema.anyOf !== undefined) return [...new Set(schema.anyOf.map(typeOf))].join(' or ')
   if (schema.items === undefined) return [schema.type ?? 'any'].flat().join(' or ')
-  return schema.items.anyOf === undefined ? `array of ${typeOf(schema.items)}` : `array of (${typeOf(schema.items)})`
+  return schema.items.anyOf === undefined
+    ? `array of ${typeOf(schema.items)}`
+    : `array of (${typeOf(schema.items)})`
 }

@@ -31,11 +31,16 @@ export function escaped(text: string): string {
 
 /** Turns a help fragment into a sentence. A leading identifier such as `dryRun` keeps its case. */
 export function sentence(text = ''): string {
-  const capitalized = escaped(text.trim()).replace(/^[a-z](?=[a-z-]*(?:[ ,]|$))/, letter => letter.toUpperCase())
+  const capitalized = escaped(text.trim()).replace(/^[a-z](?=[a-z-]*(?:[ ,]|$))/, letter =>
+    letter.toUpperCase(),
+  )
   return /(?:^|[.?!])$/.test(capitalized) ? capitalized : `${capitalized}.`
 }
 
 /** The text of a comment, on one line. */
 export function commentText(comment: string): string {
-  return comment.replace(/^\/[/*]+|\*\/$|^\s*\*(?!\/)/gm, '').replace(/\s+/g, ' ').trim()
+  return comment
+    .replace(/^\/[/*]+|\*\/$|^\s*\*(?!\/)/gm, '')
+    .replace(/\s+/g, ' ')
+    .trim()
 }

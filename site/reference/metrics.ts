@@ -18,9 +18,16 @@ export async function metricsPage(): Promise<string> {
   const totals = new RunTotals()
   const { lag } = totals.of('sample')
   const collect = (mesh: object | null): Metric[] =>
-    metricsOf({ status: { ...STATUS, mesh } as unknown as StatusView, totals, waiting: new Map(), commitMs: lag })
+    metricsOf({
+      status: { ...STATUS, mesh } as unknown as StatusView,
+      totals,
+      waiting: new Map(),
+      commitMs: lag,
+    })
   const standalone = collect(null)
-  const meshOnly = collect({ ranges: {}, stores: [] }).filter(({ name }) => !standalone.some(each => each.name === name))
+  const meshOnly = collect({ ranges: {}, stores: [] }).filter(
+    ({ name }) => !standalone.some(each => each.name === name),
+  )
   const idle = { longestMs: 0 }
   const resources = await ofProcess({ bytes: async () => 0 }, { engine: idle, user: idle })
   return page(

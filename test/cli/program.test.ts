@@ -3,7 +3,6 @@ import { hostname, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { afterAll, describe, expect, test } from 'vitest'
-import { reference } from '../../scripts/reference-text.ts'
 import { COMMANDS } from '../../src/cli/specs/commands.ts'
 import { lengthText, relativeText, scheduleText, utcText, wallText } from '../../src/cli/texts.ts'
 import { nearest } from '../../src/lib/nearest.ts'
@@ -12,10 +11,6 @@ import { carillon, FakeNode, NOW, run } from './fake-node.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'carillon-cli-'))
 afterAll(() => rmSync(folder, { recursive: true }))
-
-test('docs/cli.md is what the program says (else: node scripts/cli-reference.ts)', () => {
-  expect(readFileSync(join(import.meta.dirname, '..', '..', 'docs', 'cli.md'), 'utf8')).toBe(reference())
-})
 
 describe('help', () => {
   test.each(COMMANDS.map(({ name }) => name))(

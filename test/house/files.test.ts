@@ -12,6 +12,8 @@ const OURS = ['test/house/files.test.ts']
 const TEXTS = [
   ...CODE,
   ...filesUnder('docs', '.md'),
+  ...filesUnder('site/reference'),
+  ...['site/package.json', 'site/package-lock.json', 'site/.npmrc'],
   ...['README.md', 'package.json', 'package-lock.json', 'tsconfig.json', 'biome.json', '.ci/run', '.npmrc'],
 ].filter(path => existsSync(join(ROOT, path)) && !OURS.includes(path))
 
@@ -30,9 +32,12 @@ test('nothing names a path of one machine', () => {
   expect(TEXTS.flatMap(path => machinePathViolations(path, read(path)))).toEqual([])
 })
 
-test('the lockfile names no registry, so that each machine uses its own', () => {
-  expect(read('package-lock.json')).not.toMatch(/"resolved"\s*:\s*"https?:/)
-})
+test.each(['package-lock.json', 'site/package-lock.json'])(
+  '%s names no registry, so that each machine uses its own',
+  path => {
+    expect(read(path)).not.toMatch(/"resolved"\s*:\s*"https?:/)
+  },
+)
 
 test('each of these checks can fail', () => {
   expect(leftOverViolations('a.ts', 'a\n// TODO: b\n/* FIXME */ HACK\nconst todoList = 1')).toEqual([

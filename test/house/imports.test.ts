@@ -13,7 +13,9 @@ const sourcesUnder = (...folders: string[]) =>
 
 test('imports in src go one way, without cycles, and each dependency is imported in one file', () => {
   const sources = sourcesUnder('src')
-  const [forUsers = ''] = readFileSync(join(ROOT, 'docs/dependencies.md'), 'utf8').split('## For development')
+  const [forUsers = ''] = readFileSync(join(ROOT, 'docs/internals/dependencies.md'), 'utf8').split(
+    '## For development',
+  )
   const names = [...forUsers.matchAll(/^\| (`[^|]+`) \|/gm)].flatMap(
     ([, cell = '']) => cell.match(/[^`, ]+/g) ?? [],
   )

@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
+import { contentsOf, pagesOf } from '../../site/contents.ts'
 import { PAGES, textOf } from '../readme/pages.ts'
 import { anchorsOf, type Files, linkViolations } from './links.ts'
 import { filesUnder, ROOT } from './source.ts'
@@ -11,38 +12,35 @@ test('each link of the README and of docs leads to a file, and to a heading of i
   expect(PAGES.flatMap(page => linkViolations(page, files))).toEqual([])
 })
 
-test('the README leads to each page of docs', () => {
-  const readme = textOf('README.md')
-  expect(PAGES.filter(page => page !== 'README.md' && !readme.includes(`](${page})`))).toEqual([])
+test('the README links to the table of contents and the contributor guide', () => {
+  expect(textOf('README.md')).toContain('](docs/README.md')
+  expect(textOf('README.md')).toContain('](CONTRIBUTING.md')
 })
 
-test('the table of the pages has each that is in the package', () => {
-  const { files: packed } = JSON.parse(textOf('package.json')) as { files: string[] }
-  const table = textOf('docs/README.md')
-  const pages = PAGES.filter(page => page.startsWith('docs/') && !packed.includes(`!${page}`))
+test('the table of contents lists every page exactly once', () => {
+  const listed = ['README.md', ...pagesOf(contentsOf(page => textOf(`docs/${page}`)))]
+  expect(listed.map(page => `docs/${page}`).sort()).toEqual(filesUnder('docs', '.md'))
+})
+
+test('pages in the package link only to files in the package', () => {
+  const { files: patterns } = JSON.parse(textOf('package.json')) as { files: string[] }
+  const matches = (path: string): boolean => patterns.some(pattern => `${path}/`.startsWith(`${pattern}/`))
+  const isPacked = (path: string): boolean => matches(path) && !matches(`!${path}`)
+  expect(['docs/README.md', 'docs/internals/README.md', 'src'].filter(isPacked)).toEqual(['docs/README.md'])
+  const packed: Files = { exists: path => isPacked(path) && files.exists(path), read: textOf }
   expect(
-    pages.filter(page => page !== 'docs/README.md' && !table.includes(`](${page.slice('docs/'.length)})`)),
+    filesUnder('docs', '.md')
+      .filter(isPacked)
+      .flatMap(page => linkViolations(page, packed)),
   ).toEqual([])
 })
 
-test('the pages of the package lead to no page that is left out of it', () => {
-  const { files: packed } = JSON.parse(textOf('package.json')) as { files: string[] }
-  const leftOut = packed.filter(path => path.startsWith('!')).map(path => path.slice('!docs/'.length))
-  expect(leftOut.length).toBeGreaterThan(0)
-  const shipped = PAGES.filter(page => page !== 'README.md' && !packed.includes(`!${page}`))
-  expect(
-    shipped.flatMap(page =>
-      leftOut.filter(name => textOf(page).includes(`](${name}`)).map(name => `${page} leads to ${name}`),
-    ),
-  ).toEqual([])
-})
-
-test('each page that the code names is there', () => {
-  const folders = ['src', 'sim', 'testing', 'test', 'benchmarks', 'examples', 'scripts']
+test('each page that the code names exists', () => {
+  const folders = ['src', 'sim', 'testing', 'test', 'benchmarks', 'examples', 'scripts', 'page', 'templates']
   const named = folders
-    .flatMap(folder => filesUnder(folder))
+    .flatMap(folder => ['.ts', '.tsx'].flatMap(ending => filesUnder(folder, ending)))
     .filter(path => path !== 'test/house/links.test.ts')
-    .flatMap(path => [...textOf(path).matchAll(/\bdocs\/[\w-]+\.md\b/g)].map(([page]) => ({ path, page })))
+    .flatMap(path => [...textOf(path).matchAll(/\bdocs\/[\w/-]+\.md\b/g)].map(([page]) => ({ path, page })))
   expect(named.length).toBeGreaterThan(5)
   expect(named.filter(({ page }) => !files.exists(page))).toEqual([])
 })

@@ -1,6 +1,7 @@
 /** Whether the links of a Markdown page lead somewhere: to a file that is there, and to a heading that it has. */
 
 import { dirname, posix } from 'node:path'
+import { slugOf } from '../../site/contents.ts'
 
 export interface Files {
   /** By path from the root; folders too. */
@@ -37,8 +38,8 @@ export function anchorsOf(markdown: string): Set<string> {
   for (const text of proseOf(markdown)) {
     const heading = /^#{1,6} +(.+?) *$/.exec(text)?.[1]
     if (heading === undefined) continue
-    const shown = heading.replace(/\[([^\]]*)\]\([^)]*\)/g, '$1').toLowerCase()
-    const anchor = shown.replace(/[^\p{L}\p{N}\s_-]/gu, '').replaceAll(' ', '-')
+    const shown = heading.replace(/\[([^\]]*)\]\([^)]*\)/g, '$1')
+    const anchor = slugOf(shown)
     let unique = anchor
     for (let i = 1; anchors.has(unique); i++) unique = `${anchor}-${i}`
     anchors.add(unique)

@@ -1,9 +1,22 @@
-/** The pages of docs are a reference: what the code has, they have. */
+/** Checks that the reference covers the source. `npm run docs:generate` updates the generated pages. */
 
 import { expect, test } from 'vitest'
-import { roleTable } from '../../scripts/role-table.ts'
+import { cliPages } from '../../site/reference/cli.ts'
+import { errorsPage } from '../../site/reference/errors.ts'
+import { httpPage } from '../../site/reference/http.ts'
+import { metricsPage } from '../../site/reference/metrics.ts'
+import { COMMANDS } from '../../src/cli/specs/commands.ts'
 import { ROUTES } from '../../src/http/routes.ts'
-import { PAGES, textOf } from './pages.ts'
+import { textOf } from './pages.ts'
+
+const reference = (page: string): string => textOf(`docs/reference/${page}`)
+const matches = (text: string, pattern: RegExp): string[] =>
+  [...text.matchAll(pattern)].map(([, name = '']) => name)
+
+/** The third-level headings, without formatting and without the `?` or `()` of an API member. */
+function headings(markdown: string): string[] {
+  return matches(markdown, /^### (.+)/gm).map(heading => heading.replace(/[`~?()]/g, ''))
+}
 
 /** What stands in backquotes in the first column of a page's tables. */
 function listed(page: string): string[] {
@@ -24,60 +37,72 @@ function membersOf(path: string, name: string): string[] {
   ]
 }
 
-test('each error code has its line, and nothing else has', () => {
-  const codes = [...textOf('src/errors.ts').matchAll(/^ {2}\| '([A-Z_]+)'/gm)].map(([, code]) => code)
+// The API and event pages need the site's dependencies, so `node scripts/docs.ts check` compares those.
+test('the generated pages are up to date (run `npm run docs:generate`)', async () => {
+  const pages = {
+    ...cliPages(),
+    'errors.md': errorsPage(),
+    'http.md': httpPage(),
+    'metrics.md': await metricsPage(),
+  }
+  for (const [page, text] of Object.entries(pages)) expect(reference(page), page).toBe(text)
+})
+
+test('the error reference has exactly the error codes', () => {
+  const codes = matches(textOf('src/errors.ts'), /^ {2}\| '([A-Z_]+)'/gm)
   expect(codes.length).toBeGreaterThan(20)
-  expect(
-    listed('docs/errors.md')
-      .filter(name => /^[A-Z_]+$/.test(name))
-      .sort(),
-  ).toEqual(codes.sort())
+  expect(headings(reference('errors.md').replace(/## Mesh warnings.*/s, ''))).toEqual(codes)
 })
 
-test('each dependency has its reason', () => {
-  const { dependencies, devDependencies } = JSON.parse(textOf('package.json')) as Record<string, object>
-  expect(listed('docs/dependencies.md').sort()).toEqual(
-    Object.keys({ ...dependencies, ...devDependencies }).sort(),
+test('each dependency has a documented reason', () => {
+  const names = ['package.json', 'site/package.json'].flatMap(path => {
+    const { dependencies, devDependencies } = JSON.parse(textOf(path)) as Record<string, object>
+    return Object.keys({ ...dependencies, ...devDependencies })
+  })
+  expect(listed('docs/internals/dependencies.md').sort()).toEqual(names.sort())
+})
+
+test('each HTTP route has a section and appears under its role', () => {
+  const page = reference('http.md')
+  expect(headings(page).filter(heading => heading.includes('/'))).toEqual(ROUTES.map(({ at }) => at))
+  for (const { at, role } of ROUTES)
+    expect(page.split('\n').find(line => line.startsWith(`| \`${role}\``))).toContain(`\`${at}\``)
+})
+
+test('each command has a section', () => {
+  const text = Object.keys(cliPages()).map(reference).join('\n')
+  expect(matches(text, /^## carillon (.+)/gm).sort()).toEqual(COMMANDS.map(({ name }) => name).sort())
+})
+
+test('each metric has a section', () => {
+  const source = textOf('src/node/metrics.ts') + textOf('src/adapters/monitor/monitor.ts')
+  expect(headings(reference('metrics.md')).sort()).toEqual(
+    matches(source, /'((?:carillon|process)_\w+)'/g).sort(),
   )
-})
-
-test('each route of the HTTP API has its line', () => {
-  const routes = listed('docs/http.md').map(route => route.replace(/\?.*/, ''))
-  expect(routes).toEqual(ROUTES.map(({ method, path }) => `${method} ${path}`))
-})
-
-test('the role table matches the routes (`node scripts/role-table.ts` updates it)', () => {
-  expect(textOf('docs/http.md')).toContain(roleTable())
 })
 
 test.each([
-  ['src/api/options.ts', 'CreateNodeOptions', /^docs\/(?:tasks|mesh)\.md$/],
-  ['src/api/options.ts', 'MeshOptions', /^docs\/mesh\.md$/],
-  ['src/task/options/options.ts', 'TaskOptions', /^docs\/(?:tasks|schedules|errors)\.md$/],
-  ['src/task/options/options.ts', 'RetryOptions', /^docs\/errors\.md$/],
-  ['src/api/handlers/handler-types.ts', 'Run', /^docs\/tasks\.md$/],
-  ['testing/types.ts', 'TestMeshOptions', /^docs\/testing\.md$/],
-  ['testing/types.ts', 'TestMesh', /^docs\/testing\.md$/],
-])('all of %s, %s, is in a table', (path, name, pages) => {
+  ['src/api/options.ts', 'CreateNodeOptions', 'interfaces/CreateNodeOptions'],
+  ['src/api/options.ts', 'MeshOptions', 'interfaces/MeshOptions'],
+  ['src/api/types.ts', 'Node', 'interfaces/Node'],
+  ['src/http/common-calls.ts', 'CommonCalls', 'interfaces/Node'],
+  ['src/task/options/options.ts', 'TaskOptions', 'interfaces/TaskOptions'],
+  ['src/task/options/options.ts', 'RetryOptions', 'interfaces/RetryOptions'],
+  ['src/api/handlers/handler-types.ts', 'Run', 'interfaces/Run'],
+  ['testing/types.ts', 'TestMeshOptions', 'testing/interfaces/TestMeshOptions'],
+  ['testing/types.ts', 'TestMesh', 'testing/interfaces/TestMesh'],
+])('the API reference has every member in %s of %s', (path, name, page) => {
   const members = membersOf(path, name)
   expect(members.length).toBeGreaterThan(3)
-  const names = PAGES.filter(page => pages.test(page)).flatMap(listed)
-  const isListed = (member: string) => names.some(each => new RegExp(`^(?:\\w+\\.)?${member}\\b`).test(each))
-  expect(members.filter(member => !isListed(member))).toEqual([])
+  const documented = headings(reference(`api/carillon/${page}.md`))
+  expect(members.filter(member => !documented.includes(member))).toEqual([])
 })
 
-test('each call of a node, and each event, is in a page', () => {
-  const text = PAGES.map(textOf).join('\n')
-  const calls = [
-    ...membersOf('src/api/types.ts', 'Node'),
-    ...membersOf('src/http/common-calls.ts', 'CommonCalls'),
-  ]
-  expect(calls).toEqual(expect.arrayContaining(['schedule', 'explain']))
-  expect(calls.filter(call => !new RegExp(`\\b(?:node\\.)?${call}\\b`).test(text))).toEqual([])
-  const events = [...textOf('src/wire/calls.ts').matchAll(/readonly type: '([\w-]+)'/g)].map(
-    ([, type = '']) => type,
+test('each event has a section', () => {
+  const events = matches(
+    textOf('src/wire/calls.ts') + textOf('src/wire/events.ts'),
+    /readonly type: '([\w-]+)'/g,
   )
   expect(events).toContain('missed')
-  const names = listed('docs/history.md')
-  expect(events.filter(event => !names.includes(event))).toEqual([])
+  expect(headings(reference('events.md')).sort()).toEqual(events.sort())
 })

@@ -21,14 +21,22 @@ export const MermaidDiagram = defineComponent({
     const source = (): string => decodeURIComponent(props.source)
     const render = async (): Promise<void> => {
       loaded ??= new Promise((onload, onerror) => {
-        document.head.append(Object.assign(document.createElement('script'), { src: scriptUrl, onload, onerror }))
+        document.head.append(
+          Object.assign(document.createElement('script'), { src: scriptUrl, onload, onerror }),
+        )
       })
       await loaded
-      mermaid.initialize({ startOnLoad: false, suppressErrorRendering: true, theme: isDark.value ? 'dark' : 'neutral' })
+      mermaid.initialize({
+        startOnLoad: false,
+        suppressErrorRendering: true,
+        theme: isDark.value ? 'dark' : 'neutral',
+      })
       svg.value = (await mermaid.render(`diagram-${renderCount++}`, source())).svg
     }
     onMounted(() => watch([isDark, source], render, { immediate: true }))
     return () =>
-      svg.value === undefined ? h('pre', { class: 'diagram' }, source()) : h('div', { class: 'diagram', innerHTML: svg.value })
+      svg.value === undefined
+        ? h('pre', { class: 'diagram' }, source())
+        : h('div', { class: 'diagram', innerHTML: svg.value })
   },
 })
