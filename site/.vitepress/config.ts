@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { type DefaultTheme, defineConfig } from 'vitepress'
+import { type DefaultTheme, defineConfig, type Plugin } from 'vitepress'
 import { contentsOf, type Entry, slugOf } from '../contents.ts'
 import { asIndex, githubMarkdown } from './markdown.ts'
 import { SEARCH } from './search.ts'
@@ -34,8 +34,7 @@ export default defineConfig({
     search: { provider: 'local', options: SEARCH },
   },
   vite: {
-    // Pages compile to modules in docs/, from where site/node_modules cannot be resolved.
-    resolve: { alias: { 'vue/server-renderer': join(site, 'node_modules/vue/server-renderer/index.mjs') } },
+    plugins: [dependenciesFromSite()],
     esbuild: { tsconfigRaw: '{}' },
     // The search index is one large chunk, which loads on the first search.
     build: { chunkSizeWarningLimit: 3000 },
@@ -52,5 +51,20 @@ function sidebarItem({ title, page, children }: Entry, depth: number): DefaultTh
         collapsed: true,
         items: children.map(child => sidebarItem(child, depth + 1)),
       }),
+  }
+}
+
+/** Vite looks for packages from docs/, where site/node_modules is not visible. */
+function dependenciesFromSite(): Plugin {
+  return {
+    name: 'dependencies-from-site',
+    enforce: 'pre',
+    resolveId(id, _importer, options) {
+      return /^vue(?:\/|$)/.test(id) ? this.resolve(id, join(site, 'package.json'), options) : null
+    },
+    configResolved({ optimizeDeps }) {
+      // Pre-bundling would fail for the same reason. These packages are ES modules, and work without it.
+      Object.assign(optimizeDeps, { include: [], noDiscovery: true })
+    },
   }
 }

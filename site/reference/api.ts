@@ -12,28 +12,27 @@ const root = join(import.meta.dirname, '../..').replaceAll(sep, '/')
 /** Collects the types that appear in public signatures but are not exported. */
 const SUPPORTING = 'supporting-types'
 
-const OPTIONS: TypeDocOptions & PluginOptions & { internalModule: string } =
-  {
-    plugin: ['typedoc-plugin-markdown', 'typedoc-plugin-missing-exports'],
-    tsconfig: `${root}/tsconfig.build.json`,
-    // `npm run types` checks the source with the project's own compiler.
-    skipErrorChecking: true,
-    logLevel: 'Warn',
-    readme: 'none',
-    // Line numbers would make the committed pages change with every edit.
-    disableSources: true,
-    excludeExternals: true,
-    excludeInternal: true,
-    excludeProtected: true,
-    internalModule: SUPPORTING,
-    hideBreadcrumbs: true,
-    hidePageHeader: true,
-    useCodeBlocks: true,
-    expandParameters: true,
-    parametersFormat: 'table',
-    typeDeclarationFormat: 'table',
-    pageTitleTemplates: { member: '{rawName}' },
-  }
+const OPTIONS: TypeDocOptions & PluginOptions & { internalModule: string } = {
+  plugin: ['typedoc-plugin-markdown', 'typedoc-plugin-missing-exports'],
+  tsconfig: `${root}/tsconfig.build.json`,
+  // `npm run types` checks the source with the project's own compiler.
+  skipErrorChecking: true,
+  logLevel: 'Warn',
+  readme: 'none',
+  // Line numbers would make the committed pages change with every edit.
+  disableSources: true,
+  excludeExternals: true,
+  excludeInternal: true,
+  excludeProtected: true,
+  internalModule: SUPPORTING,
+  hideBreadcrumbs: true,
+  hidePageHeader: true,
+  useCodeBlocks: true,
+  expandParameters: true,
+  parametersFormat: 'table',
+  typeDeclarationFormat: 'table',
+  pageTitleTemplates: { member: '{rawName}' },
+}
 
 const INTRODUCTION = `Start with [createNode](carillon/functions/createNode.md) and its [options](carillon/interfaces/CreateNodeOptions.md).
 [Node](carillon/interfaces/Node.md) lists the methods of a node, [TaskOptions](carillon/interfaces/TaskOptions.md) lists the options of a task, and [Run](carillon/interfaces/Run.md) describes the argument of a handler.

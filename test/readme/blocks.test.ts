@@ -6,15 +6,17 @@ import { expect, onTestFinished, test } from 'vitest'
 import { ROOT } from '../house/source.ts'
 import { allBlocksOf, type Block, blocksOf, runBlock } from './blocks.ts'
 import { ENTRIES, EXCERPT, isGuide, NEEDS_PROCESS, programsOf } from './guide-programs.ts'
-import { PAGES, textOf } from './pages.ts'
+import { textOf, WRITTEN_PAGES } from './pages.ts'
 
 /** What the kit has not: a real shell, a database, nodes and clients over a real network, files of handlers. Other tests have these. */
 const ELSEWHERE = /commands:|createClient|handlerAt|listen:|relayOutbox/
-const blocks = PAGES.filter(page => !isGuide(page)).flatMap(page =>
+const blocks = WRITTEN_PAGES.filter(page => !isGuide(page)).flatMap(page =>
   blocksOf(textOf(page)).map(block => ({ page, block })),
 )
 const here = blocks.filter(({ block }) => !ELSEWHERE.test(block.code))
-const guides = PAGES.filter(isGuide).flatMap(page => programsOf(textOf(page)).map(block => ({ page, block })))
+const guides = WRITTEN_PAGES.filter(isGuide).flatMap(page =>
+  programsOf(textOf(page)).map(block => ({ page, block })),
+)
 /** guides.long.test.ts runs the remaining examples of the guides. */
 const virtual = [...here, ...guides.filter(({ block }) => !NEEDS_PROCESS.test(block.code))]
 
@@ -25,7 +27,7 @@ test('the pages have programs, and most of them run here', () => {
 })
 
 test('only the known excerpts of the guides are not executed', () => {
-  const excerpts = PAGES.filter(isGuide)
+  const excerpts = WRITTEN_PAGES.filter(isGuide)
     .flatMap(page => allBlocksOf(textOf(page)))
     .filter(({ code }) => EXCERPT.test(code))
   expect(excerpts).toHaveLength(6)
