@@ -55,7 +55,7 @@ const INVISIBLE = '[\\u00a0\\u2000-\\u200b\\u202f\\u2060\\u3000\\ufeff]'
 const FALSE_SPACE = new RegExp(`(?:^[ -]*|: *)(${INVISIBLE})|(${INVISIBLE})(?:$|#)`, 'm')
 const SLASH_COMMENT = /(?:^|\s)(?=\/\/ |\/\* \w)/
 const SLASH_COMMENT_MESSAGE =
-  'neither YAML nor JSON has // or /* comments: remove the comment, or begin it with #'
+  'Neither YAML nor JSON has // or /* comments. Remove the comment, or begin it with #.'
 /** What Python and JavaScript print for values that JSON lacks. YAML reads these words as strings. */
 const NOT_JSON = /^(?:NaN|-?Infinity|None|undefined)$/
 
@@ -112,10 +112,10 @@ class DocumentReader {
   read(document: Document.Parsed): YamlDocument {
     const [error] = document.errors
     if (error !== undefined)
-      throw this.#pasteError(document, error.pos[1]) ?? new Unreadable(error.pos[0], error.message)
+      throw this.#pasteError(document, error.pos[1]) ?? new Unreadable(error.pos[0], `${error.message}.`)
     for (const { code, pos, message } of document.warnings)
       if (code !== 'TAG_RESOLVE_FAILED' || !this.#file.dialect.hasFunctionTags)
-        this.#warn('syntax', pos[0], message)
+        this.#warn('syntax', pos[0], `${message}.`)
     const anchors = new Map<string, Node>()
     visit(document, {
       Node: (_, node, ancestors) => {
@@ -123,7 +123,7 @@ class DocumentReader {
         if (isAlias(node)) {
           const target = anchors.get(node.source)
           if (target === undefined)
-            throw new Unreadable(startOf(node), `there is no anchor for *${node.source}`)
+            throw new Unreadable(startOf(node), `The alias *${node.source} has no matching anchor.`)
           this.#targets.set(node, target)
         } else if (node.anchor !== undefined) anchors.set(node.anchor, node)
       },
@@ -138,7 +138,7 @@ class DocumentReader {
     if (fence >= 0)
       return new Unreadable(
         start + fence,
-        'this line is a Markdown code fence: keep only the YAML between the fences',
+        'This line is a Markdown code fence. Keep only the YAML between the fences.',
       )
     const comment = text.search(SLASH_COMMENT)
     if (comment >= 0) return new Unreadable(start + comment + 1, SLASH_COMMENT_MESSAGE)
@@ -150,11 +150,11 @@ class DocumentReader {
     const node = isAlias(given) ? this.#targets.get(given) : given
     if (!isNode(node)) return null
     if (--this.#file.valuesLeft < 0)
-      throw new Unreadable(startOf(node), 'the aliases in this file expand to too many values')
+      throw new Unreadable(startOf(node), 'The aliases in this file expand to too many values.')
     if (++this.#depth > DEPTH_MAX) throw tooDeep(node)
     const { tag = '' } = node
     if (/^tag:yaml.org,2002:(?:set|omap|pairs)$/.test(tag))
-      throw new Unreadable(startOf(node), `JSON has no equivalent of ${tag}: write a list or a map`)
+      throw new Unreadable(startOf(node), `JSON has no equivalent of ${tag}. Write a list or a map.`)
     let value: unknown
     if (isMap(node)) value = this.#placeholder(node) ?? this.#map(node)
     else if (isSeq(node)) value = node.items.map((item, index) => this.#child(index, item))
@@ -178,7 +178,7 @@ class DocumentReader {
     this.#warn(
       'placeholder',
       startOf(node),
-      `${source} is a template placeholder: render the file first, or write it in quotes`,
+      `${source} is a template placeholder. Render the file first, or write it in quotes.`,
     )
     return source
   }
@@ -190,19 +190,20 @@ class DocumentReader {
       const name = this.#key(key)
       if (name === '<<' && isScalar(key) && key.type === 'PLAIN') {
         for (const source of [this.#value(value)].flat()) {
-          if (!isObject(source)) throw new Unreadable(startOf(key), '<< merges only maps, such as *defaults')
+          if (!isObject(source))
+            throw new Unreadable(startOf(key), 'The merge key << accepts only maps, such as *defaults.')
           for (const [each, merged] of Object.entries(source))
             if (!entries.has(each)) entries.set(each, merged)
         }
         continue
       }
       if (ownKeys.has(name))
-        this.#warn('duplicate', startOf(key), `Map keys must be unique: ${name} appears twice`)
+        this.#warn('duplicate', startOf(key), `Map keys must be unique: ${name} appears twice.`)
       if (value === null && node.flow)
         this.#warn(
           'syntax',
           startOf(key),
-          `'${name}' is read as a key without a value: between { and }, write a value with a comma in quotes, and a space after each colon`,
+          `'${name}' is read as a key without a value. Between { and }, put quotes around values that contain a comma, and a space after each colon.`,
         )
       ownKeys.add(name)
       entries.set(name, this.#child(name, value))
@@ -218,7 +219,7 @@ class DocumentReader {
       if (node.type === 'PLAIN') this.#checkCharacters(node)
       return node.source ?? ''
     }
-    this.#warn('syntax', startOf(node), 'a key must be a string: write it in quotes')
+    this.#warn('syntax', startOf(node), 'A key must be a string. Write it in quotes.')
     return this.#sourceOf(node)
   }
 
@@ -251,14 +252,14 @@ class DocumentReader {
     // JavaScript prints 0.0000001 as 1e-7, which is not a change of spelling by YAML.
     const isCanonical = String(value) === source || /^-?0\.\d*[1-9]$/.test(source)
     if (!Number.isFinite(value))
-      this.#warn('number', offset, `${source} would be read as ${value}: write it in quotes`)
+      this.#warn('number', offset, `${source} would be read as ${value}. Write it in quotes.`)
     else if (!isExact)
-      this.#warn('number', offset, `the number ${source} would lose digits: write it in quotes`)
+      this.#warn('number', offset, `The number ${source} would lose digits. Write it in quotes.`)
     else if (!isCanonical)
       this.#warn(
         /^[-+]?0\d/.test(source) ? 'number' : 'spelling',
         offset,
-        `${source} would be read as the number ${value}: write it in quotes to keep it as it is, or write ${value}`,
+        `${source} would be read as the number ${value}. Write it in quotes to keep it as it is, or write ${value}.`,
       )
   }
 
@@ -272,13 +273,13 @@ class DocumentReader {
       this.#warn(
         'syntax',
         startOf(node),
-        `${source} is not a JSON value: write null, a number, or a string in quotes`,
+        `${source} is not a JSON value. Write null, a number, or a string in quotes.`,
       )
     else if (/^[‘“„][^‘“”]*[’”“]$/.test(source))
       this.#warn(
         'syntax',
         startOf(node),
-        `the typographic quotes of ${source} would be part of the value: use straight quotes`,
+        `The typographic quotes of ${source} would be part of the value. Use straight quotes.`,
       )
   }
 
@@ -292,7 +293,7 @@ class DocumentReader {
       this.#warn(
         'comment',
         match.index,
-        `${match[1]} is read as a comment: write the value in quotes, or a space after # for a comment`,
+        `${match[1]} is read as a comment. Write the whole value in quotes, or put a space after # if you mean a comment.`,
       )
   }
 
@@ -317,7 +318,7 @@ function startOf(node: unknown): number {
 function tooDeep(node: Node): Unreadable {
   return new Unreadable(
     startOf(node),
-    `a value contains itself, or is nested more than ${DEPTH_MAX} levels deep`,
+    `A value contains itself, or is nested more than ${DEPTH_MAX} levels deep.`,
   )
 }
 
@@ -325,5 +326,5 @@ function falseSpaceMessage([, before, after]: RegExpExecArray): string {
   const code = (before ?? after ?? '').charCodeAt(0)
   const name = code === 0xa0 || code === 0x202f ? 'a no-break space' : 'an invisible character'
   const point = code.toString(16).toUpperCase().padStart(4, '0')
-  return `this line has ${name} (U+${point}), which YAML does not treat as a space: delete it, or type a normal space`
+  return `This line has ${name} (U+${point}), which YAML does not treat as a space. Delete it, or type a normal space.`
 }

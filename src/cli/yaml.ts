@@ -13,7 +13,7 @@ type ForeignDocument =
  */
 export async function foreignDocuments(text: string, dialect: YamlDialect = {}): Promise<ForeignDocument[]> {
   return (await parse(text, { hasFunctionTags: true, ...dialect })).map(document =>
-    'error' in document ? { error: `${document.error.message} at line ${document.error.line}` } : document,
+    'error' in document ? { error: `line ${document.error.line}: ${document.error.message}` } : document,
   )
 }
 
@@ -59,8 +59,8 @@ function isJson(text: string): boolean {
 }
 
 function adviceFor(line: string): string {
-  if (/: +(?:@|\*(?![a-z]))/i.test(line)) return '; a pattern that begins with * or @ needs quotes'
-  if (line.includes('{{')) return '; render a template first, or write the value in quotes'
-  if (/"[A-Z]:\\/.test(line)) return '; write a Windows path in single quotes'
-  return /^[ -]*\w+: [^'"{[]*: /.test(line) ? "; a value that contains ': ' needs quotes" : ''
+  if (/: +(?:@|\*(?![a-z]))/i.test(line)) return ' A cron pattern that begins with * or @ needs quotes.'
+  if (line.includes('{{')) return ' Render the template first, or write the value in quotes.'
+  if (/"[A-Z]:\\/.test(line)) return ' Write a Windows path in single quotes.'
+  return /^[ -]*\w+: [^'"{[]*: /.test(line) ? " A value that contains ': ' needs quotes." : ''
 }

@@ -99,7 +99,8 @@ export class ByteWriter {
 
   /** Removes everything from `position` on, for a message that failed halfway. */
   truncate(position: number): void {
-    if (!(position >= 0 && position <= this.#position)) throw new RangeError(`truncate to ${position}`)
+    if (!(position >= 0 && position <= this.#position))
+      throw new RangeError(`Cannot truncate to position ${position}, which is out of range.`)
     this.#position = position
   }
 
@@ -132,7 +133,8 @@ export class ByteWriter {
 
   /** Overwrites four bytes that were written before, little-endian like {@link u32le}. */
   patchU32(at: number, value: number): void {
-    if (!(at >= 0 && at + 4 <= this.#position)) throw new RangeError(`patch at ${at} of ${this.#position}`)
+    if (!(at >= 0 && at + 4 <= this.#position))
+      throw new RangeError(`Cannot patch position ${at} of ${this.#position} bytes.`)
     this.#data.setUint32(at, value, true)
   }
 
@@ -157,7 +159,7 @@ export class ByteWriter {
   /** Bytes [start, end) of `source`. */
   slice(source: Uint8Array, start: number, end: number): void {
     if (!(start >= 0 && start <= end && end <= source.length)) {
-      throw new RangeError(`slice ${start} to ${end} of ${source.length} bytes`)
+      throw new RangeError(`The slice ${start} to ${end} is out of range for ${source.length} bytes.`)
     }
     this.bytes(source.subarray(start, end))
   }
@@ -173,7 +175,7 @@ export class ByteWriter {
   /** u8 length, then the characters: at most 255, all ASCII, or a RangeError (and nothing was written). */
   ascii(text: string): void {
     const length = text.length
-    if (length > 255) throw new RangeError(`text of ${length} characters, at most 255`)
+    if (length > 255) throw new RangeError(`A string of ${length} characters exceeds the limit of 255.`)
     this.#reserve(1 + 3 * length)
     const start = this.#position + 1
     if (length <= LOOP_LENGTH_MAX) {
@@ -281,7 +283,7 @@ export class ByteReader {
 
   constructor(source: Uint8Array, start = 0, end = source.length) {
     if (!(start >= 0 && start <= end && end <= source.length)) {
-      throw new CorruptBytes(`bytes ${start} to ${end} of ${source.length}`)
+      throw new CorruptBytes(`the range ${start} to ${end} is out of bounds for ${source.length} bytes`)
     }
     this.source = source
     this.end = end
@@ -295,7 +297,7 @@ export class ByteReader {
   /** Goes to a position, which must lie in the bytes or at their end. */
   set position(position: number) {
     if (!(position >= 0 && position <= this.end))
-      throw new CorruptBytes(`position ${position} of ${this.end}`)
+      throw new CorruptBytes(`position ${position} is out of bounds for ${this.end} bytes`)
     this.#position = position
   }
 
@@ -391,7 +393,7 @@ export class ByteReader {
 
   #length(maxLength: number): number {
     const length = this.varuint()
-    if (length > maxLength) throw new CorruptBytes(`length ${length}, at most ${maxLength}`)
+    if (length > maxLength) throw new CorruptBytes(`length ${length} exceeds the limit of ${maxLength}`)
     return length
   }
 
@@ -400,7 +402,9 @@ export class ByteReader {
     const start = this.#position
     // Not `byteCount > remaining`, so that NaN fails as well.
     if (!(byteCount >= 0 && byteCount <= this.end - start)) {
-      throw new CorruptBytes(`${byteCount} bytes wanted at ${start}, the end is at ${this.end}`)
+      throw new CorruptBytes(
+        `expected ${byteCount} bytes at position ${start}, but the data ends at ${this.end}`,
+      )
     }
     this.#position = start + byteCount
     return start
@@ -448,7 +452,7 @@ function textOfShort(b: Uint8Array, start: number, length: number): string {
 export function readCount(reader: ByteReader, max: number, bytesEach: number): number {
   const count = reader.varuint()
   if (count > max || count * bytesEach > reader.remaining)
-    throw new CorruptBytes(`${count} of at most ${max}`)
+    throw new CorruptBytes(`count ${count} exceeds the limit of ${max}`)
   return count
 }
 
@@ -501,7 +505,7 @@ export function fromBase64(text: string): Uint8Array {
 
 /** Writes 8 bytes at a position, and returns the next one. Any number but NaN, also negative and infinite ones; -0 counts as 0. */
 export function putF64(out: Uint8Array, at: number, value: number): number {
-  if (Number.isNaN(value)) throw new RangeError('NaN has no place in an order')
+  if (Number.isNaN(value)) throw new RangeError('Cannot encode NaN as a sort key.')
   scratch.setFloat64(0, value + 0) // -0 + 0 is 0
   const high = scratch.getUint32(0)
   const low = scratch.getUint32(4)
@@ -521,7 +525,8 @@ const SIGN = 0x8000_0000
 const scratch = new DataView(new ArrayBuffer(8))
 
 function putWords(out: Uint8Array, at: number, high: number, low: number): number {
-  if (!(at >= 0 && at + 8 <= out.length)) throw new RangeError(`8 bytes at ${at} of ${out.length}`)
+  if (!(at >= 0 && at + 8 <= out.length))
+    throw new RangeError(`Cannot write 8 bytes at position ${at} of ${out.length}.`)
   out[at] = high >>> 24
   out[at + 1] = high >>> 16
   out[at + 2] = high >>> 8
@@ -534,7 +539,8 @@ function putWords(out: Uint8Array, at: number, high: number, low: number): numbe
 }
 
 function getWord(bytes: Uint8Array, at: number): number {
-  if (!(at >= 0 && at + 4 <= bytes.length)) throw new CorruptBytes(`4 bytes at ${at} of ${bytes.length}`)
+  if (!(at >= 0 && at + 4 <= bytes.length))
+    throw new CorruptBytes(`cannot read 4 bytes at position ${at} of ${bytes.length}`)
   const top = bytes[at] as number
   const rest =
     ((bytes[at + 1] as number) << 16) | ((bytes[at + 2] as number) << 8) | (bytes[at + 3] as number)

@@ -25,7 +25,7 @@ export function sealBytes(bytes: Uint8Array): Uint8Array {
 export function openBytes(sealed: Uint8Array): Uint8Array {
   const sum = new ByteReader(sealed).u32le()
   const bytes = sealed.subarray(SUM_BYTES)
-  if (sum !== crc32(bytes)) throw new CorruptBytes('it does not match its checksum')
+  if (sum !== crc32(bytes)) throw new CorruptBytes('the data does not match its checksum')
   return bytes
 }
 
@@ -36,7 +36,7 @@ export function openJson<T>(bytes: Uint8Array, what: string, read: (value: unkno
   } catch (cause) {
     if (cause instanceof CarillonError) throw cause
     const why = cause instanceof Error ? cause.message : String(cause)
-    throw new CarillonError('STORE_CORRUPT', `${what} can't be read: ${why}`, { cause })
+    throw new CarillonError('STORE_CORRUPT', `Cannot read ${what}: ${why}`, { cause })
   }
 }
 

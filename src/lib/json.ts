@@ -15,7 +15,7 @@ export function readJson(text: string, what: string): unknown {
   try {
     value = JSON.parse(text)
   } catch (cause) {
-    throw new CarillonError('INVALID', `${what} is no JSON: ${(cause as Error).message}`, {
+    throw new CarillonError('INVALID', `${what} is not valid JSON: ${(cause as Error).message}`, {
       field: what,
       cause,
     })
@@ -50,7 +50,7 @@ function refuseChanged(text: string, what: string): void {
   const shown = written.length <= 60 ? written : `${written.slice(0, 57)}...`
   throw new CarillonError(
     'INVALID',
-    `${field} is ${shown}, which would become ${Number(written)}: no JavaScript number has these digits; write it as a text, in quotes`,
+    `${field} is ${shown}, which would become ${Number(written)} as a JavaScript number. Write it as a string, in quotes.`,
     { field },
   )
 }

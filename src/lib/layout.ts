@@ -32,7 +32,7 @@ export function encode<T>(layout: Layout<T>, value: NoInfer<T>): Uint8Array {
 export function decode<T>(layout: Layout<T>, from: Uint8Array | ByteReader): T {
   const reader = from instanceof ByteReader ? from : new ByteReader(from)
   const value = layout.read(reader)
-  if (reader.remaining > 0) throw new CorruptBytes(`${reader.remaining} bytes too many`)
+  if (reader.remaining > 0) throw new CorruptBytes(`${reader.remaining} unexpected trailing bytes`)
   return value
 }
 
@@ -104,7 +104,7 @@ export function upTo(max: number, number = varuint, what = 'a number'): Layout<n
   return checked(
     number,
     n => n <= max,
-    n => `${what} of ${n}, at most ${max}`,
+    n => `${what} of ${n} exceeds the limit of ${max}`,
   )
 }
 
@@ -176,7 +176,7 @@ export function constant(what: string, ...expected: number[]): Layout<object> {
     read(reader) {
       const found = reader.bytes(expected.length)
       if (expected.every((byte, at) => byte === found[at])) return {}
-      throw new CorruptBytes(`${what} ${found.join()}, known is ${expected.join()}`)
+      throw new CorruptBytes(`${what} ${found.join()}, expected ${expected.join()}`)
     },
   }
 }

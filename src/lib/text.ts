@@ -21,7 +21,7 @@ export function textOfBytes(bytes: Uint8Array, what: string): string {
 }
 
 function refused(what: string, why: string): CarillonError {
-  return new CarillonError('INVALID', `${what} is not UTF-8 (${why}): save or send it as UTF-8`, {
+  return new CarillonError('INVALID', `${what} is not UTF-8 (${why}). Save or send it as UTF-8.`, {
     field: what,
   })
 }
@@ -75,7 +75,7 @@ function utf16Text(bytes: Uint8Array, what: string): string | undefined {
   try {
     return new TextDecoder(encoding, { fatal: true }).decode(bytes)
   } catch {
-    throw refused(what, 'it looks like UTF-16, and is damaged')
+    throw refused(what, 'it looks like damaged UTF-16')
   }
 }
 

@@ -1,14 +1,15 @@
-# The image of your Dockerfile, with its tag.
+# The image built from your Dockerfile, including its tag.
 image: ''
 imagePullSecrets: []
 
-# The name of a Secret, whose keys become variables. It has CARILLON_SECRET; with storage "database"
-# CARILLON_STORE, CARILLON_TOKEN and CARILLON_METRICS_TOKEN instead.
+# The name of a Secret whose keys become environment variables. The Secret must contain CARILLON_SECRET.
+# With storage "database", it must contain CARILLON_STORE, CARILLON_TOKEN and CARILLON_METRICS_TOKEN instead.
 secret: ''
 
-# volume:    each pod has a disk that outlives it.
-# ephemeral: its disk ends with the pod, which drains before. Tasks are lost if most pods die at once.
-# database:  a database has the tasks, and pods have no disk.
+# volume:    Each pod has a persistent volume.
+# ephemeral: Each pod has an emptyDir, and moves its tasks to other pods (drains) before it stops.
+#            Tasks are lost if a majority of the pods crash at the same time.
+# database:  Tasks are stored in a database, and pods need no volume.
 storage: volume
 replicas: 3
 
@@ -17,13 +18,14 @@ volume:
   className: ''
 
 ephemeral:
-  # The store of a pod that died without a drain is forgotten after so long.
+  # How long to wait before a pod that crashed without draining is removed from the mesh.
   forgetAfter: 10m
+  # How long a stopping pod may take to drain.
   drainSeconds: 240
 
-# Runs have so long to end when their pod is to stop.
+# How long runs in flight may take to finish when their pod stops.
 graceSeconds: 10
-# Further flags of `carillon up`.
+# Additional flags for `carillon up`.
 args: [--handlers=handlers.ts, --log-format=json]
 env: []
 resources:

@@ -2,7 +2,7 @@ FROM node:24-slim AS packages
 WORKDIR /app
 COPY package.json package-lock.json ./
 COPY vendor vendor
-# Carillon needs no install script. Leave the flag out if a package of yours does.
+# Carillon needs no install script. Remove --ignore-scripts if one of your dependencies needs one.
 RUN npm ci --omit=dev --ignore-scripts
 
 FROM node:24-slim
@@ -11,13 +11,13 @@ RUN install -d -o node -g node /data
 WORKDIR /app
 COPY --from=packages /app/node_modules node_modules
 COPY --chown=node:node . .
-# The account "node", by its number: Kubernetes can tell that it is not root.
+# The user "node". The numeric id lets Kubernetes verify that the user is not root.
 USER 1000:1000
 VOLUME /data
-# The mesh; the page and the HTTP API; health and metrics.
+# 7400: traffic between nodes. 7410: dashboard and HTTP API. 7411: health checks and metrics.
 EXPOSE 7400 7410 7411
 HEALTHCHECK --interval=15s --timeout=5s --start-period=30s \
   CMD ["node", "-e", "fetch('http://127.0.0.1:7411/healthz').then(answer => process.exit(answer.ok ? 0 : 1))"]
-# Not through npm: SIGTERM has to reach the node, which then lets its runs end.
+# Start Carillon without npm, so that it receives SIGTERM and shuts down gracefully.
 ENTRYPOINT ["carillon"]
 CMD ["up", "--handlers=handlers.ts", "--http=0.0.0.0:7410", "--monitor=0.0.0.0:7411"]

@@ -1,11 +1,11 @@
-# Three nodes, of which any one may die: docker compose up --build
-# Their pages are at http://127.0.0.1:7421, 7422 and 7423. The token: docker compose exec node-1 cat /data/carillon/TOKEN
+# A three-node mesh that tolerates the failure of any one node. Start it with: docker compose up --build
+# The dashboards are at http://127.0.0.1:7421, 7422 and 7423. Get the token with: docker compose exec node-1 cat /data/carillon/TOKEN
 
 x-node: &node
   build: .
   env_file: .env
   restart: unless-stopped
-  # Runs have 10 s to end; then the node hands over.
+  # On shutdown, runs get 10 s to finish. The node then hands its tasks over to the other nodes.
   stop_grace_period: 30s
   read_only: true
   tmpfs: [/tmp]

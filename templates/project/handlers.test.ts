@@ -5,7 +5,7 @@ import { greet, tasks } from './handlers.ts'
 
 const [pulse, morning] = tasks
 
-test('the team is greeted on working days at nine, also after the clocks have changed', async t => {
+test('the team is greeted at 09:00 on weekdays, across a daylight saving transition', async t => {
   const mesh = await createTestMesh({ startAt: '2026-03-27T00:00:00Z', handlers: { greet } })
   t.after(() => mesh.close())
   await mesh.node.schedule(morning)
@@ -19,7 +19,7 @@ test('the team is greeted on working days at nine, also after the clocks have ch
   )
 })
 
-test('the pulse goes on when its node dies', async t => {
+test('the pulse task keeps running after its node crashes', async t => {
   const mesh = await createTestMesh({ nodes: 3, handlers: { greet } })
   t.after(() => mesh.close())
   await mesh.node.schedule(pulse)

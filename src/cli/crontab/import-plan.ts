@@ -235,11 +235,13 @@ export function doubtAbout(
     commands.some(each => each !== command && each.startsWith(command))
   const isCut = openLine !== undefined && (last === undefined || isPart(last.command))
   const [now, before] = [lines.length + refused.length, existing.length]
-  if (isCut) return { why: `it seems to be cut off within line ${openLine}`, isCut }
+  if (isCut) return { why: `the file appears to be truncated on line ${openLine}`, isCut }
   if (now * 2 >= before) return undefined
   const left =
-    now === 0 ? 'it is empty' : `only ${counted(now, 'line')} ${now === 1 ? 'is' : 'are'} left in it`
-  return { why: `${left}, and ${counted(before, 'task')} came from it`, isCut }
+    now === 0
+      ? 'the file is empty'
+      : `only ${counted(now, 'line')} ${now === 1 ? 'is' : 'are'} left in the file`
+  return { why: `${left}, but an earlier import created ${counted(before, 'task')}`, isCut }
 }
 
 /** The line without the command's input; `\%` is a per cent sign. */

@@ -54,7 +54,7 @@ export function movedLines(plan: ImportPlan): { line: number; reason: string }[]
   return plan.lines.flatMap(({ line, schedule, moved }) => {
     if (moved === undefined) return []
     const { before, from, to } = moved
-    const reason = `comes at ${placeText(to, schedule)} now, not at ${placeText(from, before)}${whyMoved(before, schedule)}`
+    const reason = `now runs at ${placeText(to, schedule)} instead of ${placeText(from, before)}${whyMoved(before, schedule)}.`
     return [{ line, reason }]
   })
 }
@@ -62,14 +62,14 @@ export function movedLines(plan: ImportPlan): { line: number; reason: string }[]
 /** Undefined unless an earlier version ran these commands in the folder of its node. */
 export function folderChange(plan: ImportPlan): string | undefined {
   if (!plan.lines.some(({ isAsCronNow }) => isAsCronNow)) return undefined
-  return 'its commands start in HOME now, with the variables that cron gives them, and no longer where the node was started'
+  return "Commands now start in HOME with cron's environment variables, instead of in the node's working directory."
 }
 
 function whyMoved(before: Schedule, after: Schedule): string {
   if (before.kind !== 'cron' || after.kind !== 'cron' || before.pattern !== after.pattern) return ''
   if (before.tz !== after.tz)
-    return `: cron goes by the zone of its machine (--tz ${before.tz} keeps the other)`
-  return ': in a night of another length it goes by the time that has passed, as in cron'
+    return `, because cron uses the machine's time zone. Pass --tz ${before.tz} to keep the previous time zone`
+  return ', because this pattern follows elapsed time during daylight saving transitions, as in cron'
 }
 
 function placeText(at: number | null, schedule: Schedule): string {
@@ -132,7 +132,7 @@ export async function importCrontab(
     throw new CliError(
       EXIT.failed,
       'CONFLICT',
-      `nothing was changed by ${crontab.file}: ${plan.doubt.why}. If it is meant so, add --anyway`,
+      `Nothing was imported from ${crontab.file}: ${plan.doubt.why}. If this is intended, pass --force.`,
     )
   const todo = plan.lines.filter(({ verdict }) => verdict !== 'unchanged').length
   const bar = new ProgressBar(context, 'importing', todo + (prune ? plan.gone.length : 0))
@@ -147,7 +147,7 @@ export async function importCrontab(
 }
 
 const NO_COMMANDS =
-  'this node runs no shell commands: start it with `carillon up --commands`, then import again'
+  'This node does not run shell commands. Start it with `carillon up --commands`, then import again.'
 
 /** A dry run only warns of a node that runs no commands. */
 export async function checkCommands(
@@ -171,7 +171,9 @@ export async function nodeIfAny(context: CommandContext, what: string): Promise<
     const isNamed = context.flags.has('--url') || context.flags.has('--join')
     const { code, message } = faultOf(error)
     if (isNamed || code !== 'UNREACHABLE') throw error
-    context.warn(`carillon: ${what} is compared with nothing (${message})`)
+    context.warn(
+      `carillon: No node is reachable, so ${what} was not compared with existing tasks. ${message}`,
+    )
     return undefined
   }
 }
@@ -180,7 +182,7 @@ export async function nodeIfAny(context: CommandContext, what: string): Promise<
 function notTaken(crontab: ReadCrontab): { line: number; reason: string }[] {
   const reboots = crontab.reboots.map(({ line }) => ({
     line,
-    reason: '@reboot runs at the start of a node: `carillon up --crontab` does that',
+    reason: '@reboot lines run when a node starts, so they need `carillon up --crontab`.',
   }))
   return [...crontab.refused, ...reboots]
     .map(({ line, reason }) => ({ line, reason }))
@@ -217,14 +219,14 @@ async function report(
     })
     return
   }
-  for (const { line, reason } of refused) context.warn(`${crontab.file}:${line} is not taken: ${reason}`)
+  for (const { line, reason } of refused) context.warn(`${crontab.file}:${line} was not imported: ${reason}`)
   for (const { line, reason } of crontab.warnings) context.warn(`${crontab.file}:${line} ${reason}`)
   const place = folderChange(plan)
   if (place !== undefined) context.warn(`${crontab.file}: ${place}`)
   for (const { line, reason } of moved) context.warn(`${crontab.file}:${line} ${reason}`)
   for (const line of plan.lines) {
     const why = done.failed.get(line.id)
-    if (why !== undefined) context.warn(`${crontab.file}:${line.line} is not taken by the node: ${why}`)
+    if (why !== undefined) context.warn(`${crontab.file}:${line.line} was rejected by the node: ${why}`)
   }
   const rows = [
     ...plan.lines
@@ -245,7 +247,7 @@ async function report(
   ]
   const columns = [
     { title: 'LINE', right: true, least: 4 },
-    { title: 'WHAT', least: 9 },
+    { title: 'STATUS', least: 9 },
     { title: 'NEXT', least: 8, yields: 1 },
     { title: 'ID', yields: 2, least: 12 },
     { title: 'COMMAND', yields: 3, least: 12 },
@@ -268,13 +270,13 @@ export function summary(plan: ImportPlan, done: Imported, refused: number, isDry
   const kept = plan.gone.length - done.removed.size
   const parts = [`${count('added')} added`, `${count('changed')} changed`, `${count('unchanged')} unchanged`]
   if (done.removed.size > 0) parts.push(`${done.removed.size} removed`)
-  if (kept > 0) parts.push(`${kept} no longer in the file, kept: --prune removes them`)
-  if (plan.held.length > 0) parts.push(`${plan.held.length} kept as it was, as its line is not taken`)
+  if (kept > 0) parts.push(`${kept} kept but no longer in the file (remove with --prune)`)
+  if (plan.held.length > 0) parts.push(`${plan.held.length} kept unchanged because of an invalid line`)
   const no = refused + done.failed.size
   if (plan.lines.length + plan.gone.length + plan.held.length + no === 0)
-    return 'there is nothing in it to schedule: no line has a time and a command'
-  if (no > 0) parts.push(`${no} not taken`)
-  return `${isDryRun ? 'dry run, nothing was changed: ' : ''}${parts.join(', ')}`
+    return 'Nothing to import: no line has both a schedule and a command.'
+  if (no > 0) parts.push(`${no} not imported`)
+  return `${isDryRun ? 'Dry run, nothing was changed: ' : ''}${parts.join(', ')}`
 }
 
 /** The node of this process as a target. Its schedule() rejects with the first refusal; this one reports each. */

@@ -52,7 +52,7 @@ export function crontabName(
   { name: given = importName(path), machine }: CrontabChoices,
 ): string {
   if (importName(given) !== given)
-    throw wrongUse(`--name is '${given}': allowed are 1 to 60 of letters, digits and _ . -`)
+    throw wrongUse(`--name is '${given}'. Expected 1 to 60 letters, digits, underscores, dots or hyphens.`)
   return machine === undefined ? given : nameOnMachine(given, machine)
 }
 
@@ -69,7 +69,9 @@ export async function readCrontab(
     throw new CrontabDamaged(faultOf(error).message)
   })
   if (text.includes('\0'))
-    throw new CrontabDamaged(`the crontab ${path} has NUL characters: it is damaged, or no text in UTF-8`)
+    throw new CrontabDamaged(
+      `The crontab ${path} contains NUL characters. Check that the file is intact and saved as UTF-8.`,
+    )
   const crontab = parse(text, {
     form: form === 'auto' ? (formByPath(path) ?? 'auto') : form,
     tz: tz ?? context.zone,
@@ -138,7 +140,7 @@ function zoneRemark({ world }: CommandContext, { entries, variables }: Crontab):
       schedule.kind === 'cron' && (zones.findLast(zone => zone.line < line)?.value ?? '') === '',
   )
   if (first === undefined) return []
-  const reason = `is read in UTC, as the zone of this machine is not known (${world.zoneDoubt}): name it with --tz`
+  const reason = `is read in UTC because this machine's time zone is unknown (${world.zoneDoubt}). Set the time zone with --tz.`
   return [{ line: first.line, text: '', reason }]
 }
 
@@ -146,7 +148,7 @@ function userRemark({ entries }: Crontab): Crontab['warnings'] {
   const users = new Set(entries.flatMap(({ user }) => (user === undefined ? [] : [user])))
   const first = entries.find(({ user }) => user !== undefined)
   if (first === undefined) return []
-  const reason = `names users (${[...users].slice(0, 5).join(', ')}): all commands run as the user of the node`
+  const reason = `names users (${[...users].slice(0, 5).join(', ')}), but all commands run as the user who runs the node.`
   return [{ line: first.line, text: '', reason }]
 }
 
@@ -176,11 +178,13 @@ const LENGTH_MAX = 40
 export function machineOf(flags: Flags): string | undefined {
   const crontabHere = flags.value('--crontab-here') as true | string | undefined
   if (crontabHere === undefined) return undefined
-  if (!flags.has('--crontab')) throw wrongUse('--crontab-here goes with --crontab')
+  if (!flags.has('--crontab')) throw wrongUse('--crontab-here requires --crontab.')
   const name = crontabHere === true ? hostname() : crontabHere
   const machine = name.replace(/[^A-Za-z0-9_.-]+/g, '-').slice(0, LENGTH_MAX)
   if (machine !== '' && (crontabHere === true || machine === name)) return machine
-  throw wrongUse(`--crontab-here is '${name}': allowed are 1 to ${LENGTH_MAX} of letters, digits and _ . -`)
+  throw wrongUse(
+    `--crontab-here is '${name}'. Expected 1 to ${LENGTH_MAX} letters, digits, underscores, dots or hyphens.`,
+  )
 }
 
 function machineLabel(machine: string): string {

@@ -26,7 +26,7 @@ export async function init(context: CommandContext, [folder = '.']: readonly str
   // First what may fail, so that no half of a project is left.
   const tarball = await tarballOf(spec)
   await mkdir(join(folder, 'vendor'), { recursive: true }).catch((error: Error) =>
-    Promise.reject(wrongUse(`${folder} can't be written: ${error.message}`)),
+    Promise.reject(wrongUse(`Cannot write to ${folder}: ${error.message}`)),
   )
   await writeFile(join(folder, 'vendor', tarball?.name ?? '.gitkeep'), tarball?.bytes ?? '')
   const templates = join(PACKAGE, 'templates')
@@ -40,15 +40,15 @@ export async function init(context: CommandContext, [folder = '.']: readonly str
 
   const installs = !flags.has('--skip-install')
   if (installs) {
-    await context.say(`made ${folder}; npm installs its packages`)
-    await npm(['install'], folder, `; the project is there: run \`npm install\` in ${folder}`)
+    await context.say(`Created ${folder}. Installing dependencies with npm.`)
+    await npm(['install'], folder, `. The project was created. To finish, run \`npm install\` in ${folder}.`)
   }
   const first = [...(folder === '.' ? [] : [`cd ${shellWord(folder)}`]), ...(installs ? [] : ['npm install'])]
-  await context.say(`Begin with handlers.ts:
+  await context.say(`Edit handlers.ts to add your tasks. Next steps:
 
-${first.map(line => `  ${line}\n`).join('')}  npm start                   one node, with its page at http://127.0.0.1:7410
-  npm test                    days of its schedule, in virtual time
-  docker compose up --build   three nodes`)
+${first.map(line => `  ${line}\n`).join('')}  npm start                   start one node, with the dashboard at http://127.0.0.1:7410
+  npm test                    test the schedules in virtual time
+  docker compose up --build   start three nodes`)
   return EXIT.done
 }
 
@@ -57,12 +57,12 @@ async function checkEmpty(folder: string): Promise<void> {
   const names = await readdir(folder).catch((error: NodeJS.ErrnoException) =>
     error.code === 'ENOENT'
       ? []
-      : Promise.reject(wrongUse(`${folder} is no folder to write in: ${error.message}`)),
+      : Promise.reject(wrongUse(`Cannot use ${folder} as the project directory: ${error.message}`)),
   )
   const other = names.find(name => name !== '.git')
   if (other !== undefined)
     throw wrongUse(
-      `${resolve(folder)} is not empty (${other}): name a new folder, like \`carillon init jobs\``,
+      `${resolve(folder)} is not empty (it contains ${other}). Choose a new directory, for example \`carillon init jobs\`.`,
     )
 }
 
@@ -100,7 +100,7 @@ async function packed(): Promise<Buffer> {
     throw new CliError(
       EXIT.failed,
       'UNSUPPORTED',
-      `this Carillon is not built: \`npm run build\` in ${PACKAGE}`,
+      `This copy of Carillon is not built. Run \`npm run build\` in ${PACKAGE}.`,
     )
   const { scripts, devDependencies, ...manifest } = JSON.parse(
     await readFile(join(PACKAGE, 'package.json'), 'utf8'),
@@ -110,7 +110,7 @@ async function packed(): Promise<Buffer> {
     for (const name of manifest.files.filter(each => existsSync(join(PACKAGE, each))))
       await cp(join(PACKAGE, name), join(copy, name), { recursive: true })
     await writeJson(join(copy, 'package.json'), manifest)
-    await npm(['pack'], copy, '; --package names another way to Carillon')
+    await npm(['pack'], copy, '. Use --package to install Carillon from a tarball or another source.')
     return await readFile(join(copy, TARBALL))
   } finally {
     await rm(copy, { recursive: true, force: true })

@@ -49,19 +49,22 @@ export async function installService(context: CommandContext): Promise<number> {
   const { flags } = context
   const name = flags.text('--name') ?? 'carillon'
   if (!/^[a-z_][\w-]{0,30}$/i.test(name))
-    throw wrongUse(`--name is '${name}': allowed are up to 31 letters, digits, _ and -, a letter first`)
+    throw wrongUse(
+      `--name is '${name}'. Expected up to 31 letters, digits, underscores or hyphens, starting with a letter.`,
+    )
   const user = flags.text('--user')
-  if (user !== undefined && !/^\w[\w.-]*$/.test(user)) throw wrongUse(`--user is '${user}': name an account`)
+  if (user !== undefined && !/^\w[\w.-]*$/.test(user))
+    throw wrongUse(`--user is '${user}'. Expected the name of a user account.`)
   // A unit with such flags would fail at each start.
   checkUpFlags(flags)
   if (flags.list('--join')?.some(each => each.trim().startsWith(TOKEN_PREFIX)))
     throw wrongUse(
-      `a join token serves one start, and everybody can read a unit: give the address of a node, and CARILLON_SECRET in ${variablesOf(name)}`,
+      `Cannot put a join token in a unit file: the token is for a single start, and unit files are world-readable. Pass a node's address to --join, and set CARILLON_SECRET in ${variablesOf(name)}.`,
     )
   const exposed = upWords(flags).find(word => redact(word) !== word)
   if (exposed !== undefined)
     throw wrongUse(
-      `${exposed.split('=')[0]} contains a password or a token, and everybody can read a unit: put the secret into a variable in ${variablesOf(name)}`,
+      `${exposed.split('=')[0]} contains a password or a token, and unit files are world-readable. Move the secret to an upper-case environment variable in ${variablesOf(name)}.`,
     )
   const files = await filesOf(flags)
   const program = [process.execPath, mainFile()]
@@ -70,23 +73,23 @@ export async function installService(context: CommandContext): Promise<number> {
   const closed = user === undefined ? [process.cwd(), ...program, ...files].find(isClosed) : undefined
   if (closed !== undefined)
     context.warn(
-      `carillon: not everybody may read ${closed}, and the service has an account of its own: give --user; or, if that is no secret, move it to a place like /opt`,
+      `carillon: The service runs as its own user, who cannot read ${closed}. Pass --user, or move the files to a world-readable directory such as /opt if they contain no secrets.`,
     )
   const hidden = [process.cwd(), ...files].find(path => /^(?:\/var)?\/tmp(?:\/|$)/.test(resolve(path)))
   if (hidden !== undefined)
     context.warn(
-      `carillon: the service has a /tmp of its own, and can't see ${hidden}: move it to a place like /opt`,
+      `carillon: The service has a private /tmp and cannot see ${hidden}. Move the files to a directory such as /opt.`,
     )
   for (const path of flags.list('--writable') ?? [])
     if (!existsSync(path))
-      context.warn(`carillon: --writable ${path} is not there: the service starts once it is`)
+      context.warn(`carillon: --writable ${path} does not exist. Create it before you start the service.`)
   if (flags.has('--print')) {
     await context.say(unit.trimEnd())
     return EXIT.done
   }
   const path = join(flags.text('--to') ?? UNITS, `${name}.service`)
   await write(path, unit, flags.has('--force'))
-  await context.say(`wrote ${path}. Variables and secrets go into ${variablesOf(name)} (mode 0600), if there are any. Then:
+  await context.say(`Wrote ${path}. Put any environment variables and secrets in ${variablesOf(name)} (mode 0600). Then run:
 
   systemctl daemon-reload
   systemctl enable --now ${name}
@@ -114,12 +117,12 @@ function unitOf(flags: Flags, name: string, program: readonly string[]): string 
     `Environment=CARILLON_DATA=%S/${name}`,
     `EnvironmentFile=-${variablesOf(name)}`,
     ...(keys === undefined ? [] : [`LoadCredential=${KEYS}:${plain(resolve(keys))}`]),
-    '# A node of a mesh is ready when it has met the others.',
+    '# A mesh node reports ready only after it has connected to the other nodes.',
     'TimeoutStartSec=5min',
-    '# SIGTERM goes to the node alone, which gives its runs time to end.',
+    '# Send SIGTERM only to the node, so that runs in flight have time to finish.',
     'KillMode=mixed',
     `TimeoutStopSec=${stopS}`,
-    '# Not after a drain, which ends with 0.',
+    '# A drained node exits with 0 and must not be restarted.',
     'Restart=on-failure',
     'RestartSec=2',
     'LimitNOFILE=65536',
@@ -128,7 +131,7 @@ function unitOf(flags: Flags, name: string, program: readonly string[]): string 
     ...(flags.list('--writable') ?? []).map(path => `ReadWritePaths=${quoted(resolve(path))}`),
     HARDENING,
   ]
-  return `# Written by \`carillon install-service\`. \`systemctl edit ${name}\` changes it for good.
+  return `# Written by \`carillon install-service\`. Use \`systemctl edit ${name}\` for changes that survive a reinstall.
 [Unit]
 Description=Carillon (${name})
 Wants=network-online.target
@@ -155,7 +158,7 @@ async function filesOf(flags: Flags): Promise<string[]> {
   const files: string[] = []
   for (const flag of ['--handlers', '--crontab', '--http-cert', '--http-key', '--encryption-keys'] as const)
     for (const path of [flags.value(flag) ?? []].flat().map(String)) {
-      await stat(path).catch(error => Promise.reject(unreadable(error, path, `the file of ${flag}`)))
+      await stat(path).catch(error => Promise.reject(unreadable(error, path, `the ${flag} file`)))
       if (flag !== '--encryption-keys') files.push(path)
     }
   return files
@@ -170,13 +173,13 @@ async function write(path: string, unit: string, mayReplace: boolean): Promise<v
       throw new CliError(
         EXIT.failed,
         'INVALID',
-        `the unit can't be written (${message}): that takes systemd, and root; --print shows it`,
+        `Cannot write the unit file (${message}). Run the command as root on a machine with systemd, or pass --print to show the unit.`,
       )
     if ((await readFile(path, 'utf8').catch(() => undefined)) !== unit)
       throw new CliError(
         EXIT.failed,
         'CONFLICT',
-        `${path} is there, and says something else: --force replaces it, --name makes another service`,
+        `${path} already exists with different content. Pass --force to replace it, or --name to create a separate service.`,
       )
   }
 }
@@ -200,7 +203,9 @@ function isClosed(path: string): boolean {
 /** A value of a unit: `%` begins a specifier there, and a line break another setting. */
 function plain(text: string): string {
   if (/\p{Cc}/u.test(text))
-    throw wrongUse(`${JSON.stringify(text)} has a control character: a unit can't hold it`)
+    throw wrongUse(
+      `${JSON.stringify(text)} contains a control character, which a unit file cannot hold. Remove the character.`,
+    )
   return text.replaceAll('%', '%%')
 }
 

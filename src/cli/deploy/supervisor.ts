@@ -16,7 +16,7 @@ export function takeSupervisor(warn: (text: string) => void): () => void {
     if (!NOTIFY_SOCKET) return
     const options = { env: { ...process.env, NOTIFY_SOCKET }, timeout: NOTIFY_MS_MAX }
     execFile('systemd-notify', ['--ready'], options, error => {
-      if (error !== null) warn(`systemd could not be told that this node is ready: ${error.message.trim()}`)
+      if (error !== null) warn(`Could not notify systemd that this node is ready: ${error.message.trim()}`)
     })
   }
 }

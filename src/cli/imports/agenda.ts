@@ -47,17 +47,18 @@ export const readAgenda: Importer = async (context, files, reading) => {
         fields.choice('type', ['single', 'normal']) === 'single' && isRepeated ? name : `${name}:${id}`
       reading.take({ from, name: name === '' ? (id ?? '') : own }, () => {
         if (name === '' || id === undefined)
-          throw new NotTaken('a document has no name or no _id: it is no job of Agenda')
-        return draftOf(fields, isRepeated, tz => reading.zoneOr(tz, context, 'the machine of Agenda'))
+          throw new NotTaken('A document has no name or no _id, so it is not an Agenda job.')
+        return draftOf(fields, isRepeated, tz => reading.zoneOr(tz, context, 'the machine that runs Agenda'))
       })
     }
   }
-  if (ended > 0) reading.notes.add(`left out are jobs that have completed or failed: ${ended}`)
+  if (ended > 0) reading.notes.add(`Completed or failed jobs that were not imported: ${ended}`)
 }
 
 function draftOf(fields: Fields, isRepeated: boolean, zoneOr: (tz: string | undefined) => string): Draft {
   const nextAt = fields.instant('nextRunAt')
-  if (!isRepeated && nextAt === undefined) throw new NotTaken('it runs now: let it end, then export again')
+  if (!isRepeated && nextAt === undefined)
+    throw new NotTaken('The job is running. Wait for it to finish, then export again.')
   fields.ignore(
     'lockedAt',
     'lastRunAt',
@@ -72,7 +73,7 @@ function draftOf(fields: Fields, isRepeated: boolean, zoneOr: (tz: string | unde
   fields.ignore('progress', 'result', 'shouldSaveResult')
   const { times, ...when } = isRepeated ? repeatOf(fields, nextAt, zoneOr) : { at: nextAt, times: undefined }
   const isStopped = isRepeated && nextAt === undefined
-  if (isStopped) fields.remark('nextRunAt', 'is empty: Agenda runs it no more, so the task is paused')
+  if (isStopped) fields.remark('nextRunAt', 'is empty, which stops the job in Agenda, so the task is paused')
   return {
     options: {
       name: handlerOf(fields, 'name'),
@@ -130,7 +131,8 @@ function intervalOf(text: string): number | undefined {
 function dailyAt(text: string): string {
   const plain = text.toLowerCase().replace('noon', '12pm').replace('midnight', '12am')
   const [, hour, minute = '0', half] = /^\s*(?:at\s+)?(\d\d?)(?::(\d\d))?\s*(am|pm)?\s*$/.exec(plain) ?? []
-  if (hour === undefined) throw new NotTaken(`repeatAt is '${text}': only a time of the day is understood`)
+  if (hour === undefined)
+    throw new NotTaken(`repeatAt is '${text}'. Only a time of day, such as 3:30pm, can be imported.`)
   return `${minute} ${half === undefined ? hour : (Number(hour) % 12) + (half === 'pm' ? 12 : 0)} * * *`
 }
 

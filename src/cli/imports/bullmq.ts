@@ -47,7 +47,7 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
     if (isShard && wanted === undefined)
       return reading.refuse(
         { from, name: '' },
-        'it is one shard of a Redis Cluster and lists only its own queues: import each queue with --queue, from the shard that holds it',
+        'The server is one shard of a Redis Cluster and lists only its own queues. Import each queue with --queue, from the shard that holds it.',
       )
     const namesWith = async (suffix: string): Promise<string[]> =>
       (await redis.keys(`${prefix.replace(/[*?[\]\\]/g, '\\$&')}*${suffix}`)).map(key =>
@@ -59,18 +59,21 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
     for (const suffix of [':id', ':delayed', ':repeat', ':wait'])
       for (const name of await namesWith(suffix)) all.add(name)
     if (wanted === undefined && known.length === 0)
-      reading.refuse({ from, name: '' }, `it has no queue with the prefix ${prefix} (--prefix)`)
+      reading.refuse(
+        { from, name: '' },
+        `The server has no queue with the prefix ${prefix} in its keys. If BullMQ uses another prefix, pass --prefix.`,
+      )
     for (const name of wanted === undefined ? [...all].filter(each => !known.includes(each)) : [])
       reading.omissions.add(
         metas.includes(name)
-          ? `${prefix}${name} is not imported, because it may belong to a longer prefix: select it with --queue or --prefix`
-          : `${prefix}${name} is not imported: it has no meta key, so it may be a queue of Bull instead of BullMQ`,
+          ? `${prefix}${name} is not imported, because it may belong to a longer prefix. Select it with --queue or --prefix.`
+          : `${prefix}${name} is not imported. It has no meta key, so it may be a queue of Bull instead of BullMQ.`,
       )
     for (const queue of wanted ?? known.sort()) {
       if (!metas.includes(queue)) {
         reading.refuse(
           { from, name: queue },
-          `there is no such queue${isShard ? ' on this shard of the Redis Cluster' : ''}`,
+          `The queue does not exist${isShard ? ' on this shard of the Redis Cluster' : ''}. Check --queue.`,
         )
         continue
       }
@@ -78,7 +81,12 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
       const meta = new Fields(await redis.hash(`${base}meta`), 'queue')
       const isPaused = meta.value('paused') !== undefined
       meta.ignore('version', 'opts.maxLenEvents')
-      meta.drop('not carried: give the handlers of the queue a limit', 'concurrency', 'max', 'duration')
+      meta.drop(
+        'not imported: set the limit option on the handlers of this queue',
+        'concurrency',
+        'max',
+        'duration',
+      )
       const inQueue = (draft: Draft): Draft => ({
         ...draft,
         queue,
@@ -93,7 +101,7 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
         const hash = await redis.hash(`${base}repeat:${key}`)
         const next = jobsByScheduler.get(key)?.[0]
         const zoneOr = (tz: string | undefined): string =>
-          reading.zoneOr(tz, context, 'the machine of the workers')
+          reading.zoneOr(tz, context, 'the machine that runs the workers')
         reading.take({ from, name: `${queue}:${key}` }, () =>
           inQueue(schedulerOf(Object.keys(hash).length > 0 ? hash : fieldsOfKey(key), score, next, zoneOr)),
         )
@@ -119,13 +127,19 @@ async function reportOtherJobs(
   reading: Reading,
 ): Promise<void> {
   for (const id of await redis.list(`${base}active`))
-    reading.refuse({ from, name: `${name}:${id}` }, 'it runs now: let it end, then import again')
+    reading.refuse(
+      { from, name: `${name}:${id}` },
+      'The job is running. Wait for it to finish, then import again.',
+    )
   for (const { value } of await redis.scores(`${base}waiting-children`))
-    reading.refuse({ from, name: `${name}:${value}` }, 'it waits for the children of its flow')
+    reading.refuse(
+      { from, name: `${name}:${value}` },
+      'The job is waiting for the children of its flow. Let the flow finish in BullMQ.',
+    )
   if ((await redis.count(`${base}groups`)) > 0)
-    reading.refuse({ from, name }, 'the jobs in its BullMQ Pro groups cannot be read')
+    reading.refuse({ from, name }, 'Jobs in BullMQ Pro groups cannot be read. Let them finish in BullMQ.')
   const failed = await redis.count(`${base}failed`)
-  if (failed > 0) reading.notes.add(`failed jobs stay in the queue ${name}: ${failed}`)
+  if (failed > 0) reading.notes.add(`Failed jobs in the queue ${name} that were not imported: ${failed}`)
 }
 
 async function waitingJobs(redis: RedisReader, base: string): Promise<Job[]> {
@@ -149,7 +163,7 @@ async function waitingJobs(redis: RedisReader, base: string): Promise<Job[]> {
 /** Before version 5.10 the key was all: `name:id:endDate:tz:pattern`. */
 function fieldsOfKey(key: string): Hash {
   const [, name, endDate = '', tz = '', when = ''] = /^(.*):[^:]*:(\d*):([^:]*):([^:]+)$/.exec(key) ?? []
-  if (name === undefined) throw new NotTaken('its fields are gone')
+  if (name === undefined) throw new NotTaken("The job scheduler's settings are missing from Redis.")
   return { name, endDate, tz, [/^\d+$/.test(when) ? 'every' : 'pattern']: when }
 }
 
@@ -166,7 +180,7 @@ function schedulerOf(
   const pattern = fields.text('pattern')
   const every = fields.number('every', 1)
   if (pattern === undefined && every === undefined)
-    throw new NotTaken('it has neither a pattern nor an interval')
+    throw new NotTaken('The job scheduler has neither a cron pattern nor an interval.')
   const tz = fields.text('tz') || repeat.text('tz') || (repeat.flag('utc') === true ? 'UTC' : undefined)
   const limit = fields.number('limit') ?? repeat.number('limit')
   const made = fields.number('ic') ?? repeat.number('count') ?? 1
@@ -179,7 +193,7 @@ function schedulerOf(
   if (next === undefined && !fields.has('data') && !fields.has('ic'))
     fields.remark(
       'data',
-      'not carried: only the next job stores the data and options, and that job was not found',
+      'not imported: only the next job stores the data and options, and that job was not found',
     )
   fields.ignore('data', 'offset')
   return {
@@ -203,7 +217,7 @@ function jobOf({ hash, at }: Job): Draft {
   const { opts, data, priority, ...rest } = hash
   const fields = new Fields({ ...rest, opts: optionsOf(jsonOf(opts), priority) })
   fields.ignore(...JOB_HISTORY, 'attemptsMade')
-  fields.drop('not carried: its parent goes on waiting', 'parentKey')
+  fields.drop('not imported: the parent job keeps waiting in BullMQ', 'parentKey')
   const policy = policyOf(fields.at('opts'), fields.number('atm') ?? fields.number('attemptsMade') ?? 0)
   return {
     options: { name: handlerOf(fields, 'name'), payload: jsonOf(data), at, ...policy },
@@ -223,7 +237,11 @@ function optionsOf(stored: unknown, priority?: string): object {
 
 function policyOf(options: Fields, attemptsMade: number): Pick<TaskOptions, 'retry' | 'priority'> {
   options.ignore('jobId', 'delay', 'timestamp', 'prevMillis', 'repeat', 'repeatJobKey')
-  options.drop('runs are kept as the node keeps them', 'removeOnComplete', 'removeOnFail')
+  options.drop(
+    "not imported: the node's run history settings decide how long runs are kept",
+    'removeOnComplete',
+    'removeOnFail',
+  )
   const max = attemptsOf(options, 'attempts', (options.number('attempts') ?? 1) - attemptsMade)
   const backoff = options.at('backoff')
   options.ignoreDefaults({
@@ -233,13 +251,13 @@ function policyOf(options: Fields, attemptsMade: number): Pick<TaskOptions, 'ret
   const delay = backoff.number('delay') ?? 0
   const type = backoff.text('type') ?? 'fixed'
   if (type !== 'fixed' && type !== 'exponential')
-    backoff.remark('type', 'is a function of yours: the delay is fixed here')
+    backoff.remark('type', 'is a custom backoff strategy, which is replaced by a fixed delay')
   const kind = delay === 0 ? 'immediate' : type === 'exponential' ? type : 'fixed'
   const maxDelay = Math.max(delay, DAY_MS)
   // The backoff continues from the attempts that the job has already used.
   const base = kind === 'exponential' ? Math.min(maxDelay, delay * 2 ** attemptsMade) : delay
   if (kind === 'exponential' && max > 1 && delay * 2 ** (attemptsMade + max - 2) > maxDelay)
-    backoff.remark('delay', 'stops doubling at one day here')
+    backoff.remark('delay', 'is capped at one day in Carillon')
   return {
     // BullMQ takes the lower number first, and jobs without one before all.
     priority: priorityOf(options, -(options.number('priority') ?? 0)),
@@ -255,6 +273,6 @@ function jsonOf(text: string | undefined): unknown {
   try {
     return text === undefined ? undefined : parseExact(text)
   } catch {
-    throw new NotTaken('its data or its options are no JSON')
+    throw new NotTaken("The job's data or options are not valid JSON.")
   }
 }

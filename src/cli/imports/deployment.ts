@@ -51,7 +51,9 @@ export async function stacksOf(
       for (const value of await documentsOf(text, from, reading, FORMAT)) {
         const fields = new Fields(value)
         if (fields.text('nextToken'))
-          reading.omissions.add(`${from} is only one page of a longer reply (NextToken is set)`)
+          reading.omissions.add(
+            `${from} is only one page of a longer reply (NextToken is set). Export the remaining pages too.`,
+          )
         if (isVariableFile(from)) terraform.push(variableFile(from, value))
         // A Terraform plan repeats each resource in its prior state, its changes and its configuration.
         else stacks.push({ from, value: filledIn(fields.value('plannedValues') ?? value) })
@@ -72,9 +74,9 @@ function terraformStacks(files: readonly TerraformFile[], reading: Reading): Sta
   return [...folders].flatMap(([folder, own]) => {
     for (const name of own.some(({ from }) => from.endsWith('.tf')) ? readdirSync(folder) : []) {
       if (OVERRIDE.test(name))
-        reading.omissions.add(`the overrides in ${name} are not merged into the resources`)
+        reading.omissions.add(`The overrides in ${name} are not merged into the resources.`)
       else if (AUTOMATIC.some(each => each.test(name)) && !own.some(({ from }) => basename(from) === name))
-        reading.omissions.add(`Terraform also reads ${name}: add it to the imported files`)
+        reading.omissions.add(`Terraform also reads ${name}. Add it to the imported files.`)
     }
     const values = terraformValues([...own, ...shared])
     return own.map(({ from }, i) => ({ from, value: values[i] }))
@@ -114,8 +116,8 @@ export function isDeployed(objects: readonly unknown[], report: Fields): boolean
       if (value === false || value === 0)
         report.remark(name, `prevents the deployment with the values in these files, ${PAUSED}`)
       else if (typeof value === 'number')
-        report.remark(name, `is ${value}, but only one task is made, ${PAUSED}`)
-      else report.remark(name, `is not known from these files, ${PAUSED}`)
+        report.remark(name, `is ${value}, but only one task is created, ${PAUSED}`)
+      else report.remark(name, `cannot be determined from these files, ${PAUSED}`)
     }
   return isCertain
 }

@@ -59,7 +59,7 @@ export function eventBridgeTimes(pattern: string, tz: string): Times {
   const [minute = '', hour = '', day = '', month = '', weekday = '', year = ''] = fieldsOf(pattern, 6)
   if ((day === '?') === (weekday === '?'))
     throw new NotTaken(
-      `'${pattern}' is refused by EventBridge: exactly one of its two day fields has to be ?`,
+      `'${pattern}' is not valid in EventBridge. Exactly one of the two day fields must be '?'.`,
     )
   const isWorkday = /^[^,]+w$/i.test(day)
   return {
@@ -108,7 +108,7 @@ export function graphileTimes(pattern: string): Times {
 function fieldsOf(pattern: string, ...counts: readonly number[]): string[] {
   const fields = pattern.trim().split(/\s+/)
   if (counts.includes(fields.length)) return fields
-  throw new NotTaken(`'${pattern}' is no pattern of ${counts.join(' or ')} fields`)
+  throw new NotTaken(`'${pattern}' is not a cron pattern with ${counts.join(' or ')} fields.`)
 }
 
 function clockOf(
@@ -158,7 +158,7 @@ function valuesOf(text: string, { name, min, max, names = '', wraps = false }: F
     const to = high !== undefined ? numberOf(high) : low === undefined || step !== undefined ? max : from
     const isInside = [from, to].every(value => value >= min && value <= max)
     if (whole === undefined || !isInside || (from > to && !wraps) || Number(step) === 0)
-      throw new NotTaken(`the ${name} is '${item}': allowed are ${min} to ${max}, lists, ranges and steps`)
+      throw new NotTaken(`The ${name} is '${item}'. Expected ${min} to ${max}, a list, a range or a step.`)
     const size = max - min + 1
     return range(from, from > to ? to + size : to, Number(step ?? 1)).map(
       value => min + ((value - min) % size),

@@ -35,7 +35,7 @@ export async function documentsOf(
     if ('error' in document) {
       reading.refuse(
         { from, name: '' },
-        jsonError ?? `it is not valid YAML: ${document.error}${adviceFor(text)}`,
+        jsonError ?? `The file is not valid YAML: ${document.error}${adviceFor(text)}`,
       )
       return []
     }
@@ -44,7 +44,7 @@ export async function documentsOf(
       if (kind === 'placeholder' || (path.length > 0 && !isRelevant(path, document.value))) continue
       const hint = path.length === 0 ? ' (is a --- missing?)' : ''
       reading.omissions.add(
-        `${from}:${line}: ${message}${kind === 'duplicate' ? `, and only the last value is used${hint}` : ''}`,
+        `${from}:${line}: ${message}${kind === 'duplicate' ? ` Only the last value is used${hint}.` : ''}`,
       )
     }
     return document.value === null ? [] : [document.value]
@@ -52,6 +52,7 @@ export async function documentsOf(
 }
 
 function adviceFor(text: string): string {
-  if (text.includes('{{')) return '; a template has to be rendered first, as by helm template'
-  return /: +[*@]\S* /.test(text) ? '; a pattern that begins with * or @ needs quotes' : ''
+  if (text.includes('{{'))
+    return ' If the file is a template, render it first, for example with `helm template`.'
+  return /: +[*@]\S* /.test(text) ? ' A cron pattern that begins with * or @ needs quotes.' : ''
 }

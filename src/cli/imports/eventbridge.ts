@@ -67,7 +67,7 @@ export const readEventBridge: Importer = async (context, files, reading) => {
     if (isValue(found) && (used.has(found.expression) || !EXPRESSION.test(found.expression))) continue
     if (isValue(found) && isResolved) {
       reading.omissions.add(
-        `${found.from}: ${[...found.path, found.key].join('.')} is not imported: no schedule was found that uses ${found.expression}`,
+        `${found.from}: ${[...found.path, found.key].join('.')} is not imported, because no schedule was found that uses ${found.expression}.`,
       )
       continue
     }
@@ -85,14 +85,14 @@ export const readEventBridge: Importer = async (context, files, reading) => {
   }
   if (reading.drafts.length + reading.notTaken.length === 0)
     reading.omissions.add(
-      'the input has no schedule expression: `aws scheduler list-schedules` omits them, and `get-schedule` prints them',
+      'The input has no schedule expression. `aws scheduler list-schedules` omits expressions, so export each schedule with `get-schedule`.',
     )
   if (reading.drafts.length === 0) return
   reading.notes.add(
-    'no target in AWS is called: each task runs the handler that is named after its target, with the input as payload',
+    "Imported tasks do not call AWS targets. Each task runs the handler that is named after its target, with the target's input as the payload.",
   )
   reading.notes.add(
-    'variables and parameters have the values in these files: a deployment may have overridden them',
+    'Variables and parameters were resolved from these files. Check whether your deployment overrides them.',
   )
 }
 
@@ -109,7 +109,7 @@ function foundIn(
   if (Array.isArray(value)) return value.flatMap(each => foundIn(each, place, reading))
   if (isOpen(value) && CONTAINER.test(path.join('.')))
     reading.omissions.add(
-      `${from}: ${path.join('.')} is ${value}, which is not evaluated and may contain schedules`,
+      `${from}: ${path.join('.')} is ${value}, which is not evaluated and may contain schedules.`,
     )
   if (!isObject(value) || value.for_each === false) return []
   const hasNames =
@@ -131,7 +131,7 @@ function foundIn(
       .filter(text => typeof text === 'string' && (isNamed ? text !== '' : EXPRESSION.test(text)))
     if (expressions.length === 0) {
       if (plainName(key) === 'scheduleexpression' && isObject(each) && IS_OURS.test(own ?? ''))
-        reading.refuse({ from, name: path.join('.') }, `${key} is not a string: render the template first`)
+        reading.refuse({ from, name: path.join('.') }, `${key} is not a string. Render the template first.`)
       return foundIn(each, { from, path: [...path, key], parents: [...parents, value], type: own }, reading)
     }
     return expressions.map(expression => ({
@@ -185,9 +185,11 @@ function targetsOf({ object, path, parents }: Found, documents: readonly unknown
 function draftOf(found: Found, given: unknown, isInModule: boolean): Draft {
   const { object, key, expression, type, path } = found
   if (type !== undefined && !IS_OURS.test(type))
-    throw new NotTaken(`it is of ${type}, and no schedule of EventBridge`)
+    throw new NotTaken(`The resource type is ${type}, which is not an EventBridge schedule.`)
   if (isOpen(expression))
-    throw new NotTaken(`its schedule is '${expression}': name the file that has the value, or fill it in`)
+    throw new NotTaken(
+      `The schedule '${expression}' contains an unresolved variable. Add the file that defines the variable, or fill in the value.`,
+    )
   const fields = new Fields(object)
   // SAM, the Serverless Framework and modules write the fields of the target beside those of the schedule.
   const target = given === undefined ? fields : new Fields(given, 'target')
@@ -196,7 +198,7 @@ function draftOf(found: Found, given: unknown, isInModule: boolean): Draft {
   if (target !== fields) fields.ignore('arn')
   target.ignore('id', 'name', 'targetId', 'rule', 'dependsOn', 'provider', 'lifecycle')
   for (const each of new Set([fields, target])) {
-    each.drop('not carried: the handler has the rights of its process', 'roleArn')
+    each.drop('not imported: the handler runs with the permissions of its own process', 'roleArn')
     each.ignoreDefaults({ eventBusName: 'default', forceDestroy: false })
   }
   fields.ignore('actionAfterCompletion')
@@ -211,13 +213,19 @@ function draftOf(found: Found, given: unknown, isInModule: boolean): Draft {
     )
   // In the output of `aws events list-rules`, the ARN belongs to the rule.
   if (handler === undefined || /^arn:[\w-]+:events:.*:rule\//.test(arn ?? ''))
-    fields.remark('target', 'is not known from these files: the handler is named after the schedule')
+    fields.remark(
+      'target',
+      'cannot be determined from these files, so the handler is named after the schedule',
+    )
   const retries = target.at('retryPolicy').number('maximumRetryAttempts')
   const age = target.at('retryPolicy').number('maximumEventAgeInSeconds', 1)
   if (age !== undefined)
     target
       .at('retryPolicy')
-      .remark('maximumEventAgeInSeconds', 'limits the wait for the first attempt here, not the retries')
+      .remark(
+        'maximumEventAgeInSeconds',
+        'becomes startWithin, which limits the wait for the first attempt but not the retries',
+      )
   const { times, ...when } = whenOf(expression, fields)
   return {
     options: {
@@ -243,7 +251,7 @@ function isActive(found: Found, given: unknown, fields: Fields, target: Fields):
   if (isIdle)
     fields.remark('targets', 'these files deploy no known target for the rule, so the task is paused')
   if (isValue(found))
-    fields.remark(found.key, 'is only a value: no resource was found that deploys it, so the task is paused')
+    fields.remark(found.key, 'is a variable that no resource in these files uses, so the task is paused')
   return [
     !isIdle && !isValue(found),
     isDeployed([...found.parents, found.object], fields),
@@ -257,10 +265,12 @@ function isActive(found: Found, given: unknown, fields: Fields, target: Fields):
 function whenOf(expression: string, fields: Fields): Omit<TaskOptions, 'name'> & Pick<Draft, 'times'> {
   const [, kind, inner = ''] = EXPRESSION.exec(expression) ?? []
   if (kind === undefined)
-    throw new NotTaken(`its schedule '${expression}' is none of cron(…), rate(…) and at(…)`)
+    throw new NotTaken(`The schedule is '${expression}'. Expected cron(…), rate(…) or at(…).`)
   const tz = fields.string('scheduleExpressionTimezone') ?? fields.string('timezone') ?? 'UTC'
   if (isOpen(tz) && kind !== 'rate')
-    throw new NotTaken(`its zone is '${tz}': name the file that has the value, or fill it in`)
+    throw new NotTaken(
+      `The time zone '${tz}' contains an unresolved variable. Add the file that defines the variable, or fill in the value.`,
+    )
   const window = fields.has('flexibleTimeWindow') ? fields.at('flexibleTimeWindow') : fields
   const minutes = window.number('maximumWindowInMinutes', 1)
   const isFlexible = window.flag('useFlexibleTimeWindow') !== false && minutes !== undefined
@@ -268,12 +278,16 @@ function whenOf(expression: string, fields: Fields): Omit<TaskOptions, 'name'> &
   const jitter = mode !== 'OFF' && isFlexible ? `${minutes}m` : undefined
   if (kind === 'at') {
     if (jitter !== undefined)
-      window.remark('maximumWindowInMinutes', 'not carried: the task runs at the start of the window')
+      window.remark('maximumWindowInMinutes', 'not imported: the task runs at the start of the window')
     // EventBridge ignores these dates for a one-time schedule.
     fields.ignore('startDate', 'endDate')
     return { at: inner.trim(), tz }
   }
-  if (jitter !== undefined) window.remark('maximumWindowInMinutes', 'is jitter: the same delay each time')
+  if (jitter !== undefined)
+    window.remark(
+      'maximumWindowInMinutes',
+      'becomes jitter, which delays every occurrence by the same amount',
+    )
   const bounds = {
     start: fields.instant('startDate', 'seconds'),
     end: fields.instant('endDate', 'seconds'),
@@ -282,9 +296,9 @@ function whenOf(expression: string, fields: Fields): Omit<TaskOptions, 'name'> &
   if (kind === 'cron') return { ...bounds, times: [eventBridgeTimes(inner, tz)] }
   const [, count, unit = ''] = /^\s*(\d+)\s+([a-z]+?)s?\s*$/i.exec(inner) ?? []
   const unitMs = UNIT_MS.get(unit.toLowerCase())
-  if (unitMs === undefined) throw new NotTaken(`'${expression}' is no rate in minutes, hours or days`)
+  if (unitMs === undefined) throw new NotTaken(`'${expression}' is not a rate in minutes, hours or days.`)
   if (bounds.start === undefined)
-    fields.remark('rate', 'counts from 1970 here, not from when the schedule was made')
+    fields.remark('rate', 'the interval is aligned to the Unix epoch, not to the creation of the schedule')
   return { ...bounds, every: Number(count) * unitMs }
 }
 

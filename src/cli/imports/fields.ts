@@ -29,11 +29,11 @@ export class Fields {
     this.#path = path
     this.#syntax = syntax
     if (!isObject(value) && !isEmpty(value))
-      this.#remarks.push({ field: path, reason: 'not carried: it is not an object' })
+      this.#remarks.push({ field: path, reason: 'not imported: the value is not an object' })
     for (const [name, each] of Object.entries(isObject(value) ? value : {})) {
       if (each === null || each === undefined) continue
       if (this.has(name))
-        this.#remarks.push({ field: this.#pathOf(name), reason: `not carried: ${name} replaces it` })
+        this.#remarks.push({ field: this.#pathOf(name), reason: `not imported: ${name} replaces it` })
       this.#entries.set(this.#keyOf(name), { name, value: each })
     }
   }
@@ -56,7 +56,7 @@ export class Fields {
     const value = this.value(name)
     if (value === undefined) return undefined
     if (typeof value !== 'object') return this.#checked(name, value)
-    this.remark(name, 'not carried: it is a list or an object instead of a string')
+    this.remark(name, 'not imported: the value is a list or an object instead of a string')
     return undefined
   }
 
@@ -65,7 +65,7 @@ export class Fields {
     if (value === undefined || value === null) return undefined
     if (typeof value === 'object')
       throw new NotTaken(
-        `${this.#pathOf(name)} has a list or an object where a string belongs: quote the value, or render the template first`,
+        `${this.#pathOf(name)} has a list or an object where a string belongs. Quote the value, or render the template first.`,
       )
     if (typeof value !== 'string')
       this.remark(name, `has an unquoted value, which is read as '${value}': put it in quotes`)
@@ -83,7 +83,7 @@ export class Fields {
     const text = this.text(name)
     const found = choices.find(choice => choice === text)
     if (text && found === undefined)
-      this.remark(name, `not carried: it is '${text}' instead of ${choices.join(' or ')}`)
+      this.remark(name, `not imported: the value is '${text}' instead of ${choices.join(' or ')}`)
     return found
   }
 
@@ -92,12 +92,12 @@ export class Fields {
     const text = this.text(name)
     if (text === undefined || text === '') return undefined
     if (/^-?\d+$/.test(text) && Number(text) >= least) return Number(text)
-    this.remark(name, `not carried: '${text}' is not an integer of at least ${least}`)
+    this.remark(name, `not imported: '${text}' is not an integer of at least ${least}`)
     return undefined
   }
 
   /** A boolean. Any other value is reported with `consequence`, and returns undefined. */
-  flag(name: string, consequence = 'it is not carried'): boolean | undefined {
+  flag(name: string, consequence = 'the field is not imported'): boolean | undefined {
     const text = this.text(name)
     if (text === undefined) return undefined
     if (/^(?:true|yes|on|[ty1]|enabled\w*)$/i.test(text)) return true
@@ -112,7 +112,7 @@ export class Fields {
     if (value === undefined || value === '') return undefined
     const text = typeof value === 'object' ? 'an object' : String(value)
     const wrong = (why: string): NotTaken =>
-      new NotTaken(`${this.#pathOf(name)} is '${text}', which ${why}: write it like 2030-01-31T09:00:00Z`)
+      new NotTaken(`${this.#pathOf(name)} is '${text}', which ${why}. Write it like 2030-01-31T09:00:00Z.`)
     if (/^\d+(?:\.\d+)?$/.test(text)) {
       const at = Math.round(Number(text) * (unit === 'seconds' ? 1000 : 1))
       // A date in the wrong unit, or written as 20300131, lands before 1974 or after 5000. The first second of 1970 means "long ago".
@@ -183,8 +183,8 @@ export class Fields {
   #whyUnread(name: string): string {
     const meant = [...this.#read.keys()].find(key => plainName(key) === plainName(name))
     return meant === undefined
-      ? 'not carried'
-      : `not carried: the source only recognizes the spelling ${meant}`
+      ? 'not imported'
+      : `not imported: the source only recognizes the spelling ${meant}`
   }
 
   #checked(name: string, value: unknown): string {
@@ -224,18 +224,19 @@ function isEmpty(value: unknown): boolean {
 export function handlerOf(fields: Fields, field: string, name = fields.text(field) ?? ''): string {
   // The handler `command` is a shell: data of a queue must not become its input.
   const handler = name === 'command' ? 'command-job' : safeName(name)
-  if (handler !== name) fields.remark(field, `can't be the name of a handler: it is ${handler} here`)
+  if (handler !== name)
+    fields.remark(field, `is not allowed as a handler name, so the handler is named ${handler}`)
   return handler
 }
 
 /** `priority`: the source's, with the higher one first. */
 export function priorityOf(fields: Fields, priority: number): number | undefined {
-  if (Math.abs(priority) > 100) fields.remark('priority', 'is cut to the range from -100 to 100')
+  if (Math.abs(priority) > 100) fields.remark('priority', 'is clamped to the range -100 to 100')
   return Math.max(-100, Math.min(100, priority)) || undefined
 }
 
 /** `count`: the attempts in all, of the field `field`. */
 export function attemptsOf(fields: Fields, field: string, count: number): number {
-  if (count > 1000) fields.remark(field, 'is cut to 1000 attempts')
+  if (count > 1000) fields.remark(field, 'is capped at 1000 attempts')
   return Math.max(1, Math.min(1000, count))
 }

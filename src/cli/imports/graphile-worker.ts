@@ -19,7 +19,10 @@ export const readGraphileWorker: Importer = async (context, sources, reading) =>
       await readPostgres(source, parseExact, async (database, from) => {
         const jobs = await jobsIn(database, schema)
         if (jobs === undefined)
-          reading.refuse({ from, name: '' }, `it has no table of jobs in ${schema} (--schema)`)
+          reading.refuse(
+            { from, name: '' },
+            `The schema ${schema} has no jobs table. If graphile-worker uses another schema, pass --schema.`,
+          )
         for (const row of jobs ?? []) reading.take({ from, name: String(row.id) }, () => jobOf(row))
       })
       continue
@@ -32,8 +35,10 @@ export const readGraphileWorker: Importer = async (context, sources, reading) =>
       const options = Object.fromEntries(parameters)
       reading.take({ from: `${source}:${i + 1}`, name: options.id ?? task }, () => {
         if (pattern === undefined)
-          throw new NotTaken('a line is five fields, a task, maybe ?options, and maybe a {payload}')
-        reading.notes.add('payloads have no _cron: its ts is run.scheduledAt')
+          throw new NotTaken(
+            'Expected five cron fields and a task name, optionally followed by ?options and a {payload}.',
+          )
+        reading.notes.add('Payloads have no _cron field. Use run.scheduledAt instead of _cron.ts.')
         const fields = new Fields({ ...options, task }, '', { isCaseSensitive: true })
         for (const name of parameters.keys())
           if (parameters.getAll(name).length > 1)
@@ -43,15 +48,18 @@ export const readGraphileWorker: Importer = async (context, sources, reading) =>
     }
   }
   if (reading.drafts.length > 0)
-    reading.notes.add('retry delays double from 3 s here, whereas graphile-worker multiplies them by 2.7')
+    reading.notes.add(
+      'Retry delays start at 3 s and double in Carillon, whereas graphile-worker multiplies them by 2.7.',
+    )
 }
 
 function lineOf(pattern: string, fields: Fields, payload: string | undefined): Draft {
   fields.ignore('id')
   const fill = fields.text('fill')
   const fillMs = fill === undefined ? 0 : timeSpan(fill)
-  if (fillMs === undefined) throw new NotTaken(`fill is '${fill}', which is no length of time`)
-  if (fillMs > 0) fields.remark('fill', 'is startWithin, which also ends runs that wait as long for a worker')
+  if (fillMs === undefined) throw new NotTaken(`fill is '${fill}'. Expected a duration such as 2d.`)
+  if (fillMs > 0)
+    fields.remark('fill', 'becomes startWithin, which also expires runs that wait that long for a worker')
   return {
     options: {
       name: handlerOf(fields, 'task'),
@@ -80,8 +88,8 @@ async function jobsIn(database: PostgresReader, schema: string): Promise<Row[] |
 
 function jobOf(row: Row): Draft {
   const left = Number(row.max_attempts) - Number(row.attempts)
-  if (row.locked_at) throw new NotTaken('it runs now: let it end, then import again')
-  if (left <= 0) throw new NotTaken('it has failed for good')
+  if (row.locked_at) throw new NotTaken('The job is running. Wait for it to finish, then import again.')
+  if (left <= 0) throw new NotTaken('The job has failed permanently.')
   const fields = new Fields(row)
   fields.ignore('id', 'task_id', 'job_queue_id', 'attempts', 'max_attempts', 'is_available')
   fields.ignore('created_at', 'updated_at', 'last_error', 'revision', 'locked_by')
@@ -105,7 +113,7 @@ function policyOf(
   max: number,
 ): Pick<TaskOptions, 'retry' | 'priority' | 'tenant'> {
   fields.drop(
-    "is the tenant: to run one at a time, give the handler limit: { concurrency: 1, per: 'tenant' }",
+    "becomes the tenant. To run a queue's jobs one at a time, give the handler limit: { concurrency: 1, per: 'tenant' }",
     queue,
   )
   return {
@@ -136,6 +144,6 @@ function json5(text: string): unknown {
   try {
     return parseExact(json)
   } catch {
-    throw new NotTaken('its payload is no JSON5, or has a value that JSON has not')
+    throw new NotTaken('The payload is not valid JSON5, or contains a value that JSON cannot represent.')
   }
 }

@@ -27,7 +27,7 @@ export function importCommand(source: string, importer: Importer): Action {
     const { flags } = context
     const name = flags.text('--name') ?? source
     if (!/^[\w.-]{1,60}$/.test(name))
-      throw wrongUse(`--name is '${name}': allowed are 1 to 60 of letters, digits and _ . -`)
+      throw wrongUse(`--name is '${name}'. Expected 1 to 60 letters, digits, underscores, dots or hyphens.`)
     try {
       checkZone(String(flags.given.get('--tz') ?? 'UTC'))
     } catch (error) {
@@ -67,7 +67,9 @@ async function checkHandlers(
   )
   if (missing.delete('command')) await checkCommands(context, node, isDryRun)
   if (missing.size > 0)
-    reading.notes.add(`this node has no handler ${[...missing].join(', ')}: their runs wait for a worker`)
+    reading.notes.add(
+      `Handlers missing on this node: ${[...missing].join(', ')}. Their runs will wait for a worker.`,
+    )
 }
 
 /** Resolves with the tasks that the node has taken; the others are refused in `reading`. */
@@ -93,7 +95,7 @@ async function carryOut(
     for (const [i, answer] of answers.entries()) {
       const task = chunk[i] as PlannedTask
       if ('error' in answer) {
-        reading.refuse(task, `the node refuses it: ${answer.error.message}`)
+        reading.refuse(task, `The node rejected the task: ${answer.error.message}`)
         taken.delete(task)
       } else if (answer.status === 'exists' && task.verdict === 'added') task.verdict = 'unchanged'
     }
@@ -131,7 +133,7 @@ async function report(
     commandOfTask({ name: options.name, payload: options.payload }) || options.name,
   ])
   const columns = [
-    { title: 'WHAT', least: 9 },
+    { title: 'STATUS', least: 9 },
     { title: 'ID', yields: 1, least: 12 },
     { title: 'NEXT', yields: 1 },
     { title: 'SCHEDULE', yields: 2, least: 12 },
@@ -143,9 +145,9 @@ async function report(
   if (jobs.length > JOBS_SHOWN_MAX)
     await context.say(`and ${counted(jobs.length - JOBS_SHOWN_MAX, 'more job')}`)
   for (const line of remarkLines(tasks)) context.warn(line)
-  for (const each of notTaken) context.warn(`${originText(each)} is not taken: ${each.reason}`)
+  for (const each of notTaken) context.warn(`${originText(each)} was not imported: ${each.reason}`)
   for (const note of [...omissions, ...notes]) context.warn(note)
-  await context.say(`${isChanged ? '' : 'nothing was changed: '}${summary(tasks, notTaken.length)}`)
+  await context.say(`${isChanged ? '' : 'Nothing was changed: '}${summary(tasks, notTaken.length)}`)
 }
 
 /** Fields with the same reason share a line, and so do the jobs of one handler. */
@@ -165,13 +167,13 @@ function originText({ from, name }: Origin): string {
 }
 
 function summary(tasks: readonly PlannedTask[], notTaken: number): string {
-  if (tasks.length + notTaken === 0) return 'there is nothing in it to schedule'
+  if (tasks.length + notTaken === 0) return 'the source has nothing to import'
   const count = (wanted: Verdict): number => tasks.filter(({ verdict }) => verdict === wanted).length
   const parts = [`${count('added')} added`, `${count('changed')} changed`, `${count('unchanged')} unchanged`]
-  if (count('past') > 0) parts.push(`${count('past')} past`)
-  if (notTaken > 0) parts.push(`${notTaken} not taken`)
+  if (count('past') > 0) parts.push(`${count('past')} already ended`)
+  if (notTaken > 0) parts.push(`${notTaken} not imported`)
   const compared = tasks.filter(({ sameTimes }) => sameTimes !== undefined)
   const same = compared.filter(({ sameTimes }) => sameTimes).length
-  const times = `; ${same} of ${counted(compared.length, 'pattern')} with the source's instants for the next year`
+  const times = `. Same run times as the source for the next year: ${same} of ${counted(compared.length, 'pattern')}`
   return `${parts.join(', ')}${compared.length === 0 ? '' : times}`
 }

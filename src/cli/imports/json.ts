@@ -49,7 +49,7 @@ export function jsonValues(text: string): unknown[] {
     }
     if (text.slice(start).trim() !== '') values.push(parseExact(text.slice(start)))
   } catch (error) {
-    throw new NotTaken(`value ${values.length + 1} is no JSON: ${(error as Error).message}`)
+    throw new NotTaken(`Document ${values.length + 1} is not valid JSON: ${(error as Error).message}`)
   }
   return values
 }

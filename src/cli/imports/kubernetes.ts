@@ -48,7 +48,7 @@ export const readKubernetes: Importer = async (context, files, reading) => {
       for (const manifest of manifestsOf(document, reason => reading.omissions.add(`${from}: ${reason}`)))
         all.push({ from, manifest })
     }
-  if (isEmpty && reading.notTaken.length === 0) reading.omissions.add('the input contains no manifest')
+  if (isEmpty && reading.notTaken.length === 0) reading.omissions.add('The input contains no manifest.')
   const maps = Map.groupBy(
     all.map(({ manifest }) => manifest).filter(({ kind }) => kind === 'ConfigMap'),
     manifest => nameOf(manifest),
@@ -58,16 +58,18 @@ export const readKubernetes: Importer = async (context, files, reading) => {
     const configMaps: ConfigMaps = name => {
       const found = maps.get(nameOf(manifest, name ?? ''))?.map(({ data }) => (isObject(data) ? data : {}))
       if (new Set(found?.map(stringifyExact)).size > 1)
-        reading.omissions.add(`the files have different versions of the ConfigMap ${name}: the last is used`)
+        reading.omissions.add(
+          `The files contain different versions of the ConfigMap ${name}. The last version is used.`,
+        )
       return found?.at(-1)
     }
     if (kind === 'CronJob' || kind === 'ScheduledJob')
       reading.take({ from, name: nameOf(manifest) }, () => draftOf(manifest, configMaps, context, reading))
     else if (kind === 'Kustomization' || kind === 'HelmRelease')
-      reading.omissions.add(`${from}: a ${kind} is not applied: import its rendered output`)
+      reading.omissions.add(`${from}: A ${kind} cannot be imported directly. Import its rendered output.`)
     else if (/cron/i.test(String(kind)) || (isObject(spec) && 'schedule' in spec))
       reading.omissions.add(
-        `${from}: ${nameOf(manifest)} is not imported: its kind is '${kind}', not CronJob`,
+        `${from}: ${nameOf(manifest)} is not imported: its kind is '${kind}', not CronJob.`,
       )
   }
 }
@@ -75,13 +77,15 @@ export const readKubernetes: Importer = async (context, files, reading) => {
 function manifestsOf(document: unknown, omit: (reason: string) => void): Manifest[] {
   if (Array.isArray(document)) return document.flatMap(each => manifestsOf(each, omit))
   if (!isObject(document) || (typeof document.kind !== 'string' && !Array.isArray(document.items))) {
-    omit('a document is not imported: it has no kind, so it is not a Kubernetes manifest')
+    omit('A document is not imported. It has no kind, so it is not a Kubernetes manifest.')
     return []
   }
   if (document.kind === 'Template') return manifestsOf(withParameters(document, omit), omit)
   if (!Array.isArray(document.items)) return [document]
   if (new Fields(document).at('metadata').text('continue'))
-    omit('the list is only one page of a longer reply (metadata.continue is set)')
+    omit(
+      'The list is only one page of a longer reply (metadata.continue is set). Export the remaining pages too.',
+    )
   // The API leaves out the kind of the items of a CronJobList.
   const kind = String(document.kind).replace(/List$/, '')
   return manifestsOf(
@@ -100,7 +104,7 @@ function withParameters({ objects = [], parameters }: Manifest, omit: (reason: s
       ? value.replace(/\$\{\{(\w+)\}\}|\$\{(\w+)\}/g, (whole, typed, name) => {
           const given = values.get(typed ?? name)
           if (given === undefined && values.has(typed ?? name))
-            omit(`the parameter ${whole} has no value: render the template with oc process`)
+            omit(`The parameter ${whole} has no value. Render the template with oc process.`)
           return given ?? whole
         })
       : value,
@@ -117,7 +121,7 @@ function nameOf(manifest: Manifest, name?: string): string {
 
 function draftOf(manifest: Manifest, maps: ConfigMaps, context: CommandContext, reading: Reading): Draft {
   if (nameOf(manifest) === nameOf(manifest, ''))
-    throw new NotTaken('a CronJob has no name, or is a template that has to be rendered first')
+    throw new NotTaken('A CronJob has no name. Set metadata.name, or render the template first.')
   const root = new Fields(manifest, '', SYNTAX)
   const spec = root.at('spec', '')
   const template = spec.at('jobTemplate')
@@ -128,14 +132,16 @@ function draftOf(manifest: Manifest, maps: ConfigMaps, context: CommandContext, 
   for (const each of [root, template, job.at('template')]) checkMetadata(each.at('metadata'))
 
   const written = spec.text('schedule')?.trim() ?? ''
-  if (written === '') throw new NotTaken('it has no schedule, or is a template that has to be rendered first')
-  if (PLACEHOLDER.test(written)) throw new NotTaken(`its schedule is '${written}': fill that in first`)
+  if (written === '')
+    throw new NotTaken('The CronJob has no schedule. Set spec.schedule, or render the template first.')
+  if (PLACEHOLDER.test(written))
+    throw new NotTaken(`The schedule '${written}' contains a placeholder. Fill in the value first.`)
   const [, inline, pattern = ''] = /^(?:(?:CRON_)?TZ=(\S+)\s+)?(.*)$/s.exec(written) ?? []
   const zone = spec.string('timeZone')
-  if (inline !== undefined) spec.drop('not carried: the schedule names a zone itself', 'timeZone')
+  if (inline !== undefined) spec.drop('not imported: the schedule specifies its own time zone', 'timeZone')
   const every = pattern.startsWith('@every ') ? timeSpan(pattern.slice(7)) : undefined
   if (every !== undefined)
-    spec.remark('schedule', 'counts from 1970 here, not from when the CronJob was made')
+    spec.remark('schedule', 'the interval is aligned to the Unix epoch, not to the creation of the CronJob')
   const tz = (): string => reading.zoneOr(inline ?? zone, context, "the cluster's controller", 'UTC')
   const times = every === undefined ? [kubernetesTimes(pattern, tz())] : undefined
 
@@ -144,7 +150,7 @@ function draftOf(manifest: Manifest, maps: ConfigMaps, context: CommandContext, 
   if (!OVERLAPS.has(policy))
     spec.remark(
       'concurrencyPolicy',
-      `is '${policy}', which Kubernetes refuses: overlap is '${overlap ?? 'allow'}'`,
+      `is '${policy}', which Kubernetes rejects. The task uses overlap: '${overlap ?? 'allow'}'`,
     )
   const stops = [
     ...[spec, job].map(
@@ -156,12 +162,16 @@ function draftOf(manifest: Manifest, maps: ConfigMaps, context: CommandContext, 
   const attempts = attemptsOf(job, 'backoffLimit', (job.number('backoffLimit') ?? 6) + 1)
   const [whole, each] = [job, pod].map(fields => fields.number('activeDeadlineSeconds', 1))
   if (whole !== undefined && attempts > 1)
-    job.remark('activeDeadlineSeconds', 'is the timeout of each attempt here, not of all together')
+    job.remark('activeDeadlineSeconds', 'becomes the timeout of each attempt, not of all attempts together')
   const timeout = Math.min(whole ?? Infinity, each ?? Infinity)
   const deadline = spec.number('startingDeadlineSeconds')
-  spec.drop('runs are kept as the node keeps them', 'successfulJobsHistoryLimit', 'failedJobsHistoryLimit')
+  spec.drop(
+    "not imported: the node's run history settings decide how long runs are kept",
+    'successfulJobsHistoryLimit',
+    'failedJobsHistoryLimit',
+  )
   for (const name of ['parallelism', 'completions'])
-    if ((job.number(name) ?? 1) !== 1) job.remark(name, 'not carried: a run starts its containers once')
+    if ((job.number(name) ?? 1) !== 1) job.remark(name, 'not imported: a run starts its containers once')
   job.ignoreDefaults({ completionMode: 'NonIndexed', manualSelector: false })
   const command = commandOf(pod, maps, context.flags.text('--runtime') ?? 'docker')
   return {

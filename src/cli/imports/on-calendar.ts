@@ -23,7 +23,8 @@ const TIME = /^([\d*.,/]+):([\d*.,/]+)(?::([\d*.,/]+))?$/
 /** `zoneOr`: gives the zone, also if the event names none. */
 export function onCalendarTimes(event: string, zoneOr: (named: string | undefined) => string): Times {
   const wrong = (why: string): NotTaken => new NotTaken(`OnCalendar=${event} ${why}`)
-  if (/[#;"']/.test(event)) throw wrong('has quotes or a trailing comment, which systemd does not allow here')
+  if (/[#;"']/.test(event))
+    throw wrong('has quotes or a trailing comment, which systemd does not allow here.')
   const stamp = /^@(\d{1,10})$/.exec(event)
   const text =
     stamp === null ? event : new Date(Number(stamp[1]) * 1000).toISOString().replace(/T(.{8}).*/, ' $1 UTC')
@@ -35,9 +36,9 @@ export function onCalendarTimes(event: string, zoneOr: (named: string | undefine
     form.test(parts[0] ?? '') ? (form.exec(parts.shift() ?? '') ?? []) : []
   const [, year = '*', month = '*', mark, day = '*'] = next(DATE)
   const [, hour = '0', minute = '0', second = '0'] = next(TIME)
-  if (parts.length > 0) throw wrong(`has '${parts[0]}', which is neither a date nor a time`)
+  if (parts.length > 0) throw wrong(`has '${parts[0]}', which is neither a date nor a time.`)
   const seconds = second.replace(/(?<=\d)\.0+(?!\d)/g, '')
-  if (/\d\.\d/.test(seconds)) throw wrong('has parts of a second')
+  if (/\d\.\d/.test(seconds)) throw wrong('has fractional seconds, which are not supported.')
   const values = (list: string, min: number, max: number, isFromEnd = false): number[] =>
     list === '*'
       ? range(min, max)
@@ -47,7 +48,7 @@ export function onCalendarTimes(event: string, zoneOr: (named: string | undefine
             const [from, to] = [Number(first), Number(last ?? first)]
             if (!(from >= min && to <= max && from <= to) || Number(step) === 0)
               throw wrong(
-                `has '${item}': allowed are * and ${min} to ${max}, lists, ranges a..b, and steps a/n`,
+                `has the invalid value '${item}'. Expected *, ${min} to ${max}, a list, a range a..b or a step a/n.`,
               )
             const isOpen = last === undefined && step !== undefined
             const by = Number(step ?? 1)
@@ -83,7 +84,7 @@ function weekdaysOf(text: string, wrong: (why: string) => NotTaken): Weekday[] {
         .map(name => WEEKDAYS.findIndex(day => [day, day.slice(0, 3)].includes(name)))
       const [from = -1, to = from] = ends
       if (from < 0 || to < from || ends.length > 2)
-        throw wrong(`has '${item}', which is no weekday, and no range within Mon..Sun`)
+        throw wrong(`has '${item}', which is not a weekday or a range within Mon..Sun.`)
       return range(from + 1, to + 1).map(day => day % 7)
     })
   return sorted(days).map(weekday => ({ weekday, nth: 0 }))

@@ -25,7 +25,10 @@ export const readPgBoss: Importer = (context, [url = ''], reading) =>
     const schema = flags.text('--schema') ?? 'pgboss'
     const schedules = await database.rows(schema, 'schedule')
     if (schedules === undefined)
-      return reading.refuse({ from, name: '' }, `it has no table ${schema}.schedule (--schema)`)
+      return reading.refuse(
+        { from, name: '' },
+        `The database has no table ${schema}.schedule. If pg-boss uses another schema, pass --schema.`,
+      )
     const queues = new Map((await database.rows(schema, 'queue'))?.map(row => [row.name, row]))
     const isWanted = ({ name }: Row): boolean =>
       !String(name).startsWith('__pgboss__') && flags.list('--queue')?.includes(String(name)) !== false
@@ -37,12 +40,12 @@ export const readPgBoss: Importer = (context, [url = ''], reading) =>
       }))
     // Before version 10, pg-boss had no table of queues.
     for (const name of queues.size > 0 ? (flags.list('--queue') ?? []) : [])
-      if (!queues.has(name)) reading.refuse({ from, name }, 'there is no such queue')
+      if (!queues.has(name)) reading.refuse({ from, name }, 'The queue does not exist. Check --queue.')
     if (flags.has('--schedules-only')) return
     for (const { name, event } of (await database.rows(schema, 'subscription'))?.filter(isWanted) ?? [])
-      reading.omissions.add(`the subscription of the queue ${name} to the event ${event} is not carried`)
+      reading.omissions.add(`The subscription of the queue ${name} to the event ${event} is not imported.`)
     const jobs = await database.rows(schema, 'job', "state::text IN ('created', 'retry', 'active')")
-    if (jobs === undefined) reading.refuse({ from, name: '' }, `it has no table ${schema}.job`)
+    if (jobs === undefined) reading.refuse({ from, name: '' }, `The database has no table ${schema}.job.`)
     for (const row of jobs?.filter(isWanted) ?? [])
       reading.take({ from, name: String(row.id) }, () => ({ ...jobOf(row), isPaused: isPaused(row) }))
   })
@@ -53,7 +56,10 @@ function fieldsOf(row: Row): Fields {
   fields.ignoreDefaults(DEFAULTS)
   const policy = fields.text('policy') ?? 'standard'
   if (policy !== 'standard')
-    fields.remark('policy', `is ${policy}, which is not carried: see overlap, key and limit`)
+    fields.remark(
+      'policy',
+      `is ${policy}, which is not imported. Use the overlap, key and limit options instead`,
+    )
   return fields
 }
 
@@ -93,15 +99,16 @@ function scheduleOf({ cron, timezone, data, options, ...row }: Row, queue: Row):
 }
 
 function jobOf(row: Row): Draft {
-  if (row.state === 'active') throw new NotTaken('it runs now: let it end, then import again')
-  if (row.blocked === true) throw new NotTaken('it waits for other jobs')
+  if (row.state === 'active')
+    throw new NotTaken('The job is running. Wait for it to finish, then import again.')
+  if (row.blocked === true) throw new NotTaken('The job is waiting for other jobs. Let it finish in pg-boss.')
   const fields = fieldsOf(row)
   fields.ignore('id', 'state', 'blocked')
   fields.ignoreDefaults({ blocking: false, pendingDependencies: 0, upsertByKey: false, onComplete: false })
   const at = fields.instant('startAfter')
   // A retention shorter than the default acts as a deadline. One day of slack allows for retries, which move the start.
   if (Date.parse(fields.text('keepUntil') ?? '') - (at ?? 0) < (RETENTION_DAYS - 1) * DAY_MS)
-    fields.remark('keepUntil', 'not carried: the job still runs after that time')
+    fields.remark('keepUntil', 'not imported: the job still runs after that time')
   // The count goes up when a retry begins.
   const made = (fields.number('retryCount') ?? 0) + (row.state === 'retry' ? 1 : 0)
   return {
@@ -128,14 +135,17 @@ function policyOf(
   const delay = Math.max(fields.number('retryDelay') ?? 0, isGrowing ? 1 : 0)
   const maxDelay = `${Math.max(delay, fields.number('retryDelayMax') ?? 86_400)}s`
   if (isGrowing && max > 1)
-    fields.remark('retryBackoff', 'doubles from retryDelay here, without random variation')
+    fields.remark('retryBackoff', 'becomes a delay that doubles from retryDelay, without random variation')
   const waits = {
     kind: isGrowing ? 'exponential' : 'fixed',
     base: `${delay}s`,
     maxDelay,
     jitter: false,
   } as const
-  fields.drop('not carried: what fails for good stays here, for `carillon retry`', 'deadLetter')
+  fields.drop(
+    'not imported: runs that fail permanently become dead letters, which `carillon retry` can run again',
+    'deadLetter',
+  )
   return {
     priority: priorityOf(fields, fields.number('priority', -(2 ** 31)) ?? 0),
     retry: max > 1 && { max, ...(delay === 0 ? { kind: 'immediate' } : waits) },

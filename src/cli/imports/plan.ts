@@ -60,7 +60,9 @@ export function planTasks(reading: Reading, options: PlanOptions): PlannedTask[]
       reading.attempt(draft, () => {
         const id = idOf(draft, options.name)
         if (origins.has(id))
-          throw new NotTaken(`${origins.get(id)} has one of that name: import it with another --name`)
+          throw new NotTaken(
+            `${origins.get(id)} already has a schedule with this name. Import this schedule separately with another --name.`,
+          )
         const parts = draft.times === undefined ? [undefined] : joined(draft.times)
         const handler = handlers.of(draft, options.existing.get(id))
         const { payload, remarks } = exactPayload(draft.options.payload)
@@ -75,7 +77,7 @@ export function planTasks(reading: Reading, options: PlanOptions): PlannedTask[]
         origins.set(id, draft.from)
         const coming = tasks.filter(({ verdict }) => verdict !== 'past')
         if (coming.length < 2) return coming.length === 0 ? tasks.slice(0, 1) : coming
-        const reason = `no one task has these times: the ${coming.length} tasks don't wait for each other, and each runs at an instant that they share`
+        const reason = `is split into ${coming.length} tasks, because one task cannot express these times. The tasks can overlap, and a time that they share runs once per task`
         return coming.map(task => ({ ...task, remarks: [...task.remarks, { field: 'schedule', reason }] }))
       }) ?? [],
   )
@@ -128,11 +130,14 @@ function planned(
     sameTimes = differences.length === 0
   }
   if (!isJob && !draft.isPaused && known === undefined && storedNextAt !== undefined && storedNextAt <= now) {
-    const reason = `its run of ${utcText(storedNextAt)} is still owed at the source: \`carillon trigger ${id}\` makes up for it`
+    const reason = `the occurrence at ${utcText(storedNextAt)} is overdue at the source and is not imported. To catch up, run \`carillon trigger ${id}\``
     remarks.push({ field: 'schedule', reason })
   }
   if (known?.state === 'paused' && !isPaused)
-    remarks.push({ field: 'paused', reason: 'the task is paused here, and stays so until `carillon resume`' })
+    remarks.push({
+      field: 'paused',
+      reason: 'the existing task stays paused until you run `carillon resume`',
+    })
   const policy = { ...DEFAULT_POLICY, ...JSON.parse(defined.policyText || '{}') }
   const isSame = (view: TaskView): boolean =>
     view.name === options.name &&
@@ -176,12 +181,12 @@ function differencesOf(
   const difference = firstDifference(times, ours, Math.max(now, start - 1), Math.min(now + COMPARED_MS, end))
   if (difference !== undefined)
     return [
-      `where the source has the instant ${text(difference.theirs)}, the task has ${text(difference.ours)}`,
+      `the run times differ: the first difference is ${text(difference.theirs)} at the source and ${text(difference.ours)} in Carillon`,
     ]
   if (storedNextAt === undefined || storedNextAt <= now || ours.next(storedNextAt - 1) === storedNextAt)
     return []
   return [
-    `the source has stored ${text(storedNextAt)} as its next instant, which the task has not: is ${times.tz} its zone?`,
+    `the source's next run is at ${text(storedNextAt)}, but the task has no occurrence then. Check that ${times.tz} is the right time zone`,
   ]
 }
 

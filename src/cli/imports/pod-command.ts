@@ -14,20 +14,20 @@ export function commandOf(pod: Fields, maps: ConfigMaps, runtime: string): strin
   pod.choice('restartPolicy', ['Never', 'OnFailure'])
   pod.ignoreDefaults({ hostNetwork: false, hostPID: false, hostIPC: false, shareProcessNamespace: false })
   pod.ignoreDefaults({ automountServiceAccountToken: false, enableServiceLinks: false })
-  pod.drop('not carried: the container has no access to the cluster', 'serviceAccountName', 'serviceAccount')
-  pod.drop('not carried: the container runs without them', 'volumes')
-  pod.drop('not carried: log in to the registry where the node runs', 'imagePullSecrets')
+  pod.drop('not imported: the container has no access to the cluster', 'serviceAccountName', 'serviceAccount')
+  pod.drop('not imported: the container runs without volumes', 'volumes')
+  pod.drop('not imported: log in to the image registry on the machine that runs the node', 'imagePullSecrets')
   const run = (container: Fields): string =>
     `${runtime} run --rm --init ${runWords(container, pod, maps).join(' ')}`
   const first = pod.list('initContainers').flatMap(container => {
     if (container.choice('restartPolicy', ['Always']) !== 'Always') return [run(container)]
-    container.remark('restartPolicy', 'makes it a sidecar, which is not started')
+    container.remark('restartPolicy', 'marks the container as a sidecar, and sidecars are not started')
     return []
   })
   const main = pod.list('containers').map(run)
-  if (main.length === 0) throw new NotTaken('it has no container')
+  if (main.length === 0) throw new NotTaken('The pod has no container.')
   if (main.length === 1) return [...first, ...main].join(' && ')
-  pod.remark('containers', 'run side by side, but share no network')
+  pod.remark('containers', 'run in parallel, but do not share a network')
   const starts = main.map((command, i) => `${command} & p${i}=$!; `).join('')
   const waits = main.map((_, i) => `wait $p${i} || e=$?; `).join('')
   return [...first, `{ e=0; ${starts}${waits}exit $e; }`].join(' && ')
@@ -35,14 +35,15 @@ export function commandOf(pod: Fields, maps: ConfigMaps, runtime: string): strin
 
 function runWords(container: Fields, pod: Fields, maps: ConfigMaps): string[] {
   const image = container.string('image') ?? ''
-  if (!/^[^\s-]/.test(image)) throw new NotTaken('a container has no image')
-  if (PLACEHOLDER.test(image)) container.remark('image', `is '${image}': fill that in`)
+  if (!/^[^\s-]/.test(image)) throw new NotTaken('A container has no image.')
+  if (PLACEHOLDER.test(image))
+    container.remark('image', `is '${image}', which contains a placeholder. Fill in the value`)
   else if (/[^\w./:@[\]-]|[:/]$/.test(image))
     container.remark('image', `is '${image}', which is not a valid image name`)
   container.ignoreDefaults({ stdin: false, tty: false })
   container.at('securityContext').ignoreDefaults({ privileged: false, readOnlyRootFilesystem: false })
   container.ignore('name', 'terminationMessagePath', 'terminationMessagePolicy')
-  container.drop('not carried: the container runs without them', 'volumeMounts')
+  container.drop('not imported: the container runs without volumes', 'volumeMounts')
   const variables = variablesOf(container, maps)
   const [command, args] = ['command', 'args'].map(name =>
     container.strings(name).map(word => expanded(word, variables)),
@@ -58,7 +59,7 @@ function runWords(container: Fields, pod: Fields, maps: ConfigMaps): string[] {
   if (user === undefined && group !== undefined)
     container
       .at('securityContext')
-      .remark('runAsGroup', 'not carried: the runtime needs runAsUser to set a group')
+      .remark('runAsGroup', 'not imported: the runtime needs runAsUser to set a group')
   const limits = container.at('resources').at('limits')
   const flags = {
     pull: pullPolicyOf(container, image),
@@ -105,11 +106,16 @@ function variablesOf(container: Fields, maps: ConfigMaps): Map<string, string | 
     for (const [name, value] of Object.entries(data ?? {}))
       variables.set(prefix + name, quoted(source.string(`configMapRef.${name}`, value) ?? ''))
     if (data === undefined)
-      source.drop('not carried: the container lacks its variables', 'configMapRef', 'secretRef')
+      source.drop(
+        'not imported: the container runs without these environment variables',
+        'configMapRef',
+        'secretRef',
+      )
   }
   for (const variable of container.list('env')) {
     const name = variable.string('name') ?? ''
-    if (!/^[^=]+$/.test(name)) throw new NotTaken('a variable of a container has no name, or a name with =')
+    if (!/^[^=]+$/.test(name))
+      throw new NotTaken("An environment variable of a container has no name, or a name that contains '='.")
     if (!variable.has('valueFrom')) {
       variables.set(name, expanded(variable.string('value') ?? '', variables))
       checkSubstitution(variable, 'value')
@@ -123,7 +129,7 @@ function variablesOf(container: Fields, maps: ConfigMaps): Map<string, string | 
     const value = Object.hasOwn(data, key) ? (container.string(`env.${name}`, data[key]) ?? '') : undefined
     variables.set(name, value === undefined ? undefined : quoted(value))
     if (value === undefined)
-      container.remark(`env.${name}`, "is handed on from the node's environment: set it there")
+      container.remark(`env.${name}`, "is taken from the node's environment, so set the variable there")
   }
   return variables
 }
@@ -148,7 +154,7 @@ function quantityOf(limits: Fields, name: string): number | undefined {
   if (text === undefined) return undefined
   const [, count, unit = '', binary] = /^(\d*\.?\d+(?:[eE][-+]?\d+)?)(?:(m|[kKMGT])(i)?)?$/.exec(text) ?? []
   if (count === undefined) {
-    limits.remark(name, `is '${text}', which is no quantity`)
+    limits.remark(name, `is '${text}', which is not a valid quantity`)
     return undefined
   }
   const power = unit === '' ? 0 : 'KMGT'.indexOf(unit.toUpperCase()) + 1

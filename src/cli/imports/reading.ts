@@ -70,7 +70,9 @@ export class Reading {
   zoneOr(given: string | undefined, context: CommandContext, whose: string, usual = context.zone): string {
     const zone = given || context.flags.text('--tz')
     if (zone !== undefined) return zone
-    this.notes.add(`times without a zone are read in ${usual}; if ${whose} has another, name it with --tz`)
+    this.notes.add(
+      `Schedules without a time zone are read in ${usual}. If ${whose} uses another time zone, pass --tz.`,
+    )
     return usual
   }
 }
@@ -82,6 +84,6 @@ export function safeName(text: string): string {
 
 /** One word for sh. */
 export function quoted(text: string): string {
-  if (text.includes('\0')) throw new NotTaken('its command contains a NUL character')
+  if (text.includes('\0')) throw new NotTaken('The command contains a NUL character.')
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
 }

@@ -23,7 +23,10 @@ export const readSystemd: Importer = async (context, files, reading) => {
     timers.set(timer, [...(timers.get(timer) ?? []), file])
   }
   if (timers.size === 0)
-    reading.refuse({ from: files.join(', '), name: '' }, 'a service has no times: name its timer')
+    reading.refuse(
+      { from: files.join(', '), name: '' },
+      'A service file has no schedule. Pass its .timer file.',
+    )
   for (const [path, named] of timers) {
     const timer = await unitAt(context, path, named)
     const name = basename(path, '.timer')
@@ -37,9 +40,9 @@ export const readSystemd: Importer = async (context, files, reading) => {
     reading.take({ from: named[0] ?? path, name }, () => {
       const fault = timer?.fault ?? service?.fault
       if (fault !== undefined) throw new NotTaken(fault)
-      if (timer?.sections.Timer === undefined) throw incomplete('it has no section [Timer]', timer)
+      if (timer?.sections.Timer === undefined) throw incomplete('The unit has no [Timer] section', timer)
       if (!Object.keys(timer.sections.Timer).some(key => key.startsWith('On')))
-        throw incomplete('it has no OnCalendar and no other trigger (names are case-sensitive)', timer)
+        throw incomplete('The timer has no OnCalendar and no other trigger (names are case-sensitive)', timer)
       if (service !== undefined && service.sections.Service?.ExecStart === undefined)
         throw incomplete(`${serviceName} has no ExecStart`, service)
       return draftOf(path, timer, service, serviceName, context, reading)
@@ -50,7 +53,7 @@ export const readSystemd: Importer = async (context, files, reading) => {
 /** Adds the first damaged line, which is the likely cause. */
 function incomplete(reason: string, unit: Unit | undefined): NotTaken {
   const [first] = unit?.remarks ?? []
-  return new NotTaken(first === undefined ? reason : `${reason}: ${first.field} ${first.reason}`)
+  return new NotTaken(first === undefined ? `${reason}.` : `${reason}. ${first.field} ${first.reason}.`)
 }
 
 /** Prefers the service in the timer's folder to a file of the same name elsewhere. */
@@ -99,12 +102,12 @@ function draftOf(
   // A task is on time, which any accuracy allows.
   timer.ignore('Unit', 'AccuracySec', 'RemainAfterElapse')
 
-  const times = calendarOf(timer, zone => reading.zoneOr(zone, context, 'their machine'))
+  const times = calendarOf(timer, zone => reading.zoneOr(zone, context, 'the machine that runs the timers'))
   const interval = times.length === 0 ? intervalOf(timer) : {}
   if (times.length > 0)
-    timer.drop('not carried: the task goes by OnCalendar alone', 'OnUnitActiveSec', 'OnUnitInactiveSec')
+    timer.drop('not imported: the task follows only OnCalendar', 'OnUnitActiveSec', 'OnUnitInactiveSec')
   timer.drop(
-    'not carried: a task knows no boot, and no start of its timer',
+    'not imported: a task cannot be scheduled relative to boot or to the start of the timer',
     'OnActiveSec',
     'OnBootSec',
     'OnStartupSec',
@@ -113,13 +116,19 @@ function draftOf(
     spanOf(timer, name),
   )
   if (timer.flag('FixedRandomDelay') !== true && delay > 0)
-    timer.remark('RandomizedDelaySec', 'is jitter: the same delay each time, as with FixedRandomDelay')
+    timer.remark(
+      'RandomizedDelaySec',
+      'becomes jitter, which delays every occurrence by the same amount, like FixedRandomDelay',
+    )
   const isPersistent = timer.flag('Persistent') === true
 
   const isTemplate = /@(?:%[iI])?\.\w+$/.test(serviceName)
   if (isTemplate) timer.remark('Unit', 'is a template, so the task is paused: import NAME@INSTANCE.timer')
   if (serviceUnit === undefined && !context.flags.has('--systemctl'))
-    timer.remark('Unit', `${serviceName} is not among the files: the task starts it by systemctl`)
+    timer.remark(
+      'Unit',
+      `${serviceName} is not among the imported files, so the task starts the service with systemctl`,
+    )
   const isOff = !isTemplate && isDisabled(path)
   if (isOff)
     timerFile.remark(
@@ -128,7 +137,7 @@ function draftOf(
     )
   if (service.has('EnvironmentFile'))
     reading.notes.add(
-      "environment files are not copied: each run reads them, so the node's user needs access",
+      "Environment files are not copied. Each run reads them, so the node's user needs access.",
     )
   const isUser = isUserUnit(path)
   const work =
@@ -166,12 +175,12 @@ function intervalOf(timer: Fields): Pick<TaskOptions, 'every' | 'from'> {
   const name = ['OnUnitActiveSec', 'OnUnitInactiveSec'].find(each => timer.has(each))
   if (name === undefined)
     throw new NotTaken(
-      'it has neither a calendar nor an interval; what runs once after a start is @reboot of `carillon up --crontab`',
+      'The timer has neither OnCalendar nor an interval. To run a command once at startup, use an @reboot line with `carillon up --crontab`.',
     )
   const every = spanOf(timer, name)
-  if (every === undefined) throw new NotTaken(`${name} is '${timer.value(name)}', which is not a time span`)
+  if (every === undefined) throw new NotTaken(`${name} is '${timer.value(name)}', which is not a time span.`)
   if (name === 'OnUnitInactiveSec') return { every, from: 'completion' }
-  timer.remark(name, 'counts from 1970 here, not from the last start of the service')
+  timer.remark(name, 'the interval is aligned to the Unix epoch, not to the last start of the service')
   return { every }
 }
 
@@ -184,7 +193,7 @@ function calendarOf(timer: Fields, zoneOr: (named: string | undefined) => string
       return onCalendarTimes(event, zoneOr)
     } catch (error) {
       if (!(error instanceof NotTaken) || ++invalid === events.length) throw error
-      timer.remark('OnCalendar', `not carried: ${error.message}`)
+      timer.remark('OnCalendar', `not imported: ${error.message}`)
       return []
     }
   })

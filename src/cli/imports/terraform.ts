@@ -353,6 +353,6 @@ class Parser {
   }
 
   #fault(): NotTaken {
-    return new NotTaken(`line ${this.#text.slice(0, this.#at).split('\n').length} can't be read as Terraform`)
+    return new NotTaken(`Cannot parse line ${this.#text.slice(0, this.#at).split('\n').length} as Terraform.`)
   }
 }

@@ -66,10 +66,10 @@ export function withSpecifiers(text: string, unit: string): string {
 /** The shell commands for one `Exec…=` line, in which a lone `;` separates commands. */
 export function shellCommands(line: string, setting: Setting, environment: UnitEnvironment): string[] {
   const { words, isClosed } = wordsOf(line)
-  if (!isClosed) throw new NotTaken(`${setting.unit} has a quote that is not closed`)
+  if (!isClosed) throw new NotTaken(`${setting.unit} has a quote that is not closed.`)
   if (words.some(({ written }) => written === '#'))
     setting.remark(
-      'has a #, which starts no comment: the rest of the line is passed as arguments, as in systemd',
+      'has a #, which does not start a comment. The rest of the line is passed as arguments, as in systemd',
     )
   const commands: string[][] = [[]]
   for (const { written, text } of words)
@@ -78,14 +78,15 @@ export function shellCommands(line: string, setting: Setting, environment: UnitE
   if (commands.at(-1)?.length === 0) commands.pop()
   return commands.map(([first = '', ...args]) => {
     const [, prefixes = '', program = ''] = /^([-@:+!|]*)(.*)$/s.exec(first) ?? []
-    if (program === '') throw new NotTaken(`${setting.unit} has an empty command`)
-    if (/[+!]/.test(prefixes)) setting.remark('has no other privileges than the node')
+    if (program === '') throw new NotTaken(`${setting.unit} has an empty command.`)
+    if (/[+!]/.test(prefixes))
+      setting.remark("runs with the node's privileges, because the + and ! prefixes are not imported")
     if (prefixes.includes('@')) {
-      setting.remark('the name that @ gives the process is not carried')
+      setting.remark('the process name that the @ prefix sets is not imported')
       args.shift()
     }
     const isShell = prefixes.includes('|')
-    if (isShell) setting.remark("runs in /bin/sh here, not in the user's login shell")
+    if (isShell) setting.remark("runs in /bin/sh, not in the user's login shell")
     const argv = isShell ? ['/bin/sh', '-c', [program, ...args].join(' ')] : [program, ...args]
     const command = processCommand(argv, isShell || prefixes.includes(':'), setting, environment)
     return prefixes.includes('-') ? `{ ${command} || true; }` : command
@@ -101,10 +102,10 @@ function processCommand(
 ): string {
   if (/^\$|\$\{/.test(program))
     throw new NotTaken(
-      `the program of ${setting.unit} is '${program}', but systemd expands no variables there`,
+      `The program of ${setting.unit} is '${program}', but systemd does not expand variables in a program path.`,
     )
   if (!/^[/%]/.test(program) && variables.has('PATH'))
-    setting.remark(`${program} is looked up in the unit's PATH here, not in systemd's fixed search path`)
+    setting.remark(`${program} is looked up in the unit's PATH, not in systemd's fixed search path`)
   const isUsable = (name: string): boolean => {
     if (!VARIABLE.test(name))
       setting.remark(`'${name}' is not a variable name: it expands to nothing, as in systemd`)
@@ -150,7 +151,7 @@ export function valueWord(text: string, { unit, remark }: Setting): string {
     else if (atRun !== undefined) [word, literal] = [`${word}${literal && quoted(literal)}${atRun}`, '']
     else {
       const value = withSpecifiers(part, unit)
-      if (value === part) remark(`${part} is not filled in`)
+      if (value === part) remark(`the specifier ${part} is not expanded`)
       literal += value
     }
   }

@@ -63,7 +63,7 @@ export async function unitAt(
   const unit: Unit = { sections: Object.create(null), remarks: [] }
   for (const file of [...(main === undefined ? [] : [main]), ...ordered, ...others]) {
     const text = await context.read(file, 'the unit', linesOfFile)
-    if (file === main && text === '') unit.fault = `${file} is empty or masked, so systemd does not run it`
+    if (file === main && text === '') unit.fault = `${file} is empty or masked, so systemd does not run it.`
     readInto(unit, text, basename(file))
   }
   return unit
@@ -102,14 +102,14 @@ function filesIn(folder: string): string[] {
 function readInto(unit: Unit, text: string, file: string): void {
   // `systemctl cat` prints the path of each unit as a comment.
   if ((text.match(/^# \/\S+\.timer$/gm)?.length ?? 0) > 1 && text.split(/^\[Timer\]/m).length > 2)
-    unit.fault = 'the input contains several timers: pass each timer as its own file'
+    unit.fault = 'The input contains several timers. Pass each timer as its own file.'
   let section: Section | undefined
   for (const [number, line] of logicalLines(text)) {
     const field = `${file}:${number}`
     const title = /^\[(.+)\]$/.exec(line)?.[1]
     const [, name, value = ''] = /^([\w.-]+)[ \t]*=[ \t]*(.*)$/s.exec(line) ?? []
     if (name === 'Description') continue
-    if (wrongByte(line) !== undefined) unit.fault = `${field} is not UTF-8: save the file as UTF-8`
+    if (wrongByte(line) !== undefined) unit.fault = `${field} is not UTF-8. Save the file as UTF-8.`
     if (/[\u00a0\u202f\u200b\u2018\u2019\u201c\u201d]/.test(line))
       unit.remarks.push({
         field,

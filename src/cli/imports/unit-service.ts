@@ -32,7 +32,7 @@ export function workOf(
   ]
   const folder = service.text('WorkingDirectory') ?? (isUser ? '~' : '/')
   if (!/^-?(?:[/%]|~$)/.test(folder))
-    throw new NotTaken(`WorkingDirectory of ${unit} is '${folder}', which is not an absolute path`)
+    throw new NotTaken(`WorkingDirectory of ${unit} is '${folder}', which is not an absolute path.`)
   const cd = `cd ${valueWord(folder.replace(/^-/, '').replace(/^~/, '%h'), setting('WorkingDirectory'))}`
   const steps = [
     folder.startsWith('-') ? `{ ${cd} 2>/dev/null || cd /; }` : cd,
@@ -42,14 +42,14 @@ export function workOf(
     ...commands,
   ]
   service.drop(
-    'not carried: it runs as the user of the node, unless you import with --systemctl',
+    "not imported: the command runs as the node's user, unless you import with --systemctl",
     'User',
     'Group',
     'DynamicUser',
   )
   for (const name of ['StandardOutput', 'StandardError'])
     if (!/^(?:journal|syslog|inherit)/.test(service.text(name) ?? 'journal'))
-      service.remark(name, 'not carried: `carillon logs` shows what it printed')
+      service.remark(name, "not imported: use `carillon logs` to see the command's output")
   return { payload: { command: withFunctions(steps.join(' && ')) }, ...policyOf(service, commands.length) }
 }
 
@@ -81,16 +81,17 @@ function policyOf(service: Fields, commandCount: number): Pick<TaskOptions, 'ret
       'notify-reload',
     ]) ?? 'simple'
   if (!['simple', 'exec', 'oneshot', 'idle'].includes(type))
-    service.remark('Type', 'not carried: a run lasts until all its processes have closed their output')
+    service.remark('Type', 'not imported: a run lasts until all its processes have closed their output')
   if (type !== 'oneshot')
-    service.drop('runs after ExecStart has exited here, not while it runs', 'ExecStartPost')
+    service.drop('runs after ExecStart has exited, not while ExecStart runs', 'ExecStartPost')
   const limit =
     type !== 'oneshot' ? 'RuntimeMaxSec' : service.has('TimeoutStartSec') ? 'TimeoutStartSec' : 'TimeoutSec'
   const timeout = spanOf(service, limit) || undefined
-  if (timeout !== undefined && commandCount > 1) service.remark(limit, 'limits all commands together here')
+  if (timeout !== undefined && commandCount > 1)
+    service.remark(limit, 'becomes one timeout for all commands together')
   const restart = service.choice('Restart', ['no', 'on-failure', 'always']) ?? 'no'
   if (restart === 'no') return { timeout, retry: false }
-  service.remark('Restart', 'retries only failures here, with 5 attempts at most')
+  service.remark('Restart', 'becomes a retry policy that retries only failures, with at most 5 attempts')
   const base = spanOf(service, 'RestartSec') ?? 100
   return { timeout, retry: { kind: 'fixed', base, ...(base > 3_600_000 && { maxDelay: base }) } }
 }
@@ -100,7 +101,7 @@ export function spanOf(fields: Fields, name: string): number | undefined {
   const spans = [fields.value(name) ?? []].flat().flatMap(text => {
     const ms = timeSpan(String(text))
     if (ms === undefined && text !== 'infinity')
-      fields.remark(name, `not carried: '${text}' is not a time span`)
+      fields.remark(name, `not imported: '${text}' is not a time span`)
     return ms ?? []
   })
   return spans.length === 0 ? undefined : Math.min(...spans)

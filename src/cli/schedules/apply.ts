@@ -36,7 +36,7 @@ interface Compared {
 
 export async function plan(context: CommandContext, [path = '-']: readonly string[]): Promise<number> {
   const { file, tasks, doubt } = await compare(context, path)
-  if (doubt !== undefined) context.warn(`carillon: ${doubt}: apply will want --anyway`)
+  if (doubt !== undefined) context.warn(`carillon: ${doubt}. Applying this file will require --force.`)
   await report(context, file, tasks, false)
   const differs = tasks.some(({ action }) => action in MARKS)
   return tasks.some(hasError) || (differs && context.flags.has('--check')) ? EXIT.failed : EXIT.done
@@ -52,7 +52,7 @@ export async function apply(context: CommandContext, [path = '-']: readonly stri
     throw new CliError(
       EXIT.failed,
       'CONFLICT',
-      `nothing was changed: ${doubt}. If it is meant so, add --anyway`,
+      `Nothing was changed: ${doubt}. If this is intended, pass --force.`,
     )
   const done = await carryOut(node, file, tasks)
   await report(context, file, done, true)
@@ -73,11 +73,12 @@ async function compare(context: CommandContext, path: string): Promise<Compared>
   const { handlers } = await node.status()
   // No refusal: a deploy may bring the handler next.
   for (const name of new Set(definitions.map(({ name }) => name)))
-    if (!handlers.includes(name)) context.warn(`carillon: nobody runs '${name}' yet: its runs will wait`)
+    if (!handlers.includes(name))
+      context.warn(`carillon: No worker has the handler '${name}' yet. Its runs will wait.`)
   const present = { tasks: known, calendars: byName(await node.calendars.list()), now: context.now }
   const doubt =
     file.tasks.length * 2 < before
-      ? `${path} has ${counted(file.tasks.length, 'task')}, and ${before} came from it`
+      ? `${path} has only ${counted(file.tasks.length, 'task')}, but previously had ${before}`
       : undefined
   const tasks = planSchedules(file, present, context.flags.has('--adopt'))
   // Only a warning, because a program or another file may create the awaited task later.
@@ -128,7 +129,10 @@ async function carryOut(
   const ending = planned.filter(({ action }) => action === 'end').map(({ id }) => id)
   const staying = isWhole
     ? await cancelAll(node, ending)
-    : ending.map(id => ({ id, message: 'it stays, as another task was refused' }))
+    : ending.map(id => ({
+        id,
+        message: 'The task was not cancelled, because another task in the file was rejected.',
+      }))
   for (const { id, message } of staying) tasks.set(id, { ...tasks.get(id)!, error: message })
   return [...tasks.values()]
 }
@@ -171,7 +175,11 @@ async function report(
     // A node remembers that, and tells it only to who schedules the task.
     const mayBeOver = !isApplied && action === 'add' && changes.some(({ option }) => option === 'max')
     const why =
-      error === undefined ? (mayBeOver ? ', unless it has had its max' : '') : `: ${context.aimed(error)}`
+      error === undefined
+        ? mayBeOver
+          ? ', unless it has already reached its max'
+          : ''
+        : `: ${context.aimed(error)}`
     await context.say(context.paint(style, printable(`${mark} ${id}${why}`)))
     for (const change of changes) await context.say(`    ${changeText(change, action)}`)
   }
@@ -180,8 +188,8 @@ async function report(
     action => `${count(action)} ${isApplied ? DONE[action] : `to ${action}`}`,
   )
   parts.push(`${count('unchanged')} unchanged`)
-  if (count('over') > 0) parts.push(`${count('over')} over`)
-  if (tasks.some(hasError)) parts.push(`${tasks.filter(hasError).length} refused`)
+  if (count('over') > 0) parts.push(`${count('over')} already finished`)
+  if (tasks.some(hasError)) parts.push(`${tasks.filter(hasError).length} rejected`)
   await context.say(`${name}: ${parts.join(', ')}${isApplied ? '' : '. Nothing was changed'}`)
 }
 

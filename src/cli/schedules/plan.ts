@@ -56,7 +56,7 @@ export function planSchedules(file: SchedulesFile, present: Present, adopts: boo
     const error =
       calendar === undefined
         ? task && conflictOf(task, wanted, file.name, adopts)
-        : `there is no calendar ${calendar}: \`carillon calendar set\` makes it`
+        : `The calendar ${calendar} does not exist. Create it with \`carillon calendar set\`.`
     return { id, action: task === undefined ? 'add' : 'change', changes, ...(error && { error }) }
   })
   const ids = new Set(planned.map(({ id }) => id))
@@ -82,7 +82,9 @@ export function missingAwaited(
   return file.tasks.flatMap(({ definition: { id, schedule } }) =>
     (awaitedOf(schedule) ?? []).flatMap(awaited => {
       const problem = problemOf(awaited)
-      return problem === undefined ? [] : `'${id}' waits for '${awaited}', ${problem}: check its \`when\``
+      return problem === undefined
+        ? []
+        : `'${id}' waits for '${awaited}', ${problem}. Check the \`when\` option.`
     }),
   )
 }
@@ -96,10 +98,10 @@ function conflictOf(task: TaskView, wanted: WantedTask, name: string, adopts: bo
   const { guarantee, tags } = task.policy
   if (!adopts && !isOf(name, task)) {
     const owner = ownerIn(tags)
-    return `it is ${owner === undefined ? 'there already, and of no file' : `of the file named ${owner}`}: use another id, or take it over with --adopt`
+    return `A task with this id ${owner === undefined ? 'already exists and belongs to no schedule file' : `belongs to the schedule file named ${owner}`}. Use another id, or take the task over with --adopt.`
   }
   if (guarantee === wanted.options.guarantee) return undefined
-  return `it is ${guarantee}, and can't become ${wanted.options.guarantee} while it lives: cancel it first, or use another id`
+  return `Cannot change the guarantee of an existing task from ${guarantee} to ${wanted.options.guarantee}. Cancel the task first, or use another id.`
 }
 
 /** What the node would show of the task, as far as its options follow from that. */

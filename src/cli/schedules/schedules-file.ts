@@ -27,7 +27,7 @@ export interface SchedulesFile {
   readonly tasks: readonly WantedTask[]
 }
 
-const WHAT = 'the file of schedules'
+const WHAT = 'the schedule file'
 const TAG_PREFIX = 'schedules:'
 
 export function tagOf(name: string): string {
@@ -59,13 +59,14 @@ async function contentOf(context: CommandContext, path: string): Promise<unknown
     path,
     keys => keys[0] === 'tasks' && (keys.includes('payload') || keys.includes('command')),
   )
-  if (documents.length === 0) throw wrongUse(`${path} is empty: write an object with name and tasks`)
-  if (documents.length > 1) throw wrongUse(`${path} has ${documents.length} documents: one is wanted`)
+  if (documents.length === 0) throw wrongUse(`${path} is empty. Expected an object with name and tasks.`)
+  if (documents.length > 1)
+    throw wrongUse(`${path} has ${documents.length} documents. Expected a single YAML document.`)
   return documents[0]
 }
 
 function schedulesOf(content: unknown, now: number): SchedulesFile {
-  if (!isObject(content)) throw invalid('its content', content, 'an object with name and tasks')
+  if (!isObject(content)) throw invalid('The content', content, 'an object with name and tasks')
   const { name, tasks, ...others } = content as Record<string, unknown>
   // As in Compose files, keys that begin with `x-` hold anchors for shared defaults.
   const other = Object.keys(others).find(key => !key.startsWith('x-'))
@@ -73,20 +74,20 @@ function schedulesOf(content: unknown, now: number): SchedulesFile {
     throw invalid(
       other,
       others[other],
-      'nothing here: the file has name and tasks, and shared defaults go under a key that begins with x-',
+      'only name and tasks at the top level. Put shared defaults under a key that begins with x-',
     )
   if (typeof name !== 'string' || !/^[\w.-]{1,60}$/.test(name))
     throw invalid(
       'name',
       name,
-      "1 to 60 of letters, digits and _ . -, like 'shop', by which the tasks of this file are known again",
+      "1 to 60 letters, digits, underscores, dots or hyphens, such as 'shop'. The name identifies the tasks that belong to this file",
     )
-  if (!Array.isArray(tasks)) throw invalid('tasks', tasks, 'a list of tasks; [] for none')
+  if (!Array.isArray(tasks)) throw invalid('tasks', tasks, 'a list of tasks, or [] for none')
   const ids = new Set<string>()
   const wanted = tasks.map((given, i) => {
     const task = wantedOf(given, `tasks[${i}]`, name, now)
     const { id } = task.definition
-    if (ids.has(id)) throw invalid(`tasks[${i}].id`, id, 'each id once')
+    if (ids.has(id)) throw invalid(`tasks[${i}].id`, id, 'an id that is unique in the file')
     ids.add(id)
     return task
   })
@@ -97,19 +98,16 @@ function wantedOf(given: unknown, at: string, name: string, now: number): Wanted
   const defaults = bareDefaults(now)
   const task = given as TaskOptions
   const { schedule } = defineTask(task, defaults, at)
-  if (task.id === undefined) throw invalid(`${at}.id`, undefined, 'an id, by which the task is known again')
+  if (task.id === undefined)
+    throw invalid(`${at}.id`, undefined, 'an id, so that the next apply can find the task')
   if (schedule.kind === 'at')
     throw invalid(
       at,
       task.id,
-      'a task with every, cron, rrule or when: each apply would repeat what runs once',
+      'a task with every, cron, rrule or when. A one-shot task would run again on every apply',
     )
   if (ownerIn(task.tags ?? []) !== undefined)
-    throw invalid(
-      `${at}.tags`,
-      task.tags,
-      `tags that don't begin with '${TAG_PREFIX}', as that of a file does`,
-    )
+    throw invalid(`${at}.tags`, task.tags, `tags that do not begin with the reserved prefix '${TAG_PREFIX}'`)
   const options = {
     ...task,
     // Not by the profile of the node that happens to be asked: the plan has to know them.

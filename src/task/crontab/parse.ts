@@ -395,7 +395,7 @@ class CrontabReader {
     }
     const why = this.#patterns.get(pattern)
     if (why !== undefined)
-      throw new RefusedLine(why.includes('; write ') ? why : `${why}${insteadOf(fields)}`)
+      throw new RefusedLine(why.includes('. Write ') ? why : `${why.replace(/\.$/, '')}${insteadOf(fields)}`)
   }
 
   /** Equal lines are separate tasks: the second gets `-2`. */

@@ -29,7 +29,7 @@ export function withAutoJitter(schedule: Schedule, now: number, field: string): 
     throw invalid(
       field,
       'auto',
-      "a duration beside from: 'completion', whose runs have no minute of their own",
+      "a duration. 'auto' cannot be combined with from: 'completion', because such runs have no fixed start time",
     )
   const recurrence = recurrenceOf(schedule, '')
   let windowMs = WINDOW_MS_MAX
@@ -93,6 +93,6 @@ function patternOf(schedule: Recurring): string {
 
 /** '' without jitter, else ', up to 5m later'. */
 export function jitterText({ jitterMs, autoJitter }: Recurring): string {
-  if (autoJitter?.byMs !== undefined) return `, ${exactLength(autoJitter.byMs)} later (auto)`
-  return jitterMs === undefined ? '' : `, up to ${exactLength(jitterMs)} later`
+  if (autoJitter?.byMs !== undefined) return `, jitter ${exactLength(autoJitter.byMs)} (auto)`
+  return jitterMs === undefined ? '' : `, jitter up to ${exactLength(jitterMs)}`
 }

@@ -54,12 +54,12 @@ export function nightText(schedule: CronSchedule, { at, byMs }: ClockChange): st
   if (byMs > 0) {
     // A time that the pattern has anyway is no moved one.
     const isMoved = fires(first - offset) && standing.next(first + byMs - 1) !== first + byMs
-    if (!isOne) return `${what} do not exist: they ${isMoved ? 'come later' : 'are left out'}`
-    return `${what} does not exist: it ${isMoved ? `runs at ${localClock(first + byMs)}` : 'is left out'}`
+    if (!isOne) return `${what} do not exist: these occurrences ${isMoved ? 'run later' : 'are skipped'}`
+    return `${what} does not exist: the occurrence ${isMoved ? `runs at ${localClock(first + byMs)}` : 'is skipped'}`
   }
   const [isFirst, isSecond] = [first - offset, first - offset - byMs].map(fires)
   const which = isFirst && isSecond ? 'both times' : isFirst ? 'the first time' : 'the second time'
-  return `${what} ${isOne ? 'comes twice: it runs' : 'come twice: they run'} ${which}`
+  return `${what} ${isOne ? 'occurs twice: the task runs' : 'occur twice: the task runs'} ${which}`
 }
 
 function between(next: (after: number) => number | undefined, from: number, to: number): number[] {

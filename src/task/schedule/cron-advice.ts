@@ -33,7 +33,7 @@ function advised(error: unknown, given: unknown, field: string, isZoned: boolean
       ? adviceFor(given.trim(), isZoned)
       : undefined
   const name = error.field === field ? '' : `${field}: `
-  const more = advice === undefined ? '' : `; ${advice}`
+  const more = advice === undefined ? '' : ` ${advice.charAt(0).toUpperCase()}${advice.slice(1)}.`
   return new CarillonError(error.code, `${name}${error.message}${more}`, { field, cause: error })
 }
 
@@ -41,9 +41,10 @@ const UNITS = ['s', 'm', 'h'] as const
 const LENGTHS = [60, 60, 24] as const
 
 function adviceFor(pattern: string, isZoned: boolean): string | undefined {
-  if (/^@reboot$/i.test(pattern)) return 'a task without a time runs now: schedule it at each start'
-  if (/^(["']).*\1$/.test(pattern)) return 'leave out the quotes within it'
-  if (/\s#/.test(pattern)) return 'a pattern has no comment'
+  if (/^@reboot$/i.test(pattern))
+    return 'to run a task at startup, schedule it without a time whenever your program starts'
+  if (/^(["']).*\1$/.test(pattern)) return 'remove the quotes inside the string'
+  if (/\s#/.test(pattern)) return 'remove the # comment from the pattern'
   return wideStep(pattern.split(/\s+/)) ?? oursInWords(pattern, isZoned)
 }
 

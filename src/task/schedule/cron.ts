@@ -248,16 +248,16 @@ function isNearestWorkday(
 }
 
 function read(pattern: string): CronPattern {
-  if (typeof pattern !== 'string') throw refused(String(pattern), 'is not a text', FORM)
+  if (typeof pattern !== 'string') throw refused(String(pattern), 'is not a string', FORM)
   if (pattern.length > PATTERN_LENGTH_MAX) {
-    throw refused(pattern, `has ${pattern.length} characters`, `at most ${PATTERN_LENGTH_MAX} are allowed`)
+    throw refused(pattern, `has ${pattern.length} characters`, `The limit is ${PATTERN_LENGTH_MAX}`)
   }
   const fields = fieldsOf(pattern)
   const sets = emptySets()
   for (const [i, field] of FIELDS.entries())
     for (const item of (fields[i] ?? '').split(',')) addItem(sets, pattern, field, item)
   const made = new CronPattern(pattern, fields, sets)
-  if (!made.everFires) throw refused(pattern, 'never fires', 'no month it names has such a day')
+  if (!made.everFires) throw refused(pattern, 'never fires', 'None of the selected months has that day')
   return made
 }
 
@@ -268,8 +268,10 @@ function fieldsOf(pattern: string): string[] {
     const macro = CRON_MACROS.get(text.toLowerCase())
     if (macro !== undefined) return ['0', ...macro.split(' ')]
     const why =
-      text.toLowerCase() === '@reboot' ? 'has no meaning for a task that outlives the process' : 'is unknown'
-    throw refused(pattern, why, `use one of ${[...CRON_MACROS.keys()].join(' ')}`)
+      text.toLowerCase() === '@reboot'
+        ? 'is not supported, because tasks outlive the process'
+        : 'is not a known macro'
+    throw refused(pattern, why, `Use one of ${[...CRON_MACROS.keys()].join(' ')}`)
   }
   const fields = text.toLowerCase().split(/\s+/)
   if (text === '') throw refused(pattern, 'is empty', FORM)
@@ -279,7 +281,7 @@ function fieldsOf(pattern: string): string[] {
   return fields.length === 5 ? ['0', ...fields] : fields
 }
 
-const FORM = 'write 5 fields (minute hour day-of-month month day-of-week), or 6 with the second first'
+const FORM = 'Expected 5 fields (minute hour day-of-month month day-of-week), or 6 with seconds first'
 
 /**
  * The pattern with names of months and weekdays cut to three letters, and nothing else changed: the stored form, which every
@@ -304,7 +306,7 @@ function addItem(sets: PatternSets, pattern: string, field: Field, item: string)
   const special = field.set === 'days' ? /^(?:l(?:-(\d{1,2}))?(w?)|(\d{1,2})w)$/.exec(item) : null
   if (special !== null) {
     const [, before = '0', isWorkday, day] = special
-    if (Number(before) > 30) throw why('a month has at most 30 days before its last')
+    if (Number(before) > 30) throw why('The largest offset from the last day is L-30')
     if (day !== undefined && numberOf(field, day) === undefined) throw why(hintFor(field, item))
     if (isWorkday === '') sets.beforeLast.add(Number(before))
     else sets.workdays.add(Number(day ?? 0) - Number(before))
@@ -329,10 +331,10 @@ function addItem(sets: PatternSets, pattern: string, field: Field, item: string)
   if (high === 'sun' && from !== 0) to = 7
   if (to !== undefined && from > to) {
     const items = rangeItems(from, to, Number(step ?? 1), field.min, field.min + field.size - 1)
-    throw why(`a range does not wrap; write '${items}'`)
+    throw why(`A range cannot wrap around. Write '${items}'`)
   }
   if (step !== undefined && (Number(step) < 1 || Number(step) > field.size)) {
-    throw why(`a step is 1-${field.size}`)
+    throw why(`The step must be 1-${field.size}`)
   }
   // From `a` on; not to 7, which would be a second Sunday.
   if (step !== undefined && star === undefined) to ??= Math.max(from, field.min + field.size - 1)
@@ -360,12 +362,11 @@ function numberOf(field: Field, text: string | undefined): number | undefined {
 }
 
 function hintFor(field: Field, item: string): string {
-  if (item === '') return 'an item of the list is empty'
-  if (item === 'l')
-    return 'for Saturdays write 6; the last weekday of a month has its number before it, like 5L'
-  if (/^l|w$/.test(item) && field.set !== 'days') return 'L-3 and W stand in the day of the month'
-  if (item.startsWith('h')) return "H is not known; spread tasks with 'jitter'"
-  return `${field.allowed} and * are allowed, lists with commas, ranges a-b, and steps /n`
+  if (item === '') return 'An item of the list is empty'
+  if (item === 'l') return 'For Saturdays, write 6. For the last Friday of a month, write 5L'
+  if (/^l|w$/.test(item) && field.set !== 'days') return 'L-3 and W are valid only in the day-of-month field'
+  if (item.startsWith('h')) return "H is not supported. Spread tasks with 'jitter'"
+  return `Expected ${field.allowed}, *, a list a,b, a range a-b or a step /n`
 }
 
 function emptySets(): PatternSets {
@@ -396,5 +397,5 @@ function nextTable(values: ReadonlySet<number>, size: number): Int8Array {
 
 function refused(pattern: string, why: string, hint: string): CarillonError {
   const shown = pattern.length > 80 ? `${pattern.slice(0, 77)}...` : pattern
-  return new CarillonError('INVALID', `cron '${shown}' ${why}: ${hint}`, { field: 'cron' })
+  return new CarillonError('INVALID', `cron '${shown}' ${why}. ${hint}.`, { field: 'cron' })
 }

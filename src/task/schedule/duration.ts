@@ -6,12 +6,12 @@
 
 import { CarillonError } from '../../errors.ts'
 
-/** `'500ms'`, `'10m'`, `'1h30m'`, `'3 weeks'`, ISO 8601 like `'PT10M'`, or milliseconds. */
+/** A length of time: a number of milliseconds, or a string such as `'500ms'`, `'10m'`, `'1h30m'`, `'3 weeks'` or `'PT10M'` (ISO 8601). */
 export type Duration = string | number
 
 const ALLOWED =
-  "a duration is '500ms', '10m', '1h30m', '2d', '3 weeks', ISO 8601 like 'PT10M' or 'P1DT2H', or milliseconds from 0"
-const CALENDAR = 'months and years have no fixed length; use cron'
+  "Expected a duration like '500ms', '10m', '1h30m', '2d', '3 weeks' or 'PT10M' (ISO 8601), or milliseconds from 0"
+const CALENDAR = 'Months and years have no fixed length. Use days, or a cron pattern for a schedule'
 
 const TEXT_LENGTH_MAX = 64
 const UNITS_MS = [604_800_000, 86_400_000, 3_600_000, 60_000, 1000, 1]
@@ -69,9 +69,9 @@ function readText(value: unknown, field: string): number {
   if (iso !== null) return sumOf(iso)
   if (ISO_CALENDAR.test(text) || SHORT_CALENDAR.test(text)) throw refused(value, field, CALENDAR)
   if (/^\d+(?:\.\d+)?$/.test(text))
-    throw refused(value, field, `it has no unit: '${text}ms', '${text}s'? Otherwise ${ALLOWED}`)
+    throw refused(value, field, `The value has no unit. Did you mean '${text}ms' or '${text}s'? ${ALLOWED}`)
   if (MINUTES_OR_MONTHS.test(text))
-    throw refused(value, field, `M may be minutes or months: write m for minutes; ${ALLOWED}`)
+    throw refused(value, field, `M may be minutes or months, so write m for minutes. ${ALLOWED}`)
   if (TWO_NUMBERS.test(text)) return Number.NaN
   return sumOf(SHORT.exec(text.replace(JOINTS, '').replaceAll(' ', '')))
 }
@@ -87,7 +87,7 @@ function sumOf(match: RegExpExecArray | null): number {
 }
 
 function refused(value: unknown, field: string, allowed: string): CarillonError {
-  return new CarillonError('INVALID', `${field} is ${shown(value)}: ${allowed}`, { field })
+  return new CarillonError('INVALID', `${field} is ${shown(value)}. ${allowed}.`, { field })
 }
 
 function shown(value: unknown): string {

@@ -19,13 +19,12 @@ import {
   zoneOf,
 } from './zone.ts'
 
-/** A Date, epoch milliseconds, or ISO 8601; without an offset a text needs `tz`. */
+/** A point in time: a `Date`, epoch milliseconds, or an ISO 8601 string. A string without a UTC offset requires the `tz` option. */
 export type Instant = Date | number | string
 
 /** Year 275760, the end of Date. */
 export const INSTANT_MAX = 8_640_000_000_000_000
-const ALLOWED =
-  "a Date, epoch milliseconds, or ISO 8601 like '2030-01-31T09:00:00Z' (without an offset it needs tz)"
+const ALLOWED = "a Date, epoch milliseconds, or an ISO 8601 string like '2030-01-31T09:00:00Z'"
 
 /** Numbers in these ranges are instants from 1973 to 2286 in another unit of `ms` milliseconds. */
 const OTHER_UNITS = [
@@ -104,7 +103,7 @@ function wrongUnit(
     typeof value === 'number' ? [String(at), `${right}`] : [`new Date(${at})`, `new Date(${right})`]
   return new CarillonError(
     'INVALID',
-    `${field} is ${shown}, which looks like Unix ${name}: write it in milliseconds, ${write} (${new Date(right).toISOString()})`,
+    `${field} is ${shown}, which looks like Unix ${name}. Write it in milliseconds: ${write} (${new Date(right).toISOString()}).`,
     { field },
   )
 }
@@ -116,17 +115,17 @@ export function noSuchDay(text: string): string | undefined {
   if (month < 1 || month > 12) return `there is no month ${month}`
   const last = new Date(Date.UTC(year, month, 0)).getUTCDate()
   if (day >= 1 && day <= last) return undefined
-  return `there is no such day, as ${text.trim().slice(0, 4)}-${String(month).padStart(2, '0')} has ${last} days`
+  return `there is no such day (${text.trim().slice(0, 4)}-${String(month).padStart(2, '0')} has ${last} days)`
 }
 
 function refused(value: unknown, field: string): CarillonError {
   const why = typeof value === 'string' ? noSuchDay(value) : undefined
-  if (why !== undefined) return invalid(field, value, `${ALLOWED}; ${why}`)
+  if (why !== undefined) return invalid(field, value, `a valid date, but ${why}`)
   const object = (typeof value === 'object' && value !== null ? value : {}) as Record<string, unknown>
   const way = ['toDate', 'toJSDate'].find(name => typeof object[name] === 'function')
-  if (way !== undefined) return invalid(field, value, `a Date: write .${way}() behind it`)
+  if (way !== undefined) return invalid(field, value, `a Date. Convert the value with .${way}()`)
   if (typeof object.epochMilliseconds === 'number')
-    return invalid(field, value, 'epoch milliseconds: write .epochMilliseconds behind it')
+    return invalid(field, value, "epoch milliseconds. Pass the value's .epochMilliseconds")
   return invalid(field, value, ALLOWED)
 }
 
@@ -136,22 +135,29 @@ function fromText(value: string, field: string, tz: string | undefined): number 
   const number = /^\d{9,}$/.test(text) ? Number(text) : undefined
   if (number !== undefined) {
     const right = Math.round(number * (otherUnit(number, {})?.ms ?? 1))
-    throw invalid(field, value, `a number, not a text of digits: ${right} (${isoOf(right)})`)
+    throw invalid(field, value, `a number instead of a string of digits: ${right} (${isoOf(right)})`)
   }
   const read = fieldsOf(text)
   if (read === undefined) throw refused(value, field)
   const { year, month, day, hour, minute, second, ms, offsetMs, zone } = read
-  if (zone !== undefined && !isZone(zone)) throw refused(value, field)
+  if (zone !== undefined && !isZone(zone))
+    throw invalid(field, value, 'an IANA time zone in the brackets, like [Europe/Paris]')
   const local = daysFromCivil(year, month, day) * DAY_MS + ((hour * 60 + minute) * 60 + second) * 1000 + ms
   if (offsetMs !== undefined) {
     const at = local - offsetMs
     if (zone !== undefined && zoneOf(zone).segmentAt(at).offset !== offsetMs)
-      throw invalid(field, value, `an offset that ${zone} has then`)
+      throw invalid(field, value, `the UTC offset that ${zone} has at that time`)
     return at
   }
   const place = zone ?? tz
   // Hour 24 is accepted only with an offset, which shows that a program wrote it.
-  if (place === undefined || hour === 24) throw refused(value, field)
+  if (hour === 24) throw refused(value, field)
+  if (place === undefined)
+    throw invalid(
+      field,
+      value,
+      "a time with a UTC offset, like '2030-01-31T09:00:00Z'. A date or a local time needs tz, such as tz: 'UTC'",
+    )
   return instantOfLocal(place, year, month, day, hour, minute, second, ms)
 }
 
@@ -287,6 +293,10 @@ export function readPastInstant(
     return context.now - parseDuration(text, field)
   } catch (error) {
     if (!isCarillonError(error, 'INVALID')) throw error
-    throw invalid(field, value, "an instant like '2030-01-31T09:00:00Z', or how long ago, like '24h'")
+    throw invalid(
+      field,
+      value,
+      "a timestamp like '2030-01-31T09:00:00Z', or a duration before now, like '24h'",
+    )
   }
 }

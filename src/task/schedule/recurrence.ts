@@ -53,35 +53,60 @@ export type { Recurrence }
 
 type NamedCalendars = Pick<TaskOptions, 'except' | 'only' | 'otherwise'>
 
-/** A cron schedule in its user's notation, for a preview. */
+/** A cron schedule to preview with `occurrences()`. */
 export interface CronOccurrences extends NamedCalendars {
+  /** A cron pattern with five fields, or six with seconds first, such as `'0 9 * * 1-5'`. */
   readonly cron: string
-  /** IANA zone, by default UTC. */
+  /**
+   * The IANA time zone in which the schedule is evaluated.
+   * @default 'UTC'
+   */
   readonly tz?: string | undefined
+  /**
+   * How the schedule handles daylight saving transitions.
+   * @default { gap: 'auto', overlap: 'auto' }
+   */
   readonly dst?: Partial<DstPolicy> | undefined
+  /** The earliest time of an occurrence. */
   readonly start?: Instant | undefined
+  /** The latest time of an occurrence. A date without a time includes that whole day. */
   readonly end?: Instant | undefined
-  /** Counted from `start`, or from the beginning of the preview. */
+  /**
+   * The maximum number of occurrences, counted from `start`. Without `start`, counting begins at the `from` option of
+   * `occurrences()`.
+   */
   readonly max?: number | undefined
 }
 
-/** A rule of iCalendar in its user's notation, for a preview. */
+/** An iCalendar recurrence rule to preview with `occurrences()`. */
 export interface RruleOccurrences extends Omit<CronOccurrences, 'cron'> {
+  /** A recurrence rule (RFC 5545), such as `'FREQ=MONTHLY;BYDAY=-1FR;BYHOUR=9'`. */
   readonly rrule: string
 }
 
-/** An interval in its user's notation, for a preview. */
+/** An interval schedule to preview with `occurrences()`. */
 export interface EveryOccurrences extends NamedCalendars {
+  /** The interval, in milliseconds or as a string such as `'15m'`. */
   readonly every: number | string
-  /** The zone of instants below that have no offset. */
+  /** The IANA time zone for calendars, and for an `anchor`, `start` or `end` without a UTC offset. */
   readonly tz?: string | undefined
-  /** Phase zero; by default `start`, else 1970-01-01T00:00Z. */
+  /**
+   * The time that the interval is aligned to.
+   * @default `start`, or else the Unix epoch
+   */
   readonly anchor?: Instant | undefined
+  /** The earliest time of an occurrence. */
   readonly start?: Instant | undefined
+  /** The latest time of an occurrence. A date without a time includes that whole day. */
   readonly end?: Instant | undefined
+  /**
+   * The maximum number of occurrences, counted from `start`. Without `start`, counting begins at the `from` option of
+   * `occurrences()`.
+   */
   readonly max?: number | undefined
 }
 
+/** A recurring schedule to preview with `occurrences()`. */
 export type OccurrenceSpec = CronOccurrences | RruleOccurrences | EveryOccurrences
 
 /** The recurrence of a schedule, without its calendars and skips; cheap, since patterns and zones are parsed once. `taskId` decides the jitter. */
@@ -134,8 +159,11 @@ export function isPast(recurrence: Recurrence, schedule: RecurringSchedule, afte
 }
 
 /**
- * The first `count` occurrences after `from` (not at it), in epoch ms; fewer if the schedule ends. Pure: the same arguments
- * give the same list on every machine with the same tzdata. `calendars`: those that the schedule names, as `node.calendars.list()` gives them.
+ * Returns the next `count` occurrences of a schedule after `from` (exclusive), in epoch milliseconds. The list is shorter if
+ * the schedule ends. The function needs no node. If the schedule uses calendars, pass the result of `node.calendars.list()` as
+ * `calendars`.
+ * @example
+ * const times = occurrences({ cron: '0 9 * * 1-5', tz: 'Europe/Paris' }, { from: Date.now(), count: 5 })
  */
 export function occurrences(
   schedule: OccurrenceSpec,
@@ -151,7 +179,7 @@ export function occurrences(
   if (wrong !== undefined) throw unknownName(wrong, wrong, ['from', 'count', 'calendars'])
   const { count, calendars } = options
   if (!Number.isInteger(count) || count < 1 || count > COUNT_MAX) {
-    throw invalid('count', count, `a whole number from 1 to ${COUNT_MAX}`)
+    throw invalid('count', count, `an integer from 1 to ${COUNT_MAX}`)
   }
   // An instant between two milliseconds is after the first of them.
   const from = typeof options.from === 'number' ? Math.floor(options.from) : instantOf(options.from, 'from')
@@ -161,7 +189,7 @@ export function occurrences(
     throw invalid(
       'calendars',
       calendars,
-      'those that the schedule names, as node.calendars.list() gives them',
+      'the calendars that the schedule uses, as returned by node.calendars.list()',
     )
   const recurrence = recurrenceWith(written, '', byName(calendars ?? []))
   const left = (written.max ?? count) - firedBefore(written, recurrence, from)
@@ -270,7 +298,7 @@ function firedBefore(schedule: RecurringSchedule, recurrence: Recurrence, from: 
       throw invalid(
         'max',
         max,
-        `a smaller number, or a 'from' nearer to 'start' (at most ${COUNTED_MAX} are counted)`,
+        `a smaller number, or a 'from' closer to 'start'. At most ${COUNTED_MAX} earlier occurrences can be counted`,
       )
     }
   }
@@ -280,13 +308,13 @@ function firedBefore(schedule: RecurringSchedule, recurrence: Recurrence, from: 
 /** A preview's schedule as it would be stored. Throws INVALID. */
 export function scheduleOf(spec: OccurrenceSpec, from: number): RecurringSchedule {
   if (typeof spec !== 'object' || spec === null)
-    throw invalid('schedule', spec, 'an object with cron, with rrule or with every')
+    throw invalid('schedule', spec, 'an object with cron, rrule or every')
   checkNames(spec)
   const { cron, rrule, every, tz, dst, start, end, max, anchor } = spec as Partial<
     CronOccurrences & RruleOccurrences & EveryOccurrences
   >
   if (max !== undefined && !(Number.isInteger(max) && max >= 1))
-    throw invalid('max', max, 'a whole number from 1')
+    throw invalid('max', max, 'an integer of at least 1')
   if (tz !== undefined) checkZone(tz)
   const calendars = keptCalendars(spec, '')
   const bounds = (context: InstantContext): Recurring => ({
@@ -296,24 +324,28 @@ export function scheduleOf(spec: OccurrenceSpec, from: number): RecurringSchedul
     ...calendars,
   })
   if (rrule !== undefined) {
-    if ((cron ?? every) !== undefined) throw invalid('rrule', rrule, 'one of cron, rrule and every')
+    if ((cron ?? every) !== undefined) throw invalid('rrule', rrule, 'only one of cron, rrule and every')
     const kept = keptRrule(rrule, { tz, hasStart: start !== undefined }, 'rrule')
     return { ...kept, dst: dstOf(dst ?? {}), ...bounds({ tz: kept.tz }) }
   }
   if (cron !== undefined) {
-    if (every !== undefined) throw invalid('every', every, 'one of cron and every')
+    if (every !== undefined) throw invalid('every', every, 'only one of cron and every')
     checkCron(cron, 'cron', tz !== undefined)
     const zone = tz ?? 'UTC'
     const kept = keptDst(cron, zone, dstOf(dst ?? {}))
     return { kind: 'cron', pattern: cron, tz: zone, dst: kept, ...bounds({ tz }) }
   }
   if ('when' in spec && spec.when !== undefined)
-    throw invalid('when', spec.when, 'nothing here: what waits for other tasks has no instants to look at')
+    throw invalid(
+      'when',
+      spec.when,
+      'no value. A task that waits for other tasks has no scheduled times to preview',
+    )
   if (every === undefined)
     throw invalid(
       'every',
       undefined,
-      'a duration, or a cron pattern in its place: what fires once needs no look',
+      'a duration, unless cron or rrule is set. Only recurring schedules can be previewed',
     )
   const everyMs = parseInterval(every, 'every', tz !== undefined)
   if (!(everyMs >= 1)) throw invalid('every', every, 'at least 1 ms')
@@ -342,7 +374,7 @@ function instantOf(value: Instant, field: string, context: InstantContext = {}, 
   // West of Greenwich, 9999-12-31 ends after the last instant.
   if (instant >= INSTANT_MIN && (instant <= INSTANT_MAX || isDateOnly(value)))
     return Math.min(instant, INSTANT_MAX)
-  throw invalid(field, value, 'an instant in the years 1 to 9999')
+  throw invalid(field, value, 'a time in the years 1 to 9999')
 }
 
 const SCHEDULE_NAMES = [
@@ -432,9 +464,9 @@ export function checkZoneOfEvery(
   const pattern = patternFor(everyMs)
   const way =
     pattern === undefined
-      ? 'leave tz out, or give anchor, the first of its times there'
-      : `for that write cron: '${pattern}' in the place of every`
-  throw invalid(field, tz, `nothing here: every counts from an instant, not by the clock of a place; ${way}`)
+      ? 'Omit tz, or set anchor to the local time of the first occurrence'
+      : `To follow local time, replace every with cron: '${pattern}'`
+  throw invalid(field, tz, `no time zone, because every measures elapsed time, not local time. ${way}`)
 }
 
 /** Undefined: no pattern has that length. */

@@ -6,79 +6,104 @@
 
 import { parseCron } from './cron.ts'
 
-/** The stored policy for a local time that does not exist (gap) or exists twice (overlap) on a DST night. */
+/** How a schedule handles local times that a daylight saving transition skips (a gap) or repeats (an overlap). */
 export interface DstPolicy {
-  /** `skip`: it does not fire; `shift`: later by the length of the gap; `auto`: skip if the hour field begins with `*`, else shift. */
+  /**
+   * What happens to an occurrence whose local time does not exist. `'skip'` drops the occurrence, and `'shift'` delays it by the
+   * length of the gap. `'auto'` skips for interval-like patterns such as `0 * * * *`, and shifts for fixed times of day.
+   * @default 'auto'
+   */
   readonly gap: 'auto' | 'skip' | 'shift'
-  /** `auto`: both if the hour field begins with `*`, else first. */
+  /**
+   * Whether a local time that occurs twice runs the first time, the second time or both times. `'auto'` means `'both'` for
+   * interval-like patterns such as `0 * * * *`, and `'first'` for fixed times of day.
+   * @default 'auto'
+   */
   readonly overlap: 'auto' | 'first' | 'second' | 'both'
 }
 
-/** Once. */
+/** The schedule of a task that runs once. */
 interface AtSchedule {
   readonly kind: 'at'
-  /** Epoch milliseconds. */
+  /** When the task is due, in epoch milliseconds. */
   readonly at: number
 }
 
-/** Limits that every recurring schedule can have. */
+/** The settings that all recurring schedules share. */
 export interface Recurring {
-  /** No occurrence before this instant (epoch ms). */
+  /** The earliest time of an occurrence, before jitter, in epoch milliseconds. */
   readonly start?: number | undefined
-  /** No occurrence after this instant (epoch ms). */
+  /** The latest time of an occurrence, before jitter, in epoch milliseconds. */
   readonly end?: number | undefined
-  /** At most this many scheduled occurrences in all. */
+  /** The maximum number of scheduled occurrences over the task's lifetime. */
   readonly max?: number | undefined
-  /** Each occurrence is delayed by a stable function of the task id in [0, jitterMs). */
+  /** The upper bound of the jitter, in milliseconds. Every occurrence gets the same delay, which is derived from the task's id. */
   readonly jitterMs?: number | undefined
-  /** `jitterMs` was chosen for this task, so that its delay is `byMs` (auto-jitter.ts). */
+  /** Present if the task has `jitter: 'auto'`. `byMs` is the chosen delay in milliseconds. */
   readonly autoJitter?: { readonly byMs?: number } | undefined
-  /** The task has one more occurrence, when it is made. */
+  /** Present if the task also runs immediately when it is created. */
   readonly first?: 'now' | undefined
-  /** No occurrence within these calendars. */
+  /** The names of the calendars whose dates and hours are excluded from the schedule. */
   readonly except?: readonly string[] | undefined
-  /** No occurrence outside of this calendar. */
+  /** The name of the calendar whose dates and hours the schedule is restricted to. */
   readonly only?: string | undefined
-  /** Where an occurrence goes that a calendar forbids; left out: nowhere. */
+  /** Moves an occurrence that a calendar excludes to the next or previous allowed time. If absent, the occurrence is skipped. */
   readonly otherwise?: 'next' | 'previous' | undefined
 }
 
-/** The instants from `from` to `to`, with both, are skipped by hand: one instant, or a day. */
+/** A period whose occurrences were skipped with `skip()`. For a single occurrence, `from` equals `to`. */
 export interface Skip {
+  /** The start of the period, inclusive, in epoch milliseconds. */
   readonly from: number
+  /** The end of the period, inclusive, in epoch milliseconds. */
   readonly to: number
 }
 
+/** The manual skips of a recurring schedule. */
 interface Skipping {
-  /** In order. They are no option: `skip` adds them to a task that exists. */
+  /** The periods that were skipped with `skip()`, earliest first. */
   readonly skips?: readonly Skip[] | undefined
 }
 
+/** The schedule of a task that runs at an interval, or after other tasks. */
 export interface EverySchedule extends Recurring, Skipping {
   readonly kind: 'every'
+  /** The interval in milliseconds. */
   readonly everyMs: number
-  /** `phase`: anchor + k * everyMs; `completion`: everyMs after the end of the run before. */
+  /**
+   * With `'phase'`, occurrences are whole intervals apart from `anchor`. With `'completion'`, the interval starts when the
+   * previous run ends.
+   */
   readonly from: 'phase' | 'completion'
-  /** Phase zero, epoch ms. */
+  /** The time that the interval is aligned to, in epoch milliseconds. */
   readonly anchor: number
-  /** It has no instants of its own, and runs when these tasks have completed (task/when.ts). */
+  /**
+   * The ids of the tasks that this task depends on. If present, the task runs when all of them have completed, instead of at an
+   * interval.
+   */
   readonly when?: { readonly all: readonly string[] } | undefined
-  /** The zone in which its calendars are read; left out: UTC. */
+  /**
+   * The IANA time zone for calendars that have no time zone of their own.
+   * @default 'UTC'
+   */
   readonly tz?: string | undefined
 }
 
-/** By the clock of a place. A rule of iCalendar is one, too: released programs count on three kinds. */
+/** The schedule of a task that follows a cron pattern or an iCalendar recurrence rule in local time. */
 export interface CronSchedule extends Recurring, Skipping {
   readonly kind: 'cron'
+  /** The cron pattern, or the recurrence rule if `isRrule` is set. */
   readonly pattern: string
-  /** The pattern is the option `rrule`; with DTSTART, RDATE or EXDATE it has a line for each. */
+  /** Present if `pattern` is an iCalendar recurrence rule. DTSTART, RDATE and EXDATE are on separate lines of `pattern`. */
   readonly isRrule?: true | undefined
-  /** IANA zone. */
+  /** The IANA time zone in which the pattern is evaluated. */
   readonly tz: string
+  /** How the schedule handles daylight saving transitions. */
   readonly dst: DstPolicy
 }
 
 export type RecurringSchedule = EverySchedule | CronSchedule
+/** The schedule of a task in its stored form, with all times and durations in milliseconds. */
 export type Schedule = AtSchedule | RecurringSchedule
 
 export interface Recurrence {

@@ -88,7 +88,7 @@ export function isZone(tz: string): boolean {
 export function checkZone(tz: string): void {
   if (isZone(tz)) return
   const shown = typeof tz === 'string' ? `'${tz.slice(0, 64)}'` : String(tz)
-  throw new CarillonError('INVALID', `tz ${shown} is not an IANA time zone: ${hintFor(tz)}`, { field: 'tz' })
+  throw new CarillonError('INVALID', `tz ${shown} is not an IANA time zone. ${hintFor(tz)}`, { field: 'tz' })
 }
 
 /**
@@ -277,10 +277,10 @@ const THREE_LETTERS = new Set('CET EET EST GMT HST MET MST PRC ROC ROK UCT UTC W
 function hintFor(tz: unknown): string {
   const asked = typeof tz === 'string' ? tz.slice(0, 64).trim().toLowerCase().replaceAll(' ', '_') : ''
   if (/^(utc|gmt)?[+-]\d/.test(asked))
-    return "an offset has no rules; write 'UTC', or a place like 'Europe/Berlin'"
+    return "A fixed offset has no daylight saving rules. Write 'UTC', or a name like 'Europe/Berlin'."
   if (asked === 'local' || asked === 'system')
-    return 'for that of this machine write Intl.DateTimeFormat().resolvedOptions().timeZone'
+    return "For this machine's time zone, use Intl.DateTimeFormat().resolvedOptions().timeZone."
   const names = Intl.supportedValuesOf('timeZone')
   const near = names.find(name => `/${name.toLowerCase()}`.endsWith(`/${asked}`)) ?? nearest(asked, names)
-  return near === undefined ? "write a name like 'Europe/Berlin', or 'UTC'" : `did you mean '${near}'?`
+  return near === undefined ? "Write a name like 'Europe/Berlin', or 'UTC'." : `Did you mean '${near}'?`
 }

@@ -3,7 +3,7 @@ app.kubernetes.io/name: {{ .Chart.Name }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
-{{/* Behind the name of a pod, it is where that pod is reached. */}}
+{{/* The DNS suffix of the pods. Each pod is reachable at POD_NAME.SUFFIX. */}}
 {{- define "carillon.domain" -}}
 {{ .Release.Name }}-mesh.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}

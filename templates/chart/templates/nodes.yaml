@@ -1,8 +1,8 @@
 {{- $hasDisk := ne .Values.storage "database" }}
 {{- $isEphemeral := eq .Values.storage "ephemeral" }}
-{{- $secret := required "secret: the name of a Secret with CARILLON_SECRET, or with CARILLON_STORE" .Values.secret }}
+{{- $secret := required "secret is required. Set it to the name of a Secret with CARILLON_SECRET, or with CARILLON_STORE." .Values.secret }}
 {{- if and $isEphemeral (lt (int .Values.replicas) 3) }}
-{{- fail "storage ephemeral takes 3 replicas or more: the other pods are all that keeps the tasks of one" }}
+{{- fail "storage ephemeral requires 3 replicas or more, because a pod's tasks survive only on the other pods." }}
 {{- end }}
 apiVersion: apps/v1
 kind: {{ ternary "StatefulSet" "Deployment" $hasDisk }}
@@ -11,11 +11,11 @@ metadata:
   labels: {{- include "carillon.labels" . | nindent 4 }}
 spec:
   replicas: {{ .Values.replicas }}
-  # Only a margin: /readyz itself fails until a restarted node has caught up.
+  # This is only a safety margin. /readyz itself fails until a restarted node has caught up.
   minReadySeconds: 10
   {{- if $hasDisk }}
   serviceName: {{ .Release.Name }}-mesh
-  # The first pod is not ready without the others. Updates still take one at a time.
+  # Pods start together, because no pod is ready without the others. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   {{- end }}
   selector:
@@ -35,7 +35,7 @@ spec:
         runAsUser: 1000
         runAsGroup: 1000
         fsGroup: 1000
-        # Else each mount opens the files of secrets to the group, and a node refuses such files.
+        # The default policy makes secret files group-readable on every mount, and a node rejects such files.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       topologySpreadConstraints:
@@ -46,7 +46,7 @@ spec:
             matchLabels: {{- include "carillon.labels" . | nindent 14 }}
       containers:
         - name: carillon
-          image: {{ required "image: the one that your Dockerfile has built" .Values.image | quote }}
+          image: {{ required "image is required. Set it to the image built from your Dockerfile." .Values.image | quote }}
           args:
             - up
             - --http=0.0.0.0:7410
@@ -71,7 +71,7 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            {{- /* Named one by one, so that no pod starts without them. */}}
+            {{- /* Required keys are listed explicitly, so that a pod cannot start if a key is missing. */}}
             {{- range ternary (list "CARILLON_SECRET") (list "CARILLON_STORE" "CARILLON_TOKEN" "CARILLON_METRICS_TOKEN") $hasDisk }}
             - name: {{ . }}
               valueFrom: { secretKeyRef: { name: {{ quote $secret }}, key: {{ . }} } }

@@ -1,4 +1,4 @@
-# The page and the HTTP API: any node answers for the whole mesh.
+# The dashboard and the HTTP API. Any node can answer for the whole mesh.
 apiVersion: v1
 kind: Service
 metadata:
@@ -16,7 +16,7 @@ metadata:
   labels: {{- include "carillon.labels" . | nindent 4 }}
 spec:
   clusterIP: None
-  # No node is ready before they have met.
+  # Nodes must find each other before they can become ready.
   publishNotReadyAddresses: true
   selector: {{- include "carillon.labels" . | nindent 4 }}
   ports:

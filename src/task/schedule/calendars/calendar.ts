@@ -9,21 +9,28 @@
 import { CarillonError } from '../../../errors.ts'
 import { DAY_MS, localToInstant, type ZoneRules, zoneOf } from '../zone.ts'
 
+/** A set of dates and weekly hours that tasks refer to with `except` or `only`. */
 export interface Calendar {
-  /** The zone of its days and hours. Left out: that of each task. */
+  /**
+   * The IANA time zone of the calendar's dates and hours.
+   * @default the time zone of each task that uses the calendar
+   */
   readonly tz?: string | undefined
   /**
-   * In order, each maybe with a title behind it: a day `2030-12-25`, days `2030-12-24..2031-01-01` with the last one, or the time between
-   * two moments `2030-12-24T12:00..2030-12-24T18:00`, which end with Z if they are in UTC.
+   * The calendar's dates, earliest first. Each entry is a day (`2030-12-25`), an inclusive range of days
+   * (`2030-12-24..2031-01-01`) or a time range (`2030-12-24T12:00..2030-12-24T18:00`), optionally followed by a title. Times in
+   * UTC end with `Z`.
    */
   readonly dates: readonly string[]
-  /** Of each week: `mon-fri 09:00-17:00`, or whole days `sat-sun`. */
+  /** The hours that repeat every week, such as `mon-fri 09:00-17:00`, or whole days such as `sat-sun`. */
   readonly hours: readonly string[]
 }
 
+/** A stored calendar, as returned by `calendars.list()`. */
 export interface CalendarView extends Calendar {
+  /** The name that tasks use in `except` and `only`. */
   readonly name: string
-  /** When the last of its dates is over, epoch ms; null: it has none. */
+  /** When the calendar's last date ends, in epoch milliseconds. `null` if the calendar has only weekly hours. */
   readonly endsAt: number | null
 }
 
@@ -47,7 +54,7 @@ export function calendarView(name: string, calendar: Calendar): CalendarView {
 export function endingText({ name, tz = 'UTC', endsAt }: CalendarView, now: number): string | undefined {
   if (endsAt === null || endsAt - now > ENDING_MS) return undefined
   const day = new Date(endsAt - 1 + zoneOf(tz).segmentAt(endsAt - 1).offset).toISOString().slice(0, 10)
-  return `the calendar "${name}" ${endsAt > now ? 'ends' : 'has ended'} with ${day}, its last date: set it anew with further ones, \`carillon calendar set ${name} --file FILE\``
+  return `The calendar "${name}" ${endsAt > now ? 'ends' : 'ended'} on ${day}, its last date. Load more dates with \`carillon calendar set ${name} --file FILE\`.`
 }
 
 export function isIcs(text: string): boolean {
@@ -110,7 +117,10 @@ function weekSpansOf(text: string): Span[] {
 }
 
 function unreadable(text: string): CarillonError {
-  return new CarillonError('STORE_FORMAT', `a calendar has '${text}', which this version can't read`)
+  return new CarillonError(
+    'STORE_FORMAT',
+    `A calendar contains the entry '${text}', which this version of Carillon cannot read. Upgrade this node, or set the calendar again.`,
+  )
 }
 
 // --- Covers: for each instant whether it is in a set, and for how long around it that holds at least. So a search goes from edge to edge.

@@ -64,7 +64,7 @@ const TIME_AFTER = new RegExp(
 const IGNORED_LINE = /^(?:#|```|\/\/|[\s,;"|]*$)/
 /** A title that may be meant as another day: "2030-12-25 & 26". */
 const LIKE_SECOND_DAY = new RegExp(String.raw`^${JOINER} ?${WEEKDAY}(?:\d|${MONTH}\.? \d)`, 'i')
-const DATE_HINT = 'write it like 2030-12-25, 2030-12-24..2031-01-01 or 2030-12-24T12:00..18:00'
+const DATE_HINT = 'Use a format like 2030-12-25, 2030-12-24..2031-01-01 or 2030-12-24T12:00..18:00'
 
 type Order = 'day first' | 'month first' | undefined
 
@@ -122,13 +122,13 @@ export function datesOf(
     } catch (error) {
       if (!(error instanceof RangeError)) throw error
       const place = isFile ? (lines.length === 1 ? 'dates' : `line ${i + 1} of dates`) : `dates[${i}]`
-      throw new CarillonError('INVALID', `${place} is '${titleOf(line)}': ${error.message}`, {
+      throw new CarillonError('INVALID', `${place} is '${titleOf(line)}'. ${error.message}.`, {
         field: 'dates',
       })
     }
   }
   if (events.length === 0 && lines.some(line => line !== ''))
-    throw invalid('dates', given, `a text with a date: ${DATE_HINT}`)
+    throw invalid('dates', given, `at least one date. ${DATE_HINT}`)
   return events
 }
 
@@ -153,43 +153,44 @@ function entryOf(
   const found = ENTRY.exec(line)
   if (found === null && /(?:^|[,;\t])"?[3-6]\d{4}(?:$|[,;\t"])/.test(line))
     throw new RangeError(
-      "that is no date, but may be a spreadsheet's day number: format the column as a date, like 2030-12-25",
+      "The entry has no date, but may have a spreadsheet's day number. Format the column as a date, like 2030-12-25",
     )
-  if (found === null) throw new RangeError(`that is no date: ${DATE_HINT}`)
+  if (found === null) throw new RangeError(`The entry has no date in a supported format. ${DATE_HINT}`)
   const [whole, day = '', time, sameDayTime, , lastDay, lastTime = sameDayTime] = found
   const [before, after] = [line.slice(0, found.index), line.slice(found.index + whole.length)]
   const rest = `${before}\t${after}`
   // Two dates beside each other may be two holidays, or all days between them.
   if (rest.search(ANY_DATE) >= 0 || (lastDay !== undefined && /[,;\t]/.test(whole.replace(ANY_DATE, ''))))
     throw new RangeError(
-      'it has several dates: write each on a line of its own, or 2030-12-24..2031-01-01 for all days between two',
+      'The entry has several dates. Write each date on its own line, or a range like 2030-12-24..2031-01-01',
     )
   if (
     /\d\.? ?(?:[-\u2013]|\.\.|to) ?$/.test(before) ||
     /^(?:\.\.| ?(?:[-\u2013]|to|until) ?\d+(?![\d.]* ?\p{L}))/u.test(after)
   )
-    throw new RangeError(`one of its ends is no date: ${DATE_HINT}`)
+    throw new RangeError(`One end of the range is not a full date. ${DATE_HINT}`)
   const [title = '', ...categories] = textCellsOf(before, after).slice(0, CATEGORIES_MAX)
   const [first, last] = [dayOf(day, order), dayOf(lastDay ?? day, order)]
   if (hasDayBefore(before, first, isNumbered) || hasDayAfter(after, last))
     throw new RangeError(
-      'it names a second day without a full date: write each date on its own line, or a range like 2030-12-25..2030-12-26',
+      'The entry names a second day without a full date. Write each date on its own line, or a range like 2030-12-25..2030-12-26',
     )
   const [, laterTime] = TIME_AFTER.exec(after) ?? []
   if (laterTime !== undefined && timeOf(laterTime) !== 0)
     throw new RangeError(
-      'its time is separate from its date: write 2030-12-24T12:00..18:00, or remove the time for a whole day',
+      'The time is separate from its date. Write 2030-12-24T12:00..18:00, or remove the time for a whole day',
     )
   // Spreadsheets write a day as its midnight.
   const isDays = lastTime === undefined && (time === undefined || timeOf(time) === 0)
-  if (!isDays && lastTime === undefined) throw new RangeError(`a time needs its end: ${DATE_HINT}`)
+  if (!isDays && lastTime === undefined) throw new RangeError(`A start time needs an end time. ${DATE_HINT}`)
   const from = first + timeOf(time ?? '0:00')
   const end = last + timeOf(lastTime ?? '24:00')
   const to = end <= from && sameDayTime !== undefined ? end + DAY_MS : end
-  if (to <= from) throw new RangeError('it ends before it begins')
-  if (to >= daysFromCivil(10_000, 1, 1) * DAY_MS) throw new RangeError('it ends after the year 9999')
+  if (to <= from) throw new RangeError('The range ends before it begins')
+  if (to >= daysFromCivil(10_000, 1, 1) * DAY_MS) throw new RangeError('The range ends after the year 9999')
   const zones = new Set([time, lastTime].map(each => /z$/i.test(each ?? '')))
-  if (!isDays && zones.size > 1) throw new RangeError('write a Z behind both times, or behind none')
+  if (!isDays && zones.size > 1)
+    throw new RangeError('Only one of the times is in UTC. Write a Z after both times, or after neither')
   return { from, to, kind: isDays ? 'days' : zones.has(true) ? 'utc' : 'local', title, categories }
 }
 
@@ -242,10 +243,10 @@ function dayOf(text: string, order: Order): number {
   const [a = 0, b = 0, c = 0] = digits.map(Number)
   const isYearFirst = digits[0]?.length === 4
   if (!isYearFirst && digits.at(-1)?.length !== 4)
-    throw new RangeError(`its year has two digits: ${DATE_HINT}`)
+    throw new RangeError(`The year has two digits instead of four. ${DATE_HINT}`)
   if (name === undefined && !isYearFirst && order === undefined && a !== b && a <= 12 && b <= 12)
     throw new RangeError(
-      `that may be ${a} ${MONTHS[b - 1] ?? b} or ${b} ${MONTHS[a - 1] ?? a}: write the year first, like 2030-12-25`,
+      `The date may be ${a} ${MONTHS[b - 1] ?? b} or ${b} ${MONTHS[a - 1] ?? a}. Write the year first, like 2030-12-25`,
     )
   const isMonthFirst = order === undefined ? b > 12 : order === 'month first'
   const [year, month, day] =
@@ -258,7 +259,7 @@ function dayOf(text: string, order: Order): number {
           : [c, b, a]
   const days = daysFromCivil(year, month, day)
   const date = civilFromDays(days)
-  if (year < 1900 || date.month !== month || date.day !== day) throw new RangeError('there is no such day')
+  if (year < 1900 || date.month !== month || date.day !== day) throw new RangeError('That day does not exist')
   return days * DAY_MS
 }
 
@@ -269,6 +270,6 @@ export function timeOf(text: string): number {
   const hours = half === undefined ? Number(hour) : (Number(hour) % 12) + (/pm/i.test(half) ? 12 : 0)
   const ms = ((hours * 60 + Number(minute)) * 60 + Number(second)) * 1000
   if (ms > DAY_MS || Number(minute) > 59 || Number(second) > 59 || (half !== undefined && Number(hour) > 12))
-    throw new RangeError(`no clock shows ${text}`)
+    throw new RangeError(`${text} is not a valid time of day`)
   return ms
 }

@@ -40,14 +40,14 @@ export function componentsOf(text: string): Component[] {
         parts: [],
       }
       if (inner?.name === 'VEVENT' && component.name === 'VEVENT')
-        throw wrong(inner.line, 'begins an event that has no END')
+        throw wrong(inner.line, 'begins an event that has no END.')
       if (open.length >= DEPTH_MAX)
-        throw wrong(line, `is nested in ${DEPTH_MAX} components: their END lines are missing`)
+        throw wrong(line, `is nested in ${DEPTH_MAX} components. Their END lines are missing.`)
       inner?.parts.push(component)
       open.push(component)
       if (['VCALENDAR', 'VEVENT', 'VTIMEZONE'].includes(component.name)) found.push(component)
     } else if (name === 'END' && /^VEVENT/i.test(value) && !open.some(each => each.name === 'VEVENT'))
-      throw wrong(line, 'ends an event that has no BEGIN')
+      throw wrong(line, 'ends an event that has no BEGIN.')
     else if (name === 'END') open.length = Math.max(0, endedAt(open, value.trim().toUpperCase()))
     // Some services write every property, also those that an event lacks.
     else if (name !== '' && value.trim() === '') continue
@@ -55,18 +55,18 @@ export function componentsOf(text: string): Component[] {
       if (inner?.properties.has(name) === false) inner.properties.set(name, [])
       inner?.properties.get(name)?.push({ parameters, value: value.trim(), line })
     } else if (inner?.name === 'VEVENT' && /^(?:DTSTART|DTEND|DURATION|RRULE|RDATE|EXDATE)\b/i.test(content))
-      throw wrong(line, `can't be read: '${content.slice(0, 60)}'`)
+      throw wrong(line, `cannot be parsed: '${content.slice(0, 60)}'.`)
   }
   if (found.length === 0 && !/BEGIN:VCALENDAR/i.test(text))
     throw new CarillonError(
       'INVALID',
-      'ics is no iCalendar text, which begins with BEGIN:VCALENDAR: give the content of the file, not its name',
+      'ics is not in iCalendar format, which begins with BEGIN:VCALENDAR. Pass the content of the file, not its name.',
       { field: 'ics' },
     )
   if (open.length > 0)
     throw wrong(
       open.at(-1)!.line,
-      `begins a ${open.at(-1)!.name.slice(0, 40)} that has no END: the file is cut off`,
+      `begins a ${open.at(-1)!.name.slice(0, 40)} that has no END. The file is cut off.`,
     )
   return found
 }

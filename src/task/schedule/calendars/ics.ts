@@ -85,7 +85,7 @@ export function eventsOf(
   if (reader.cutAt < NONE || dates.some(date => date.to > now && !isStored.has(date))) {
     const lastDay = new Date(stored.at(-1)!.from).toISOString().slice(0, 10)
     selection.warnings.push(
-      `the file has too many dates, so the calendar ends on ${lastDay}: set it again before then, or choose fewer events`,
+      `The file has too many dates, so the calendar ends on ${lastDay}. Set it again before then, or choose fewer events.`,
     )
   }
   return stored
@@ -114,7 +114,7 @@ function storedOf(dates: readonly DatedEvent[], from: number, now: number, cutAt
   if (cutAt === NONE) return recent.slice(-EVENTS_MAX)
   throw new CarillonError(
     'INVALID',
-    'ics has an event that recurs too often: write hours for what comes each day',
+    'ics has an event that recurs too often. Use the hours option for times that repeat every day.',
     { field: 'ics' },
   )
 }
@@ -168,7 +168,10 @@ class EventReader {
       const id = first(component, 'RECURRENCE-ID')
       if (id === undefined) continue
       if (/THISANDFUTURE/i.test(id.parameters))
-        throw wrong(id.line, 'changes an event and all after it (RANGE): split the event in two')
+        throw wrong(
+          id.line,
+          'changes an event and all its later occurrences (RANGE), which is not supported. Split the series in two.',
+        )
       const uid = first(component, 'UID')?.value ?? ''
       if (!this.#changed.has(uid)) this.#changed.set(uid, [])
       for (const stamp of stampsOf(id, 'RECURRENCE-ID')) this.#changed.get(uid)?.push(stamp)
@@ -178,18 +181,18 @@ class EventReader {
   /** The dates of the event, including those without a duration. */
   read(event: Component, title: string): DatedEvent[] {
     const begin = first(event, 'DTSTART')
-    if (begin === undefined) throw wrong(event.line, 'begins an event without DTSTART')
+    if (begin === undefined) throw wrong(event.line, 'begins an event without DTSTART.')
     const [written] = stampsOf(begin, 'DTSTART')
-    if (written === undefined) throw wrong(begin.line, 'has an empty DTSTART')
+    if (written === undefined) throw wrong(begin.line, 'has an empty DTSTART.')
     const exrule = first(event, 'EXRULE')
     if (exrule !== undefined)
-      throw wrong(exrule.line, 'has an EXRULE, which is not supported: list the exceptions as EXDATE')
+      throw wrong(exrule.line, 'has an EXRULE, which is not supported. List the exceptions as EXDATE.')
     const { start, days, ms } = this.#extentOf(event, written)
     const isChange = first(event, 'RECURRENCE-ID') !== undefined
     const changed = isChange ? [] : (this.#changed.get(first(event, 'UID')?.value ?? '') ?? [])
     this.#changes += changed.length
     if (this.#changes > CHANGES_MAX)
-      throw wrong(event.line, 'shares its UID with too many events: give each series its own UID')
+      throw wrong(event.line, 'shares its UID with too many events. Give each series its own UID.')
     const excluded = [...all(event, 'EXDATE').flatMap(each => stampsOf(each, 'EXDATE')), ...changed]
     const at = (stamp: Stamp): number => this.#instantOf({ ...stamp, tz: stamp.tz ?? start.tz }, begin.line)
     // A time without a zone is compared with other times in the calendar's zone.
@@ -215,7 +218,8 @@ class EventReader {
         stamp.tz !== 'UTC' &&
         at({ ...stamp, local: stamp.local + wholeDays * DAY_MS }) === end
       const [from, to] = isDays ? [stamp.local, stamp.local + wholeDays * DAY_MS] : [at(stamp), end]
-      if (to > END || from < -END / 10) throw wrong(begin.line, 'has an event beyond the years 1200 to 9999')
+      if (to > END || from < -END / 10)
+        throw wrong(begin.line, 'has an event outside the years 1200 to 9999.')
       return [
         { from, to, title, kind: isDays ? 'days' : (stamp.tz ?? start.tz) === undefined ? 'local' : 'utc' },
       ]
@@ -283,7 +287,7 @@ class EventReader {
     if (last !== undefined && end !== undefined) {
       const at = (stamp: Stamp): number =>
         start.isDate ? stamp.local : this.#instantOf({ ...stamp, tz: stamp.tz ?? start.tz }, last.line)
-      if (at(end) < at(start)) throw wrong(last.line, 'ends an event before it begins')
+      if (at(end) < at(start)) throw wrong(last.line, 'ends an event before it begins.')
       // An end at 23:59 or 23:59:59 stands for midnight.
       const endDay = midnightOf(end.local + (start.tz === 'UTC' ? 0 : 60_000))
       const isDays = start.local % DAY_MS === 0 && endDay >= end.local && (end.tz ?? start.tz) === start.tz
@@ -295,7 +299,7 @@ class EventReader {
       if (read === undefined)
         throw wrong(
           duration.line,
-          `has DURATION '${duration.value.slice(0, 40)}': allowed is one like P1D or PT2H30M`,
+          `has DURATION '${duration.value.slice(0, 40)}'. Expected a duration like P1D or PT2H30M.`,
         )
       length = read
     }
@@ -311,9 +315,12 @@ class EventReader {
     isAfter: (local: number, until: Stamp) => boolean,
   ): number[] {
     if (++this.#rules > RULES_MAX)
-      throw wrong(property.line, `has one rule too many: at most ${RULES_MAX} are read`)
+      throw wrong(
+        property.line,
+        `exceeds the limit of ${RULES_MAX} recurrence rules per file. Split the file.`,
+      )
     if (property.value.length > RULE_LENGTH_MAX)
-      throw wrong(property.line, `has a rule of more than ${RULE_LENGTH_MAX} characters`)
+      throw wrong(property.line, `has a rule of more than ${RULE_LENGTH_MAX} characters.`)
     const read = checked(property, () => parseRule(property.value.replace(/\s/g, '')))
     // A day has no hours.
     const { BYHOUR: _, BYMINUTE: _m, BYSECOND: _s, ...ofDays } = read
@@ -322,11 +329,15 @@ class EventReader {
     const firstTime = uncounted.nextLocal(start.local)
     // Rules for Easter step by 19 years, and may first match beyond the stepper's search.
     const isSparse = rule.FREQ === 'YEARLY' && rule.INTERVAL > 1
-    if (firstTime === NONE && !isSparse) throw wrong(property.line, 'has a rule that no day and time fits')
+    if (firstTime === NONE && !isSparse)
+      throw wrong(property.line, 'has a recurrence rule that matches no date.')
     const isFirst = firstTime === start.local
     this.#counted += COUNT ?? 0
     if (this.#counted > STEPS_MAX)
-      throw wrong(property.line, `has one COUNT too many: at most ${STEPS_MAX} in all are counted`)
+      throw wrong(
+        property.line,
+        `exceeds the limit of ${STEPS_MAX} for the sum of all COUNT values. Use UNTIL instead.`,
+      )
     // DTSTART is the first of a COUNT, also if it does not fit.
     const stepper = new RuleStepper(
       { ...rule, ...(COUNT !== undefined && { COUNT: COUNT - Number(!isFirst) }) },
@@ -347,7 +358,10 @@ class EventReader {
     }
     this.#daysTested += uncounted.daysTested + stepper.daysTested
     if (this.#daysTested > DAYS_TESTED_MAX)
-      throw wrong(property.line, 'has one rule too many: the rules of this file take too long to expand')
+      throw wrong(
+        property.line,
+        'has one rule too many: the rules of this file take too long to expand. Split the file.',
+      )
     return times
   }
 
@@ -360,7 +374,7 @@ class EventReader {
       this.#zoneYears.add(`${tz} ${isNear ? Math.floor(local / YEAR_MS) : `${line} ${local}`}`).size >
       ZONE_YEARS_MAX
     )
-      throw wrong(line, `exceeds the limit of ${ZONE_YEARS_MAX} combinations of a time zone and a year`)
+      throw wrong(line, `exceeds the limit of ${ZONE_YEARS_MAX} combinations of a time zone and a year.`)
     let clock = this.#clocks.get(tz)
     if (clock === undefined) {
       clock = this.#clockOf(tz, line)
@@ -379,7 +393,7 @@ class EventReader {
     if (changes.length === 0)
       throw wrong(
         line,
-        `has the TZID '${tzid.slice(0, 60)}', which is no IANA time zone, and no VTIMEZONE says what it is`,
+        `has the TZID '${tzid.slice(0, 60)}', which is not an IANA time zone and has no VTIMEZONE definition. Use a name like Europe/Paris.`,
       )
     return local => {
       let low = 0
@@ -398,7 +412,7 @@ class EventReader {
   ): Array<{ readonly local: number; readonly offset: number; readonly before: number }> {
     const [before, offset] = ['TZOFFSETFROM', 'TZOFFSETTO'].map(name => {
       const [, sign, hours, minutes] = /^([+-]?)(\d\d):?(\d\d)/.exec(first(part, name)?.value ?? '') ?? []
-      if (hours === undefined) throw wrong(part.line, `begins a part of a zone without ${name}`)
+      if (hours === undefined) throw wrong(part.line, `begins a time zone definition without ${name}.`)
       return Number(`${sign}1`) * (Number(hours) * 60 + Number(minutes)) * 60_000
     }) as [number, number]
     const stamps = ['DTSTART', 'RDATE'].flatMap(name => all(part, name).flatMap(each => stampsOf(each, name)))

@@ -16,7 +16,8 @@ interface GivenCalendars {
 /** All names fit into a definition. */
 export const EXCEPT_MAX = 5
 export const CALENDAR_NAME = /^[A-Za-z0-9][\w.:-]{0,63}$/
-export const CALENDAR_NAME_TEXT = 'the name of a calendar: 1 to 64 letters, digits and _ . : -'
+export const CALENDAR_NAME_TEXT =
+  'a calendar name of 1 to 64 letters, digits, underscores, dots, colons or hyphens'
 
 /** The options of a task that are about calendars, as they are stored. `prefix`: of their names in errors. Throws INVALID. */
 export function keptCalendars(
@@ -26,20 +27,24 @@ export function keptCalendars(
   const isName = (name: unknown): boolean => typeof name === 'string' && CALENDAR_NAME.test(name)
   const names = [...new Set([except === undefined ? [] : except].flat())].sort()
   if (!names.every(isName) || names.length > EXCEPT_MAX)
-    throw invalid(`${prefix}except`, except, `${CALENDAR_NAME_TEXT}, or an array of up to ${EXCEPT_MAX}`)
+    throw invalid(
+      `${prefix}except`,
+      except,
+      `${CALENDAR_NAME_TEXT}, or an array of up to ${EXCEPT_MAX} names`,
+    )
   if (only !== undefined && (!isName(only) || names.includes(only)))
     throw invalid(
       `${prefix}only`,
       only,
-      isName(only) ? 'a calendar that except does not name' : CALENDAR_NAME_TEXT,
+      isName(only) ? 'a calendar that is not also listed in except' : CALENDAR_NAME_TEXT,
     )
   const wrong = (allowed: string): CarillonError => invalid(`${prefix}otherwise`, otherwise, allowed)
   if (![undefined, 'skip', 'next', 'previous'].includes(otherwise))
     throw wrong("'skip', 'next' or 'previous'")
   if (otherwise !== undefined && except === undefined && only === undefined)
-    throw wrong('nothing here: it goes with except or only')
+    throw wrong('no value, because otherwise requires except or only')
   if (otherwise === 'previous' && from === 'completion')
-    throw wrong("'next': what counts from an end can't come before it")
+    throw wrong("'next' or 'skip'. With from: 'completion', a run cannot be moved earlier")
   const isMoved = otherwise !== undefined && otherwise !== 'skip' && (names.length > 0 || only !== undefined)
   return {
     ...(names.length > 0 && { except: names }),
@@ -59,11 +64,14 @@ export function checkCalendars(schedule: RecurringSchedule, calendars: Calendars
   if (name === undefined) return
   const names = [...calendars.keys()].sort()
   const near = nearest(name, names)
-  const known = names.length === 0 ? 'there are none yet' : `there are ${names.slice(0, 20).join(', ')}`
+  const known =
+    names.length === 0 ? 'No calendars exist yet' : `Existing calendars: ${names.slice(0, 20).join(', ')}`
   const field = name === schedule.only ? 'only' : 'except'
   const hint =
     near === undefined
-      ? `${known}; \`carillon calendar set ${name}\` or calendars.set() makes it`
-      : `did you mean "${near}"?`
-  throw new CarillonError('INVALID', `${field} is "${name}", which is no calendar: ${hint}`, { field })
+      ? `${known}. Create the calendar with \`carillon calendar set ${name}\` or calendars.set().`
+      : `Did you mean "${near}"?`
+  throw new CarillonError('INVALID', `${field} is "${name}", but no calendar has that name. ${hint}`, {
+    field,
+  })
 }

@@ -2,18 +2,24 @@
 
 import { type Fields, Type } from '../../../lib/json-schema.ts'
 
-/** A calendar has all that these say together. */
+/** The content of a calendar for `calendars.set()`. The calendar combines `dates`, `hours` and `ics`. */
 export interface CalendarOptions {
   /**
-   * Days like `'2030-12-25'`, with a title behind them or without; also `'2030-12-24..2031-01-01'` and
-   * `'2030-12-24T12:00..18:00'`. One text has them line by line, as a file or a spreadsheet does.
+   * Days (`'2030-12-25'`), inclusive ranges of days (`'2030-12-24..2031-01-01'`) or time ranges (`'2030-12-24T12:00..18:00'`),
+   * each optionally followed by a title. Pass an array, or the content of a text or CSV file with one entry per line.
    */
   readonly dates?: string | readonly string[] | undefined
-  /** Of each week: `'mon-fri 09:00-17:00'`, or whole days like `'sat,sun'`. */
+  /** Hours that repeat every week, such as `'mon-fri 09:00-17:00'`, or whole days such as `'sat,sun'`. */
   readonly hours?: string | readonly string[] | undefined
-  /** The text of an iCalendar file: the times of its events, from last year on, and those that recur for ten years. */
+  /**
+   * The content of an iCalendar (.ics) file. Events from last year onwards are imported, and recurring events are expanded ten
+   * years ahead.
+   */
   readonly ics?: string | undefined
-  /** The zone of its days and hours. Default: that of each task. */
+  /**
+   * The IANA time zone of the calendar's dates and hours.
+   * @default the time zone of each task that uses the calendar
+   */
   readonly tz?: string | undefined
   /**
    * Takes only the events whose whole title or category matches one of these patterns. Case is ignored, and `*` matches any text.
@@ -57,8 +63,8 @@ const LISTED_FIELDS: object = {
 
 export const CALENDAR_OPTIONS = Type.Closed(
   {
-    dates: texts("texts of days, like ['2030-12-25 Christmas', '2030-12-27..2030-12-31']"),
-    hours: texts("hours of each week, like 'mon-fri 09:00-17:00', or an array of such"),
+    dates: texts("dates or date ranges, like ['2030-12-25 Christmas', '2030-12-27..2030-12-31']"),
+    hours: texts("weekly hours like 'mon-fri 09:00-17:00', as a string or an array of strings"),
     ics: Type.Optional(
       Type.String({ maxLength: TEXT_MAX, description: 'the text of an iCalendar file, up to 4 MiB' }),
     ),

@@ -16,7 +16,9 @@ const DATES_MAX = 2000
 const HOURS_MAX = 100
 
 const check = checkerOf(CALENDAR_OPTIONS, name =>
-  /^(file|path|url)$/i.test(name) ? 'read it, and write its text as ics, or as dates' : undefined,
+  /^(file|path|url)$/i.test(name)
+    ? 'read the file yourself, and pass its content as ics or dates'
+    : undefined,
 )
 
 export type ReadCalendar = Calendar & Pick<CalendarResult, 'report'>
@@ -29,7 +31,7 @@ export function readCalendar(options: CalendarOptions, now: number): ReadCalenda
   const { dates = [], hours = [], ics, tz } = options
   if (tz !== undefined) checkZone(tz)
   if (typeof dates === 'string' && isIcs(dates))
-    throw invalid('dates', dates, 'a list of days: write ics for the text of an iCalendar file')
+    throw invalid('dates', dates, 'a list of dates. Pass the content of an iCalendar file as ics instead')
   const selection = new Selection()
   const listed = datesOf(dates, selection)
   // Dates beside an iCalendar file are the user's own additions, so the filters apply to the file only.
@@ -47,13 +49,13 @@ export function readCalendar(options: CalendarOptions, now: number): ReadCalenda
   if (calendar.dates.length + calendar.hours.length === 0)
     throw new CarillonError(
       'INVALID',
-      "the calendar is empty: it needs a date like '2030-12-25', or hours like 'mon-fri 09:00-17:00'",
+      "The calendar is empty. Add a date like '2030-12-25', or hours like 'mon-fri 09:00-17:00'.",
       { field: 'calendar' },
     )
   if (calendar.dates.length > DATES_MAX)
     throw invalid('dates', `${calendar.dates.length} dates`, `at most ${DATES_MAX}`)
   if (calendar.hours.length > HOURS_MAX)
-    throw invalid('hours', `${calendar.hours.length} stretches`, `at most ${HOURS_MAX}`)
+    throw invalid('hours', `${calendar.hours.length} time ranges`, `at most ${HOURS_MAX}`)
   // What is stored can be read.
   for (const date of calendar.dates) spanOf(date)
   const hasReport =
@@ -102,7 +104,7 @@ function hoursOf(given: string): string[] {
     })
   } catch (error) {
     if (!(error instanceof RangeError)) throw error
-    throw invalid('hours', given, `days and hours like 'mon-fri 09:00-17:00': ${error.message}`)
+    throw invalid('hours', given, `days and hours like 'mon-fri 09:00-17:00'. ${error.message}`)
   }
 }
 
@@ -111,7 +113,8 @@ function weekdaysOf(word: string): number[] {
   const [from = -1, to = from] = ends.map(end =>
     end.length < 2 ? -1 : WEEKDAY_NAMES.findIndex(name => name.startsWith(end) || `${name}s` === end),
   )
-  if (from < 0 || to < 0 || ends.length > 2) throw new RangeError(`'${titleOf(word)}' is no day of the week`)
+  if (from < 0 || to < 0 || ends.length > 2)
+    throw new RangeError(`'${titleOf(word)}' is not a day of the week`)
   return Array.from({ length: ((to - from + 7) % 7) + 1 }, (_, i) => (from + i) % 7)
 }
 
@@ -119,17 +122,17 @@ function weekdaysOf(word: string): number[] {
 function clocksOf(word: string): string {
   const [, first, last] = CLOCKS.exec(word) ?? []
   if (first === undefined || last === undefined)
-    throw new RangeError(`'${titleOf(word)}' is no time from one hour to another`)
+    throw new RangeError(`'${titleOf(word)}' is not a time range`)
   const [from, to] = [timeOf(first), timeOf(last)]
   if (from === 0 && to === DAY_MS) return ''
-  if (from === to || from === DAY_MS) throw new RangeError(`'${word}' has no length`)
+  if (from === to || from === DAY_MS) throw new RangeError(`'${word}' is an empty time range`)
   // Nobody who writes 9-5 means twenty hours, nor the night with 1-5pm.
   const isBare = (end: string): boolean => /^(?:[1-9]|1[0-2])(?:[:.]\d\d)?$/.test(end)
   if (
     isBare(first) &&
     ((isBare(last) && last.length < 5 && to < from) || (last.endsWith('pm') && to - from > DAY_MS / 2))
   )
-    throw new RangeError(`'${word}' may be before or after noon: write it with the hours 00 to 24`)
+    throw new RangeError(`'${word}' may be before or after noon. Use the 24-hour clock`)
   const clock = (ms: number): string => (ms === DAY_MS ? '24:00' : new Date(ms).toISOString().slice(11, 16))
   return ` ${clock(from)}-${clock(to)}`
 }

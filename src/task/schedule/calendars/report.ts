@@ -27,17 +27,22 @@ export interface EventGroup {
   readonly categories: readonly string[]
 }
 
+/** Lists which events of a file were added to a calendar, and which were left out. */
 export interface CalendarReport {
   /** The events that the calendar contains. Lists at most 2,000 titles. */
   readonly taken: readonly EventGroup[]
   /** The events that the calendar does not contain. Lists at most 2,000 titles per reason. */
   readonly leftOut: ReadonlyArray<EventGroup & { readonly reason: LeftOutReason }>
-  /** Likely mistakes, as messages for people. */
+  /** Human-readable warnings about likely mistakes in the input. */
   readonly warnings: readonly string[]
 }
 
+/** The stored calendar, as returned by `calendars.set()`. */
 export interface CalendarResult extends CalendarView {
-  /** Present if the calendar was read from `ics` or from a string of `dates`, or if `include` or `exclude` was given. */
+  /**
+   * Which events were added or left out. Present if `ics`, a string of `dates`, `include` or `exclude` was given, or if there are
+   * warnings.
+   */
   readonly report?: CalendarReport | undefined
 }
 

@@ -76,8 +76,8 @@ export class Selection {
     const examples = [...Map.groupBy(this.report().leftOut, ({ reason }) => reason)].map(
       ([reason, [first]]) => `'${first!.title}' on line ${first!.line} is ${REASON_TEXTS[reason]}`,
     )
-    const cause = examples.length === 0 ? 'it contains no VEVENT' : examples.join('; ')
-    return new CarillonError('INVALID', `${field} has no event for the calendar: ${cause}`, { field })
+    const cause = examples.length === 0 ? 'the file contains no VEVENT' : examples.join('; ')
+    return new CarillonError('INVALID', `${field} has no event for the calendar: ${cause}.`, { field })
   }
 }
 
@@ -100,9 +100,9 @@ function namesMatching(
     if (matching.length > 0) continue
     const near = names.find(name => name.includes(wanted)) ?? nearest(wanted, names.slice(0, 200))
     const hint = near
-      ? `did you mean '${titleOf(near)}'?`
-      : 'give a whole title or category, with * for any text'
-    unmatched(`'${titleOf(pattern)}' matches no title or category: ${hint}`)
+      ? `Did you mean '${titleOf(near)}'?`
+      : 'Use a whole title or category, or * as a wildcard.'
+    unmatched(`'${titleOf(pattern)}' matches no title or category. ${hint}`)
   }
   return found
 }

@@ -47,7 +47,7 @@ export function ofCronFields(
   const [, from, to] = /^(\d{4})(?:-(\d{4}))?$/.exec(year) ?? []
   if (from !== undefined) return { cron, ...yearsOf(Number(from), Number(to ?? from), isZoned) }
   return {
-    instead: `a pattern has no years: write a task for each of them, with cron: '${cron}', start and end`,
+    instead: `cron patterns have no year field. Create one task per year, with cron: '${cron}', start and end`,
   }
 }
 
@@ -134,7 +134,7 @@ function ofHashes(fields: readonly string[]): Translation | undefined {
     if (!isWhole) {
       const example = written(ours.map((each, at) => (isHash(each) ? String(LOW[at]) : each)))
       return {
-        instead: `H is a value that Jenkins chooses: write one in its place, as in cron: '${example}'`,
+        instead: `replace Jenkins's H with a fixed value, as in cron: '${example}'`,
       }
     }
   }

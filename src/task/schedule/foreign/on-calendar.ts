@@ -55,14 +55,15 @@ export function ofOnCalendar(text: string, isZoned: boolean): Translation | unde
   const found = dayFields(dates, days)
   if (found === undefined)
     return {
-      instead: "no pattern says that: write rrule, like 'FREQ=MONTHLY;BYDAY=FR;BYMONTHDAY=13;BYHOUR=9'",
+      instead:
+        "no cron pattern can express this schedule. Use rrule, like 'FREQ=MONTHLY;BYDAY=FR;BYMONTHDAY=13;BYHOUR=9'",
     }
   const cron = `${clock} ${found.dates} ${months} ${found.days}`
   const [, from, to] = /^(\d{4})(?:\.\.(\d{4}))?$/.exec(year) ?? []
   if (year === '*') return { ...zone, cron }
   if (from === undefined)
     return {
-      instead: `a pattern has no years: write a task for each of them, with cron: '${cron}', start and end`,
+      instead: `cron patterns have no year field. Create one task per year, with cron: '${cron}', start and end`,
     }
   return { ...zone, cron, ...yearsOf(Number(from), Number(to ?? from), isZoned || tz !== undefined) }
 }

@@ -17,7 +17,7 @@ import { RuleStepper, SLOT_S } from './stepper.ts'
 export const RRULE_LENGTH_MAX = 4000
 const CACHE_MAX = 2048
 const NONE = Number.POSITIVE_INFINITY
-const EXAMPLE = "write one like 'FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9'"
+const EXAMPLE = "Write a rule like 'FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9'."
 
 interface Lines {
   /** As it is stored: a line for each property. */
@@ -38,7 +38,7 @@ export function keptRrule(
     const { text, rule, start } = readLines(given)
     const own = start?.tz === 'UTC' ? undefined : start?.tz
     if (own !== undefined && tz !== undefined && own !== tz)
-      throw refusal(`begins in ${own}, and tz is ${tz}`, 'leave one of them out')
+      throw refusal(`has a DTSTART in ${own}, but tz is ${tz}`, 'Remove one of the two time zones.')
     if (rule !== undefined && start === undefined && !hasStart) checkWithoutStart(rule)
     return { kind: 'cron', pattern: text, isRrule: true, tz: tz ?? own ?? 'UTC' }
   } catch (cause) {
@@ -53,11 +53,11 @@ export function keptRrule(
 function checkWithoutStart({ FREQ, COUNT, BYDAY, BYWEEKNO, BYMONTHDAY, BYYEARDAY }: Rule): void {
   if (COUNT !== undefined)
     throw refusal(
-      'has a COUNT, and no beginning',
-      `give it a DTSTART or a start, or write max: ${COUNT} in its place`,
+      'has a COUNT but no start',
+      `Add a DTSTART or the start option, or replace COUNT with max: ${COUNT}.`,
     )
   if ((FREQ === 'WEEKLY' || BYWEEKNO !== undefined) && (BYDAY ?? BYMONTHDAY ?? BYYEARDAY) === undefined)
-    throw refusal('names no day of the week', 'add one like BYDAY=MO, or give it a DTSTART or a start')
+    throw refusal('names no day of the week', 'Add a day like BYDAY=MO, a DTSTART or the start option.')
 }
 
 function readLines(given: string): Lines {
@@ -65,10 +65,10 @@ function readLines(given: string): Lines {
   if (given.length > RRULE_LENGTH_MAX)
     throw refusal(
       `has ${given.length} characters`,
-      `at most ${RRULE_LENGTH_MAX} are allowed; put dates into a calendar`,
+      `The limit is ${RRULE_LENGTH_MAX}. Move the dates into a calendar.`,
     )
   if (/^[\d*@]/.test(given.trim()) && !given.includes('='))
-    throw refusal('is no rule', `for a pattern write cron; else ${EXAMPLE}`)
+    throw refusal('is not a recurrence rule', `Cron patterns belong in the cron option. ${EXAMPLE}`)
   const texts: string[] = []
   const rules: Rule[] = []
   const stamps = { DTSTART: [] as Stamp[], RDATE: [] as Stamp[], EXDATE: [] as Stamp[] }
@@ -77,13 +77,17 @@ function readLines(given: string): Lines {
       /^([A-Z-]+)((?:;[^:]*)?):(.*)$/i.exec(line) ?? []
     const name = written.toUpperCase()
     if (name === 'RRULE') {
-      if (!value.includes('=')) throw refusal(`has '${value.slice(0, 40)}', which is no rule`, EXAMPLE)
+      if (!value.includes('='))
+        throw refusal(`has '${value.slice(0, 40)}', which is not a recurrence rule`, EXAMPLE)
       rules.push(parseRule(value))
       texts.push(value.toUpperCase())
       continue
     }
     if (!Object.hasOwn(stamps, name))
-      throw refusal(`has the line ${name.slice(0, 40)}`, 'allowed are DTSTART, RRULE, RDATE and EXDATE')
+      throw refusal(
+        `has the unsupported property ${name.slice(0, 40)}`,
+        'Expected DTSTART, RRULE, RDATE or EXDATE.',
+      )
     const tz = /;TZID=([^;]*)/i.exec(parameters)?.[1]
     // Of a period its beginning counts.
     const values = value.split(',').map(each => each.replace(/\/.*/, '').toUpperCase())
@@ -91,13 +95,16 @@ function readLines(given: string): Lines {
     texts.push(`${name}${tz === undefined ? '' : `;TZID=${tz}`}:${values.join(',')}`)
   }
   if (rules.length > 1)
-    throw refusal('has several rules', 'write a task for each; the parts of one are joined by ;')
-  if (stamps.DTSTART.length > 1) throw refusal('has DTSTART twice', 'write one')
+    throw refusal(
+      'has several rules',
+      'Create one task per rule. Within a rule, separate the parts with semicolons.',
+    )
+  if (stamps.DTSTART.length > 1) throw refusal('has DTSTART twice', 'Keep only one of them.')
   if (rules.length + stamps.RDATE.length === 0) throw refusal('has neither a rule nor an RDATE', EXAMPLE)
   const lines =
     texts.length === 1 ? texts : texts.map(each => (each.includes('FREQ=') ? `RRULE:${each}` : each))
   const text = lines.join('\n')
-  if (text.length > RRULE_LENGTH_MAX) throw refusal('is too long', 'put dates into a calendar')
+  if (text.length > RRULE_LENGTH_MAX) throw refusal('is too long', 'Move the dates into a calendar.')
   return { text, rule: rules[0], start: stamps.DTSTART[0], added: stamps.RDATE, excluded: stamps.EXDATE }
 }
 

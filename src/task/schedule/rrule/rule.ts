@@ -52,10 +52,11 @@ export function parseRule(text: string): Rule {
   for (const part of text.toUpperCase().split(';')) {
     if (part === '') continue
     const [, name = part, value = ''] = /^([^=]*)=(.*)$/.exec(part) ?? []
-    if (parts.has(name)) throw refusal(`has ${name} twice`, 'write its values as one list, with commas')
+    if (parts.has(name)) throw refusal(`has ${name} twice`, 'Write the values as one comma-separated list.')
     parts.set(name, partOf(name, value))
   }
-  if (!parts.has('FREQ')) throw refusal('has no FREQ', `begin it with one of FREQ=${FREQUENCIES.join(', ')}`)
+  if (!parts.has('FREQ'))
+    throw refusal('has no FREQ', `Begin the rule with one of FREQ=${FREQUENCIES.join(', ')}.`)
   const rule = { INTERVAL: 1, WKST: 1, ...Object.fromEntries(parts) } as Rule
   checkTogether(rule)
   return rule
@@ -67,22 +68,22 @@ function partOf(name: string, value: string): unknown {
     const number = /^[+-]?\d+$/.test(text) ? Number(text) : Number.NaN
     if (number >= least && number <= most && (least >= 0 || number !== 0)) return number
     const ends = least < 0 ? `1 to ${most}, or -1 to ${least} from the end` : `${least} to ${most}`
-    throw wrong(`allowed is ${ends}${more}`)
+    throw wrong(`Expected ${ends}${more}.`)
   }
   const weekday = (text: string): number => {
     if (WEEKDAYS.includes(text)) return WEEKDAYS.indexOf(text)
     throw wrong(
-      'days are MO, TU, WE, TH, FR, SA and SU, each by itself; 2MO is the second Monday, -1FR the last Friday',
+      'Expected a comma-separated list of MO, TU, WE, TH, FR, SA and SU. 2MO is the second Monday, and -1FR is the last Friday.',
     )
   }
   switch (name) {
     case 'FREQ':
       if (FREQUENCIES.includes(value as Frequency)) return value
-      throw wrong(`allowed are ${FREQUENCIES.join(', ')}; INTERVAL=2 makes it every other one`)
+      throw wrong(`Expected one of ${FREQUENCIES.join(', ')}. Add INTERVAL=2 for every second period.`)
     case 'INTERVAL':
       return whole(value, 1, INTERVAL_MAX)
     case 'COUNT':
-      return whole(value, 1, COUNT_MAX, '; for more write UNTIL')
+      return whole(value, 1, COUNT_MAX, '. For more occurrences, use UNTIL')
     case 'UNTIL':
       return parseStamp(value, undefined, name)
     case 'WKST':
@@ -95,7 +96,7 @@ function partOf(name: string, value: string): unknown {
   }
   if (!Object.hasOwn(LISTS, name)) {
     const near = nearest(name.slice(0, 40), PART_NAMES)
-    const hint = near === undefined ? `its parts are ${PART_NAMES.join(', ')}` : `did you mean ${near}?`
+    const hint = near === undefined ? `Valid parts: ${PART_NAMES.join(', ')}.` : `Did you mean ${near}?`
     throw refusal(`has the unknown part '${name.slice(0, 40)}'`, hint)
   }
   const [least, most] = LISTS[name as ListName]
@@ -106,15 +107,19 @@ function partOf(name: string, value: string): unknown {
 function checkTogether(rule: Rule): void {
   const { FREQ, BYDAY = [] } = rule
   const isLong = FREQ === 'MONTHLY' || FREQ === 'YEARLY'
-  if (rule.COUNT !== undefined && rule.UNTIL !== undefined) throw refusal('has COUNT and UNTIL', 'write one')
+  if (rule.COUNT !== undefined && rule.UNTIL !== undefined)
+    throw refusal('has COUNT and UNTIL', 'Keep only one of them.')
   if (BYDAY.some(({ nth }) => nth !== 0) && (!isLong || rule.BYWEEKNO !== undefined))
-    throw refusal('has a number before a day', 'that goes with FREQ=MONTHLY or YEARLY, and without BYWEEKNO')
+    throw refusal(
+      'has a numbered weekday in BYDAY',
+      'Numbered weekdays require FREQ=MONTHLY or YEARLY, without BYWEEKNO.',
+    )
   if (rule.BYWEEKNO !== undefined && FREQ !== 'YEARLY')
-    throw refusal('has BYWEEKNO', 'that goes with FREQ=YEARLY')
+    throw refusal('has BYWEEKNO', 'BYWEEKNO requires FREQ=YEARLY.')
   if (rule.BYMONTHDAY !== undefined && FREQ === 'WEEKLY')
-    throw refusal('has BYMONTHDAY', 'that does not go with FREQ=WEEKLY; write FREQ=MONTHLY')
+    throw refusal('has BYMONTHDAY', 'BYMONTHDAY cannot be combined with FREQ=WEEKLY. Use FREQ=MONTHLY.')
   if (rule.BYYEARDAY !== undefined && ['DAILY', 'WEEKLY', 'MONTHLY'].includes(FREQ))
-    throw refusal('has BYYEARDAY', `that does not go with FREQ=${FREQ}; write FREQ=YEARLY`)
+    throw refusal('has BYYEARDAY', `BYYEARDAY cannot be combined with FREQ=${FREQ}. Use FREQ=YEARLY.`)
 }
 
 /** People write the dashes and colons that the standard leaves out. */
@@ -132,7 +137,7 @@ export function parseStamp(text: string, tz: string | undefined, name: string): 
   if (year < 1 || date.month !== month || date.day !== day || hour > 23 || minute > 59 || second > 60)
     throw refusal(
       `has ${name} '${text.slice(0, 40)}'`,
-      'allowed is a day that exists, like 20300131 or 20300131T090000',
+      'Expected a valid date like 20300131 or 20300131T090000.',
     )
   const isDate = parts[4] === undefined
   const local = days * DAY_MS + ((hour * 60 + minute) * 60 + second) * 1000
@@ -140,5 +145,5 @@ export function parseStamp(text: string, tz: string | undefined, name: string): 
 }
 
 export function refusal(why: string, hint: string): CarillonError {
-  return new CarillonError('INVALID', `${why}: ${hint}`)
+  return new CarillonError('INVALID', `${why}. ${hint}`)
 }
