@@ -123,7 +123,7 @@ test('an instant is read alike in all options, on the side that each is about', 
   for (const text of ['25:00', '22', 'soon', '13pm'])
     expect(() => read(text), text).toThrow(`--since is '${text}'. Expected a time like`)
   for (const text of ['2026-02-30', '2026-02-30 09:00', '20260230T090000Z'])
-    expect(() => read(text), text).toThrow(`'${text}': there is no such day, as 2026-02 has 28 days`)
+    expect(() => read(text), text).toThrow(`'${text}': there is no such day (2026-02 has 28 days)`)
   expect(() => read('2026-13-01')).toThrow('there is no month 13')
   expect(() => read('1797873992')).toThrow('1797873992000')
 })
@@ -155,14 +155,14 @@ describe('preview marks the nights in which clocks change', () => {
   test('with what becomes of the instant', async () => {
     expect(await lines('30 2 * * *', '2027-03-27', '--count', '2')).toEqual([
       '2027-03-27 02:30:00 Europe/Paris  2027-03-27T01:30:00Z',
-      '2027-03-28  the clocks of Europe/Paris go forward by 1h: 02:30 does not exist: it runs at 03:30',
+      '2027-03-28  the clocks of Europe/Paris go forward by 1h: 02:30 does not exist: the occurrence runs at 03:30',
       '2027-03-28 03:30:00 Europe/Paris  2027-03-28T01:30:00Z',
     ])
     const [skipped] = await lines('30 2 * * *', '2027-03-28', '--count', '1', '--dst-gap', 'skip')
-    expect(skipped).toContain('it is left out')
+    expect(skipped).toContain('the occurrence is skipped')
     const twice = await lines('30 2 * * *', '2027-10-31', '--count', '2', '--dst-overlap', 'both')
     expect(twice).toEqual([
-      '2027-10-31  the clocks of Europe/Paris go back by 1h: 02:30 comes twice: it runs both times',
+      '2027-10-31  the clocks of Europe/Paris go back by 1h: 02:30 occurs twice: the task runs both times',
       '2027-10-31 02:30:00 Europe/Paris  2027-10-31T00:30:00Z',
       '2027-10-31 02:30:00 Europe/Paris  2027-10-31T01:30:00Z',
     ])

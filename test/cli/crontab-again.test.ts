@@ -50,7 +50,7 @@ test('a task of version 0.1.0 is changed, not doubled, and its new instants are 
   const { out, err } = await importing(node, text, 'America/New_York')
   expect(out).toContain('0 added, 6 changed, 0 unchanged\n')
   expect([...node.tasksById.keys()].sort()).toEqual(ids)
-  expect(err).toContain('-:3 comes at 2026-11-27 09:00 America/New_York now, not at 2026-11-28 09:00 UTC: ')
+  expect(err).toContain('-:3 now runs at 2026-11-27 09:00 America/New_York instead of 2026-11-28 09:00 UTC, ')
   // Each hour is each hour in both zones.
   expect(err).not.toContain('-:6 ')
   const again = await importing(node, text, 'America/New_York')
@@ -96,12 +96,12 @@ test('of equal lines the one that stays keeps its task', async () => {
 })
 
 test.each([
+  ['in half of UTF-16', Buffer.from('\ufeff0 9 * * * echo a\n', 'utf16le').subarray(0, 21), /damaged UTF-16/],
   [
-    'in half of UTF-16',
-    Buffer.from('\ufeff0 9 * * * echo a\n', 'utf16le').subarray(0, 21),
-    /UTF-16, and is damaged/,
+    'with its end lost',
+    Buffer.concat([Buffer.from('0 9 * * * a\n'), Buffer.alloc(99)]),
+    /contains NUL characters/,
   ],
-  ['with its end lost', Buffer.concat([Buffer.from('0 9 * * * a\n'), Buffer.alloc(99)]), /damaged/],
 ])('a file %s is refused whole', async (_, content, why) => {
   const node = await nodeOfOld()
   const path = fileAt('crontab', content)
@@ -132,25 +132,29 @@ test('a command in Latin-1 is refused by its line, and keeps the task that it ha
   await carillon(['import', 'crontab', fileAt('crontab', Buffer.from(text))], { node })
   const path = fileAt('crontab', Buffer.from(text, 'latin1'))
   const { out, err } = await carillon(['import', 'crontab', path, '--prune'], { node })
-  expect(err).toContain(':1 is not taken: is not valid UTF-8 (byte FC). Save the file as UTF-8')
-  expect(out).toContain('0 added, 0 changed, 1 unchanged, 1 kept as it was, as its line is not taken')
+  expect(err).toContain(':1 was not imported: is not valid UTF-8 (byte FC). Save the file as UTF-8')
+  expect(out).toContain('0 added, 0 changed, 1 unchanged, 1 kept unchanged because of an invalid line')
   expect(node.tasksById.size).toBe(2)
 })
 
 const FIVE = [1, 2, 3, 4, 5].map(hour => `0 ${hour} * * * /srv/job-${hour}\n`).join('')
 
 test.each([
-  ['is empty', '', 'it is empty, and 5 tasks came from it'],
-  ['has lost its text, but for comments', '# jobs\n', 'it is empty'],
-  ['has lost more than half of its lines', FIVE.slice(0, 42), 'only 2 lines are left in it, and 5 tasks'],
-  ['is cut off within a command', FIVE.slice(0, -3), 'it seems to be cut off within line 5'],
-  ['is cut off within a time', FIVE.slice(0, 89), 'it seems to be cut off within line 5'],
+  ['is empty', '', 'the file is empty, but an earlier import created 5 tasks'],
+  ['has lost its text, but for comments', '# jobs\n', 'the file is empty'],
+  [
+    'has lost more than half of its lines',
+    FIVE.slice(0, 42),
+    'only 2 lines are left in the file, but an earlier import created 5 tasks',
+  ],
+  ['is cut off within a command', FIVE.slice(0, -3), 'the file appears to be truncated on line 5'],
+  ['is cut off within a time', FIVE.slice(0, 89), 'the file appears to be truncated on line 5'],
 ])('a file that %s changes nothing, unless it is said to be right', async (_, left, why) => {
   const node = new FakeNode()
   await importing(node, FIVE, 'UTC')
   const before = JSON.stringify([...node.tasksById])
   const held = await importing(node, left, 'UTC')
-  expect([held.code, held.err]).toEqual([1, expect.stringContaining(`nothing was changed by -: ${why}`)])
+  expect([held.code, held.err]).toEqual([1, expect.stringContaining(`Nothing was imported from -: ${why}`)])
   expect(JSON.stringify([...node.tasksById])).toBe(before)
   expect((await importing(node, left, 'UTC', '--anyway')).out).toMatch(/[1-5] removed/)
 })
@@ -184,7 +188,7 @@ test('a dry run needs no node, unless one is named', async () => {
   const argv = ['import', 'crontab', '-', '--dry-run']
   const without = await carillon([...argv, '--data', '/nowhere'], { stdin, env: {}, nodes: { connect } })
   expect([without.code, without.out]).toEqual([0, expect.stringContaining('1 added')])
-  expect(without.err).toContain('compared with nothing')
+  expect(without.err).toContain('not compared with existing tasks')
   const named = await carillon([...argv, '--url', 'http://127.0.0.1:1'], {
     stdin,
     env: {},

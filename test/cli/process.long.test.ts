@@ -336,7 +336,7 @@ describe.concurrent('up', () => {
     expect(await again.code()).toBe(0)
     expect(again.out).not.toContain('completed')
     expect(again.err).toMatch(
-      /`carillon import crontab .* --prune --force.*it is empty, and 2 tasks came from it/,
+      /`carillon import crontab .* --prune --force.*the file is empty, but an earlier import created 2 tasks/,
     )
     expect(await readFile(mark, 'utf8')).toBe('up\nup\n')
   })
@@ -362,7 +362,7 @@ describe.concurrent('up', () => {
     await node.close()
     expect(ids).toEqual([expect.stringMatching(/^crontab:crontab-here\.one:/)])
     const wrong = new Cli(['up', '--crontab-here', 'one'])
-    expect([await wrong.code(), wrong.err]).toEqual([2, expect.stringContaining('goes with --crontab')])
+    expect([await wrong.code(), wrong.err]).toEqual([2, expect.stringContaining('requires --crontab')])
   })
 
   test('ends when its terminal is closed, without a crontab to read again', async () => {

@@ -378,7 +378,7 @@ describe('times', () => {
         { kind: 'every', everyMs: 5_400_000, from: 'completion', anchor: 0, jitterMs: 500 },
         'UTC',
       ),
-    ).toBe('every 1h30m after each run finishes, up to 500ms later')
+    ).toBe('every 1h30m after each run finishes, jitter up to 500ms')
   })
 
   test('an exact length is read back as the same', () => {

@@ -53,12 +53,12 @@ test.each<[string, unknown]>([
 
 test.each([
   ['x: &v 1.10\npayload: *v', 'f:1: 1.10 would be read as'],
-  ['a:\n\u00a0\u00a0b: 1', 'f:2: this line has a no-break space'],
-  ['a: 1\nb:\u00a02\nc: 3', 'f:2: this line has a no-break space'],
-  ['a: b\u200b', 'f:1: this line has an invisible character (U+200B)'],
-  ['```yaml\na: 1\n```\n', 'f:1: this line is a Markdown code fence'],
-  ['// note\n{\n  "a": 1\n}', 'f:1: neither YAML nor JSON has //'],
-  ['{\n  "a": 1 // note\n}', 'f:2: neither YAML nor JSON has //'],
+  ['a:\n\u00a0\u00a0b: 1', 'f:2: This line has a no-break space'],
+  ['a: 1\nb:\u00a02\nc: 3', 'f:2: This line has a no-break space'],
+  ['a: b\u200b', 'f:1: This line has an invisible character (U+200B)'],
+  ['```yaml\na: 1\n```\n', 'f:1: This line is a Markdown code fence'],
+  ['// note\n{\n  "a": 1\n}', 'f:1: Neither YAML nor JSON has //'],
+  ['{\n  "a": 1 // note\n}', 'f:2: Neither YAML nor JSON has //'],
   ['{ "a": NaN }', 'NaN is not a JSON value'],
   ['a: &a [*a]', 'contains itself'],
   ['a: &a { <<: *a }', 'contains itself'],

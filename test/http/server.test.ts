@@ -84,8 +84,8 @@ describe('refuses', () => {
       'the body is not UTF-8 (byte FC in line 1)',
     ],
     ['UTF-16', Buffer.from('{"name":"double"}', 'utf16le'), 'it looks like UTF-16'],
-    ['Unix seconds', '{"name":"double","at":1798102800}', 'write it in milliseconds, 1798102800000'],
-    ['no JSON', "{'name':'double'}", 'the body is no JSON'],
+    ['Unix seconds', '{"name":"double","at":1798102800}', 'Write it in milliseconds: 1798102800000'],
+    ['no JSON', "{'name':'double'}", 'the body is not valid JSON'],
     [
       'the words of others',
       '{"name":"double","data":1,"delay":5}',

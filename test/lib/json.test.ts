@@ -47,7 +47,7 @@ describe('JSON that others have written', () => {
       expect.objectContaining({
         code: 'INVALID',
         field,
-        message: expect.stringContaining(`, which would become ${become}: `),
+        message: expect.stringContaining(`, which would become ${become} as `),
       }),
     )
   })
@@ -57,7 +57,7 @@ describe('JSON that others have written', () => {
       expect.objectContaining({
         code: 'INVALID',
         field: 'the body',
-        message: expect.stringMatching(/^the body is no JSON: /),
+        message: expect.stringMatching(/^the body is not valid JSON: /),
       }),
     )
   })
@@ -99,7 +99,7 @@ describe('JSON that others have written', () => {
   ])('a long text is read or refused in little time: %s', (_, textOf) => {
     const text = textOf('0'.repeat(200_000))
     const read = (): void =>
-      expect(() => readJson(text, 'it')).toThrow(/no JavaScript number has these digits/)
+      expect(() => readJson(text, 'it')).toThrow(/would become .* as a JavaScript number/)
     expect(cpuMsOf(read)).toBeLessThan(1000)
   })
 })

@@ -128,7 +128,7 @@ test('other bytes are corrupt, or the only bytes of a value', () => {
 test('a limit holds for the reader, and a writer keeps to it only if it clips', () => {
   const short = list(u8, 2)
   expect(decode(short, encode(short, [1, 2]))).toEqual([1, 2])
-  expect(() => decode(short, encode(short, [1, 2, 3]))).toThrow('a list of 3, at most 2')
+  expect(() => decode(short, encode(short, [1, 2, 3]))).toThrow('a list of 3 exceeds the limit of 2')
   expect([
     ...encode(
       clipped(short, all => all.slice(-2)),

@@ -28,7 +28,7 @@ describe('text from outside', () => {
         code: 'INVALID',
         field: 'the payload file p.json',
         message: expect.stringMatching(
-          new RegExp(`^the payload file p.json is not UTF-8 \\(.*${why}\\): save or send it as UTF-8$`),
+          new RegExp(`^the payload file p.json is not UTF-8 \\(.*${why}\\). Save or send it as UTF-8.$`),
         ),
       }),
     )

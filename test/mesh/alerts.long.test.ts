@@ -510,7 +510,7 @@ test('a calendar that ends within 60 days is told of once, by an alert that was 
   const last = inDays(58)
   await bed.advance(300_000)
   expect(sent).toMatchObject([
-    { kind: 'calendar', subject: 'france', text: expect.stringContaining(`ends with ${last}`) },
+    { kind: 'calendar', subject: 'france', text: expect.stringContaining(`ends on ${last}`) },
   ])
   expect(sent[0]?.incidents).toHaveLength(1)
 })

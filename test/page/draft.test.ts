@@ -80,16 +80,16 @@ function nightsOf(cron: string, dst: object = {}): (string | undefined)[] {
 
 test('each night on which clocks change is told as it will be', () => {
   expect(nightsOf('30 2 * * *')).toEqual([
-    '02:30 does not exist: it runs at 03:30',
-    '02:30 comes twice: it runs the first time',
+    '02:30 does not exist: the occurrence runs at 03:30',
+    '02:30 occurs twice: the task runs the first time',
   ])
   expect(nightsOf('30 2 * * *', { gap: 'skip', overlap: 'both' })).toEqual([
-    '02:30 does not exist: it is left out',
-    '02:30 comes twice: it runs both times',
+    '02:30 does not exist: the occurrence is skipped',
+    '02:30 occurs twice: the task runs both times',
   ])
   expect(nightsOf('*/20 * * * *')).toEqual([
-    '02:00, 02:20 and 1 more do not exist: they are left out',
-    '02:00, 02:20 and 1 more come twice: they run both times',
+    '02:00, 02:20 and 1 more do not exist: these occurrences are skipped',
+    '02:00, 02:20 and 1 more occur twice: the task runs both times',
   ])
   expect(nightsOf('0 9 * * *')).toEqual([undefined, undefined])
 })

@@ -95,7 +95,7 @@ test('each id can have each delay', () => {
 
 test.each([
   [{ after: '1m', jitter: 'auto' }, /requires `every`/],
-  [{ every: '1h', from: 'completion', jitter: 'auto' }, /no minute of their own/],
+  [{ every: '1h', from: 'completion', jitter: 'auto' }, /no fixed start time/],
   [{ every: '1h', jitter: 'automatic' }, /'auto'/],
 ])('%j is refused', async (options, message) => {
   const mesh = await meshOf({ handlers })

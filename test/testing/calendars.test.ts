@@ -292,14 +292,14 @@ test('bad input is refused when it is given, with what was meant', async () => {
   await node.calendars.set('weekend', { hours: 'sat,sun' })
   await node.schedule([DAILY, { id: 'once', name: 'job', after: '1d' }])
   const refusals: Array<[() => Promise<unknown>, string, RegExp]> = [
-    [() => node.schedule({ ...DAILY, except: 'wekend' }), 'INVALID', /did you mean "weekend"/],
-    [() => node.schedule({ ...DAILY, only: 'office' }), 'INVALID', /only is "office".*there are weekend/],
+    [() => node.schedule({ ...DAILY, except: 'wekend' }), 'INVALID', /Did you mean "weekend"/],
+    [() => node.schedule({ ...DAILY, only: 'office' }), 'INVALID', /only is "office".*Existing calendars: weekend/],
     [
       () => node.schedule({ ...DAILY, cron: '0 9 * * 0', except: 'weekend' }),
       'INVALID',
       /otherwise: 'next' to move them/,
     ],
-    [() => node.schedule({ ...DAILY, otherwise: 'next' }), 'INVALID', /goes with except or only/],
+    [() => node.schedule({ ...DAILY, otherwise: 'next' }), 'INVALID', /requires except or only/],
     [
       () => node.schedule({ name: 'job', after: '1h', except: 'weekend' }),
       'INVALID',
@@ -314,7 +314,7 @@ test('bad input is refused when it is given, with what was meant', async () => {
     [() => node.schedule({ name: 'job', rrule: 'FREQ=DAILY;UNTIL=20200101' }), 'INVALID', /are in the past/],
     [() => node.schedule({ name: 'job', rrule: 'FREQ=DAILY', tz: 'Paris' }), 'INVALID', /Europe\/Paris/],
     [() => node.calendars.set('x', { hours: 'sat', tz: 'Paris' }), 'INVALID', /Europe\/Paris/],
-    [() => node.calendars.set('a b', { hours: 'sat' }), 'INVALID', /name of a calendar/],
+    [() => node.calendars.set('a b', { hours: 'sat' }), 'INVALID', /a calendar name/],
     [() => node.skip('daily', '2026-01-02T10:00'), 'INVALID', /the next occurrence is 2026-01-03T09:00/],
     [() => node.skip('daily', '2025-12-24'), 'INVALID', /that time is in the past/],
     [() => node.skip('daily', '2026-02-30'), 'INVALID', /no such day/],

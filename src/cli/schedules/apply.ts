@@ -78,7 +78,7 @@ async function compare(context: CommandContext, path: string): Promise<Compared>
   const present = { tasks: known, calendars: byName(await node.calendars.list()), now: context.now }
   const doubt =
     file.tasks.length * 2 < before
-      ? `${path} has only ${counted(file.tasks.length, 'task')}, but previously had ${before}`
+      ? `${path} has ${counted(file.tasks.length, 'task')}, but previously had ${before}`
       : undefined
   const tasks = planSchedules(file, present, context.flags.has('--adopt'))
   // Only a warning, because a program or another file may create the awaited task later.

@@ -395,7 +395,9 @@ class CrontabReader {
     }
     const why = this.#patterns.get(pattern)
     if (why !== undefined)
-      throw new RefusedLine(why.includes('. Write ') ? why : `${why.replace(/\.$/, '')}${insteadOf(fields)}`)
+      throw new RefusedLine(
+        why.includes(', so write ') ? why : `${why.replace(/\.$/, '')}${insteadOf(fields)}`,
+      )
   }
 
   /** Equal lines are separate tasks: the second gets `-2`. */

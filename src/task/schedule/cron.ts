@@ -331,7 +331,7 @@ function addItem(sets: PatternSets, pattern: string, field: Field, item: string)
   if (high === 'sun' && from !== 0) to = 7
   if (to !== undefined && from > to) {
     const items = rangeItems(from, to, Number(step ?? 1), field.min, field.min + field.size - 1)
-    throw why(`A range cannot wrap around. Write '${items}'`)
+    throw why(`A range cannot wrap around, so write '${items}'`)
   }
   if (step !== undefined && (Number(step) < 1 || Number(step) > field.size)) {
     throw why(`The step must be 1-${field.size}`)

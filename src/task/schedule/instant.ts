@@ -24,7 +24,7 @@ export type Instant = Date | number | string
 
 /** Year 275760, the end of Date. */
 export const INSTANT_MAX = 8_640_000_000_000_000
-const ALLOWED = "a Date, epoch milliseconds, or an ISO 8601 string like '2030-01-31T09:00:00Z'"
+const ALLOWED = "a Date, epoch milliseconds, or ISO 8601 like '2030-01-31T09:00:00Z'"
 
 /** Numbers in these ranges are instants from 1973 to 2286 in another unit of `ms` milliseconds. */
 const OTHER_UNITS = [
@@ -120,7 +120,7 @@ export function noSuchDay(text: string): string | undefined {
 
 function refused(value: unknown, field: string): CarillonError {
   const why = typeof value === 'string' ? noSuchDay(value) : undefined
-  if (why !== undefined) return invalid(field, value, `a valid date, but ${why}`)
+  if (why !== undefined) return invalid(field, value, `${ALLOWED}, but ${why}`)
   const object = (typeof value === 'object' && value !== null ? value : {}) as Record<string, unknown>
   const way = ['toDate', 'toJSDate'].find(name => typeof object[name] === 'function')
   if (way !== undefined) return invalid(field, value, `a Date. Convert the value with .${way}()`)
@@ -141,7 +141,7 @@ function fromText(value: string, field: string, tz: string | undefined): number 
   if (read === undefined) throw refused(value, field)
   const { year, month, day, hour, minute, second, ms, offsetMs, zone } = read
   if (zone !== undefined && !isZone(zone))
-    throw invalid(field, value, 'an IANA time zone in the brackets, like [Europe/Paris]')
+    throw invalid(field, value, `${ALLOWED}. ${zone} is not an IANA time zone`)
   const local = daysFromCivil(year, month, day) * DAY_MS + ((hour * 60 + minute) * 60 + second) * 1000 + ms
   if (offsetMs !== undefined) {
     const at = local - offsetMs

@@ -90,7 +90,7 @@ test('nothing ends beyond the name of the file: no task of another file, of a pr
   const { instants } = await node.backfill('nightly', { since: '2020-01-01', until: '2020-01-01' })
   expect(await cli('apply', file('shop'))).toMatchObject({
     code: 1,
-    err: expect.stringContaining('--anyway'),
+    err: expect.stringContaining('--force'),
   })
   expect(await ids()).toContain('nightly')
   expect((await cli('apply', file('shop'), '--anyway')).out).toMatch(/^- nightly\nshop: .* 1 ended/)
@@ -105,7 +105,9 @@ test('an id that is not of the file changes nothing at all, until it is adopted'
   for (const command of ['plan', 'apply'])
     expect(await cli(command, path)).toMatchObject({
       code: 1,
-      out: expect.stringMatching(/! nightly: it is there already.*! weekly: it is of the file named other/s),
+      out: expect.stringMatching(
+        /! nightly: A task with this id already exists.*! weekly: A task with this id belongs to the schedule file named other/s,
+      ),
     })
   expect(await ids()).toEqual(['nightly', 'weekly'])
   expect((await cli('apply', path, '--adopt')).code).toBe(0)
@@ -121,10 +123,10 @@ test('the plan tells of what the node would refuse', async () => {
     { ...WEEKLY, except: 'closed', name: 'mial' },
   ]
   const { code, out, err } = await cli('plan', file('shop', ...tasks), '--json')
-  expect([code, err]).toEqual([1, expect.stringContaining("nobody runs 'mial'")])
+  expect([code, err]).toEqual([1, expect.stringContaining("No worker has the handler 'mial'")])
   expect(JSON.parse(out).tasks).toMatchObject([
-    { id: 'nightly', action: 'change', error: expect.stringContaining("can't become exactly-once") },
-    { id: 'weekly', action: 'add', error: expect.stringContaining('there is no calendar closed') },
+    { id: 'nightly', action: 'change', error: expect.stringContaining('from at-least-once to exactly-once') },
+    { id: 'weekly', action: 'add', error: expect.stringContaining('calendar closed does not exist') },
   ])
 })
 
@@ -133,7 +135,7 @@ test('no task ends if the node has refused another one', async () => {
   await cli('apply', file('shop', NIGHTLY))
   const waits = (id: string, other: string) => ({ id, name: 'mail', when: { all: [other] } })
   const { code, out } = await cli('apply', file('shop', waits('a', 'b'), waits('b', 'a')))
-  expect([code, out]).toEqual([1, expect.stringMatching(/creates a dependency cycle.*! nightly: it stays/s)])
+  expect([code, out]).toEqual([1, expect.stringMatching(/creates a dependency cycle.*! nightly: The task was not cancelled/s)])
   expect(await ids()).toContain('nightly')
 })
 
@@ -141,10 +143,16 @@ test('what is over does not begin again', async () => {
   const { node, cli } = await start()
   const once = { ...WEEKLY, first: 'now', max: 1 }
   const path = file('shop', once, { ...NIGHTLY, start: '2010-01-01T00:00Z', end: '2020-01-01T00:00Z' })
-  expect((await cli('apply', path)).out).toContain('1 added, 0 changed, 0 ended, 0 unchanged, 1 over')
+  expect((await cli('apply', path)).out).toContain(
+    '1 added, 0 changed, 0 ended, 0 unchanged, 1 already finished',
+  )
   await expect.poll(async () => (await node.runs('weekly'))[0]?.state).toBe('completed')
-  expect((await cli('apply', path)).out).toBe('shop: 0 added, 0 changed, 0 ended, 0 unchanged, 2 over\n')
-  expect((await cli('plan', path)).out).toMatch(/^\+ weekly, unless it has had its max\n.* 1 over/s)
+  expect((await cli('apply', path)).out).toBe(
+    'shop: 0 added, 0 changed, 0 ended, 0 unchanged, 2 already finished\n',
+  )
+  expect((await cli('plan', path)).out).toMatch(
+    /^\+ weekly, unless it has already reached its max\n.* 1 already finished/s,
+  )
 })
 
 test.each([
@@ -174,7 +182,7 @@ test('a long file with x- defaults is compared, applied and ended in a few reque
   const path = fileOf(`name: shop\nx-usual: &usual { name: mail, every: 7d }\ntasks:\n${tasks}---\n`)
   const requests = vi.spyOn(globalThis, 'fetch')
   onTestFinished(() => requests.mockRestore())
-  expect((await cli('plan', path)).out).toContain('! t7: it is there already')
+  expect((await cli('plan', path)).out).toContain('! t7: A task with this id already exists')
   expect((await cli('apply', path, '--adopt')).out).toContain('199 added, 1 changed')
   expect((await cli('apply', file('shop'), '--anyway')).out).toContain('200 ended')
   expect(await ids()).toEqual([])
@@ -190,19 +198,19 @@ test('tasks share options by an anchor', async () => {
 
 test.each([
   ['', 'an object with name and tasks'],
-  ['tasks: []', 'by which the tasks of this file are known again'],
+  ['tasks: []', 'identifies the tasks that belong to this file'],
   ['name: shop\ntasks:', 'a list of tasks'],
-  ['name: shop\ntask: []', 'the file has name and tasks'],
+  ['name: shop\ntask: []', 'only name and tasks'],
   ['name: a\ntasks: []\n---\nname: b', 'has 2 documents'],
   ['name: shop\ntasks:\n- id: a\n  cron: */5 * * * *', /:4: .*needs quotes/],
   ['name: shop\ntasks:\n- id: a\n  cron: @daily', /:4: .*needs quotes/],
   ['name: shop\ntasks:\n- id: a\n  id: b', ':4: Map keys must be unique'],
-  ['name: shop\ntasks: [{ payload: 12345678901234567890 }]', ':2: the number 12345678901234567890'],
+  ['name: shop\ntasks: [{ payload: 12345678901234567890 }]', ':2: The number 12345678901234567890'],
   ['name: shop\ntasks: [{ id: a, name: mail, evry: 1h }]', /tasks\[0\].*every/],
   ['name: shop\ntasks: [{ name: mail, every: 1h }]', 'tasks[0].id'],
-  ['name: shop\ntasks: [{ id: a, name: mail, after: 1h }]', 'would repeat what runs once'],
-  ['name: shop\ntasks: [&a { id: a, name: mail, every: 1h }, *a]', 'each id once'],
-  ['name: shop\ntasks: [{ id: a, name: mail, every: 1h, tags: ["schedules:b"] }]', "don't begin with"],
+  ['name: shop\ntasks: [{ id: a, name: mail, after: 1h }]', 'would run again on every apply'],
+  ['name: shop\ntasks: [&a { id: a, name: mail, every: 1h }, *a]', 'unique in the file'],
+  ['name: shop\ntasks: [{ id: a, name: mail, every: 1h, tags: ["schedules:b"] }]', 'do not begin with'],
   ['name: shop\ntasks: [{ payload: { version: 1.10 } }]', ':2: 1.10 would be read as the number 1.1'],
   ['name: shop\ntasks: [null]', 'tasks[0]'],
 ])('a faulty file is refused whole: %j', async (text, why) => {

@@ -59,7 +59,7 @@ test('a calendar is set, listed, shown, copied and removed', async () => {
   )
   expect(await said('calendar remove copy')).toBe('removed copy\n')
   expect(await said('calendar remove closd')).toMatch(/^1 .*Did you mean closed\?/)
-  expect(await said('calendar set old 2020-01-01')).toContain('has ended with 2020-01-01')
+  expect(await said('calendar set old 2020-01-01')).toContain('ended on 2020-01-01')
 })
 
 test.each([
@@ -140,7 +140,7 @@ test('a rule is previewed without a node, with the nights on which the clocks ch
     'preview FREQ=DAILY;BYHOUR=2;BYMINUTE=30 --tz Europe/Paris --from 2030-03-31'.split(' '),
     { env: {} },
   )
-  expect(out).toContain('02:30 does not exist: it runs at 03:30')
+  expect(out).toContain('02:30 does not exist: the occurrence runs at 03:30')
 })
 
 test.each([

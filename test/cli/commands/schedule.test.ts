@@ -56,7 +56,9 @@ describe('one task', () => {
 
   test('offers no duration that it would refuse', async () => {
     const { err } = await carillon(['schedule', 'report', '--after', '10x'], { node: new FakeNode() })
-    expect(err).toMatch(/^carillon: --after is '10x': a duration is '500ms', .* or 'P1DT2H'\n$/)
+    expect(err).toMatch(
+      /^carillon: --after is '10x'\. Expected a duration like '500ms', .* \(ISO 8601\)\.\n$/,
+    )
   })
 
   test('says that its instant is past', async () => {
@@ -82,11 +84,11 @@ describe('one task', () => {
     const latin1 = file('latin1.json', Buffer.from('{"to":"M\u00fcller"}', 'latin1'))
     const wrong = await carillon(['schedule', 'report', '--payload-file', latin1], { node })
     expect(wrong.err).toBe(
-      `carillon: the payload file ${latin1} is not UTF-8 (byte FC in line 1): save or send it as UTF-8\n`,
+      `carillon: the payload file ${latin1} is not UTF-8 (byte FC in line 1). Save or send it as UTF-8.\n`,
     )
     const long = await carillon(['schedule', 'report', '--payload', '{"chat":1234567890123456789}'], { node })
     expect(long.err).toMatch(
-      /^carillon: --payload: chat is 1234567890123456789, which would become 1234567890123456800: /,
+      /^carillon: --payload: chat is 1234567890123456789, which would become 1234567890123456800 as /,
     )
     expect([wrong.code, long.code, node.tasksById.size]).toEqual([2, 2, 1])
   })
@@ -146,7 +148,7 @@ describe('one task', () => {
 
   test.each([
     [['--every', '5 parsecs'], /--every is '5 parsecs'/],
-    [['--payload', '{to: 1}'], /--payload is no JSON/],
+    [['--payload', '{to: 1}'], /--payload is not valid JSON/],
     [['--payload', '1', '--payload-file', 'x'], /--payload cannot be combined with --payload-file/],
     [['--payload-file', '/nowhere/x'], /Cannot find the payload file \/nowhere\/x/],
     [['--payload-file', tmpdir()], /is a directory\. Pass a file/],
@@ -254,7 +256,7 @@ describe('a file of tasks', () => {
   test.each([
     ['', /contains no tasks/],
     ['[]', /contains no tasks/],
-    ['{"name":"report"}\nnope', /:2 is no JSON/],
+    ['{"name":"report"}\nnope', /:2 is not valid JSON/],
     ['[1]', /Task 1 of .* must be a JSON object/],
     ['[{"name":"reprot"}]', /Did you mean report/],
   ])('%j is refused', async (text, why) => {

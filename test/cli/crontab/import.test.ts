@@ -20,14 +20,14 @@ describe('import crontab', () => {
     const node = new FakeNode()
     const first = await importing(node, '0 1 * * * backup\n0 2 * * * rotate\n61 * * * * no\n')
     expect(first.code).toBe(0)
-    expect(first.out).toContain('2 added, 0 changed, 0 unchanged, 1 not taken')
-    expect(first.err).toMatch(/^-:3 is not taken: .*61/)
+    expect(first.out).toContain('2 added, 0 changed, 0 unchanged, 1 not imported')
+    expect(first.err).toMatch(/^-:3 was not imported: .*61/)
     expect(node.tasksById.size).toBe(2)
 
     const edited = '5 1 * * * backup\n0 3 * * * new\n'
     const second = await importing(node, edited)
     expect(second.out).toContain(
-      '1 added, 1 changed, 0 unchanged, 1 no longer in the file, kept: --prune removes them',
+      '1 added, 1 changed, 0 unchanged, 1 kept but no longer in the file (remove with --prune)',
     )
     expect(node.tasksById.size).toBe(3)
 
@@ -40,7 +40,7 @@ describe('import crontab', () => {
 
   test('says of a file without tasks that it has none', async () => {
     for (const text of ['', '# 0 1 * * * backup\n'])
-      expect((await importing(new FakeNode(), text)).out).toMatch(/^there is nothing in it to schedule/)
+      expect((await importing(new FakeNode(), text)).out).toMatch(/^Nothing to import/)
   })
 
   test('a dry run says the same and changes nothing', async () => {
@@ -64,7 +64,7 @@ describe('import crontab', () => {
     }
     const first = await importing(node, '0 1 * * * backup\n')
     expect([first.err, first.out]).toEqual([
-      expect.stringContaining('its commands start in HOME now'),
+      expect.stringContaining('Commands now start in HOME'),
       expect.stringContaining('1 changed'),
     ])
     const second = await importing(node, '0 2 * * * backup\n')
@@ -94,16 +94,18 @@ describe('import crontab', () => {
       '--form',
       'system',
     )
-    expect(err).toMatch(/-:1 is not taken: @reboot runs at the start of a node: `carillon up --crontab`/)
-    expect(err).toMatch(/names users \(root\): all commands run as the user of the node/)
-    expect(out).toContain('1 added, 0 changed, 0 unchanged, 1 not taken')
+    expect(err).toMatch(
+      /-:1 was not imported: @reboot lines run when a node starts, so they need `carillon up --crontab`/,
+    )
+    expect(err).toMatch(/names users \(root\), but all commands run as the user who runs the node/)
+    expect(out).toContain('1 added, 0 changed, 0 unchanged, 1 not imported')
     expect(code).toBe(0)
     const strict = await importing(node, '@reboot root start\n', '--form', 'system', '--strict')
     expect(strict.code).toBe(1)
     node.schedule = async tasks => tasks.map(() => ({ error: { code: 'CONFLICT', message: 'it lives' } }))
     const refused = await importing(node, '0 * * * * tock\n', '--name', 'other')
-    expect(refused.err).toContain('-:1 is not taken by the node: it lives')
-    expect(refused.out).toContain('0 added, 0 changed, 0 unchanged, 1 not taken')
+    expect(refused.err).toContain('-:1 was rejected by the node: it lives')
+    expect(refused.out).toContain('0 added, 0 changed, 0 unchanged, 1 not imported')
     expect(refused.code).toBe(1)
   })
 
@@ -133,7 +135,7 @@ describe('import crontab', () => {
     node.handlers = []
     const { code, err } = await importing(node, '* * * * * x\n')
     expect(code).toBe(1)
-    expect(err).toContain('start it with `carillon up --commands`')
+    expect(err).toContain('Start it with `carillon up --commands`')
   })
 
   test.each(files)('takes %s twice without a change', async file => {
@@ -167,7 +169,7 @@ describe('a line that can not be taken any more', () => {
     const [kept] = [...node.tasksById.keys()]
     const { out, code } = await importing(node, `${after}\n0 2 * * * echo b\n`, '--prune')
     expect(out).toContain(
-      '0 added, 1 changed, 0 unchanged, 1 kept as it was, as its line is not taken, 1 not taken',
+      '0 added, 1 changed, 0 unchanged, 1 kept unchanged because of an invalid line, 1 not imported',
     )
     expect(code).toBe(0)
     expect([...node.tasksById.keys()]).toContain(kept)
@@ -179,7 +181,7 @@ describe('a line that can not be taken any more', () => {
     await importing(node, `* * * * * echo a\n* * * * * a\n${other}`)
     const { out } = await importing(node, `99 * * * * xecho a\n${other}`, '--prune')
     expect(out).toContain('1 removed')
-    expect(out).toContain('1 kept as it was')
+    expect(out).toContain('1 kept unchanged')
     expect(node.tasksById.size).toBe(2)
   })
 })

@@ -68,7 +68,7 @@ describe('init', () => {
     expect(await init('a')).toMatchObject({ code: 2, err: expect.stringContaining('is not empty') })
     expect(await init('a/handlers.ts')).toMatchObject({
       code: 2,
-      err: expect.stringContaining('is no folder'),
+      err: expect.stringContaining('as the project directory'),
     })
     expect(read('a', 'handlers.ts')).toBe('mine')
   })
@@ -109,9 +109,11 @@ describe('install-service', () => {
     writeFileSync(crontab, '')
     chmodSync(folder, 0o700)
     const { err, out } = await install('--crontab', crontab, '--print')
-    expect(err).toMatch(/not everybody may read .* give --user/)
+    expect(err).toMatch(/who cannot read .* Pass --user/)
     expect(out).toMatch(/^ExecReload=/m)
-    expect((await install('--crontab', crontab, '--print', '--user', 'jobs')).err).not.toContain('may read')
+    expect((await install('--crontab', crontab, '--print', '--user', 'jobs')).err).not.toContain(
+      'cannot read',
+    )
   })
 
   test("leaves the file of keys to root, and tells of folders that the service won't find", async () => {
@@ -121,14 +123,14 @@ describe('install-service', () => {
     expect(out).toMatch(/^ExecStart=.* up --encryption-keys=\$\{CREDENTIALS_DIRECTORY\}\/encryption-keys$/m)
     expect(out).toContain(`LoadCredential=encryption-keys:${keys}\n`)
     expect(err).not.toContain(keys)
-    expect(err).toContain('/no/such/folder is not there')
-    expect((await install('--crontab', '/tmp', '--print')).err).toContain('a /tmp of its own')
+    expect(err).toContain('/no/such/folder does not exist')
+    expect((await install('--crontab', '/tmp', '--print')).err).toContain('a private /tmp')
   })
 
   test.each([
-    [['--name', '../x'], 'allowed are'],
-    [['--user', 'a b'], 'name an account'],
-    [['--join', 'crl1.abc'], 'everybody can read a unit'],
+    [['--name', '../x'], 'Expected up to 31 letters'],
+    [['--user', 'a b'], 'name of a user account'],
+    [['--join', 'crl1.abc'], 'unit files are world-readable'],
     [['--store', 'postgres://a:b@c/d'], 'unknown option'],
     [['--expect', '3'], 'requires --listen'],
     [['--http', 'nonsense'], 'Expected HOST:PORT'],

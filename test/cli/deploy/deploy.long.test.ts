@@ -291,8 +291,8 @@ describe.runIf(has('helm'))('the chart', () => {
   })
 
   test.each([
-    ['secret=jobs', 'image:'],
-    ['image=jobs:1', 'secret:'],
+    ['secret=jobs', 'image is required'],
+    ['image=jobs:1', 'secret is required'],
     ['image=jobs:1,secret=jobs,replicaCount=5', 'replicaCount'],
     ['image=jobs:1,secret=jobs,storage=none', 'storage'],
     ['image=jobs:1,secret=jobs,storage=ephemeral,replicas=2', '3 replicas or more'],
@@ -335,7 +335,7 @@ while True: print(s.recv(999).decode(), flush=True)`
     expect(await ask('schedule', '--command', 'echo "[$NOTIFY_SOCKET]"', '--wait')).toContain('[]')
     service.child.kill('SIGTERM')
     expect(await service.exit).toBe(0)
-    expect(service.output).not.toContain('could not be told')
+    expect(service.output).not.toContain('Could not notify systemd')
   },
 )
 

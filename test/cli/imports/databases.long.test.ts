@@ -101,7 +101,7 @@ describe.runIf(hasPostgres)('with PostgreSQL', { timeout: 120_000 }, () => {
       { name: 'mail', payload: { to: 'ann' }, at: LATER, tenant: 'ann', priority: -2, retry: { max: 4 } },
     ])
     expect(remarked(tasks[0])).toEqual(['key', 'queue_name'])
-    expect(notTaken).toMatchObject([{ reason: 'it has failed for good' }])
+    expect(notTaken).toMatchObject([{ reason: 'The job has failed permanently.' }])
 
     server.sql('create role reader login; grant pg_read_all_data to reader')
     const hidden = await carillon([

@@ -35,7 +35,7 @@ test('reports unread fields, wrong types and competing spellings', () => {
 test.each(['01/02/2030', '2030-02-30T00:00:00Z', 'next 1', 20300131, 1893456000, {}])(
   'rejects the ambiguous date %j',
   at => {
-    expect(() => new Fields({ at }).instant('at')).toThrow('write it like')
+    expect(() => new Fields({ at }).instant('at')).toThrow('Write it like')
   },
 )
 

@@ -248,7 +248,7 @@ functions:
     'names the line of broken Terraform %#',
     async text => {
       const { notTaken } = await dryRun('eventbridge', { 'a.tf': `\n${text}` })
-      expect(notTaken).toMatchObject([{ reason: "line 2 can't be read as Terraform" }])
+      expect(notTaken).toMatchObject([{ reason: 'Cannot parse line 2 as Terraform.' }])
     },
   )
 })

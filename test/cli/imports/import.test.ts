@@ -15,9 +15,9 @@ test('a dry run changes nothing, and the same import again only what differs', a
       .at(-1)
   const line = '0 0 29 2 * mail ?queue=a&fill=1h&priority=1 {to: 1}'
   expect(await importing(line, '--dry-run')).toBe(
-    "nothing was changed: 1 added, 0 changed, 0 unchanged; 1 of 1 pattern with the source's instants for the next year",
+    'Nothing was changed: 1 added, 0 changed, 0 unchanged. Same run times as the source for the next year: 1 of 1 pattern',
   )
-  expect(await importing(line, '--strict')).toMatch(/^nothing was changed/)
+  expect(await importing(line, '--strict')).toMatch(/^Nothing was changed/)
   expect(await node.task('graphile-worker:mail')).toBeNull()
   expect(await importing(line)).toMatch(/^1 added/)
   expect(await importing(line)).toMatch(/^0 added, 0 changed, 1 unchanged/)
@@ -39,7 +39,7 @@ test('a job that is due runs once, however often it is imported, and not before 
   ])
   const states = () => Promise.all(tasks.map(async ({ options }) => (await node.task(options.id))?.state))
   expect(await states()).toEqual(['paused', 'paused'])
-  expect((await cli('import', 'agenda', ...files)).err).toContain('stays so until')
+  expect((await cli('import', 'agenda', ...files)).err).toContain('stays paused until')
   expect(await states()).toEqual(['paused', 'paused'])
   await cli('resume', '--all', '--tag', 'import:agenda')
   await expect.poll(states, { timeout: 20_000 }).toEqual(['completed', 'scheduled'])
@@ -59,8 +59,8 @@ test('tells of handlers that the node lacks, fails for what is not taken, and br
     ...exported(yearly('0 0 29 2 *'), { ...yearly('often'), name: 'b' }),
   )
   expect(code).toBe(1)
-  expect(err).toContain('this node has no handler mail')
-  expect(err).toMatch(/^b \(.*\) is not taken/m)
+  expect(err).toContain('Handlers missing on this node: mail')
+  expect(err).toMatch(/^b \(.*\) was not imported/m)
   expect(await node.task('agenda:mail')).not.toBeNull()
   const timer = await cli('import', 'systemd', ...filesOf({ 'a.timer': '[Timer]\nOnCalendar=*-02-29' }))
   expect([timer.code, timer.err]).toEqual([1, expect.stringContaining('carillon up --commands')])

@@ -51,7 +51,7 @@ test.each([
 
 test.each([
   ['a.service:4', 'ExecStart=/bin/a\n  --flag'],
-  ['starts no comment', 'ExecStart=/bin/a # daily'],
+  ['does not start a comment', 'ExecStart=/bin/a # daily'],
   ["'Oneshot' instead of", 'ExecStart=/bin/a\nType=Oneshot'],
   ['Servce', 'ExecStart=/bin/a\n[Servce]\nUser=a'],
   ['spelling Environment', 'ExecStart=/bin/a\nenvironment=A=b'],

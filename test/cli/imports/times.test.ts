@@ -54,7 +54,7 @@ describe('Kubernetes', () => {
   test.each(['0 0 * * 7', '0 0 L * *', '0 22-2 * * *', '0 0 0 * * *', '*/0 * * * *', '1,,2 * * * *'])(
     'refuses %s',
     pattern => {
-      expect(() => kubernetesTimes(pattern, 'UTC')).toThrow(/allowed are|no pattern/)
+      expect(() => kubernetesTimes(pattern, 'UTC')).toThrow(/Expected \d+ to|not a cron pattern/)
     },
   )
 })
@@ -78,7 +78,7 @@ describe('EventBridge', () => {
   })
 
   test.each(['0 9 * * * *', '0 9 ? * ? *', '0 9 * * 1-5', '0 9 ? * 0 *'])('refuses %s', pattern => {
-    expect(() => eventBridgeTimes(pattern, 'UTC')).toThrow(/has to be \?|no pattern|allowed are/)
+    expect(() => eventBridgeTimes(pattern, 'UTC')).toThrow(/must be '\?'|not a cron pattern|Expected \d+ to/)
   })
 })
 

@@ -23,7 +23,7 @@ function hintFor(spec: object): string {
 /** What the hint says to write, read as a program. */
 function followed(spec: object): Record<string, string> {
   const hint = hintFor(spec)
-  const written = /write ((?:\w+: (?:'[^']*'|\d+)(?:, )?)+)$/.exec(hint)?.[1]
+  const written = /[Ww]rite ((?:\w+: (?:'[^']*'|\d+)(?:, )?)+)\.?$/.exec(hint)?.[1]
   expect(written, hint).toBeDefined()
   const parts = (written ?? '').matchAll(/(\w+): (?:'([^']*)'|(\d+))/g)
   return Object.fromEntries([...parts].map(([, name, text, number]) => [name, text ?? Number(number)]))
@@ -97,22 +97,22 @@ test.each([
 })
 
 test.each([
-  ['Mon *-*-13 10:00', 'no pattern says that'],
-  ['30 H * * *', "write one in its place, as in cron: '30 0 * * *'"],
+  ['Mon *-*-13 10:00', 'No cron pattern can express this schedule'],
+  ['30 H * * *', "H with a fixed value, as in cron: '30 0 * * *'"],
   [
     'FREQ=MONTHLY;BYDAY=MO,TU,WE,TH,FR;BYSETPOS=-1',
-    "write rrule: 'FREQ=MONTHLY;BYDAY=MO,TU,WE,TH,FR;BYSETPOS=-1'",
+    "Write rrule: 'FREQ=MONTHLY;BYDAY=MO,TU,WE,TH,FR;BYSETPOS=-1'",
   ],
-  ['0 0 0 1 1 ? 2027,2029', 'a task for each of them'],
+  ['0 0 0 1 1 ? 2027,2029', 'one task per year'],
   ['weekly', "'0 0 * * 1' for Mondays, as systemd does, or '@weekly' for Sundays"],
 ])('what no pattern can say is told so: %s', (given, hint) => {
   expect(hintFor({ cron: given })).toContain(hint)
 })
 
 test.each([
-  ['30 hours', 'leave tz out, or give anchor, the first of its times there'],
-  ['1w', "write cron: '0 0 * * 4' in the place of every"],
-  ['6h', "write cron: '0 */6 * * *' in the place of every"],
+  ['30 hours', 'Omit tz, or set anchor to the local time of the first occurrence'],
+  ['1w', "replace every with cron: '0 0 * * 4'"],
+  ['6h', "replace every with cron: '0 */6 * * *'"],
 ])('an interval of %s with a zone is no daily pattern', (every, hint) => {
   expect(hintFor({ every, tz: 'Europe/Paris' })).toContain(hint)
 })

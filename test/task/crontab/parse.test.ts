@@ -238,11 +238,11 @@ describe('ids', () => {
 
 describe('a line that is not taken', () => {
   test.each<[CrontabForm, string, RegExp]>([
-    ['user', '60 * * * * ls', /the minute '60': 0-59/],
-    ['user', '* * 0 * * ls', /the day of month '0': 1-31/],
-    ['user', '* * * foo * ls', /the month 'foo': 1-12, jan-dec/],
-    ['user', '1,,2 * * * * ls', /an item of the list is empty/],
-    ['user', '*/0 * * * * ls', /a step is 1-60/],
+    ['user', '60 * * * * ls', /the minute '60'. Expected 0-59/],
+    ['user', '* * 0 * * ls', /the day of month '0'\. Expected 1-31/],
+    ['user', '* * * foo * ls', /the month 'foo'\. Expected 1-12, jan-dec/],
+    ['user', '1,,2 * * * * ls', /An item of the list is empty/],
+    ['user', '*/0 * * * * ls', /step must be 1-60/],
     ['user', '0 0 30 feb * ls', /never fires/],
     ['user', '1~2~3 * * * * ls', /invalid random range/],
     ['user', '@ ls', /unknown time '@'/],

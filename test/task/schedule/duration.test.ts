@@ -112,7 +112,7 @@ describe('parseDuration', () => {
     'refuses %s, a length that depends on the calendar',
     written => {
       expect(refusal(() => parseDuration(written, 'every')).message).toBe(
-        `every is '${written}': months and years have no fixed length; use cron`,
+        `every is '${written}'. Months and years have no fixed length. Use days, or a cron pattern for a schedule.`,
       )
     },
   )
@@ -129,15 +129,15 @@ describe('parseDuration', () => {
 
   test('says what is ambiguous', () => {
     expect(refusal(() => parseDuration('5M', 'every')).message).toMatch(
-      /^every is '5M': M may be minutes or months/,
+      /^every is '5M'\. M may be minutes or months/,
     )
     expect(refusal(() => parseDuration('30', 'timeout')).message).toMatch(
-      /^timeout is '30': it has no unit: '30ms', '30s'\?/,
+      /^timeout is '30'\. The value has no unit\. Did you mean '30ms' or '30s'\?/,
     )
   })
 
   test('shows the value, shortened', () => {
-    expect(refusal(() => parseDuration('soon', 'after')).message).toMatch(/^after is 'soon': /)
+    expect(refusal(() => parseDuration('soon', 'after')).message).toMatch(/^after is 'soon'\. /)
     expect(refusal(() => parseDuration('x'.repeat(10_000), 'after')).message.length).toBeLessThan(300)
   })
 

@@ -52,7 +52,7 @@ test.each<[string, number]>([
 ])('%s is read in the zone that is given, and refused without one', (text, at) => {
   expect(isLocalTime(text)).toBe(true)
   expect(readInstant(text, 'at', { tz: 'Europe/Paris' })).toBe(at)
-  expect(refusal(text)).toMatch(/without an offset it needs tz/)
+  expect(refusal(text)).toMatch(/A date or a local time needs tz/)
 })
 
 test.each([
@@ -82,7 +82,7 @@ test.each([
 
 test('an offset that the zone beside it does not have then is refused', () => {
   expect(refusal('2030-01-31T10:00:00+02:00[Europe/Paris]')).toMatch(
-    /Expected an offset that Europe\/Paris has/,
+    /Expected the UTC offset that Europe\/Paris has/,
   )
 })
 
@@ -90,15 +90,15 @@ describe('a number in another unit is refused with the right one', () => {
   test.each<[unknown, RegExp]>([
     [
       1798102800,
-      /^at is 1798102800, which looks like Unix seconds: .* 1798102800000 \(2026-12-24T09:00:00\.000Z\)$/,
+      /^at is 1798102800, which looks like Unix seconds\. .* 1798102800000 \(2026-12-24T09:00:00\.000Z\)\.$/,
     ],
     [1798102800.25, /1798102800250 /],
     [946684800, /946684800000 \(2000-01-01/],
-    [1798102800_000_000, /microseconds: .* 1798102800000 \(2026/],
-    [1798102800_000_000_000, /nanoseconds: .* 1798102800000 \(2026/],
+    [1798102800_000_000, /microseconds\. .* 1798102800000 \(2026/],
+    [1798102800_000_000_000, /nanoseconds\. .* 1798102800000 \(2026/],
     [new Date(1798102800), /^at is new Date\(1798102800\), .* new Date\(1798102800000\) \(2026/],
-    ['1798102800', /a number, not a text of digits: 1798102800000 \(2026/],
-    ['1798102800000', /a number, not a text of digits: 1798102800000 \(2026/],
+    ['1798102800', /a number instead of a string of digits: 1798102800000 \(2026/],
+    ['1798102800000', /a number instead of a string of digits: 1798102800000 \(2026/],
   ])('%o', (value, message) => {
     expect(refusal(value)).toMatch(message)
     expect(refusal(value, { now: NINE, tz: 'UTC' })).toMatch(message)
@@ -131,9 +131,9 @@ test('an instant is whole milliseconds, the nearest', () => {
 })
 
 test.each<[unknown, string]>([
-  [{ toDate: () => new Date() }, 'a Date: write .toDate() behind it'],
-  [{ toJSDate: () => new Date() }, 'a Date: write .toJSDate() behind it'],
-  [{ epochMilliseconds: 5 }, 'write .epochMilliseconds behind it'],
+  [{ toDate: () => new Date() }, 'a Date. Convert the value with .toDate()'],
+  [{ toJSDate: () => new Date() }, 'a Date. Convert the value with .toJSDate()'],
+  [{ epochMilliseconds: 5 }, 'value\'s .epochMilliseconds'],
   [new Date(Number.NaN), 'an invalid Date. Expected'],
   [Number.NaN, 'at is NaN. Expected'],
   [Number.POSITIVE_INFINITY, 'at is Infinity. Expected'],

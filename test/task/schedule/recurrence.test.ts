@@ -451,8 +451,8 @@ test('a zone is a name that says its rules', () => {
   const refused = (tz: unknown) => thrown(() => checkZone(tz as string)).message
   expect(refused('berlin')).toContain("'Europe/Berlin'")
   expect(refused('new york')).toContain("'America/New_York'")
-  expect(refused('+02:00')).toContain('an offset has no rules')
-  expect(refused('UTC+2')).toContain('an offset has no rules')
+  expect(refused('+02:00')).toContain('A fixed offset has no daylight saving rules')
+  expect(refused('UTC+2')).toContain('A fixed offset has no daylight saving rules')
   expect(refused('BST')).toContain("like 'Europe/Berlin'")
   expect(refused('')).toContain("tz ''")
   expect(refused('x'.repeat(500)).length).toBeLessThan(200)

@@ -98,7 +98,7 @@ describe('choosing events', () => {
   })
 
   test('a misspelt include and an empty result are rejected with the cause', () => {
-    expect(() => read({ ics, include: 'Mai Day' })).toThrow("did you mean 'may day'?")
+    expect(() => read({ ics, include: 'Mai Day' })).toThrow("Did you mean 'may day'?")
     expect(() => read({ ics, include: 'Reminder' })).toThrow(/'Reminder' on line \d+ is without a duration/)
   })
 

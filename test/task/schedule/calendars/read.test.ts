@@ -42,24 +42,24 @@ describe('dates', () => {
   })
 
   test.each([
-    ['2026-12-25\n2026-02-30', /line 2 of dates .*no such day/],
+    ['2026-12-25\n2026-02-30', /line 2 of dates .*day does not exist/],
     ['03/04/2026', /3 april or 4 march/],
-    ['25/12/2026\n12/26/2026\n01/02/2027', /line 3 .*write the year first/],
+    ['25/12/2026\n12/26/2026\n01/02/2027', /line 3 .*Write the year first/],
     ['25.12.26', /two digits/],
     ['12-25\n2026-12-26', /line 1 .*no date/],
     ['2026-12-25\nBoxing Day', /line 2 .*no date/],
     ['46381,Christmas\n2026-12-26', /line 1 .*no date/],
     ['2026-12-24,2026-12-31', /several dates/],
     ['2026-12-24 2026-12-31', /several dates/],
-    ['2026-12-24..31', /no date/],
-    ['2026-12-24 - 31', /no date/],
-    ['24.-31.12.2026', /no date/],
+    ['2026-12-24..31', /not a full date/],
+    ['2026-12-24 - 31', /not a full date/],
+    ['24.-31.12.2026', /not a full date/],
     ['2026-12-31..2026-12-24', /ends before/],
-    ['2026-12-24 12:00', /needs its end/],
+    ['2026-12-24 12:00', /needs an end time/],
     ['2026-12-24T12:00+01:00..2026-12-24T18:00+01:00', /no date/],
-    ['Holidays', /a text with a date/],
+    ['Holidays', /at least one date/],
     ['', /is empty/],
-    [FILES.listed, /write ics/],
+    [FILES.listed, /as ics instead/],
   ])('%j is refused, not guessed', (dates, message) => {
     expect(() => read({ dates })).toThrow(refusal(message))
   })
@@ -71,7 +71,7 @@ describe('dates', () => {
     )
     expect(view.endsAt).toBe(Date.parse('2026-08-01T00:00+09:00'))
     expect(endingText(view, NOW)).toBeUndefined()
-    expect(endingText(view, NOW + 86_400_000)).toContain('ends with 2026-07-31')
+    expect(endingText(view, NOW + 86_400_000)).toContain('ends on 2026-07-31')
     expect(calendarView('week', read({ hours: 'sun' })).endsAt).toBeNull()
   })
 })
@@ -92,10 +92,10 @@ describe('hours', () => {
   test.each([
     ['mon-fri 9-5', /before or after noon/],
     ['mon 1-5pm', /before or after noon/],
-    ['mon-frx', /no day of the week/],
-    ['mon 9', /from one hour to another/],
-    ['mon 9-25', /no clock shows/],
-    ['mon 9-9', /no length/],
+    ['mon-frx', /not a day of the week/],
+    ['mon 9', /not a time range/],
+    ['mon 9-25', /not a valid time of day/],
+    ['mon 9-9', /empty time range/],
   ])('%j is refused', (hours, message) => {
     expect(() => read({ hours })).toThrow(refusal(message))
   })
@@ -166,7 +166,7 @@ describe('iCalendar', () => {
     [calendarOf(), /no event/],
     [FILES.listed.slice(0, 300), /cut off/],
     [calendarOf(event('SUMMARY:When?')), /line 3 of ics .*without DTSTART/],
-    [calendarOf(event('DTSTART:20261325')), /line 5 of ics .*a day that exists/],
+    [calendarOf(event('DTSTART:20261325')), /line 5 of ics .*a valid date/],
     [calendarOf(event('DTSTART:20261225', 'RRULE:FREQ=EASTERLY')), /line 6 of ics has FREQ=EASTERLY/],
     [calendarOf(event('DTSTART:20261225', 'DTEND:20261224')), /before it begins/],
     [calendarOf(event('DTSTART;TZID=Mars:20261225T090000', 'DURATION:PT1H')), /TZID 'Mars'/],
