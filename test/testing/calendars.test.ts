@@ -293,7 +293,11 @@ test('bad input is refused when it is given, with what was meant', async () => {
   await node.schedule([DAILY, { id: 'once', name: 'job', after: '1d' }])
   const refusals: Array<[() => Promise<unknown>, string, RegExp]> = [
     [() => node.schedule({ ...DAILY, except: 'wekend' }), 'INVALID', /Did you mean "weekend"/],
-    [() => node.schedule({ ...DAILY, only: 'office' }), 'INVALID', /only is "office".*Existing calendars: weekend/],
+    [
+      () => node.schedule({ ...DAILY, only: 'office' }),
+      'INVALID',
+      /only is "office".*Existing calendars: weekend/,
+    ],
     [
       () => node.schedule({ ...DAILY, cron: '0 9 * * 0', except: 'weekend' }),
       'INVALID',

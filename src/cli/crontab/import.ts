@@ -128,7 +128,7 @@ export async function importCrontab(
   const plan = await planFor(node, crontab, context.now)
   const prune = flags.has('--prune')
   // Without --prune nothing is removed; but what is cut off would be another command.
-  if (plan.doubt !== undefined && !flags.has('--anyway') && (prune || plan.doubt.isCut))
+  if (plan.doubt !== undefined && !flags.has('--force') && (prune || plan.doubt.isCut))
     throw new CliError(
       EXIT.failed,
       'CONFLICT',

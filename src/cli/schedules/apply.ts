@@ -48,7 +48,7 @@ export async function apply(context: CommandContext, [path = '-']: readonly stri
     await report(context, file, tasks, false)
     return EXIT.failed
   }
-  if (doubt !== undefined && !context.flags.has('--anyway'))
+  if (doubt !== undefined && !context.flags.has('--force'))
     throw new CliError(
       EXIT.failed,
       'CONFLICT',

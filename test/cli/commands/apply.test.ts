@@ -135,7 +135,10 @@ test('no task ends if the node has refused another one', async () => {
   await cli('apply', file('shop', NIGHTLY))
   const waits = (id: string, other: string) => ({ id, name: 'mail', when: { all: [other] } })
   const { code, out } = await cli('apply', file('shop', waits('a', 'b'), waits('b', 'a')))
-  expect([code, out]).toEqual([1, expect.stringMatching(/creates a dependency cycle.*! nightly: The task was not cancelled/s)])
+  expect([code, out]).toEqual([
+    1,
+    expect.stringMatching(/creates a dependency cycle.*! nightly: The task was not cancelled/s),
+  ])
   expect(await ids()).toContain('nightly')
 })
 

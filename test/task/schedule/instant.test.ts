@@ -133,7 +133,7 @@ test('an instant is whole milliseconds, the nearest', () => {
 test.each<[unknown, string]>([
   [{ toDate: () => new Date() }, 'a Date. Convert the value with .toDate()'],
   [{ toJSDate: () => new Date() }, 'a Date. Convert the value with .toJSDate()'],
-  [{ epochMilliseconds: 5 }, 'value\'s .epochMilliseconds'],
+  [{ epochMilliseconds: 5 }, "value's .epochMilliseconds"],
   [new Date(Number.NaN), 'an invalid Date. Expected'],
   [Number.NaN, 'at is NaN. Expected'],
   [Number.POSITIVE_INFINITY, 'at is Infinity. Expected'],
