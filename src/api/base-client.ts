@@ -9,7 +9,7 @@ import type {
   RetryRunOptions,
   SkipOptions,
 } from '../http/common-calls.ts'
-import { isChange, MADE_KEY, type RetryChange } from '../http/contract.ts'
+import { ignoresStepChanges, isChange, MADE_KEY, type RetryChange } from '../http/contract.ts'
 import { checkedFreeze, untilStill } from '../http/freeze.ts'
 import { changedPayload, retryPlanOf, runToRetry } from '../http/retry.ts'
 import { checkedFilter } from '../http/route.ts'
@@ -476,7 +476,7 @@ export class BaseClient implements Omit<Client, 'schedule' | 'alerts' | 'on' | '
       if (flag !== undefined && typeof flag !== 'boolean') throw invalid(field, flag, 'true or false')
     if (dryRun === true) return retryPlanOf(await runToRetry(this, id, call), from)
     // The wire format keeps the old name, which nodes of earlier versions understand.
-    const ignores = ignoreStepChanges ?? asItIs
+    const ignores = ignoresStepChanges({ ignoreStepChanges, asItIs })
     const steps = from !== undefined || ignores === true ? { from, asItIs: ignores } : undefined
     if (isChange({ payload, merge })) return this.#retryWith(id, { payload, merge }, steps, call)
     // An owner of an earlier version refuses what it does not know, rather than passing it over.
@@ -574,7 +574,9 @@ export class BaseClient implements Omit<Client, 'schedule' | 'alerts' | 'on' | '
   }
 
   async status(options?: CallOptions): Promise<StatusView> {
-    return (await this.#ask('status', {}, options)).status
+    const { status } = await this.#ask('status', {}, options)
+    // Nodes before 0.4.0 send only `takesWork`.
+    return { ...status, ready: status.takesWork }
   }
 
   async token(options?: TokenOptions): Promise<string> {
