@@ -355,8 +355,8 @@ export interface Node<H = NoHandlers> extends CommonCalls {
    *
    * **Runs that were recorded only on the lost nodes may run again.**
    * @returns The ids of the lost voters.
-   * @throws `CONFLICT` if a majority of the voters is still reachable, or if this node has no copy of their
-   * state.
+   * @throws `CONFLICT` if a majority of the voters is still reachable, or if another node has newer data.
+   * The message then names the node on which to call `recover()`.
    * @example
    * ```ts
    * await node.recover({ acceptDuplicates: true })
