@@ -152,6 +152,26 @@ describe('a deploy during a sleep', () => {
     expect(await outcome()).toBe(20)
   })
 
+  const config = { delay: '10m', trial: '8h', trialMs: 8 * HOUR }
+  test.each<[string, Work, Work]>([
+    ['a string', run => run.sleep(config.delay), run => run.sleep(config.trial)],
+    ['a number', run => run.sleep('10m'), run => run.sleep(config.trialMs)],
+    [
+      'a time',
+      run => run.sleepUntil(run.scheduledAt + HOUR / 2),
+      run => run.sleepUntil(run.scheduledAt + config.trialMs),
+    ],
+  ])(
+    'holds the run if it removes a sleep directly before one whose end is %s in a variable',
+    async (_, delay, trial) => {
+      for (const time of ['1m', '1h']) {
+        const { mesh, deploy, outcome } = await started(run => delay(run).then(() => trial(run)), time)
+        expect([await deploy(trial), await outcome()]).toEqual([false, expect.stringMatching(DOUBT)])
+        await mesh.close()
+      }
+    },
+  )
+
   test('may insert a step before a sleep that has finished', async () => {
     const rest: Work = async run => {
       for (const duration of ['1h', '2h', '3h']) await run.sleep(duration)

@@ -9,7 +9,7 @@ import {
 import { keyOf } from '../../task/steps/keys.ts'
 import { CallNumbers } from './call-numbers.ts'
 import type { CallOrder } from './call-order.ts'
-import { isConstantSleep, sourcesOn } from './handler-source.ts'
+import { isConstantSleep, sleepExpression, sourcesOn } from './handler-source.ts'
 import type { StepLog } from './step-log.ts'
 import type { StepsHost } from './step-options.ts'
 
@@ -63,6 +63,10 @@ export class CallSite {
 
   isConstantSleep(): boolean {
     return isConstantSleep(this.stack)
+  }
+
+  sleepExpression(): string {
+    return sleepExpression(this.stack)
   }
 
   /** Warns if a step in an unknown branch follows outside work while the previous step of its name is still in flight. */

@@ -4,6 +4,7 @@
  */
 
 import { type CallStack, callersOf } from '../../adapters/system/call-stack.ts'
+import { hashText } from '../../task/derived-ids.ts'
 import type { StepKind } from '../../task/steps/entries.ts'
 
 /** A name in a call of `step` or `waitFor`, or in the option `was`. */
@@ -26,6 +27,8 @@ const LOOP = /\b(?:for|while|do|map|flatMap|forEach|reduce|from)\b/
 const UNNAMED_SLEEPS = /\.sleep\(\s*(['"`])([^'"`$]{1,64})\1\s*\)/g
 /** A string literal, or arithmetic on numbers and UPPER_CASE constants. */
 const CONSTANT_SLEEP = /^sleep\(\s*(?:(['"`])[^'"`$]{1,64}\1|(?:[A-Z\d_.*+/\s]|(?<=\d)e){1,80})\s*[,)]/
+/** The first argument, with one level of parentheses. */
+const SLEEP_ARGUMENT = /^sleep(?:Until)?\((?:[^(),]|\([^()]{0,200}\)){0,200}/
 const STARTS_CHILDREN = /(?<!Promise|steps)\.all\s*[(<]/
 
 export class FunctionSource {
@@ -82,6 +85,14 @@ export function sourcesOn(stack: CallStack, first: CallStack): string[] {
 
 export function isConstantSleep(stack: CallStack): boolean {
   return callersOf(stack).some(({ call }) => CONSTANT_SLEEP.test(call))
+}
+
+/** A hash of the expression that the handler passes to `sleep` or `sleepUntil`. Empty if the source is unavailable. */
+export function sleepExpression(stack: CallStack): string {
+  const text = callersOf(stack)
+    .flatMap(({ call }) => SLEEP_ARGUMENT.exec(call)?.[0] ?? [])
+    .at(-1)
+  return text === undefined ? '' : hashText(text.replace(/[\s'"]/g, '')).slice(0, 6)
 }
 
 export function startsChildren(source: string): boolean {

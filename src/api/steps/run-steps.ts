@@ -525,6 +525,7 @@ export class RunSteps {
       ...this.#parts,
       order: this.#order,
       isConstant: () => this.#site.isConstantSleep(),
+      expression: () => this.#site.sleepExpression(),
     })
     return this.#madeIdentity
   }

@@ -31,7 +31,7 @@ export interface WaitCall {
 export type Verdict = 'same' | 'removed' | 'doubtful'
 
 /** Stored. `certainty` is 2 if all calls up to this one were direct (call-order.ts), 1 if this one was, and otherwise 0. */
-type Origin = readonly [length: number, predecessor: string, certainty: number]
+type Origin = readonly [length: number, predecessor: string, certainty: number, expression?: string]
 
 interface WaitIdentityParts {
   readonly host: Pick<StepsHost, 'now' | 'scheduledAt'>
@@ -40,6 +40,8 @@ interface WaitIdentityParts {
   readonly order: CallOrder
   /** The source shows that the duration of the current sleep is a constant. Slow. */
   isConstant(): boolean
+  /** Identifies the source text of the current sleep's argument. Slow once per function. */
+  expression(): string
 }
 
 /** Only this many sleeps and waits of a run get a note. A change to a longer loop shows in its first iterations. */
@@ -122,6 +124,7 @@ export class WaitIdentity {
       return isGone ? 'removed' : 'doubtful'
     }
     if (isBypassed && order.isDirect && certainty > 0) return 'doubtful'
+    if (differs && isOpen && this.#isRewritten(entry)) return 'doubtful'
     const mayEndEarly =
       differs || (call.kind === 'sleep' && call.form !== 'time' && call.length === origin[0])
     return isOpen && isLater && isDeterministic && mayEndEarly ? 'doubtful' : 'same'
@@ -166,6 +169,7 @@ export class WaitIdentity {
       call.length ?? 0,
       resultId(order.last),
       Number(order.isDirect) + Number(order.isDeterministic),
+      known === undefined && call.kind === 'sleep' && !call.isNamed ? this.#parts.expression() : '',
     ]
     if (known === undefined) return log.take(noted(log.steps, originNote({ kind: call.kind, key }), own))
     const origin = call.isNamed || call.was.length > 0 ? undefined : this.#originOf(known)
@@ -227,13 +231,22 @@ export class WaitIdentity {
     const { order, isConstant } = this.#parts
     if (entry.state === 'open') {
       const [storedLength = 0, , certainty] = this.#originOf(entry) ?? []
-      if (form !== 'time') return length > storedLength && isConstant()
       // An open `sleepUntil` stores its end as its length. A much smaller length was therefore stored by `sleep`.
       const wasDuration = storedLength < entry.at / 2
+      const endsLater = !wasDuration || length > storedLength
+      if (form !== 'time')
+        return (length > storedLength && isConstant()) || (endsLater && this.#isRewritten(entry))
+      if (length > entry.at + TOLERANCE_MS && this.#isRewritten(entry)) return true
       return wasDuration && length > entry.at + TOLERANCE_MS && order.isDeterministic && certainty === 2
     }
     const next = this.#originOf({ kind, key: keyOf(kind, name, numbered(entry.key)[1] + 1) })
-    return next?.[0] === length && (form === 'time' || isConstant())
+    return next?.[0] === length && (form === 'time' || isConstant() || this.#isRewritten(entry))
+  }
+
+  /** The current sleep has a different argument in the source than the sleep that created the entry. */
+  #isRewritten(entry: StepEntry): boolean {
+    const stored = this.#originOf(entry)?.[3] ?? ''
+    return stored !== '' && ![stored, ''].includes(this.#parts.expression())
   }
 
   #hasMoved(predecessor: string): boolean {
