@@ -1,0 +1,50 @@
+import { expect, onTestFinished, test } from 'vitest'
+import { HttpClient } from '../../src/http/client.ts'
+import type { Run } from '../../src/index.ts'
+import { ApiBed } from './bed.ts'
+
+const workflow = (step: string) => async (run: Run) => {
+  const result = await run.step(step, () => step)
+  await run.waitFor('approved')
+  return result
+}
+
+test.each([
+  ['/v1/tasks/a/retry', 'ignoreStepChanges'],
+  ['/v1/tasks/a/retry', 'asItIs'],
+  ['/v1/failures/retry', 'ignoreStepChanges'],
+  ['/v1/failures/retry', 'asItIs'],
+])('POST %s resumes a blocked run with %s', async (path, option) => {
+  const bed = await ApiBed.open({ log: false, handlers: { order: workflow('charge') } })
+  onTestFinished(() => bed.close())
+  const { node } = bed
+  const latestRun = async () => (await node.runs('a'))[0]
+  await node.schedule({ id: 'a', name: 'order' })
+  await expect.poll(latestRun).toMatchObject({ state: 'waiting' })
+  node.handle('order', workflow('renamed'))
+  await node.send('a', 'approved')
+  await expect.poll(latestRun).toMatchObject({ held: { at: 'renamed' } })
+
+  expect((await bed.request('POST', path, { [option]: true })).status).toBe(200)
+  await expect.poll(latestRun).toMatchObject({ state: 'completed', result: 'renamed' })
+})
+
+/** A client whose node knows only the old names. */
+function clientOfOldNode(response: object) {
+  const bodies: unknown[] = []
+  const fetch: typeof globalThis.fetch = async (_, request) => {
+    bodies.push(request?.body)
+    return Response.json(response)
+  }
+  return { client: new HttpClient({ url: 'http://node.invalid', timeoutMs: 60_000, fetch }), bodies }
+}
+
+test('the client sends ignoreStepChanges under the name that older nodes accept', async () => {
+  const { client, bodies } = clientOfOldNode({ id: 'a', run: 'a@1' })
+  await client.retry('a', { ignoreStepChanges: true })
+  expect(bodies).toEqual(['{"asItIs":true}'])
+})
+
+test.each([true, false])('the client derives ready from takesWork: %s', async takesWork => {
+  expect(await clientOfOldNode({ takesWork }).client.status()).toEqual({ takesWork, ready: takesWork })
+})
