@@ -22,12 +22,12 @@ app.use(
   '/jobs',
   (request, response, next) =>
     userOf(request.get('authorization')) ? next() : response.set(CHALLENGE).sendStatus(401),
-  node.page<express.Request>({ authorize: request => userOf(request.get('authorization')) }),
+  node.dashboard<express.Request>({ authorize: request => userOf(request.get('authorization')) }),
 )
 const server = app.listen(Number(process.env.PORT ?? 3000), '127.0.0.1')
 
 for (const signal of ['SIGTERM', 'SIGINT'])
   process.once(signal, () => {
-    node.closePages() // open dashboards would keep the server from closing
+    node.closeDashboard() // open dashboards would keep the server from closing
     server.close(() => node.close())
   })

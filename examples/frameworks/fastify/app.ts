@@ -24,7 +24,7 @@ app.addHook('onRequest', async (request, reply) => {
 await app.register(carillon, {
   dataDir: './data',
   handlers: { remind },
-  page: { path: '/jobs', authorize: request => userOf(request.headers.authorization) },
+  dashboard: { path: '/jobs', authorize: request => userOf(request.headers.authorization) },
 })
 app.carillon.closed.catch(() => process.exit(1))
 await app.carillon.schedule({ id: 'daily', name: 'remind', payload: { to: 'team' }, cron: '0 9 * * *' })

@@ -8,7 +8,7 @@ import {
   UnauthorizedException,
   UseGuards,
 } from '@nestjs/common'
-import type { PageHandler, PageUser } from 'carillon'
+import type { DashboardHandler, DashboardUser } from 'carillon'
 import { Carillon } from 'carillon/nest'
 import { CHALLENGE, userOf } from 'example-login'
 
@@ -25,14 +25,14 @@ class LoginGuard implements CanActivate {
 @Controller('jobs')
 @UseGuards(LoginGuard)
 export class JobsController {
-  private readonly page: PageHandler<{ user: PageUser }>
+  private readonly dashboard: DashboardHandler<{ user: DashboardUser }>
 
   constructor(node: Carillon) {
-    this.page = node.page({ path: '/jobs', authorize: request => request.user })
+    this.dashboard = node.dashboard({ path: '/jobs', authorize: request => request.user })
   }
 
   @All(['', '*path'])
-  serve(@Req() request: { user: PageUser }, @Res() response: object) {
-    return this.page(request, response)
+  serve(@Req() request: { user: DashboardUser }, @Res() response: object) {
+    return this.dashboard(request, response)
   }
 }

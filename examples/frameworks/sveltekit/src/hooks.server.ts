@@ -8,6 +8,6 @@ export async function init() {
   if (dev) return
   node.closed.catch(() => process.exit(1))
   // adapter-node closes its server on these signals. Open dashboards would keep the server from closing.
-  for (const signal of ['SIGTERM', 'SIGINT']) process.once(signal, () => node.closePages())
+  for (const signal of ['SIGTERM', 'SIGINT']) process.once(signal, () => node.closeDashboard())
   process.once('sveltekit:shutdown', () => node.close())
 }
