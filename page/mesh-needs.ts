@@ -3,7 +3,7 @@
 import { UNHEARD } from '../src/task/freeze.ts'
 import type { MeshView, RingView, StatusView } from '../src/task/views.ts'
 import type { Need } from './needs.ts'
-import { counted, lengthText, nodeText, numberText, sentence } from './words.ts'
+import { counted, lengthText, MEMBER_STATES, nodeText, numberText, sentence } from './words.ts'
 
 /** Tasks come by the clock of their node, so people see this. */
 const SKEW_MS = 500
@@ -90,8 +90,8 @@ function away({ stores, ranges }: MeshView, ring: RingView | null): Need[] {
     return {
       key: `away ${store}`,
       isBad: false,
-      title: `Node ${nodeText(node)} is ${state === 'away' ? 'unreachable' : 'presumed lost'}`,
-      reason: `Other nodes are running its tasks${copies}. Restart the node, or forget it if it is permanently lost.`,
+      title: `Node ${nodeText(node)} is ${MEMBER_STATES[state]}`,
+      reason: `Other nodes are running its tasks${copies}. Restart the node, or remove it with "Forget node" if it is permanently lost.`,
       see: { view: 'mesh' },
       forget: store,
     }

@@ -7,7 +7,7 @@ import { meshNeeds } from './mesh-needs.ts'
 import { Needs } from './need-card.tsx'
 import { Trouble, useNow } from './parts.tsx'
 import { Ring, toneOf } from './ring.tsx'
-import { awayText, counted, issuesText, lengthText, nodeText, numberText } from './words.ts'
+import { awayText, counted, issuesText, lengthText, MEMBER_STATES, nodeText, numberText } from './words.ts'
 
 interface Facts {
   readonly status: StatusView
@@ -141,7 +141,7 @@ function Nodes({
                 </span>
               </th>
               <td data-of="state" class={isLive && !suspect ? '' : 'bad'}>
-                {suspect ? 'not responding' : state}
+                {suspect ? 'not responding' : MEMBER_STATES[state]}
               </td>
               <td data-of="owned">{numberText(owned)}</td>
               <td data-of="replicas">{numberText(kept)}</td>

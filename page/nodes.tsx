@@ -4,7 +4,7 @@ import type { JSX } from 'preact'
 import type { RingView, StatusView } from '../src/task/views.ts'
 import { hrefOf } from './place.ts'
 import { Ring, toneOf } from './ring.tsx'
-import { counted, nodeText } from './words.ts'
+import { counted, MEMBER_STATES, nodeText } from './words.ts'
 
 const NODES_SEEN = 8
 
@@ -34,7 +34,9 @@ export function Nodes({ status, ring }: { status: StatusView; ring: RingView | n
                       <i aria-hidden="true" style={{ background: toneOf(place, ring.nodes.length) }} />
                       {nodeText(node)}
                     </b>
-                    <span class={state === undefined ? '' : 'bad'}>{state ?? counted(owned, 'range')}</span>
+                    <span class={state === undefined ? '' : 'bad'}>
+                      {state === undefined ? counted(owned, 'range') : MEMBER_STATES[state]}
+                    </span>
                   </li>
                 )
               })}

@@ -163,8 +163,8 @@ export function Overview(): JSX.Element {
               Scheduling lag <span>{since}</span>
             </h2>
             <p class="big">
-              {total.p50 === null ? 'No runs' : `p50 ${lengthText(total.p50)}`}{' '}
-              {total.p99 !== null && <span>p99 {lengthText(total.p99)}</span>}
+              {total.p50 === null ? 'No runs' : `p50: ${lengthText(total.p50)}`}{' '}
+              {total.p99 !== null && <span>p99: {lengthText(total.p99)}</span>}
             </p>
             <Chart
               at={minutes.map(({ at }) => at)}

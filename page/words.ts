@@ -87,6 +87,7 @@ export function issuesText(count: number): string {
   return `${counted(count, 'issue needs', 'issues need')} attention.`
 }
 
+export const MEMBER_STATES = { live: 'live', away: 'unreachable', gone: 'presumed lost' } as const
 export const MISFIRE = { once: 'catch up once', all: 'catch up all', skip: 'skip' } as const
 export const OVERLAP = {
   allow: 'run concurrently',

@@ -295,7 +295,7 @@ function heldRuns({ held = [], now }: StatusView): Incident[] {
     .filter(({ since }) => now - since >= HELD_MS)
     .map(each => {
       const { name, since, run } = each
-      const text = `${heldTitle(each)}: ${heldAdvice(run)}`
+      const text = `${heldTitle(each)}. To resume, ${heldAdvice(run)}`
       return { kind: 'never-ran', subject: `${name}/held`, label: name, handler: name, text, since }
     })
 }

@@ -13,23 +13,11 @@ import type { AccessKeyView, ApiCaller, MemberApi, NewAccessKey } from './schema
 export interface AccessKeyCalls {
   /** Returns the name and role of a key, or `undefined` if the key is unknown, expired or revoked. */
   find(key: string, options?: { readonly signal?: AbortSignal | undefined }): Promise<ApiCaller | undefined>
-  /**
-   * Lists the access keys, without their secret values.
-   * @example
-   * const keys = await node.keys.list()
-   */
+  /** Lists the access keys, without their secret values. */
   list(): Promise<readonly AccessKeyView[]>
-  /**
-   * Creates an access key. The secret `key` is returned only once. Rejects with `CONFLICT` if the name is taken.
-   * @example
-   * const { key } = await node.keys.add({ name: 'ci', role: 'worker', ttl: '90d' })
-   */
+  /** Creates an access key. The secret `key` is returned only once. Rejects with `CONFLICT` if the name is taken. */
   add(options: NewAccessKey): Promise<AccessKeyView & { readonly key: string }>
-  /**
-   * Revokes an access key on all nodes. Returns `false` if no key has this name.
-   * @example
-   * await node.keys.revoke('ci')
-   */
+  /** Revokes an access key on all nodes. Returns `false` if no key has this name. */
   revoke(name: string): Promise<boolean>
 }
 

@@ -290,7 +290,7 @@ export class Explainer {
     const isOfIt = found !== undefined && (at >= found.startedAt || found.run.endsWith(`@${at}`))
     if (!isOfIt) return []
     const now = this.#parts.now()
-    const text = `${hangingTitle(found, now, iso)}; ${hangingReason(found, now, iso)}: ${hangingAdvice(found)}`
+    const text = `${hangingTitle(found, now, iso)}: ${hangingReason(found, now, iso)}. To recover, ${hangingAdvice(found)}.`
     return [{ code: 'hanging', text }]
   }
 
@@ -340,7 +340,7 @@ export class Explainer {
       return found(
         'waiting',
         'held',
-        `Since ${iso(hold.since)}, the run has been blocked ${holdText(hold)}: ${heldAdvice(id)}`,
+        `Since ${iso(hold.since)}, the run has been blocked ${holdText(hold)}. To resume the run, ${heldAdvice(id)}.`,
       )
     }
     if (run.state === 'waiting')
