@@ -323,25 +323,45 @@ export interface TaskFilter {
 /** An event from the local node, as passed to `node.on()` listeners. */
 export type EngineEvent =
   /** A run finished. `run` contains its state and its result or error. */
-  | { readonly type: 'run'; readonly run: RunView }
+  | {
+      readonly type: 'run'
+      /** The run, with its state and its result or error. */
+      readonly run: RunView
+    }
   /** An attempt failed and will be retried at `nextAt`. */
-  | { readonly type: 'retry'; readonly run: RunView; readonly nextAt: number }
+  | {
+      readonly type: 'retry'
+      /** The run, with its state and its result or error. */
+      readonly run: RunView
+      /** When the next attempt starts, in epoch milliseconds. */
+      readonly nextAt: number
+    }
   /**
    * A run failed permanently. Emitted for a handler's first failure, then at most once a minute. `count` is the
    * number of failures since the previous event, including this failure.
    */
-  | { readonly type: 'failing'; readonly run: RunView; readonly count: number }
+  | {
+      readonly type: 'failing'
+      /** The run, with its state and its result or error. */
+      readonly run: RunView
+      /** The number of this handler's permanent failures since the previous event. */
+      readonly count: number
+    }
   /**
    * A handler returned after its timeout, or after its run was restarted elsewhere. `ended` is the outcome of that
    * late attempt.
    */
   | {
       readonly type: 'late-end'
+      /** The task id. */
       readonly task: string
       /** The handler name. */
       readonly name: string
+      /** The run id. */
       readonly run: string
+      /** The attempt number, starting at 1. */
       readonly attempt: number
+      /** The outcome of the late attempt. */
       readonly ended: 'completed' | 'failed'
     }
   /**
@@ -350,56 +370,94 @@ export type EngineEvent =
    */
   | {
       readonly type: 'held'
-      readonly task: string
-      readonly name: string
-      readonly run: string
-      readonly text: string
-    }
-  /** Runs are due, but no process has registered the handler `name`. `waiting` is the number of runs. */
-  | { readonly type: 'no-worker'; readonly name: string; readonly waiting: number }
-  /** A task missed `count` occurrences between the times `from` and `to`. */
-  | {
-      readonly type: 'missed'
+      /** The task id. */
       readonly task: string
       /** The handler name. */
       readonly name: string
+      /** The run id. */
+      readonly run: string
+      /** A human-readable description of the mismatch. */
+      readonly text: string
+    }
+  /** Runs are due, but no process has registered the handler `name`. `waiting` is the number of runs. */
+  | {
+      readonly type: 'no-worker'
+      /** The handler name. */
+      readonly name: string
+      /** The number of runs waiting for the handler. */
+      readonly waiting: number
+    }
+  /** A task missed `count` occurrences between the times `from` and `to`. */
+  | {
+      readonly type: 'missed'
+      /** The task id. */
+      readonly task: string
+      /** The handler name. */
+      readonly name: string
+      /** The number of missed occurrences. */
       readonly count: number
+      /** The first missed occurrence, in epoch milliseconds. */
       readonly from: number
+      /** The last missed occurrence, in epoch milliseconds. */
       readonly to: number
       /** A human-readable reason. Older nodes omit it. */
       readonly why?: string
     }
   /** The system clock jumped by `byMs` milliseconds. */
-  | { readonly type: 'clock-jump'; readonly byMs: number }
+  | {
+      readonly type: 'clock-jump'
+      /** The size of the jump in milliseconds. Negative if the clock moved back. */
+      readonly byMs: number
+    }
   /**
    * A member became `live`, `away` (unreachable), `gone` (presumed lost) or `removed` (drained or forgotten), as
    * seen by this node.
    */
   | {
       readonly type: 'member'
+      /** The member's node id. */
       readonly node: string
       /** The member's display name, if known. */
       readonly name?: string
+      /** The id of the member's data store. */
       readonly store: string
+      /** The member's new state. */
       readonly state: 'live' | 'away' | 'gone' | 'removed'
+      /** The member's network addresses. */
       readonly addresses: readonly string[]
     }
   /**
    * A request to this node's HTTP API made a change. `by` is the name of the access key, and `call` is the
    * operation. `id` identifies the changed object, if there is exactly one.
    */
-  | { readonly type: 'changed'; readonly by: string; readonly call: string; readonly id: string | null }
+  | {
+      readonly type: 'changed'
+      /** The name of the caller's access key, or `token` for a node's own token. */
+      readonly by: string
+      /** The name of the operation, such as `pause`. */
+      readonly call: string
+      /** The id or name of the changed object, or `null` if there is no single object. */
+      readonly id: string | null
+    }
   /** This node has finished draining, has left the mesh, and is shutting down. */
   | { readonly type: 'drained' }
   /** This node rejected another node, or was itself rejected. `code` identifies the cause, and `line` describes it. */
-  | { readonly type: 'refused'; readonly code: string; readonly line: string }
+  | {
+      readonly type: 'refused'
+      /** A stable code for the cause, such as `SECRET_DIFFERS`. */
+      readonly code: string
+      /** A human-readable description of the cause. */
+      readonly line: string
+    }
   /**
    * The node cannot store new tasks, because its disk is full, too many files are open, or its database rejects
    * writes. Emitted again with `full: false` on recovery.
    */
   | {
       readonly type: 'store-full'
+      /** `true` while the node rejects new tasks. */
       readonly full: boolean
+      /** The free storage space, in bytes. */
       readonly freeBytes: number
       /** The database's error message, if the node uses a database. */
       readonly why?: string | undefined
@@ -407,12 +465,19 @@ export type EngineEvent =
   /** The node's scheduling engine started. `startMs` is the startup time in milliseconds. */
   | {
       readonly type: 'started'
+      /** The number of changes replayed from the journal at startup. */
       readonly replayed: number
+      /** The startup time, in milliseconds. */
       readonly startMs: number
+      /** `false` if tasks are stored in memory only. */
       readonly durable: boolean
     }
   /** The node's scheduling engine stopped. `error` is `null` after a normal shutdown. This is the last event. */
-  | { readonly type: 'stopped'; readonly error: WireError | null }
+  | {
+      readonly type: 'stopped'
+      /** The error that stopped the engine, or `null` after a normal shutdown. */
+      readonly error: WireError | null
+    }
 
 // --- The description of a call.
 

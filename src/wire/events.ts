@@ -43,9 +43,13 @@ interface OfRun extends OfTask {
   readonly attempt: number
 }
 
+/** The error in an event, without its stack trace. */
 export interface EventError {
+  /** The name of the error class. */
   readonly name: string
+  /** The error message. */
   readonly message: string
+  /** The error's `code`, if it has one. */
   readonly code?: string
 }
 
@@ -53,16 +57,29 @@ export interface EventError {
 export type MeshEvent = EventBase &
   /** A task was created or replaced. `nextAt` is the time of its next occurrence. */
   (
-    | (OfTask & { readonly type: 'scheduled'; readonly nextAt: number | null })
+    | (OfTask & {
+        readonly type: 'scheduled'
+        /** The next occurrence, in epoch milliseconds, or `null` if there is none. */
+        readonly nextAt: number | null
+      })
     /** An attempt was dispatched to a worker. */
     | (OfRun & { readonly type: 'start' })
     /** An attempt failed with `error` and will be retried at `nextAt`. */
-    | (OfRun & { readonly type: 'retry'; readonly nextAt: number; readonly error?: EventError })
+    | (OfRun & {
+        readonly type: 'retry'
+        /** When the next attempt starts, in epoch milliseconds. */
+        readonly nextAt: number
+        /** The error that caused the failure. */
+        readonly error?: EventError
+      })
     /** A run finished. `state` is its outcome, and `error` is set if the run failed. */
     | (OfRun & {
         readonly type: 'run'
+        /** The outcome of the run. */
         readonly state: RunEnd
+        /** When the last attempt started, in epoch milliseconds, or `null` if the run never started. */
         readonly startedAt: number | null
+        /** The error that caused the failure. */
         readonly error?: EventError
       })
     /**
@@ -84,11 +101,13 @@ export type MeshEvent = EventBase &
         readonly ms?: number
         /** When the step will be retried, in epoch milliseconds. */
         readonly nextAt?: number
+        /** The error that caused the failure. */
         readonly error?: EventError
       })
     /** A workflow was suspended and released its worker. `steps` lists the steps that it is waiting for. */
     | (OfRun & {
         readonly type: 'wait'
+        /** The names of the pending steps. */
         readonly steps: readonly string[]
         /** When the run resumes automatically, in epoch milliseconds, or `null` if the wait has no deadline. */
         readonly nextAt: number | null
@@ -99,12 +118,21 @@ export type MeshEvent = EventBase &
      * A run failed permanently. Emitted for a handler's first failure, then at most once a minute. `count` is the
      * number of failures since the previous event.
      */
-    | (OfRun & { readonly type: 'failing'; readonly count: number; readonly error?: EventError })
+    | (OfRun & {
+        readonly type: 'failing'
+        /** The number of this handler's permanent failures since the previous event. */
+        readonly count: number
+        /** The error that caused the failure. */
+        readonly error?: EventError
+      })
     /** A task missed `count` occurrences between the times `from` and `to`. */
     | (OfTask & {
         readonly type: 'missed'
+        /** The number of missed occurrences. */
         readonly count: number
+        /** The first missed occurrence, in epoch milliseconds. */
         readonly from: number
+        /** The last missed occurrence, in epoch milliseconds. */
         readonly to: number
         /** A human-readable reason. Older nodes omit it. */
         readonly why?: string
@@ -115,31 +143,59 @@ export type MeshEvent = EventBase &
      */
     | (OfTask & {
         readonly type: 'late-end'
+        /** The run id. */
         readonly run: string
+        /** The attempt number, starting at 1. */
         readonly attempt: number
+        /** The outcome of the late attempt. */
         readonly ended: 'completed' | 'failed'
       })
     /** Runs are due, but no process has registered the handler `name`. `waiting` is the number of runs. */
-    | { readonly type: 'no-worker'; readonly name: string; readonly waiting: number }
+    | {
+        readonly type: 'no-worker'
+        /** The handler name. */
+        readonly name: string
+        /** The number of runs waiting for the handler. */
+        readonly waiting: number
+      }
     /**
      * The node `member` became `live`, `away` (unreachable), `gone` (presumed lost) or `removed`, as seen by the
      * node that you are watching from.
      */
     | {
         readonly type: 'member'
+        /** The member's node id. */
         readonly member: string
+        /** The id of the member's data store. */
         readonly store: string
+        /** The member's new state. */
         readonly state: 'live' | 'away' | 'gone' | 'removed'
       }
     /** A node's system clock jumped by `byMs` milliseconds. */
-    | { readonly type: 'clock-jump'; readonly byMs: number }
+    | {
+        readonly type: 'clock-jump'
+        /** The size of the jump in milliseconds. Negative if the clock moved back. */
+        readonly byMs: number
+      }
     /**
      * A node cannot store new tasks, because its disk is full, too many files are open, or its database rejects
      * writes. Emitted again with `full: false` on recovery.
      */
-    | { readonly type: 'store-full'; readonly full: boolean; readonly freeBytes: number }
+    | {
+        readonly type: 'store-full'
+        /** `true` while the node rejects new tasks. */
+        readonly full: boolean
+        /** The free storage space, in bytes. */
+        readonly freeBytes: number
+      }
     /** A node was denied entry to the mesh. `code` identifies the cause, and `line` describes it. */
-    | { readonly type: 'refused'; readonly code: string; readonly line: string }
+    | {
+        readonly type: 'refused'
+        /** A stable code for the cause, such as `SECRET_DIFFERS`. */
+        readonly code: string
+        /** A human-readable description of the cause. */
+        readonly line: string
+      }
     | EventGap
   )
 
@@ -149,6 +205,7 @@ export type MeshEvent = EventBase &
  */
 interface EventGap {
   readonly type: 'gap'
+  /** The number of dropped events, or 0 if unknown. */
   readonly count: number
 }
 
