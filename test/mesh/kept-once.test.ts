@@ -201,7 +201,7 @@ test('a node that closes goes on with its tasks while its handlers end, and what
   const stopped = closing.engine.stop(10_000)
   await bed.advance(200)
   // Whoever can choose goes elsewhere, as a load balancer does.
-  expect(closing.engine.missing).toMatch('closing')
+  expect(closing.engine.missing).toMatch('shutting down')
   expect(closing.engine.status.takesWork).toBe(false)
   await bed.done(stopped, 20_000)
   await closing.stop()
