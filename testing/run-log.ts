@@ -168,18 +168,21 @@ export class RunLog {
     const failed = (error: unknown): void => {
       for (const entry of entries) this.#end(entry, 'failed', error)
     }
+    // The run can end during the call, if the handler calls run.restart() before its first await.
+    this.#open.add(invocation)
     let result: unknown
     try {
       result = this.#current.run(invocation, call)
     } catch (error) {
+      this.#open.delete(invocation)
       failed(error)
       throw error
     }
     if (!isThenable(result)) {
+      this.#open.delete(invocation)
       completed(result)
       return result
     }
-    this.#open.add(invocation)
     return new Promise((resolve, reject) => {
       const settle = (report: () => void): void => {
         // Runs of a node that crashed meanwhile are not reported.
