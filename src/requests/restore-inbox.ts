@@ -16,6 +16,7 @@ import type { CallRequest } from '../wire/calls.ts'
 import { isHidden } from '../wire/settings.ts'
 
 const MESSAGES_MAX = 1000
+const ROUND_MAX = 2 ** 30
 const TIMESTAMP_MAX = 8.64e15
 
 /** Throws INVALID for a malformed inbox, before anything is written. */
@@ -66,12 +67,14 @@ function isNoticeFor(target: string, notice: Notice): boolean {
   if (notice.kind === 'cancel') return true
   const { kind, at, content } = notice
   if (content?.parent?.task !== target || !isTimestamp(at)) return false
-  const { parent, id = target, body = 'null' } = content
+  const { parent, id = target, body = 'null', round = 0, retriedAs = '' } = content
   if (![parent.life, parent.instant].every(Number.isFinite)) return false
   if (kind === 'sweep') return isId(parent.child)
   return (
     kind === 'child' &&
     typeof parent.child === 'string' &&
+    typeof retriedAs === 'string' &&
+    isRound(round) &&
     isId(id) &&
     typeof body === 'string' &&
     isJson(body)
@@ -80,6 +83,10 @@ function isNoticeFor(target: string, notice: Notice): boolean {
 
 function isId(value: unknown): boolean {
   return typeof value === 'string' && /^[!-~]{1,255}$/.test(value)
+}
+
+function isRound(value: number): boolean {
+  return Number.isInteger(value) && value >= 0 && value <= ROUND_MAX
 }
 
 function isTimestamp(value: unknown): boolean {
