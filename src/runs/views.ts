@@ -155,7 +155,9 @@ function viewOf(task: string, name: string, id: string, run: Run): RunView {
     endedAt: ended ? run.endedAt : null,
     retryAt: run.state === 'retrying' ? run.retryAt : null,
     ...(run.state === 'waiting' ? { wakeAt: finite(run.retryAt) } : {}),
-    ...(run.steps === undefined ? {} : { steps: stepViews(run.steps, ended, hold) }),
+    ...(run.steps === undefined || run.steps.isOnlyRetryNote
+      ? {}
+      : { steps: stepViews(run.steps, ended, hold) }),
     ...(hold === undefined ? {} : { held: holdView(hold) }),
     ...(body === undefined
       ? {}

@@ -87,6 +87,11 @@ export class Steps {
     return this.#entries.size
   }
 
+  /** The run is a child without steps. Its only entry records that its parent has retried it. */
+  get isOnlyRetryNote(): boolean {
+    return this.size === 1 && this.get('begin', NOTE.retriedAs) !== undefined
+  }
+
   values(): IterableIterator<StepEntry> {
     return this.#entries.values()
   }
@@ -321,8 +326,11 @@ export class Steps {
     const consumed = begin === undefined ? [] : messages.filter(each => !this.#isPending(each))
     const isRetained = (message: StepEntry): boolean =>
       begin !== undefined && message.body.length <= RETAINED_BYTES_MAX && !isInPieces(message)
+    const retriedAs = this.get('begin', NOTE.retriedAs)
     this.#clear(generation)
     for (const entry of kept) this.add(entry)
+    // This note describes the parent, so it applies to every generation of the child.
+    if (retriedAs !== undefined) this.add(retriedAs)
     for (const message of messages) {
       if (isForgotten(message)) this.take(message)
       else if (message.state === 'open') this.add(message)

@@ -21,7 +21,11 @@ export interface RetryHow {
 
 /** Throws if that can't be done; else returns what does it, so that a refusal changes nothing. */
 export function changeOfSteps({ steps }: Run, id: string, { payload, from, asItIs }: RetryHow): () => void {
-  if (payload === undefined && from === undefined && (asItIs !== true || steps === undefined))
+  if (
+    payload === undefined &&
+    from === undefined &&
+    (asItIs !== true || steps === undefined || steps.isOnlyRetryNote)
+  )
     return () => undefined
   if (steps === undefined || steps.version === 0)
     throw new CarillonError(
