@@ -109,7 +109,7 @@ const quickSteps: readonly Step[] = [
 ]
 
 const longSteps: readonly Step[] = [
-  { name: 'documentation site', script: ['scripts/docs.ts', 'check'], limitMinutes: 10 },
+  { name: 'documentation site', script: ['scripts/docs.mjs', 'check'], limitMinutes: 10 },
   {
     name: 'long tests that compute',
     script: vitest(...longFiles.filter(file => COMPUTING.test(file)), '--maxWorkers', '2'),

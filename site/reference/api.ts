@@ -31,7 +31,7 @@ const OPTIONS: TypeDocOptions & PluginOptions & { internalModule: string } = {
   expandParameters: true,
   parametersFormat: 'table',
   typeDeclarationFormat: 'table',
-  pageTitleTemplates: { member: '{rawName}' },
+  pageTitleTemplates: { member: ({ rawName }) => rawName.replace(/<.*/, '') },
 }
 
 const INTRODUCTION = `Start with [createNode](carillon/functions/createNode.md) and its [options](carillon/interfaces/CreateNodeOptions.md).

@@ -50,7 +50,7 @@ function section(event: ts.Type, checker: ts.TypeChecker): string {
   const tag = event.getProperty('type')!
   const { value: name } = checker.getTypeOfSymbol(tag) as ts.StringLiteralType
   const description = descriptionOf(tag.valueDeclaration!)
-  if (description === undefined) console.warn(`The event '${name}' has no comment.`)
+  if (description === undefined) throw new Error(`The event '${name}' has no comment.`)
   const rows = event
     .getProperties()
     .filter(field => field !== tag)

@@ -74,13 +74,14 @@ function roleTable(): string {
 }
 
 function section(
-  { at, summary, role, elevated, otherStatus }: Route,
+  { at, summary, description = '', role, elevated, otherStatus }: Route,
   { parameters = [], requestBody, responses }: Operation,
 ): string[] {
   return [
     `### ${code(at)}`,
     `${sentence(summary)} ${role === 'anyone' ? 'No token is required.' : `Minimum role: ${code(role)}.`}`,
     elevated === undefined ? '' : `A request ${elevated.condition} requires the ${code(elevated.role)} role.`,
+    description,
     table(
       ['Parameter', 'In', 'Type', 'Description'],
       parameters.map(each => [

@@ -37,7 +37,7 @@ function membersOf(path: string, name: string): string[] {
   ]
 }
 
-// The API and event pages need the site's dependencies, so `node scripts/docs.ts check` compares those.
+// The API and event pages need the site's dependencies, so `node scripts/docs.mjs check` compares those.
 test('the generated pages are up to date (run `npm run docs:generate`)', async () => {
   const pages = {
     ...cliPages(),

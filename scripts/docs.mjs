@@ -1,5 +1,6 @@
 /**
  * Runs the documentation tools. Their dependencies are installed into site/ on first use, so the root install stays small.
+ * This file is JavaScript so that `npm run docs` works in a fresh clone, before `npm ci` has installed Node.js 24.
  *
  *     serve      serves the manual with live reload (further arguments, such as --port, go to VitePress)
  *     generate   rewrites the generated pages under docs/reference
@@ -7,7 +8,7 @@
  *     check      type-checks site/, fails on an outdated generated page, then builds
  */
 
-import { type SpawnSyncReturns, spawnSync } from 'node:child_process'
+import { spawnSync } from 'node:child_process'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
@@ -24,7 +25,7 @@ const scripts = new Map([
 ]).get(command)
 
 if (scripts === undefined) {
-  console.error('Usage: node scripts/docs.ts serve | generate | build | check')
+  console.error('Usage: node scripts/docs.mjs serve | generate | build | check')
   process.exit(2)
 }
 
@@ -33,7 +34,7 @@ for (const script of scripts)
   exitOnFailure(spawnSync(process.execPath, script, { cwd: site, stdio: 'inherit' }))
 
 /** Installs the site's dependencies, unless the current lockfile is already installed. */
-function install(): void {
+function install() {
   const lockfile = readFileSync(join(site, 'package-lock.json'), 'utf8')
   const installed = join(site, 'node_modules', '.installed-lockfile')
   if (existsSync(installed) && readFileSync(installed, 'utf8') === lockfile) return
@@ -45,7 +46,7 @@ function install(): void {
   writeFileSync(installed, lockfile)
 }
 
-function exitOnFailure({ error, status }: SpawnSyncReturns<unknown>): void {
+function exitOnFailure({ error, status }) {
   if (error !== undefined) throw error
   if (status !== 0) process.exit(status ?? 1)
 }
