@@ -1,5 +1,5 @@
 /**
- * A model of the commit protocol for strict tasks (docs/protocols.md). It shares no code with the engine.
+ * A model of the commit protocol for strict tasks (docs/internals/raft.md). It shares no code with the engine.
  *
  * Any node may acquire the next epoch at any time, and the former holder is not notified. No step is ever forced, so the model includes
  * every partition, delay and lost response. Entries name fewer causes than in the engine, which allows more delivery orders.

@@ -1,5 +1,5 @@
 /**
- * Bugs that meshes had, found by whole simulated engines or real processes (docs/protocols.md, by the number of the trace):
+ * Bugs that meshes had, found by whole simulated engines or real processes (docs/internals/replication.md, by the number of the trace):
  * each is put back from outside, so that its scenario (sim/scenarios) can show that it would be found again.
  */
 

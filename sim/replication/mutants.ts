@@ -1,6 +1,6 @@
 /**
  * The known bugs of replication, and the hunt for them: each must be found by a checker within some seeds, and breaks a rule of
- * docs/protocols.md. A mutant is a patched method, or a flaw of the engine that the explorer stands in for; src has no switches
+ * docs/internals/simulator.md. A mutant is a patched method, or a flaw of the engine that the explorer stands in for; src has no switches
  * for them.
  */
 

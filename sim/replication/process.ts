@@ -281,7 +281,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
     this.#journal({ kind: 'delete-records', range })
   }
 
-  /** Weaker than rule 7 of docs/protocols.md, which asks for the whole list: at least two other stores have it, up or not. */
+  /** Weaker than rule 7 of docs/internals/replication.md, which asks for the whole list: at least two other stores have it, up or not. */
   #judgeCustody(range: number): void {
     const { sites, history } = this.world
     const applied = this.replication.replica(range)?.applied

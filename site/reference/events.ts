@@ -67,11 +67,15 @@ function section(event: ts.Type, checker: ts.TypeChecker): string {
 /** Finds the comment above the `type` field, or above the union member or interface that contains the field. */
 function descriptionOf(node: ts.Node): string | undefined {
   const { text } = node.getSourceFile()
-  const isMember = ts.isUnionTypeNode(node.parent)
-  const siblings = isMember ? node.parent.getChildAt(0).getChildren() : []
+  const { parent } = node
+  const isMember = ts.isUnionTypeNode(parent)
+  const siblings = isMember ? parent.getChildAt(0).getChildren() : []
   // A member's comment comes before its `|` token.
   const start = (siblings[siblings.indexOf(node) - 1] ?? node).pos
   const range = ts.getLeadingCommentRanges(text, start)?.at(-1)
   if (range !== undefined) return commentText(text.slice(range.pos, range.end))
-  return isMember || ts.isStatement(node) ? undefined : descriptionOf(node.parent)
+  // The formatter moves the first member's comment in front of a parenthesized union.
+  if (isMember && parent.types[0] === node && ts.isParenthesizedTypeNode(parent.parent))
+    return descriptionOf(parent.parent)
+  return isMember || ts.isStatement(node) ? undefined : descriptionOf(parent)
 }

@@ -1,6 +1,6 @@
 /**
  * Left runs: attempts of an engine that has closed in order, or gave back its place, while workers here were in the midst of them. Another
- * engine takes that place (docs/protocols.md, K5 to K7). Until then what the workers say is kept here, and the next engine gets it in its order, as if it
+ * engine takes that place (docs/internals/failover.md, K5 to K7). Until then what the workers say is kept here, and the next engine gets it in its order, as if it
  * had given them the runs itself.
  *
  * A run that no engine asks for is given up after a while: the owner of its task has begun it again.

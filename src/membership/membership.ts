@@ -4,7 +4,7 @@
  * only on frames arriving whole.
  *
  * The assembler starts the network with `membership.events` (or passes these calls on), and then calls `start`. See
- * docs/protocols.md, "Membership".
+ * docs/internals/membership.md.
  */
 
 import { CarillonError, invariant } from '../errors.ts'

@@ -465,7 +465,7 @@ export class Mesh implements MeshCalls {
     for (const { members } of this.ranges.replica(range)?.lists.all ?? []) yield* members
   }
 
-  /** Nobody else has what is here, and another node opens this store as soon as it is free (docs/protocols.md, K5). */
+  /** Nobody else has what is here, and another node opens this store as soon as it is free (docs/internals/failover.md, K5). */
   get isTakenUp(): boolean {
     const { stores, isKeptOnce } = this.membership.view
     const isOther = (node: string): boolean => node !== this.#ports.network.self

@@ -1,5 +1,5 @@
 /**
- * Proposals: commits the changes of strict tasks before they are applied (docs/protocols.md, "Strict tasks").
+ * Proposals: commits the changes of strict tasks before they are applied (docs/internals/raft.md).
  *
  * 1. Propose. The changes that the engine has made to drafts (store/drafts.ts) are stored as an intent, and replicated.
  * 2. Commit. Once a write quorum has the intent, one Raft entry marks the intent and the last of its changes.

@@ -1,6 +1,6 @@
 /**
  * A change is acknowledged once enough stores of the range's list have synced it, the writer included; the list and W are those
- * at the time of the acknowledgement (docs/protocols.md, rules 1 and 16). W follows from the roster, never from the stores that are live: a store
+ * at the time of the acknowledgement (docs/internals/replication.md, rules 1 and 16). W follows from the roster, never from the stores that are live: a store
  * that sees only itself acknowledges nothing (trace 3).
  *
  * `majority` needs W stores, `any` one, `up` every live store of the list, `all` every store of the list and of each former list

@@ -1,5 +1,5 @@
 /**
- * Follow-ups of another range (docs/protocols.md, rule 11). They are records of the range of the run that created them, journaled before its
+ * Follow-ups of another range (docs/internals/replication.md, rule 11). They are records of the range of the run that created them, journaled before its
  * completion, so every store that has the completion has them too. That range's owner delivers each to the owner of its own range,
  * with "create if absent", until it is acknowledged there, and then ends its record. It does so when the completion has its
  * copies, and repeats it; a new owner finds the records, and goes on. Ids are `runId/k`, so a follow-up that is delivered twice is

@@ -2,7 +2,7 @@
  * Messages of the replication plane, each of one range; many go in one frame (frames.ts). The connection identifies the sender.
  * Every answer is sent after the sync that covers what it says.
  *
- * A numbered exchange of tails serves as question, answer, offer after a start, and wish for what is missing (docs/protocols.md,
+ * A numbered exchange of tails serves as question, answer, offer after a start, and wish for what is missing (docs/internals/replication.md,
  * rule 3).
  */
 

@@ -1,5 +1,5 @@
 /**
- * Summaries between stores that are in sync (docs/protocols.md, rule 12): now and then one message for all ranges that two stores share,
+ * Summaries between stores that are in sync (docs/internals/replication.md, rule 12): now and then one message for all ranges that two stores share,
  * with a sum over both stores' state in each. The protocol does not rely on it: changes are sent until they are confirmed. It
  * finds differences that the protocol does not explain, such as two stores that each wrongly hold the other for equal. If the
  * sums differ twice in a row (once may be a change under way) digests of all these ranges are sent.

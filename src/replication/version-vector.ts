@@ -1,6 +1,6 @@
 /**
  * The version vector of a range says which changes are applied: for each actor the n up to which all are, and holes (changes below it
- * that could not be read). A change that is covered while its record is missing has ended, and was dropped (docs/protocols.md, rule 9).
+ * that could not be read). A change that is covered while its record is missing has ended, and was dropped (docs/internals/replication.md, rule 9).
  *
  * A version vector is immutable, so what is applied here, what is synced, and what each peer has confirmed may be one object in the many
  * idle ranges.

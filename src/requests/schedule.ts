@@ -214,7 +214,7 @@ export class ScheduleCalls {
 
   /**
    * A follow-up task of a run of the range `source`, in the same commit as the completion that it follows. One that
-   * belongs to another range waits in that of its run, until it is acknowledged where it belongs (docs/protocols.md, rule 11): it is returned.
+   * belongs to another range waits in that of its run, until it is acknowledged where it belongs (docs/internals/replication.md, rule 11): it is returned.
    */
   followUp(bytes: Uint8Array, source: number): LiveRecord | undefined {
     const { store, ownership } = this.#parts

@@ -5,9 +5,9 @@
  * - Acquired: every record in memory is adopted as after a start. An attempt that another node began, and may still have, is
  *   watched until its end comes or its node has gone.
  * - Released: what waits to be handed out is taken back, and what is not in the journal yet is written, so that the next owner
- *   knows what was begun. What runs goes on, and this node writes its end (docs/protocols.md, rules 4 and 15).
+ *   knows what was begun. What runs goes on, and this node writes its end (docs/internals/replication.md, rules 4 and 15).
  * - A change comes in: attempts of what has ended elsewhere are aborted; the rest is settled as always.
- * - The engine before this one has closed in order, in this place, and left attempts with the workers of other nodes (docs/protocols.md, K5 to K7): they go
+ * - The engine before this one has closed in order, in this place, and left attempts with the workers of other nodes (docs/internals/failover.md, K5 to K7): they go
  *   on here once these have said that they have them. So do attempts that clients have, however their engine has ended, and those of which it had
  *   not written the start (dispatch/roll-call.ts).
  */

@@ -22,7 +22,7 @@ export function isOver(record: TaskRecord): boolean {
 
 // --- instants
 
-/** An instant is reached, and `next` follows. False: the record has its run, since an occurrence is the same in each version (docs/protocols.md, rule 15). */
+/** An instant is reached, and `next` follows. False: the record has its run, since an occurrence is the same in each version (docs/internals/replication.md, rule 15). */
 export function openRun<R extends Run>(record: TaskRecord<R>, run: R, next: number): boolean {
   passOver(record, run.instant, next)
   record.fired++

@@ -1,6 +1,6 @@
 /**
- * The roll call: how an attempt that a client carries out gets to another engine, or over another gateway (docs/protocols.md, "Runs that outlive
- * their engine"). None of it is sent to a worker whose hello has no seat, so earlier versions never see it.
+ * The roll call: how an attempt that a client carries out gets to another engine, or over another gateway (docs/internals/failover.md,
+ * rules C1 to C9). None of it is sent to a worker whose hello has no seat, so earlier versions never see it.
  */
 
 import { type ByteReader, type ByteWriter, CorruptBytes } from '../lib/bytes.ts'

@@ -1,4 +1,4 @@
-/** Runs at clients outlive their engine (docs/protocols.md): single stories, worlds of a seed, and known bugs that the judge has to find. */
+/** Runs at clients outlive their engine (docs/internals/failover.md): single stories, worlds of a seed, and known bugs that the judge has to find. */
 
 import { describe, expect, test } from 'vitest'
 import type { BedNode } from '../mesh/bed.ts'

@@ -1,5 +1,5 @@
 /**
- * The rule of the rooms (docs/design.md): a file imports from lines above its own or from its own room. A pure
+ * The rule of the rooms (docs/internals/architecture.md): a file imports from lines above its own or from its own room. A pure
  * function over texts, so that its test can show it a made-up tree as well as the real one.
  */
 

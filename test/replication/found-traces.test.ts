@@ -1,4 +1,4 @@
-/** Traces that the explorer found, and those of reads that end late (docs/protocols.md has the list). */
+/** Traces that the explorer found, and those of reads that end late (docs/internals/replication.md). */
 
 import { expect, test } from 'vitest'
 import { batchOf, type ChangeBatch, changesOf } from '../../src/replication/change-batch.ts'

@@ -1,4 +1,4 @@
-/** Traces of stores that start again, or come, while others act (docs/protocols.md has the list): nothing is owned twice. */
+/** Traces of stores that start again, or come, while others act (docs/internals/replication.md): nothing is owned twice. */
 
 import { expect, test } from 'vitest'
 import type { Process } from '../../sim/replication/process.ts'

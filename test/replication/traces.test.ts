@@ -1,4 +1,4 @@
-/** Traces that concern replication (docs/protocols.md), each by its number, on stores that run the shipped code. */
+/** Traces that concern replication (docs/internals/replication.md), each by its number, on stores that run the shipped code. */
 
 import { describe, expect, test } from 'vitest'
 import { check } from '../../sim/replication/checkers.ts'

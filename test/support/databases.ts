@@ -38,7 +38,7 @@ export interface Database {
   readonly three?: () => Promise<Cluster>
 }
 
-/** As docs/stores.md advises: each write stays in its history until then. */
+/** As docs/databases/etcd.md advises: each write stays in its history until then. */
 const COMPACTED = { 'auto-compaction-retention': '1m' }
 
 /** By what `--store` takes. */

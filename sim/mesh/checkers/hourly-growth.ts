@@ -14,7 +14,7 @@ const GROWTH_MAX = 10
 const KEPT: readonly RegExp[] = [
   // Ended runs and answered requests, by count and age.
   /^(History|MeshRequests|RequestSpans)\b/,
-  // Each start of a store that wrote to a range stays in its context (docs/protocols.md, "Not there").
+  // Each start of a store that wrote to a range stays in its context (docs/internals/replication.md).
   /^(Actors|Context|OwnChanges)\b/,
   // The latest starts of all stores, 1000 at most, and of one store, 16.
   /^Starts\.#past$|\bhello\.starts$/,

@@ -1,6 +1,6 @@
 /**
  * The commands of the CLI as plain data: one list makes the parser, the help, the completion and the reference
- * (docs/cli.md), so they cannot differ. The code of a command is loaded only when it is called: `carillon --help` must not
+ * (docs/reference/cli), so they cannot differ. The code of a command is loaded only when it is called: `carillon --help` must not
  * open a store.
  */
 

@@ -1,5 +1,5 @@
 /**
- * Activation (docs/protocols.md, rule 4): a store that becomes owner of a range, by a view, after a restart or as a stand-in, first exchanges
+ * Activation (docs/internals/replication.md, rule 4): a store that becomes owner of a range, by a view, after a restart or as a stand-in, first exchanges
  * tails with enough stores of the range's list and of each former list that is not retired, so that every acknowledged change is
  * applied here; this may take a copy. Until then it starts no run. Without enough answers it becomes owner after a while, unsure,
  * and reports that. It goes on asking, and retires former lists all of whose stores have answered.

@@ -1,5 +1,5 @@
 /**
- * Digests of one range to the other stores of its list (docs/protocols.md, rule 12). A digest has the sender's state, and the last state that
+ * Digests of one range to the other stores of its list (docs/internals/replication.md, rule 12). A digest has the sender's state, and the last state that
  * it received from the receiver. Two stores are in sync when each is at the same version vector and knows that the other received its
  * state; then no digest is sent (sync-summary.ts covers such ranges). Otherwise one is sent each digestMs, and asks for an
  * answer, so a lost digest is made good whichever side lost it.

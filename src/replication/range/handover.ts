@@ -1,5 +1,5 @@
 /**
- * A graceful change of owner (docs/protocols.md, rule 13). The owner seals the range: it starts no run, and writes wait. It sends its last
+ * A graceful change of owner (docs/internals/replication.md, rule 13). The owner seals the range: it starts no run, and writes wait. It sends its last
  * changes, and asks the next store of the list to become owner. That store has every acknowledged change once it has applied
  * these; it becomes owner at once, and answers. The former owner then counts as not ready, and is passed over. If no answer comes
  * in time it releases the range all the same: the next store may be owner, and its answer late (trace 70). A range is sealed for

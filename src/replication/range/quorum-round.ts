@@ -51,7 +51,7 @@ export class QuorumRound {
 }
 
 /**
- * The least number of stores that has one in common with any W of the list, which may have acknowledged a change (docs/protocols.md, rule 4).
+ * The least number of stores that has one in common with any W of the list, which may have acknowledged a change (docs/internals/replication.md, rule 4).
  * A list shorter than W acknowledged nothing by majority; one store of it is asked all the same.
  */
 export function answersNeeded({ members, quorum }: Asked): number {
@@ -88,7 +88,7 @@ export function isExchanged(
 }
 
 // --- A store that holds a range whose list it is not in keeps the range until every store of the list has confirmed all that is
-// applied here (docs/protocols.md, rule 7). Only answers to the present round count, given under this store's own view: a store that answered
+// applied here (docs/internals/replication.md, rule 7). Only answers to the present round count, given under this store's own view: a store that answered
 // earlier may have deleted the range since.
 //
 // The version vector is deleted first, and synced, then the records: a version vector without records would tell others to drop theirs (trace

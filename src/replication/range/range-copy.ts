@@ -1,5 +1,5 @@
 /**
- * Copies of a range's records, in chunks with a cursor, while changes go on (docs/protocols.md, rule 8). The receiver asks for each chunk once
+ * Copies of a range's records, in chunks with a cursor, while changes go on (docs/internals/replication.md, rule 8). The receiver asks for each chunk once
  * the previous one is synced, so it sets the pace, and lost messages are asked for again.
  *
  * A chunk has all records that the sender has between two ids, and the sender's version vector as of the start of the copy. A record
@@ -259,7 +259,7 @@ function pageLike(records: readonly Uint8Array[], most: number): number {
   return bytes === 0 ? most : Math.min(most, Math.ceil((PAGE_BYTES * records.length) / bytes))
 }
 
-// --- Anti-entropy (docs/protocols.md, rule 12): digests of version vectors find missing changes. Hashes over (id, dots) of the live records, at equal
+// --- Anti-entropy (docs/internals/replication.md, rule 12): digests of version vectors find missing changes. Hashes over (id, dots) of the live records, at equal
 // version vectors, find differences that the protocol does not explain (a bad disk, a bug). They are compared only while both stores
 // stay at one version vector. Ended records are left out: each store drops them when it knows that all have their end.
 

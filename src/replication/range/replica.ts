@@ -135,7 +135,7 @@ export interface Replica {
   flush(now: number): () => void
 }
 
-// --- Overdue occurrences (docs/protocols.md, rule 14): a replica that has one, and no attempt of it, asks the owner by its view. A store that is
+// --- Overdue occurrences (docs/internals/replication.md, rule 14): a replica that has one, and no attempt of it, asks the owner by its view. A store that is
 // owner by both views is late, or has started it already; one that disowns the range has another view. Views are exchanged; if
 // the range has no owner after that, the replica becomes owner itself (trace 9).
 

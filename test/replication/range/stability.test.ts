@@ -1,4 +1,4 @@
-/** What all have of a busy range, by the word of who acts (docs/protocols.md, rule 9). */
+/** What all have of a busy range, by the word of who acts (docs/internals/replication.md, rule 9). */
 
 import { expect, test } from 'vitest'
 import { FormerLists } from '../../../src/replication/former-lists.ts'

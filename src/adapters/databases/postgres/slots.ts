@@ -224,7 +224,7 @@ function heldIn([slot, epoch, token, holder, until, silentMs, addresses, isOver]
 // the copy knows (network/addresses.ts).
 //
 // A database that has moved by a dump counts as a copy too: its nodes find each other there as before. A copy of the
-// server's files has the home of the original (docs/stores.md).
+// server's files has the home of the original (docs/databases/postgresql.md).
 
 const OIDS = `(select oid::text from pg_database where datname = current_database())
   || '/' || 'carillon.places'::regclass::oid`

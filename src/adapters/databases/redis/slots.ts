@@ -114,7 +114,7 @@ export class RedisSlots implements DatabaseSlots {
     return access === null ? undefined : String(access)
   }
 
-  /** A Redis has no home by which a copy could be known: whoever starts one says so (docs/stores.md). */
+  /** A Redis has no home by which a copy could be known: whoever starts one says so (docs/databases/redis.md). */
   async isCopy(): Promise<boolean> {
     const kept = await this.access()
     return kept !== undefined && isOfCopy(kept)
