@@ -29,6 +29,9 @@ const OPTIONS: TypeDocOptions & PluginOptions & { internalModule: string } = {
   hidePageHeader: true,
   useCodeBlocks: true,
   expandParameters: true,
+  expandObjects: true,
+  // Many defaults are prose, which must not become a code block.
+  jsDocCompatibility: { defaultTag: false },
   parametersFormat: 'table',
   typeDeclarationFormat: 'table',
   pageTitleTemplates: { member: ({ rawName }) => rawName.replace(/<.*/, '') },
@@ -78,9 +81,10 @@ function entryPoints(): Map<string, string> {
 /** Drops inheritance notes, and turns labels such as "Returns" into bold text so that each member is one search result. */
 function tidy(markdown: string): string {
   return markdown
+    .replace(/^#+ Default\n\n/gm, '**Default:** ')
     .replace(/^#+ (?:Inherited from|Overrides)\n\n(?:```[^`]*```|.+)\n*/gm, '')
     .replace(
-      /^#+ (Call Signature|Default|Deprecated|Examples?|(?:Type )?Parameters|Returns|Throws|Type Declaration)$/gm,
+      /^#+ (Call Signature|Deprecated|Examples?|(?:Type )?Parameters|Returns|Throws|Type Declaration)$/gm,
       '**$1**',
     )
     .trim()
