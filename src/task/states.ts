@@ -37,13 +37,7 @@ export type TaskState = (typeof TASK_STATES)[number]
 /** Nothing more of it runs: it is only kept, for its key or its failure. */
 export const TASK_ENDS: readonly TaskState[] = ['completed', 'cancelled', 'missed', 'dead']
 
-/**
- * queued: due, waits for a worker or for a run before it. running: handed to a worker. retrying: an attempt failed, and the
- * next has its instant. waiting: its handler sleeps, or waits for a message or for other tasks, and is entered again then. The
- * others are ends: completed; failed (no attempts left, or not retryable); cancelled; missed (no
- * node ran in time, and the policy skips it); skipped (overlap); unknown (strict: an attempt was started, and whether it
- * ended is not known).
- */
+/** All values of {@link RunState}. */
 export const RUN_STATES = [
   'queued',
   'running',

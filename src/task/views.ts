@@ -581,10 +581,7 @@ export interface StatusView {
 
 // --- The answer to "why did it run then, or not?": plain JSON, the same in the API, the CLI and HTTP.
 
-/**
- * ran, did-not-run: the instant is past, and that is what came of it. running, waiting: its run is under way, or is due and has not
- * begun. will-run, will-not-run: the instant lies ahead. unknown: what happened is no longer kept.
- */
+/** All values of {@link Verdict}. */
 export const VERDICTS = [
   'ran',
   'did-not-run',

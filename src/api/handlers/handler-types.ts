@@ -322,10 +322,10 @@ type ListedTask<H, Name> = { readonly name: Name } & ([keyof H] extends [never]
   : TaskFor<H, Name & string>)
 
 declare const NOTHING: unique symbol
-/** Lets TypeScript infer T, and takes anything. */
+/** Accepts any value, while still letting TypeScript infer `T`. */
 type Inferred<T> = [T] extends [typeof NOTHING] ? T : unknown
 
-/** A payload, where the handler can't do without and the task has none. */
+/** Makes `payload` required if the handler needs a payload and the task omits it. */
 type Needed<H, Name, Payload> = Name extends keyof H
   ? undefined extends PayloadOf<H, Name>
     ? unknown
@@ -334,7 +334,7 @@ type Needed<H, Name, Payload> = Name extends keyof H
       : unknown
   : unknown
 
-/** Where nothing is inferred a type is unknown. The first line finds `any`, which may be anything. */
+/** True if TypeScript inferred no type, which means that the property was omitted. False for `any`. */
 type IsLeftOut<Payload> = 0 extends 1 & Payload
   ? false
   : unknown extends Payload
@@ -343,7 +343,7 @@ type IsLeftOut<Payload> = 0 extends 1 & Payload
       ? true
       : false
 
-/** Of the handlers that declare a message of this name: what they take. */
+/** The value types that the handlers declare for a message with this name. */
 type Declared<H, Name> = {
   [Handler in keyof H]: H[Handler] extends (run: Run<infer _, infer Messages>) => unknown
     ? Name extends keyof Messages
@@ -357,7 +357,7 @@ type Declared<H, Name> = {
  */
 export type MessageFor<H, Name> = [Declared<H, Name>] extends [never] ? unknown : Declared<H, Name>
 
-/** Any text, beside which the known names stay apart. */
+/** Any string. This type keeps editor suggestions for the known handler names. */
 type AnyName = string & {}
 
 type KnownTask = {

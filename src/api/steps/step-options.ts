@@ -40,7 +40,7 @@ export type KeptResult<T> = T extends { toJSON(): infer Json }
       ? { [Key in keyof T]: KeptResult<T[Key]> }
       : T
 
-/** A mapped array is resolved at once, which never ends for a type that holds itself, as those of JSON do. */
+/** The type of an array after JSON serialisation. Only tuples are mapped, because a mapped recursive array type never resolves. */
 type KeptList<T extends readonly unknown[]> = number extends T['length']
   ? T extends unknown[]
     ? Array<KeptResult<T[number]>>
