@@ -74,7 +74,13 @@ export class Children {
     const isDead =
       run?.state === 'failed' && dead !== undefined && dead.definition.policy.guarantee !== 'at-most-once'
     const end = childNotice(id, (run?.state ?? 'unknown') as RunEnd, run?.body ?? NO_BODY)
-    const notice: ChildNotice = { parent, id, ...end, ...(isDead ? { isDead } : {}), isAnswer: true }
+    const notice: ChildNotice = {
+      parent,
+      id,
+      ...end,
+      ...(isDead ? { isDead, round: run.retryRound } : {}),
+      isAnswer: true,
+    }
     return writeNotice('child', parent.task, `${id} answer ${parent.life}`, this.#parts.now(), notice)
   }
 
