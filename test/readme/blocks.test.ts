@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { ROOT } from '../house/source.ts'
 import { allBlocksOf, type Block, blocksOf, runBlock } from './blocks.ts'
-import { ENTRIES, EXCERPT, isGuide, NEEDS_PROCESS, programsOf } from './guide-programs.ts'
+import { ENTRIES, EXCERPT, isGuide, NEEDS_PROCESS, namedProgramsOf, programsOf } from './guide-programs.ts'
 import { textOf, WRITTEN_PAGES } from './pages.ts'
 
 /** What the kit has not: a real shell, a database, nodes and clients over a real network, files of handlers. Other tests have these. */
@@ -21,7 +21,7 @@ const guides = WRITTEN_PAGES.filter(isGuide).flatMap(page =>
 const virtual = [...here, ...guides.filter(({ block }) => !NEEDS_PROCESS.test(block.code))]
 
 test('the pages have programs, and most of them run here', () => {
-  expect(blocks.length - here.length).toBe(5)
+  expect(blocks.length - here.length).toBe(1)
   expect(virtual.length).toBeGreaterThanOrEqual(50)
   expect(here.map(({ page }) => page)).toContain('README.md')
 })
@@ -41,7 +41,10 @@ test.each(virtual)('the program at $page:$block.line does what it says', async (
 test('the programs in TypeScript are right by its strict rules', () => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-blocks-'))
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
-  for (const { page, block } of [...blocks, ...guides]) {
+  const named = WRITTEN_PAGES.filter(isGuide).flatMap(page =>
+    namedProgramsOf(textOf(page)).map(block => ({ page, block })),
+  )
+  for (const { page, block } of [...blocks, ...guides, ...named]) {
     const name = `${page.replace(/\W/g, '-')}-${block.line}.mts`
     if (block.language === 'ts') writeFileSync(join(folder, name), `${block.code}\nexport {}\n`)
   }

@@ -17,6 +17,7 @@ import { allBlocksOf, type Block, compare } from './blocks.ts'
 export const ENTRIES: Readonly<Record<string, string>> = {
   carillon: join(ROOT, 'src/index.ts'),
   'carillon/guard': join(ROOT, 'src/guard/index.ts'),
+  'carillon/http': join(ROOT, 'src/api/http-client.ts'),
   'carillon/outbox': join(ROOT, 'src/outbox/index.ts'),
   'carillon/shared': join(ROOT, 'src/frameworks/shared-node.ts'),
   'carillon/testing': join(ROOT, 'testing/index.ts'),
@@ -25,13 +26,14 @@ export const ENTRIES: Readonly<Record<string, string>> = {
 /** Excerpts that need a web framework, Zod or Docker, or that only declare a type. */
 export const EXCERPT = /\bapp\.use\(|carillon\/(?:fastify|nest)|\bz\.object|run: 'container'|^declare module/
 /** Examples that need threads, sockets or node options that the test mesh lacks. */
-export const NEEDS_PROCESS = /handlerAt|relayOutbox|sharedNode|labels:|'node:(?:http|timers)/
+export const NEEDS_PROCESS =
+  /handlerAt|relayOutbox|sharedNode|labels:|commands:|const first = await createNode|\.dashboard\(|'node:(?:http|timers)/
 
 const CLOSE = /^await (?:node|mesh)\.close\(\)$/m
 const PRINT_JSON = "console.log = (...values) => process.stdout.write(JSON.stringify(values) + '\\n')\n"
 
 export function isGuide(page: string): boolean {
-  return page.startsWith('docs/guides/')
+  return /^docs\/(?:guides\/|operations\/|tutorials\/first-task)/.test(page)
 }
 
 export function programsOf(markdown: string): Block[] {
@@ -47,6 +49,12 @@ export function programsOf(markdown: string): Block[] {
       const end = CLOSE.exec(program)?.index ?? program.length
       return { ...block, code: program.slice(0, end) + block.code + program.slice(end) }
     })
+}
+
+/** The named files that import Carillon. Terminal sessions or other programs execute them. */
+export function namedProgramsOf(markdown: string): Block[] {
+  const files = filesOf(markdown).map(({ text }) => text)
+  return allBlocksOf(markdown).filter(({ code }) => files.includes(code) && code.includes("from 'carillon"))
 }
 
 /** Runs a program in its own process, next to the files that its page shows. Returns the number of printed values that were compared. */

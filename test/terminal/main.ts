@@ -4,10 +4,11 @@
  * empty folder. The package is the packed one, installed as a user installs it. Needs tmux (`apt-get install tmux`).
  *
  * A `carillon up` stays, in a terminal of its own, until the next one or the end of its page; then Ctrl-C ends it.
+ * To check only some pages, pass their paths as arguments.
  */
 
 import { execFile } from 'node:child_process'
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { promisify } from 'node:util'
@@ -44,6 +45,11 @@ process.exit(failures.length === 0 && compared > 0 ? 0 : 1)
 
 async function main(): Promise<void> {
   const bin = await install()
+  // The programs of a page are ES modules that import the installed package.
+  const work = join(scratch, 'work')
+  mkdirSync(work)
+  symlinkSync(join(bin, '..', 'lib', 'node_modules'), join(work, 'node_modules'))
+  writeFileSync(join(work, 'package.json'), '{ "type": "module" }\n')
   const path = [bin, dirname(process.execPath), process.env.PATH].join(delimiter)
   const environment = { PATH: path, HOME: scratch, LANG: 'C.UTF-8', TZ: 'UTC', NO_COLOR: '1' }
   const open = async (name: string): Promise<Terminal> => {
@@ -52,11 +58,11 @@ async function main(): Promise<void> {
     return terminal
   }
   const [user, daemon, project] = [await open('user'), await open('daemon'), await open('project')]
-  for (const page of PAGES) {
+  for (const page of process.argv.length > 2 ? process.argv.slice(2) : PAGES) {
     const markdown = textOf(page)
     const steps = stepsOf(markdown).filter(({ command }) => !ELSEWHERE.some(([other]) => other.test(command)))
     if (steps.length === 0) continue
-    const folder = join(scratch, 'work', page)
+    const folder = join(work, page)
     mkdirSync(folder, { recursive: true })
     for (const { name, text } of filesOf(markdown)) writeFileSync(join(folder, name), text)
     for (const terminal of [user, daemon]) await terminal.type(`cd '${folder}'`, LIMIT_MS)

@@ -36,7 +36,9 @@ export function stepsOf(markdown: string): Step[] {
 
 export function filesOf(markdown: string): ShownFile[] {
   return blocksOf(markdown).flatMap(({ lines }) => {
-    const name = /^(?:\/\/|#) ([\w./-]+\.(?:ts|js|mjs|json)|[\w-]*crontab)$/.exec(lines[0] ?? '')?.[1]
+    const name = /^(?:\/\/|#) ([\w./-]+\.(?:ts|js|cjs|mjs|json|yaml)|[\w-]*crontab)$/.exec(
+      lines[0] ?? '',
+    )?.[1]
     return name === undefined ? [] : [{ name, text: `${lines.join('\n')}\n` }]
   })
 }

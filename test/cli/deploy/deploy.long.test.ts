@@ -1,6 +1,6 @@
 /**
- * docs/deploy.md, as far as it runs without a container engine, a cluster and a running systemd: a project is made by a built Carillon, and
- * what its files and that page say is run as plain processes.
+ * The deployment guides, as far as they run without a container engine, a cluster and a running systemd: a project is made by a built Carillon, and
+ * what its files and those guides say is run as plain processes.
  */
 
 import { spawnSync } from 'node:child_process'
@@ -89,9 +89,10 @@ async function containersOf(hosts: readonly string[]): Promise<Containers> {
   return containers
 }
 
-/** The block of the page that has these words. */
+/** The first code block of the guides that contains these words. */
 function block(words: string): string {
-  const blocks = [...textOf('docs/deploy.md').matchAll(/^```\w+\n(.*?)^```$/gms)]
+  const guides = textOf('docs/tutorials/three-nodes.md') + textOf('docs/operations/systemd-and-pm2.md')
+  const blocks = [...guides.matchAll(/^```\w+\n(.*?)^```$/gms)]
   return blocks.find(([, code]) => code?.includes(words))?.[1] ?? expect.fail(`no block has ${words}`)
 }
 
