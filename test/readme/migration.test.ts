@@ -1,11 +1,16 @@
 import { expect, test } from 'vitest'
 import { optionHint } from '../../src/task/options/hints.ts'
-import { textOf } from './pages.ts'
+import { carillon } from '../cli/fake-node.ts'
+import { filesOf } from '../cli/imports/dry-run.ts'
+import { PAGES, textOf } from './pages.ts'
 
-/** Task options of others, and ours, as the page has them side by side. */
-const rows = [...textOf('docs/coming-from.md').matchAll(/^\| (`[^|]+) \| `(\w+)` \|/gm)].flatMap(
-  ([, theirs = '', ours = '']) =>
-    [...theirs.matchAll(/`([\w.]+)`/g)].map(([, word = '']) => ({ word, ours })),
+const text = PAGES.filter(page => page.startsWith('docs/migration/'))
+  .map(page => textOf(page))
+  .join('\n')
+
+/** Other schedulers' options and their Carillon equivalents, from the tables of the migration pages. */
+const rows = [...text.matchAll(/^\| (`[^|]+) \| `(\w+)` \|/gm)].flatMap(([, theirs = '', ours = '']) =>
+  [...theirs.matchAll(/`([\w.]+)`/g)].map(([, word = '']) => ({ word, ours })),
 )
 const answered = rows.filter(({ word, ours }) => word !== ours && optionHint(word, 5) !== undefined)
 
@@ -18,3 +23,19 @@ test.each(answered)('the page and the error about $word lead to the same option'
   const said = { keep: 'after the retention period', limit: 'set it on the handler' }[ours]
   expect(optionHint(word, 5)).toContain(said ?? ours)
 })
+
+test.each(['kubernetes', 'eventbridge', 'systemd'])(
+  'the %s example imports the documented task',
+  async source => {
+    const page = textOf(`docs/migration/${source}.md`)
+    const files = [...page.matchAll(/^```\w+\n(# (\S+)\n[^`]+)```$/gm)]
+    const paths = filesOf(Object.fromEntries(files.map(([, content, name]) => [name, content])))
+    const words = /^carillon (.+)$/m.exec(page)?.[1]?.split(' ') ?? []
+    const { out, code } = await carillon(
+      words.map(word => paths.find(path => path.endsWith(`/${word}`)) ?? word),
+    )
+    const options: unknown = JSON.parse(/^```json\n([^`]+)```$/m.exec(page)?.[1] ?? '')
+    expect(code).toBe(0)
+    expect(JSON.parse(out).tasks).toMatchObject([{ options }])
+  },
+)

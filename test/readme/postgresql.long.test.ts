@@ -1,4 +1,4 @@
-/** The program of docs/postgresql.md as it stands there, over a server with TLS, in each way that the page names. */
+/** Runs the program of the PostgreSQL tutorial with each documented TLS setting. */
 
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -12,7 +12,8 @@ import { hasPostgres, PostgresServer, serverUser } from '../support/postgres-ser
 import { blocksOf } from './blocks.ts'
 import { textOf } from './pages.ts'
 
-const PAGE = textOf('docs/postgresql.md')
+const TUTORIAL = textOf('docs/tutorials/postgresql.md')
+const PAGE = textOf('docs/databases/postgresql.md')
 const OWN_NAME = join(import.meta.dirname, '../support/own-name.ts')
 
 describe.runIf(hasPostgres).concurrent('the program of three instances', () => {
@@ -22,7 +23,7 @@ describe.runIf(hasPostgres).concurrent('the program of three instances', () => {
 
   beforeAll(async () => {
     directory = mkdtempSync(join(tmpdir(), 'carillon-tls-'))
-    writeFileSync(file('app.mts'), blocksOf(PAGE)[0]?.code as string)
+    writeFileSync(file('app.mts'), blocksOf(TUTORIAL)[0]?.code as string)
     const certify = (name: string, ...more: string[]): unknown =>
       execFileSync(
         'openssl',
