@@ -60,3 +60,22 @@ test.each([{ retriedAs: null }, { retriedAs: 1 }, { round: -2 }, { round: 0.5 },
     await expect(restoring.then(() => mesh.advance('1s'))).rejects.toMatchObject({ code: 'INVALID' })
   },
 )
+
+test('a child that replaces a cancelled one keeps its steps when it is retried', async () => {
+  const charged: string[] = []
+  const mesh = await meshOf({
+    handlers: {
+      parent: (run: Run) => run.all([{ name: 'child', retry: false }]),
+      child: async (run: Run) => {
+        await run.step('charge', () => void charged.push(run.taskId))
+        if (run.attempt < 3) throw new Error('broken')
+      },
+    },
+  })
+  await mesh.node.schedule({ id: 'a', name: 'parent', retry: { kind: 'fixed', base: '1m', max: 6 } })
+  await mesh.advance('10s')
+  await mesh.node.cancel(charged[0] as string)
+  await mesh.advance('10m')
+  expect(await mesh.node.runs('a')).toMatchObject([{ state: 'completed', attempt: 4 }])
+  expect(charged).toHaveLength(2)
+})

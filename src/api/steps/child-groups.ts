@@ -23,7 +23,7 @@ import {
   wantedOf,
 } from '../../task/steps/entries.ts'
 import { firstKey, groupOfChild, keyOf, numbered } from '../../task/steps/keys.ts'
-import { againNote, noted } from '../../task/steps/notes.ts'
+import { againNote, noted, noteOf, substituteNote } from '../../task/steps/notes.ts'
 import type { Steps } from '../../task/steps.ts'
 import { FOLLOW_UPS_MAX } from '../../wire/worker-protocol.ts'
 import { optionsOf } from '../call-options.ts'
@@ -172,7 +172,9 @@ export class ChildGroups {
       const { key: dead, round } = this.#dead.get(ids[i] as string) ?? {}
       if (dead === undefined) return this.#host.child(task, `${prefix}${n}`, `${all}/${n}`)
       const group = groupOfChild(dead)
-      const again = `${this.#prefixOf(group)}${dead.slice(group.length + 1)}`
+      const again =
+        noteOf<string>(this.#steps, substituteNote(dead)) ??
+        `${this.#prefixOf(group)}${dead.slice(group.length + 1)}`
       firstKeys[n] = dead
       firstIds[n] = again
       notes.push(noted(this.#steps, againNote(dead), `${all}/${n}`))
@@ -322,8 +324,12 @@ export class ChildGroups {
         if (!this.#isKept(child)) {
           // `tries` is the retry round of the failure plus one, or 0 if the child cannot be retried.
           const end = this.#steps.get('child', keyOfChild(child))
-          if (end !== undefined && end.tries > 0)
-            this.#dead.set(id, { key: again?.[child.n] ?? end.key, round: end.tries - 1 })
+          if (end === undefined || end.tries === 0) continue
+          const isSubstitute = noteOf(this.#steps, substituteNote(end.key)) !== undefined
+          this.#dead.set(id, {
+            key: isSubstitute ? end.key : (again?.[child.n] ?? end.key),
+            round: end.tries - 1,
+          })
           continue
         }
         known.set(id, child)

@@ -25,7 +25,7 @@ import {
   wantedOf,
 } from '../../task/steps/entries.ts'
 import { groupOfChild } from '../../task/steps/keys.ts'
-import { againNote, NOTE, noted, noteOf } from '../../task/steps/notes.ts'
+import { againNote, NOTE, noted, noteOf, substituteNote } from '../../task/steps/notes.ts'
 import { Steps } from '../../task/steps.ts'
 import { isOver, requeue, retryByHand } from '../../task/transitions.ts'
 import type { WireError } from '../../wire/frame.ts'
@@ -124,6 +124,13 @@ export class Children {
     // One that has failed by its child needs no other one if that was tried again with success.
     const isMended = ok && isSetAside(group)
     if (!isMended && group.state !== 'open') return true
+    if (
+      isDead &&
+      key === parent.child &&
+      id !== undefined &&
+      wantedOf(group).again?.[numberIn(group, key)] !== undefined
+    )
+      this.#give(run, noted(steps, substituteNote(key), id))
     const lack = steps.lack(0, Buffer.byteLength(body ?? ''))
     const told = lack === undefined ? body : tooLarge(`already stores ${lack}`)
     this.#give(run, {
@@ -185,6 +192,10 @@ export function lacksFailure(request: LiveRecord, child: LiveRecord): boolean {
   return round < failedRound || (round === failedRound && !isOver(child))
 }
 
+function numberIn(group: StepEntry, child: string): number {
+  return Number(child.slice(group.key.length + 1))
+}
+
 /** The tasks that stand for a child: its own; or the one that asks for a failed one, and that. */
 function idsOf({ prefix, again }: ChildrenWanted, n: number): string[] {
   const [own, failed] = [`${prefix}${n}`, again?.[n]]
@@ -199,8 +210,7 @@ function isChildOf(
   key: string,
   id: string,
 ): boolean {
-  if (group.state === 'open')
-    return idsOf(wantedOf(group), Number(key.slice(group.key.length + 1))).includes(id)
+  if (group.state === 'open') return idsOf(wantedOf(group), numberIn(group, key)).includes(id)
   return id.startsWith(
     childrenHead(runIdOf(record.id, record.life, record.firstLife, instant), steps.generation),
   )

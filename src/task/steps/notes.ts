@@ -69,6 +69,11 @@ export function againNote(child: string): string {
   return `/again ${child}`
 }
 
+/** Stores the id of a task that ran in place of a failed child, and has failed too. The next attempt retries this task. */
+export function substituteNote(child: string): string {
+  return `/substitute ${child}`
+}
+
 /** Why a run is held, and by whom. */
 export interface Hold extends Omit<HoldView, 'text'> {
   /** Handlers that it is held with: they need not be entered again. */
