@@ -1,6 +1,6 @@
 /**
- * The one error class of Carillon. Callers branch on `code`, which is stable; people read `message`, which says
- * what was wrong, with which value, and what to do. Each code has a line in docs/reference/errors.md.
+ * The values of `CarillonError.code`, which identify the kind of error. Codes are stable across releases, so
+ * test the code instead of the message. docs/reference/errors.md describes each code.
  */
 
 export type ErrorCode =
@@ -212,7 +212,7 @@ export class CarillonError extends Error {
   readonly code: ErrorCode
   /** For `INVALID` errors, the path of the rejected argument, such as `retry.max`. */
   readonly field: string | undefined
-  /** For `NOT_OWNER` errors, the node that owns the task, if the responding node knows the owner. */
+  /** The node that is currently responsible for the task, if known. Set only on `NOT_OWNER` errors. */
   readonly owner: string | undefined
 
   constructor(

@@ -29,9 +29,9 @@ export const ALERT_KINDS = [
 ] as const
 export type AlertKind = (typeof ALERT_KINDS)[number]
 
-/** A stored alert, with defaults applied. */
+/** The stored settings of an alert: which problems to report, and where to send the message. */
 export interface Alert {
-  /** The kinds of incident to report. */
+  /** The kinds of problem that fire the alert, such as `'failed'` or `'late'`. */
   readonly on: readonly AlertKind[]
   /** Limits `failed`, `late` and `never-ran` incidents to these handlers. `undefined` means all handlers. */
   readonly handlers?: readonly string[] | undefined
@@ -39,11 +39,14 @@ export interface Alert {
   readonly url?: string | undefined
   /** The shell command that delivers the alert. */
   readonly command?: string | undefined
-  /** The start delay that triggers a `late` incident, in milliseconds. */
+  /**
+   * The alert fires when a run starts more than this many milliseconds after its scheduled time (a `late`
+   * incident).
+   */
   readonly lateMs: number
   /** How long a run must be overdue to trigger a `never-ran` incident, in milliseconds. */
   readonly neverRanMs: number
-  /** The number of new dead tasks that triggers a `dead` incident. */
+  /** The alert fires when this many more tasks have failed permanently (a `dead` incident). */
   readonly dead: number
   /** The clock skew that triggers a `clock` incident, in milliseconds. */
   readonly skewMs: number

@@ -16,17 +16,17 @@ export interface AlertOptions {
    */
   readonly url?: string | undefined
   /**
-   * A shell command that delivers the alert. A node's `commands` option must allow it. The command receives the
-   * message in environment variables such as `CARILLON_ALERT_TEXT`.
+   * A shell command that delivers the alert. The command must be allowed by the `commands` option of
+   * `createNode()`. The command receives the message in environment variables such as `CARILLON_ALERT_TEXT`.
    */
   readonly command?: string | undefined
   /**
-   * The kinds of incident to report.
+   * The kinds of problem that fire the alert, such as `'failed'` or `'late'`.
    * @default all kinds
    */
   readonly on?: readonly AlertKind[] | undefined
   /**
-   * Limits incidents about runs to these handlers.
+   * Reports failed, late and overdue runs only for the handlers with these names.
    * @default all handlers
    */
   readonly handlers?: readonly string[] | undefined
@@ -41,7 +41,7 @@ export interface AlertOptions {
    */
   readonly neverRan?: Duration | undefined
   /**
-   * Reports a `dead` incident when the number of dead tasks grows by this amount.
+   * Fires the alert when this many more tasks have failed permanently (a `dead` incident).
    * @default 10
    */
   readonly dead?: number | undefined

@@ -52,7 +52,7 @@ export interface CreateNodeOptions<H> {
   readonly capture?: 'console' | undefined
   /**
    * How long finished runs stay in the run history. Pass a duration such as `'14d'`, or an object such as
-   * `{ failures: '90d', runs: 1000 }`. Hourly run counts are retained as long as failures.
+   * `{ failures: '90d', runs: 1000 }`. The `failures` period also applies to the hourly statistics of runs.
    * @default 3 days, or 30 days for failures, up to 128 MiB in total.
    */
   readonly keep?: KeepRunsOptions | Duration | undefined
@@ -205,8 +205,8 @@ export interface CreateNodeOptions<H> {
   readonly network?: 'local' | 'lan' | 'wan' | undefined
   /**
    * Receives warnings, such as a permanently failed run, a missing handler or an unreachable replica. Each
-   * problem is logged once, as one line, unless you listen for the matching event. Pass `false` to disable
-   * warnings.
+   * problem is logged once, as one line. A problem is not logged if you handle its event with `node.on()`.
+   * Pass `false` to disable warnings.
    * @default Writes to stderr.
    */
   readonly log?: false | ((line: string) => void) | undefined
@@ -231,8 +231,9 @@ export interface KeepRunsOptions {
    */
   readonly failures?: Duration | undefined
   /**
-   * How many successful runs to record per handler per hour. Beyond this number, 20 runs per minute are
-   * recorded and the rest are only counted. Pass 0 to record no successful runs.
+   * How many successful runs to record per handler per hour. After that many, the history stores a sample of
+   * 20 runs per minute, and the other runs appear only in the statistics. Pass 0 to record no successful
+   * runs.
    * @default 5000
    */
   readonly runs?: number | undefined
@@ -305,8 +306,8 @@ export interface MeshOptions {
 export interface CreateClientOptions<H> {
   /**
    * The `host:port` addresses of one or more nodes, from which the client discovers the other nodes.
-   * `'local'` and `'mdns'` work as in `createNode()`. Alternatively, pass a single join token, which is valid
-   * for one start of the client.
+   * `'local'` and `'mdns'` work as in `createNode()`. Alternatively, pass a single join token, which works
+   * only once, so a restarted client needs a new token.
    */
   readonly join: readonly string[]
   /**

@@ -56,14 +56,17 @@ export type Handler<Payload = any, Result = unknown> = (run: Run<Payload, any>) 
  */
 // biome-ignore lint/suspicious/noExplicitAny: a handler of any payload is a handler
 export type BatchHandler<Payload = any> = (runs: ReadonlyArray<Run<Payload, any>>) => unknown
-/** Handler options in which `batch` is required. */
+/** The options of a batch handler, which receives several runs in one call. The `batch` option is required. */
 export type BatchHandlerOptions = HandlerOptions & { readonly batch: NonNullable<HandlerOptions['batch']> }
 
 /** Handler functions, keyed by the `name` that tasks use to refer to them. */
 export type Handlers = Readonly<Record<string, Handler>>
 /** Mesh-wide rate and concurrency limits, keyed by handler name. */
 export type NamedLimits = Readonly<Record<string, LimitOptions | readonly LimitOptions[]>>
-/** The default handler type. Any task name is accepted, and payloads and results are not type-checked. */
+/**
+ * The type used when you pass no `handlers` to `createNode()`. Any task name is accepted, and payloads and
+ * results are not type-checked.
+ */
 export type NoHandlers = Record<never, never>
 
 /** Maps a list of task definitions to the list of {@link Task} handles that `schedule()` returns. */
@@ -119,8 +122,9 @@ export interface Task<Result = unknown> {
    */
   readonly status: 'created' | 'replaced' | 'exists'
   /**
-   * Set if the recurring task has already reached its `max` runs or its `end` date. The task is not
-   * restarted, and `status` is `'exists'`.
+   * `true` if you scheduled a recurring task again, for example at startup, after the task with that id had
+   * already reached its `max` runs or its `end` date. The call does not restart the task, and `status` is
+   * `'exists'`.
    */
   readonly ended?: true
   /** The number of replicas that had stored the task when `schedule()` resolved. */
@@ -434,8 +438,8 @@ export interface Node<H = NoHandlers> extends CommonCalls {
    */
   readonly monitor: OpenMonitor | undefined
   /**
-   * The slot number that this process claimed, starting at 1, or `undefined` if the `slots` option is not
-   * set.
+   * This process's number among the processes that share a data directory or database through the `slots`
+   * option, starting at 1. `undefined` if that option is not set.
    */
   readonly slot: number | undefined
   /** The `host:port` at which other nodes reach this node, or `undefined` for a standalone node. */
@@ -539,5 +543,5 @@ export interface Client<H = NoHandlers>
   }): Promise<void>
 }
 
-/** A schedule that refers to a calendar through `except` or `only`. */
+/** A schedule whose `except` or `only` option names a calendar, such as a list of holidays. */
 export type WithCalendars = { readonly except: string | readonly string[] } | { readonly only: string }

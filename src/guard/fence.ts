@@ -19,7 +19,10 @@ export interface KeyedRun {
 export interface FencedRun {
   /** The task's id. Fencing tokens can be compared only within one task. */
   readonly taskId: string
-  /** The fencing token, which increases with every attempt. `undefined` is rejected with `INVALID`. */
+  /**
+   * The fencing token, which increases with every attempt. At-least-once tasks have no token, so functions
+   * that need the token reject their runs with `INVALID`.
+   */
   readonly fence: string | number | bigint | undefined
 }
 

@@ -30,7 +30,7 @@ export interface FetchOnceOptions extends RequestInit {
    */
   readonly timeout?: Duration | undefined
   /**
-   * How long after the first request a retry may start. Pass 0 to disable retries.
+   * How long to keep retrying a failed request, measured from the first request. Pass 0 to disable retries.
    * @default '1m'
    */
   readonly repeatFor?: Duration | undefined
@@ -41,9 +41,14 @@ export interface FetchOnceOptions extends RequestInit {
   readonly fetch?: typeof globalThis.fetch | undefined
 }
 
-/** A handler's `run` or a step's context. */
+/**
+ * The first argument of `fetchOnce()`: the `run` that a handler receives, or the context that a `run.step()`
+ * callback receives.
+ */
 interface SendingRun extends KeyedRun {
+  /** Aborts the HTTP request, for example when the run is cancelled or times out. */
   readonly signal: AbortSignal
+  /** The run's fencing token, if any, which is sent in the `Fencing-Token` header. */
   readonly fence?: string | undefined
 }
 

@@ -28,8 +28,8 @@ import { KEY_LENGTH_MAX } from './fence.ts'
 /** Options for {@link guardTables}. */
 export interface GuardTablesOptions {
   /**
-   * How long to retain a row after its last use. Choose a period longer than any retry, because a run whose
-   * row was deleted repeats its work.
+   * How long to retain the rows in which `once()` and `latest()` record a run's writes, measured from a row's
+   * last use. A run that is retried after its row was deleted repeats its work.
    * @default '30 days'
    */
   readonly keep?: Duration | undefined
@@ -43,7 +43,8 @@ export interface GuardTablesOptions {
 /** A handle to the hourly clean-up that {@link guardTables} starts. */
 export interface GuardTables {
   /**
-   * Stops deleting expired rows, after the current batch. The clean-up also stops when the node closes.
+   * Stops the hourly deletion of expired rows from the tables of `once()` and `latest()`. A deletion in
+   * progress finishes its current batch. The clean-up also stops when the node closes.
    * @example
    * ```ts
    * const tables = await guardTables(node, pool)

@@ -24,7 +24,9 @@ import type {
 import type { EventFilter, MeshEvent } from '../wire/events.ts'
 import type { RetryChange } from './contract.ts'
 
-/** The methods shared by nodes, mesh clients and HTTP clients. */
+/**
+ * The methods that are available on the results of `createNode()`, `createClient()` and `createHttpClient()`.
+ */
 export interface CommonCalls {
   /**
    * Returns a pending, running, paused or dead task by its id, or `null` if there is no such task.
@@ -99,8 +101,8 @@ export interface CommonCalls {
   resume(id: string, options?: ChangeOptions): Promise<boolean>
   /**
    * Skips occurrences of a recurring task. `at` is a time, a day or a range of days, and defaults to the next
-   * occurrence. A string without a UTC offset uses the task's time zone. Skips survive deploys. Rejects with
-   * `INVALID` if the task has no occurrence at that time.
+   * occurrence. A string without a UTC offset uses the task's time zone. The occurrences stay skipped if a
+   * deploy schedules the task again. Rejects with `INVALID` if the task has no occurrence at that time.
    * @example
    * await node.skip('nightly-report', '2030-12-24..2030-12-31')
    */
@@ -147,13 +149,15 @@ export interface CommonCalls {
    */
   freeze(options: FreezeOptions): Promise<FreezeView>
   /**
-   * Reports whether all nodes have confirmed the freeze, and which runs are still in flight.
+   * Reports the progress of `freeze()`: whether all nodes have stopped starting runs, and which runs are
+   * still in flight.
    * @example
    * const { isStill, running } = await node.frozen()
    */
   frozen(options?: CallOptions): Promise<FreezeProgress>
   /**
-   * Ends the freeze now. Each task's `misfire` policy decides whether its missed occurrences run.
+   * Lets all nodes start runs again after `freeze()`. Each recurring task's `misfire` option decides whether
+   * the task catches up on the runs that it missed.
    * @example
    * await node.thaw()
    */
@@ -184,8 +188,9 @@ export interface CommonCalls {
   token(options?: TokenOptions): Promise<string>
   /**
    * Permanently removes an unreachable member from the mesh. Tasks that have no replica on another member are
-   * lost. Pass a store id or its prefix to remove one store. Pass a node's name, id or id suffix to remove all its
-   * unreachable stores.
+   * lost. Identify the member by its node name, its node id or the end of that id. If the node has several
+   * data directories or database slots, all unreachable ones are removed. To remove just one, pass its
+   * `store` id from `status().mesh.stores`, or a prefix of that id.
    *
    * Rejects with `NOT_FOUND` if no member matches, or with `CONFLICT` if the member is live.
    * @example
@@ -196,8 +201,8 @@ export interface CommonCalls {
     options?: CallOptions,
   ): Promise<ReadonlyArray<{ readonly store: string; readonly node: string }>>
   /**
-   * Shows how the hash ranges are distributed among the nodes. With a task id, also shows that task's owner and
-   * replicas.
+   * Shows how the tasks are sharded across the nodes. With a task id, also shows which node schedules that
+   * task and which nodes store a copy.
    * @example
    * const { range } = await node.ring('nightly-report')
    */
@@ -215,7 +220,10 @@ export interface CommonCalls {
 /** Options for `retry()`. */
 export type RetryRunOptions = ChangeOptions & RetryChange
 
-/** The result of `retry()` with `dryRun`. Steps are listed in the order in which they finished. */
+/**
+ * A preview of which workflow steps a retry would repeat, returned by `retry()` with `dryRun`. Steps are
+ * listed in the order in which they finished.
+ */
 export interface RetryPlan {
   /** The id of the run that would be retried. */
   readonly run: string
@@ -279,7 +287,8 @@ export interface Calendars {
 /** Options for `skip()`. */
 export interface SkipOptions extends ChangeOptions {
   /**
-   * Cancels the skip, so the occurrence runs. Without `at`, cancels all of the task's skips.
+   * Reverses an earlier `skip()` call, so that the task runs at that time after all. If you pass no time, all
+   * of the task's `skip()` calls are reversed.
    * @default false
    */
   readonly undo?: boolean | undefined
@@ -292,7 +301,7 @@ export interface SkipOptions extends ChangeOptions {
 
 /** Options that every call accepts. */
 export interface CallOptions {
-  /** Aborts the call. The operation may still take effect. */
+  /** Stops waiting for the call's response. The operation is not rolled back and may still take effect. */
   readonly signal?: AbortSignal | undefined
 }
 
@@ -309,27 +318,27 @@ export interface ChangeOptions extends CallOptions {
 /** Options for `backfill()`. */
 export interface BackfillOptions extends CallOptions {
   /**
-   * The inclusive start of the range, as a time (`'2030-01-24'`) or a duration before now (`'7d'`). A string
-   * without a UTC offset uses the task's time zone.
+   * The inclusive start of the period to backfill, as a time (`'2030-01-24'`) or a duration before now
+   * (`'7d'`). A string without a UTC offset uses the task's time zone.
    */
   readonly since: Instant
   /**
-   * The inclusive end of the range. A date includes that whole day.
+   * The inclusive end of the period to backfill. A date includes that whole day.
    * @default now
    */
   readonly until?: Instant | undefined
   /**
-   * The number of occurrences that run concurrently, from 1 to 1,000.
+   * How many of the backfill's runs may execute concurrently, from 1 to 1,000.
    * @default 1
    */
   readonly concurrency?: number | undefined
   /**
-   * Identifies the backfill. Pass a new key to rerun occurrences that were already backfilled. Up to 20 letters,
-   * digits, `_` and `-`.
+   * A deduplication key. Backfills with the same key run each past date only once, so pass a new key to
+   * process the same dates again. Up to 20 letters, digits, `_` and `-`.
    */
   readonly key?: string | undefined
   /**
-   * Lists the occurrences without running them.
+   * Returns the past scheduled times that the backfill would run, without running anything.
    * @default false
    */
   readonly dryRun?: boolean | undefined
@@ -337,7 +346,10 @@ export interface BackfillOptions extends CallOptions {
 
 /** Options for `freeze()`. */
 export interface FreezeOptions extends CallOptions {
-  /** How long the freeze lasts, from 1 s to 30 days. An existing freeze can be extended but not shortened. */
+  /**
+   * How long to stop all nodes from starting runs, from 1 s to 30 days. An existing freeze can be extended
+   * but not shortened.
+   */
   readonly for: Duration
   /** The reason for the freeze, up to 200 characters. Shown by `status`, `explain` and the dashboard. */
   readonly why?: string | undefined
@@ -351,7 +363,10 @@ export interface FreezeOptions extends CallOptions {
 
 /** Options for `recover()`. */
 export interface RecoverOptions extends CallOptions {
-  /** Confirms that runs recorded only on the lost nodes may execute a second time. */
+  /**
+   * Confirms that you accept the risk of `recover()`: if only the lost nodes knew that a run had executed,
+   * that run may execute a second time.
+   */
   readonly acceptDuplicates: true
 }
 
@@ -374,7 +389,7 @@ export interface TasksFilter extends CallOptions {
   readonly tag?: string | undefined
   /** Only tasks of this tenant. */
   readonly tenant?: string | undefined
-  /** Only tasks with this idempotency key. */
+  /** Only tasks that were scheduled with this deduplication `key`. */
   readonly key?: string | undefined
   /**
    * Includes each task's complete stored state as `record`, for an export.

@@ -20,9 +20,9 @@ export const PROGRAM = 'program'
 export const MADE_KEY = 'made-'
 
 /**
- * The roles of access keys. Each role includes the roles before it. A `viewer` reads. A `worker` schedules,
- * triggers and cancels tasks. An `operator` pauses, resumes and retries tasks. An `admin` manages members, keys
- * and alerts.
+ * The roles of access keys. Each role also has the permissions of the roles listed before it. A `viewer`
+ * reads. A `worker` schedules, triggers and cancels tasks. An `operator` pauses, resumes and retries tasks.
+ * An `admin` manages members, keys and alerts.
  */
 export const ROLES = ['viewer', 'worker', 'operator', 'admin'] as const
 export type Role = (typeof ROLES)[number]
@@ -56,12 +56,13 @@ export interface PayloadChange {
 /** The changes that a manual retry can make to a run. */
 export interface RetryChange extends PayloadChange {
   /**
-   * The name of a finished step, as listed in the run's `steps`. That step and all later steps run again, with new
-   * idempotency keys.
+   * Restarts the workflow from this step. Pass the name of a finished step, as listed in the run's `steps`.
+   * That step and all later steps run again, with new idempotency keys.
    */
   readonly from?: string | undefined
   /**
-   * Resumes a workflow after a replay mismatch, ignoring the recorded steps that the handler no longer calls.
+   * Resumes a workflow run that is blocked because its handler's code has changed. Recorded steps that the
+   * new code no longer calls are ignored.
    * @default false
    */
   readonly ignoreStepChanges?: boolean | undefined

@@ -9,11 +9,17 @@ import { asciiOf, isSync, promised, run, statement, type Transaction } from './s
 
 /** A task that `enqueue()` wrote to the outbox table. */
 export interface EnqueuedTask {
-  /** The task's id. `node.task(id)` finds the task after the relay has scheduled it. */
+  /**
+   * The task's id. `node.task(id)` finds the task only after your transaction has committed and
+   * `relayOutbox()` has scheduled the task.
+   */
   readonly id: string
 }
 
-/** A task definition without `id`. Use `key` to deduplicate outbox tasks. */
+/**
+ * The task that you pass to `enqueue()`. The options are those of `schedule()`, except `id`. Use `key` to
+ * prevent duplicates.
+ */
 type Options = Omit<TaskOptions, 'id'> | Omit<CommandOptions, 'id'>
 
 const DEFAULTS: TaskDefaults = {

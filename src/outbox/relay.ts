@@ -8,7 +8,7 @@
  */
 
 import { REAL_TIME } from '../adapters/system/real-time.ts'
-import type { Client, Node } from '../api/types.ts'
+import type { Node } from '../api/types.ts'
 import { isCarillonError } from '../errors.ts'
 import { printable } from '../lib/text.ts'
 import { backoffMs, sleep } from '../lib/try-again.ts'
@@ -74,8 +74,12 @@ const PAUSE_MS_MAX = 5000
 const LOOK = 'select id, tasks, refused from carillon_outbox where 1 = 0'
 const SELECT = `select id, tasks from carillon_outbox where refused is null order by id limit ${ROWS_MAX}`
 
-/** A node, a client or an HTTP client. */
-interface Scheduling extends Partial<Pick<Node | Client, 'closed'>> {
+/**
+ * The object through which the outbox relay schedules tasks: the result of `createNode()`, `createClient()`
+ * or `createHttpClient()`.
+ */
+interface Scheduling extends Partial<Pick<Node, 'closed'>> {
+  /** Schedules the tasks that the relay has read from the outbox table. */
   schedule(tasks: readonly TaskOptions[]): Promise<unknown>
 }
 

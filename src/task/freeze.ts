@@ -15,27 +15,34 @@ export interface FreezeView {
   readonly why?: string | undefined
 }
 
-/** The progress of a freeze across all nodes. */
+/**
+ * The progress of `freeze()`: which nodes have yet to stop starting runs, and which runs are still executing.
+ */
 export interface FreezeProgress {
-  /** The current freeze, or null if the mesh is not frozen. */
+  /** The start, end and reason of the `freeze()` call that is in effect, or null if there is none. */
   readonly freeze: FreezeView | null
-  /** True when every node has stored the freeze and no attempt is running. */
+  /**
+   * True when `freeze()` has taken full effect: every node has confirmed it, and no handler is still running.
+   */
   readonly isStill: boolean
   /** The number of attempts that are still running. */
   readonly running: number
   /** The ids of some of the runs that are still running. */
   readonly runs: readonly string[]
-  /** Nodes that have not confirmed the freeze because they are down, unreachable or too old to support it. */
+  /**
+   * Nodes that have not confirmed the freeze because they are down, are unreachable, or run a Carillon
+   * version without `freeze()`.
+   */
   readonly silent: readonly string[]
 }
 
-/** The result of `thaw()`. */
+/** The result of `thaw()`, which lets the nodes start runs again after `freeze()`. */
 export interface Thawed {
   /** True if a freeze was lifted, or false if the mesh was not frozen. */
   readonly thawed: boolean
   /**
-   * Nodes that have not confirmed the thaw. Such a node stays frozen until it reaches another node or the freeze
-   * expires.
+   * Nodes that did not respond to `thaw()`. Such a node starts no runs until it reaches another node or the
+   * freeze expires.
    */
   readonly silent: readonly string[]
 }

@@ -8,30 +8,31 @@
 import { roughLength } from './schedule/duration.ts'
 
 /**
- * Runs that are taking much longer than usual. Each entry covers one recurring task, or all one-shot tasks of a
- * handler.
+ * Runs that are taking much longer than usual. Each entry covers one recurring task, or all one-off tasks of
+ * a handler.
  */
 export interface HangingRun {
   /** The id of the run that has been running longest. */
   readonly run: string
-  /** The id of that run's task. */
+  /** The task id of the run that has been running longest. */
   readonly task: string
   /** The handler name. */
   readonly name: string
   /** A display name for the task or handler. */
   readonly label: string
-  /** Whether the entry covers a recurring task. */
+  /** True if the hung runs belong to one recurring task, and false if they belong to one-off tasks. */
   readonly recurring: boolean
   /** The number of hung runs. */
   readonly count: number
-  /** When the longest run started, in epoch milliseconds. */
+  /** When the oldest of the hung runs started, in epoch milliseconds. */
   readonly startedAt: number
   /** The usual duration of a run, in milliseconds. Absent if no run has finished yet. */
   readonly usualMs?: number
   /** When the task last succeeded, in epoch milliseconds. Absent if no success is known. */
   readonly succeededAt?: number
   /**
-   * The number of later occurrences that were skipped or are waiting because of the hung run. The count is capped.
+   * How many later runs of the recurring task were skipped or are waiting because this run has not finished.
+   * For a long backlog, the true number may be higher.
    */
   readonly behind: number
   /** The node that executes the run. */

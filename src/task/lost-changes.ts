@@ -1,10 +1,13 @@
 /** A time of which a store has lost the changes: its server, or its disk in a power cut, came back without them, and was written on. */
 
-/** A period whose changes the storage backend has lost. */
+/**
+ * A period of data loss. The disk or database lost the writes made in this period, for example in a power
+ * failure.
+ */
 export interface Lack {
-  /** The start of the period, in epoch milliseconds, or 0 if unknown. */
+  /** The start of the period in which writes were lost, in epoch milliseconds, or 0 if unknown. */
   readonly from: number
-  /** The end of the period, in epoch milliseconds. */
+  /** The end of the period in which writes were lost, in epoch milliseconds. */
   readonly until: number
 }
 

@@ -15,7 +15,10 @@ import type { RetryPolicy } from './retry.ts'
  *   so protect external side effects with `run.idempotencyKey` or `run.fence`.
  */
 export type Guarantee = 'at-least-once' | 'at-most-once' | 'exactly-once'
-/** How long a run may be delayed for batching under load: 100 ms for `high`, 1 s for `normal` and 10 s for `low`. */
+/**
+ * How long a busy node may delay a run in order to start several runs together: 100 ms for `high`, 1 s for
+ * `normal` and 10 s for `low`.
+ */
 export type Precision = 'high' | 'normal' | 'low'
 /**
  * What happens when an occurrence is due while the previous run has not finished: run both (`allow`), drop the new
@@ -23,7 +26,10 @@ export type Precision = 'high' | 'normal' | 'low'
  */
 export type Overlap = 'allow' | 'skip' | 'queue-one' | 'cancel-old'
 
-/** The `misfire` option of a task, with defaults applied. */
+/**
+ * How a recurring task catches up on runs that it missed, for example during downtime. This is the task's
+ * `misfire` option, with defaults applied.
+ */
 export interface MisfirePolicy {
   /** Which missed occurrences run. `once` runs the latest, `all` runs up to `max`, and `skip` runs none. */
   readonly kind: 'once' | 'all' | 'skip'
@@ -35,9 +41,9 @@ export interface MisfirePolicy {
 
 /** The execution options of a task, with defaults applied. */
 export interface Policy {
-  /** The execution guarantee. */
+  /** Whether a run can be repeated after a failure: at-least-once, at-most-once or exactly-once. */
   readonly guarantee: Guarantee
-  /** How long a run may be delayed for batching under load. */
+  /** How long a busy node may delay a run in order to start several runs together. */
   readonly precision: Precision
   /** The priority among the queued runs of the same handler, from -100 to 100. Higher values run first. */
   readonly priority: number
@@ -49,20 +55,33 @@ export interface Policy {
   readonly misfire: MisfirePolicy
   /** What happens when an occurrence is due while the previous run has not finished. */
   readonly overlap: Overlap
-  /** The tags of the task. */
+  /** The tags by which `tasks({ tag })` finds the task. */
   readonly tags: readonly string[]
   /** How long after its scheduled time a run may still start, in milliseconds. */
   readonly startWithinMs?: number | undefined
   /** The label that a worker needs to run the task. */
   readonly label?: string | undefined
-  /** True if the task waits for earlier ordered tasks of the same handler and tenant. */
+  /**
+   * True if the task runs in FIFO order: it starts only after earlier `inOrder` tasks with the same handler
+   * and tenant have finished.
+   */
   readonly inOrder?: true | undefined
   /**
    * The debounce timing, in milliseconds. The run starts `waitMs` after the latest call, but at most `maxMs` after
    * the first.
    */
-  readonly debounce?: { readonly waitMs: number; readonly maxMs?: number | undefined } | undefined
-  /** The throttle period, in milliseconds. */
+  readonly debounce?:
+    | {
+        /** How long the run waits after the latest `schedule()` call, in milliseconds. */
+        readonly waitMs: number
+        /** The longest that the run can be postponed after the first `schedule()` call, in milliseconds. */
+        readonly maxMs?: number | undefined
+      }
+    | undefined
+  /**
+   * The task's `throttle` option, in milliseconds. Repeated `schedule()` calls cause at most one run in this
+   * period.
+   */
   readonly throttleMs?: number | undefined
   /** The retention of the task's run history. If absent, the node's retention applies. */
   readonly keep?: KeepPolicy | undefined
@@ -70,14 +89,21 @@ export interface Policy {
    * Set on tasks created by a backfill. `of` is the id of the recurring task, and `concurrency` limits how many
    * backfill runs execute at a time.
    */
-  readonly backfill?: { readonly of: string; readonly concurrency: number } | undefined
+  readonly backfill?:
+    | {
+        /** The id of the recurring task that is being run for past dates. */
+        readonly of: string
+        /** The maximum number of backfill runs that execute at a time. */
+        readonly concurrency: number
+      }
+    | undefined
 }
 
 /** The retention of a task's run history. */
 export interface KeepPolicy {
   /** How long finished runs are retained, in milliseconds. */
   readonly ageMs?: number | undefined
-  /** How many of the latest runs are retained. With 0, runs are counted but not stored. */
+  /** How many of the latest runs are retained. With 0, runs appear only in the hourly statistics. */
   readonly runs?: number | undefined
 }
 
@@ -113,7 +139,7 @@ export function policyText(policy: Partial<Policy>): string {
 // --- Profiles: defaults for the policy of tasks.
 
 /**
- * A preset for the default `guarantee` and `precision` of tasks.
+ * A preset that sets two defaults for tasks: the delivery `guarantee` and the timer `precision`.
  *
  * - `balanced`: at-least-once, with normal precision (1 s).
  * - `performance`: exactly-once, with high precision (100 ms).

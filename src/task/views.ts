@@ -34,19 +34,25 @@ export interface TaskView {
   readonly createdAt: number
   /** The time of the next occurrence, in epoch milliseconds, or null if there is none. */
   readonly nextAt: number | null
-  /** The time of the latest occurrence that became due, in epoch milliseconds, or null if there is none. */
+  /** When the task was last due to run, in epoch milliseconds, or null if it has never been due. */
   readonly lastAt: number | null
-  /** The number of scheduled occurrences so far. */
+  /** How many times the task has become due on its schedule so far. */
   readonly occurrences: number
   /** The unfinished runs, oldest first. */
   readonly open: readonly RunView[]
-  /** For a task with `when`, the dependencies that have not completed since its last run. Omitted in task lists. */
+  /**
+   * The ids of the tasks in this task's `when` option that must still complete before this task runs.
+   * Returned by `task()`, but not by `tasks()`.
+   */
   readonly waitsFor?: readonly string[]
-  /** True while the task has not yet been registered with all of its dependencies. */
+  /**
+   * True while Carillon is still linking a new task to the tasks listed in its `when` option, so that their
+   * completions can trigger it.
+   */
   readonly isUntold?: true
   /**
-   * The tool that created this recurring task. Absent if application code created the task or the origin is
-   * unknown.
+   * Whether this recurring task was created with the CLI (`'cli'`) or the HTTP API (`'http'`). Absent if
+   * application code created the task or the origin is unknown.
    */
   readonly origin?: Origin
   /** The latest finished run of a recurring task. Absent if no such run is retained. */
@@ -55,33 +61,49 @@ export interface TaskView {
    * When the latest successful run of a recurring task started and finished, in epoch milliseconds. Retained as
    * long as the task exists.
    */
-  readonly lastSuccess?: { readonly startedAt: number; readonly endedAt: number }
-  /** The encoded storage record, used to restore the task. Present only when requested. */
+  readonly lastSuccess?: {
+    /** When the successful run started, in epoch milliseconds. */
+    readonly startedAt: number
+    /** When the successful run finished, in epoch milliseconds. */
+    readonly endedAt: number
+  }
+  /**
+   * The task's complete stored state as an opaque string, for backup and restore. Request it with
+   * `tasks({ whole: true })`.
+   */
   readonly record?: string
-  /** Returned with `record`: the ids of the hidden tasks that store large step results. Read each with `task(id)`. */
+  /**
+   * Used for backups. Large workflow step results are stored separately under these ids, and `task(id)` reads
+   * each result. Present only together with `record`.
+   */
   readonly pieces?: readonly string[]
 }
 
-/** The result of `backfill()`. */
+/** The result of `backfill()`: the past scheduled times that were queued to run, and the state of each. */
 export interface BackfillView {
   /** The id of the recurring task. */
   readonly task: string
   /** The maximum number of backfill runs that execute at a time. */
   readonly concurrency: number
-  /** The occurrences in the requested period, oldest first. */
+  /** One entry for each time at which the task was scheduled in the backfilled period, oldest first. */
   readonly instants: ReadonlyArray<{
     /** The time of the occurrence, in epoch milliseconds. */
     readonly at: number
-    /** The id of the one-shot task that runs the occurrence. */
+    /** The id of the one-off task that runs the occurrence. */
     readonly id: string
     /** `new` if this call creates the task, or the task's state if an earlier backfill created it. */
     readonly state: TaskState | 'new'
   }>
   /**
-   * Up to 100 occurrences excluded by a calendar or skip. Of consecutive occurrences with the same reason, only
-   * the first is listed.
+   * Up to 100 scheduled times that were not backfilled, because a calendar or a `skip()` call excludes them.
+   * If several times in a row have the same reason, only the first is listed.
    */
-  readonly leftOut?: ReadonlyArray<{ readonly at: number; readonly why: string }>
+  readonly leftOut?: ReadonlyArray<{
+    /** The scheduled time that was not backfilled, in epoch milliseconds. */
+    readonly at: number
+    /** A human-readable reason for omitting this time. */
+    readonly why: string
+  }>
 }
 
 /** A run of the task is under way, or may come by itself. */
@@ -96,11 +118,14 @@ export function backfillTagOf(task: string): string {
   return `backfill:${task}`.slice(0, 100)
 }
 
-/** The result of `skip()`. */
+/** The result of `skip()`: which scheduled runs were skipped, and when the task runs next. */
 export interface Skipped {
   /** The task id. */
   readonly id: string
-  /** The first 100 occurrences that were skipped, or restored with `undo`, in epoch milliseconds. */
+  /**
+   * The scheduled run times that this call skipped (or restored, with `undo: true`), in epoch milliseconds.
+   * At most 100 are listed.
+   */
   readonly instants: readonly number[]
   /** The next occurrence that will run, in epoch milliseconds, or null if there is none. */
   readonly nextAt: number | null
@@ -144,9 +169,13 @@ export interface RunView {
   readonly result?: unknown
   /** The latest error, or the reason why the run did not execute. */
   readonly error?: {
+    /** The name of the error class, such as `TypeError`. */
     readonly name: string
+    /** The error message. */
     readonly message: string
+    /** The error's `code` property, if it has one. */
     readonly code?: string | undefined
+    /** The stack trace, if one was recorded. */
     readonly stack?: string | undefined
     /** The standard output of a failed command. */
     readonly stdout?: string | undefined
@@ -166,8 +195,8 @@ export interface RunView {
   readonly held?: HoldView
   // Of runs that run or have ended, as far as they are known.
   /**
-   * The id of the node that executed the latest attempt, as in `carillon peers`. A standalone node reports its
-   * store id.
+   * The id of the node that executed the latest attempt, as listed by the `carillon peers` command. On a
+   * standalone node, the id equals `status().store`.
    */
   readonly node?: string
   /** The process that executed the run: its host or dyno, process id and a unique suffix. */
@@ -178,9 +207,15 @@ export interface RunView {
 
 /** A snapshot of one workflow step. */
 export interface StepView {
-  /** The name of the step or message. Unnamed calls appear as `sleep` or `all`. */
+  /**
+   * The name passed to `run.step()`, or the message name passed to `run.waitFor()`. Unnamed `run.sleep()` and
+   * `run.all()` calls appear as `sleep` and `all`.
+   */
   readonly name: string
-  /** The type of step. `wait` is a `waitFor()` call, and `undo` is a compensation. */
+  /**
+   * The type of step. `wait` is a `run.waitFor()` call, and `undo` is the rollback of an earlier step by its
+   * `undo` function.
+   */
   readonly kind: 'step' | 'sleep' | 'wait' | 'all' | 'undo'
   /**
    * The state of the step. `cancelled` means that the handler stopped waiting, for example for the loser of a
@@ -191,11 +226,15 @@ export interface StepView {
   readonly endedAt: number | null
   /** The deadline of a waiting step, in epoch milliseconds, or null if it has no deadline. */
   readonly until?: number | null
-  /** The child task counts of a pending `run.all()`. `open` lists the ids of the first unfinished children. */
+  /** The progress of the child tasks that a `run.all()` call is waiting for. */
   readonly tasks?: {
+    /** The total number of child tasks. */
     readonly count: number
+    /** The number of child tasks that have finished. */
     readonly ended: number
+    /** The number of child tasks that have failed. */
     readonly failed: number
+    /** The ids of the unfinished child tasks. A long list is truncated. */
     readonly open: readonly string[]
   }
   /** The duration of the step, in milliseconds. */
@@ -218,7 +257,7 @@ export interface StepView {
  */
 export interface HoldView {
   /**
-   * The cause of the block.
+   * Why the workflow run cannot continue.
    *
    * - `step`: the handler reached a new step or wait without calling all stored steps.
    * - `tasks`: the handler requested different child tasks than those already started.
@@ -229,23 +268,32 @@ export interface HoldView {
   readonly why: 'step' | 'tasks' | 'end' | 'version' | 'pieces'
   /** The name of the step at which the run is blocked. */
   readonly at: string
-  /** The names of the first stored steps that the handler did not call. */
+  /**
+   * The names of steps that the run recorded earlier but the current handler code no longer calls. A long
+   * list is truncated.
+   */
   readonly left: readonly string[]
-  /** The total number of stored steps that the handler did not call. */
+  /** How many steps the run recorded earlier that the current handler code no longer calls. */
   readonly count: number
   /** The version of the handler that started the run. */
   readonly version?: number | undefined
   /** When the run became blocked, in epoch milliseconds. */
   readonly since: number
-  /** A human-readable description of the mismatch. */
+  /** A human-readable description of how the handler's code differs from the steps that the run recorded. */
   readonly text: string
 }
 
-/** A summary of one handler's runs that are blocked by a replay mismatch. */
+/**
+ * A summary of one handler's workflow runs that are blocked because the handler's code no longer matches
+ * their stored steps.
+ */
 export interface HeldRuns {
   /** The handler name. */
   readonly name: string
-  /** The number of blocked runs. */
+  /**
+   * The number of workflow runs that are blocked because the handler's code no longer matches their stored
+   * steps.
+   */
   readonly count: number
   /** The task id of the run that has been blocked longest. */
   readonly task: string
@@ -264,7 +312,14 @@ export interface RunLine {
 }
 
 /** Log lines written by handlers, each with its run id and its time in epoch milliseconds. */
-export type RunLog = ReadonlyArray<{ readonly run: string; readonly at: number; readonly line: string }>
+export type RunLog = ReadonlyArray<{
+  /** The id of the run that wrote the line. */
+  readonly run: string
+  /** When the line was written, in epoch milliseconds. */
+  readonly at: number
+  /** The logged text. */
+  readonly line: string
+}>
 
 /** The number of runs of one handler that finished in one hour, by final state. */
 export interface RunCount {
@@ -282,20 +337,24 @@ export interface RunCount {
   readonly missed: number
   /** The number of skipped runs. */
   readonly skipped: number
-  /** The number of runs with an unknown outcome. */
+  /** The number of runs whose outcome is unknown, such as at-most-once runs that were interrupted by a crash. */
   readonly unknown: number
 }
 
 /**
- * How tasks are distributed across the mesh, as seen by one node. Each task id hashes to a range, and each range
- * has an owner and replicas.
+ * How tasks are distributed across the mesh, as seen by one node. Tasks are divided into shards, called
+ * ranges, by a hash of their id. Several nodes store each range, and one of them (the owner) schedules its
+ * tasks.
  */
 export interface RingView {
-  /** A hash of the membership view, as 16 hex digits. Nodes that agree on the membership have the same hash. */
+  /**
+   * A hash of this node's list of mesh members, as 16 hex digits. Nodes that agree on the list report the
+   * same hash.
+   */
   readonly view: string
-  /** The number of hash ranges. */
+  /** The total number of ranges (shards) into which the mesh divides its tasks. */
   readonly ranges: number
-  /** The number of replicas per range, if the mesh has that many members. */
+  /** How many nodes should store a copy of each task. A mesh with fewer nodes stores one copy per node. */
   readonly replicas: number
   /** The nodes of the mesh. */
   readonly nodes: ReadonlyArray<{
@@ -303,37 +362,48 @@ export interface RingView {
     readonly node: string
     /** The node's `nodeName`, if known. */
     readonly name?: string
-    /** The store ids and membership states of the node. */
-    readonly stores: ReadonlyArray<{ readonly store: string; readonly state: 'live' | 'away' | 'gone' }>
-    /** The node's `mesh.weight`, which determines its share of the ranges. */
+    /** The id of each data directory or database slot of the node, and whether it is reachable. */
+    readonly stores: ReadonlyArray<{
+      /** The unique id of the node's data directory or database slot. */
+      readonly store: string
+      /** `live` if the node is reachable, `away` if it is unreachable, or `gone` after a long absence. */
+      readonly state: 'live' | 'away' | 'gone'
+    }>
+    /** The node's `mesh.weight`, which determines its share of the tasks. */
     readonly weight: number
-    /** The number of ranges that the node owns. */
+    /** The number of ranges (shards of the tasks) that the node is responsible for scheduling. */
     readonly owned: number
-    /** The number of ranges that the node replicates. */
+    /** The number of ranges (shards of the tasks) of which the node stores a copy. */
     readonly kept: number
-    /** The fraction of all ranges that the node owns, from 0 to 1. */
+    /** The fraction of all ranges (shards of the tasks) that the node schedules, from 0 to 1. */
     readonly share: number
   }>
-  /** For each range, the index of its owner in `nodes`, or null if the range has no owner. */
+  /**
+   * Which node schedules each range (shard of the tasks), as an index into `nodes`. An entry is null if no
+   * node currently schedules that range.
+   */
   readonly owners: ReadonlyArray<number | null>
-  /** The number of ranges without an owner. */
+  /** The number of ranges (shards of the tasks) that no node currently schedules. */
   readonly unowned: number
-  /** The range of the requested task id, or null if no id was passed. */
+  /** Which nodes store the task whose id you passed to `ring()`. Null if you passed no id. */
   readonly range: RangeView | null
 }
 
-/** The hash range and replicas of one task. */
+/** Where one task is stored: its range (shard) and the nodes that have a copy. Returned by `ring()`. */
 export interface RangeView {
   /** The task id. */
   readonly id: string
-  /** The number of the range that the id hashes to. */
+  /** The index of the range (shard) that contains the task, computed from a hash of the task id. */
   readonly range: number
-  /** The replicas of the range, in failover order. */
+  /** The nodes that store a copy of the task, in the order in which they take over after a failure. */
   readonly list: ReadonlyArray<{
+    /** The unique id of the node's data directory or database slot. */
     readonly store: string
+    /** The id of the node that stores this copy. */
     readonly node: string
+    /** `live` if the node is reachable, `away` if it is unreachable, or `gone` after a long absence. */
     readonly state: 'live' | 'away' | 'gone'
-    /** True if this replica owns the range. */
+    /** True if this replica currently schedules the task. */
     readonly acts: boolean
     /**
      * True if the replica has caught up on all changes acknowledged before it was assigned. Null if the responding
@@ -346,15 +416,19 @@ export interface RangeView {
 /** The progress of a node that is leaving the mesh. */
 export interface DrainView {
   /**
-   * The current phase: handing over ownership (`ranges`), finishing `runs`, replicating data to other nodes
-   * (`copies`), `leaving` the member list, or `left`.
+   * The current phase of `drain()`. The node hands its tasks to other nodes (`ranges`), finishes its running
+   * handlers (`runs`), copies its data to other nodes (`copies`), announces its departure (`leaving`) and is
+   * then done (`left`).
    */
   readonly step: 'ranges' | 'runs' | 'copies' | 'leaving' | 'left'
-  /** The number of ranges that the node still owns. */
+  /**
+   * The number of ranges (shards of the tasks) that the leaving node still schedules and has yet to hand
+   * over.
+   */
   readonly acting: number
   /** The number of attempts still running on the node. */
   readonly running: number
-  /** The number of ranges that the node still stores. */
+  /** The number of ranges (shards of the tasks) whose data the leaving node still stores. */
   readonly holding: number
 }
 
@@ -368,7 +442,7 @@ export interface StoreTold {
   readonly queued: number
   /** The number of runs executing on the member. */
   readonly running: number
-  /** The number of ranges being transferred to or from the member. */
+  /** The number of ranges (shards of the tasks) being copied to or from the member. */
   readonly copying: number
   /** True if the member's process has stopped and another process has taken over its tasks. */
   readonly isStandIn?: true
@@ -376,13 +450,16 @@ export interface StoreTold {
 
 /** The state of the Raft group that coordinates at-most-once and exactly-once tasks. */
 export interface StrictView {
-  /** The ids of the voting nodes. */
+  /**
+   * The ids of the nodes that vote in Raft consensus. At-most-once and exactly-once tasks run only while a
+   * majority of these nodes is reachable.
+   */
   readonly voters: readonly string[]
-  /** The id of the leader, or null if this node knows of no leader. */
+  /** The node id of the Raft leader, or null if no leader is known. */
   readonly leader: string | null
   /**
-   * The unreachable voters that at-most-once and exactly-once tasks are waiting for. Empty while these tasks can
-   * run.
+   * If at-most-once and exactly-once tasks are blocked because Raft has no majority, lists the voting nodes
+   * that are unreachable. Otherwise empty.
    */
   readonly missed: readonly string[]
 }
@@ -395,40 +472,52 @@ export interface MeshView {
   readonly missing?: string | null
   /** The mesh id, as 32 hex digits. Null until the node has created or joined a mesh. */
   readonly id: string | null
-  /** True if this node has been admitted as a member. */
+  /** True once the mesh has accepted this node as a member. */
   readonly admitted: boolean
-  /** A hash of the membership view, as 16 hex digits. Nodes that agree on the membership have the same hash. */
+  /**
+   * A hash of this node's list of mesh members, as 16 hex digits. Nodes that agree on the list report the
+   * same hash.
+   */
   readonly view: string
   /**
    * The write quorum: how many replicas must store a change before it is acknowledged. Null until the node has
    * joined a mesh.
    */
   readonly quorum: number | null
-  /** Counts of the hash ranges into which tasks are partitioned. */
+  /**
+   * Sharding and replication statistics. The mesh divides its tasks into shards, called ranges, by a hash of
+   * the task id.
+   */
   readonly ranges: {
-    /** The number of ranges that this node owns. */
+    /** The number of ranges (shards of the tasks) that this node is responsible for scheduling. */
     readonly owned: number
-    /** The number of owned ranges for which this node may be missing acknowledged changes. */
+    /**
+     * The number of ranges (shards of the tasks) that this node schedules although its copy may lack recent
+     * writes, for example during a network partition.
+     */
     readonly unsure: number
-    /** The number of ranges that this node replicates. */
+    /** The number of ranges (shards of the tasks) of which this node stores a copy. */
     readonly kept: number
-    /** The total number of ranges. */
+    /** The total number of ranges (shards) into which the mesh divides its tasks. */
     readonly of: number
     /**
-     * The number of under-replicated ranges in the mesh. The target is `mesh.replicas` live and up-to-date
-     * replicas, or every member in a smaller mesh.
+     * The number of ranges (shards of the tasks) that have fewer reachable, up-to-date copies than
+     * `mesh.replicas` requires. A mesh with fewer nodes than that needs one copy per node.
      */
     readonly belowReplicas: number
-    /** The number of ranges with too few live replicas to acknowledge a write. */
+    /** The number of ranges (shards of the tasks) that have too few reachable replicas to confirm a write. */
     readonly belowQuorum: number
-    /** The number of ranges being transferred to or from this node. */
+    /** The number of ranges (shards of the tasks) being copied to or from this node. */
     readonly copying: number
   }
-  /** The Raft group for at-most-once and exactly-once tasks. Null until the first such task is scheduled. */
+  /**
+   * The state of the Raft consensus group: the nodes that vote on changes to at-most-once and exactly-once
+   * tasks. Null until the first such task is scheduled.
+   */
   readonly strict?: StrictView | null
   /** The members of the mesh. */
   readonly stores: ReadonlyArray<{
-    /** The store id, which identifies the member's data directory or database slot. */
+    /** The unique id of the member's stored data: its data directory, or its part of a shared database. */
     readonly store: string
     /** The node id. */
     readonly node: string
@@ -461,8 +550,16 @@ export interface MeshView {
   readonly isKeptOnce?: true
   /** The progress of `drain()`, or null if this node is not leaving. */
   readonly draining: DrainView | null
-  /** The latest membership error of each kind, such as a rejected join. `line` is the message. */
-  readonly refusals: ReadonlyArray<{ readonly code: string; readonly line: string }>
+  /**
+   * Recent errors in connecting to other nodes, such as a rejected request to join. Only the latest error for
+   * each `code` is listed.
+   */
+  readonly refusals: ReadonlyArray<{
+    /** An identifier for the kind of error. */
+    readonly code: string
+    /** The error message. */
+    readonly line: string
+  }>
 }
 
 /** An active limit of a handler, with its current usage. */
@@ -487,7 +584,10 @@ export interface LimitView {
 export interface ProcessView {
   /** A label unique to the process. Tasks with this `label` run only in this process. */
   readonly label: string
-  /** The handler names, with any label appended, as in `resize@gpu`. */
+  /**
+   * The names of the handlers that the process runs. `resize@gpu` means the handler `resize` for tasks with
+   * the label `gpu`.
+   */
   readonly handlers: readonly string[]
 }
 
@@ -500,15 +600,15 @@ export interface StatusView {
   readonly version?: string
   /** The node's `nodeName`. */
   readonly name?: string
-  /** The store id, which identifies the node's data directory or database slot. */
+  /** The unique id of the node's stored data: its data directory, or its part of a shared database. */
   readonly store: string
-  /** How many times the node has started with this data. */
+  /** How many times the node has started with its current data directory or database. */
   readonly boot: number
   /** When the node started, in epoch milliseconds. */
   readonly startedAt: number
   /**
-   * Since when at least one node of the mesh has been up continuously, in epoch milliseconds. Absent if no node
-   * was up before this node.
+   * When the mesh's current uptime began, in epoch milliseconds. At least one node has been running ever
+   * since. Absent if this node was the first to start.
    */
   readonly upSince?: number
   /** The node's current time, in epoch milliseconds. */
@@ -526,32 +626,66 @@ export interface StatusView {
   readonly takesWork: boolean
   /** The reason why the node is not accepting new tasks. */
   readonly refusal?: string
-  /** The current freeze, during which no runs start. `except` lists nodes that report not being frozen. */
-  readonly freeze?: FreezeView & { readonly except?: readonly string[] }
-  /** True if the node's process has stopped and another process is serving its tasks until a replacement starts. */
+  /** Present while a `freeze()` call stops the nodes from starting runs. */
+  readonly freeze?: FreezeView & {
+    /** The nodes that have not applied the `freeze()` call and may still start runs. */
+    readonly except?: readonly string[]
+  }
+  /**
+   * True if this status comes from a temporary substitute: the node's own process has stopped, and another
+   * process runs its tasks until the node is replaced.
+   */
   readonly isStandIn?: true
-  /** The number of tasks loaded in memory, with an active timer (`armed`), and permanently failed (`dead`). */
-  readonly tasks: { readonly inMemory: number; readonly armed: number; readonly dead: number }
+  /** Counts of the tasks on this node. */
+  readonly tasks: {
+    /** The number of tasks that are currently loaded in memory. */
+    readonly inMemory: number
+    /** The number of tasks for which the node has an active timer. */
+    readonly armed: number
+    /** The number of tasks that have failed permanently (dead letters). */
+    readonly dead: number
+  }
   /** The number of queued and running runs. */
-  readonly runs: { readonly queued: number; readonly running: number }
-  /** Totals since the node started. */
+  readonly runs: {
+    /** The number of runs that are due and waiting to start. */
+    readonly queued: number
+    /** The number of runs that are executing now. */
+    readonly running: number
+  }
+  /** Counts of tasks and runs on this node since it started. */
   readonly counters: {
+    /** The number of tasks created since the node started. */
     readonly created: number
+    /** The number of runs that succeeded since the node started. */
     readonly completed: number
+    /** The number of runs that failed permanently or ended with an unknown outcome. */
     readonly failed: number
+    /** The number of failed attempts for which a retry was scheduled. */
     readonly retried: number
+    /** The number of scheduled runs that were dropped because they could not start in time. */
     readonly missed: number
+    /** The number of batches of changes written to the node's write-ahead log. */
     readonly commits: number
     /** The number of runs that started more than a minute late. */
     readonly late?: number
-    /** The greatest age of a missed occurrence when it was detected, in milliseconds. */
+    /**
+     * The longest time by which a scheduled run was overdue when the node marked it as missed, in
+     * milliseconds.
+     */
     readonly missedMs?: number
   }
   /**
    * The delay from the scheduled time to the handler start, in milliseconds, for runs since the node started.
    * Rate-limited handlers are excluded.
    */
-  readonly latenessMs: { readonly p50: number; readonly p99: number; readonly max: number }
+  readonly latenessMs: {
+    /** The median delay before a due run started, in milliseconds. */
+    readonly p50: number
+    /** The 99th percentile of the delay before a due run started, in milliseconds. */
+    readonly p99: number
+    /** The longest delay before a due run started, in milliseconds. */
+    readonly max: number
+  }
   /** How many times the scheduler has woken up since the node started. */
   readonly wakeUps: number
   /** The sorted names of the handlers that have a worker on this node. */
@@ -559,17 +693,28 @@ export interface StatusView {
   /** The worker processes of the whole mesh. */
   readonly processes?: readonly ProcessView[]
   /**
-   * Runs anywhere in the mesh that are taking much longer than usual. Runs that block later occurrences come
-   * first.
+   * Runs anywhere in the mesh that are taking much longer than usual. Runs that prevent their task's next run
+   * from starting are listed first.
    */
   readonly hanging?: readonly HangingRun[]
-  /** Runs blocked because their handler no longer matches their stored steps. */
+  /**
+   * Workflow runs that are blocked because a code change made their handler incompatible with the steps that
+   * they had recorded.
+   */
   readonly held?: readonly HeldRuns[]
-  /** Handlers that have queued runs but no worker. */
-  readonly withoutWorker: ReadonlyArray<{ readonly name: string; readonly waiting: number }>
+  /** The handler names for which runs are waiting because no process has registered the handler. */
+  readonly withoutWorker: ReadonlyArray<{
+    /** The name of the missing handler. */
+    readonly name: string
+    /** The number of runs that are waiting for the handler. */
+    readonly waiting: number
+  }>
   /** The limits of handlers, with their usage across the mesh. */
   readonly limits?: readonly LimitView[]
-  /** Set if the node found at startup that the storage backend had lost changes. */
+  /**
+   * Present if the node found at startup that its disk or database had lost writes, for example in a power
+   * failure. Contains the affected period.
+   */
   readonly lack?: Lack
   /** The size of the write-ahead journal in bytes. */
   readonly journalBytes: number
@@ -594,7 +739,7 @@ export const VERDICTS = [
 /** The conclusion of `explain()`: whether an occurrence ran, is pending or will run. */
 export type Verdict = (typeof VERDICTS)[number]
 
-/** One reason in the result of `explain()`. */
+/** One reason why a task ran, did not run or is waiting, as returned by `explain()`. */
 export interface Reason {
   /** A stable identifier, such as `no-worker` or `paused`. */
   readonly code: string
@@ -628,20 +773,23 @@ export interface Explanation {
   readonly task: string
   /** The handler name. */
   readonly name: string
-  /** The time of the explained occurrence, in epoch milliseconds, or null if the task has none. */
+  /**
+   * The scheduled run time that this explanation is about, in epoch milliseconds. Null if the task has no
+   * scheduled time.
+   */
   readonly at: number | null
-  /** Whether the occurrence ran, is pending or will run. */
+  /** What happened, or will happen, at the scheduled time, such as `'ran'`, `'did-not-run'` or `'waiting'`. */
   readonly verdict: Verdict
-  /** The reasons for the verdict, most important first. */
+  /** The reasons why the task ran, did not run or is waiting, most important first. */
   readonly reasons: readonly Reason[]
-  /** The run for the occurrence, or null if there is none. */
+  /** The run that is being explained, or null if no run exists for that scheduled time. */
   readonly run: RunView | null
-  /** The known attempts of the run. */
+  /** The recorded attempts of the run that is being explained, including retries. */
   readonly attempts: readonly AttemptView[]
   /** The time of the next occurrence, in epoch milliseconds, or null if there is none. */
   readonly nextAt: number | null
-  /** The node that currently owns the task. */
+  /** The node that is currently responsible for starting the task's runs. */
   readonly owner: string
-  /** The node that owned the task at the time of a past occurrence, or null if unknown. */
+  /** For a run in the past, the node that was responsible for starting the run at that time. Null if unknown. */
   readonly ownerThen: string | null
 }

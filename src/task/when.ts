@@ -11,7 +11,7 @@ import { NAME_PATTERN } from './ids.ts'
 import { invalid } from './options/invalid-input.ts'
 import type { EverySchedule, Schedule } from './schedule/schedule.ts'
 
-/** The dependencies of a task. */
+/** The other tasks that must complete before a task runs. */
 export interface WhenOptions {
   /** The ids of 1 to 32 tasks that must all complete first. These tasks do not have to exist yet. */
   readonly all: readonly string[]

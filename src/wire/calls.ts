@@ -337,8 +337,8 @@ export type EngineEvent =
       readonly nextAt: number
     }
   /**
-   * A run failed permanently. Emitted for a handler's first failure, then at most once a minute. `count` is the
-   * number of failures since the previous event, including this failure.
+   * A run failed permanently. This event is emitted for a handler's first failure, and then at most once a
+   * minute. `count` is the number of failures since the previous event, including this failure.
    */
   | {
       readonly type: 'failing'
@@ -376,7 +376,7 @@ export type EngineEvent =
       readonly name: string
       /** The run id. */
       readonly run: string
-      /** A human-readable description of the mismatch. */
+      /** A human-readable description of how the handler's code differs from the steps that the run recorded. */
       readonly text: string
     }
   /** Runs are due, but no process has registered the handler `name`. `waiting` is the number of runs. */

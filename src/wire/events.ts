@@ -15,16 +15,18 @@ import { CorruptBytes } from '../lib/bytes.ts'
 import type { RunEnd } from '../task/states.ts'
 import type { StepView } from '../task/views.ts'
 
+/** The fields included in every event from `node.watch()`. */
 interface EventBase {
   /** The time of the event, in epoch milliseconds. */
   readonly at: number
   /**
-   * The id of the node that reported the event. For a task event, this is the task's owner. A standalone node
-   * reports its store id.
+   * The id of the node that reported the event. For an event about a task, this is the node that schedules
+   * the task. On a standalone node, the id equals `status().store`.
    */
   readonly node: string
 }
 
+/** The fields included in every event about a task. */
 interface OfTask {
   /** The task id. */
   readonly task: string
@@ -34,6 +36,7 @@ interface OfTask {
   readonly tags?: readonly string[]
 }
 
+/** The fields included in every event about a run. */
 interface OfRun extends OfTask {
   /** The run id. */
   readonly run: string
@@ -115,8 +118,8 @@ export type MeshEvent = EventBase &
     /** A suspended workflow resumed on a worker. */
     | (OfRun & { readonly type: 'go-on' })
     /**
-     * A run failed permanently. Emitted for a handler's first failure, then at most once a minute. `count` is the
-     * number of failures since the previous event.
+     * A run failed permanently. This event is emitted for a handler's first failure, and then at most once a
+     * minute. `count` is the number of failures since the previous event.
      */
     | (OfRun & {
         readonly type: 'failing'
@@ -200,8 +203,9 @@ export type MeshEvent = EventBase &
   )
 
 /**
- * Some events were dropped at this point, whatever their handler or tag. `count` is their number, if known. `node`
- * is empty if the reader was too slow. The affected runs are still in the run history.
+ * Reports that the event stream dropped some events, which may or may not have matched your filter. If your
+ * code read the stream too slowly, `node` is an empty string. Look up the outcomes that you missed in the run
+ * history.
  */
 interface EventGap {
   readonly type: 'gap'
@@ -226,10 +230,16 @@ export const EVENT_TYPES = [
   ] as const),
   ...(['clock-jump', 'store-full', 'refused'] as const),
 ] as const
-/** The type of an event from `node.watch()`. `gap` events are delivered regardless of the filter. */
+/**
+ * The type of an event from `node.watch()`. Events of type `gap`, which report that events were dropped, pass
+ * every filter.
+ */
 export type EventType = (typeof EVENT_TYPES)[number] | 'gap'
 
-/** Selects events. `gap` events are always delivered. */
+/**
+ * Selects which events to receive. Events of type `gap`, which report that events were dropped, pass every
+ * filter.
+ */
 export interface EventFilter {
   /**
    * Only events of these types.

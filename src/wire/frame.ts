@@ -84,9 +84,9 @@ export interface WireError {
   readonly code?: string | undefined
   /** The stack trace. */
   readonly stack?: string | undefined
-  /** For `INVALID`, the path of the rejected option. */
+  /** For `INVALID` errors, the path of the rejected option, such as `retry.max`. */
   readonly field?: string | undefined
-  /** For `NOT_OWNER`, the node that owns the task, if known. */
+  /** The node that is currently responsible for the task, if known. Set only on `NOT_OWNER` errors. */
   readonly owner?: string | undefined
   /** False if the failed step must not be retried. */
   readonly retryable?: false | undefined

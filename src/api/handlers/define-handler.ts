@@ -67,8 +67,8 @@ export interface HandlerOptions {
 }
 
 /**
- * Matches options that are typed as {@link HandlerOptions}, where the type does not show whether `batch` is
- * set.
+ * A helper type that accepts a variable of the general type {@link HandlerOptions}, for which TypeScript
+ * cannot tell whether the handler is a batch handler.
  */
 export type AnyHandlerOptions<Options extends HandlerOptions> = HandlerOptions extends Options
   ? Options
@@ -83,7 +83,10 @@ interface Defined {
   readonly batches: Batches | undefined
 }
 
-/** The argument of a defined handler. Tests may pass their own object, which must keep compiling when `Run` gains a method. */
+/**
+ * The argument of a function returned by `defineHandler()`. In a unit test, you can pass just `{ payload }`
+ * instead of a complete `Run`.
+ */
 type RunArgument<Payload> = Run<Payload> | Pick<Run<Payload>, 'payload'>
 
 type OneByOne = HandlerOptions & { readonly batch?: undefined }

@@ -21,7 +21,10 @@ import type {
   WaitOptions,
 } from '../steps/step-options.ts'
 
-/** The default message type. Any message name is accepted, and values are not type-checked. */
+/**
+ * The type used when a handler does not declare the messages that it receives with `run.waitFor()`. Any
+ * message name is accepted, and values are not type-checked.
+ */
 type NoMessages = Record<never, never>
 
 /**
@@ -298,8 +301,8 @@ export type TaskFor<H, Name extends string = string> = Name extends keyof H & st
   : TaskOptions<Name>
 
 /**
- * The task argument of `schedule()`: {@link TaskOptions} with a payload that matches the handler. `Payload`
- * is inferred from the call to detect a missing payload.
+ * The task argument of `schedule()`: {@link TaskOptions} with a payload that matches the handler. Omitting a
+ * payload that the handler needs is a compile error.
  */
 export type GivenTask<H, Name extends string, Payload> = [keyof H] extends [never]
   ? TaskOptions<Name>
@@ -310,13 +313,14 @@ export type GivenTask<H, Name extends string, Payload> = [keyof H] extends [neve
       >
 
 /**
- * The array argument of `schedule()`. Only the names are inferred, so that TypeScript still reports unknown
- * options.
+ * The array of tasks passed to `schedule()`. TypeScript checks each task's options, and checks its payload
+ * against the named handler.
  */
 export type GivenTasks<H, Names extends readonly unknown[]> = {
   readonly [I in keyof Names]: ListedTask<H, Names[I]> | CommandOptions
 }
 
+/** One task in the array passed to `schedule()`. Its payload must match the named handler. */
 type ListedTask<H, Name> = { readonly name: Name } & ([keyof H] extends [never]
   ? TaskOptions
   : TaskFor<H, Name & string>)
@@ -325,7 +329,10 @@ declare const NOTHING: unique symbol
 /** Accepts any value, while still letting TypeScript infer `T`. */
 type Inferred<T> = [T] extends [typeof NOTHING] ? T : unknown
 
-/** Makes `payload` required if the handler needs a payload and the task omits it. */
+/**
+ * A helper type that causes a compile error if you schedule a task without the `payload` that its handler
+ * needs.
+ */
 type Needed<H, Name, Payload> = Name extends keyof H
   ? undefined extends PayloadOf<H, Name>
     ? unknown
@@ -334,7 +341,10 @@ type Needed<H, Name, Payload> = Name extends keyof H
       : unknown
   : unknown
 
-/** True if TypeScript inferred no type, which means that the property was omitted. False for `any`. */
+/**
+ * A helper type that is `true` if a `schedule()` call omits `payload`. A payload of type `any` counts as
+ * present.
+ */
 type IsLeftOut<Payload> = 0 extends 1 & Payload
   ? false
   : unknown extends Payload
@@ -343,7 +353,10 @@ type IsLeftOut<Payload> = 0 extends 1 & Payload
       ? true
       : false
 
-/** The value types that the handlers declare for a message with this name. */
+/**
+ * The type of value that `node.send()` accepts for the message `Name`, collected from the `Run` types of all
+ * handlers.
+ */
 type Declared<H, Name> = {
   [Handler in keyof H]: H[Handler] extends (run: Run<infer _, infer Messages>) => unknown
     ? Name extends keyof Messages
@@ -360,20 +373,22 @@ export type MessageFor<H, Name> = [Declared<H, Name>] extends [never] ? unknown 
 /** Any string. This type keeps editor suggestions for the known handler names. */
 type AnyName = string & {}
 
+/** A task for one of the handlers that the application declared in {@link Register}. */
 type KnownTask = {
   [Name in keyof Registered & string]: TaskFor<Registered, Name>
 }[keyof Registered & string]
 
+/** The array of child tasks passed to `run.all()`. */
 type ChildTasks = ReadonlyArray<KnownTask | TaskOptions<AnyName>>
 
-/** Child task definitions whose payloads match their handlers. */
+/** A helper type that checks the payload of each task passed to `run.all()` against the task's handler. */
 export type Checked<List extends ChildTasks> = {
   readonly [I in keyof List]: TaskFor<Registered, List[I]['name']>
 }
 
 /**
- * Child tasks with an explicit result type. Without a result type, this resolves to the text that TypeScript
- * shows as the error.
+ * The tasks passed to `run.all<Result>()` when you specify the result type yourself. If you omit `Result` and
+ * a task is invalid, this type supplies the text of the compile error.
  */
 type TasksGiving<Result> = [Result] extends [never]
   ? 'a task has an option that does not exist, or a payload that its handler does not take'
@@ -384,7 +399,10 @@ type ResultsOf<List extends ChildTasks> = {
   -readonly [I in keyof List]: ResultOf<Registered, List[I]['name']>
 }
 
-/** The settled outcomes of child tasks, in input order. */
+/**
+ * The result of `run.all()` with `until: 'settled'`: each child task's value or error, in input order, as in
+ * `Promise.allSettled()`.
+ */
 type SettledOf<List extends ChildTasks> = {
   -readonly [I in keyof List]: PromiseSettledResult<ResultOf<Registered, List[I]['name']>>
 }

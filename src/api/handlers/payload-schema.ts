@@ -6,11 +6,15 @@
 import { CarillonError } from '../../errors.ts'
 import { HandlerRun } from './run.ts'
 
+/** One validation error that a schema found in a payload. */
 interface Issue {
+  /** A human-readable description of the validation error. */
   readonly message: string
+  /** The keys that lead to the invalid field in the payload. */
   readonly path?: ReadonlyArray<PropertyKey | { readonly key: PropertyKey }> | undefined
 }
 
+/** The result of validating a payload: the parsed value, or a list of validation errors. */
 type Checked<Output> =
   | { readonly value: Output; readonly issues?: undefined }
   | { readonly issues: readonly Issue[] }
@@ -29,7 +33,14 @@ export interface PayloadSchema<Input = unknown, Output = Input> {
     /** Validates a value, and returns either the parsed value or a list of issues. */
     readonly validate: (value: unknown) => Checked<Output> | Promise<Checked<Output>>
     /** The schema's input and output types, used only for type inference. */
-    readonly types?: { readonly input: Input; readonly output: Output } | undefined
+    readonly types?:
+      | {
+          /** The type of value that the schema accepts. */
+          readonly input: Input
+          /** The type of value that the schema returns after validation. */
+          readonly output: Output
+        }
+      | undefined
   }
 }
 

@@ -41,22 +41,25 @@ export interface CheckedRun {
    * - `'unknown'`: the handler is missing, or could not be replayed far enough.
    */
   readonly verdict: 'goes-on' | 'held' | 'fails' | 'unknown'
-  /** A human-readable explanation. Empty if the run would continue. */
+  /** Explains why the new handler code is a problem for this run. Empty if the run would continue normally. */
   readonly text: string
 }
 
 /** The result of replaying unfinished workflow runs against new handler code. */
 export interface CheckReport {
   /**
-   * Whether the check found no run that would be blocked or fail. Runs with the verdict `'unknown'` do not
-   * affect this value.
+   * `false` if the new handler code would block or fail an unfinished workflow run, and `true` otherwise.
+   * Runs that could not be checked are ignored.
    */
   readonly ok: boolean
-  /** The number of unfinished runs that have stored steps. */
+  /** The number of workflow runs that the check examined: all unfinished runs that have stored steps. */
   readonly runs: number
-  /** The number of runs that would continue normally. */
+  /** The number of unfinished workflow runs that would continue normally with the new handler code. */
   readonly goOn: number
-  /** The runs that would be blocked, would fail or could not be checked, grouped by cause. */
+  /**
+   * The unfinished workflow runs that the new handler code would block or fail, or that could not be checked,
+   * grouped by cause.
+   */
   readonly findings: ReadonlyArray<
     Omit<CheckedRun, 'run'> & {
       /** The number of runs in this group. */

@@ -40,7 +40,10 @@ export type KeptResult<T> = T extends { toJSON(): infer Json }
       ? { [Key in keyof T]: KeptResult<T[Key]> }
       : T
 
-/** The type of an array after JSON serialisation. Only tuples are mapped, because a mapped recursive array type never resolves. */
+/**
+ * The type of an array or tuple after a round trip through JSON. For example, `Date[]` becomes `string[]`.
+ * Arrays are handled separately from tuples so that recursive types compile.
+ */
 type KeptList<T extends readonly unknown[]> = number extends T['length']
   ? T extends unknown[]
     ? Array<KeptResult<T[number]>>
@@ -48,8 +51,8 @@ type KeptList<T extends readonly unknown[]> = number extends T['length']
   : { [Key in keyof T]: KeptResult<T[Key]> }
 
 /**
- * Selects the `step()` overload: an empty argument list if JSON serialisation is known to change the type
- * `T`.
+ * A helper type that lets `run.step()` return the JSON form of `T` when storing the result changes its type,
+ * as when a `Date` becomes a string.
  */
 export type IfChanged<T> = 0 extends 1 & T ? [never] : [T] extends [KeptResult<T>] ? [never] : []
 
@@ -61,8 +64,8 @@ export interface DeployOptions {
    */
   readonly was?: string | readonly string[] | undefined
   /**
-   * Declares that this call was inserted, and is not a renamed call. The call then also executes in
-   * unfinished runs that had already passed this point.
+   * Set to `true` when you insert this call into a workflow that has unfinished runs, so that Carillon does
+   * not mistake it for a renamed call. The new call executes even in runs that had already passed this point.
    * @default false
    */
   readonly added?: boolean | undefined
@@ -99,7 +102,7 @@ export interface StepOptions<T> extends DeployOptions {
 export interface SleepOptions extends Pick<DeployOptions, 'was'> {
   /**
    * A name that identifies this call within the run. Unnamed calls are identified by their order, which can
-   * shift when you edit the handler. Name the calls in workflows that outlive a deploy.
+   * shift when you edit the handler. Set a name if you may deploy new code while a run is unfinished.
    */
   readonly name?: string | undefined
 }

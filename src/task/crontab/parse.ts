@@ -88,7 +88,10 @@ export interface CrontabEntry {
   readonly env: Readonly<Record<string, string>>
   /** The shell that runs the command. */
   readonly shell: string
-  /** Whether runs may overlap. The value is `skip` for OpenBSD's `-s` flag and for intervals such as `@60`. */
+  /**
+   * Whether the job may start while its previous run is still running. The value is `skip` (do not start) if
+   * the line uses OpenBSD's `-s` flag or an interval such as `@60` (every 60 seconds).
+   */
   readonly overlap: 'allow' | 'skip'
   /** The maximum delay from `RANDOM_DELAY`, in milliseconds, or 0 for no delay. */
   readonly jitterMs: number

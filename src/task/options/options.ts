@@ -155,8 +155,8 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
    */
   readonly tz?: string | undefined
   /**
-   * How `cron` and `rrule` handle daylight saving transitions. By default, a task at a fixed time of day runs once
-   * on such a day, and a pattern with a wildcard hour or minute follows the clock, as in cron.
+   * How `cron` and `rrule` handle daylight saving transitions. By default, a task at a fixed time of day runs
+   * once on such a day, and a pattern such as `0 * * * *` keeps running at its usual spacing.
    */
   readonly dst?:
     | {
@@ -176,15 +176,15 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
         readonly overlap?: 'auto' | 'first' | 'second' | 'both' | undefined
       }
     | undefined
-  /** The earliest time for an occurrence of a recurring task. */
+  /** When a recurring task's schedule begins. Earlier times that match the schedule are ignored. */
   readonly start?: Instant | undefined
   /**
-   * The latest time for an occurrence of a recurring task. A date without a time, such as `'2030-12-31'`, includes
-   * that whole day in `tz`.
+   * When a recurring task ends. No run is scheduled after this time. A date without a time, such as
+   * `'2030-12-31'`, includes that whole day in `tz`.
    */
   readonly end?: Instant | undefined
   /**
-   * The maximum number of occurrences of a recurring task. The count survives restarts.
+   * Ends a recurring task after this many scheduled runs. The count survives restarts.
    * @default unlimited
    */
   readonly max?: number | undefined
@@ -201,17 +201,18 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
    */
   readonly first?: 'now' | undefined
   /**
-   * The names of one or more calendars (see `node.calendars`) during which a recurring task must not run, such as
-   * public holidays.
+   * Prevents a recurring task from running during the dates and hours of the named calendars, such as public
+   * holidays. Create the calendars with `node.calendars.set()`.
    */
   readonly except?: string | readonly string[] | undefined
   /**
-   * The name of a calendar (see `node.calendars`) outside which a recurring task must not run, such as business
-   * hours.
+   * Runs a recurring task only during the dates and hours of the named calendar, such as business hours.
+   * Create the calendar with `node.calendars.set()`.
    */
   readonly only?: string | undefined
   /**
-   * What happens to an occurrence that `except` or `only` excludes.
+   * Whether to skip or move a run that the task's `except` or `only` calendar blocks, such as a run that
+   * falls on a holiday.
    *
    * - `skip`: the occurrence is dropped and does not count toward `max`.
    * - `next`: the occurrence moves to the next allowed time.
@@ -246,8 +247,8 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
   readonly tenant?: string | undefined
   /**
    * Runs the tasks of one tenant and handler sequentially, in the order they were scheduled (FIFO). Each task
-   * starts after the previous `inOrder` task has finished, including its retries. Requires `tenant`, and makes
-   * `key` unique per tenant.
+   * starts after the previous `inOrder` task has finished, including its retries. Requires `tenant`. A
+   * deduplication `key` then applies only within that tenant.
    * @default false
    */
   readonly inOrder?: boolean | undefined
@@ -302,9 +303,9 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
    */
   readonly tags?: readonly string[] | undefined
   /**
-   * A deduplication key of 1 to 512 characters. Scheduling the same `name` and `key` again changes nothing until
-   * `keyTtl` after the task has finished. The task id is derived from the key, so `key` cannot be combined with
-   * `id`.
+   * A deduplication key of 1 to 512 characters. Scheduling the same `name` and `key` again returns the
+   * existing task. The key stays reserved until the task has finished and `keyTtl` has passed. The task id is
+   * derived from the key, so `key` cannot be combined with `id`.
    */
   readonly key?: string | undefined
   /**
@@ -329,7 +330,7 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
   readonly keep?: KeepOptions | Duration | undefined
 }
 
-/** The timing of a debounced task. */
+/** How long a debounced task waits for further `schedule()` calls before it runs. */
 export interface DebounceOptions {
   /** How long to wait after the latest `schedule()` call, as a duration string or milliseconds. */
   readonly wait: Duration
@@ -347,7 +348,10 @@ export interface KeepOptions {
    * @default the node's `keep` option
    */
   readonly age?: Duration | undefined
-  /** How many of the latest runs are retained, up to 1,000,000. With 0, runs are counted but not stored. */
+  /**
+   * How many of the latest runs are retained, up to 1,000,000. With 0, runs appear only in the hourly
+   * statistics.
+   */
   readonly runs?: number | undefined
 }
 
@@ -355,7 +359,7 @@ export interface KeepOptions {
 export interface CommandOptions extends Omit<TaskOptions, 'name' | 'payload'> {
   /** The shell command, up to 65,536 characters. */
   readonly command: string
-  /** The name of the built-in shell handler. It can be omitted. */
+  /** Always `'command'`, the built-in handler that runs shell commands. You can omit this property. */
   readonly name?: 'command' | undefined
 }
 

@@ -22,7 +22,10 @@ export interface RunsFilter {
   readonly key?: string | undefined
   /** Only runs executed by this node. The last characters of a node id are enough (at least 4). */
   readonly node?: string | undefined
-  /** If true, only runs that were later retried manually, whatever the outcome. If false, only the other runs. */
+  /**
+   * `true` selects only runs that someone later retried manually, even if the retry failed. `false` excludes
+   * those runs.
+   */
   readonly retried?: boolean | undefined
   /**
    * The maximum total number of runs to return.

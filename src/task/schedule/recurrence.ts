@@ -67,9 +67,9 @@ export interface CronOccurrences extends NamedCalendars {
    * @default { gap: 'auto', overlap: 'auto' }
    */
   readonly dst?: Partial<DstPolicy> | undefined
-  /** The earliest time of an occurrence. */
+  /** When the schedule begins. Earlier run times are omitted. */
   readonly start?: Instant | undefined
-  /** The latest time of an occurrence. A date without a time includes that whole day. */
+  /** When the schedule ends. Later run times are omitted. A date without a time includes that whole day. */
   readonly end?: Instant | undefined
   /**
    * The maximum number of occurrences, counted from `start`. Without `start`, counting begins at the `from` option of
@@ -91,13 +91,13 @@ export interface EveryOccurrences extends NamedCalendars {
   /** The IANA time zone for calendars, and for an `anchor`, `start` or `end` without a UTC offset. */
   readonly tz?: string | undefined
   /**
-   * The time that the interval is aligned to.
+   * The reference time for `every`. Runs are scheduled at this time plus multiples of the interval.
    * @default `start`, or else the Unix epoch
    */
   readonly anchor?: Instant | undefined
-  /** The earliest time of an occurrence. */
+  /** When the schedule begins. Earlier run times are omitted. */
   readonly start?: Instant | undefined
-  /** The latest time of an occurrence. A date without a time includes that whole day. */
+  /** When the schedule ends. Later run times are omitted. A date without a time includes that whole day. */
   readonly end?: Instant | undefined
   /**
    * The maximum number of occurrences, counted from `start`. Without `start`, counting begins at the `from` option of

@@ -24,6 +24,7 @@ export interface DstPolicy {
 
 /** The schedule of a task that runs once. */
 interface AtSchedule {
+  /** Always `'at'` for a task that runs once. */
   readonly kind: 'at'
   /** When the task is due, in epoch milliseconds. */
   readonly at: number
@@ -31,16 +32,29 @@ interface AtSchedule {
 
 /** The settings that all recurring schedules share. */
 export interface Recurring {
-  /** The earliest time of an occurrence, before jitter, in epoch milliseconds. */
+  /**
+   * When the schedule begins, in epoch milliseconds. Run times are compared with this value before any
+   * `jitter` delay is added.
+   */
   readonly start?: number | undefined
-  /** The latest time of an occurrence, before jitter, in epoch milliseconds. */
+  /**
+   * When the schedule ends, in epoch milliseconds. The `jitter` option can delay the last run past this time.
+   */
   readonly end?: number | undefined
   /** The maximum number of scheduled occurrences over the task's lifetime. */
   readonly max?: number | undefined
   /** The upper bound of the jitter, in milliseconds. Every occurrence gets the same delay, which is derived from the task's id. */
   readonly jitterMs?: number | undefined
-  /** Present if the task has `jitter: 'auto'`. `byMs` is the chosen delay in milliseconds. */
-  readonly autoJitter?: { readonly byMs?: number } | undefined
+  /**
+   * The delay that `jitter: 'auto'` chose to move the task's runs to a less busy minute. Absent if the task
+   * does not use that option.
+   */
+  readonly autoJitter?:
+    | {
+        /** The delay added to every scheduled run, in milliseconds. */
+        readonly byMs?: number
+      }
+    | undefined
   /** Present if the task also runs immediately when it is created. */
   readonly first?: 'now' | undefined
   /** The names of the calendars whose dates and hours are excluded from the schedule. */
@@ -51,31 +65,38 @@ export interface Recurring {
   readonly otherwise?: 'next' | 'previous' | undefined
 }
 
-/** A period whose occurrences were skipped with `skip()`. For a single occurrence, `from` equals `to`. */
+/**
+ * A period in which a recurring task does not run because you called `node.skip()`. If you skipped a single
+ * run, `from` equals `to`.
+ */
 export interface Skip {
-  /** The start of the period, inclusive, in epoch milliseconds. */
+  /** The start of the skipped period, inclusive, in epoch milliseconds. */
   readonly from: number
-  /** The end of the period, inclusive, in epoch milliseconds. */
+  /** The end of the skipped period, inclusive, in epoch milliseconds. */
   readonly to: number
 }
 
-/** The manual skips of a recurring schedule. */
+/** The part of a recurring schedule that records which run times you excluded with `node.skip()`. */
 interface Skipping {
-  /** The periods that were skipped with `skip()`, earliest first. */
+  /** The periods in which the task does not run because you called `node.skip()`, earliest first. */
   readonly skips?: readonly Skip[] | undefined
 }
 
 /** The schedule of a task that runs at an interval, or after other tasks. */
 export interface EverySchedule extends Recurring, Skipping {
+  /** Always `'every'` for a task scheduled with the `every` or `when` option. */
   readonly kind: 'every'
   /** The interval in milliseconds. */
   readonly everyMs: number
   /**
-   * With `'phase'`, occurrences are whole intervals apart from `anchor`. With `'completion'`, the interval starts when the
-   * previous run ends.
+   * How the interval is measured. With `'phase'`, the task runs at a fixed rate, counted from `anchor`. With
+   * `'completion'`, the interval starts when the previous run ends.
    */
   readonly from: 'phase' | 'completion'
-  /** The time that the interval is aligned to, in epoch milliseconds. */
+  /**
+   * The reference time for the interval, in epoch milliseconds. Runs are scheduled at this time plus
+   * multiples of `everyMs`.
+   */
   readonly anchor: number
   /**
    * The ids of the tasks that this task depends on. If present, the task runs when all of them have completed, instead of at an
@@ -91,6 +112,7 @@ export interface EverySchedule extends Recurring, Skipping {
 
 /** The schedule of a task that follows a cron pattern or an iCalendar recurrence rule in local time. */
 export interface CronSchedule extends Recurring, Skipping {
+  /** Always `'cron'` for a task scheduled with the `cron` or `rrule` option. */
   readonly kind: 'cron'
   /** The cron pattern, or the recurrence rule if `isRrule` is set. */
   readonly pattern: string

@@ -28,7 +28,7 @@ export interface Calendar {
 
 /** A stored calendar, as returned by `calendars.list()`. */
 export interface CalendarView extends Calendar {
-  /** The name that tasks use in `except` and `only`. */
+  /** The calendar's name. Pass it as a task's `except` or `only` option to apply the calendar. */
   readonly name: string
   /** When the calendar's last date ends, in epoch milliseconds. `null` if the calendar has only weekly hours. */
   readonly endsAt: number | null

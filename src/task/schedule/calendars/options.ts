@@ -22,8 +22,9 @@ export interface CalendarOptions {
    */
   readonly tz?: string | undefined
   /**
-   * Takes only the events whose whole title or category matches one of these patterns. Case is ignored, and `*` matches any text.
-   * Applies to `ics`, or to `dates` if there is no `ics`. A pattern that matches nothing is rejected.
+   * Imports only the events whose whole title or category matches one of these patterns. Case is ignored, and
+   * `*` matches any text. If you pass both `ics` and `dates`, only `ics` is filtered. A pattern that matches
+   * nothing is rejected.
    * @default all events except those that the file marks as observances or working days
    */
   readonly include?: string | readonly string[] | undefined

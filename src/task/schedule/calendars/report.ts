@@ -16,22 +16,28 @@ export const LEFT_OUT_REASONS = [
 
 export type LeftOutReason = (typeof LEFT_OUT_REASONS)[number]
 
-/** The events of a file that share a title. */
+/**
+ * An entry in a calendar import report. Events with the same title, such as each year's "Christmas Day",
+ * share one entry.
+ */
 export interface EventGroup {
   readonly title: string
-  /** Number of events. A recurring event counts once. */
+  /** The number of events with this title in the imported file. A recurring event counts once. */
   readonly count: number
-  /** The line on which the first event begins, from 1. */
+  /** The line number in the imported file of the first event with this title, starting at 1. */
   readonly line: number
-  /** The categories of the first event. */
+  /** The categories, such as `Public holiday`, of the first event with this title. */
   readonly categories: readonly string[]
 }
 
 /** Lists which events of a file were added to a calendar, and which were left out. */
 export interface CalendarReport {
-  /** The events that the calendar contains. Lists at most 2,000 titles. */
+  /** The events of the imported file that were added to the calendar. At most 2,000 event titles are listed. */
   readonly taken: readonly EventGroup[]
-  /** The events that the calendar does not contain. Lists at most 2,000 titles per reason. */
+  /**
+   * The events of the imported file that were not added to the calendar, each with a reason. Each reason lists
+   * at most 2,000 event titles.
+   */
   readonly leftOut: ReadonlyArray<EventGroup & { readonly reason: LeftOutReason }>
   /** Human-readable warnings about likely mistakes in the input. */
   readonly warnings: readonly string[]
@@ -40,8 +46,8 @@ export interface CalendarReport {
 /** The stored calendar, as returned by `calendars.set()`. */
 export interface CalendarResult extends CalendarView {
   /**
-   * Which events were added or left out. Present if `ics`, a string of `dates`, `include` or `exclude` was given, or if there are
-   * warnings.
+   * Lists which events of the input were added to the calendar and which were omitted. Present if you
+   * imported a file, filtered with `include` or `exclude`, or the input caused warnings.
    */
   readonly report?: CalendarReport | undefined
 }
