@@ -55,3 +55,33 @@ test.each([0, 1, 2])('all children are retried while node %i returns from a part
   await bed.heal()
   for (const { id } of tasks) await bed.resultOf(id)
 })
+
+test.each([
+  ['completion', 'first'],
+  ['cancel', 'replacement'],
+])('the %s of a child at an isolated node reaches a parent that is retrying it', async (end, result) => {
+  let child = ''
+  let attempt = 0
+  const bed = await StrictBed.start({
+    parent: run => run.all([{ name: 'child', retry: { max: 2 } }]),
+    child: async (run, node) => {
+      child ||= run.taskId
+      if (run.taskId !== child) return 'replacement'
+      attempt = run.attempt
+      if (attempt === 2) throw new Error('broken')
+      await node.sleep(attempt === 1 ? 3000 : 100_000)
+      return 'first'
+    },
+  })
+  const retry = { max: 3, kind: 'fixed', base: 1 } as const
+  await bed.done(bed.api.schedule({ id: 't', name: 'parent', retry }), 10_000)
+  await bed.advance(1000)
+  const isolated = bed.ownerOf(child)
+  bed.isolate(isolated)
+  if (end === 'cancel')
+    await expect(bed.done(isolated.api.cancel(child), 30_000)).rejects.toMatchObject({ code: 'NOT_DURABLE' })
+  await bed.advance(25_000)
+  expect(attempt).toBe(3)
+  await bed.heal()
+  expect(await bed.resultOf('t')).toEqual([result])
+})

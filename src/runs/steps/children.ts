@@ -56,7 +56,9 @@ export class Children {
     const { id, life, firstLife, definition } = record
     const parent = definition.extras?.parent
     if (parent === undefined) return []
-    const from = `${runIdOf(id, life, firstLife, run.instant)} ${run.retryRound}`
+    const round = `${runIdOf(id, life, firstLife, run.instant)} ${run.retryRound}`
+    // Two owners can end one round differently. The end that wins the merge must not be dropped as a duplicate of the other.
+    const from = state === 'completed' ? round : `${round} ${state}`
     const isDead = state === 'failed' && definition.policy.guarantee !== 'at-most-once'
     const retriedAs = noteOf<string>(run.steps, NOTE.retriedAs)
     const notice = {
