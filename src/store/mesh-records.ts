@@ -17,6 +17,7 @@ import { takeRun } from '../task/merge.ts'
 import { isStrict } from '../task/policy.ts'
 import { NO_BYTES, Run, type TaskRecord } from '../task/record.ts'
 import { isStaged } from '../task/staged.ts'
+import { isRunEnd } from '../task/states.ts'
 import type { Actors } from '../task/versions.ts'
 import { DeferredChanges, type DeferredTask, FinishedRuns, idsOf } from './deferred-changes.ts'
 import { Drafts, type DraftsHost } from './drafts.ts'
@@ -321,7 +322,10 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
 
   /** Notifies the host of an applied change, and of the record that the change reinstates. */
   #report(range: number, change: Change, applied: Applied<R>, segment: number): void {
-    const { host } = this.#parts
+    const { host, history } = this.#parts
+    // The merge ignores the runs of a superseded generation, so only other stores have them in their history.
+    if (applied.record === undefined && change.runs.some(({ state }) => isRunEnd(state)))
+      history.past?.incomplete(range)
     host.applied?.(applied)
     const reinstated = applied.record?.outbox === false ? this.#fold.reinstate(range, change) : undefined
     if (reinstated === undefined) return
@@ -371,7 +375,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     journal.append(ENTRY.extras, range, bytes)
     learnExtras(requests, extras, clock.now())
     // They come with the last part of a copy.
-    this.#parts.history.past?.copied(range)
+    this.#parts.history.past?.incomplete(range)
   }
 
   // --- changes that are applied later

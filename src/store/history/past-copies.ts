@@ -57,7 +57,7 @@ export class PastCopies {
     this.#past = past
     this.#reader = reader
     this.#store = store
-    past.copied = range => this.#copied(range)
+    past.incomplete = range => this.#markLacking(range)
     past.deleted = range => {
       this.#kept.delete(range)
       if (this.lacking.delete(range)) this.#save()
@@ -86,11 +86,13 @@ export class PastCopies {
     if (this.#kept.size > 0) this.#save()
   }
 
-  #copied(range: number): void {
+  #markLacking(range: number): void {
     const since = this.#kept.has(range) ? this.#wholeUntil : 0
     this.#kept.add(range)
-    this.lacking.set(range, Math.min(since, this.lacking.get(range) ?? since))
-    this.#save()
+    if (since < (this.lacking.get(range) ?? Number.POSITIVE_INFINITY)) {
+      this.lacking.set(range, since)
+      this.#save()
+    }
     this.changed(range)
   }
 

@@ -93,8 +93,9 @@ export class PastRuns {
   noted: (notes: readonly WrittenNotes[], runs: readonly FreshOfRange[]) => void = () => undefined
   /** `adopt` has stored runs that were new here. */
   adopted: () => void = () => undefined
-  /** The tasks of a range were copied here, or deleted. */
-  copied: (range: number) => void = () => undefined
+  /** Other stores have past runs of the range that this store cannot derive from changes. */
+  incomplete: (range: number) => void = () => undefined
+  /** The tasks of a range were deleted here. */
   deleted: (range: number) => void = () => undefined
 
   constructor(options: PastRunsOptions, clock: Clock, store: RetryingStore) {
