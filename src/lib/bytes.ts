@@ -451,8 +451,9 @@ function textOfShort(b: Uint8Array, start: number, length: number): string {
 /** Throws CorruptBytes if the count exceeds `max`, or what the remaining bytes can hold. */
 export function readCount(reader: ByteReader, max: number, bytesEach: number): number {
   const count = reader.varuint()
-  if (count > max || count * bytesEach > reader.remaining)
-    throw new CorruptBytes(`count ${count} exceeds the limit of ${max}`)
+  if (count > max) throw new CorruptBytes(`count ${count} exceeds the limit of ${max}`)
+  if (count * bytesEach > reader.remaining)
+    throw new CorruptBytes(`count ${count} does not fit in the remaining ${reader.remaining} bytes`)
   return count
 }
 

@@ -591,7 +591,7 @@ describe('what others wrote', () => {
     const many = new ByteWriter()
     many.u8(2)
     many.varuint(1_000_000)
-    expect(() => tasks.mesh.adoptExtras(range, many.take())).toThrow(/1000000 of at most/)
+    expect(() => tasks.mesh.adoptExtras(range, many.take())).toThrow(/1000000 does not fit/)
     await bed.settle()
     expect(tasks.journal.bytesWritten).toBe(bytesWritten)
     expect([...tasks.rangeRecords(range)]).toEqual([])
