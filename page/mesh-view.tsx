@@ -171,7 +171,7 @@ function Notes({ mesh }: { mesh: MeshView }): JSX.Element | null {
     stores.flatMap(({ told }) => (told === undefined ? [] : [told.version ?? 'unknown'])),
   )
   const notes = [
-    `Tasks are divided into ${numberText(ranges.of)} hash ranges. The owner of a range starts its tasks. If the owner fails, a replica takes over.`,
+    `Tasks are divided into ${numberText(ranges.of)} hash ranges. One node, the owner, starts the tasks of each range. If it fails, a node that has a copy takes over.`,
     stores.length === 2
       ? 'With two nodes, a write is acknowledged after one node has stored it. Losing that node before the write is replicated loses the write. Add a third node to prevent this.'
       : `A write is acknowledged once ${counted(quorum, 'node')} ${quorum === 1 ? 'has' : 'have'} it on disk.`,

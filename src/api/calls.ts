@@ -457,7 +457,7 @@ function stoppedError(cause: CarillonError): CarillonError {
 function abortError(signal: AbortSignal): CarillonError {
   return new CarillonError(
     'ABORTED',
-    'The call was aborted by its signal. The operation may still have taken effect.',
+    'The call was cancelled by its AbortSignal. The operation may still have taken effect.',
     { cause: signal.reason },
   )
 }

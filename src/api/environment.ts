@@ -67,7 +67,7 @@ export function parseKeys(text: string, source: string): NonNullable<Options['en
 export function unusedTokenWarning({ http }: Options, env: Environment): string | undefined {
   const needsToken = http !== undefined && (typeof http === 'string' || http.token === undefined)
   if (!needsToken || !holdsAccessKey(env)) return undefined
-  return 'CARILLON_TOKEN holds an access key, so this node does not use it as its own token. The key keeps its role.'
+  return 'CARILLON_TOKEN holds an access key instead of an API token, so this node does not use it as its admin token. Clients can still use the key with its usual permissions.'
 }
 
 function holdsAccessKey(env: Environment): boolean {

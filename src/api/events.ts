@@ -55,7 +55,7 @@ export class EventFeed {
     if (wanted.size > WATCHED_TOPICS_MAX)
       throw new CarillonError(
         'TOO_MANY',
-        `Already watching ${WATCHED_TOPICS_MAX} handlers by name, the maximum. Omit \`name\` and filter the events yourself.`,
+        `Cannot watch the events of more than ${WATCHED_TOPICS_MAX} handlers by name. Omit \`name\` and filter the events yourself.`,
       )
     const reader = this.#recent.read(filter, arrived)
     this.#readersChanged()

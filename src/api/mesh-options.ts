@@ -36,7 +36,7 @@ export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings
     throw invalid(
       'slots',
       options.slots,
-      'no slots unless dataDir or store is set, because slots divide a data directory or a database',
+      'dataDir or store to be set as well, because slots is the number of nodes that share a data directory or a database',
     )
   // Other nodes have to reach this one to ask for the ranges that it owns.
   if (listen === undefined)
@@ -51,7 +51,7 @@ export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings
     throw invalid(
       'mesh.expect',
       mesh.expect,
-      'no value, because nodes that share a database create the mesh automatically',
+      'this option to be omitted, because nodes that share a database create the mesh automatically',
     )
   return {
     listen,
@@ -88,7 +88,7 @@ function checkDatabaseOnly({ join, advertise }: CreateNodeOptions<Handlers>): vo
       throw invalid(
         field,
         value,
-        `no value with listen: '${DATABASE}', because the nodes find each other through the database`,
+        `this option to be omitted with listen: '${DATABASE}', because the nodes find each other through the database`,
       )
 }
 
@@ -104,7 +104,7 @@ export function entrySettings(
   if (token !== undefined) return { join: [], token, name: mesh.name, secrets }
   for (const [i, address] of join.entries()) checkJoinAddress(address, `join[${i}]`)
   if (new Set(join.filter(isLocal)).size > 1)
-    throw invalid('join', join, 'only one local entry: local or local:PORT')
+    throw invalid('join', join, 'local or local:PORT to appear only once in the list')
   return { join: [...new Set(join)], token, name: mesh.name, secrets }
 }
 
@@ -157,7 +157,7 @@ function tokenOf(join: readonly string[], secrets: readonly string[] | undefined
     throw invalid(
       'mesh.secret',
       'a secret',
-      'no secret when joining with a token, because the token provides the secret',
+      'this option to be omitted when joining with a token, because the token provides the secret',
     )
   return token
 }

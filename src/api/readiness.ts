@@ -187,7 +187,7 @@ export class ReadyWait {
   #tooMany(): CarillonError {
     return new CarillonError(
       'TOO_MANY',
-      `${this.#count} tasks and calls are already waiting, and the limit is ${this.#options.heldMax}. Await ready() first. The mesh is not ready: ${this.missing}`,
+      `Too many requests are queued until the mesh is ready (${this.#count} queued, limit ${this.#options.heldMax}). Await ready() first. The mesh is not ready: ${this.missing}`,
     )
   }
 }
@@ -196,7 +196,7 @@ function givenUp(signal: AbortSignal, missing: string | null): CarillonError {
   const why = missing === null ? '' : `: ${missing}`
   return new CarillonError(
     'ABORTED',
-    `The call was aborted by its signal and had no effect. The mesh was not ready${why || '.'}`,
+    `The call was cancelled by its AbortSignal and had no effect. The mesh was not ready${why || '.'}`,
     { cause: signal.reason },
   )
 }

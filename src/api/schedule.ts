@@ -86,7 +86,11 @@ export class Scheduling {
     const { signal, requestId } = changeOf(options)
     const named = (['id', 'key'] as const).find(field => task?.[field] !== undefined)
     if (named !== undefined)
-      throw invalid(named, task[named], 'no id or key in a broadcast, because each process gets its own task')
+      throw invalid(
+        named,
+        task[named],
+        'id and key to be omitted in a broadcast, because each process gets its own task',
+      )
     // What is wrong with it is said also where nobody has the handler.
     this.#define([task], {}, () => '')
     await this.#parts.readyWait.ready(signal)

@@ -70,7 +70,7 @@ export function startThread<File extends keyof ThreadData>(
   return tryAgain(REAL_TIME, start, {
     ...{ pauseMs: PAUSE_MS, forMs: RETRY_MS_MAX },
     mayPass: error => error === passing,
-    waits: ({ message }) => tell?.(`Startup is waiting and will retry: ${message}`),
+    waits: ({ message }) => tell?.(`Startup is delayed and will be retried: ${message}`),
   })
 }
 
@@ -112,7 +112,7 @@ async function startOnce<File extends keyof ThreadData>(
 }
 
 export function abortError(signal: AbortSignal): CarillonError {
-  return new CarillonError('ABORTED', 'Startup was aborted by its signal.', { cause: signal.reason })
+  return new CarillonError('ABORTED', 'Startup was cancelled by its AbortSignal.', { cause: signal.reason })
 }
 
 /**

@@ -194,7 +194,7 @@ export function unreadable(error: unknown, path: string, what: string): CliError
   const looksLikeSecret = /^[\w+,-]{24,}$|^[\w+/,=]{24,}=$/.test(path)
   if (code === 'ENOENT' && /key|token/.test(what) && looksLikeSecret)
     return wrongUse(
-      `Cannot find ${what}, and its path looks like a secret. Pass the path of a file that contains the secret.`,
+      `Cannot find ${what}. You seem to have passed the secret itself instead of a file path. Pass the path of a file that contains the secret.`,
     )
   const named = `${what} ${path}`
   if (code === 'ENOENT') return wrongUse(`Cannot find ${named}. Check the path.`)

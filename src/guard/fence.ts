@@ -126,7 +126,7 @@ export async function compareAndSet<Value, Version>(
     if (keptTask !== undefined && keptTask !== task)
       throw new CarillonError(
         'CONFLICT',
-        `Task ${task} cannot update a value that task ${keptTask} wrote, because fencing tokens of different tasks cannot be compared. Use a separate value for each task, or clear the stored fence.`,
+        `Task ${task} cannot update a value that task ${keptTask} wrote, because stale writes can only be detected within one task. Use a separate value for each task, or clear the stored fence.`,
       )
     if (keptFence > fence) return false
     const value = await change(kept?.value, keptKey === key)

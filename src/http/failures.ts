@@ -16,7 +16,7 @@ import { BY_NAME, BY_TAG, CURSOR, HANDLER, instant, REFUSED, text } from './sche
 type Calls = Pick<NodeCalls, 'taskPage' | 'end' | 'task' | 'runs' | 'retry'>
 
 export const FAILURE_FILTER = {
-  since: text(40, 'the earliest end time, as a timestamp or a duration before now, such as 24h'),
+  since: text(40, 'a timestamp or a duration before now, such as 24h: only runs that failed since then'),
   name: BY_NAME,
   tag: BY_TAG,
 }

@@ -23,11 +23,12 @@ export function foreignError(url: string, status: number): CarillonError {
 
 function adviceFor(status: number): string | undefined {
   if (status < 400 || status === 404) return undefined
-  if (status === 401 || status === 403) return 'Let the request pass its login, CSRF check or firewall'
+  if (status === 401 || status === 403)
+    return 'Configure its login, CSRF check or firewall to allow the request'
   if (status === 405) return 'It must forward GET, POST and DELETE requests to the node'
   if (status === 429) return 'Its rate limit was reached: try again later, or raise the limit'
   if (status === 408 || status === 504)
-    return 'It timed out: check that the node runs, and allow requests of over a minute'
-  if (status === 502 || status === 503) return 'Check that the node behind it runs'
+    return 'The proxy timed out: check that the node is running, and set the proxy timeout to more than a minute'
+  if (status === 502 || status === 503) return 'Check that the node behind the proxy is running'
   return 'Check the address, and look for the cause in its log'
 }

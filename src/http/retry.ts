@@ -48,7 +48,7 @@ export function changedPayload(task: TaskView, { payload, merge }: RetryChange):
   if (state !== 'dead' && !open.some(({ held }) => held !== undefined))
     throw new CarillonError(
       'CONFLICT',
-      `Cannot retry with a new payload: task "${id}" is ${state}. The task must have failed permanently or be blocked by a replay mismatch.`,
+      `Cannot retry with a new payload: task "${id}" is ${state}. The task must have failed permanently or be a workflow that is blocked by a code change.`,
     )
   return merge === undefined ? payload : mergePatched(task.payload, merge)
 }

@@ -256,7 +256,7 @@ function unreachable(message: string, cause?: unknown): CarillonError {
 }
 
 function aborted(signal: AbortSignal): CarillonError {
-  const message = 'The call was aborted by its signal. The operation may still have taken effect.'
+  const message = 'The call was cancelled by its AbortSignal. The operation may still have taken effect.'
   return new CarillonError('ABORTED', message, { cause: signal.reason })
 }
 

@@ -256,7 +256,7 @@ export class Limits {
     for (const allowance of this.#due) {
       const keeper = this.#keeperOf(allowance.key)
       if (keeper === undefined) {
-        allowance.why = 'no node is coordinating the limit at the moment'
+        allowance.why = 'no node is currently available to enforce the limit'
         continue
       }
       const ask = allowance.ask(keeper, now)
@@ -586,7 +586,7 @@ function needsPermits(bound: Bound | undefined): bound is Bound {
 function queueFull(what: string): CarillonError {
   return new CarillonError(
     'QUEUE_FULL',
-    `The queue is full: ${what} on the node that owns this task. Retry later, or raise the \`waiting\` limit.`,
+    `The queue is full: ${what} on the node responsible for this task. Retry later, or raise the \`waiting\` limit.`,
   )
 }
 

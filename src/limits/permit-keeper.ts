@@ -183,7 +183,7 @@ export class PermitKeeper {
     const told: Told[] = []
     for (const pool of this.#due) {
       const isOwn = isAlone() || ownedSince(pool.key) !== undefined
-      const refusal = apart ?? (isOwn ? undefined : 'the limit coordinator is moving to another node')
+      const refusal = apart ?? (isOwn ? undefined : 'another node is taking over enforcement of the limit')
       const notYet = refusal === undefined ? this.#notYet(pool.key, now) : undefined
       if (refusal === undefined && notYet === undefined)
         this.#nextAt = Math.min(this.#nextAt, pool.balance(now) ?? Number.POSITIVE_INFINITY)
@@ -202,7 +202,7 @@ export class PermitKeeper {
     const { ownedSince, isAlone, isUncounted } = this.#parts
     if (isUncounted(key.handler)) {
       this.#nextAt = Math.min(this.#nextAt, now + UNCOUNTED_MS)
-      return 'a client may still be executing uncounted runs for a failed node'
+      return 'a node failed, and runs that it gave to a client may still be using the limit'
     }
     if (isAlone()) return undefined
     const openAt = (ownedSince(key) ?? now) + LEASE_MS + ANSWERED_MS

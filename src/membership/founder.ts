@@ -177,7 +177,7 @@ export class Founder {
     if (!this.#founding.overfull) return
     const { expect } = this.#options
     this.stop(
-      `found at least ${this.#founding.seen.size} new nodes, but expect is ${expect}, so two separate meshes could form. Start only the expected number of nodes until the mesh has formed, or raise expect on all nodes`,
+      `found at least ${this.#founding.seen.size} new nodes, but mesh.expect is ${expect}, so two separate meshes could form. Start only the expected number of nodes until the mesh has formed, or raise mesh.expect on all nodes`,
     )
   }
 

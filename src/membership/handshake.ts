@@ -139,7 +139,7 @@ export class Handshake {
       const founder = this.#context.founder()
       founder?.met(hello, now)
       if (founder !== undefined && hello.expect > 0 && hello.expect !== founder.expect) {
-        const line = `${self.node} has expect ${founder.expect}, but ${record.node} has ${hello.expect}. Set the same mesh.expect on all nodes`
+        const line = `${self.node} expects ${founder.expect} nodes in the new mesh, but ${record.node} expects ${hello.expect}. Set the same mesh.expect on all nodes`
         this.refuse(peer.node, record, 'EXPECT_DIFFERS', line)
       }
     }
@@ -201,7 +201,7 @@ export class Handshake {
     if (records === undefined || !records.some(({ store }) => store === self.store)) return
     const founder = this.#context.founder()
     if (founder?.bound === true && founding.expect !== founder.expect) {
-      const line = `this node began bootstrapping with expect ${founder.expect}, but mesh ${founding.meshId} was created with expect ${founding.expect}. Start with an empty data directory to join that mesh`
+      const line = `this node was first started with mesh.expect ${founder.expect}, but mesh ${founding.meshId} was created with mesh.expect ${founding.expect}. Start with an empty data directory to join that mesh`
       this.#context.refusedBy('OTHER_MESH', line)
       return
     }
@@ -223,7 +223,7 @@ export class Handshake {
     const { hello } = peer
     if (hello === undefined) return
     peer.nextHelloAt = now + this.#context.timings.helloMs
-    const line = `store ${hello.record.store} was removed from the mesh`
+    const line = `the node with data store ${hello.record.store} was removed from the mesh`
     this.refuse(peer.node, hello.record, 'REMOVED', line)
   }
 
@@ -272,18 +272,18 @@ export class Handshake {
     const { self } = this.#context
     const { record } = hello
     if (this.#members.roster.isRemoved(record.store)) {
-      return { code: 'REMOVED', line: `store ${record.store} was removed from the mesh` }
+      return { code: 'REMOVED', line: `the node with data store ${record.store} was removed from the mesh` }
     }
     if (record.store === self.store) {
       return {
         code: 'STORE_ROLLED_BACK',
-        line: `store ${record.store} is already in use by ${self.node}. Do not copy data directories between nodes`,
+        line: `this node uses a copy of the data of node ${self.node} (data store ${record.store}). Do not copy data directories between nodes`,
       }
     }
     const why = this.#members.judge(record.store, claimOf(hello))
     return why === undefined
       ? undefined
-      : { code: 'STORE_ROLLED_BACK', line: `store ${record.store}: ${why}` }
+      : { code: 'STORE_ROLLED_BACK', line: `${why} (data store ${record.store})` }
   }
 }
 

@@ -209,9 +209,9 @@ export class Members {
   judge(store: StoreId, claim: StartClaim): string | undefined {
     const record = this.roster.get(store)
     if (record !== undefined && claim.boot < record.boot)
-      return `its data is from boot ${claim.boot}, but the mesh has already seen boot ${record.boot}`
+      return `this node's data is an outdated copy: it records ${claim.boot} startups, but the mesh has seen ${record.boot}`
     if (record !== undefined && claim.boot === record.boot && claim.startId !== record.startId) {
-      return `boot ${claim.boot} was started twice: ${record.startId} and ${claim.startId}`
+      return "a node was already started from another copy of this node's data"
     }
     const verdict = checkRollback(this.#memories.get(store), claim)
     if (!verdict.ok) return verdict.why
@@ -376,12 +376,12 @@ export class Members {
     if (record.boot < own.boot) return false
     if (record.boot > own.boot) {
       this.#actions.rolledBack(
-        `this node's data is from boot ${own.boot}, but a member has already seen boot ${record.boot}`,
+        `this node's data is an outdated copy: it records ${own.boot} startups, but the mesh has seen ${record.boot}`,
       )
       return false
     }
     if (record.startId !== own.startId) {
-      this.#actions.rolledBack(`boot ${own.boot} of this store was started twice`)
+      this.#actions.rolledBack("a node was already started from another copy of this node's data")
       return false
     }
     if (record.state === 'live' && record.incarnation <= own.incarnation) return false

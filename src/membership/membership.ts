@@ -372,7 +372,7 @@ export class Membership {
     }
     if (expect === undefined) return
     if (state !== undefined && state.expect !== expect) {
-      const line = `this node began bootstrapping with expect ${state.expect}, but expect is now ${expect}. Restore the old value, or start with an empty data directory`
+      const line = `this node was first started with mesh.expect ${state.expect}, but the option is now ${expect}. Restore the old value, or start with an empty data directory`
       this.#calls.refused('EXPECT_DIFFERS', line)
       return
     }
@@ -531,11 +531,12 @@ async function leaveMesh(self: StoreId, context: DepartureContext): Promise<void
 async function forgetStore(store: StoreId, members: Members): Promise<void> {
   if (members.roster.isRemoved(store)) return
   const record = members.roster.get(store)
-  if (record === undefined) throw new CarillonError('NOT_FOUND', `No mesh member has the store id ${store}.`)
+  if (record === undefined)
+    throw new CarillonError('NOT_FOUND', `No node in the mesh has a data store with the id ${store}.`)
   if (record.state === 'live') {
     throw new CarillonError(
       'CONFLICT',
-      `Cannot forget store ${store}, because its node ${record.node} is live. Make that node leave the mesh instead.`,
+      `Cannot forget node ${record.node}, because it is live. Use \`carillon drain\` to remove a live node.`,
     )
   }
   await new Promise<void>(resolve => {
@@ -544,5 +545,5 @@ async function forgetStore(store: StoreId, members: Members): Promise<void> {
 }
 
 function removedLine(store: StoreId): string {
-  return `store ${store} was removed from the mesh`
+  return `the node with data store ${store} was removed from the mesh`
 }

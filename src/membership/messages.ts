@@ -63,9 +63,9 @@ const ballot: Layout<Ballot> = struct({ counter, store })
 /** A mesh that keeps each range once has 0 replicas on the wire, which versions that know no such mesh refuse. */
 const founding = mapped(
   struct({
-    meshId: checked(meshId, id => id !== NO_MESH, 'a founding without a mesh id'),
+    meshId: checked(meshId, id => id !== NO_MESH, 'a mesh configuration without a mesh id'),
     expect,
-    ranges: checked(upTo(RANGES_MAX), ranges => ranges > 0, 'a founding without ranges'),
+    ranges: checked(upTo(RANGES_MAX), ranges => ranges > 0, 'a mesh configuration with zero hash ranges'),
     replicas: upTo(REPLICAS_MAX),
     founders: list(record, EXPECT_MAX),
   }),

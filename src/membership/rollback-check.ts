@@ -40,11 +40,11 @@ export function checkRollback(memory: StoreMemory | undefined, claim: StartClaim
   if (boot < memory.boot)
     return {
       ok: false,
-      why: `its data is from boot ${boot}, but the mesh has already seen boot ${memory.boot}`,
+      why: `this node's data is an outdated copy: it records ${boot} startups, but the mesh has seen ${memory.boot}`,
     }
   if (boot === memory.boot) {
     if (startId !== memory.startId) {
-      return { ok: false, why: `boot ${boot} was started twice: ${memory.startId} and ${startId}` }
+      return { ok: false, why: "a node was already started from another copy of this node's data" }
     }
     if (journalSeq <= memory.journalSeq) return { ok: true, memory, changed: false }
     return { ok: true, memory: { boot, startId, journalSeq }, changed: true }
@@ -52,14 +52,14 @@ export function checkRollback(memory: StoreMemory | undefined, claim: StartClaim
   if (startSeq < memory.journalSeq) {
     return {
       ok: false,
-      why: `boot ${boot} began at journal position ${startSeq}, but position ${memory.journalSeq} had already been synced`,
+      why: `this node's data is missing recent writes: it ends at write ${startSeq}, but the node had already saved write ${memory.journalSeq}`,
     }
   }
   const told = claim.starts.find(start => start.boot === memory.boot)
   if (told !== undefined && told.startId !== memory.startId) {
     return {
       ok: false,
-      why: `boot ${told.boot} has the start id ${told.startId}, but the mesh recorded ${memory.startId}`,
+      why: `this node's data is a different copy from the one that the mesh last saw, at startup number ${told.boot}`,
     }
   }
   return {

@@ -440,7 +440,7 @@ export class Mesh implements MeshCalls {
     if (live * 2 >= stores.length) return undefined
     return new CarillonError(
       'NOT_OWNER',
-      `Cannot change settings: this node sees only ${live} of ${stores.length} mesh members as live. Send the change to the majority side.`,
+      `Cannot change the mesh configuration, because this node can reach only ${live} of ${stores.length} nodes. Use a node that can reach at least half of them.`,
     )
   }
 
@@ -575,7 +575,9 @@ export class Mesh implements MeshCalls {
     const { missing } = this.#readiness
     if (missing !== undefined) return missing
     const { behind } = this.ranges
-    return behind === 0 ? undefined : `the node is catching up on ${behind} of its ranges`
+    return behind === 0
+      ? undefined
+      : `the node is still copying tasks from other nodes (hash ranges left: ${behind})`
   }
 
   status(): MeshView {
@@ -666,7 +668,7 @@ function otherRanges(theirs: number, ours: number): CarillonError {
     )
   return new CarillonError(
     'STORE_FORMAT',
-    `The mesh has ${theirs} ranges, but this data directory was created with ${ours}. Join with an empty data directory.`,
+    `The mesh divides its tasks into ${theirs} hash ranges, but this data directory was created with ${ours}. Join with an empty data directory.`,
   )
 }
 

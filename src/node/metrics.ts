@@ -45,7 +45,7 @@ export function metricsOf({ status, totals, waiting, commitMs }: MetricsParts): 
     },
     {
       name: 'carillon_runs_total',
-      help: 'Finished runs of the tasks that this node owns. The end label is completed, failed, cancelled, missed, skipped or unknown',
+      help: 'Finished runs of the tasks that this node schedules. The label named end is completed, failed, cancelled, missed, skipped or unknown',
       type: 'counter',
       samples: handlers.flatMap(({ name, ends }) =>
         Object.entries(ends).map(([end, value]) => ({ labels: { handler: name, end }, value })),
@@ -71,13 +71,13 @@ export function metricsOf({ status, totals, waiting, commitMs }: MetricsParts): 
     },
     {
       name: 'carillon_limit_running_runs',
-      help: 'Runs in flight under a concurrency or rate limit. The per label is handler or tenant',
+      help: 'Runs in flight under a concurrency or rate limit. The label named per shows whether the limit applies per handler or per tenant',
       type: 'gauge',
       samples: limitSamples(status, ({ running }) => running),
     },
     {
       name: 'carillon_limit_waiting_runs',
-      help: 'Due runs delayed by a concurrency or rate limit. The per label is handler or tenant',
+      help: 'Due runs delayed by a concurrency or rate limit. The label named per shows whether the limit applies per handler or per tenant',
       type: 'gauge',
       samples: limitSamples(status, ({ waiting }) => waiting),
     },
@@ -113,7 +113,7 @@ export function metricsOf({ status, totals, waiting, commitMs }: MetricsParts): 
     ),
     gauge(
       'carillon_journal_bytes',
-      'Size of the journal entries not yet flushed to the index',
+      'Size of the changes in the write-ahead log that are not yet written to the task index',
       status.journalBytes,
     ),
     ...(status.freeBytes === null
@@ -145,17 +145,17 @@ function meshMetrics({ ranges, stores, ready = true }: MeshView): Metric[] {
     gauge('carillon_mesh_ranges', 'Number of hash ranges that the mesh divides its tasks into', ranges.of),
     gauge(
       'carillon_mesh_ranges_owned',
-      'Hash ranges that this node owns and schedules runs for',
+      'Hash ranges (groups of tasks) that this node schedules',
       ranges.owned,
     ),
     gauge(
       'carillon_mesh_ranges_copies_missing',
-      'Hash ranges with fewer live replicas than configured',
+      'Hash ranges (groups of tasks) with fewer live replicas than configured',
       ranges.belowReplicas,
     ),
     gauge(
       'carillon_mesh_ranges_without_quorum',
-      'Hash ranges with too few live replicas to accept writes',
+      'Hash ranges (groups of tasks) with too few live replicas to accept writes',
       ranges.belowQuorum,
     ),
     gauge(

@@ -224,7 +224,7 @@ const FAILED: Readonly<Record<DialFailure, string>> = {
 }
 
 function entryText({ meshId }: Belonging, founding: Belonging['founding']): string {
-  if (meshId !== undefined) return 'this node is not currently admitted to its mesh'
+  if (meshId !== undefined) return 'the other nodes have not accepted this node back into the mesh'
   if (founding === undefined)
     return 'this node has not joined a mesh yet (to bootstrap a new mesh, set `expect` to the number of nodes on every node)'
   const { expect, here } = founding
@@ -232,7 +232,7 @@ function entryText({ meshId }: Belonging, founding: Belonging['founding']): stri
 }
 
 function unservedText(count: number, ranges: number): string {
-  return `the nodes are connected, but ${count} of ${ranges} ranges have no owner yet`
+  return `the nodes are connected, but are still dividing up the tasks (${count} of ${ranges} hash ranges are unassigned)`
 }
 
 function isOrAre(count: number): string {

@@ -82,7 +82,7 @@ function enqueueNow(
       throw invalid(
         isList ? `${at}.id` : 'id',
         options.id,
-        'no id, because the outbox derives the id from the key. Use key to deduplicate the task',
+        'this option to be omitted, because the outbox derives the id from the key. Use key to deduplicate the task',
       )
     const { after: _, ...rest } = { ...options, key: options?.key ?? `outbox ${row} ${i}` }
     const { id, schedule, payload } = defineTask(

@@ -258,5 +258,5 @@ export const WRONG_CLOCK = 'CLOCK_WRONG'
 
 export function wrongClockLine(name: string, byMs: number): string {
   const by = `${Math.round(Math.abs(byMs) / 1000)} s ${byMs > 0 ? 'ahead of' : 'behind'}`
-  return `the clock of node ${name} is ${by} the majority of nodes. Other nodes own its tasks until the clock is corrected`
+  return `the clock of node ${name} is ${by} the majority of nodes. Other nodes schedule its tasks until the clock is corrected`
 }

@@ -92,7 +92,7 @@ export class AllRanges {
       if (nodes.length === 0)
         throw new CarillonError(
           'NOT_OWNER',
-          `No node currently has a replica of range ${range}. Retry later.`,
+          `Some tasks are unavailable, because no reachable node stores them (hash range ${range}). Retry later.`,
         )
       for (const node of nodes) byNode.set(node, (byNode.get(node) ?? new Set<number>()).add(range))
     }
@@ -147,7 +147,7 @@ function unanswered(
   const why = cause === undefined ? 'No replica is connected.' : cause.message
   return new CarillonError(
     'NOT_OWNER',
-    `Cannot read the run history of ${left.size} of ${ranges} ranges. Retry with the same cursor when their nodes are reachable. Cause: ${why}`,
+    `Cannot read part of the run history (${left.size} of ${ranges} hash ranges). Request this page again when the nodes that store it are reachable. Cause: ${why}`,
     { cause },
   )
 }

@@ -166,13 +166,13 @@ export function givenUp(
   if (unanswered !== undefined && call.isChange) {
     return new CarillonError(
       'NOT_DURABLE',
-      `Node ${unanswered}, which owns ${what}, did not respond within ${afterMs} ms. The call may or may not have taken effect. Retry with the same id or key.`,
+      `Node ${unanswered}, which is responsible for ${what}, did not respond within ${afterMs} ms. The call may or may not have taken effect. Retry with the same id or key.`,
     )
   }
   if (unanswered !== undefined) {
     return new CarillonError(
       'UNREACHABLE',
-      `Node ${unanswered}, which owns ${what}, did not respond within ${afterMs} ms. Retry the call, or call another node.`,
+      `Node ${unanswered}, which is responsible for ${what}, did not respond within ${afterMs} ms. Retry the call, or call another node.`,
     )
   }
   if (why !== undefined)
@@ -180,8 +180,8 @@ export function givenUp(
   return new CarillonError(
     'NOT_OWNER',
     rejection === undefined
-      ? `No owner for ${what} was found within ${afterMs} ms. Nothing was changed. Retry when more nodes are reachable.`
-      : `This node has not joined a mesh, so ${what} has no owner. Nothing was changed. ${rejection}`,
+      ? `No node responsible for ${what} was found within ${afterMs} ms. Nothing was changed. Retry when more nodes are reachable.`
+      : `This node has not joined a mesh, so it cannot find the node responsible for ${what}. Nothing was changed. ${rejection}`,
   )
 }
 
@@ -258,10 +258,10 @@ export class CallLimits {
   #tooMany(): CarillonError {
     const { callsMax, bytesMax } = this.#options
     const isByCount = this.#items >= callsMax
-    const what = isByCount ? `${this.#items} tasks and calls` : `${this.#bytes} bytes of tasks`
+    const what = isByCount ? `${this.#items} requests` : `${this.#bytes} bytes of tasks`
     return new CarillonError(
       'TOO_MANY',
-      `${what} are waiting for other nodes, and the limit is ${isByCount ? callsMax : bytesMax}. Await earlier calls first.`,
+      `${what} are waiting for a response from other nodes, and the limit is ${isByCount ? callsMax : bytesMax}. Await earlier calls first.`,
     )
   }
 }

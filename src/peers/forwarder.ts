@@ -333,7 +333,7 @@ export class Forwarder {
       return why && `: ${why}`
     }
     if (node === self || link(node) !== undefined) return undefined
-    return `. The owner, node ${node}, is not connected to this node.`
+    return `. Node ${node} is responsible for the task, but is not connected to this node.`
   }
 
   /** Their clients have their answers, or want none. All are dropped first: none must go on because another one ends. */
@@ -369,6 +369,6 @@ function saidBy(node: string, error: CarillonError): string {
 function fullLink(node: string): CarillonError {
   return new CarillonError(
     'TOO_MANY',
-    `Too many calls are in flight to node ${node}, which owns the task. Await earlier calls first.`,
+    `Too many calls are in flight to node ${node}, which is responsible for the task. Await earlier calls first.`,
   )
 }

@@ -90,7 +90,7 @@ export class HistoryListing {
     if (away !== undefined)
       throw new CarillonError(
         'CONFLICT',
-        `Cannot restore the run history while node ${away.node} is unreachable. Restart or forget that node, then restore again.`,
+        `Cannot restore the run history while node ${away.node} is unreachable. Restart that node or remove it with \`carillon forget\`, then restore again.`,
       )
     await all.tell({
       request: ranges => ({ method: 'restore-history', copy, ranges }),

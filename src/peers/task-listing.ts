@@ -188,7 +188,10 @@ function cursor({ range, id }: RecordKey): string {
 
 function nobody(range: number, away: string | undefined): CarillonError {
   const why = away === undefined ? '' : `, because ${away}`
-  return new CarillonError('NOT_OWNER', `Range ${range} currently has no owner${why}.`)
+  return new CarillonError(
+    'NOT_OWNER',
+    `No node is currently responsible for a group of tasks (hash range ${range})${why}.`,
+  )
 }
 
 function gaveUp(
@@ -198,10 +201,10 @@ function gaveUp(
   cause: CarillonError | undefined,
   waitedMs: number,
 ): CarillonError {
-  const why = cause?.message ?? `Node ${node} does not own the range.`
+  const why = cause?.message ?? `Node ${node} is not responsible for these tasks.`
   return new CarillonError(
     'NOT_OWNER',
-    `Could not list the tasks of range ${range} (of ${ranges}) within ${Math.round(waitedMs)} ms. Retry with the same cursor when the range has an owner. Cause: ${why}`,
+    `Could not list some tasks (hash range ${range} of ${ranges}) within ${Math.round(waitedMs)} ms. Request this page again when their node is reachable. Cause: ${why}`,
     { cause },
   )
 }

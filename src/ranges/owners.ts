@@ -195,9 +195,11 @@ export class Owners implements Ownership {
       const node = owner === undefined ? undefined : this.#parts.nodeOf(owner)
       const who =
         node === undefined
-          ? 'The task currently has no owner. Retry the call.'
+          ? 'No other node has taken over the task yet. Retry the call.'
           : `Send the call to node ${node}.`
-      error = new CarillonError('NOT_OWNER', `This node does not own the task. ${who}`, { owner: node })
+      error = new CarillonError('NOT_OWNER', `This node is not responsible for the task. ${who}`, {
+        owner: node,
+      })
       this.#refusals.set(owner, error)
     }
     return error
@@ -212,7 +214,7 @@ export class Owners implements Ownership {
     if (this.#parts.contact.hasWriteQuorum) return undefined
     return new CarillonError(
       'NOT_OWNER',
-      'This node cannot reach a write quorum, so it has not executed the call. Retry later, or call another node.',
+      'This node cannot reach enough nodes to store the change safely, so it has not executed the call. Retry later, or call another node.',
     )
   }
 

@@ -357,7 +357,7 @@ export class Ranges {
     if (group === undefined || away.length === 0)
       throw new CarillonError(
         'CONFLICT',
-        'No recovery is needed: the nodes that vote on at-most-once and exactly-once tasks are reachable.',
+        'No recovery is needed: the nodes that coordinate at-most-once and exactly-once tasks are reachable.',
       )
     const others = left.map(id => this.#nodeOf(id))
     if (others.length > 0 && !others.includes(this.#parts.network.self))

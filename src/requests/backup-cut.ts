@@ -79,8 +79,9 @@ export class BackupCoordinator {
     const covered = snapshots.flatMap(({ ranges }) => ranges)
     const { ranges } = this.#parts.store.identity.meta
     const missing = ranges - new Set(covered).size
-    if (missing > 0) throw snapshotLost(`${missing} of ${ranges} ranges have no reachable owner`)
-    if (covered.length > ranges) throw snapshotLost('a range has two owners')
+    if (missing > 0)
+      throw snapshotLost(`some tasks are on unreachable nodes (${missing} of ${ranges} hash ranges)`)
+    if (covered.length > ranges) throw snapshotLost('two nodes both claim responsibility for the same tasks')
     return { id, snapshots }
   }
 

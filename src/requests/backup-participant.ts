@@ -110,8 +110,9 @@ export class BackupParticipant {
     if (!intents.every(intent => this.#isStored(intent)))
       throw snapshotLost('at-most-once or exactly-once tasks are moving to another node')
     // The target may have taken its snapshot before the entry arrived, so neither snapshot would have the entry.
-    if (!inFlight.every(entry => this.#isStored(entry))) throw snapshotLost('a follow-up was delivered late')
-    if (this.#snapshots.has(backup)) throw snapshotLost('it was requested twice')
+    if (!inFlight.every(entry => this.#isStored(entry)))
+      throw snapshotLost('a newly scheduled task was still in transit between nodes')
+    if (this.#snapshots.has(backup)) throw snapshotLost('the same snapshot was requested twice')
     const [oldest] = this.#snapshots.keys()
     if (oldest !== undefined && this.#snapshots.size >= SNAPSHOTS_MAX) this.#discard(oldest)
     this.#snapshots.set(backup, {

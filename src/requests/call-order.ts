@@ -108,5 +108,5 @@ class NumberedRound implements Round {
 /** One for all: a bulk call may get thousands. */
 const OUT_OF_ORDER = new CarillonError(
   'NOT_OWNER',
-  'This node has just become the owner of the task and rejected the call to keep calls in order. Retry the call.',
+  'The task has just moved to this node, so the call was rejected to keep it from overtaking earlier calls. Retry the call.',
 )

@@ -27,7 +27,7 @@ export function missingReason({ definition, exceptions }: Asked): Reason | undef
   const name = known && missingCalendar(definition.schedule as RecurringSchedule, known)
   const text =
     name === undefined
-      ? 'The task cannot run until the node that owns it has loaded the calendars.'
+      ? 'The task cannot run until the node responsible for it has loaded the calendars.'
       : `The task cannot run because the calendar "${name}" does not exist. Create it with \`carillon calendar set ${name}\`.`
   return { code: 'no-calendar', text }
 }
@@ -84,7 +84,7 @@ export function exceptionReasons(
   if (closed?.code === 'calendar')
     reasons.push({
       code: 'calendar',
-      text: `The occurrence was missed, and the current time is excluded: ${closed.text}. The misfire policy applies once the calendar allows runs again.`,
+      text: `The run was missed and cannot catch up now, because the current time is excluded: ${closed.text}. The misfire policy applies once the calendar allows runs again.`,
     })
   return reasons
 }

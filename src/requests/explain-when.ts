@@ -48,7 +48,7 @@ export async function waitReasons(
         ]),
     ...reasons.map(
       (reason, i) =>
-        reason ?? { code: 'awaited', text: `The node that owns "${missing[i]}" did not respond.` },
+        reason ?? { code: 'awaited', text: `The node responsible for "${missing[i]}" did not respond.` },
     ),
   ]
 }

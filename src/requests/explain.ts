@@ -241,7 +241,7 @@ export class Explainer {
     const without = (...codes: string[]): Reason[] => reasons.filter(({ code }) => !codes.includes(code))
     if (waitsForWord && (verdict === 'waiting' || verdict === 'will-run'))
       return [
-        { code: 'frozen', text: unheardText('the owner of the task') },
+        { code: 'frozen', text: unheardText('the node responsible for the task') },
         ...without('busy', 'not-reached'),
       ]
     if (view !== undefined && (verdict === 'waiting' || (verdict === 'will-run' && at < view.until))) {
@@ -312,7 +312,7 @@ export class Explainer {
     return [
       {
         code: 'taken-over',
-        text: `Node ${this.#namer(ownerThen)} owned the task at the scheduled time, and node ${this.#namer(by)} took it over.`,
+        text: `Node ${this.#namer(ownerThen)} was responsible for the task at the scheduled time, and node ${this.#namer(by)} took it over.`,
       },
     ]
   }
@@ -423,7 +423,7 @@ export class Explainer {
       const way = skewMs > 0 ? 'ahead of' : 'behind'
       reasons.push({
         code: 'clock',
-        text: `The clock of node ${this.#namer(node)} is ${exactLength(Math.abs(skewMs))} ${way} the node that owns the task.`,
+        text: `The clock of node ${this.#namer(node)} is ${exactLength(Math.abs(skewMs))} ${way} the node responsible for the task.`,
       })
     }
     return reasons
@@ -552,7 +552,7 @@ function ofPassed(known: Known): Finding {
     return found(
       'did-not-run',
       'later',
-      `The task was created or given this schedule later, at ${iso(definition.madeAt)}.`,
+      `The schedule did not exist at that time. The task was created or rescheduled at ${iso(definition.madeAt)}.`,
     )
   if (record?.paused === true) return found('did-not-run', 'paused', `${pausedText(record)}.`)
   const resumedAt = pauseChangedAt(record)
@@ -566,7 +566,7 @@ function ofPassed(known: Known): Finding {
     return found(
       'waiting',
       'not-reached',
-      'The occurrence is due, but the node that owns the task has not processed it yet.',
+      'The occurrence is due, but the node responsible for the task has not processed it yet.',
     )
   return found(
     'unknown',

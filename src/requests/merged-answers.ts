@@ -61,7 +61,7 @@ function endOfTask(tasks: readonly TaskView[], runs: readonly RunView[]): End {
 export function notReplicatedYet(id: string): CarillonError {
   return new CarillonError(
     'NOT_OWNER',
-    `The owner of task "${id}" has not yet received the task's state from the other replicas. Retry the call.`,
+    `Task "${id}" has moved to a node that is still loading it from the other nodes. Retry the call.`,
   )
 }
 

@@ -69,7 +69,7 @@ export function definitionOf({ id, definition }: RestoreRequest): Definition {
   if (read.id === id && !isHidden(id)) return read
   throw new CarillonError(
     'INVALID',
-    `Cannot restore "${id}": the id is reserved or does not match the exported record.`,
+    `Cannot restore "${id}": the id is reserved or differs from the id that the task was exported with.`,
     { field: 'id' },
   )
 }
@@ -269,7 +269,7 @@ function readable<T>(read: () => T): T {
     if (!(error instanceof CorruptBytes)) throw error
     throw new CarillonError(
       'INVALID',
-      `Cannot read the exported record: ${error.message}. Use an unmodified export.`,
+      `Cannot read the exported task data: ${error.message}. Use an unmodified export.`,
       {
         field: 'record',
       },

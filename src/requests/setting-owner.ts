@@ -171,7 +171,9 @@ function readText(text: string, code: ErrorCode): Setting {
     return readSetting(text)
   } catch (cause) {
     if (!(cause instanceof CorruptBytes)) throw cause
-    throw new CarillonError(code, `This node cannot read the setting: ${cause.message}.`, { cause })
+    throw new CarillonError(code, `This node cannot read the shared mesh configuration: ${cause.message}.`, {
+      cause,
+    })
   }
 }
 
@@ -185,7 +187,7 @@ function definitionOf({ id, caller, n, madeAt }: ChangeRequest, text: string): D
   if (Buffer.byteLength(text) > PAYLOAD_BYTES_MAX)
     throw new CarillonError(
       'TOO_MANY',
-      `Cannot add the entry, because the setting would exceed ${PAYLOAD_BYTES_MAX} bytes. Remove other entries first.`,
+      `The ${checkedName(id)} of this mesh would exceed their total size limit of ${PAYLOAD_BYTES_MAX} bytes. Remove some that you no longer need, then try again.`,
     )
   const out = new ByteWriter(text.length + 256)
   writeDefinition(

@@ -92,7 +92,7 @@ export function oncePublished({ tenure }: LiveRecord, act: () => void): void {
 }
 
 const UNDECIDED =
-  'The owner of the task changed during the commit. Repeat the call to learn whether it took effect.'
+  'The task moved to another node while the change was being saved. Repeat the call to learn whether it took effect.'
 
 /** The error for a call that depends on a proposal with this fate. The node that received the call repeats it. */
 export function notCommitted(fate: Fate): CarillonError {

@@ -23,7 +23,7 @@ const ASIDE_FENCE = 2
 const ALONE_BODY = bodyOf({
   name: ALONE,
   message:
-    'A process crashed while this run was running or due there. The run was restarted in isolation from other suspects.',
+    'A process crashed and may have been executing this run. The affected runs were restarted one at a time to find the cause.',
   code: CODE,
 })
 
@@ -63,7 +63,7 @@ export function gotFurther({ steps, startedAt }: LiveRun): boolean {
 export function setAside(run: LiveRun, id: string): Uint8Array {
   run.fence = ASIDE_FENCE
   const { message: why } = JSON.parse(Buffer.from(run.body).toString()) as WireError
-  const message = `Two workers crashed while executing this run, so it failed as a poison run. Fix the handler, then call retry("${id}"). Last crash: ${bothEnds(why, ASIDE_WHY_BYTES_MAX)}`
+  const message = `Two workers crashed while executing this run, so it is not retried automatically. Fix the handler, then call retry("${id}"). Last crash: ${bothEnds(why, ASIDE_WHY_BYTES_MAX)}`
   return bodyOf({ name: 'SetAside', message, code: CODE })
 }
 

@@ -535,7 +535,11 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   lost(run: LiveRun, death?: string): void {
     if (run.record.tenure !== undefined && this.#parts.diverts(run, { kind: 'lost', death })) return
     if (death === undefined) this.#parts.cutOff(run)
-    this.attemptLost(run, death ?? 'the worker went away while this attempt was running', death !== undefined)
+    this.attemptLost(
+      run,
+      death ?? 'the worker disconnected while this attempt was running',
+      death !== undefined,
+    )
     if (!run.record.gone) this.settle(run.record)
   }
 

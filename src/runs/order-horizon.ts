@@ -109,7 +109,7 @@ export class OrderHorizon {
   async #readStored(): Promise<number> {
     const [bytes] = await this.#parts.store.shared.getMany([ORDER_HORIZON_KEY])
     try {
-      return bytes === undefined ? 0 : openJson(bytes, 'the horizon of ordered tasks', Number)
+      return bytes === undefined ? 0 : openJson(bytes, 'the saved timestamp for inOrder tasks', Number)
     } catch (error) {
       // A scan of the whole index replaces a damaged bound.
       if (isCarillonError(error, 'STORE_CORRUPT')) return NEVER

@@ -288,7 +288,7 @@ export class Takeover {
       if (!isOver && this.#isElsewhere(run)) continue
       this.#elsewhere.delete(run)
       if (isOver || !ownership().ownsTask(record)) continue
-      lifecycle.attemptLost(run, 'the node at which this attempt was running went away')
+      lifecycle.attemptLost(run, 'the node that was running this attempt stopped or became unreachable')
       lifecycle.settle(record)
     }
     if (this.#unsure.size === 0) return

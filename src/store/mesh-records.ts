@@ -434,7 +434,7 @@ export class MeshRecords<R extends Run> implements ReplicaRecords {
     if (this.#applying.has(range)) return
     this.applyDue(range, before, segment)?.then(
       () => host.requestTurnEnd(),
-      (cause: unknown) => host.failed(storeFailed('Cannot read task records', cause)),
+      (cause: unknown) => host.failed(storeFailed('Cannot read the stored tasks', cause)),
     )
   }
 

@@ -118,7 +118,7 @@ function readSeats(bytes: Uint8Array | undefined): readonly StoredSeat[] {
   try {
     return bytes === undefined
       ? []
-      : openJson(bytes, 'the clients of the store', seats => seats as StoredSeat[])
+      : openJson(bytes, 'the saved list of connected clients', seats => seats as StoredSeat[])
   } catch {
     return []
   }

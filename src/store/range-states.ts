@@ -164,7 +164,7 @@ export async function readStates(
           if (repair) continue
           throw new CarillonError(
             'STORE_CORRUPT',
-            `The replication state of a range is corrupt: ${cause.message}.`,
+            `The stored replication state is corrupt: ${cause.message}.`,
             {
               cause,
             },

@@ -148,7 +148,7 @@ export class Bases<R extends Run> {
       if (repair) return undefined
       throw new CarillonError(
         'STORE_CORRUPT',
-        `The record of task "${id}" is corrupt (${cause.message}). ${adviceFor(isInDatabase)}`,
+        `The stored data of task "${id}" is corrupt (${cause.message}). ${adviceFor(isInDatabase)}`,
         { cause },
       )
     }
@@ -185,7 +185,7 @@ class Replay<R extends Run> {
         )
         for (const [key, bytes] of page) {
           if (broken !== undefined)
-            await this.#setAside(broken.seq, broken.cause, 'and it is not the last blob')
+            await this.#setAside(broken.seq, broken.cause, 'and later writes follow it')
           broken = undefined
           const at = numberOf(key)
           const since = at === seq ? undefined : this.#missing(seq, at)
@@ -249,7 +249,7 @@ class Replay<R extends Run> {
       const why = cause instanceof Error ? cause.message : String(cause)
       throw new CarillonError(
         'STORE_CORRUPT',
-        `Journal blob ${seq} is corrupt (${why}), ${whyNotTorn}. ${adviceFor(isInDatabase)}`,
+        `Write ${seq} in the write-ahead log is corrupt (${why}), ${whyNotTorn}. ${adviceFor(isInDatabase)}`,
         { cause },
       )
     }
@@ -266,7 +266,7 @@ class Replay<R extends Run> {
     if (!repair && !goesOnBehindGaps) {
       throw new CarillonError(
         'STORE_CORRUPT',
-        `Journal blobs ${expected} to ${found - 1} are missing. ${adviceFor(isInDatabase)}`,
+        `Writes ${expected} to ${found - 1} in the write-ahead log are missing. ${adviceFor(isInDatabase)}`,
       )
     }
     for (let seq = expected; seq < found; seq++) this.#cut.push(seq)
@@ -280,7 +280,7 @@ class Replay<R extends Run> {
     const [id] = baseless
     throw new CarillonError(
       'STORE_CORRUPT',
-      `The journal has changes for ${baseless.size} tasks whose records are missing, such as "${id}". ${adviceFor(isInDatabase)}`,
+      `The write-ahead log has changes for ${baseless.size} tasks that are missing from storage, such as "${id}". ${adviceFor(isInDatabase)}`,
     )
   }
 }

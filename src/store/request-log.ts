@@ -49,7 +49,7 @@ export interface Requests {
 export function tooOld(caller: string, n: number, windowMs: number): CarillonError {
   return new CarillonError(
     'TOO_OLD',
-    `Request ${n} of ${caller} arrived outside the deduplication window of ${windowMs} ms, so it is unknown whether it was already executed. Check the task's state before retrying. Possible causes are a blocked event loop, a clock change or a reused requestId.`,
+    `Request ${n} of ${caller} is too old to tell whether it was already executed, because the node remembers requests for only ${windowMs} ms. Check the task's state before retrying. Possible causes are a blocked event loop, a clock change or a reused requestId.`,
   )
 }
 

@@ -253,4 +253,4 @@ export class CallerReads {
   }
 }
 
-const NOT_READ = 'The call needs to read from storage and has not changed anything. Retrying is safe.'
+const NOT_READ = 'The call could not read from storage and has not changed anything. Retrying is safe.'

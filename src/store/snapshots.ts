@@ -79,7 +79,7 @@ export class Snapshot<R extends Run> {
     this.#closed = closed
     const { memory, clearing } = parts
     const spiller = parts.spiller()
-    if (ranges.some(range => clearing.has(range))) throw snapshotLost('a range is being moved')
+    if (ranges.some(range => clearing.has(range))) throw snapshotLost('tasks are moving to another node')
     this.#batchWritten = spiller.batchWritten()
     for (const range of ranges) this.#overlays.set(range, new Map())
     for (const { range, id } of memory.tombstones.values()) this.#overlays.get(range)?.set(id, null)
@@ -145,7 +145,7 @@ export class Snapshot<R extends Run> {
   }
 
   rangeDeleted(range: number): void {
-    if (this.#overlays.has(range)) this.close('a range moved to other nodes')
+    if (this.#overlays.has(range)) this.close('some tasks moved to other nodes')
   }
 
   #overlayOf(range: number): Overlay {
@@ -159,7 +159,7 @@ export class Snapshot<R extends Run> {
     const { memory, makeRun } = this.#parts
     const record = readable(() => decodeSnapshot(value, range, makeRun))
     if (record === undefined)
-      throw new CarillonError('STORE_CORRUPT', `The record of task "${id}" is corrupt.`)
+      throw new CarillonError('STORE_CORRUPT', `The stored data of task "${id}" is corrupt.`)
     record.outbox = memory.isOutbox(range, id)
     return memory.replicated && hasEnded(record) ? undefined : record
   }

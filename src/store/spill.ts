@@ -98,7 +98,7 @@ export class Spiller<R extends Run> {
     this.#running = this.#run()
       .catch((error: unknown) => {
         if (this.#stopped && isPassing(error)) return
-        this.#parts.failed(storeFailed('Cannot flush tasks to the index', error))
+        this.#parts.failed(storeFailed('Cannot write tasks from memory to storage', error))
       })
       .finally(() => {
         this.#running = undefined

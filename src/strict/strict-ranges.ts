@@ -136,10 +136,11 @@ export class StrictRanges {
     const state = this.#ranges.get(range)?.state
     const missed = this.#parts.missed()
     if (missed.length > 0)
-      return `they need a majority of the voting nodes, and ${missed.join(', ')} cannot be reached`
-    if (state === 'lacking') return 'the new owner of the task has not yet received all committed changes'
+      return `they need a majority of the nodes that coordinate them, and ${missed.join(', ')} cannot be reached`
+    if (state === 'lacking')
+      return 'the task has moved to a node that has not yet received all committed changes'
     if (state === 'held') return 'too few nodes have confirmed an earlier change'
-    return 'the voting nodes have not yet confirmed the owner of the task'
+    return 'the nodes have not yet agreed on which node is responsible for the task'
   }
 
   /** This node has become the owner of these ranges. */

@@ -93,7 +93,7 @@ export const UNHEARD = 'FREEZE_UNHEARD'
 
 /** `node`: 'node n1', 'the owner of the task'. */
 export function unheardText(node: string): string {
-  return `${node} is not starting runs, because it has not learned since joining whether the mesh is frozen. Start a node that joined earlier, or run \`carillon thaw\` if the mesh should not be frozen`
+  return `${node} is not starting runs, because it is new and cannot reach a node that knows whether the mesh is frozen. Start one of the older nodes, or run \`carillon thaw\` if the mesh should not be frozen`
 }
 
 /** As the reason why something did not run then. */

@@ -44,7 +44,11 @@ function checkedWhen(when: unknown, field: string): readonly string[] {
     throw invalid(field, when, '{ all: [task ids] }. To run at a given time, use `at`')
   const [other] = Object.keys(others)
   if (other !== undefined)
-    throw invalid(`${field}.${other}`, others[other as never], 'no value, because `when` supports only `all`')
+    throw invalid(
+      `${field}.${other}`,
+      others[other as never],
+      'this option to be omitted, because `when` supports only `all`',
+    )
   if (!Array.isArray(all) || all.length === 0 || all.length > AWAITED_MAX)
     throw invalid(`${field}.all`, all, `the ids of 1 to ${AWAITED_MAX} tasks, like ['load', 'rates']`)
   for (const [i, id] of all.entries()) {

@@ -33,7 +33,7 @@ describe('a wrong option of a client', () => {
       'a token and a secret',
       { join: ['crl1.what'], mesh: { secret: SECRET } },
       'mesh.secret',
-      'no secret when joining',
+      'omitted when joining',
     ],
     ['no secret', { join }, 'mesh.secret', 'join with a token'],
     [

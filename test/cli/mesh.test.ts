@@ -97,7 +97,7 @@ test('drain tells how far it is, each news once, until the node has left', async
   expect(out.split('\n')).toEqual([
     'transferring ownership: 80 ranges left',
     'waiting for 1 run to finish',
-    'waiting for other nodes to replicate 256 ranges',
+    'waiting for other nodes to replicate 256 hash ranges',
     'left the mesh: all data is replicated on the other nodes',
     '',
   ])
@@ -113,7 +113,7 @@ test('drain that was not seen to end is a failure: by time, or without an answer
   const late = await carillon(['drain', '--timeout', '1s'], { node, sleep, now: () => now })
   expect(late.code).toBe(1)
   expect(late.err).toContain(
-    'did not drain within 1s (waiting for other nodes to replicate 3 ranges). Draining continues',
+    'did not drain within 1s (waiting for other nodes to replicate 3 hash ranges). Draining continues',
   )
   node.drains = [drain('copies', { holding: 3 })]
   const dead = await carillon(['drain', '--json'], { node })

@@ -82,7 +82,7 @@ test.each([
   [404, 'Check the URL'],
   [413, 'too large'],
   [429, 'rate limit'],
-  [502, 'node behind it'],
+  [502, 'node behind the proxy'],
   [504, 'timed out'],
 ])('HTTP %i from a proxy gets its own advice', async (status, advice) => {
   const client = new HttpClient({

@@ -61,7 +61,7 @@ describe('an isolated node', () => {
     await bed.advance(3000)
     await expect(on(isolated, create)).rejects.toMatchObject({
       code: 'NOT_OWNER',
-      message: expect.stringContaining('write quorum'),
+      message: expect.stringContaining('cannot reach enough nodes'),
     })
     await heal()
     expect(await on(majority, node => node.task('t'))).toBeNull()

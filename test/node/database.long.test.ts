@@ -292,7 +292,7 @@ describe.runIf(hasPostgres).concurrent('an error that nobody knows', () => {
     const starting = createNode({ store, log: line => told.push(line) })
     await expect
       .poll(() => told)
-      .toEqual([expect.stringMatching(/^Startup is waiting and will retry: .*no room in the pool/)])
+      .toEqual([expect.stringMatching(/^Startup is delayed and will be retried: .*no room in the pool/)])
     goOn()
     const node = await starting
     onTestFinished(() => node.close())

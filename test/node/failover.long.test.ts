@@ -107,7 +107,7 @@ describe.concurrent.each([
     await haveRun(before)
     asleep.child.kill('SIGCONT')
     await eventually(() => asleep.said.error !== undefined, 'it is told that it has lost its place', 60_000)
-    expect(asleep.said.error?.message).toMatch(/taken by|later boot|a member has already seen boot 2/)
+    expect(asleep.said.error?.message).toMatch(/taken by|later boot|but the mesh has seen 2/)
     await haveRun(await schedule('after', 0))
   })
 })

@@ -133,7 +133,9 @@ test('refuses what can not run in order', async () => {
   await expect(node.schedule({ ...task, tenant: 'a', every: '1m' })).rejects.toThrow(
     /either inOrder or every/,
   )
-  await expect(node.schedule({ ...task, tenant: 'a', id: 'mine' })).rejects.toThrow(/no id, because inOrder/)
+  await expect(node.schedule({ ...task, tenant: 'a', id: 'mine' })).rejects.toThrow(
+    /omitted, because inOrder/,
+  )
 })
 
 test('a run by hand takes its turn, and gives it back though its task is for later', async () => {

@@ -77,9 +77,9 @@ test('carillon up says which port was taken, and goes on', async () => {
   expect([code, out]).toEqual([
     0,
     expect.stringMatching(
-      /^ {2}port 7400 is taken by another process, so this node listens at port (\d+); --listen HOST:PORT names one$/m,
+      /^ {2}port 7400 is taken by another process, so this node listens on port (\d+)\. Use --listen HOST:PORT to choose a port$/m,
     ),
   ])
-  const [, port] = /listens at port (\d+)/.exec(out) ?? []
+  const [, port] = /listens on port (\d+)/.exec(out) ?? []
   expect(out).toContain(`a node of a mesh, at 127.0.0.1:${port},`)
 })

@@ -115,7 +115,11 @@ describe('what is wrong about it is said', () => {
   test('no secret', () =>
     refused({ join: ['local'] }, 'mesh.secret', 'Set the same mesh.secret on all nodes'))
   test('two ports', () =>
-    refused({ join: ['local', 'local:7500'], mesh: { secret: SECRET } }, 'join', 'only one local entry'))
+    refused(
+      { join: ['local', 'local:7500'], mesh: { secret: SECRET } },
+      'join',
+      'local:PORT to appear only once',
+    ))
   test('no port', () =>
     refused({ join: ['local:0'], mesh: { secret: SECRET } }, 'join[0]', 'the port that the node listens on'))
   test('beside others it needs to be told where it listens', () =>
@@ -124,6 +128,6 @@ describe('what is wrong about it is said', () => {
     refused(
       { listen: '127.0.0.1:0', advertise: 'local', mesh: { secret: SECRET } },
       'advertise',
-      'Discovery methods belong in `join`',
+      'Discovery methods such as mdns belong in `join`',
     ))
 })

@@ -73,7 +73,7 @@ test('a stop answers those who wait, and leaves no timer', async () => {
 test('most ranges need somebody who can be asked', () => {
   const member = { isAdmitted: true, meshId: 'm', quorum: 1, view: { stores: [store('n0', 'live')] } }
   expect(made(member, range => range < 9).readiness.missing).toBeUndefined()
-  expect(made(member, range => range < 8).readiness.missing).toContain('8 of 16 ranges have no owner yet')
+  expect(made(member, range => range < 8).readiness.missing).toContain('8 of 16 hash ranges are unassigned')
 })
 
 test('at the start calls wait until each range has an owner, for 10 s, and never again', async () => {
@@ -86,9 +86,9 @@ test('at the start calls wait until each range has an owner, for 10 s, and never
       await clock.advanceBy(1)
       return (await answer).missing
     }
-    expect(await asked()).toContain('4 of 16 ranges have no owner yet')
+    expect(await asked()).toContain('4 of 16 hash ranges are unassigned')
     await clock.advanceBy(comesBack ? 5000 : 9990)
-    expect(await asked()).toContain('4 of 16 ranges have no owner yet')
+    expect(await asked()).toContain('4 of 16 hash ranges are unassigned')
     if (comesBack) served = 16
     else await clock.advanceBy(10)
     expect(await asked()).toBeNull()

@@ -143,7 +143,8 @@ test('what waits for an owner is bounded, a command like a batch, and the refusa
     bed.forwarder.call(client, i, { method: 'cancel', id: `0-0-${i}-0`, caller: '00', n: i, madeAt: 0 })
   expect(client.answers.get(2)?.[0]?.[0]).toMatchObject({
     code: 'TOO_MANY',
-    message: '2 tasks and calls are waiting for other nodes, and the limit is 2. Await earlier calls first.',
+    message:
+      '2 requests are waiting for a response from other nodes, and the limit is 2. Await earlier calls first.',
   })
   const small = new ForwarderBed(1, { bytesMax: 5 })
   schedule(small, client, 7)
@@ -279,7 +280,7 @@ test('who gives up names the node that did not answer, and quotes only who was a
   expect(await said(silent, refusedElsewhere)).toMatch(/^NOT_DURABLE Node a, which owns /)
   expect(await said(silent, bed => bed.lose('a'))).toMatch(/^NOT_DURABLE Node a, which owns /)
   expect(await said(away, () => undefined)).toBe(
-    'NOT_OWNER No node accepted the call for the task within 1000 ms. The owner, node c, is not connected to this node.',
+    'NOT_OWNER No node accepted the call for the task within 1000 ms. Node c is responsible for the task, but is not connected to this node.',
   )
   expect(await said(refusedElsewhere, bed => bed.open('b'))).toBe(
     'NOT_OWNER No node accepted the call for the task within 1000 ms. The last response came from node b: not b',
@@ -289,12 +290,12 @@ test('who gives up names the node that did not answer, and quotes only who was a
       () => undefined,
       () => undefined,
     ),
-  ).toMatch(/^NOT_OWNER No owner for the task was found within 1000 ms/)
+  ).toMatch(/^NOT_OWNER No node responsible for the task was found within 1000 ms/)
   const stranger = (bed: ForwarderBed): void => {
     bed.rejection = 'a.example did not let this node in'
   }
   expect(await said(stranger, () => undefined)).toBe(
-    'NOT_OWNER This node has not joined a mesh, so the task has no owner. Nothing was changed. a.example did not let this node in',
+    'NOT_OWNER This node has not joined a mesh, so it cannot find the node responsible for the task. Nothing was changed. a.example did not let this node in',
   )
 })
 

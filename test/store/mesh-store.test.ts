@@ -427,11 +427,11 @@ describe('requests of a mesh', () => {
     bed.tasks.requests.add(CALLER, 7, 7, madeAt)
     expect(found()[0]).toMatchObject(expected[0] as object)
     bed.tasks.requests.raiseMark(CALLER, 9, madeAt)
-    expect(() => bed.tasks.requests.find(CALLER, 8, madeAt, bed.clock.now())).toThrow(/window of 60000 ms/)
+    expect(() => bed.tasks.requests.find(CALLER, 8, madeAt, bed.clock.now())).toThrow(/for only 60000 ms/)
     await bed.clock.advanceBy(700_000)
     for (const state of [stateOf(), stateOf(), stateOf()]) save(bed, 0, state)
     await bed.settle()
-    expect(() => found()).toThrow(/window of 60000 ms/)
+    expect(() => found()).toThrow(/for only 60000 ms/)
     // The value on the disk went with its time; what is left is how far the caller has its answers.
     const values = (await bed.dump('q')).map(([, value]) => Buffer.from(value).toString())
     expect(values).toEqual([expect.not.stringContaining('paused')])

@@ -159,7 +159,7 @@ describe('a journal that is not as it was written', () => {
 
   test('a missing blob stops the start unless it is a repair; so does one in the place of another', async () => {
     for (const at of [0, 1, 2]) {
-      const message = `Journal blobs ${at + 1} to ${at + 1} are missing`
+      const message = `Writes ${at + 1} to ${at + 1} in the write-ahead log are missing`
       const missing = [...blobs.slice(0, at), undefined, ...blobs.slice(at + 1)]
       await expect(replayed(missing)).rejects.toMatchObject({
         code: 'STORE_CORRUPT',

@@ -94,7 +94,7 @@ test('each id can have each delay', () => {
 })
 
 test.each([
-  [{ after: '1m', jitter: 'auto' }, /requires `every`/],
+  [{ after: '1m', jitter: 'auto' }, /only with `every`/],
   [{ every: '1h', from: 'completion', jitter: 'auto' }, /no fixed start time/],
   [{ every: '1h', jitter: 'automatic' }, /'auto'/],
 ])('%j is refused', async (options, message) => {

@@ -117,7 +117,7 @@ describe.each([1, 3])('%i nodes', nodes => {
     expect((await mesh.node.task('daily'))?.schedule).toMatchObject({
       skips: [{ from: at('01-02T23:00') }, { from: at('01-05T08:00') }],
     })
-    expect(await reasonsOf(mesh, '01-01T08:00')).toBe('did-not-run\nskip: it is skipped by hand')
+    expect(await reasonsOf(mesh, '01-01T08:00')).toBe('did-not-run\nskip: it was skipped manually')
     // The day stays skipped at another time; the instant is none any more.
     await mesh.node.schedule({ ...task, cron: '0 11 * * *' })
     mesh.crash(0)
@@ -303,11 +303,15 @@ test('bad input is refused when it is given, with what was meant', async () => {
       'INVALID',
       /otherwise: 'next' to move them/,
     ],
-    [() => node.schedule({ ...DAILY, otherwise: 'next' }), 'INVALID', /requires except or only/],
+    [
+      () => node.schedule({ ...DAILY, otherwise: 'next' }),
+      'INVALID',
+      /only with a calendar in `except` or `only`/,
+    ],
     [
       () => node.schedule({ name: 'job', after: '1h', except: 'weekend' }),
       'INVALID',
-      /requires `every`, `cron` or `rrule`/,
+      /only with `every`, `cron` or `rrule`/,
     ],
     [() => node.schedule({ name: 'job', rrule: '' }), 'INVALID', /rrule is ""/],
     [

@@ -218,8 +218,8 @@ describe('when', () => {
     [{ first: 'now' }, 'trigger(id) to run the task now'],
     [{ except: 'closed' }, 'Set the calendar on a dependency'],
     [{ only: 'closed' }, 'Set the calendar on a dependency'],
-    [{ otherwise: 'next' }, 'no value, because a task with `when`'],
-    [{ jitter: 'auto' }, 'no value, because a task with `when`'],
+    [{ otherwise: 'next' }, 'omitted, because a task with `when`'],
+    [{ jitter: 'auto' }, 'omitted, because a task with `when`'],
   ])('%j beside it is refused', async (option, text) => {
     const mesh = await meshOf({ handlers })
     await expect(mesh.node.schedule({ ...REPORT, ...option })).rejects.toMatchObject({

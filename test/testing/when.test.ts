@@ -241,7 +241,7 @@ test.each([
   [{ when: { all: ['load', 'load'] } }, 'when.all[1]', /each id to appear only once/],
   [{ when: { all: [{ id: 'load' }] } }, 'when.all[0]', /Pass task\.id/],
   [{ when: { all: ['report'] } }, 'when', /dependency cycle/],
-  [{ cron: '@daily' }, 'cron', /no value, because a task with `when`/],
+  [{ cron: '@daily' }, 'cron', /omitted, because a task with `when`/],
   [{ max: 0 }, 'max', /from 1/],
 ])('%j is refused', async (options, field, message) => {
   const mesh = await meshOf({ handlers: { work } })

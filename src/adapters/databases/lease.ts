@@ -107,7 +107,7 @@ export class Lease {
       return true
     throw new CarillonError(
       'STORE_UNREACHABLE',
-      `Cannot use ${slotText(slot, this.#databaseSlots)} yet: the database was rolled back to a state in which another node holds the lease.`,
+      `Cannot use ${slotText(slot, this.#databaseSlots)} yet: the database was rolled back to an earlier state, in which another node was using it.`,
     )
   }
 
@@ -119,7 +119,7 @@ export class Lease {
     const other = held.find(({ slot }) => slot === this.slot)
     this.#lost ??= new CarillonError(
       'STORE_LOCKED',
-      `This node did not renew its lease in time, so ${slotText(this.slot, this.#databaseSlots)} was taken by ${other === undefined ? 'another node' : holderText(other.holder)}. That node continues all acknowledged tasks.`,
+      `This node did not renew its database lock in time, so ${slotText(this.slot, this.#databaseSlots)} was taken by ${other === undefined ? 'another node' : holderText(other.holder)}. That node now runs the tasks that this node had accepted.`,
     )
     return this.#lost
   }
@@ -308,7 +308,7 @@ export class LeasedWrites<S extends Statement, Answer> {
     }
     throw new CarillonError(
       'STORE_UNREACHABLE',
-      `Storage error at ${name}: earlier statements are still in flight.`,
+      `Storage error at ${name}: the database has not finished this node's earlier queries yet.`,
     )
   }
 
@@ -340,7 +340,7 @@ export class LeasedWrites<S extends Statement, Answer> {
 function rolledBack(name: string): CarillonError {
   return new CarillonError(
     'STORE_ROLLED_BACK',
-    `The database ${name} was rolled back and lost more writes than this node can repeat. Restart the node to continue with the remaining data.`,
+    `The database ${name} was rolled back and lost recent writes, too many for this node to write again. Restart the node to continue with the remaining data.`,
   )
 }
 

@@ -140,7 +140,7 @@ function allHeld({ name }: DatabaseSlots, count: number, [holder]: readonly Held
   const message =
     count === 1
       ? `${name} is in use by ${holder === undefined ? 'another node' : holderText(holder.holder)}. A standalone node needs its own database. To share the database, start all nodes with listen: '0.0.0.0', or with listen: 'database' if they cannot reach each other. Otherwise, stop the other node or use another database.`
-      : `All ${count} slots in ${name} are taken. Raise \`slots\` to the same number on all nodes, or stop a node.`
+      : `All ${count} slots in ${name} are taken. Each node needs one slot. Set a higher \`slots\` value on all nodes, or stop a node.`
   return new CarillonError('STORE_LOCKED', message)
 }
 

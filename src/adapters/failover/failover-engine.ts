@@ -83,7 +83,11 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
   // What could not be written is written by who takes the slot next: it is in the journal, or was never acknowledged.
   const giveUp = (cause?: unknown): void =>
     engine.failed(
-      new CarillonError('ENGINE_STOPPED', 'The failover engine could not shut down cleanly.', { cause }),
+      new CarillonError(
+        'ENGINE_STOPPED',
+        'This process took over the tasks of a stopped node, and could not shut down their scheduler cleanly.',
+        { cause },
+      ),
     )
   return {
     ended,

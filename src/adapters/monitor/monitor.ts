@@ -98,7 +98,7 @@ export async function ofProcess(
   return [
     {
       name: 'carillon_event_loop_delay_seconds',
-      help: 'Longest event loop delay in the last 30 to 60 seconds, by thread (engine or user)',
+      help: 'Longest event loop delay in the last 30 to 60 seconds, by thread (engine is the scheduler, user is the application)',
       type: 'gauge',
       samples: Object.entries(loops).map(([thread, { longestMs }]) => ({
         labels: { thread },

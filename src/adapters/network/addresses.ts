@@ -32,7 +32,7 @@ const RESOLVED_MAX = 64
 const LOCAL = 'local'
 const MDNS = 'mdns'
 /** No address that anybody could write; messages show it. */
-export const OTHERS_IN_DATABASE = 'another node of the database'
+export const OTHERS_IN_DATABASE = 'another node that uses the same database'
 /** `listen` of a node that others reach through the database alone. */
 export const DATABASE = 'database'
 /** The host of a node that only its own machine can find. */

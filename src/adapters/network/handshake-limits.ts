@@ -58,7 +58,7 @@ export class StrangerLimits {
       if (!stranger.isAdmitted) {
         bytes += data.byteLength
         if (bytes > this.#limits.strangerBytesMax) {
-          raw.abort(new Error('a stranger sends too much'))
+          raw.abort(new Error('an unauthenticated peer sent too much data'))
           return
         }
       }

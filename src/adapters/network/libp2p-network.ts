@@ -443,7 +443,7 @@ function checkAdvertised(address: string): void {
   parseAddress(address, 'advertise')
   if (!isLocal(address) && !isMdns(address)) return
   const why =
-    'Expected the address at which other nodes can reach this node. Discovery methods belong in `join`.'
+    'Expected the address at which other nodes can reach this node. Discovery methods such as mdns belong in `join`.'
   throw new CarillonError('INVALID', `advertise is ${JSON.stringify(address)}. ${why}`, {
     field: 'advertise',
   })

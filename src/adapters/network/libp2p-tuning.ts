@@ -22,7 +22,7 @@ interface SocketConnection {
 export function gatherWrites(raw: object): void {
   const connection = raw as SocketConnection
   const { socket } = connection
-  if (!(socket instanceof Socket)) throw new TypeError('a raw connection of libp2p has a socket')
+  if (!(socket instanceof Socket)) throw new TypeError('the libp2p connection has no TCP socket')
   let isGathering = false
   const release = (): void => {
     isGathering = false
@@ -101,7 +101,8 @@ function readLeanly<T extends { readonly connection: object }>(secured: T): T {
   decoder.lengthDecoder = bytes => (bytes.length < 2 ? 0 : bytes.getUint16(0))
   // Noise would first join the pieces of a message, as room for its text, which Node's cipher does not use.
   stream.decrypt = message => {
-    if (message.byteLength < TAG_BYTES) throw new RangeError('a message of Noise without its tag')
+    if (message.byteLength < TAG_BYTES)
+      throw new RangeError('the encrypted message has no authentication tag')
     return handshake.decrypt(message)
   }
   return secured

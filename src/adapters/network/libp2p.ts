@@ -324,7 +324,7 @@ class Libp2pLink implements EncryptedLink {
 
   abort(): void {
     this.#isOurs = true
-    this.#connection.abort(new Error('ended by this node'))
+    this.#connection.abort(new Error('this node closed the connection'))
   }
 
   opened(protocol: string, stream: ByteStream): void {

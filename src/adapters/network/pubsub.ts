@@ -138,7 +138,7 @@ export class GossipTopics implements Topics {
     if (this.#isOver) return stream.abort(new Error('the node stops'))
     if (this.#connections.get(connection.remotePeer.toString()) === connection) this.#take(stream, connection)
     else {
-      this.#early.get(connection)?.abort(new Error('there is a newer one'))
+      this.#early.get(connection)?.abort(new Error('the stream was replaced by a newer stream'))
       this.#early.set(connection, stream)
     }
   }

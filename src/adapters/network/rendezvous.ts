@@ -69,7 +69,9 @@ export class Rendezvous {
       const why = listenError(error)
       // Another process was quicker: the next dial finds it.
       if (why === 'EADDRINUSE') return false
-      this.#tell(`this node cannot listen on that port (${why}). Start a node that can`)
+      this.#tell(
+        `this node cannot listen on that port (${why}). Start another node that is able to listen there`,
+      )
       return false
     }
   }

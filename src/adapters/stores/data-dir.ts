@@ -301,6 +301,6 @@ async function assertNoNodes(path: string): Promise<void> {
 }
 
 function allTaken(path: string, count: number, cause: unknown): CarillonError {
-  const message = `All ${count} slots of the data directory ${path} are taken. Raise \`slots\` to the same number on all nodes, or stop a node.`
+  const message = `All ${count} slots of the data directory ${path} are taken. Each node needs one slot. Set a higher \`slots\` value on all nodes, or stop a node.`
   return new CarillonError('STORE_LOCKED', message, { cause })
 }

@@ -59,14 +59,14 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
       throw invalid(
         field,
         given ?? key,
-        `no ${field}, because a follow-up's id is derived from its run. Use ${this.#what}.schedule() to set the ${field}`,
+        `this option to be omitted, because run.schedule() generates the task's id. Use ${this.#what}.schedule() to set the ${field}`,
       )
     }
     if (task?.when !== undefined)
       throw invalid(
         'when',
         task.when,
-        `no dependencies on a follow-up task. Use ${this.#what}.schedule() for a task that waits for other tasks`,
+        `this option to be omitted, because run.schedule() does not support dependencies. Use ${this.#what}.schedule() for a task that waits for other tasks`,
       )
     const by = step === undefined ? '' : `/s${hashText(step).slice(0, 12)}`
     const made = followUpId(`${followUpHead(run.idempotencyKey)}${by}`, index)
@@ -86,7 +86,11 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
     // Its key tells it from the others of its run.
     const { key, ...rest } = task ?? {}
     if (rest.id !== undefined)
-      throw invalid('id', rest.id, "no id, because a child task's id is derived from its parent run")
+      throw invalid(
+        'id',
+        rest.id,
+        "this option to be omitted, because a child task's id is generated automatically",
+      )
     if (key !== undefined && (typeof key !== 'string' || key === ''))
       throw invalid('key', key, 'a non-empty string')
     const input = defineTask(rest, this.#defaults)
@@ -95,7 +99,7 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
       throw invalid(
         'inOrder',
         true,
-        `no inOrder option on a child task. Use ${this.#what}.schedule() for tasks that must run in order`,
+        `this option to be omitted for a child task. Use ${this.#what}.schedule() for tasks that must run in order`,
       )
     if (input.schedule.kind !== 'at')
       throw invalid(

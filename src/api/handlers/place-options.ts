@@ -186,7 +186,7 @@ export function checkedFilePlace(given: FileOptions): CheckedFilePlace {
       throw invalid(
         field,
         value,
-        "no value, because this limit cannot be enforced on an inline handler. Remove the option, or write run: 'thread'",
+        "this option to be omitted, because this limit cannot be enforced on an inline handler. Remove the option, or write run: 'thread'",
       )
   }
   checkMemory(memoryMb)

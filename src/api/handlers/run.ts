@@ -282,7 +282,7 @@ export class HandlerRun implements Run {
     if (this.#ended) {
       throw new CarillonError(
         'CONFLICT',
-        `Cannot schedule a follow-up, because run ${this.idempotencyKey} has ended. Call run.schedule() before the handler returns.`,
+        `Cannot schedule a follow-up task, because run ${this.idempotencyKey} has ended. Call run.schedule() before the handler returns.`,
       )
     }
     // What a step has scheduled comes with its result: the step is not done again.
@@ -298,7 +298,7 @@ export class HandlerRun implements Run {
     if (this.#followUpBytes + bytes.length > FOLLOW_UPS_BYTES_MAX) {
       throw new CarillonError(
         'TOO_MANY',
-        `The follow-ups of this run exceed the total limit of ${FOLLOW_UPS_BYTES_MAX} bytes. Use smaller payloads, or schedule the tasks from several runs.`,
+        `The tasks created with run.schedule() in this run exceed the total limit of ${FOLLOW_UPS_BYTES_MAX} bytes. Use smaller payloads, or schedule the tasks from several runs.`,
       )
     }
     this.#followUpBytes += bytes.length

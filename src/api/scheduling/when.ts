@@ -94,7 +94,7 @@ export class WhenCalls {
       if (clock.monotonic() >= until)
         throw new CarillonError(
           'NOT_DURABLE',
-          `Task "${id}" was created, but the nodes that own its dependencies have not confirmed it yet. Dependencies that complete before then may be overlooked. Repeat the call.`,
+          `Task "${id}" was created, but it may not notice when its dependencies complete, because the nodes responsible for them have not responded yet. Repeat the call.`,
         )
       await sleep(clock, backoffMs(PAUSES, pauses), signal)
     }

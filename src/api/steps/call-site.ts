@@ -81,7 +81,7 @@ export class CallSite {
     if (this.#warned.has(name)) return
     this.#warned.add(name)
     this.#host.warn(
-      `Parallel branches share the step name '${name}', so a replay may give one branch the result of another. Add the item's id to the name.`,
+      `Parallel branches share the step name '${name}', so their results may be mixed up when the workflow resumes. Make each name unique, for example by adding an id.`,
     )
   }
 }

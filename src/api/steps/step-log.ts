@@ -80,7 +80,7 @@ export class StepLog {
     throw Object.assign(
       new CarillonError(
         'TOO_MANY',
-        `The run has stored ${lack}. Store less data, or start over with run.restart(payload).`,
+        `The workflow has reached its storage limit with ${lack}. Store less data, or start over with run.restart(payload).`,
       ),
       { retryable: false },
     )

@@ -36,7 +36,7 @@ interface UndoParts {
 
 const TRIES = 3
 const RETRY_MS = 1000
-const UNTOLD = 'the handler did not reach this step during replay'
+const UNTOLD = 'the handler did not call this step when the workflow resumed, so its undo function is unknown'
 
 export class UndoSteps {
   readonly #parts: UndoParts

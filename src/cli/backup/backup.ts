@@ -124,7 +124,7 @@ export function warnOfGaps(context: CommandContext, summary: BackupSummary): voi
     )
   if (inDoubt.length > 0)
     context.warn(
-      `carillon: The delivery of some follow-up tasks was unconfirmed when the backup was made (${firstOf(inDoubt)}). They are in the backup, but may already have run. Make a new backup once all nodes are reachable.`,
+      `carillon: Some tasks created by run.schedule() were still being sent to another node when the backup was made (${firstOf(inDoubt)}). They are in the backup, but may already have run. Make a new backup once all nodes are reachable.`,
     )
   if (torn.length > 0)
     context.warn(
@@ -132,7 +132,7 @@ export function warnOfGaps(context: CommandContext, summary: BackupSummary): voi
     )
   if (chains.length > 0)
     context.warn(
-      `carillon: Chains of follow-up tasks advanced faster than the backup could read them (${firstOf(chains)}). These chains may be missing or duplicated in the backup. ${advice}`,
+      `carillon: Handlers created follow-up tasks faster than the backup could read them (${firstOf(chains)}). These tasks may be missing or duplicated in the backup. ${advice}`,
     )
 }
 

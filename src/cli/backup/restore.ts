@@ -284,7 +284,7 @@ async function untilSubscribed(context: CommandContext, node: RemoteNode, id: st
   while ((await node.task(id))?.isUntold === true) {
     if (context.now >= until)
       return context.warn(
-        `carillon: Task ${id} may miss completions of its dependencies (\`when\`) until their nodes are reachable.`,
+        `carillon: Task ${id} may not notice when its dependencies (\`when\`) complete, because the nodes responsible for them are unreachable.`,
       )
     await context.world.sleep(20)
   }

@@ -58,7 +58,7 @@ export async function explain(context: CommandContext, [word = '']: readonly str
   }
   if (told.ownerThen !== null && told.ownerThen !== told.owner)
     await context.say(
-      `\nOwner at that time: node ${nameOf(told.ownerThen)}. Current owner: node ${nameOf(told.owner)}.`,
+      `\nNode ${nameOf(told.ownerThen)} was responsible for the task at that time. Node ${nameOf(told.owner)} is responsible now.`,
     )
   if (told.nextAt !== null) await context.say(`\nnext ${instantText(told.nextAt, now, zone)}`)
   return EXIT.done

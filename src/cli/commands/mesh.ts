@@ -100,7 +100,7 @@ function textOf({ step, acting, running, holding }: DrainView): string {
     case 'runs':
       return `waiting for ${counted(running, 'run')} to finish`
     case 'copies':
-      return `waiting for other nodes to replicate ${counted(holding, 'range')}`
+      return `waiting for other nodes to replicate ${counted(holding, 'hash range')}`
     case 'leaving':
       return 'leaving'
     case 'left':
@@ -121,7 +121,7 @@ export async function forget(context: CommandContext, [who = '']: readonly strin
 export async function recover(context: CommandContext): Promise<number> {
   if (!context.flags.has('--i-accept-duplicates'))
     throw wrongUse(
-      'Recovery may repeat runs that only the lost nodes had recorded. Pass --i-accept-duplicates to confirm.',
+      'Some runs may execute twice after recovery, because only the lost nodes knew that they had run. Pass --i-accept-duplicates to confirm.',
     )
   const missed = await (await findNode(context)).recover({ acceptDuplicates: true })
   if (context.json) await context.data({ missed })
@@ -164,7 +164,10 @@ async function showNodes(context: CommandContext, view: RingView): Promise<void>
   await context.say(
     `\n${view.ranges} hash ranges, with up to ${view.replicas} replicas each. ${balanceOf(view)}`,
   )
-  if (view.unowned > 0) await context.say(context.paint('yellow', `Ranges without an owner: ${view.unowned}`))
+  if (view.unowned > 0)
+    await context.say(
+      context.paint('yellow', `Hash ranges (groups of tasks) that no node is scheduling: ${view.unowned}`),
+    )
 }
 
 /** The largest ratio between the ranges that a node owns and its share by weight. */
@@ -188,7 +191,8 @@ async function showRange(
     acts ? 'owner' : '',
   ])
   for (const line of tableLines(LIST_COLUMNS, rows, context.width)) await context.say(line)
-  if (!list.some(({ acts }) => acts)) await context.say(context.paint('yellow', '\nThis range has no owner.'))
+  if (!list.some(({ acts }) => acts))
+    await context.say(context.paint('yellow', '\nNo node is currently responsible for scheduling this task.'))
 }
 
 /** `carillon token`: prints a join token alone on a line, for `$(...)`. */

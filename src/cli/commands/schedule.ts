@@ -112,7 +112,7 @@ async function tellTask(
     (next ?? 0) > context.now
   )
     await context.say(
-      `The task's calendars do not allow a first run now. To run it anyway, use \`carillon trigger ${answer.id}\`.`,
+      `The task will not run immediately, because its calendars exclude the current time. To run it anyway, use \`carillon trigger ${answer.id}\`.`,
     )
   if (hasCalendars && !context.flags.has('--tz') && tz === 'UTC' && zone !== 'UTC')
     await context.say(

@@ -162,7 +162,7 @@ function madeBy({ schedule, origin, policy }: TaskView): string {
   if (origin === 'cli') return 'CLI (carillon schedule)'
   if (origin === 'http') return 'HTTP API'
   const isOfCrontab = policy.tags.some(tag => tag.startsWith('crontab:'))
-  return `${isOfCrontab ? 'a crontab, so the next import' : 'probably application code, so its next start'} overwrites manual changes`
+  return `${isOfCrontab ? 'a crontab, so the next import' : 'probably application code, so restarting the application'} overwrites manual changes`
 }
 
 function lastRunText(context: CommandContext, { state, endedAt, failures }: LastRun): string {

@@ -87,7 +87,7 @@ function textOf(event: MeshEvent, { now, zone }: CommandContext, nameOf: NodeNam
     case 'missed':
       return `${event.task} (${event.name}): ${event.count} ${event.count === 1 ? 'occurrence was' : 'occurrences were'} missed${event.why === undefined ? '' : `: ${event.why}`}`
     case 'late-end':
-      return `${event.run} (${event.name}) ${event.ended} after its attempt was abandoned`
+      return `${event.run} (${event.name}) ${event.ended} after the scheduler had stopped waiting for it`
     case 'no-worker':
       return event.waiting === 0
         ? `${event.name} has a worker again`

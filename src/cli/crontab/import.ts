@@ -69,7 +69,7 @@ function whyMoved(before: Schedule, after: Schedule): string {
   if (before.kind !== 'cron' || after.kind !== 'cron' || before.pattern !== after.pattern) return ''
   if (before.tz !== after.tz)
     return `, because cron uses the machine's time zone. Pass --tz ${before.tz} to keep the previous time zone`
-  return ', because this pattern follows elapsed time during daylight saving transitions, as in cron'
+  return ', because this pattern keeps its regular interval when clocks change for daylight saving time, as in cron'
 }
 
 function placeText(at: number | null, schedule: Schedule): string {

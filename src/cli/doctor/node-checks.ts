@@ -36,7 +36,7 @@ export function work(status: StatusView): Finding[] {
       failure(
         'work',
         `the node is not accepting new tasks: ${printable(refusal ?? 'storage is full, or the node is shutting down')}`,
-        'Fix the cause. Existing tasks are retained and will then resume.',
+        'Existing tasks are not lost. They resume once this problem is fixed.',
       ),
     )
   if (lack !== undefined)

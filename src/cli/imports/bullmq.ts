@@ -66,7 +66,7 @@ export const readBullmq: Importer = (context, [url = ''], reading) =>
     for (const name of wanted === undefined ? [...all].filter(each => !known.includes(each)) : [])
       reading.omissions.add(
         metas.includes(name)
-          ? `${prefix}${name} is not imported, because it may belong to a longer prefix. Select it with --queue or --prefix.`
+          ? `${prefix}${name} is not imported, because part of its name may be a different BullMQ key prefix. Select it with --queue or --prefix.`
           : `${prefix}${name} is not imported. It has no meta key, so it may be a queue of Bull instead of BullMQ.`,
       )
     for (const queue of wanted ?? known.sort()) {
@@ -193,7 +193,7 @@ function schedulerOf(
   if (next === undefined && !fields.has('data') && !fields.has('ic'))
     fields.remark(
       'data',
-      'not imported: only the next job stores the data and options, and that job was not found',
+      'not imported: BullMQ stores the data and options of a repeatable job in its next queued job, which was not found',
     )
   fields.ignore('data', 'offset')
   return {

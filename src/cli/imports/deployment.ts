@@ -114,7 +114,7 @@ export function isDeployed(objects: readonly unknown[], report: Fields): boolean
       if (value === true || value === 1) continue
       isCertain = false
       if (value === false || value === 0)
-        report.remark(name, `prevents the deployment with the values in these files, ${PAUSED}`)
+        report.remark(name, `disables this resource in the imported files, ${PAUSED}`)
       else if (typeof value === 'number')
         report.remark(name, `is ${value}, but only one task is created, ${PAUSED}`)
       else report.remark(name, `cannot be determined from these files, ${PAUSED}`)

@@ -209,7 +209,7 @@ function draftOf(found: Found, given: unknown, isInModule: boolean): Draft {
   if (isInModule)
     fields.remark(
       'module',
-      'the arguments and count of the module call are not applied, so the task is paused',
+      'the schedule is in a Terraform module whose arguments and count are not evaluated, so the task is paused',
     )
   // In the output of `aws events list-rules`, the ARN belongs to the rule.
   if (handler === undefined || /^arn:[\w-]+:events:.*:rule\//.test(arn ?? ''))
@@ -224,7 +224,7 @@ function draftOf(found: Found, given: unknown, isInModule: boolean): Draft {
       .at('retryPolicy')
       .remark(
         'maximumEventAgeInSeconds',
-        'becomes startWithin, which limits the wait for the first attempt but not the retries',
+        'is imported as the startWithin option, which limits the wait for the first attempt but not the retries',
       )
   const { times, ...when } = whenOf(expression, fields)
   return {
@@ -249,7 +249,7 @@ function isActive(found: Found, given: unknown, fields: Fields, target: Fields):
       ? /^(?:aws_cloudwatch_event_rule|AWS::Events::Rule)$/.test(found.type ?? '')
       : !isObject(given)
   if (isIdle)
-    fields.remark('targets', 'these files deploy no known target for the rule, so the task is paused')
+    fields.remark('targets', 'no target for this rule was found in the imported files, so the task is paused')
   if (isValue(found))
     fields.remark(found.key, 'is a variable that no resource in these files uses, so the task is paused')
   return [
@@ -286,7 +286,7 @@ function whenOf(expression: string, fields: Fields): Omit<TaskOptions, 'name'> &
   if (jitter !== undefined)
     window.remark(
       'maximumWindowInMinutes',
-      'becomes jitter, which delays every occurrence by the same amount',
+      'is imported as the jitter option, which delays every occurrence by the same amount',
     )
   const bounds = {
     start: fields.instant('startDate', 'seconds'),

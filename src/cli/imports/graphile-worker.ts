@@ -59,7 +59,10 @@ function lineOf(pattern: string, fields: Fields, payload: string | undefined): D
   const fillMs = fill === undefined ? 0 : timeSpan(fill)
   if (fillMs === undefined) throw new NotTaken(`fill is '${fill}'. Expected a duration such as 2d.`)
   if (fillMs > 0)
-    fields.remark('fill', 'becomes startWithin, which also expires runs that wait that long for a worker')
+    fields.remark(
+      'fill',
+      'is imported as the startWithin option, so a run is also dropped if no worker is free for that long',
+    )
   return {
     options: {
       name: handlerOf(fields, 'task'),
@@ -113,7 +116,7 @@ function policyOf(
   max: number,
 ): Pick<TaskOptions, 'retry' | 'priority' | 'tenant'> {
   fields.drop(
-    "becomes the tenant. To run a queue's jobs one at a time, give the handler limit: { concurrency: 1, per: 'tenant' }",
+    "is imported as the task's tenant option. To run a queue's jobs one at a time, give the handler limit: { concurrency: 1, per: 'tenant' }",
     queue,
   )
   return {

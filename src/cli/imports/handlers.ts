@@ -38,7 +38,7 @@ export class HandlerNames {
       }
     }
     const consumers = [...(this.#consumers.get(name) ?? [])]
-    const reason = `${name} receives the runs of different sources: ${consumers.join(', ')}`
+    const reason = `${name} is shared by imported tasks that had different targets: ${consumers.join(', ')}`
     return { name, remarks: consumers.length > 1 ? remarks(reason) : [] }
   }
 }

@@ -108,7 +108,7 @@ function jobOf(row: Row): Draft {
   const at = fields.instant('startAfter')
   // A retention shorter than the default acts as a deadline. One day of slack allows for retries, which move the start.
   if (Date.parse(fields.text('keepUntil') ?? '') - (at ?? 0) < (RETENTION_DAYS - 1) * DAY_MS)
-    fields.remark('keepUntil', 'not imported: the job still runs after that time')
+    fields.remark('keepUntil', 'not imported: the task does not expire if it is still waiting at that time')
   // The count goes up when a retry begins.
   const made = (fields.number('retryCount') ?? 0) + (row.state === 'retry' ? 1 : 0)
   return {

@@ -77,7 +77,7 @@ export function planTasks(reading: Reading, options: PlanOptions): PlannedTask[]
         origins.set(id, draft.from)
         const coming = tasks.filter(({ verdict }) => verdict !== 'past')
         if (coming.length < 2) return coming.length === 0 ? tasks.slice(0, 1) : coming
-        const reason = `is split into ${coming.length} tasks, because one task cannot express these times. The tasks can overlap, and a time that they share runs once per task`
+        const reason = `is split into ${coming.length} tasks, because the schedule does not fit into one task. The tasks can overlap: if two are due at the same time, both run`
         return coming.map(task => ({ ...task, remarks: [...task.remarks, { field: 'schedule', reason }] }))
       }) ?? [],
   )
@@ -130,7 +130,7 @@ function planned(
     sameTimes = differences.length === 0
   }
   if (!isJob && !draft.isPaused && known === undefined && storedNextAt !== undefined && storedNextAt <= now) {
-    const reason = `the occurrence at ${utcText(storedNextAt)} is overdue at the source and is not imported. To catch up, run \`carillon trigger ${id}\``
+    const reason = `the occurrence at ${utcText(storedNextAt)} is overdue in the original scheduler and is not imported. To catch up, run \`carillon trigger ${id}\``
     remarks.push({ field: 'schedule', reason })
   }
   if (known?.state === 'paused' && !isPaused)

@@ -118,7 +118,7 @@ function draftOf(
   if (timer.flag('FixedRandomDelay') !== true && delay > 0)
     timer.remark(
       'RandomizedDelaySec',
-      'becomes jitter, which delays every occurrence by the same amount, like FixedRandomDelay',
+      'is imported as the jitter option, which delays every occurrence by the same amount, like FixedRandomDelay',
     )
   const isPersistent = timer.flag('Persistent') === true
 

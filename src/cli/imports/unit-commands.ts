@@ -82,7 +82,7 @@ export function shellCommands(line: string, setting: Setting, environment: UnitE
     if (/[+!]/.test(prefixes))
       setting.remark("runs with the node's privileges, because the + and ! prefixes are not imported")
     if (prefixes.includes('@')) {
-      setting.remark('the process name that the @ prefix sets is not imported')
+      setting.remark('uses the @ prefix to set a custom process name, which is not imported')
       args.shift()
     }
     const isShell = prefixes.includes('|')

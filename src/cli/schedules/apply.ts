@@ -177,7 +177,7 @@ async function report(
     const why =
       error === undefined
         ? mayBeOver
-          ? ', unless it has already reached its max'
+          ? ', unless it has already reached its maximum number of runs'
           : ''
         : `: ${context.aimed(error)}`
     await context.say(context.paint(style, printable(`${mark} ${id}${why}`)))

@@ -73,7 +73,7 @@ export function missingAwaited(
   const actions = new Map(planned.map(({ id, action }) => [id, action]))
   const problemOf = (id: string): string | undefined => {
     const action = actions.get(id)
-    if (action === 'end') return 'which apply cancels because the file no longer has it'
+    if (action === 'end') return 'which will be cancelled because it was removed from the file'
     if (action === 'over') return 'whose schedule has ended'
     const task = present.tasks.get(id)
     if (action !== undefined || (task !== undefined && !TASK_ENDS.includes(task.state))) return undefined

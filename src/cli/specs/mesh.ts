@@ -62,7 +62,7 @@ private, because the node that uses it receives the mesh secret.`,
   },
   {
     name: 'ring',
-    summary: 'show how hash ranges are distributed across nodes',
+    summary: 'show how tasks are distributed across nodes',
     details: `Each task belongs to one hash range. A range has one owner, which schedules
 its tasks, and replicas, which store them. Pass a task ID to see the owner and
 replicas of that task.`,
@@ -107,7 +107,7 @@ restart, it joins as a new member with its data.`,
   },
   {
     name: 'recover',
-    summary: 'resume at-most-once and exactly-once tasks after losing a majority',
+    summary: 'resume at-most-once and exactly-once tasks after most nodes are lost',
     details: `At-most-once and exactly-once tasks wait while a majority of their
 coordinating nodes is unreachable. Use this command only if those nodes will
 not return.

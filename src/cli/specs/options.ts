@@ -43,7 +43,7 @@ export const DATA: OptionSpec = {
 export const NODE: readonly OptionSpec[] = [
   {
     flags: '--join <address>',
-    text: 'connect as a mesh client, using a join token, or using CARILLON_SECRET with HOST:PORT, local or mdns',
+    text: 'connect directly to the mesh: pass a join token, or set CARILLON_SECRET and pass HOST:PORT, local or mdns',
     many: true,
   },
   { flags: '--mesh <name>', text: 'mesh name for --join (default: carillon)' },

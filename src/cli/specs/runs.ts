@@ -144,7 +144,7 @@ steps no longer match the handler.`,
       },
       {
         flags: '--with-effects',
-        text: 'allow code outside steps to write files, open connections and start processes',
+        text: 'allow the handlers being checked to write files, open connections and start processes',
       },
       ...NODE,
     ],
@@ -188,7 +188,7 @@ and load it with \`carillon schedule --file\`.`,
       { flags: '--failure <id>', text: 'retry all tasks in this error group from `carillon failures`' },
       {
         flags: '--all',
-        text: 'retry all permanently failed tasks, or with --ignore-step-changes, all runs whose steps no longer match their handler',
+        text: 'retry all permanently failed tasks (with --ignore-step-changes: all workflows stopped by a code change)',
       },
       {
         flags: '--name <name>',

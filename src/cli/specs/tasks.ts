@@ -107,12 +107,12 @@ preserved. Check the result with \`carillon preview\`.`,
       taskFlag('--max <n>', 'maximum number of occurrences'),
       {
         flags: '--jitter <duration>',
-        text: 'delay each occurrence by a fixed per-task offset up to this long, or use auto for the least busy minute of the following hour',
+        text: 'spread load by delaying runs by at most this long (the delay is constant for each task; auto picks the least busy minute within an hour)',
       },
       taskFlag('--anchor <time>', 'reference time that --every intervals are aligned to'),
       taskFlag(
         '--from <mode>',
-        'run --every at a fixed rate (phase, the default) or after each run finishes (completion)',
+        'how --every is measured: phase keeps a fixed rate (default), completion counts from the end of the previous run',
       ),
       { flags: '--retry <n>', text: 'total number of attempts, or off for a single attempt (default: 5)' },
       taskFlag('--retry-kind <kind>', 'retry backoff strategy', 'retry.kind'),
@@ -139,11 +139,11 @@ preserved. Check the result with \`carillon preview\`.`,
       taskFlag('--key <key>', 'idempotency key: tasks with the same handler and key are deduplicated'),
       taskFlag(
         '--key-ttl <duration>',
-        'how long the key still deduplicates after the task finishes (default: 24h)',
+        'how long --key keeps preventing duplicates after the task finishes (default: 24h)',
       ),
       taskFlag(
         '--debounce <duration>',
-        'run once no task with the same --key has been scheduled for this long',
+        'wait this long before running, and restart the wait whenever the same --key is scheduled again',
       ),
       taskFlag(
         '--throttle <duration>',

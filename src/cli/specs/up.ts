@@ -77,7 +77,7 @@ code 130 or 143. A handler that blocks the event loop delays the shutdown.`,
       { flags: '--crontab <file>', text: 'crontab file to run (repeatable)', many: true, completion: 'file' },
       {
         flags: '--crontab-here [machine]',
-        text: 'run the crontabs only on this machine, identified by this name (default: the host name)',
+        text: 'run the crontabs only on this machine instead of on any node (the value names the machine, default: the host name)',
       },
       { ...TZ, text: "time zone for crontabs without CRON_TZ (default: this machine's zone)" },
       FORM,

@@ -60,7 +60,7 @@ export function movedPort(
   if (wanted === undefined || address === undefined || listen === DATABASE) return undefined
   const [from, to] = [parseAddress(wanted, 'listen').port, parseAddress(address, 'address').port]
   if (from === 0 || from === to) return undefined
-  return `port ${from} is taken by another process, so this node listens at port ${to}; --listen HOST:PORT names one`
+  return `port ${from} is taken by another process, so this node listens on port ${to}. Use --listen HOST:PORT to choose a port`
 }
 
 function placeOf(address: string | undefined, slot = 1): string | undefined {

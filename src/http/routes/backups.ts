@@ -21,13 +21,13 @@ export const BACKUP_ROUTES = [
     query: {
       node: text(200, 'the node that has the snapshot'),
       after: after(300),
-      piece: text(255, 'read only this result chunk'),
+      piece: text(255, 'the id of one chunk of a large step result, to read only that chunk'),
     },
     answer: Type.Object({
       tasks: internal('tasks'),
-      notices: internal('pending messages between parents and children'),
-      completions: internal('completions collected by `when`'),
-      lastRuns: internal('last runs that the run history lacks'),
+      notices: internal('pending messages between parent and child tasks'),
+      completions: internal('the dependencies (`when`) that have already completed'),
+      lastRuns: internal('the latest run of each task, if it is missing from the run history'),
       after: CURSOR,
     }),
     handle: (node, { id, query, signal }) =>
@@ -43,10 +43,12 @@ export const BACKUP_ROUTES = [
     role: 'operator',
     summary: "Restore a task's pending notifications",
     description:
-      'Restores undelivered messages between parent and child tasks, and the completions that `when` has collected. Used by `carillon restore`.',
+      'Restores undelivered messages between parent and child tasks, and the list of completed dependencies (`when`) of each task. Used by `carillon restore`.',
     body: Type.Closed({
-      notices: Type.Optional(internal('pending messages between parents and children')),
-      when: Type.Optional(Type.Any('completions collected by `when`, in an internal format')),
+      notices: Type.Optional(internal('pending messages between parent and child tasks')),
+      when: Type.Optional(
+        Type.Any('the dependencies (`when`) that have already completed, in an internal format'),
+      ),
     }),
     answer: Type.Object({}),
     handle: (node, { id, body, signal }) => node.restoreInbox(id, body as Inbox, { signal }).then(() => ({})),

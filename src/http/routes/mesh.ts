@@ -59,8 +59,8 @@ export const MESH_ROUTES = [
   }),
   route('GET /v1/ring', 'ring', {
     role: 'viewer',
-    summary: 'Get the owners and replicas of the hash ranges',
-    description: 'With `id`, the response also lists the owner and replicas of that task.',
+    summary: 'Get the distribution of tasks across nodes',
+    description: 'With `id`, the response also lists the nodes that schedule and store that task.',
     query: { id: text(200, 'the id of a task') },
     answer: RING,
     handle: (node, { query, signal }) => node.ring(query.id, { signal }),
@@ -73,7 +73,7 @@ export const MESH_ROUTES = [
       who: Type.String({
         minLength: 1,
         maxLength: 200,
-        description: 'a node name, a node id or its suffix, or a store id or its prefix',
+        description: 'a node name, a node id (or its end), or the id of its data store (or its beginning)',
       }),
     },
     answer: Type.Object({
@@ -83,9 +83,9 @@ export const MESH_ROUTES = [
   }),
   route('POST /v1/recover', 'recover', {
     role: 'admin',
-    summary: 'Recover after losing a majority of voters',
+    summary: 'Recover after most of the coordinating nodes are lost',
     description:
-      'Makes this node the coordinator of at-most-once and exactly-once tasks after a majority of the voting nodes is permanently lost. Runs recorded only on the lost nodes may execute again, which you confirm with `acceptDuplicates=true`.',
+      'Makes this node the coordinator of at-most-once and exactly-once tasks after a majority of the nodes that coordinated them is permanently lost. Runs recorded only on the lost nodes may execute again, which you confirm with `acceptDuplicates=true`.',
     query: { acceptDuplicates: Type.Enum(['true']) },
     answer: Type.Object({ missed: Type.Array(Type.String(), 'the previous voters') }),
     handle: async (node, { signal }) => ({ missed: await node.recover({ acceptDuplicates: true, signal }) }),

@@ -18,8 +18,8 @@ import { EXPLANATION, RUN, RUN_COUNT } from '../schemas/views.ts'
 
 const RUNS = Type.Object({ runs: Type.Array(RUN), after: CURSOR })
 const PERIOD = {
-  since: text(60, 'the earliest end time, as a timestamp or a duration before now, such as 24h'),
-  until: text(60, 'the exclusive latest end time, as a timestamp or a duration before now'),
+  since: text(60, 'a timestamp or a duration before now, such as 24h: only runs that finished since then'),
+  until: text(60, 'a timestamp or a duration before now: only runs that finished before then'),
   name: BY_NAME,
 }
 const stored = (what: string) => Type.Array(Type.Unknown(), `${what}, in an internal format`)
@@ -158,7 +158,7 @@ export const FAILURE_ROUTES = [
     role: 'operator',
     summary: 'Retry permanently failed tasks',
     description:
-      'Each request retries one page of tasks. Repeat the request with the `after` value of the response until that value is null. The body is the same as for retrying a single task. With `ignoreStepChanges`, only runs that were blocked or failed by a replay mismatch are retried.',
+      'Each request retries one page of tasks. Repeat the request with the `after` value of the response until that value is null. The body is the same as for retrying a single task. With `ignoreStepChanges`, only workflows whose recorded steps no longer match their handler are retried.',
     query: failures.RETRY_FILTER,
     body: failures.RETRY_CHANGE,
     isBodyOptional: true,

@@ -75,14 +75,16 @@ export const TASK_ROUTES = [
     role: 'viewer',
     summary: 'List tasks',
     description:
-      'Returns a page of matching tasks. To get the next page, pass the `after` value of the response. With `whole=true`, each task includes its stored `record`, which `POST /v1/tasks` accepts together with the task options.',
+      'Returns a page of matching tasks. To get the next page, pass the `after` value of the response. With `whole=true`, each task includes its full internal state in `record`. To recreate the task, send `record` to `POST /v1/tasks` together with the task options.',
     query: {
       state: Type.Optional(Type.Enum(TASK_STATES, `one of ${TASK_STATES.join(', ')}`)),
       name: BY_NAME,
       tag: BY_TAG,
       tenant: text(200, 'a tenant'),
       key: text(512, 'an idempotency key'),
-      whole: Type.Optional(Type.Enum(['true'], "true, to include each task's stored record")),
+      whole: Type.Optional(
+        Type.Enum(['true'], "true, to include each task's full internal state for export"),
+      ),
       limit: limit('tasks per page, 100 by default'),
       after: after(300),
     },
@@ -148,7 +150,7 @@ export const TASK_ROUTES = [
     role: 'operator',
     summary: 'Retry a failed or blocked run',
     description:
-      'Pass a run id, or a task id to retry its latest failed or blocked run. For a one-off task, `payload` replaces the payload and `merge` patches it (RFC 7396). For a workflow, `from` reruns from a named step, and `ignoreStepChanges` resumes after a replay mismatch.',
+      'Pass a run id, or a task id to retry its latest failed or blocked run. For a one-off task, `payload` replaces the payload and `merge` patches it (RFC 7396). For a workflow, `from` reruns from a named step, and `ignoreStepChanges` resumes a run whose recorded steps no longer match the handler.',
     isRepeatable: true,
     body: RETRY_CHANGE,
     isBodyOptional: true,

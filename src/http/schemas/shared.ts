@@ -56,7 +56,11 @@ export const SCHEDULED = Type.Object({
   name: Type.String(),
   status: Type.Enum(['created', 'replaced', 'exists']),
   copies: Type.Integer('number of replicas that have synced the task to storage'),
-  ended: Type.Optional(Type.Boolean('true if the task has reached its max or end, and will not run again')),
+  ended: Type.Optional(
+    Type.Boolean(
+      'true if the task has reached its maximum number of runs or its end time, and will not run again',
+    ),
+  ),
 })
 export type ScheduledBody = Static<typeof SCHEDULED>
 

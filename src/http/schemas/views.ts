@@ -31,7 +31,7 @@ const HOLD = Type.Object(
     count: Type.Integer('number of recorded steps that the handler did not call'),
     version: Type.Optional(Type.Integer('the handler version that started the run')),
     since: instant('when the run became blocked'),
-    text: Type.String('a human-readable description of the mismatch'),
+    text: Type.String('a human-readable description of how the handler differs from the recorded steps'),
   } satisfies Fields<views.HoldView>,
   'present while the run is blocked because its recorded steps do not match the handler',
 )
@@ -41,7 +41,7 @@ const HELD = Type.Object({
   count: Type.Integer(),
   task: Type.String(),
   run: Type.String('the run that has been blocked longest'),
-  text: Type.String('a human-readable description of the mismatch'),
+  text: Type.String('a human-readable description of how the handler differs from the recorded steps'),
   since: instant('when that run became blocked'),
 } satisfies Fields<views.HeldRuns>)
 
@@ -120,7 +120,11 @@ export const TASK = Type.Object({
       'the `when` dependencies that have not completed since the last run (omitted in lists)',
     ),
   ),
-  isUntold: Type.Optional(Type.Boolean('true if the task is not yet registered with all its dependencies')),
+  isUntold: Type.Optional(
+    Type.Boolean(
+      'true if some dependencies (`when`) are not yet set up to notify this task when they complete',
+    ),
+  ),
   origin: Type.Optional(Type.Enum(ORIGINS, 'how the recurring task was created, if not by application code')),
   lastRun: Type.Optional(Type.Object(LAST_RUN, 'the latest finished run of a recurring task')),
   lastSuccess: Type.Optional(
@@ -178,7 +182,7 @@ const ATTEMPT = Type.Object({
 export const EXPLANATION = Type.Object({
   task: Type.String(),
   name: HANDLER,
-  at: orNull(instant('time of the explained occurrence')),
+  at: orNull(instant('the scheduled time that this explanation is about')),
   verdict: Type.Enum(VERDICTS),
   reasons: Type.Array(
     Type.Object({ code: Type.String('a stable reason code'), text: Type.String('a human-readable reason') }),
@@ -186,8 +190,10 @@ export const EXPLANATION = Type.Object({
   run: orNull(RUN),
   attempts: Type.Array(ATTEMPT),
   nextAt: orNull(instant("the task's next occurrence")),
-  owner: Type.String('the node that owns the task'),
-  ownerThen: orNull(Type.String('the node that owned the task at the explained time, or null if unknown')),
+  owner: Type.String('the node responsible for scheduling the task'),
+  ownerThen: orNull(
+    Type.String('the node that was responsible for the task at that time, or null if unknown'),
+  ),
 } satisfies Fields<views.Explanation>)
 
 // --- A mesh and its members.
@@ -197,9 +203,9 @@ const RING_NODE = Type.Object({
   stores: Type.Array(Type.Object({ store: Type.String(), state: STORE_STATE })),
   name: NODE_NAME,
   weight: Type.Integer(),
-  owned: Type.Integer('number of ranges that the node owns'),
-  kept: Type.Integer('number of ranges that the node replicates'),
-  share: Type.Number('fraction of all ranges that the node owns, from 0 to 1'),
+  owned: Type.Integer('number of hash ranges (groups of tasks) that the node schedules'),
+  kept: Type.Integer('number of hash ranges (groups of tasks) that the node stores a copy of'),
+  share: Type.Number('fraction of all hash ranges (groups of tasks) that the node schedules, from 0 to 1'),
 } satisfies Fields<views.RingView['nodes'][number]>)
 
 const RANGE_STORE = Type.Object({
@@ -211,23 +217,25 @@ const RANGE_STORE = Type.Object({
 } satisfies Fields<views.RangeView['list'][number]>)
 
 export const RING = Type.Object({
-  view: Type.String('the id of the membership view, equal on nodes that agree on the members'),
+  view: Type.String(
+    'an id for the current member list, which is the same on all nodes that see the same members',
+  ),
   ranges: Type.Integer(),
   replicas: Type.Integer(),
   nodes: Type.Array(RING_NODE),
   owners: Type.Array(
     orNull(Type.Integer()),
-    'for each range, the index of its owner in `nodes`, or null if it has no owner',
+    'for each hash range (group of tasks), the index in `nodes` of the node that schedules it, or null if none does',
   ),
-  unowned: Type.Integer('number of ranges without an owner'),
+  unowned: Type.Integer('number of hash ranges (groups of tasks) that no node is scheduling'),
   range: orNull(Type.Object({ id: Type.String(), range: Type.Integer(), list: Type.Array(RANGE_STORE) })),
 } satisfies Fields<views.RingView>)
 
 export const DRAIN = Type.Object({
   step: Type.Enum(['ranges', 'runs', 'copies', 'leaving', 'left']),
-  acting: Type.Integer('number of ranges that the node still owns'),
+  acting: Type.Integer('number of hash ranges (groups of tasks) that the node still schedules'),
   running: Type.Integer('number of attempts still running on the node'),
-  holding: Type.Integer('number of ranges that the node still replicates'),
+  holding: Type.Integer('number of hash ranges (groups of tasks) that the node still stores'),
 } satisfies Fields<views.DrainView>)
 
 const TOLD = {
@@ -235,7 +243,7 @@ const TOLD = {
   startedAt: instant('when the node started'),
   queued: Type.Integer(),
   running: Type.Integer(),
-  copying: Type.Integer('number of incoming and outgoing range transfers'),
+  copying: Type.Integer('number of hash ranges (groups of tasks) being copied to or from the node'),
   isStandIn: Type.Optional(Type.Boolean('true if another process has taken over for this failed node')),
 } satisfies Fields<views.StoreTold>
 
@@ -265,13 +273,17 @@ const MESH = Type.Object({
   missing: Type.Optional(orNull(Type.String('the reason why the mesh is not ready'))),
   id: orNull(Type.String()),
   admitted: Type.Boolean(),
-  view: Type.String('the id of the membership view, equal on nodes that agree on the members'),
+  view: Type.String(
+    'an id for the current member list, which is the same on all nodes that see the same members',
+  ),
   quorum: orNull(Type.Integer()),
   ranges: Type.Object({
     ...{ owned: Type.Integer(), unsure: Type.Integer(), kept: Type.Integer(), of: Type.Integer() },
     belowReplicas: Type.Integer('number of under-replicated ranges'),
-    belowQuorum: Type.Integer('number of ranges with too few live replicas to accept writes'),
-    copying: Type.Integer('number of incoming and outgoing range transfers'),
+    belowQuorum: Type.Integer(
+      'number of hash ranges (groups of tasks) with too few live replicas to accept writes',
+    ),
+    copying: Type.Integer('number of hash ranges (groups of tasks) being copied to or from the node'),
   } satisfies Fields<views.MeshView['ranges']>),
   stores: Type.Array(STORE),
   strict: Type.Optional(orNull(STRICT)),
@@ -320,7 +332,7 @@ export const FREEZE = Type.Object({
 
 const LACK = Type.Object(
   { from: Type.Number(), until: Type.Number() },
-  'a time range, in epoch ms, whose writes were missing from storage when the node started',
+  'the period, in epoch ms, for which the storage backend lost data (detected when the node started)',
 )
 
 export const STATUS = Type.Object({
@@ -355,14 +367,19 @@ export const STATUS = Type.Object({
     missed: Type.Integer(),
     commits: Type.Integer(),
     late: Type.Optional(Type.Integer('runs that began more than a minute late')),
-    missedMs: Type.Optional(Type.Number('the age of the oldest missed occurrence when it was detected, ms')),
+    missedMs: Type.Optional(Type.Number('the longest time by which a missed run was overdue, ms')),
   } satisfies Fields<views.StatusView['counters']>),
   latenessMs: Type.Object({ p50: Type.Number(), p99: Type.Number(), max: Type.Number() }),
   wakeUps: Type.Integer(),
   handlers: Type.Array(Type.String()),
   processes: Type.Optional(Type.Array(PROCESS, 'the worker processes of the whole mesh')),
   hanging: Type.Optional(Type.Array(HANGING, 'stalled runs, which are taking much longer than usual')),
-  held: Type.Optional(Type.Array(HELD, 'runs blocked by a replay mismatch, grouped by handler')),
+  held: Type.Optional(
+    Type.Array(
+      HELD,
+      'workflows blocked because their recorded steps no longer match the code, grouped by handler',
+    ),
+  ),
   withoutWorker: Type.Array(Type.Object({ name: Type.String(), waiting: Type.Integer() })),
   limits: Type.Optional(Type.Array(LIMIT)),
   lack: Type.Optional(LACK),

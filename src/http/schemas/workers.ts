@@ -37,7 +37,7 @@ export const FETCH_BODY = Type.Object(
     ),
     lease: Type.Optional(DURATION('how long the lease lasts without a heartbeat, 1s to 24h (default: 30s)')),
   },
-  { description: 'an object with worker and handlers', additionalProperties: false },
+  { description: 'an object with the fields worker and handlers', additionalProperties: false },
 )
 
 export const HEARTBEAT_BODY = Type.Object(
@@ -50,7 +50,7 @@ export const HEARTBEAT_BODY = Type.Object(
           progress: Type.Optional(Type.Unknown()),
         },
         {
-          description: 'an object with lease, and optionally log and progress',
+          description: 'an object with the field lease, and optionally log and progress',
           additionalProperties: false,
         },
       ),
@@ -60,7 +60,7 @@ export const HEARTBEAT_BODY = Type.Object(
       },
     ),
   },
-  { description: 'an object with runs', additionalProperties: false },
+  { description: 'an object with the field runs', additionalProperties: false },
 )
 
 export const END_BODY = Type.Object(
@@ -87,7 +87,7 @@ export const END_BODY = Type.Object(
           log: LOG,
         },
         {
-          description: 'an object with lease, and optionally result, error, returned and log',
+          description: 'an object with the field lease, and optionally result, error, returned and log',
           additionalProperties: false,
         },
       ),
@@ -98,7 +98,7 @@ export const END_BODY = Type.Object(
       },
     ),
   },
-  { description: 'an object with runs', additionalProperties: false },
+  { description: 'an object with the field runs', additionalProperties: false },
 )
 
 export const FETCHED = Type.Object({

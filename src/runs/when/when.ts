@@ -287,7 +287,7 @@ export class When {
       else this.#lifecycle.drop(mark.record)
     }
     if (record === undefined) return
-    for (const { kind, from, error = 'no error was kept' } of ends)
+    for (const { kind, from, error = 'no error was recorded' } of ends)
       if (kind === 'failed' && all.includes(from) && !completed.has(from) && !record.paused)
         this.#parts.events.troubles?.heldUp(id, record.definition.name, from, error)
     if (all.length > 0 && completed.size === all.length) this.#open(record, [...completed.values()], counted)

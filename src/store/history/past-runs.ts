@@ -124,7 +124,7 @@ export class PastRuns {
     if (value === undefined) return
     const { countedSeq, classes, hasSuccesses } = openJson(
       value,
-      'the size record of the run history',
+      'the saved size of the run history',
       read => read as PastMeta,
     )
     this.#retention.hasSuccesses = hasSuccesses === true

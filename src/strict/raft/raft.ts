@@ -237,14 +237,16 @@ export class Raft {
 
   /** Why the voters can't be changed so now; undefined: the change is in the log. */
   changeVoters(to: Voters): string | undefined {
-    if (!this.mayAct || this.#heir !== undefined) return 'this member does not lead, or has just begun'
+    if (!this.mayAct || this.#heir !== undefined)
+      return 'this node is not the Raft leader, or was only just elected'
     if (this.log.changedAt > this.#commit) return 'another change is not committed yet'
-    if (!to.voters.includes(this.id)) return 'a leader hands over before it goes'
+    if (!to.voters.includes(this.id)) return 'the Raft leader must transfer leadership before it is removed'
     const { voters } = this.log.voters
     const added = to.voters.filter(id => !voters.includes(id))
     const removed = voters.filter(id => !to.voters.includes(id))
     const isGrowing = voters.length === 1 && removed.length === 0
-    if (added.length + removed.length > 1 && !isGrowing) return 'one voter changes at a time'
+    if (added.length + removed.length > 1 && !isGrowing)
+      return 'only one Raft member can be added or removed at a time'
     this.#append({ term: this.#term, kind: 'voters', to })
     return undefined
   }

@@ -250,9 +250,9 @@ class CrontabReader {
     if (name === 'CRON_TZ') this.#setZone(line, value)
     if (name === 'RANDOM_DELAY') this.#setDelay(line, text, value)
     if (name === 'MAILTO' && value !== '')
-      this.#warn(line, text, 'is only passed on to the command: no mail is sent')
+      this.#warn(line, text, 'only sets an environment variable for the command: no mail is sent')
     if (name === 'CRON_WITHIN' && value !== '')
-      this.#warn(line, text, 'is only passed on to the command: a late run still starts')
+      this.#warn(line, text, 'only sets an environment variable for the command: a late run still starts')
     if (name === 'TZ')
       this.#warn(
         line,

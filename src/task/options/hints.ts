@@ -49,7 +49,7 @@ const when: Suggest = value => {
   if (typeof value === 'string' && CRON.test(value)) return option('cron')(value)
   if (value instanceof Date) return option('at')(value)
   if (typeof value === 'string' || typeof value === 'number') return option('every')(value)
-  return 'write after, at, every or cron at the top level of the task options'
+  return 'put the option `after`, `at`, `every` or `cron` at the top level of the task options'
 }
 /** pg-boss: seconds, an instant, or a text of either. */
 const startAfter: Suggest = value => {
@@ -93,7 +93,8 @@ const repeat = parts(
     startDate: 'start',
     endDate: 'end',
   },
-  value => (isShown(value) ? when(value) : 'write every or cron at the top level of the task options'),
+  value =>
+    isShown(value) ? when(value) : 'put the option `every` or `cron` at the top level of the task options',
 )
 const backoff: Suggest = value => {
   if (typeof value === 'number') return `write retry: { kind: 'fixed', base: ${value} }`
@@ -118,7 +119,7 @@ const ANSWERS: Readonly<Record<string, Suggest>> = {
     option('key'),
   ),
   deduplication: parts({ id: 'key', ttl: 'keyTtl' }, instead('write key')),
-  unique: instead('write key, which deduplicates tasks with the same name and key'),
+  unique: instead('use the key option, which deduplicates tasks with the same name and key'),
   singletonseconds: value => `write key, and ${length('keyTtl', 's')(value).slice('write '.length)}`,
   singletonnextslot: instead(
     'remove it, because a task with a duplicate key is dropped and cannot be deferred',
@@ -157,7 +158,7 @@ const ANSWERS: Readonly<Record<string, Suggest>> = {
   skipimmediate: instead("remove it, because a recurring task runs immediately only with first: 'now'"),
   ...all(
     ['calendar', 'calendarname', 'holidays', 'exclude'],
-    instead('write except or only, with the name of a calendar'),
+    instead('use the option `except` or `only`, with the name of a calendar'),
   ),
   ...all(
     ['exdate', 'rdate', 'dtstart'],

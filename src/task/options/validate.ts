@@ -250,7 +250,7 @@ function whenOf(task: TaskOptions | CommandOptions, prefix: string): Schedule {
     throw invalid(
       `${prefix}${other}`,
       task[other],
-      `no value, because a task with \`when\` runs as soon as its dependencies complete${INSTEAD_OF_WHEN[other] ?? ''}`,
+      `this option to be omitted, because a task with \`when\` runs as soon as its dependencies complete${INSTEAD_OF_WHEN[other] ?? ''}`,
     )
   return task.max === undefined ? schedule : { ...schedule, max: task.max }
 }
@@ -270,7 +270,7 @@ function placeInOrder({ name, tenant, id, ...rest }: TaskOptions, prefix: string
     throw invalid(
       `${prefix}id`,
       id,
-      'no id, because inOrder generates the id. Use `key` to deduplicate ordered tasks',
+      'this option to be omitted, because inOrder generates the id. Use `key` to deduplicate ordered tasks',
     )
   return place
 }
@@ -286,12 +286,16 @@ function paceOf(task: TaskOptions, prefix: string): Pick<Policy, 'debounce' | 't
   if (debounce !== undefined && throttle !== undefined)
     throw refused('either debounce or throttle, but not both')
   if (key === undefined && id === undefined)
-    throw refused('`key` or `id` to be set as well, to identify the calls to combine')
+    throw refused(
+      '`key` or `id` to be set as well, to identify which schedule() calls are merged into one run',
+    )
   const other = (['after', 'at', 'every', 'cron', 'rrule', 'keyTtl'] as const).find(
     name => task[name] !== undefined,
   )
   if (other !== undefined)
-    throw refused(`no value when \`${other}\` is set, because both options determine when the task runs`)
+    throw refused(
+      `this option to be omitted when \`${other}\` is set, because both options determine when the task runs`,
+    )
   const length = (value: Duration, name: string): number => paceLength(value, `${prefix}${name}`)
   if (throttle !== undefined) return { throttleMs: length(throttle, 'throttle') }
   if (typeof debounce !== 'object') return { debounce: { waitMs: length(debounce as string, 'debounce') } }
@@ -343,15 +347,15 @@ function scheduleOf(task: TaskOptions, madeAt: number, prefix: string): Schedule
       throw invalid(
         `${prefix}${field}`,
         task[field],
-        'no value, because this option requires `every`, `cron` or `rrule`',
+        'this option to be used only with `every`, `cron` or `rrule`',
       )
   }
   for (const field of ['from', 'anchor'] as const) {
     if (task[field] !== undefined && kind !== 'every')
-      throw invalid(`${prefix}${field}`, task[field], 'no value, because this option requires `every`')
+      throw invalid(`${prefix}${field}`, task[field], 'this option to be used only with `every`')
   }
   if (task.dst !== undefined && kind !== 'cron' && kind !== 'rrule')
-    throw invalid(`${prefix}dst`, task.dst, 'no value, because this option requires `cron` or `rrule`')
+    throw invalid(`${prefix}dst`, task.dst, 'this option to be used only with `cron` or `rrule`')
   if (task.tz !== undefined) zone(task.tz, `${prefix}tz`)
   if (kind === undefined) return { kind: 'at', at: madeAt }
   if (kind === 'after') {
@@ -467,7 +471,7 @@ function policyOf(
     throw invalid(
       `${prefix}retry`,
       task.retry,
-      'false or no value, because an at-most-once task is never retried',
+      'this option to be false or omitted, because an at-most-once task is never retried',
     )
   }
   const policy = keepInto({ ...profile, guarantee }, POLICY, task, prefix)
@@ -475,7 +479,7 @@ function policyOf(
     throw invalid(
       `${prefix}overlap`,
       task.overlap,
-      'no value, because this option requires `every`, `cron` or `rrule`',
+      'this option to be used only with `every`, `cron` or `rrule`',
     )
   return policy
 }

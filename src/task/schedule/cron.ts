@@ -269,7 +269,7 @@ function fieldsOf(pattern: string): string[] {
     if (macro !== undefined) return ['0', ...macro.split(' ')]
     const why =
       text.toLowerCase() === '@reboot'
-        ? 'is not supported, because tasks outlive the process'
+        ? 'is not supported, because tasks are stored across restarts and are not tied to a process start'
         : 'is not a known macro'
     throw refused(pattern, why, `Use one of ${[...CRON_MACROS.keys()].join(' ')}`)
   }

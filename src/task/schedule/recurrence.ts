@@ -339,7 +339,7 @@ export function scheduleOf(spec: OccurrenceSpec, from: number): RecurringSchedul
     throw invalid(
       'when',
       spec.when,
-      'no value. A task that waits for other tasks has no scheduled times to preview',
+      'this option to be omitted. A task that waits for other tasks has no scheduled times to preview',
     )
   if (every === undefined)
     throw invalid(
@@ -466,7 +466,11 @@ export function checkZoneOfEvery(
     pattern === undefined
       ? 'Omit tz, or set anchor to the local time of the first occurrence'
       : `To follow local time, replace every with cron: '${pattern}'`
-  throw invalid(field, tz, `no time zone, because every measures elapsed time, not local time. ${way}`)
+  throw invalid(
+    field,
+    tz,
+    `this option to be omitted, because \`every\` measures elapsed time, not local time. ${way}`,
+  )
 }
 
 /** Undefined: no pattern has that length. */

@@ -119,7 +119,8 @@ export function isCleanUp(steps: Entries | undefined): boolean {
 
 /** What differs, for people: the same in the log, in `explain`, on the page, in alerts and in `check`. */
 export function holdText({ why, at, left, count, version, isDoubtful }: Omit<Hold, 'by' | 'since'>): string {
-  if (why === 'version') return `until a worker has version ${version} of its handler, which started the run`
+  if (why === 'version')
+    return `until a worker has version ${version} of its handler (the version that started the run)`
   if (why === 'pieces') return `because the stored result of '${at}' is missing`
   const names = namesText({ left, count })
   if (why === 'end') return `at the end of the handler (which no longer calls ${names})`
@@ -128,7 +129,7 @@ export function holdText({ why, at, left, count, version, isDoubtful }: Omit<Hol
   const was = `{ was: '${left[0]?.replace(/#\d+$/, '')}' }`
   if (isDoubtful === true)
     return `at '${at}' (the stored ${names} may belong to another call. If it is the same call, ${was} reuses it. If a call was inserted, give that call a name. If a call was removed, a retry with --ignore-step-changes starts a new wait)`
-  return `at '${at}' (${names} is stored but was not requested. If the step was renamed, ${was} reuses the stored result and skips '${at}'. If the step is new, { added: true } executes '${at}')`
+  return `at '${at}' (${names} was completed earlier, but the handler did not call it this time. If the step was renamed, ${was} reuses the stored result and skips '${at}'. If the step is new, { added: true } executes '${at}')`
 }
 
 export function namesText({ left, count }: Pick<Hold, 'left' | 'count'>): string {

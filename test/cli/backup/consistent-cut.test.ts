@@ -246,7 +246,7 @@ test('follow-ups that cannot be delivered are included and reported', async () =
   await mesh.advance('61s')
   const { out, err } = await cli(mesh, ['backup', fileOf('')])
   expect(out).toContain('contains 12 tasks')
-  expect(err).toContain('unconfirmed when the backup was made (tail)')
+  expect(err).toContain('still being sent to another node when the backup was made (tail)')
 })
 
 test('strict follow-ups that wait for a commit in the range of their run are included', async () => {

@@ -154,7 +154,7 @@ test('what is over does not begin again', async () => {
     'shop: 0 added, 0 changed, 0 ended, 0 unchanged, 2 already finished\n',
   )
   expect((await cli('plan', path)).out).toMatch(
-    /^\+ weekly, unless it has already reached its max\n.* 1 already finished/s,
+    /^\+ weekly, unless it has already reached its maximum number of runs\n.* 1 already finished/s,
   )
 })
 
@@ -175,7 +175,7 @@ test('plan reports ids in when that are unknown or about to be cancelled', async
   await node.schedule({ ...WEEKLY, id: 'own' })
   const last = { id: 'last', name: 'mail', when: { all: ['own', 'weekly', 'wekly', 'nightly'] } }
   const { err } = await cli('plan', file('shop', WEEKLY, last))
-  expect(err).toMatch(/^.*'wekly', which is neither.*\n.*'nightly', which apply cancels.*\n$/)
+  expect(err).toMatch(/^.*'wekly', which is neither.*\n.*'nightly', which will be cancelled.*\n$/)
 })
 
 test('a long file with x- defaults is compared, applied and ended in a few requests', async () => {

@@ -80,7 +80,9 @@ test('what calendars forbid is told in its place, also of a first run', async ()
   const { node, cli } = await realNode({ work: () => undefined })
   await node.calendars.set('closed', { dates: ['2020-12-02 Feast', '2021-01-01..2099-12-31'] })
   const flags = '--id t --cron @daily --except closed --first now --start 2100-01-01T00:00Z'.split(' ')
-  expect((await cli('schedule', 'work', ...flags)).out).toContain('calendars do not allow a first run now')
+  expect((await cli('schedule', 'work', ...flags)).out).toContain(
+    'will not run immediately, because its calendars',
+  )
   await node.calendars.set('closed', { dates: '2020-12-02 Feast' })
   await node.schedule({ id: 't', name: 'work', cron: '@daily', except: 'closed' })
   expect((await cli('backfill', 't', ...DAYS, '--dry-run')).out).toMatch(

@@ -99,7 +99,7 @@ test('a task with a rule and a calendar is previewed, explained, skipped, listed
     (await said('preview daily --count 2')).split('\n').map(line => line.replace(/ Europe.*/, '')),
   ).toEqual([
     '2050-12-23 09:00:00',
-    '2050-12-24 09:00:00  no run: it is skipped by hand',
+    '2050-12-24 09:00:00  no run: it was skipped manually',
     '2050-12-25 09:00:00  no run: it is in the calendar "france" (Noël)',
     '2050-12-26 09:00:00',
     '',

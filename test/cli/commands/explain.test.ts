@@ -31,7 +31,7 @@ test('all times are those of one zone, and all nodes have their short names', as
     '  1  2026-11-27 17:30:00  1.9s  lost       Qk3vXz8T  web-1:812:x  gone',
     '  2  2026-11-27 17:30:05  1.9s  completed  7hTqLm2P               gone',
     '',
-    'Owner at that time: node Qk3vXz8T. Current owner: node 7hTqLm2P.',
+    'Node Qk3vXz8T was responsible for the task at that time. Node 7hTqLm2P is responsible now.',
     '',
   ])
 })

@@ -67,7 +67,7 @@ test.each([
   ['epoch seconds', schedule({ EndDate: 1924992000000 })],
   ['NextToken', `{ "Rules": [${schedule({})}], "NextToken": "x" }`],
   ['get-schedule', '{ "Schedules": [{ "Name": "a" }] }'],
-  ['different sources', schedule({}) + schedule({ Name: 'b', Target: { Arn: 'arn:aws:sqs:us:1:work' } })],
+  ['different targets', schedule({}) + schedule({ Name: 'b', Target: { Arn: 'arn:aws:sqs:us:1:work' } })],
   [
     'start of the window',
     schedule({

@@ -62,7 +62,7 @@ test('a node says where it is, and in which slot', () => {
 test('a port that was taken is named, with the one in its place', () => {
   const at = (address: string, listen: string, slot?: number): string | undefined =>
     movedPort({ address, slot }, { listen })
-  expect(at('0.0.0.0:41233', '0.0.0.0')).toMatch(/^port 7400 is taken .* listens at port 41233;/)
+  expect(at('0.0.0.0:41233', '0.0.0.0')).toMatch(/^port 7400 is taken .* listens on port 41233\./)
   expect(at('[::]:41233', '::', 2)).toMatch(/^port 7401 is taken/)
   for (const [address, listen] of [
     ['0.0.0.0:7400', '0.0.0.0'],

@@ -154,8 +154,8 @@ describe('a leader', () => {
   test('changes one voter at a time, after an entry of its own term, and never itself', () => {
     const { world, first, others } = led()
     const { raft } = world.of(first)
-    expect(raft.changeVoters({ voters: others, learners: [] })).toMatch(/hands over/)
-    expect(raft.changeVoters({ voters: [first], learners: [] })).toMatch(/one voter/)
+    expect(raft.changeVoters({ voters: others, learners: [] })).toMatch(/transfer leadership/)
+    expect(raft.changeVoters({ voters: [first], learners: [] })).toMatch(/only one Raft member/)
     expect(raft.changeVoters({ voters: [first, ...others, 'd'], learners: [] })).toBeUndefined()
     expect(raft.changeVoters({ voters: [first, ...others], learners: [] })).toMatch(/not committed/)
   })

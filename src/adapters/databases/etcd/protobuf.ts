@@ -71,10 +71,11 @@ export class Message {
         value += (byte & 127) * unit
         if (byte < 128) return value
       }
-      throw new RangeError('a message ends within a number')
+      throw new RangeError('the protobuf message is truncated in the middle of a number')
     }
     const take = (length: number): Uint8Array => {
-      if (length > bytes.length - at) throw new RangeError('a message ends within a field')
+      if (length > bytes.length - at)
+        throw new RangeError('the protobuf message is truncated in the middle of a field')
       at += length
       return bytes.subarray(at - length, at)
     }
@@ -84,7 +85,7 @@ export class Message {
       if (type === VARINT) this.#fields.push([number, varint()])
       else if (type === BYTES) this.#fields.push([number, take(varint())])
       else if (type === FIXED_64 || type === FIXED_32) take(type === FIXED_64 ? 8 : 4)
-      else throw new RangeError(`a message has a field of the type ${type}`)
+      else throw new RangeError(`the protobuf message has a field of the unsupported wire type ${type}`)
     }
   }
 

@@ -163,7 +163,7 @@ async function checkServer(server: Server, isLax: boolean): Promise<void> {
   if ((await infoOf(server, 'persistence')).get('aof_enabled') !== '1')
     refuse(
       'it has no append-only file (AOF). Set appendonly to yes. If the service does not offer AOF, as with Amazon ElastiCache, ' +
-        'it cannot be the store: use a Redis with AOF, another database such as PostgreSQL, or a data directory',
+        'Carillon cannot store tasks there: use a Redis with AOF, another database such as PostgreSQL, or a data directory',
     )
   const memory = await infoOf(server, 'memory')
   const policy = memory.get('maxmemory_policy') ?? 'noeviction'

@@ -33,7 +33,7 @@ import { checkCalendars } from './names.ts'
 /** An instant that would be moved further is left out. */
 const MOVE_DAYS_MAX = 100
 export const MOVE_MS_MAX = MOVE_DAYS_MAX * DAY_MS
-export const SKIPPED_TEXT = 'it is skipped by hand'
+export const SKIPPED_TEXT = 'it was skipped manually'
 const SEARCH_MS = 10 * 366 * DAY_MS
 /** Looks at calendars in one search. */
 const STEPS_MAX = 100_000

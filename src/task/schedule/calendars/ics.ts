@@ -85,7 +85,7 @@ export function eventsOf(
   if (reader.cutAt < NONE || dates.some(date => date.to > now && !isStored.has(date))) {
     const lastDay = new Date(stored.at(-1)!.from).toISOString().slice(0, 10)
     selection.warnings.push(
-      `The file has too many dates, so the calendar ends on ${lastDay}. Set it again before then, or choose fewer events.`,
+      `The file has too many dates, so the calendar ends on ${lastDay}. Import the file again before then, or import fewer events.`,
     )
   }
   return stored
@@ -360,7 +360,7 @@ class EventReader {
     if (this.#daysTested > DAYS_TESTED_MAX)
       throw wrong(
         property.line,
-        'has one rule too many: the rules of this file take too long to expand. Split the file.',
+        'exceeds the limit on recurrence rules: computing their dates takes too long. Split the file.',
       )
     return times
   }
@@ -374,7 +374,10 @@ class EventReader {
       this.#zoneYears.add(`${tz} ${isNear ? Math.floor(local / YEAR_MS) : `${line} ${local}`}`).size >
       ZONE_YEARS_MAX
     )
-      throw wrong(line, `exceeds the limit of ${ZONE_YEARS_MAX} combinations of a time zone and a year.`)
+      throw wrong(
+        line,
+        `uses too many time zones over too many years (the limit is ${ZONE_YEARS_MAX} combinations).`,
+      )
     let clock = this.#clocks.get(tz)
     if (clock === undefined) {
       clock = this.#clockOf(tz, line)

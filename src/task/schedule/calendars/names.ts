@@ -42,7 +42,7 @@ export function keptCalendars(
   if (![undefined, 'skip', 'next', 'previous'].includes(otherwise))
     throw wrong("'skip', 'next' or 'previous'")
   if (otherwise !== undefined && except === undefined && only === undefined)
-    throw wrong('no value, because otherwise requires except or only')
+    throw wrong('this option to be used only with a calendar in `except` or `only`')
   if (otherwise === 'previous' && from === 'completion')
     throw wrong("'next' or 'skip'. With from: 'completion', a run cannot be moved earlier")
   const isMoved = otherwise !== undefined && otherwise !== 'skip' && (names.length > 0 || only !== undefined)

@@ -56,9 +56,14 @@ const patterns = (purpose: string) =>
 
 /** Accepted so that an item of `calendars.list()` can be set again unchanged. */
 const LISTED_FIELDS: object = {
-  name: Type.Optional(Type.String({ description: 'the name of a listed calendar, which is ignored' })),
+  name: Type.Optional(
+    Type.String({ description: 'a name as returned by calendars.list() (accepted but ignored)' }),
+  ),
   endsAt: Type.Optional(
-    Type.Union([Type.Number(), Type.Null()], 'the end of a listed calendar, which is ignored'),
+    Type.Union(
+      [Type.Number(), Type.Null()],
+      'an end time as returned by calendars.list() (accepted but ignored)',
+    ),
   ),
 }
 

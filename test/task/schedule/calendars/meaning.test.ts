@@ -223,7 +223,7 @@ describe('a large file', { timeout: 60_000 }, () => {
       many(1000, i => event('UID:a', 'DTSTART:20300101', i % 2 === 0 ? 'RECURRENCE-ID:20300102' : '')),
     ],
     [
-      /zone and a year/,
+      /time zones over too many years/,
       many(2000, () => event('DTSTART;TZID=Asia/Tokyo:90000101T090000', 'DTEND:90000101T100000')),
     ],
   ])('that would take too long is rejected with %s', (message, lines) => {
