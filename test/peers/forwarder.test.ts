@@ -277,8 +277,8 @@ test('who gives up names the node that did not answer, and quotes only who was a
   const away = (bed: ForwarderBed): void => {
     bed.known = () => 'c'
   }
-  expect(await said(silent, refusedElsewhere)).toMatch(/^NOT_DURABLE Node a, which owns /)
-  expect(await said(silent, bed => bed.lose('a'))).toMatch(/^NOT_DURABLE Node a, which owns /)
+  expect(await said(silent, refusedElsewhere)).toMatch(/^NOT_DURABLE Node a, which is responsible for /)
+  expect(await said(silent, bed => bed.lose('a'))).toMatch(/^NOT_DURABLE Node a, which is responsible for /)
   expect(await said(away, () => undefined)).toBe(
     'NOT_OWNER No node accepted the call for the task within 1000 ms. Node c is responsible for the task, but is not connected to this node.',
   )

@@ -184,7 +184,7 @@ export class Fields {
     const meant = [...this.#read.keys()].find(key => plainName(key) === plainName(name))
     return meant === undefined
       ? 'not imported'
-      : `not imported: the original scheduler ignores this field unless it is spelled ${meant}`
+      : `not imported: the original scheduler only recognizes the spelling ${meant}`
   }
 
   #checked(name: string, value: unknown): string {
