@@ -235,8 +235,8 @@ export interface TestMesh<H = NoHandlers> {
    */
   sleep(duration: Duration, options?: SleepOptions): Promise<void>
   /**
-   * Lets the virtual clock advance while a handler awaits a promise. Use this method for a promise that your
-   * test resolves later.
+   * Wrap a promise in this method if a handler awaits it and your test resolves it later. Otherwise the
+   * virtual clock waits for the handler and cannot advance.
    * @example
    * ```ts
    * const upload = Promise.withResolvers<string>()

@@ -75,4 +75,5 @@ Object.assign(carillon, {
   [Symbol.for('plugin-meta')]: { name: 'carillon' },
 })
 
+/** The Fastify plugin. */
 export default carillon

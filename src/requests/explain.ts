@@ -534,7 +534,7 @@ function lateReason(
     return undefined
   return {
     code: 'late',
-    text: `The run started ${exactLength(lateMs)} after ${run.instant < madeAt ? 'the task was created' : 'its scheduled time'}. Until then, ${policy.inOrder === true ? 'earlier tasks were ahead in the queue, ' : ''}no worker was free, or no node could start it.`,
+    text: `The run started ${exactLength(lateMs)} after ${run.instant < madeAt ? 'the task was created' : 'its scheduled time'}. Possible causes: ${policy.inOrder === true ? 'earlier tasks were ahead in the queue, ' : ''}no worker was free, or no node could start it.`,
   }
 }
 

@@ -19,7 +19,7 @@ export interface FreezeView {
  * The progress of `freeze()`: which nodes have yet to stop starting runs, and which runs are still executing.
  */
 export interface FreezeProgress {
-  /** The start, end and reason of the `freeze()` call that is in effect, or null if there is none. */
+  /** Since when, until when and why all tasks are paused by `freeze()`. Null if they are not paused. */
   readonly freeze: FreezeView | null
   /**
    * True when `freeze()` has taken full effect: every node has confirmed it, and no handler is still running.
@@ -93,7 +93,7 @@ export const UNHEARD = 'FREEZE_UNHEARD'
 
 /** `node`: 'node n1', 'the owner of the task'. */
 export function unheardText(node: string): string {
-  return `${node} is not starting runs, because it is new and cannot reach a node that knows whether the mesh is frozen. Start one of the older nodes, or run \`carillon thaw\` if the mesh should not be frozen`
+  return `${node} is not starting runs. A new node must first ask an older node whether \`carillon freeze\` has paused all tasks, but none is reachable. Start an older node, or run \`carillon thaw\` to start runs anyway`
 }
 
 /** As the reason why something did not run then. */

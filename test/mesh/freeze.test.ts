@@ -24,9 +24,7 @@ test.each(['that member', 'a thaw'])('they start nothing, and say so, until ther
   await bed.advance(120_000)
   expect(bed.entered).toEqual([])
   const refusals = async (): Promise<unknown> => (await bed.call(node => node.status())).mesh?.refusals
-  const text = expect.stringMatching(
-    /is not starting runs, because it is new and cannot reach .*`carillon thaw`/,
-  )
+  const text = expect.stringMatching(/is not starting runs\. A new node must first ask .*`carillon thaw`/)
   expect(await refusals()).toEqual(joined.map(() => ({ code: 'FREEZE_UNHEARD', line: text })))
   expect(await bed.call(node => node.explain('t0'))).toMatchObject({
     verdict: 'waiting',

@@ -37,7 +37,7 @@ export interface HandlerOptions {
   readonly limit?: LimitOptions | readonly LimitOptions[] | undefined
   /**
    * The version of a workflow's code. Increase the number when you remove steps, and branch on `run.version`
-   * to support older runs. A run that a newer version started does not execute on an older version.
+   * to support older runs. After a rollback, runs of the newer version wait until it is deployed again.
    * @default 1
    */
   readonly version?: number | undefined

@@ -33,7 +33,7 @@ interface OwnWorkersOptions extends HandlerOptions {
   readonly grace?: string | number | undefined
 }
 
-/** Options for a handler file that executes in a pool of worker threads. Not supported by clients. */
+/** Options for a handler file that executes in a pool of worker threads. Requires `createNode()`. */
 export interface ThreadOptions extends OwnWorkersOptions {
   /**
    * Executes the handler in worker threads, which suits CPU-bound work. A crashed thread is replaced, and
@@ -47,7 +47,7 @@ export interface ThreadOptions extends OwnWorkersOptions {
   readonly memoryMb?: number | undefined
 }
 
-/** Options for a handler file that executes in a pool of child processes. Not supported by clients. */
+/** Options for a handler file that executes in a pool of child processes. Requires `createNode()`. */
 export interface ProcessOptions extends OwnWorkersOptions {
   /**
    * Executes the handler in child processes, which suits native modules and memory-intensive work. Processes

@@ -7,7 +7,7 @@ import { hangingAdvice, hangingReason, hangingTitle } from '../../task/hanging.t
 import { heldAdvice, heldTitle } from '../../task/held.ts'
 import { lackText } from '../../task/lost-changes.ts'
 import type { LimitView, MeshView } from '../../task/views.ts'
-import { EXIT } from '../arguments.ts'
+import { counted, EXIT } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { bytesText, lengthText, timeText, wallText } from '../texts.ts'
@@ -124,7 +124,7 @@ function meshRows(mesh: MeshView): StatusRow[] {
         ? 'acknowledged once stored in the database'
         : stores.length === PAIR
           ? 'acknowledged once stored on 1 replica'
-          : `acknowledged once stored on ${quorum} replicas`,
+          : `acknowledged once stored on ${counted(quorum, 'replica')}`,
     ],
     ...(draining === null ? [] : [['leaving', `step: ${draining.step}`] as const]),
   ]

@@ -87,7 +87,7 @@ export const RUN_ROUTES = [
   }),
   route('POST /v1/runs/copy', 'restoreHistory', {
     role: HISTORY_ROLE,
-    summary: 'Import a page of run history',
+    summary: 'Upload a batch of exported run history',
     description:
       'Accepts a page from `GET /v1/runs/copy`. Existing runs stay unchanged. Used by `carillon restore`.',
     body: Type.Closed(COPY),

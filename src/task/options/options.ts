@@ -41,7 +41,7 @@ import {
 
 export type { Duration, Instant }
 
-/** How often a failed run is retried, and how long Carillon waits between attempts. */
+/** How many times a failed run is retried, and how long Carillon waits between attempts. */
 export interface RetryOptions {
   /**
    * The backoff strategy. `exponential` starts at `base` and doubles after each failure, `fixed` always waits for

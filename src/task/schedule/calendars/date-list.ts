@@ -173,7 +173,7 @@ function entryOf(
   const [first, last] = [dayOf(day, order), dayOf(lastDay ?? day, order)]
   if (hasDayBefore(before, first, isNumbered) || hasDayAfter(after, last))
     throw new RangeError(
-      'The entry names a second day without a full date. Write each date on its own line, or a range like 2030-12-25..2030-12-26',
+      'A second day needs a full date, so a form such as "2030-12-25 & 26" is not supported. Write each date on its own line, or a range like 2030-12-25..2030-12-26',
     )
   const [, laterTime] = TIME_AFTER.exec(after) ?? []
   if (laterTime !== undefined && timeOf(laterTime) !== 0)
