@@ -33,7 +33,8 @@ export interface TestMeshOptions<H = NoHandlers> {
    */
   readonly concurrency?: number | undefined
   /**
-   * Sets the default guarantee and timer precision of tasks, as in `createNode()`.
+   * A preset for the default delivery guarantee of tasks and for how punctually their runs start. Takes the
+   * same values as the `profile` option of `createNode()`.
    * @default 'balanced'
    */
   readonly profile?: Profile | undefined
@@ -74,11 +75,14 @@ export interface TestRun {
   readonly scheduledAt: number
   /** Set if `node.backfill()` created the run. */
   readonly backfilled?: true
-  /** The virtual time at which the handler was called, in epoch milliseconds. Not affected by `skew()`. */
+  /**
+   * The virtual time at which the handler was called, in epoch milliseconds. Ignores any clock offset that
+   * you gave the node with `skew()`.
+   */
   readonly at: number
   /**
-   * The delay between `scheduledAt` and `at`, in milliseconds. For a retry, the delay includes the earlier
-   * attempts and their backoff.
+   * The delay from when the run was due until the handler was called, in milliseconds. For a retry, the delay
+   * includes the earlier attempts and their backoff.
    */
   readonly lateMs: number
   /**
@@ -235,8 +239,9 @@ export interface TestMesh<H = NoHandlers> {
    */
   sleep(duration: Duration, options?: SleepOptions): Promise<void>
   /**
-   * Wrap a promise in this method if a handler awaits it and your test resolves it later. Otherwise the
-   * virtual clock waits for the handler and cannot advance.
+   * Lets the virtual clock advance while a handler awaits a promise that your test resolves later. In the
+   * handler, await `mesh.meanwhile(promise)`. Without this wrapper, the clock stops until the handler
+   * finishes.
    * @example
    * ```ts
    * const upload = Promise.withResolvers<string>()

@@ -33,7 +33,10 @@ export type AlertKind = (typeof ALERT_KINDS)[number]
 export interface Alert {
   /** The kinds of problem that fire the alert, such as `'failed'` or `'late'`. */
   readonly on: readonly AlertKind[]
-  /** Limits `failed`, `late` and `never-ran` incidents to these handlers. `undefined` means all handlers. */
+  /**
+   * The alert reports failed, late and overdue runs only for the handlers with these names. `undefined` means
+   * all handlers.
+   */
   readonly handlers?: readonly string[] | undefined
   /** The webhook URL. An alert has either `url` or `command`. */
   readonly url?: string | undefined
@@ -44,13 +47,16 @@ export interface Alert {
    * incident).
    */
   readonly lateMs: number
-  /** How long a run must be overdue to trigger a `never-ran` incident, in milliseconds. */
+  /**
+   * The alert fires when a run has still not started this many milliseconds after it was due (a `never-ran`
+   * incident).
+   */
   readonly neverRanMs: number
-  /** The alert fires when this many more tasks have failed permanently (a `dead` incident). */
+  /** The alert fires when the number of permanently failed tasks grows by this much (a `dead` incident). */
   readonly dead: number
-  /** The clock skew that triggers a `clock` incident, in milliseconds. */
+  /** The alert fires when a node's clock is off by this many milliseconds (a `clock` incident). */
   readonly skewMs: number
-  /** The free space below which a `disk` incident is reported, in bytes. */
+  /** The alert fires when a node has fewer than this many bytes of free storage (a `disk` incident). */
   readonly freeBytes: number
   /** The minimum time between two messages about the same incident, in milliseconds. */
   readonly againMs: number

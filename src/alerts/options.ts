@@ -41,7 +41,7 @@ export interface AlertOptions {
    */
   readonly neverRan?: Duration | undefined
   /**
-   * Fires the alert when this many more tasks have failed permanently (a `dead` incident).
+   * Fires the alert when the number of permanently failed tasks grows by this much (a `dead` incident).
    * @default 10
    */
   readonly dead?: number | undefined

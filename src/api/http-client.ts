@@ -29,7 +29,10 @@ export interface HttpClientOptions {
    * respond.
    */
   readonly url: string | readonly string[]
-  /** The node's API token, or an access key. */
+  /**
+   * The bearer token for the HTTP API: either the node's full-access token, or an access key (an API key with
+   * a role).
+   */
   readonly token: string
   /**
    * The timeout of each HTTP request, in milliseconds.

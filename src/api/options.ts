@@ -52,7 +52,9 @@ export interface CreateNodeOptions<H> {
   readonly capture?: 'console' | undefined
   /**
    * How long finished runs stay in the run history. Pass a duration such as `'14d'`, or an object such as
-   * `{ failures: '90d', runs: 1000 }`. The `failures` period also applies to the hourly statistics of runs.
+   * `{ failures: '90d', runs: 1000 }`. `failures` sets how long failed runs and the hourly run counts are
+   * retained, and `runs` limits how many successful runs are recorded per handler per hour before sampling
+   * begins.
    * @default 3 days, or 30 days for failures, up to 128 MiB in total.
    */
   readonly keep?: KeepRunsOptions | Duration | undefined
@@ -73,10 +75,11 @@ export interface CreateNodeOptions<H> {
    */
   readonly limits?: NamedLimits | undefined
   /**
-   * Sets the default `guarantee` and timer `precision` for tasks that this process schedules.
+   * Sets two defaults for tasks that this process schedules: `guarantee` (whether a run can be repeated after
+   * a failure) and `precision` (how punctually a run starts on a busy node).
    * - `'balanced'`: at-least-once, normal precision.
    * - `'performance'`: exactly-once, high precision. In a mesh, these tasks run only while a majority of the
-   *   voting nodes is reachable.
+   *   nodes that coordinate them (the Raft group) is reachable.
    * - `'economy'`: **at-most-once**, low precision. A run that fails or is interrupted by a crash is never
    *   retried.
    * @default 'balanced'
@@ -92,7 +95,7 @@ export interface CreateNodeOptions<H> {
   readonly durability?: 'sync' | 'interval' | undefined
   /**
    * Encrypts stored tasks and runs, in a data directory or a database. At startup, data that is unencrypted
-   * or uses an older key is encrypted with the first key.
+   * or uses an older key is encrypted with the first key in the `keys` list.
    * @default The comma-separated keys in `CARILLON_ENCRYPTION_KEYS`, or else no encryption.
    */
   readonly encryption?:
@@ -105,8 +108,8 @@ export interface CreateNodeOptions<H> {
       }
     | undefined
   /**
-   * Starts the node without the corrupt parts of its data directory. The node loses the data in those parts.
-   * Use this option once, after a `STORE_CORRUPT` error.
+   * Lets the node start with a damaged data directory by skipping the corrupt parts. The node loses the data
+   * in those parts. Use this option once, after a `STORE_CORRUPT` error.
    * @default false
    */
   readonly repair?: boolean | undefined
@@ -144,8 +147,8 @@ export interface CreateNodeOptions<H> {
          */
         readonly url?: string | undefined
         /**
-         * Normally, the token of any node works on every node of the mesh. If `true`, this node rejects the
-         * tokens of other nodes, and other nodes reject this node's token.
+         * Normally, the HTTP API token of any node works on every node of the mesh. If `true`, this node
+         * rejects the tokens of other nodes, and other nodes reject this node's token.
          * @default false
          */
         readonly ownTokenOnly?: boolean | undefined
@@ -170,7 +173,7 @@ export interface CreateNodeOptions<H> {
     | undefined
   /**
    * The address on which to accept connections from other nodes, such as `'0.0.0.0:7400'` or `'[::]:7400'`. A
-   * node without `listen` and `join` is standalone.
+   * node with neither `listen` nor `join` is standalone.
    * - Port 0 selects a free port. `node.address` reports the selected port.
    * - A host without a port uses port 7400. If that port is in use and `advertise` is not set, a free port is
    *   selected.
@@ -189,7 +192,8 @@ export interface CreateNodeOptions<H> {
    * - `'local'`: finds nodes on this host through loopback port 7400 (`'local:7500'` uses port 7500). The
    *   first node creates the mesh. If this is the only entry, `listen` defaults to `'127.0.0.1'`, which other
    *   hosts cannot reach.
-   * - `'mdns'`: finds nodes on the LAN by multicast DNS. Creating a new mesh this way requires `mesh.expect`.
+   * - `'mdns'`: finds nodes on the LAN by multicast DNS. To create a new mesh this way, set `mesh.expect` to
+   *   the initial number of nodes.
    *
    * A node with `listen` and without `join` finds the other nodes in its `store` database. Without a
    * database, such a node creates a new mesh.
@@ -261,8 +265,9 @@ export interface MeshOptions {
    */
   readonly secret?: string | readonly string[] | undefined
   /**
-   * The number of nodes that must connect before a new mesh is created. Required if every node lists the
-   * others in `join`. Without this option, a node that has no `join` creates the mesh by itself.
+   * The number of nodes that must connect before a new mesh is created. Without `expect`, the mesh is created
+   * by a node that you start without the `join` option. You therefore need `expect` if every node lists the
+   * others in `join`.
    */
   readonly expect?: number | undefined
   /**
@@ -305,14 +310,14 @@ export interface MeshOptions {
 /** Options for `createClient()`. */
 export interface CreateClientOptions<H> {
   /**
-   * The `host:port` addresses of one or more nodes, from which the client discovers the other nodes.
-   * `'local'` and `'mdns'` work as in `createNode()`. Alternatively, pass a single join token, which works
-   * only once, so a restarted client needs a new token.
+   * The `host:port` addresses of one or more nodes, from which the client discovers the other nodes. Pass
+   * `'local'` to find nodes on this host, or `'mdns'` to find nodes on the LAN. Alternatively, pass one token
+   * from `node.token()`. A token works only once, so a restarted client needs a new token.
    */
   readonly join: readonly string[]
   /**
-   * The name and secret of the mesh. The secret defaults to `CARILLON_SECRET`. Omit this option if you use a
-   * join token.
+   * The name and secret of the mesh. The secret defaults to `CARILLON_SECRET`. Omit this option if `join` is
+   * a single-use token from `node.token()`.
    */
   readonly mesh?: Pick<MeshOptions, 'name' | 'secret'> | undefined
   /**
@@ -342,10 +347,11 @@ export interface CreateClientOptions<H> {
    */
   readonly limits?: NamedLimits | undefined
   /**
-   * Sets the default `guarantee` and timer `precision` for tasks that this process schedules.
+   * Sets two defaults for tasks that this process schedules: `guarantee` (whether a run can be repeated after
+   * a failure) and `precision` (how punctually a run starts on a busy node).
    * - `'balanced'`: at-least-once, normal precision.
    * - `'performance'`: exactly-once, high precision. In a mesh, these tasks run only while a majority of the
-   *   voting nodes is reachable.
+   *   nodes that coordinate them (the Raft group) is reachable.
    * - `'economy'`: **at-most-once**, low precision. A run that fails or is interrupted by a crash is never
    *   retried.
    * @default 'balanced'

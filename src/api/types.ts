@@ -98,7 +98,8 @@ export interface OpenMonitor {
 /** Options for one `schedule()` call. The options of the task itself go in the first argument. */
 export interface ScheduleOptions extends ChangeOptions {
   /**
-   * What to do when the handler's queue has reached its `limit.waiting`.
+   * What to do when the handler's queue is full. The handler's `limit.waiting` option sets the size of the
+   * queue.
    * - `'refuse'`: reject with `QUEUE_FULL`.
    * - `'wait'`: wait until the queue has room. If `signal` aborts first, reject with `ABORTED`.
    *
@@ -147,7 +148,8 @@ export interface Task<Result = unknown> {
 
 /**
  * The return value of the dashboard's `authorize` function. Return a role to grant access, or `false`, `null`
- * or `undefined` to deny access. Return `{ name, role }` to include the user's name in `changed` events.
+ * or `undefined` to deny access. Return `{ name, role }` to record the user's name in the audit events (type
+ * `changed`) for that user's actions.
  */
 export type DashboardUser = Role | { readonly name: string; readonly role: Role } | false | null | undefined
 
@@ -162,8 +164,8 @@ export interface DashboardOptions<AppRequest> {
    */
   readonly authorize?: ((request: AppRequest) => DashboardUser | Promise<DashboardUser>) | undefined
   /**
-   * A token that grants full access to the HTTP API. If you set both `token` and `authorize`, the token and
-   * access keys are accepted in addition to your login.
+   * A token that grants full access to the HTTP API. If you also set `authorize` to use your application's
+   * login, a request can authenticate with that login, this token or an access key (an API key with a role).
    * @default Without `authorize`, `CARILLON_TOKEN` or else the token of the node's `http` option.
    */
   readonly token?: string | undefined
@@ -353,9 +355,10 @@ export interface Node<H = NoHandlers> extends CommonCalls {
    */
   preview(schedule: OccurrenceSpec, count?: number): readonly number[]
   /**
-   * Resumes at-most-once and exactly-once tasks after a disaster. These tasks need a majority of the voting
-   * nodes, which are listed in `status().mesh.strict`. If that majority is permanently lost, this call makes
-   * the current node the only voter.
+   * Resumes at-most-once and exactly-once tasks after a disaster. A group of nodes (the voters, listed in
+   * `status().mesh.strict`) coordinates these tasks by Raft consensus, so the tasks run only while a majority
+   * of the voters is reachable. If that majority is permanently lost, this call makes the current node the
+   * only voter.
    *
    * **Runs that were recorded only on the lost nodes may run again.**
    * @returns The ids of the lost voters.

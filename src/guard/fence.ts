@@ -69,7 +69,8 @@ export interface Kept<Value, Version> {
   /** The stored value. */
   readonly value: Value
   /**
-   * The `fence` string that was passed to `write()`. Absent if the value was written without
+   * The fencing token that identifies the attempt that wrote the value. Return the string that
+   * `compareAndSet()` passed to your `write()` method. Absent if the value was written without
    * `compareAndSet()`.
    */
   readonly fence?: string | null | undefined
@@ -84,8 +85,8 @@ export interface Cell<Value, Version> {
   /** Returns the stored record, or `undefined` if the record does not exist. */
   read(): Kept<Value, Version> | undefined | Promise<Kept<Value, Version> | undefined>
   /**
-   * Atomically stores `value` and `fence` if the stored version still equals `version`. If `version` is
-   * `undefined`, the record must not exist yet. Returns whether the write happened.
+   * Atomically stores `value` and the fencing token `fence` if the stored version still equals `version`. If
+   * `version` is `undefined`, the record must not exist yet. Returns whether the write happened.
    */
   write(value: Value, fence: string, version: Version | undefined): boolean | Promise<boolean>
 }

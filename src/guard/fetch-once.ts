@@ -68,9 +68,9 @@ const PAUSES = { firstMs: 200, mostMs: 10_000 }
 const sent = new WeakMap<object, Map<string, string>>()
 
 /**
- * Calls `fetch` with the run's key in the `Idempotency-Key` header, so that the server can deduplicate
- * retries. If the run has a fencing token, the token is sent as `Fencing-Token`. Headers that you set
- * yourself take precedence, and `run.signal` aborts the request.
+ * Calls `fetch` with the run's idempotency key in the `Idempotency-Key` header, so that the server can
+ * deduplicate retries. If the run has a fencing token, the token is sent as `Fencing-Token`. Headers that you
+ * set yourself take precedence, and `run.signal` aborts the request.
  *
  * The request is retried after network errors, timeouts and the statuses 408, 409, 425, 429, 502, 503 and
  * 504. Retries honour `Retry-After`. When `repeatFor` has passed, the last response is returned or the last

@@ -28,8 +28,8 @@ import { KEY_LENGTH_MAX } from './fence.ts'
 /** Options for {@link guardTables}. */
 export interface GuardTablesOptions {
   /**
-   * How long to retain the rows in which `once()` and `latest()` record a run's writes, measured from a row's
-   * last use. A run that is retried after its row was deleted repeats its work.
+   * How long to retain the database rows that `once()` and `latest()` use to detect duplicate and stale
+   * writes, measured from a row's last use. A run that is retried after its row was deleted repeats its work.
    * @default '30 days'
    */
   readonly keep?: Duration | undefined
@@ -43,7 +43,7 @@ export interface GuardTablesOptions {
 /** A handle to the hourly clean-up that {@link guardTables} starts. */
 export interface GuardTables {
   /**
-   * Stops the hourly deletion of expired rows from the tables of `once()` and `latest()`. A deletion in
+   * Stops the hourly deletion of expired rows from the tables that `guardTables()` created. A deletion in
    * progress finishes its current batch. The clean-up also stops when the node closes.
    * @example
    * ```ts
@@ -67,8 +67,9 @@ type Table = keyof typeof COLUMNS
 const TABLES = Object.keys(COLUMNS) as Table[]
 
 /**
- * Creates the tables `carillon_once` and `carillon_fences`, which `once()` and `latest()` need, if they do
- * not exist. Then deletes expired rows every hour until the node closes.
+ * Creates the tables `carillon_once` and `carillon_fences`, if they do not exist. `once()` and `latest()` use
+ * these tables to prevent duplicate and stale database writes. This function also deletes expired rows every
+ * hour until the node closes.
  * @param db - A `pg`, `mysql2` or `mariadb` pool, or a SQLite database.
  * @example
  * ```ts

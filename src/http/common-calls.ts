@@ -29,7 +29,8 @@ import type { RetryChange } from './contract.ts'
  */
 export interface CommonCalls {
   /**
-   * Returns a pending, running, paused or dead task by its id, or `null` if there is no such task.
+   * Returns the task with this id if it is pending, running, paused or permanently failed (`dead`). Otherwise
+   * returns `null`.
    * @example
    * const task = await node.task('nightly-report')
    */
@@ -44,8 +45,8 @@ export interface CommonCalls {
    */
   result(id: string, options?: CallOptions): Promise<RunView>
   /**
-   * Iterates over the tasks that match the filter, fetching pages as needed. `state: 'dead'` is fast. Other
-   * filters scan every task.
+   * Iterates over the tasks that match the filter, fetching pages as needed. Listing permanently failed tasks
+   * (`state: 'dead'`) is fast. Other filters scan every task.
    * @example
    * for await (const task of node.tasks({ state: 'dead' })) console.log(task.id)
    */
@@ -66,8 +67,9 @@ export interface CommonCalls {
    */
   runs(filter: RunsFilter): RunHistory
   /**
-   * Explains why a task ran, did not run, or is waiting. Select a past or future occurrence with `at` or with a
-   * run id. The default is the latest occurrence. Rejects with `NOT_FOUND` for an unknown task.
+   * Explains why a task ran, did not run, or is waiting. To ask about a specific past or future run, pass its
+   * run id, or pass the task id and the run's scheduled time. By default, the call explains the latest
+   * scheduled run. Rejects with `NOT_FOUND` for an unknown task.
    * @example
    * const { verdict, reasons } = await node.explain('nightly-report', '2030-01-31T02:00:00Z')
    */
@@ -100,9 +102,10 @@ export interface CommonCalls {
    */
   resume(id: string, options?: ChangeOptions): Promise<boolean>
   /**
-   * Skips occurrences of a recurring task. `at` is a time, a day or a range of days, and defaults to the next
-   * occurrence. A string without a UTC offset uses the task's time zone. The occurrences stay skipped if a
-   * deploy schedules the task again. Rejects with `INVALID` if the task has no occurrence at that time.
+   * Skips occurrences of a recurring task. Pass the time, day or range of days to skip as the second
+   * argument, or omit it to skip the next occurrence. A string without a UTC offset uses the task's time
+   * zone. The occurrences stay skipped if a deploy schedules the task again. Rejects with `INVALID` if the
+   * task has no occurrence at that time.
    * @example
    * await node.skip('nightly-report', '2030-12-24..2030-12-31')
    */
@@ -138,9 +141,9 @@ export interface CommonCalls {
    */
   backfill(id: string, options: BackfillOptions): Promise<BackfillView>
   /**
-   * Stops all nodes from starting runs for the given duration, or until `thaw()`. New tasks are still accepted.
-   * Resolves once every node has confirmed the freeze and all running handlers have returned, so do not await it
-   * in a handler.
+   * Stops all nodes from starting runs for the given duration, or until `thaw()`. New tasks are still
+   * accepted. Resolves once every node has stopped starting runs and all running handlers have returned. Do
+   * not await this call in a handler, because the handler would wait for itself.
    *
    * Rejects with `UNCONFIRMED` if a node does not respond for 10 s. The other nodes then stay frozen. Rejects with
    * `CONFLICT` if the freeze ends before the runs do, or if a node's version does not support freezing.
@@ -188,9 +191,10 @@ export interface CommonCalls {
   token(options?: TokenOptions): Promise<string>
   /**
    * Permanently removes an unreachable member from the mesh. Tasks that have no replica on another member are
-   * lost. Identify the member by its node name, its node id or the end of that id. If the node has several
-   * data directories or database slots, all unreachable ones are removed. To remove just one, pass its
-   * `store` id from `status().mesh.stores`, or a prefix of that id.
+   * lost. Pass the node's name, its id or the last characters of its id. A node that has used several data
+   * directories (or several parts of a shared database) counts as several members, and all unreachable ones
+   * are removed. To remove just one member, pass its `store` id from `status().mesh.stores`, or a prefix of
+   * that id.
    *
    * Rejects with `NOT_FOUND` if no member matches, or with `CONFLICT` if the member is live.
    * @example
@@ -208,9 +212,9 @@ export interface CommonCalls {
    */
   ring(id?: string, options?: CallOptions): Promise<RingView>
   /**
-   * Streams new events from all nodes of the mesh. The stream ends when you leave the loop, the signal aborts, or
-   * the node closes. Under load, events can be dropped and replaced by a `gap` event. Use `runs()` to look up the
-   * outcomes that you missed.
+   * Streams new events from all nodes of the mesh. The stream ends when you leave the loop, the signal
+   * aborts, or the node closes. Under load, the stream may drop events, and then reports the loss with an
+   * event of type `gap`. Use `runs()` to look up the outcomes that you missed.
    * @example
    * for await (const event of node.watch({ name: 'mail' })) console.log(event.type)
    */
@@ -236,7 +240,8 @@ export interface RetryPlan {
 /** Manages alerts, which report incidents on any node to a webhook or a command. */
 export interface Alerts {
   /**
-   * Lists the alerts by name. Webhook URLs are shortened to their origin, because the path may contain a secret.
+   * Returns all alerts, sorted by name. Webhook URLs are shortened to their origin, because the path may
+   * contain a secret.
    * @example
    * const alerts = await node.alerts.list()
    */
@@ -264,7 +269,7 @@ export interface Alerts {
 /** Manages the calendars that tasks refer to in their `except` and `only` options. */
 export interface Calendars {
   /**
-   * Lists the calendars by name.
+   * Returns all calendars, sorted by name.
    * @example
    * const calendars = await node.calendars.list()
    */
@@ -347,15 +352,18 @@ export interface BackfillOptions extends CallOptions {
 /** Options for `freeze()`. */
 export interface FreezeOptions extends CallOptions {
   /**
-   * How long to stop all nodes from starting runs, from 1 s to 30 days. An existing freeze can be extended
-   * but not shortened.
+   * How long to stop all nodes from starting runs, from 1 s to 30 days. Calling `freeze()` again can extend
+   * this pause, but cannot shorten it.
    */
   readonly for: Duration
-  /** The reason for the freeze, up to 200 characters. Shown by `status`, `explain` and the dashboard. */
+  /**
+   * Your reason for pausing all tasks with `freeze()`, up to 200 characters. Shown by `status`, `explain` and
+   * the dashboard.
+   */
   readonly why?: string | undefined
   /**
-   * Whether to wait for running handlers to finish. With `false`, the call resolves once the nodes have been
-   * notified.
+   * Whether `freeze()` waits for running handlers to finish. With `false`, the call resolves once the nodes
+   * have been asked to stop starting runs.
    * @default true
    */
   readonly wait?: boolean | undefined
@@ -364,8 +372,8 @@ export interface FreezeOptions extends CallOptions {
 /** Options for `recover()`. */
 export interface RecoverOptions extends CallOptions {
   /**
-   * Confirms that you accept the risk of `recover()`: if only the lost nodes knew that a run had executed,
-   * that run may execute a second time.
+   * Confirms that you accept duplicate runs. `recover()` resumes tasks after nodes are permanently lost, and
+   * a run that was recorded only on those nodes may execute a second time.
    */
   readonly acceptDuplicates: true
 }
@@ -373,7 +381,7 @@ export interface RecoverOptions extends CallOptions {
 /** Options for `token()`. */
 export interface TokenOptions extends CallOptions {
   /**
-   * How long the join token is valid, at most 7 days.
+   * How long the token from `node.token()` can be used to join the cluster, at most 7 days.
    * @default '10m'
    */
   readonly ttl?: Duration | undefined
@@ -392,7 +400,8 @@ export interface TasksFilter extends CallOptions {
   /** Only tasks that were scheduled with this deduplication `key`. */
   readonly key?: string | undefined
   /**
-   * Includes each task's complete stored state as `record`, for an export.
+   * Adds a `record` property to each returned task. The property contains the task's complete stored state,
+   * for backup and restore.
    * @default false
    */
   readonly whole?: boolean | undefined

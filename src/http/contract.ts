@@ -53,7 +53,7 @@ export interface PayloadChange {
   readonly merge?: unknown
 }
 
-/** The changes that a manual retry can make to a run. */
+/** Options for `node.retry()` that change the payload, or select where a workflow resumes. */
 export interface RetryChange extends PayloadChange {
   /**
    * Restarts the workflow from this step. Pass the name of a finished step, as listed in the run's `steps`.

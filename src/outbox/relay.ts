@@ -48,8 +48,9 @@ export interface RelayOptions {
 /** A running outbox relay, returned by {@link relayOutbox}. */
 export interface OutboxRelay {
   /**
-   * Stops the relay after the current batch of rows. The relay also stops when its node closes. If the relay
-   * uses an HTTP client, you must call this method yourself.
+   * Stops the relay after the current batch of rows. The relay also stops when its node closes. If you
+   * started the relay with the result of `createHttpClient()` instead of a node, you must call this method
+   * yourself.
    * @example
    * ```ts
    * const relay = await relayOutbox(node, pool)

@@ -15,7 +15,8 @@ import { invalid } from '../task/options/invalid-input.ts'
 
 /**
  * A tagged template function that executes SQL with the values as parameters. Use it to connect an ORM or a
- * query builder. For `once()` and `latest()`, the function must return the result rows.
+ * query builder. If you pass the function to `once()` or `latest()` from `carillon/guard`, it must return the
+ * query's result rows.
  * @example
  * ```ts
  * const sql: SqlTag = (parts, ...values) => prismaTransaction.$queryRaw(parts, ...values)

@@ -7,11 +7,14 @@ import { shortNode } from '../lib/text.ts'
 
 /** A freeze: a period in which no node of the mesh starts new runs. */
 export interface FreezeView {
-  /** When the freeze began, in epoch milliseconds. */
+  /** When `freeze()` stopped the nodes from starting runs, in epoch milliseconds. */
   readonly since: number
-  /** When the freeze expires, in epoch milliseconds. Each node uses its own clock. */
+  /**
+   * When the pause set by `freeze()` expires and the nodes start runs again, in epoch milliseconds. Each node
+   * uses its own clock.
+   */
   readonly until: number
-  /** The reason passed to `freeze()`. */
+  /** The reason for pausing all tasks, as passed to `freeze()`. */
   readonly why?: string | undefined
 }
 
@@ -19,7 +22,10 @@ export interface FreezeView {
  * The progress of `freeze()`: which nodes have yet to stop starting runs, and which runs are still executing.
  */
 export interface FreezeProgress {
-  /** Since when, until when and why all tasks are paused by `freeze()`. Null if they are not paused. */
+  /**
+   * The start time, end time and reason of the cluster-wide pause that `freeze()` started. Null if the
+   * cluster is not paused.
+   */
   readonly freeze: FreezeView | null
   /**
    * True when `freeze()` has taken full effect: every node has confirmed it, and no handler is still running.
@@ -30,19 +36,22 @@ export interface FreezeProgress {
   /** The ids of some of the runs that are still running. */
   readonly runs: readonly string[]
   /**
-   * Nodes that have not confirmed the freeze because they are down, are unreachable, or run a Carillon
-   * version without `freeze()`.
+   * Nodes that have not confirmed the `freeze()` request to stop starting runs. These nodes are down, are
+   * unreachable, or run a Carillon version without `freeze()`.
    */
   readonly silent: readonly string[]
 }
 
 /** The result of `thaw()`, which lets the nodes start runs again after `freeze()`. */
 export interface Thawed {
-  /** True if a freeze was lifted, or false if the mesh was not frozen. */
+  /**
+   * True if `thaw()` ended a cluster-wide pause that `freeze()` had started. False if the cluster was not
+   * paused.
+   */
   readonly thawed: boolean
   /**
-   * Nodes that did not respond to `thaw()`. Such a node starts no runs until it reaches another node or the
-   * freeze expires.
+   * Nodes that did not respond to the `thaw()` request to start runs again. Such a node stays paused until it
+   * reconnects to another node, or until the duration passed to `freeze()` has elapsed.
    */
   readonly silent: readonly string[]
 }

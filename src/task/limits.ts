@@ -16,8 +16,8 @@ export interface LimitOptions {
    */
   readonly rate?: string | undefined
   /**
-   * The maximum number of due runs queued on each node. At the limit, scheduling a task that is due immediately
-   * fails with `QUEUE_FULL`.
+   * The limit on how many due runs may wait in the handler's queue on each node. At the limit, scheduling a
+   * task that is due immediately fails with `QUEUE_FULL`.
    */
   readonly waiting?: number | undefined
   /**

@@ -67,8 +67,8 @@ export interface Policy {
    */
   readonly inOrder?: true | undefined
   /**
-   * The debounce timing, in milliseconds. The run starts `waitMs` after the latest call, but at most `maxMs` after
-   * the first.
+   * The debounce timing, in milliseconds. The run starts `waitMs` after the latest `schedule()` call, but at
+   * most `maxMs` after the first.
    */
   readonly debounce?:
     | {
@@ -103,7 +103,10 @@ export interface Policy {
 export interface KeepPolicy {
   /** How long finished runs are retained, in milliseconds. */
   readonly ageMs?: number | undefined
-  /** How many of the latest runs are retained. With 0, runs appear only in the hourly statistics. */
+  /**
+   * How many of the latest runs are retained. With 0, no individual runs are retained, but runs are still
+   * counted in the hourly totals.
+   */
   readonly runs?: number | undefined
 }
 
@@ -139,7 +142,8 @@ export function policyText(policy: Partial<Policy>): string {
 // --- Profiles: defaults for the policy of tasks.
 
 /**
- * A preset that sets two defaults for tasks: the delivery `guarantee` and the timer `precision`.
+ * A preset that sets two defaults for tasks: `guarantee` (whether a run can be repeated after a failure) and
+ * `precision` (how long a busy node may delay a run).
  *
  * - `balanced`: at-least-once, with normal precision (1 s).
  * - `performance`: exactly-once, with high precision (100 ms).

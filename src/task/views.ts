@@ -73,8 +73,8 @@ export interface TaskView {
    */
   readonly record?: string
   /**
-   * Used for backups. Large workflow step results are stored separately under these ids, and `task(id)` reads
-   * each result. Present only together with `record`.
+   * The ids of workflow step results that are too large to be stored with the task. To back up the task, also
+   * fetch each of these ids with `task(id)`. Present only in an export, such as `tasks({ whole: true })`.
    */
   readonly pieces?: readonly string[]
 }
@@ -96,7 +96,7 @@ export interface BackfillView {
   }>
   /**
    * Up to 100 scheduled times that were not backfilled, because a calendar or a `skip()` call excludes them.
-   * If several times in a row have the same reason, only the first is listed.
+   * If consecutive scheduled times are excluded for the same reason, only the first is listed.
    */
   readonly leftOut?: ReadonlyArray<{
     /** The scheduled time that was not backfilled, in epoch milliseconds. */
@@ -191,12 +191,15 @@ export interface RunView {
   readonly wakeAt?: number | null
   /** The finished and pending workflow steps. Absent if the run has no steps. */
   readonly steps?: readonly StepView[]
-  /** Set while the run is blocked because the handler does not match its stored steps (a replay mismatch). */
+  /**
+   * Set while the run is blocked because the handler's code no longer matches the workflow steps that the run
+   * recorded earlier.
+   */
   readonly held?: HoldView
   // Of runs that run or have ended, as far as they are known.
   /**
    * The id of the node that executed the latest attempt, as listed by the `carillon peers` command. On a
-   * standalone node, the id equals `status().store`.
+   * standalone node, the id is the storage id that `status()` returns as `store`.
    */
   readonly node?: string
   /** The process that executed the run: its host or dyno, process id and a unique suffix. */
@@ -247,7 +250,7 @@ export interface StepView {
   readonly error?: RunView['error']
   /** The size of the result in bytes, if the result is too large to include. */
   readonly bytes?: number
-  /** True if the step is stored but the current handler no longer calls it. */
+  /** True if the run recorded this step earlier, but the handler's current code no longer calls the step. */
   readonly unasked?: boolean
 }
 
@@ -299,9 +302,9 @@ export interface HeldRuns {
   readonly task: string
   /** The id of the run that has been blocked longest. */
   readonly run: string
-  /** A human-readable description of why `run` is blocked. */
+  /** A human-readable description of why the longest-blocked workflow run cannot continue. */
   readonly text: string
-  /** When `run` became blocked, in epoch milliseconds. */
+  /** When the longest-blocked workflow run became blocked, in epoch milliseconds. */
   readonly since: number
 }
 
@@ -323,7 +326,7 @@ export type RunLog = ReadonlyArray<{
 
 /** The number of runs of one handler that finished in one hour, by final state. */
 export interface RunCount {
-  /** The start of the hour, in epoch milliseconds. */
+  /** The start of the hour in which the counted runs finished, in epoch milliseconds. */
   readonly hour: number
   /** The handler name. */
   readonly name: string
@@ -333,7 +336,10 @@ export interface RunCount {
   readonly failed: number
   /** The number of cancelled runs. */
   readonly cancelled: number
-  /** The number of runs that could not start in time. */
+  /**
+   * The number of scheduled runs that were dropped because they could not start in time, for example during
+   * downtime.
+   */
   readonly missed: number
   /** The number of skipped runs. */
   readonly skipped: number
@@ -432,15 +438,15 @@ export interface DrainView {
   readonly holding: number
 }
 
-/** The status that a member reports to other nodes. */
+/** The status that a node reports to the other nodes of its cluster. */
 export interface StoreTold {
-  /** The member's Carillon version, if reported. */
+  /** The version of Carillon that the node runs, if the node reports it. */
   readonly version?: string
-  /** When the member started, in epoch milliseconds. */
+  /** When the node started, in epoch milliseconds. */
   readonly startedAt: number
-  /** The number of runs queued on the member. */
+  /** The number of runs queued on the node. */
   readonly queued: number
-  /** The number of runs executing on the member. */
+  /** The number of runs executing on the node. */
   readonly running: number
   /** The number of ranges (shards of the tasks) being copied to or from the member. */
   readonly copying: number
@@ -466,7 +472,7 @@ export interface StrictView {
 
 /** The state of the mesh, as seen by one node. */
 export interface MeshView {
-  /** True if the mesh accepts tasks through this node. */
+  /** True if the cluster is ready to store tasks that you schedule on this node. */
   readonly ready?: boolean
   /** A human-readable reason why the mesh is not ready. */
   readonly missing?: string | null
@@ -515,7 +521,7 @@ export interface MeshView {
    * tasks. Null until the first such task is scheduled.
    */
   readonly strict?: StrictView | null
-  /** The members of the mesh. */
+  /** The members of the mesh, with one entry per data store. */
   readonly stores: ReadonlyArray<{
     /** The unique id of the member's stored data: its data directory, or its part of a shared database. */
     readonly store: string
@@ -546,9 +552,14 @@ export interface MeshView {
     /** The status that the member reported. Absent if the member did not respond. */
     readonly told?: StoreTold
   }>
-  /** True if all members share a database that stores each task once, without replication between nodes. */
+  /**
+   * True if all nodes share one database, which holds the only copy of each task. The nodes do not replicate
+   * tasks to each other.
+   */
   readonly isKeptOnce?: true
-  /** The progress of `drain()`, or null if this node is not leaving. */
+  /**
+   * This node's progress in leaving the cluster after a `drain()` call, or null if the node is not leaving.
+   */
   readonly draining: DrainView | null
   /**
    * Recent errors in connecting to other nodes, such as a rejected request to join. Only the latest error for
@@ -562,7 +573,7 @@ export interface MeshView {
   }>
 }
 
-/** An active limit of a handler, with its current usage. */
+/** A concurrency, rate or queue limit that applies to a handler, with its current usage. */
 export interface LimitView {
   /** The handler name. */
   readonly name: string
@@ -572,7 +583,7 @@ export interface LimitView {
   readonly concurrency?: number
   /** The rate limit, such as `'100/m'`. */
   readonly rate?: string
-  /** The maximum number of due runs queued on each node. */
+  /** The limit on how many due runs may wait in the handler's queue on each node. */
   readonly waitingMax?: number
   /** The number of runs executing under this limit. */
   readonly running: number
@@ -607,8 +618,8 @@ export interface StatusView {
   /** When the node started, in epoch milliseconds. */
   readonly startedAt: number
   /**
-   * When the mesh's current uptime began, in epoch milliseconds. At least one node has been running ever
-   * since. Absent if this node was the first to start.
+   * The time since which the cluster has always had at least one running node, in epoch milliseconds. Absent
+   * if this node was the first to start.
    */
   readonly upSince?: number
   /** The node's current time, in epoch milliseconds. */
@@ -628,19 +639,19 @@ export interface StatusView {
   readonly refusal?: string
   /** Present while a `freeze()` call stops the nodes from starting runs. */
   readonly freeze?: FreezeView & {
-    /** The nodes that have not applied the `freeze()` call and may still start runs. */
+    /** The nodes that may still start runs, although `freeze()` was called to pause the whole cluster. */
     readonly except?: readonly string[]
   }
   /**
-   * True if this status comes from a temporary substitute: the node's own process has stopped, and another
-   * process runs its tasks until the node is replaced.
+   * True if the node's own process has stopped. Another process then runs the node's tasks and reports this
+   * status, until the node is replaced.
    */
   readonly isStandIn?: true
   /** Counts of the tasks on this node. */
   readonly tasks: {
     /** The number of tasks that are currently loaded in memory. */
     readonly inMemory: number
-    /** The number of tasks for which the node has an active timer. */
+    /** The number of tasks that are waiting for an in-memory timer on this node to fire. */
     readonly armed: number
     /** The number of tasks that have failed permanently (dead letters). */
     readonly dead: number
@@ -669,8 +680,8 @@ export interface StatusView {
     /** The number of runs that started more than a minute late. */
     readonly late?: number
     /**
-     * The longest time by which a scheduled run was overdue when the node marked it as missed, in
-     * milliseconds.
+     * Among the runs that the node dropped because they could not start in time, the longest that any was
+     * overdue, in milliseconds.
      */
     readonly missedMs?: number
   }
@@ -686,9 +697,9 @@ export interface StatusView {
     /** The longest delay before a due run started, in milliseconds. */
     readonly max: number
   }
-  /** How many times the scheduler has woken up since the node started. */
+  /** How many times the scheduler's timer has fired to check for due tasks since the node started. */
   readonly wakeUps: number
-  /** The sorted names of the handlers that have a worker on this node. */
+  /** The names of the handlers that are registered with this node, sorted. */
   readonly handlers: readonly string[]
   /** The worker processes of the whole mesh. */
   readonly processes?: readonly ProcessView[]
@@ -709,7 +720,7 @@ export interface StatusView {
     /** The number of runs that are waiting for the handler. */
     readonly waiting: number
   }>
-  /** The limits of handlers, with their usage across the mesh. */
+  /** The concurrency, rate and queue limits of handlers, with their usage across the mesh. */
   readonly limits?: readonly LimitView[]
   /**
    * Present if the node found at startup that its disk or database had lost writes, for example in a power

@@ -337,8 +337,9 @@ export type EngineEvent =
       readonly nextAt: number
     }
   /**
-   * A run failed permanently. This event is emitted for a handler's first failure, and then at most once a
-   * minute. `count` is the number of failures since the previous event, including this failure.
+   * A run failed permanently. For each handler, this event is emitted for the first failed run, and then at
+   * most once a minute. `count` is the number of failed runs since the previous event, including this
+   * failure.
    */
   | {
       readonly type: 'failing'
@@ -348,8 +349,8 @@ export type EngineEvent =
       readonly count: number
     }
   /**
-   * A handler returned after its timeout, or after its run was restarted elsewhere. `ended` is the outcome of that
-   * late attempt.
+   * A handler finished too late: its attempt had already timed out, or another worker had restarted the run.
+   * The event's `ended` field contains the late attempt's outcome.
    */
   | {
       readonly type: 'late-end'
@@ -410,8 +411,8 @@ export type EngineEvent =
       readonly byMs: number
     }
   /**
-   * A member became `live`, `away` (unreachable), `gone` (presumed lost) or `removed` (drained or forgotten), as
-   * seen by this node.
+   * This node saw a member of the cluster change state, to `live` (reachable), `away` (unreachable), `gone`
+   * (presumed lost) or `removed` (permanently taken out of the cluster).
    */
   | {
       readonly type: 'member'
@@ -427,8 +428,8 @@ export type EngineEvent =
       readonly addresses: readonly string[]
     }
   /**
-   * A request to this node's HTTP API made a change. `by` is the name of the access key, and `call` is the
-   * operation. `id` identifies the changed object, if there is exactly one.
+   * A request to this node's HTTP API made a change. `by` names the API key that authorized the request, and
+   * `call` is the operation. `id` identifies the changed object, if there is exactly one.
    */
   | {
       readonly type: 'changed'
@@ -439,9 +440,14 @@ export type EngineEvent =
       /** The id or name of the changed object, or `null` if there is no single object. */
       readonly id: string | null
     }
-  /** This node has finished draining, has left the mesh, and is shutting down. */
+  /**
+   * This node has handed its tasks to other nodes after `drain()`, has left the mesh, and is shutting down.
+   */
   | { readonly type: 'drained' }
-  /** This node rejected another node, or was itself rejected. `code` identifies the cause, and `line` describes it. */
+  /**
+   * This node rejected another node or was rejected by one, for example because their secrets differ. `code`
+   * identifies the cause, and `line` is a human-readable message.
+   */
   | {
       readonly type: 'refused'
       /** A stable code for the cause, such as `SECRET_DIFFERS`. */

@@ -21,7 +21,7 @@ interface EventBase {
   readonly at: number
   /**
    * The id of the node that reported the event. For an event about a task, this is the node that schedules
-   * the task. On a standalone node, the id equals `status().store`.
+   * the task. On a standalone node, the id is the storage id that `status()` returns as `store`.
    */
   readonly node: string
 }
@@ -118,8 +118,8 @@ export type MeshEvent = EventBase &
     /** A suspended workflow resumed on a worker. */
     | (OfRun & { readonly type: 'go-on' })
     /**
-     * A run failed permanently. This event is emitted for a handler's first failure, and then at most once a
-     * minute. `count` is the number of failures since the previous event.
+     * A run failed permanently. For each handler, this event is emitted for the first failed run, and then at
+     * most once a minute. `count` is the number of failed runs since the previous event.
      */
     | (OfRun & {
         readonly type: 'failing'
@@ -141,8 +141,8 @@ export type MeshEvent = EventBase &
         readonly why?: string
       })
     /**
-     * A handler returned after its timeout, or after its run was restarted elsewhere. `ended` is the outcome of
-     * that late attempt.
+     * A handler finished too late: its attempt had already timed out, or another worker had restarted the
+     * run. The event's `ended` field contains the late attempt's outcome.
      */
     | (OfTask & {
         readonly type: 'late-end'
@@ -203,9 +203,9 @@ export type MeshEvent = EventBase &
   )
 
 /**
- * Reports that the event stream dropped some events, which may or may not have matched your filter. If your
- * code read the stream too slowly, `node` is an empty string. Look up the outcomes that you missed in the run
- * history.
+ * Reports that the event stream dropped some events, which may or may not have matched your filter. The
+ * event's `node` field is an empty string if the events were dropped because your code read the stream too
+ * slowly. Look up the outcomes that you missed in the run history.
  */
 interface EventGap {
   readonly type: 'gap'

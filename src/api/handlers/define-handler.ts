@@ -37,7 +37,8 @@ export interface HandlerOptions {
   readonly limit?: LimitOptions | readonly LimitOptions[] | undefined
   /**
    * The version of a workflow's code. Increase the number when you remove steps, and branch on `run.version`
-   * to support older runs. After a rollback, runs of the newer version wait until it is deployed again.
+   * to support older runs. If you roll back a deploy, runs that started on the newer version wait until that
+   * version is deployed again.
    * @default 1
    */
   readonly version?: number | undefined
@@ -55,7 +56,8 @@ export interface HandlerOptions {
    */
   readonly payload?: PayloadSchema | undefined
   /**
-   * Lets this process receive `node.broadcast()` tasks for this handler.
+   * Includes this process when `node.broadcast()` runs the handler once in every process, for example to
+   * clear local caches.
    * @default false
    */
   readonly broadcast?: boolean | undefined

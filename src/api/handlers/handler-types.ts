@@ -75,8 +75,8 @@ export interface Run<Payload = unknown, Messages = NoMessages> {
   readonly fence: string | undefined
   /**
    * Checks that this attempt has not been cancelled or replaced by a newer attempt. Call the method before an
-   * irreversible side effect. The attempt can still be replaced right after the check, so also use `fence`
-   * where possible.
+   * irreversible side effect. The attempt can still be replaced right after the check, so where possible,
+   * also have the external system reject stale writes by checking the fencing token `run.fence`.
    * @throws `NOT_OWNER` if the attempt was cancelled or replaced.
    * @throws `UNCONFIRMED` if too few nodes respond within 10 seconds.
    * @example
@@ -326,7 +326,10 @@ type ListedTask<H, Name> = { readonly name: Name } & ([keyof H] extends [never]
   : TaskFor<H, Name & string>)
 
 declare const NOTHING: unique symbol
-/** Accepts any value, while still letting TypeScript infer `T`. */
+/**
+ * A helper type for function parameters. The parameter accepts any value, and TypeScript still infers the
+ * type parameter `T` from the argument.
+ */
 type Inferred<T> = [T] extends [typeof NOTHING] ? T : unknown
 
 /**
@@ -387,8 +390,8 @@ export type Checked<List extends ChildTasks> = {
 }
 
 /**
- * The tasks passed to `run.all<Result>()` when you specify the result type yourself. If you omit `Result` and
- * a task is invalid, this type supplies the text of the compile error.
+ * The tasks passed to `run.all<Result>()` when you specify the result type yourself. This helper type also
+ * appears in the compile error for an invalid task when you call `run.all()` without a type argument.
  */
 type TasksGiving<Result> = [Result] extends [never]
   ? 'a task has an option that does not exist, or a payload that its handler does not take'

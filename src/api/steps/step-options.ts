@@ -64,8 +64,9 @@ export interface DeployOptions {
    */
   readonly was?: string | readonly string[] | undefined
   /**
-   * Set to `true` when you insert this call into a workflow that has unfinished runs, so that Carillon does
-   * not mistake it for a renamed call. The new call executes even in runs that had already passed this point.
+   * Set to `true` when you add this step, sleep or wait to the code of a workflow that has unfinished runs.
+   * Carillon then treats the call as new, and not as an existing call that you renamed. The new call executes
+   * even in runs that had already passed this point.
    * @default false
    */
   readonly added?: boolean | undefined
@@ -115,8 +116,8 @@ export interface WaitOptions extends SleepOptions, DeployOptions {
    */
   readonly timeout?: string | number | undefined
   /**
-   * The time at which the wait throws `TIMEOUT`: a `Date`, epoch milliseconds, or an ISO 8601 string with an
-   * offset. Cannot be combined with `timeout`.
+   * The time at which `run.waitFor()` throws `TIMEOUT` if no message has arrived: a `Date`, epoch
+   * milliseconds, or an ISO 8601 string with an offset. Cannot be combined with `timeout`.
    */
   readonly deadline?: Instant | undefined
 }

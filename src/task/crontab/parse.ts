@@ -57,8 +57,8 @@ const RANDOM_DELAY_MINUTES_MAX = 24 * 60
 type CrontabSchedule =
   | { readonly kind: 'cron'; readonly pattern: string; readonly tz: string }
   /**
-   * An interval such as `@60`, measured from the end of the previous run. The first run is one interval after the
-   * import.
+   * An interval such as `@60` (60 seconds), measured from the end of the previous run. The first run is due
+   * one interval after you import the crontab.
    */
   | { readonly kind: 'every'; readonly everyMs: number; readonly from: 'completion' }
   /** `@reboot`: the command runs once when the node starts. */
@@ -93,7 +93,10 @@ export interface CrontabEntry {
    * the line uses OpenBSD's `-s` flag or an interval such as `@60` (every 60 seconds).
    */
   readonly overlap: 'allow' | 'skip'
-  /** The maximum delay from `RANDOM_DELAY`, in milliseconds, or 0 for no delay. */
+  /**
+   * The upper limit of the random start delay that the crontab's `RANDOM_DELAY` variable sets, in
+   * milliseconds, or 0 for no delay.
+   */
   readonly jitterMs: number
 }
 

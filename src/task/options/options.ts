@@ -116,13 +116,14 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
    */
   readonly at?: Instant | undefined
   /**
-   * Repeats the task at this interval, given as a string such as `'6h'` or in milliseconds. The minimum is 100 ms.
-   * See `anchor` and `from` for how the interval is aligned.
+   * Repeats the task at this interval, given as a string such as `'6h'` or in milliseconds. The minimum is
+   * 100 ms. Set `anchor` to align the runs to a specific time, or `from: 'completion'` to measure the
+   * interval from the end of the previous run.
    */
   readonly every?: Duration | undefined
   /**
-   * How the `every` interval is measured. With `phase`, the task runs at `anchor` plus multiples of the interval.
-   * With `completion`, the interval starts when the previous run finishes.
+   * How the `every` interval is measured. With `phase`, the task runs at a fixed rate, counted from the time
+   * in the `anchor` option. With `completion`, the interval starts when the previous run finishes.
    * @default 'phase'
    */
   readonly from?: 'phase' | 'completion' | undefined
@@ -149,28 +150,30 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
    */
   readonly when?: WhenOptions | undefined
   /**
-   * The IANA time zone, such as `'Europe/Paris'`, for `cron`, `rrule` and calendars that have no zone of their
-   * own. Required if `at` is a string without a UTC offset.
+   * The IANA time zone, such as `'Europe/Paris'`, for `cron`, `rrule` and calendars that have no zone of
+   * their own. Required if the task's `at` option (the time of a one-off run) is a string without a UTC
+   * offset.
    * @default 'UTC'
    */
   readonly tz?: string | undefined
   /**
    * How `cron` and `rrule` handle daylight saving transitions. By default, a task at a fixed time of day runs
-   * once on such a day, and a pattern such as `0 * * * *` keeps running at its usual spacing.
+   * once on the day that the clocks change, and a pattern such as `0 * * * *` keeps running at its usual
+   * spacing.
    */
   readonly dst?:
     | {
         /**
-         * What happens to a local time that does not exist because clocks move forward. `skip` drops the
-         * occurrence, and `shift` delays it by the length of the gap. `auto` means `skip` if the minute or hour
-         * field starts with `*`, and `shift` otherwise.
+         * What happens to a local time that does not exist because clocks move forward. `skip` drops the run,
+         * and `shift` delays it by the clock change, so 02:30 usually becomes 03:30. `auto` means `skip` if
+         * the cron pattern's minute or hour field starts with `*`, and `shift` otherwise.
          * @default 'auto'
          */
         readonly gap?: 'auto' | 'skip' | 'shift' | undefined
         /**
          * When clocks move back and a local time occurs twice, whether the task runs the `first` time, the
-         * `second` time or `both`. `auto` means `both` if the minute or hour field starts with `*`, and `first`
-         * otherwise.
+         * `second` time or `both`. `auto` means `both` if the cron pattern's minute or hour field starts with
+         * `*`, and `first` otherwise.
          * @default 'auto'
          */
         readonly overlap?: 'auto' | 'first' | 'second' | 'both' | undefined
@@ -190,8 +193,9 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
   readonly max?: number | undefined
   /**
    * Spreads load by delaying every occurrence of a recurring task by a fixed offset. With a duration such as
-   * `'30s'`, the offset is derived from the task id and is at most that long. `'auto'` picks the least busy minute
-   * of the following hour when the task is created.
+   * `'30s'`, the offset is derived from the task id and is at most that long. With `'auto'`, runs move to the
+   * least busy minute within an hour after their scheduled time. That minute is chosen once, when the task is
+   * created.
    * @default 0
    */
   readonly jitter?: Duration | 'auto' | undefined
@@ -223,14 +227,14 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
    */
   readonly otherwise?: 'skip' | 'next' | 'previous' | undefined
   /**
-   * The execution guarantee, which determines whether a run can be repeated after a failure. See {@link
-   * Guarantee}. The node's `profile` can change the default.
+   * The execution guarantee, which determines whether a run can be repeated after a failure. See
+   * {@link Guarantee}. The default depends on the `profile` option of `createNode()`.
    * @default 'at-least-once'
    */
   readonly guarantee?: Guarantee | undefined
   /**
-   * How long a run may be delayed so that work can be batched under load: 100 ms for `high`, 1 s for `normal` and
-   * 10 s for `low`. The node's `profile` can change the default.
+   * How long a run may be delayed so that work can be batched under load: 100 ms for `high`, 1 s for `normal`
+   * and 10 s for `low`. The default depends on the `profile` option of `createNode()`.
    * @default 'normal'
    */
   readonly precision?: Precision | undefined
@@ -247,8 +251,8 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
   readonly tenant?: string | undefined
   /**
    * Runs the tasks of one tenant and handler sequentially, in the order they were scheduled (FIFO). Each task
-   * starts after the previous `inOrder` task has finished, including its retries. Requires `tenant`. A
-   * deduplication `key` then applies only within that tenant.
+   * starts after the previous `inOrder` task has finished, including its retries. Requires `tenant`. With
+   * `inOrder`, tasks with the same `key` count as duplicates only if they also have the same tenant.
    * @default false
    */
   readonly inOrder?: boolean | undefined
@@ -304,8 +308,8 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
   readonly tags?: readonly string[] | undefined
   /**
    * A deduplication key of 1 to 512 characters. Scheduling the same `name` and `key` again returns the
-   * existing task. The key stays reserved until the task has finished and `keyTtl` has passed. The task id is
-   * derived from the key, so `key` cannot be combined with `id`.
+   * existing task. The key prevents duplicates until the task has finished, and then for the duration set in
+   * `keyTtl`. The task id is derived from the key, so `key` cannot be combined with `id`.
    */
   readonly key?: string | undefined
   /**
@@ -332,10 +336,14 @@ export interface TaskOptions<Name extends string = string, Payload = unknown> {
 
 /** How long a debounced task waits for further `schedule()` calls before it runs. */
 export interface DebounceOptions {
-  /** How long to wait after the latest `schedule()` call, as a duration string or milliseconds. */
+  /**
+   * How long the task waits after the latest `schedule()` call before it runs, as a duration string or
+   * milliseconds.
+   */
   readonly wait: Duration
   /**
-   * The maximum delay after the first call, even if more calls keep arriving.
+   * The longest that the run can be postponed after the first `schedule()` call, even if more calls keep
+   * arriving.
    * @default unlimited
    */
   readonly max?: Duration | undefined
@@ -349,8 +357,8 @@ export interface KeepOptions {
    */
   readonly age?: Duration | undefined
   /**
-   * How many of the latest runs are retained, up to 1,000,000. With 0, runs appear only in the hourly
-   * statistics.
+   * How many of the latest runs are retained, up to 1,000,000. With 0, no individual runs are retained, but
+   * runs are still counted in the hourly totals.
    */
   readonly runs?: number | undefined
 }

@@ -47,8 +47,8 @@ export interface RunHistory extends AsyncIterable<RunView> {
    */
   page(): Promise<{ readonly runs: readonly RunView[]; readonly cursor: string | null }>
   /**
-   * Counts finished runs per handler and whole hour, newest first, including runs that are not retained
-   * individually. Only the `since`, `until` and `name` filters apply.
+   * Returns the number of finished runs for each handler and clock hour, newest first. The counts include
+   * runs whose details are not retained in the history. Only the `since`, `until` and `name` filters apply.
    * @example
    * const hours = await node.runs({ since: '24h' }).counts()
    */

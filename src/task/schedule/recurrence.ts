@@ -72,8 +72,8 @@ export interface CronOccurrences extends NamedCalendars {
   /** When the schedule ends. Later run times are omitted. A date without a time includes that whole day. */
   readonly end?: Instant | undefined
   /**
-   * The maximum number of occurrences, counted from `start`. Without `start`, counting begins at the `from` option of
-   * `occurrences()`.
+   * The maximum number of occurrences, counted from the schedule's `start` time. If the schedule has no
+   * `start`, counting begins at the `from` time that you pass to `occurrences()`.
    */
   readonly max?: number | undefined
 }
@@ -100,8 +100,8 @@ export interface EveryOccurrences extends NamedCalendars {
   /** When the schedule ends. Later run times are omitted. A date without a time includes that whole day. */
   readonly end?: Instant | undefined
   /**
-   * The maximum number of occurrences, counted from `start`. Without `start`, counting begins at the `from` option of
-   * `occurrences()`.
+   * The maximum number of occurrences, counted from the schedule's `start` time. If the schedule has no
+   * `start`, counting begins at the `from` time that you pass to `occurrences()`.
    */
   readonly max?: number | undefined
 }

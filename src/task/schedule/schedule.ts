@@ -9,14 +9,16 @@ import { parseCron } from './cron.ts'
 /** How a schedule handles local times that a daylight saving transition skips (a gap) or repeats (an overlap). */
 export interface DstPolicy {
   /**
-   * What happens to an occurrence whose local time does not exist. `'skip'` drops the occurrence, and `'shift'` delays it by the
-   * length of the gap. `'auto'` skips for interval-like patterns such as `0 * * * *`, and shifts for fixed times of day.
+   * What happens to a run whose local time does not exist because clocks move forward. `'skip'` drops the
+   * run, and `'shift'` delays it by the clock change, so 02:30 usually becomes 03:30. `'auto'` skips for
+   * interval-like patterns such as `0 * * * *`, and shifts for fixed times of day.
    * @default 'auto'
    */
   readonly gap: 'auto' | 'skip' | 'shift'
   /**
-   * Whether a local time that occurs twice runs the first time, the second time or both times. `'auto'` means `'both'` for
-   * interval-like patterns such as `0 * * * *`, and `'first'` for fixed times of day.
+   * When clocks move back and a local time occurs twice, whether the task runs the first time, the second
+   * time or both times. `'auto'` means `'both'` for interval-like patterns such as `0 * * * *`, and `'first'`
+   * for fixed times of day.
    * @default 'auto'
    */
   readonly overlap: 'auto' | 'first' | 'second' | 'both'
@@ -33,8 +35,8 @@ interface AtSchedule {
 /** The settings that all recurring schedules share. */
 export interface Recurring {
   /**
-   * When the schedule begins, in epoch milliseconds. Run times are compared with this value before any
-   * `jitter` delay is added.
+   * When the schedule begins, in epoch milliseconds. A run scheduled before this time is omitted, even if the
+   * `jitter` option would delay it past this time.
    */
   readonly start?: number | undefined
   /**
@@ -43,7 +45,10 @@ export interface Recurring {
   readonly end?: number | undefined
   /** The maximum number of scheduled occurrences over the task's lifetime. */
   readonly max?: number | undefined
-  /** The upper bound of the jitter, in milliseconds. Every occurrence gets the same delay, which is derived from the task's id. */
+  /**
+   * The upper limit of the delay that is added to runs to spread load, in milliseconds. Every run of the task
+   * gets the same delay, which is derived from the task's id.
+   */
   readonly jitterMs?: number | undefined
   /**
    * The delay that `jitter: 'auto'` chose to move the task's runs to a less busy minute. Absent if the task
@@ -61,7 +66,10 @@ export interface Recurring {
   readonly except?: readonly string[] | undefined
   /** The name of the calendar whose dates and hours the schedule is restricted to. */
   readonly only?: string | undefined
-  /** Moves an occurrence that a calendar excludes to the next or previous allowed time. If absent, the occurrence is skipped. */
+  /**
+   * Whether a run that falls on an excluded date or time, such as a holiday, moves to the next or the
+   * previous allowed time. If this property is absent, the run is skipped.
+   */
   readonly otherwise?: 'next' | 'previous' | undefined
 }
 
@@ -89,8 +97,9 @@ export interface EverySchedule extends Recurring, Skipping {
   /** The interval in milliseconds. */
   readonly everyMs: number
   /**
-   * How the interval is measured. With `'phase'`, the task runs at a fixed rate, counted from `anchor`. With
-   * `'completion'`, the interval starts when the previous run ends.
+   * How the interval is measured. With `'phase'`, the task runs at a fixed rate, regardless of how long each
+   * run takes. The intervals are counted from the schedule's `anchor` time. With `'completion'`, the interval
+   * starts when the previous run ends.
    */
   readonly from: 'phase' | 'completion'
   /**

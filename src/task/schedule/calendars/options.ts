@@ -23,8 +23,8 @@ export interface CalendarOptions {
   readonly tz?: string | undefined
   /**
    * Imports only the events whose whole title or category matches one of these patterns. Case is ignored, and
-   * `*` matches any text. If you pass both `ics` and `dates`, only `ics` is filtered. A pattern that matches
-   * nothing is rejected.
+   * `*` matches any text. If you pass both an iCalendar file (`ics`) and a `dates` list, only the file is
+   * filtered. A pattern that matches nothing is rejected.
    * @default all events except those that the file marks as observances or working days
    */
   readonly include?: string | readonly string[] | undefined

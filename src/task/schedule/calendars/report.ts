@@ -35,8 +35,8 @@ export interface CalendarReport {
   /** The events of the imported file that were added to the calendar. At most 2,000 event titles are listed. */
   readonly taken: readonly EventGroup[]
   /**
-   * The events of the imported file that were not added to the calendar, each with a reason. Each reason lists
-   * at most 2,000 event titles.
+   * The events of the imported file that were not added to the calendar, and why. At most 2,000 event titles
+   * are listed per reason.
    */
   readonly leftOut: ReadonlyArray<EventGroup & { readonly reason: LeftOutReason }>
   /** Human-readable warnings about likely mistakes in the input. */
