@@ -184,7 +184,7 @@ describe('the commands and a real node', () => {
     expect(wrong.err).toMatch(/^carillon: [^\n]*token[^\n]*\n$/)
     const nobody = await cli(['ls', '--url', 'http://127.0.0.1:9'], {})
     expect(nobody.code).toBe(3)
-    expect(nobody.err).toMatch(/^carillon: no answer from http:\/\/127\.0\.0\.1:9[^\n]*\n$/)
+    expect(nobody.err).toMatch(/^carillon: Cannot reach http:\/\/127\.0\.0\.1:9[^\n]*\n$/)
     expect(JSON.parse((await cli(['ls', '--url', 'http://127.0.0.1:9', '--json'], {})).err)).toMatchObject({
       error: { code: 'UNREACHABLE' },
     })

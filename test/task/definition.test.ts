@@ -159,14 +159,14 @@ describe('Definition', () => {
     [
       'with a text that is too long',
       byHand({ flags: 4, rest: out => out.utf8(' '.repeat(8193)) }),
-      /at most 8192/,
+      /exceeds the limit of 8192/,
     ],
     [
       'with a text that is not UTF-8',
       byHand({ flags: 4, rest: out => out.lenBytes(Uint8Array.of(255)) }),
       /UTF-8/,
     ],
-    ['that ends too soon', byHand({}).subarray(0, 39), /wanted/],
+    ['that ends too soon', byHand({}).subarray(0, 39), /but the data ends/],
   ])('one %s is corrupt', (_, bytes, why) => {
     expect(() => read(bytes)).toThrow(CorruptBytes)
     expect(() => read(bytes)).toThrow(why)

@@ -85,7 +85,7 @@ describe.each<[string, (work: Work) => Work]>([
       await run.step('notify', does('notify'))
       await run.step('remind', does('remind'))
     })
-    const held = renameText('remind', 'notify').replace("'notify' is", "'notify#2' is")
+    const held = renameText('remind', 'notify').replace("'notify' was", "'notify#2' was")
     expect(outcome).toEqual({ goOn: 0, did: [], held })
   })
 

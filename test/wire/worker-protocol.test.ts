@@ -171,7 +171,7 @@ describe('an outcome', () => {
         for (const byte of [0, ...new Uint8Array(16), 0]) out.u8(byte)
         out.varuint(FOLLOW_UPS_MAX)
       },
-      /wanted/,
+      /but the data ends/,
     ],
   ])('%s is corrupt', (_, write, why) => {
     const bytes = written(out => {

@@ -120,7 +120,7 @@ one node of the mesh sends each notification.
 
 A webhook receives a JSON POST with the fields text, kind, subject, alert, at
 and host. A command receives the same fields as environment variables, such as
-CARILLON_ALERT_TEXT and CARILLON_ALERT_KIND. Every node must allow the command
+CARILLON_ALERT_TEXT and CARILLON_ALERT_KIND. Some node must allow the command
 with \`carillon up --commands\`.`,
     words: [{ name: 'name', text: 'name of the alert' }],
     options: [

@@ -122,7 +122,7 @@ const ANSWERS: Readonly<Record<string, Suggest>> = {
   unique: instead('use the key option, which deduplicates tasks with the same name and key'),
   singletonseconds: value => `write key, and ${length('keyTtl', 's')(value).slice('write '.length)}`,
   singletonnextslot: instead(
-    'remove it, because a task with a duplicate key is dropped and cannot be deferred',
+    'remove this option. Carillon drops a duplicate task instead of running it later',
   ),
   // One-shots.
   delay: length('after', 'ms'),

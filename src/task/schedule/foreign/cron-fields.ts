@@ -47,7 +47,7 @@ export function ofCronFields(
   const [, from, to] = /^(\d{4})(?:-(\d{4}))?$/.exec(year) ?? []
   if (from !== undefined) return { cron, ...yearsOf(Number(from), Number(to ?? from), isZoned) }
   return {
-    instead: `cron patterns have no year field. Create one task per year, with cron: '${cron}', start and end`,
+    instead: `cron patterns have no year field. Create one task per year, with cron: '${cron}' and the options \`start\` and \`end\``,
   }
 }
 

@@ -63,7 +63,7 @@ export function ofOnCalendar(text: string, isZoned: boolean): Translation | unde
   if (year === '*') return { ...zone, cron }
   if (from === undefined)
     return {
-      instead: `cron patterns have no year field. Create one task per year, with cron: '${cron}', start and end`,
+      instead: `cron patterns have no year field. Create one task per year, with cron: '${cron}' and the options \`start\` and \`end\``,
     }
   return { ...zone, cron, ...yearsOf(Number(from), Number(to ?? from), isZoned || tz !== undefined) }
 }
