@@ -46,7 +46,7 @@ export interface CreateNodeOptions<H> {
    */
   readonly handlers?: (H & Handlers) | undefined
   /**
-   * Set to `'console'` to store each handler's console output in the run's log, as `run.log()` does. The
+   * Set to `'console'` to copy each handler's console output into the run's log. The
    * output is still printed.
    */
   readonly capture?: 'console' | undefined
@@ -326,7 +326,7 @@ export interface CreateClientOptions<H> {
    */
   readonly handlers?: (H & Handlers) | undefined
   /**
-   * Set to `'console'` to store each handler's console output in the run's log, as `run.log()` does. The
+   * Set to `'console'` to copy each handler's console output into the run's log. The
    * output is still printed.
    */
   readonly capture?: 'console' | undefined

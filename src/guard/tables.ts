@@ -40,7 +40,7 @@ export interface GuardTablesOptions {
   readonly log?: ((line: string) => void) | undefined
 }
 
-/** A handle to the hourly clean-up that {@link guardTables} starts. */
+/** A handle to the hourly deletion of expired idempotency keys, which {@link guardTables} starts. */
 export interface GuardTables {
   /**
    * Stops the hourly deletion of expired rows from the tables that `guardTables()` created. A deletion in

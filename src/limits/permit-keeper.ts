@@ -202,7 +202,7 @@ export class PermitKeeper {
     const { ownedSince, isAlone, isUncounted } = this.#parts
     if (isUncounted(key.handler)) {
       this.#nextAt = Math.min(this.#nextAt, now + UNCOUNTED_MS)
-      return 'a node failed, and runs that it gave to a client may still be using the limit'
+      return 'a node failed, and its runs may still occupy concurrency slots in a separate worker process'
     }
     if (isAlone()) return undefined
     const openAt = (ownedSince(key) ?? now) + LEASE_MS + ANSWERED_MS

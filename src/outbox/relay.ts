@@ -80,7 +80,7 @@ const SELECT = `select id, tasks from carillon_outbox where refused is null orde
  * or `createHttpClient()`.
  */
 interface Scheduling extends Partial<Pick<Node, 'closed'>> {
-  /** Schedules the tasks that the relay has read from the outbox table. */
+  /** `relayOutbox()` calls this method with the tasks that it has read from the outbox table. */
   schedule(tasks: readonly TaskOptions[]): Promise<unknown>
 }
 

@@ -43,7 +43,7 @@ export interface HandlerOptions {
    */
   readonly version?: number | undefined
   /**
-   * Set to `'console'` to store the handler's console output in the run's log, as `run.log()` does.
+   * Set to `'console'` to copy the console output of a JavaScript handler into the run's log.
    * @default The node's `capture` option.
    */
   readonly capture?: 'console' | undefined

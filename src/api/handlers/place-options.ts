@@ -11,7 +11,7 @@ import type { HttpTarget } from './http-handler.ts'
 /** Options for a handler file that executes in your application's thread. */
 export interface InlineOptions extends HandlerOptions {
   /**
-   * Executes the handler in your application's thread, which suits I/O-bound work. A timeout aborts
+   * `'inline'` runs the handler in your application's thread, which suits I/O-bound work. A timeout aborts
    * `run.signal`, but cannot stop a handler that ignores the signal.
    * @default 'inline'
    */

@@ -175,7 +175,7 @@ function balanceOf({ nodes, ranges }: RingView): string {
   const live = nodes.filter(({ stores }) => stores.some(({ state }) => state === 'live'))
   const weights = live.reduce((sum, { weight }) => sum + weight, 0)
   const most = Math.max(0, ...live.map(({ owned, weight }) => (owned * weights) / (ranges * weight)))
-  return `The busiest node owns ${most.toFixed(2)} times its fair share.`
+  return `The busiest node owns ${most.toFixed(2)} times its fair share of the ranges.`
 }
 
 async function showRange(

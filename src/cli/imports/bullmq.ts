@@ -217,7 +217,10 @@ function jobOf({ hash, at }: Job): Draft {
   const { opts, data, priority, ...rest } = hash
   const fields = new Fields({ ...rest, opts: optionsOf(jsonOf(opts), priority) })
   fields.ignore(...JOB_HISTORY, 'attemptsMade')
-  fields.drop('not imported: the parent job keeps waiting in BullMQ', 'parentKey')
+  fields.drop(
+    'the link to the parent job is not imported, so the parent keeps waiting in BullMQ',
+    'parentKey',
+  )
   const policy = policyOf(fields.at('opts'), fields.number('atm') ?? fields.number('attemptsMade') ?? 0)
   return {
     options: { name: handlerOf(fields, 'name'), payload: jsonOf(data), at, ...policy },

@@ -58,7 +58,7 @@ export const ACCESS_ROUTES = [
   route('DELETE /v1/keys/{name}', 'revokeKey', {
     role: 'admin',
     summary: 'Revoke an access key',
-    description: '`revoked` is false if the key did not exist.',
+    description: '`revoked` is false if the access key did not exist.',
     answer: Type.Object({ name: Type.String(), revoked: Type.Boolean() }),
     handle: async (node, { id }) => ({ name: id, revoked: await node.keys.revoke(id) }),
   }),
