@@ -36,6 +36,8 @@ export default defineConfig({
   vite: {
     plugins: [dependenciesFromSite()],
     esbuild: { tsconfigRaw: '{}' },
+    // Vite would take the root install's version of this package for the one that Vue needs.
+    ssr: { noExternal: ['estree-walker'] },
     // The search index is one large chunk, which loads on the first search.
     build: { chunkSizeWarningLimit: 3000 },
   },
