@@ -83,7 +83,7 @@ test('check tells what new handlers would do, of a node and of its export', asyn
     })
   }
   expect((await cli('check', handlers('removed', "await run.waitFor('packed')"))).out).toContain(
-    "held after 'packed' (without 'charge')",
+    "blocked after 'packed' (the handler no longer calls 'charge')",
   )
   expect(await cli('check', file('broken.ts', 'export function ('))).toMatchObject({
     code: 2,

@@ -151,7 +151,7 @@ async function checkQuorum(cluster: Cluster, quorum: string): Promise<void> {
   if (kept?.version !== undefined && kept.version !== quorum)
     throw refusal(
       'INVALID',
-      `${cluster.name} was set up with the consistency level ${kept.version}, but this node uses ${quorum}. Use the same level on all nodes`,
+      `${cluster.name} was set up with ${kept.version}, but this node uses ${quorum}. Use the same URL parameter on all nodes`,
     )
 }
 
