@@ -58,7 +58,7 @@ const NO_RANGES: readonly number[] = []
 
 export class Takeover {
   readonly #parts: TakeoverParts
-  /** Records that others have changed in this turn; true: runs of it have ended. */
+  /** Records that others have changed in this turn; true: the owner has to write the record's times. */
   #changed = new Map<LiveRecord, boolean>()
   /** Attempts that continue here although another node has recorded them as lost or failed. The replicas have to learn that they run. */
   readonly #continued: LiveRun[] = []
@@ -179,22 +179,22 @@ export class Takeover {
       if (run.place === 'sent' && !run.isFenced && !run.record.gone) lifecycle.writeRun(run)
     const changed = this.#changed
     this.#changed = new Map()
-    for (const [record, hasEnds] of changed) this.#settle(record, hasEnds)
+    for (const [record, writesTimes] of changed) this.#settle(record, writesTimes)
     for (const range of acquired) for (const record of [...store.rangeRecords(range)]) lifecycle.adopt(record)
     if (acquired.length > 0) recordCache.acquired(acquired)
   }
 
-  #settle(record: LiveRecord, hasEnds: boolean): void {
+  #settle(record: LiveRecord, writesTimes: boolean): void {
     const { store, lifecycle, recordCache, ownership } = this.#parts
     if (record.gone) return recordCache.rearm(record)
     // The same instant may have been reached here, which no change has said yet.
-    if (hasEnds && !isStrict(record.definition.policy) && ownership().owns(record.range))
+    if (writesTimes && !isStrict(record.definition.policy) && ownership().owns(record.range))
       store.updated(record, { times: true })
     lifecycle.adopt(record)
   }
 
   /** A change of another node, or a record that was copied, has been applied. */
-  applied({ record, before, ended, forgotten }: Applied<LiveRun>): void {
+  applied({ record, before, ended, forgotten, hasUnwrittenTimes }: Applied<LiveRun>): void {
     const { endedElsewhere, lifecycle } = this.#parts
     if (before !== undefined && before !== record) this.recordDropped(before)
     if (record === undefined) return
@@ -220,7 +220,8 @@ export class Takeover {
     for (const run of forgotten) this.#forget(record, run)
     for (const run of ended) endedElsewhere(record, run)
     // Changes that follow from this one are written after it: at the end of the turn.
-    this.#changed.set(record, ended.length > 0 || this.#changed.get(record) === true)
+    const writesTimes = ended.length > 0 || hasUnwrittenTimes === true
+    this.#changed.set(record, writesTimes || this.#changed.get(record) === true)
     this.#parts.requestTurnEnd()
   }
 

@@ -51,6 +51,8 @@ export interface Applied<R extends Run> {
   readonly forgotten: readonly R[]
   /** The change or copy belongs to the generation `loser`, and was ignored because this store has a greater generation. */
   readonly ignored?: { readonly loser: TaskRecord<R>; readonly winner: TaskRecord<R> } | undefined
+  /** A run that was opened here without a write now has a state from another version, whose times the merge has discarded. */
+  readonly hasUnwrittenTimes?: boolean
   readonly conflict?: Conflict | undefined
   readonly copy?: CopyVectors | undefined
 }
@@ -83,6 +85,7 @@ export class Fold<R extends Run> {
       this.#noteRecreated(change.definition, isOutbox, { range, actor })
     learnRequests(requests, change, { range, actor, n }, isOutbox, now)
     const over = endedRunsOf(base)
+    const unwritten = unwrittenRunsOf(base)
     const options = { actor, n, range, makeRun, compareActors: actors.compare }
     if (base !== undefined && !isOutbox && takesPrecedence(base, change)) {
       this.recreated.add(range)
@@ -100,7 +103,9 @@ export class Fold<R extends Run> {
     const { record } = merged
     const before = this.#place(base, record)
     if (!record.outbox) keepRuns(this.#parts.history, record, change, actor, n, record !== base)
-    return { record, before, ended: this.#settle(record, over), forgotten: NONE, conflict }
+    const ended = this.#settle(record, over)
+    const hasUnwrittenTimes = unwritten.some(isWrittenInOtherVersion)
+    return { record, before, ended, forgotten: NONE, conflict, hasUnwrittenTimes }
   }
 
   #displace(record: TaskRecord<R>, strictLife: number): void {
@@ -158,6 +163,7 @@ export class Fold<R extends Run> {
       requests.learn(definition.caller, number, definition.madeAt, undefined, { range, ...made })
     }
     const over = endedRunsOf(base)
+    const unwritten = unwrittenRunsOf(base)
     const conflict = base && conflictWithCopy(base, other)
     const open = base?.runs.filter(run => !isRunEnd(run.state)) ?? NONE
     const record =
@@ -173,7 +179,8 @@ export class Fold<R extends Run> {
       for (const run of ended) history.add(record, run, last && run === record.runs.at(-1), true)
     }
     const ignored = other.life < record.life ? { loser: other, winner: record } : undefined
-    return { record, before, ended, forgotten, ignored, conflict }
+    const hasUnwrittenTimes = unwritten.some(isWrittenInOtherVersion)
+    return { record, before, ended, forgotten, ignored, conflict, hasUnwrittenTimes }
   }
 
   #noteRecreated(
@@ -253,6 +260,18 @@ function endedRunsOf<R extends Run>(record: TaskRecord<R> | undefined): readonly
   return record === undefined || record.runs.length === 0
     ? NONE
     : record.runs.filter(run => isRunEnd(run.state))
+}
+
+function unwrittenRunsOf<R extends Run>(record: TaskRecord<R> | undefined): readonly R[] {
+  return record?.runs.some(isUnwritten) === true ? record.runs.filter(isUnwritten) : NONE
+}
+
+function isUnwritten({ n }: Run): boolean {
+  return n === 0
+}
+
+function isWrittenInOtherVersion({ n, version }: Run): boolean {
+  return n > 0 && version !== undefined
 }
 
 /** Remembers the requests that a change carried out. */

@@ -1,0 +1,31 @@
+/** Both sides of a partition create the same child tasks, but only one side starts them. */
+
+import { afterEach, expect, test } from 'vitest'
+import { MeshBed } from './bed.ts'
+
+let bed: MeshBed
+
+afterEach(() => bed.stop())
+
+test.each([0, 1])('replicas converge while children wait that started on side %i', async side => {
+  bed = new MeshBed(2, { routed: true, replicas: 2 })
+  const near = bed.nodes[side]!
+  const far = bed.nodes[1 - side]!
+  const children = Array.from({ length: 8 }, (_, payload) => ({ name: 'child', payload }))
+  bed.handle('parent', run => run.all(children))
+  bed.handle('child', run => run.waitFor('go'), [near.number])
+  await bed.found()
+  await bed.call(node => node.schedule({ id: 'p', name: 'parent', after: '50s' }))
+  bed.switch.partition([near.host], [far.host])
+  await bed.advance(60_000)
+  expect(bed.entered.filter(({ task }) => task === 'p')).toHaveLength(2)
+  expect(bed.entered.filter(({ task }) => task !== 'p')).toHaveLength(children.length)
+  // Without a worker, the other side cannot start its queued runs, which would write their times.
+  await near.stop()
+  bed.handle('child', undefined, [])
+  bed.switch.heal()
+  await bed.restart(near)
+  await bed.settled()
+  await bed.advance(20_000)
+  await bed.expectConverged()
+})
