@@ -3,7 +3,7 @@
  * fires the next instant, runs that it had begun until they are begun again.
  */
 
-import type { Guarantee } from '../src/task/policy.ts'
+import type { Guarantee } from '../src/model/task/policy.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 import { percentiles, sleep } from './measure.ts'
 import { BenchMesh, type Fire } from './mesh-nodes.ts'

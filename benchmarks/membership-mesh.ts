@@ -17,12 +17,12 @@ import { diskLatency } from '../sim/simulated-store.ts'
 import { Trace } from '../sim/trace.ts'
 import { VirtualClock } from '../sim/virtual-clock.ts'
 import { fromLatin1, hexOf, toLatin1 } from '../src/lib/bytes.ts'
-import { Membership } from '../src/membership/membership.ts'
-import { DEFAULT_MEMBERSHIP_OPTIONS, type MembershipPorts } from '../src/membership/options.ts'
-import { MembershipDisk } from '../src/membership/persistence.ts'
-import type { MemberRecord, MemberView, StoreId } from '../src/membership/view.ts'
 import type { Clock } from '../src/ports/clock.ts'
 import type { Random } from '../src/ports/random.ts'
+import { Membership } from '../src/protocols/membership/membership.ts'
+import { DEFAULT_MEMBERSHIP_OPTIONS, type MembershipPorts } from '../src/protocols/membership/options.ts'
+import { MembershipDisk } from '../src/protocols/membership/persistence.ts'
+import type { MemberRecord, MemberView, StoreId } from '../src/protocols/membership/view.ts'
 
 type MembershipStore = MembershipPorts['store']
 

@@ -3,7 +3,7 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { pathToFileURL } from 'node:url'
 import type { createNode as create, Run } from '../src/index.ts'
-import type { Guarantee } from '../src/task/policy.ts'
+import type { Guarantee } from '../src/model/task/policy.ts'
 import { PAYLOAD, sleep } from './measure.ts'
 import type { Answer, Fire, Request } from './mesh-nodes.ts'
 

@@ -1,7 +1,7 @@
 /** The balance of a placement, what one join and one leave move beside the least there is, and how long it takes. */
 
+import { Placement, type RingStore } from '../src/engine/mesh/ranges/placement/placement.ts'
 import { hash64Hex } from '../src/lib/hash.ts'
-import { Placement, type RingStore } from '../src/ranges/placement/placement.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 
 const REPLICAS = 3

@@ -4,7 +4,7 @@
  */
 
 import { createNode } from '../src/index.ts'
-import type { Guarantee } from '../src/task/policy.ts'
+import type { Guarantee } from '../src/model/task/policy.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 import { killed } from './failover.ts'
 import { freshDir, PAYLOAD, percentiles, removeDir, sleep } from './measure.ts'

@@ -1,6 +1,6 @@
 /** The timing wheel beside a binary heap: add, cancel half, and take the rest out in order. */
 
-import { TimingWheel } from '../src/timers/timing-wheel.ts'
+import { TimingWheel } from '../src/engine/timers/timing-wheel.ts'
 import type { Benchmark, BenchmarkResult } from './benchmark.ts'
 
 export const wheel: Benchmark = {

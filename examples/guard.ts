@@ -7,8 +7,8 @@ import { once as event } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { DatabaseSync } from 'node:sqlite'
-import { fetchOnce, guardTables, latest, once } from '../src/guard/index.ts'
 import { createNode, type Run } from '../src/index.ts'
+import { fetchOnce, guardTables, latest, once } from '../src/integrations/guard/index.ts'
 
 /** A fake bank that deduplicates payments by Idempotency-Key and drops its first response. */
 const payments = new Set<unknown>()

@@ -15,8 +15,8 @@ import { CommandContext } from '../src/cli/context.ts'
 import { machine } from '../src/cli/machine.ts'
 import { UpReport } from '../src/cli/up/up-report.ts'
 import { CarillonError } from '../src/errors.ts'
-import { parseDuration } from '../src/task/schedule/duration.ts'
-import type { EngineEvent } from '../src/wire/calls.ts'
+import { parseDuration } from '../src/model/task/schedule/duration.ts'
+import type { EngineEvent } from '../src/model/wire/calls.ts'
 import { ExampleNode, type LogEntry } from './example-node.ts'
 
 const SIZE = 3
@@ -237,7 +237,7 @@ for (const [i, address] of addresses.entries()) {
 for (const node of nodes) node.start()
 // A fresh clone has no dashboard build. The nodes serve it as soon as it exists.
 if (http && !existsSync(new URL('../dist/page/index.html', import.meta.url))) {
-  const { buildPage } = await import('../scripts/page.ts')
+  const { buildPage } = await import('../scripts/dashboard.ts')
   await buildPage()
 }
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => void stop())

@@ -4,14 +4,14 @@
  *
  * rolldown puts what the package needs of others into its own files: one for each way in and each thread, and parts that several of them share,
  * or that are loaded when they are needed. Outside stay packages with a binary, and those that users bring. tsc writes the types, a file for each
- * file of the source; the page that nodes serve is one more file: page.ts.
+ * file of the source; the page that nodes serve is one more file: dashboard.ts.
  */
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, globSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative, sep } from 'node:path'
 import { type CodeSplittingGroup, type OutputChunk, type Plugin, rolldown } from 'rolldown'
-import { buildPage } from './page.ts'
+import { buildPage } from './dashboard.ts'
 
 const root = join(import.meta.dirname, '..')
 const dist = join(root, 'dist')
@@ -22,8 +22,18 @@ const { dependencies, peerDependencies, ...about } = JSON.parse(
 
 /** What users import. */
 const ENTRIES = [
-  ...['src/index', 'src/api/http-client', 'src/guard/index', 'src/outbox/index', 'testing/index'],
-  ...['src/frameworks/fastify', 'src/frameworks/nest', 'src/frameworks/shared-node'],
+  ...[
+    'src/index',
+    'src/api/http-client',
+    'src/integrations/guard/index',
+    'src/integrations/outbox/index',
+    'testing/index',
+  ],
+  ...[
+    'src/integrations/frameworks/fastify',
+    'src/integrations/frameworks/nest',
+    'src/integrations/frameworks/shared-node',
+  ],
 ]
 /** What is started as a program or a thread. */
 const PROGRAMS = [

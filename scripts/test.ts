@@ -53,18 +53,19 @@ const longFiles = globSync(`{test,examples}/**/*${LONG}`, { cwd: root, exclude: 
   file => file.replaceAll(sep, '/'),
 )
 /** These take a whole core for minutes, in virtual time or in compilers. Beside them real nodes would miss their leases. */
-const COMPUTING = /^test\/(?:sim|testing|mesh|membership|limits|task|house|pack)\/|^test\/client\/worlds/
+const COMPUTING =
+  /^test\/(?:sim|testing|model|protocols\/membership|engine\/limits|architecture|pack)\/|^test\/engine\/mesh\/(?:[^/]+$|client\/worlds)/
 
 const quickSteps: readonly Step[] = [
   { name: 'types', script: ['node_modules/typescript/bin/tsc', '--noEmit'], limitMinutes: 4 },
   {
     name: "types of the simulator's page",
-    script: ['node_modules/typescript/bin/tsc', '--noEmit', '-p', 'sim/page/browser'],
+    script: ['node_modules/typescript/bin/tsc', '--noEmit', '-p', 'sim/viewer/browser'],
     limitMinutes: 4,
   },
   {
     name: 'types of the page of the nodes',
-    script: ['node_modules/typescript/bin/tsc', '--noEmit', '-p', 'page'],
+    script: ['node_modules/typescript/bin/tsc', '--noEmit', '-p', 'dashboard'],
     limitMinutes: 4,
   },
   {
@@ -129,18 +130,28 @@ const longSteps: readonly Step[] = [
     limitMinutes: 20,
   },
   { name: 'terminal', script: ['test/terminal/main.ts'], limitMinutes: 4, needs: ['tmux'] },
-  { name: 'the page of a run', script: ['test/page/main.ts'], limitMinutes: 2, needs: ['chromium'] },
-  { name: 'the page of the nodes', script: ['test/page/nodes.ts'], limitMinutes: 5, needs: ['chromium'] },
-  { name: 'changes from the page', script: ['test/page/changes.ts'], limitMinutes: 3, needs: ['chromium'] },
+  { name: 'the page of a run', script: ['test/sim/viewer/browser.ts'], limitMinutes: 2, needs: ['chromium'] },
+  {
+    name: 'the page of the nodes',
+    script: ['test/dashboard/nodes.ts'],
+    limitMinutes: 5,
+    needs: ['chromium'],
+  },
+  {
+    name: 'changes from the page',
+    script: ['test/dashboard/changes.ts'],
+    limitMinutes: 3,
+    needs: ['chromium'],
+  },
   {
     name: 'the page without its node',
-    script: ['test/page/outage.ts'],
+    script: ['test/dashboard/outage.ts'],
     limitMinutes: 5,
     needs: ['chromium'],
   },
   {
     name: 'the page of a mesh with a past',
-    script: ['test/page/scenes.ts'],
+    script: ['test/dashboard/scenes.ts'],
     limitMinutes: 4,
     needs: ['chromium'],
   },

@@ -7,11 +7,11 @@
  * although they were acknowledged.
  */
 
+import type { RunView } from '../src/model/task/views.ts'
+import type { CallAnswers, CallRequest, EngineEvent } from '../src/model/wire/calls.ts'
+import { SCHEDULE_STATUS } from '../src/model/wire/frame.ts'
 import type { Random } from '../src/ports/random.ts'
 import type { WorkerChannel } from '../src/ports/worker-channel.ts'
-import type { RunView } from '../src/task/views.ts'
-import type { CallAnswers, CallRequest, EngineEvent } from '../src/wire/calls.ts'
-import { SCHEDULE_STATUS } from '../src/wire/frame.ts'
 import { CallFailed, callBytes, definitionBytes, scheduleBytes } from './frames.ts'
 import type { History, Op, Spec, Story } from './history.ts'
 import { UNSENT } from './history.ts'

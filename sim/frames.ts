@@ -4,12 +4,12 @@
  */
 
 import { ByteReader, ByteWriter } from '../src/lib/bytes.ts'
-import { writeDefinition } from '../src/task/definition.ts'
-import { DEFAULT_POLICY, type Policy } from '../src/task/policy.ts'
-import { withTenant } from '../src/task/policy-text.ts'
-import type { CallRequest, EngineEvent } from '../src/wire/calls.ts'
-import { MESSAGE, SAME_ERROR, SCHEDULE_STATUS, type WireError } from '../src/wire/frame.ts'
-import { type Hello, type RunMessage, readRun } from '../src/wire/worker-protocol.ts'
+import { writeDefinition } from '../src/model/task/definition.ts'
+import { DEFAULT_POLICY, type Policy } from '../src/model/task/policy.ts'
+import { withTenant } from '../src/model/task/policy-text.ts'
+import type { CallRequest, EngineEvent } from '../src/model/wire/calls.ts'
+import { MESSAGE, SAME_ERROR, SCHEDULE_STATUS, type WireError } from '../src/model/wire/frame.ts'
+import { type Hello, type RunMessage, readRun } from '../src/model/wire/worker-protocol.ts'
 import type { Spec } from './history.ts'
 
 /** The error of a call, as the engine gave it. Never thrown, as a stack for each would take time. */

@@ -5,9 +5,9 @@
  * Instants named `at` are on the monotonic clock, which never jumps; those with `wall` in their names are epoch ms.
  */
 
-import type { Policy } from '../src/task/policy.ts'
-import type { Schedule } from '../src/task/schedule/schedule.ts'
-import type { StatusView, TaskView } from '../src/task/views.ts'
+import type { Policy } from '../src/model/task/policy.ts'
+import type { Schedule } from '../src/model/task/schedule/schedule.ts'
+import type { StatusView, TaskView } from '../src/model/task/views.ts'
 import { RunHistory } from './run.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 

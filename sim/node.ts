@@ -3,9 +3,9 @@
  * none of its timers fires and none of its promises settles any more, and its disk loses unsynced data.
  */
 
+import type { EngineOptions } from '../src/engine/config.ts'
+import { Engine } from '../src/engine/engine.ts'
 import { isCarillonError } from '../src/errors.ts'
-import type { EngineOptions } from '../src/node/config.ts'
-import { Engine } from '../src/node/engine.ts'
 import type { Random } from '../src/ports/random.ts'
 import { channelPair } from './channel.ts'
 import type { SimulatedClient } from './client.ts'

@@ -3,11 +3,11 @@
 import type { Random } from '../src/ports/random.ts'
 import { distinctFailures, type Failure, type FailureKind } from './failures.ts'
 import type { Mutant } from './mutants/mutant.ts'
-import type { Recording } from './page/recording.ts'
 import type { StoreHook } from './process.ts'
 import type { SeedResult } from './seeds.ts'
 import { portableStacks } from './stack-traces.ts'
 import { Trace } from './trace.ts'
+import type { Recording } from './viewer/recording.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
 export interface RunOptions {

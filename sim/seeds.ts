@@ -8,9 +8,9 @@ import { invariant } from '../src/errors.ts'
 import type { Options } from './command-line.ts'
 import { type Failure, failureSummary, type SeedFailure } from './failures.ts'
 import { type Job, runJobs } from './jobs.ts'
-import type { Recording } from './page/recording.ts'
-import { type PageParts, pageOf } from './page/write.ts'
 import type { SeedRunner } from './runners.ts'
+import type { Recording } from './viewer/recording.ts'
+import { type PageParts, pageOf } from './viewer/write.ts'
 
 export interface SeedResult {
   readonly seed: number

@@ -4,18 +4,18 @@
  */
 
 import { ByteWriter } from '../src/lib/bytes.ts'
-import { type Random, streamOf } from '../src/ports/random.ts'
-import type { WorkerChannel } from '../src/ports/worker-channel.ts'
-import { callerOf } from '../src/task/derived-ids.ts'
-import { runIdOf } from '../src/task/ids.ts'
-import { DEFAULT_POLICY } from '../src/task/policy.ts'
-import { MESSAGE } from '../src/wire/frame.ts'
+import { callerOf } from '../src/model/task/derived-ids.ts'
+import { runIdOf } from '../src/model/task/ids.ts'
+import { DEFAULT_POLICY } from '../src/model/task/policy.ts'
+import { MESSAGE } from '../src/model/wire/frame.ts'
 import {
   ABORT_REASONS,
   type OutcomeKind,
   type RunMessage,
   writeOutcome,
-} from '../src/wire/worker-protocol.ts'
+} from '../src/model/wire/worker-protocol.ts'
+import { type Random, streamOf } from '../src/ports/random.ts'
+import type { WorkerChannel } from '../src/ports/worker-channel.ts'
 import { definitionBytes, type FrameEvents, readFrame, writeHello } from './frames.ts'
 import type { Attempt, Conduct, Op, Spec, Story } from './history.ts'
 import { QUICK } from './history.ts'

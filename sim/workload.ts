@@ -4,16 +4,16 @@
  * happened; a few ids are `loose`, with overlapping calls.
  */
 
-import type { Random } from '../src/ports/random.ts'
 import {
   DEFAULT_POLICY,
   type Guarantee,
   type MisfirePolicy,
   type Overlap,
   type Policy,
-} from '../src/task/policy.ts'
-import type { RetryPolicy } from '../src/task/retry.ts'
-import type { CronSchedule, Schedule } from '../src/task/schedule/schedule.ts'
+} from '../src/model/task/policy.ts'
+import type { RetryPolicy } from '../src/model/task/retry.ts'
+import type { CronSchedule, Schedule } from '../src/model/task/schedule/schedule.ts'
+import type { Random } from '../src/ports/random.ts'
 import { Arrivals } from './arrivals.ts'
 import type { SimulatedClient } from './client.ts'
 import {

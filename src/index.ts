@@ -82,22 +82,27 @@ export type {
   RetryRunOptions,
   SkipOptions,
 } from './http/common-calls.ts'
-export { type Crontab, type CrontabEntry, type CrontabOptions, parseCrontab } from './task/crontab/parse.ts'
-export type { FreezeProgress, FreezeView, Thawed } from './task/freeze.ts'
-export type { RunHistory, RunsFilter } from './task/options/run-filter.ts'
-export type { Guarantee, Overlap, Policy, Precision, Profile } from './task/policy.ts'
-export type { CalendarView } from './task/schedule/calendars/calendar.ts'
-export type { CalendarOptions } from './task/schedule/calendars/options.ts'
-export type { CalendarReport, CalendarResult } from './task/schedule/calendars/report.ts'
+export {
+  type Crontab,
+  type CrontabEntry,
+  type CrontabOptions,
+  parseCrontab,
+} from './model/task/crontab/parse.ts'
+export type { FreezeProgress, FreezeView, Thawed } from './model/task/freeze.ts'
+export type { RunHistory, RunsFilter } from './model/task/options/run-filter.ts'
+export type { Guarantee, Overlap, Policy, Precision, Profile } from './model/task/policy.ts'
+export type { CalendarView } from './model/task/schedule/calendars/calendar.ts'
+export type { CalendarOptions } from './model/task/schedule/calendars/options.ts'
+export type { CalendarReport, CalendarResult } from './model/task/schedule/calendars/report.ts'
 export {
   type CronOccurrences,
   type EveryOccurrences,
   type OccurrenceSpec,
   occurrences,
   type RruleOccurrences,
-} from './task/schedule/recurrence.ts'
-export type { DstPolicy, Schedule } from './task/schedule/schedule.ts'
-export type { RunEnd, RunState, TaskState } from './task/states.ts'
+} from './model/task/schedule/recurrence.ts'
+export type { DstPolicy, Schedule } from './model/task/schedule/schedule.ts'
+export type { RunEnd, RunState, TaskState } from './model/task/states.ts'
 export type {
   AttemptView,
   BackfillView,
@@ -113,6 +118,6 @@ export type {
   StatusView,
   TaskView,
   Verdict,
-} from './task/views.ts'
-export type { WhenOptions } from './task/when.ts'
-export type { EngineEvent } from './wire/calls.ts'
+} from './model/task/views.ts'
+export type { WhenOptions } from './model/task/when.ts'
+export type { EngineEvent } from './model/wire/calls.ts'

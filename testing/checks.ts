@@ -1,6 +1,6 @@
 /** Checks the options of a test mesh's methods: a mistyped name would be ignored, and a test pass wrongly. */
 
-import { invalid, unknownName } from '../src/task/options/schema.ts'
+import { invalid, unknownName } from '../src/model/task/options/schema.ts'
 
 /** Throws INVALID. */
 export function checkNames(field: string, value: unknown, known: readonly string[]): void {

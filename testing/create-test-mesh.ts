@@ -2,9 +2,9 @@
 
 import { checkHandlers } from '../src/api/node-options.ts'
 import type { Handlers, NoHandlers } from '../src/api/types.ts'
-import { invalid } from '../src/task/options/schema.ts'
-import { instantOf } from '../src/task/options/validate.ts'
-import { PROFILES } from '../src/task/policy.ts'
+import { invalid } from '../src/model/task/options/schema.ts'
+import { instantOf } from '../src/model/task/options/validate.ts'
+import { PROFILES } from '../src/model/task/policy.ts'
 import { checkNames } from './checks.ts'
 import { type MeshSettings, SimulatedTestMesh } from './test-mesh.ts'
 import type { TestMesh, TestMeshOptions } from './types.ts'

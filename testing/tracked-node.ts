@@ -6,9 +6,9 @@
 import type { CalendarCalls } from '../src/api/calendars.ts'
 import type { HandlerOptions } from '../src/api/handlers/define-handler.ts'
 import type { CallOptions, Handler, Node, Task } from '../src/api/types.ts'
-import type { RunHistory, RunsFilter } from '../src/task/options/run-filter.ts'
-import { readCalendar } from '../src/task/schedule/calendars/read.ts'
-import type { EngineEvent } from '../src/wire/calls.ts'
+import type { RunHistory, RunsFilter } from '../src/model/task/options/run-filter.ts'
+import { readCalendar } from '../src/model/task/schedule/calendars/read.ts'
+import type { EngineEvent } from '../src/model/wire/calls.ts'
 
 interface Tracker {
   /** A call is under way. */

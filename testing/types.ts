@@ -6,7 +6,7 @@
 
 import type { CheckReport } from '../src/api/steps/rehearsal.ts'
 import type { Duration, Handlers, Instant, Node, NoHandlers } from '../src/api/types.ts'
-import type { Profile } from '../src/task/policy.ts'
+import type { Profile } from '../src/model/task/policy.ts'
 
 /** Options for `createTestMesh()`. */
 export interface TestMeshOptions<H = NoHandlers> {

@@ -4,7 +4,7 @@
  * that the workload draws: `*` with or without a step, and numbers in the fields for second, minute and hour.
  */
 
-import type { CronSchedule, EverySchedule } from '../../src/task/schedule/schedule.ts'
+import type { CronSchedule, EverySchedule } from '../../src/model/task/schedule/schedule.ts'
 
 const MINUTE_MS = 60_000
 const QUARTER_MS = 15 * MINUTE_MS

@@ -3,7 +3,7 @@
  * for misfires and overlaps.
  */
 
-import type { Schedule } from '../../src/task/schedule/schedule.ts'
+import type { Schedule } from '../../src/model/task/schedule/schedule.ts'
 import type { Attempt, History, Story } from '../history.ts'
 import { instantsOf } from './calendar.ts'
 import type { Checker } from './checker.ts'

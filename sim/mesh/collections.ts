@@ -7,7 +7,7 @@
 import { Session } from 'node:inspector'
 import { Deque } from '../../src/lib/deque.ts'
 import { ChurnMap } from '../../src/lib/fast-maps.ts'
-import { Run, TaskRecord } from '../../src/task/record.ts'
+import { Run, TaskRecord } from '../../src/model/task/record.ts'
 
 /** Entries by `Class.#field`, of all instances of the class together. */
 export type Collections = ReadonlyMap<string, number>

@@ -3,8 +3,8 @@
  * instant is on the monotonic clock.
  */
 
-import type { RefusalCode } from '../../src/membership/messages.ts'
-import type { MemberState, MemberView, StoreId } from '../../src/membership/view.ts'
+import type { RefusalCode } from '../../src/protocols/membership/messages.ts'
+import type { MemberState, MemberView, StoreId } from '../../src/protocols/membership/view.ts'
 import { RunHistory } from '../run.ts'
 import type { TaskHistory } from './tasks/task-history.ts'
 

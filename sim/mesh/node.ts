@@ -1,6 +1,6 @@
 /** A node for the faults of a mesh: a machine with a disk, and the process that may run on it. */
 
-import type { StoreId } from '../../src/membership/view.ts'
+import type { StoreId } from '../../src/protocols/membership/view.ts'
 import type { SimulatedHost } from '../network/host.ts'
 import type { OldRule } from './old-rules.ts'
 

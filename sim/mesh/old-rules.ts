@@ -3,7 +3,7 @@
  * earlier and after the later of the two days they are right; in between they are off by that change.
  */
 
-import { type ZoneRules, zoneOf } from '../../src/task/schedule/zone.ts'
+import { type ZoneRules, zoneOf } from '../../src/model/task/schedule/zone.ts'
 import { offsetOf } from '../checkers/calendar.ts'
 import type { Night } from './tasks/calendar-draws.ts'
 

@@ -1,6 +1,6 @@
 /** The past runs of the whole mesh, as a user gets them from one node. */
 
-import type { Explanation, RunView } from '../../src/task/views.ts'
+import type { Explanation, RunView } from '../../src/model/task/views.ts'
 import type { SimulatedProcess } from '../process.ts'
 import { EngineLink, type TaskNode } from './tasks/engine-link.ts'
 

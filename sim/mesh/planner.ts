@@ -8,8 +8,8 @@
  * all stores that should have them: then nothing may be lost.
  */
 
-import { quorumOf, type TimingProfile } from '../../src/membership/timings.ts'
 import type { Random } from '../../src/ports/random.ts'
+import { quorumOf, type TimingProfile } from '../../src/protocols/membership/timings.ts'
 import { LAN, type LinkConditions, WAN } from '../network/link.ts'
 import { below, SeededRandom } from '../seeded-random.ts'
 import { type MeshFault, type Strike, shuffled } from './faults/fault.ts'

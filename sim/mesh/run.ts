@@ -1,9 +1,9 @@
 /** Runs a mesh and judges it: the run follows from the options alone, and the checkers read its history. */
 
-import { recordMesh } from '../page/mesh-recording.ts'
 import { RandomStreams } from '../random-streams.ts'
 import { type RunOptions, runWorld } from '../run.ts'
 import type { SeedResult } from '../seeds.ts'
+import { recordMesh } from '../viewer/mesh-recording.ts'
 import { LOOP_EVERY, VirtualClock } from '../virtual-clock.ts'
 import { meshCheckers } from './checkers/index.ts'
 import { MeshHistory } from './history.ts'

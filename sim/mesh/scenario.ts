@@ -5,8 +5,8 @@
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { type Schema, Type } from '../../src/lib/json-schema.ts'
-import type { TimingProfile } from '../../src/membership/timings.ts'
-import { checkerOf } from '../../src/task/options/schema.ts'
+import { checkerOf } from '../../src/model/task/options/schema.ts'
+import type { TimingProfile } from '../../src/protocols/membership/timings.ts'
 import type { Strike } from './faults/fault.ts'
 import { MESH_FAULTS, TASK_FAULTS } from './faults/index.ts'
 import { CONDITIONS, type MeshPlan, type NodePlan, RESERVE } from './planner.ts'

@@ -24,7 +24,7 @@ const CATCH_UP_MS_MAX = 15_000
 const CUSTODY_MS_MAX = 45_000
 /** Runs that are asked about at the end. */
 const EXPLAINED_MAX = 40
-/** Runs that begin one at a time after a crash have all begun within this (src/runs/quarantine.ts). */
+/** Runs that begin one at a time after a crash have all begun within this (src/engine/runs/quarantine.ts). */
 const BACKLOG_MS_MAX = 63_000
 /** Tasks that are due at the end are run within this. */
 const TAIL_MS = 32_000

@@ -3,11 +3,11 @@
  * one view within a bound, and to rest; then they stop in an orderly way. run.ts has it judged.
  */
 
-import { DEFAULT_MEMBERSHIP_OPTIONS } from '../../src/membership/options.ts'
-import { suspicionMsMax, suspicionMsMin, TIMINGS } from '../../src/membership/timings.ts'
-import { badness, type MemberView } from '../../src/membership/view.ts'
-import type { MeshOptions } from '../../src/node/mesh.ts'
+import type { MeshOptions } from '../../src/engine/mesh/mesh.ts'
 import { streamOf } from '../../src/ports/random.ts'
+import { DEFAULT_MEMBERSHIP_OPTIONS } from '../../src/protocols/membership/options.ts'
+import { suspicionMsMax, suspicionMsMin, TIMINGS } from '../../src/protocols/membership/timings.ts'
+import { badness, type MemberView } from '../../src/protocols/membership/view.ts'
 import { SimulatedSwitch } from '../network/switch.ts'
 import type { StoreHook } from '../process.ts'
 import type { SeededRandom } from '../seeded-random.ts'

@@ -1,7 +1,7 @@
 /** The checkers: they see the clients' history, what handlers did, and the final states, and nothing else. */
 
-import { parseRunId } from '../../src/task/ids.ts'
-import { hasEnded } from '../../src/task/merge.ts'
+import { parseRunId } from '../../src/model/task/ids.ts'
+import { hasEnded } from '../../src/model/task/merge.ts'
 import type { Completion, Op, Start } from './history.ts'
 import type { Mix, World } from './world.ts'
 

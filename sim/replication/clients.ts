@@ -1,7 +1,7 @@
 /** Callers: each makes a request once, and repeats the same bytes, at any store, until it has an answer. */
 
 import { ByteWriter } from '../../src/lib/bytes.ts'
-import { writeDefinition } from '../../src/task/definition.ts'
+import { writeDefinition } from '../../src/model/task/definition.ts'
 import type { Reply, Request } from './engine.ts'
 import type { Op, OpKind } from './history.ts'
 import type { World } from './world.ts'

@@ -1,6 +1,6 @@
 /** A journal as a disk has it: synced entries survive a crash, and a random part of the others. */
 
-import type { RangeState } from '../../src/replication/replica-host.ts'
+import type { RangeState } from '../../src/protocols/replication/replica-host.ts'
 import type { Agenda } from './agenda.ts'
 
 export type Entry =

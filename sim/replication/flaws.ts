@@ -1,7 +1,7 @@
 /** Known bugs in the rest of the engine, set by the hunt for mutants only. */
 
-import type { mergeRecords } from '../../src/task/merge.ts'
-import type { TaskRecord } from '../../src/task/record.ts'
+import type { mergeRecords } from '../../src/model/task/merge.ts'
+import type { TaskRecord } from '../../src/model/task/record.ts'
 import type { Records } from './records.ts'
 
 export interface Flaws {

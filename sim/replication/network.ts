@@ -1,6 +1,6 @@
 /** Links between stores: late, lossy, doubled, out of order, and cut, each direction for itself. */
 
-import type { ReplicationMessage } from '../../src/replication/messages.ts'
+import type { ReplicationMessage } from '../../src/protocols/replication/messages.ts'
 import type { World } from './world.ts'
 
 export class LossyNetwork {

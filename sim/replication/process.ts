@@ -1,8 +1,10 @@
 /** One start of a store: hosts the real replication over a simulated disk and network. */
 
 import { invariant } from '../../src/errors.ts'
-import { type ChangeBatch, changesOf } from '../../src/replication/change-batch.ts'
-import type { ReplicationMessage } from '../../src/replication/messages.ts'
+import { hasEnded } from '../../src/model/task/merge.ts'
+import { NEVER, type TaskRecord } from '../../src/model/task/record.ts'
+import { type ChangeBatch, changesOf } from '../../src/protocols/replication/change-batch.ts'
+import type { ReplicationMessage } from '../../src/protocols/replication/messages.ts'
 import type {
   FollowUp,
   FollowUpHost,
@@ -10,11 +12,9 @@ import type {
   RecordHead,
   ReplicaHost,
   ReplicaRecords,
-} from '../../src/replication/replica-host.ts'
-import { Replication } from '../../src/replication/replication.ts'
-import type { VersionVector } from '../../src/replication/version-vector.ts'
-import { hasEnded } from '../../src/task/merge.ts'
-import { NEVER, type TaskRecord } from '../../src/task/record.ts'
+} from '../../src/protocols/replication/replica-host.ts'
+import { Replication } from '../../src/protocols/replication/replication.ts'
+import type { VersionVector } from '../../src/protocols/replication/version-vector.ts'
 import { Commits, type Disk, type Entry, statesOf } from './disk.ts'
 import { Engine } from './engine.ts'
 import { Reads } from './reads.ts'

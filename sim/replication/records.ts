@@ -1,13 +1,13 @@
-/** The records of one process, made from its journal by the rules of src/task. */
+/** The records of one process, made from its journal by the rules of src/model/task. */
 
+import { decodeSnapshot, encodeSnapshot, headOf } from '../../src/engine/store/record-codec.ts'
 import { ByteReader, ByteWriter } from '../../src/lib/bytes.ts'
 import { rangeOf } from '../../src/lib/hash.ts'
-import type { RecordHead } from '../../src/replication/replica-host.ts'
-import { decodeSnapshot, encodeSnapshot, headOf } from '../../src/store/record-codec.ts'
-import { type Change, readChange } from '../../src/task/change.ts'
-import { applyChange, mergeRecords } from '../../src/task/merge.ts'
-import { Run, type TaskRecord } from '../../src/task/record.ts'
-import type { Actors, Dot } from '../../src/task/versions.ts'
+import { type Change, readChange } from '../../src/model/task/change.ts'
+import { applyChange, mergeRecords } from '../../src/model/task/merge.ts'
+import { Run, type TaskRecord } from '../../src/model/task/record.ts'
+import type { Actors, Dot } from '../../src/model/task/versions.ts'
+import type { RecordHead } from '../../src/protocols/replication/replica-host.ts'
 import type { Entry } from './disk.ts'
 import type { Flaws } from './flaws.ts'
 

@@ -1,7 +1,7 @@
 /** Membership as an oracle: each store has a table of member records, which is merged with others', and places ranges by it. */
 
 import { hash32 } from '../../src/lib/hash.ts'
-import type { ReplicationView } from '../../src/replication/replica-host.ts'
+import type { ReplicationView } from '../../src/protocols/replication/replica-host.ts'
 
 interface Member {
   readonly store: string

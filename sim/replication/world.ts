@@ -1,9 +1,9 @@
 /** Some stores, some ranges, clients and faults: one seed, one history. */
 
 import { rangeOf } from '../../src/lib/hash.ts'
-import type { ReplicationMessage } from '../../src/replication/messages.ts'
-import { REPLICATION_DEFAULTS, type ReplicationOptions } from '../../src/replication/options.ts'
-import { Actors } from '../../src/task/versions.ts'
+import { Actors } from '../../src/model/task/versions.ts'
+import type { ReplicationMessage } from '../../src/protocols/replication/messages.ts'
+import { REPLICATION_DEFAULTS, type ReplicationOptions } from '../../src/protocols/replication/options.ts'
 import { SeededRandom } from '../seeded-random.ts'
 import { Agenda } from './agenda.ts'
 import { check } from './checkers.ts'

@@ -6,13 +6,13 @@ import { code, commentText, page, sentence, table } from './markdown.ts'
 
 const UNIONS = [
   {
-    file: join(import.meta.dirname, '../../src/wire/events.ts'),
+    file: join(import.meta.dirname, '../../src/model/wire/events.ts'),
     name: 'MeshEvent',
     heading: 'Mesh events: `node.watch()`',
     text: '`node.watch()`, `carillon watch` and `GET /v1/events` report these events from every node in the mesh.',
   },
   {
-    file: join(import.meta.dirname, '../../src/wire/calls.ts'),
+    file: join(import.meta.dirname, '../../src/model/wire/calls.ts'),
     name: 'EngineEvent',
     heading: 'Local events: `node.on()`',
     text: '`node.on(type, listener)` reports these events for one node only.',

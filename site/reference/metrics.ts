@@ -1,9 +1,9 @@
 /** The metrics reference, collected from a sample node state in which every metric has a value. */
 
-import { ofProcess } from '../../src/adapters/monitor/monitor.ts'
-import { RunTotals } from '../../src/events/events.ts'
-import { type Metric, metricsOf } from '../../src/node/metrics.ts'
-import type { StatusView } from '../../src/task/views.ts'
+import { ofProcess } from '../../src/adapters/monitoring/monitor.ts'
+import { RunTotals } from '../../src/engine/events/events.ts'
+import { type Metric, metricsOf } from '../../src/engine/metrics.ts'
+import type { StatusView } from '../../src/model/task/views.ts'
 import { code, page, sentence } from './markdown.ts'
 
 const INTRODUCTION = `A node started with the \`monitor\` option serves these metrics at \`/metrics\`. See [Monitoring](../operations/monitoring.md) for the setup.

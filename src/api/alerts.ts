@@ -1,7 +1,13 @@
 /** Alerts, as users set them: shared settings of the whole mesh. */
 
-import type { Alert, AlertMessage } from '../alerts/alert.ts'
-import { type AlertOptions, type AlertView, alertOf, alertView, checkAlertName } from '../alerts/options.ts'
+import type { Alert, AlertMessage } from '../engine/alerts/alert.ts'
+import {
+  type AlertOptions,
+  type AlertView,
+  alertOf,
+  alertView,
+  checkAlertName,
+} from '../engine/alerts/options.ts'
 import { CarillonError } from '../errors.ts'
 import type { SharedSettings } from './settings.ts'
 import type { Alerts, CallOptions } from './types.ts'

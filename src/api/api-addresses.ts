@@ -8,7 +8,7 @@
 
 import type { MemberApis } from '../http/access.ts'
 import type { MemberApi } from '../http/schemas/shared.ts'
-import type { RingView, StatusView } from '../task/views.ts'
+import type { RingView, StatusView } from '../model/task/views.ts'
 import { tokenHash } from './access-keys.ts'
 import { type SharedSettings, SingleFlight } from './settings.ts'
 import type { CallOptions } from './types.ts'

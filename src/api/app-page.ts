@@ -2,7 +2,7 @@
 
 import type { MountedApi, MountOptions } from '../http/mounted.ts'
 import { type Fields, Type } from '../lib/json-schema.ts'
-import { checkerOf, invalid, object } from '../task/options/schema.ts'
+import { checkerOf, invalid, object } from '../model/task/options/schema.ts'
 import { apiTokenIn } from './environment.ts'
 import { TOKEN } from './options.ts'
 import type { DashboardHandler, DashboardOptions } from './types.ts'

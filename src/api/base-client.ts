@@ -1,6 +1,7 @@
 /** The common part of nodes and clients: the calls of users, sent over the link to the engine's thread. */
 
 import type { Worker as Thread } from 'node:worker_threads'
+import { TaskOrder } from '../engine/requests/call-order.ts'
 import { CarillonError, isCarillonError } from '../errors.ts'
 import type {
   BackfillOptions,
@@ -14,38 +15,35 @@ import { checkedFreeze, untilStill } from '../http/freeze.ts'
 import { changedPayload, retryPlanOf, runToRetry } from '../http/retry.ts'
 import { checkedFilter } from '../http/route.ts'
 import type { ScheduledBody } from '../http/schemas/shared.ts'
-import type { Random } from '../ports/random.ts'
-import type { WorkerChannel } from '../ports/worker-channel.ts'
-import { TaskOrder } from '../requests/call-order.ts'
-import type { DefinitionInput } from '../task/definition.ts'
-import { idOfKey, idsOfKey } from '../task/derived-ids.ts'
-import type { FreezeProgress, FreezeView, Thawed } from '../task/freeze.ts'
-import { parseRunId } from '../task/ids.ts'
-import { PAYLOAD_BYTES_MAX } from '../task/json-value.ts'
-import type { HandlerLimit } from '../task/limits.ts'
-import { exportedTask } from '../task/options/export.ts'
-import { checkStepName, messageText } from '../task/options/invalid-input.ts'
-import type { CommandOptions, Instant, TaskOptions } from '../task/options/options.ts'
+import type { DefinitionInput } from '../model/task/definition.ts'
+import { idOfKey, idsOfKey } from '../model/task/derived-ids.ts'
+import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
+import { parseRunId } from '../model/task/ids.ts'
+import { PAYLOAD_BYTES_MAX } from '../model/task/json-value.ts'
+import type { HandlerLimit } from '../model/task/limits.ts'
+import { exportedTask } from '../model/task/options/export.ts'
+import { checkStepName, messageText } from '../model/task/options/invalid-input.ts'
+import type { CommandOptions, Instant, TaskOptions } from '../model/task/options/options.ts'
 import {
   type HistorySource,
   PagedHistory,
   pages,
   type RunHistory,
   type RunsFilter,
-} from '../task/options/run-filter.ts'
+} from '../model/task/options/run-filter.ts'
 import {
   checkBackfillShape,
   checkFilterShape,
   checkRunsFilterShape,
   invalid,
-} from '../task/options/schema.ts'
-import { checkId, checkName, type TaskDefaults } from '../task/options/validate.ts'
-import type { Profile } from '../task/policy.ts'
-import type { Origin } from '../task/policy-text.ts'
-import { parseDuration } from '../task/schedule/duration.ts'
-import { readInstant, readPastInstant } from '../task/schedule/instant.ts'
-import { type OccurrenceSpec, occurrences } from '../task/schedule/recurrence.ts'
-import { checkZone } from '../task/schedule/zone.ts'
+} from '../model/task/options/schema.ts'
+import { checkId, checkName, type TaskDefaults } from '../model/task/options/validate.ts'
+import type { Profile } from '../model/task/policy.ts'
+import type { Origin } from '../model/task/policy-text.ts'
+import { parseDuration } from '../model/task/schedule/duration.ts'
+import { readInstant, readPastInstant } from '../model/task/schedule/instant.ts'
+import { type OccurrenceSpec, occurrences } from '../model/task/schedule/recurrence.ts'
+import { checkZone } from '../model/task/schedule/zone.ts'
 import type {
   BackfillView,
   DrainView,
@@ -56,8 +54,8 @@ import type {
   Skipped,
   StatusView,
   TaskView,
-} from '../task/views.ts'
-import type { BackupCut, BackupPage, BackupRead, Inbox } from '../wire/backup.ts'
+} from '../model/task/views.ts'
+import type { BackupCut, BackupPage, BackupRead, Inbox } from '../model/wire/backup.ts'
 import {
   CALLS,
   type CallAnswers,
@@ -67,9 +65,11 @@ import {
   type ForgottenStore,
   type MethodOf,
   type TaskFilter,
-} from '../wire/calls.ts'
-import type { MeshEvent } from '../wire/events.ts'
-import type { CopiedRuns } from '../wire/history.ts'
+} from '../model/wire/calls.ts'
+import type { MeshEvent } from '../model/wire/events.ts'
+import type { CopiedRuns } from '../model/wire/history.ts'
+import type { Random } from '../ports/random.ts'
+import type { WorkerChannel } from '../ports/worker-channel.ts'
 import { CalendarCalls } from './calendars.ts'
 import { checkSignal, graceOf, optionsOf } from './call-options.ts'
 import { EngineCalls } from './calls.ts'

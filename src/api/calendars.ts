@@ -2,15 +2,15 @@
 
 import { CarillonError } from '../errors.ts'
 import type { Calendars, CallOptions, TasksFilter } from '../http/common-calls.ts'
-import { invalid } from '../task/options/invalid-input.ts'
-import { type Calendar, type CalendarView, calendarView } from '../task/schedule/calendars/calendar.ts'
-import { CALENDAR_NAME, CALENDAR_NAME_TEXT } from '../task/schedule/calendars/names.ts'
-import type { CalendarOptions } from '../task/schedule/calendars/options.ts'
-import type { ReadCalendar } from '../task/schedule/calendars/read.ts'
-import type { CalendarResult } from '../task/schedule/calendars/report.ts'
-import { calendarsOf } from '../task/schedule/schedule.ts'
-import { TASK_ENDS } from '../task/states.ts'
-import type { TaskView } from '../task/views.ts'
+import { invalid } from '../model/task/options/invalid-input.ts'
+import { type Calendar, type CalendarView, calendarView } from '../model/task/schedule/calendars/calendar.ts'
+import { CALENDAR_NAME, CALENDAR_NAME_TEXT } from '../model/task/schedule/calendars/names.ts'
+import type { CalendarOptions } from '../model/task/schedule/calendars/options.ts'
+import type { ReadCalendar } from '../model/task/schedule/calendars/read.ts'
+import type { CalendarResult } from '../model/task/schedule/calendars/report.ts'
+import { calendarsOf } from '../model/task/schedule/schedule.ts'
+import { TASK_ENDS } from '../model/task/states.ts'
+import type { TaskView } from '../model/task/views.ts'
 import type { SharedSettings } from './settings.ts'
 
 interface CalendarCallsParts {
@@ -39,7 +39,7 @@ export class CalendarCalls implements Calendars {
   }
 
   async set(name: string, calendar: CalendarOptions, options?: CallOptions): Promise<CalendarResult> {
-    const { readCalendar } = await import('../task/schedule/calendars/read.ts')
+    const { readCalendar } = await import('../model/task/schedule/calendars/read.ts')
     return this.keep(name, readCalendar(calendar, this.now()), options)
   }
 
@@ -58,7 +58,7 @@ export class CalendarCalls implements Calendars {
     return { ...calendarView(name, value), ...(report !== undefined && { report }) }
   }
 
-  /** A task that is made meanwhile waits until the calendar is there again (runs/exceptions.ts). */
+  /** A task that is made meanwhile waits until the calendar is there again (engine/runs/exceptions.ts). */
   async remove(name: string, options?: CallOptions): Promise<boolean> {
     const { settings, tasks } = this.#parts
     checkCalendarName(name)

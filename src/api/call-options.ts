@@ -3,8 +3,8 @@
  * signal or the handler. If it were ignored, its user would notice too late.
  */
 
-import { invalid, unknownNames } from '../task/options/invalid-input.ts'
-import { TASK_SCHEMA } from '../task/options/options.ts'
+import { invalid, unknownNames } from '../model/task/options/invalid-input.ts'
+import { TASK_SCHEMA } from '../model/task/options/options.ts'
 
 const NONE = Object.freeze({})
 

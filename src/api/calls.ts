@@ -9,9 +9,8 @@ import { CarillonError, located } from '../errors.ts'
 import { type ByteReader, ByteWriter, hexOf } from '../lib/bytes.ts'
 import { rangeOf } from '../lib/hash.ts'
 import { IdGenerator } from '../lib/id-generator.ts'
-import type { Random } from '../ports/random.ts'
-import { CALLER_BYTES, type DefinitionInput, writeDefinition } from '../task/definition.ts'
-import { isAt, parseRunId } from '../task/ids.ts'
+import { CALLER_BYTES, type DefinitionInput, writeDefinition } from '../model/task/definition.ts'
+import { isAt, parseRunId } from '../model/task/ids.ts'
 import {
   CALLS,
   type CallAnswers,
@@ -21,7 +20,7 @@ import {
   type EngineEvent,
   type Method,
   type MethodOf,
-} from '../wire/calls.ts'
+} from '../model/wire/calls.ts'
 import {
   JSON_BYTES_MAX,
   MESSAGE,
@@ -30,7 +29,8 @@ import {
   readScheduled,
   rebuiltError,
   type ScheduleStatus,
-} from '../wire/frame.ts'
+} from '../model/wire/frame.ts'
+import type { Random } from '../ports/random.ts'
 import type { EngineLink, LinkUser } from './engine-link.ts'
 import { Repeats } from './request-ids.ts'
 
@@ -117,7 +117,7 @@ export class EngineCalls implements LinkUser {
 
   /**
    * A new id that sorts by time, and is unique without asking any node. Ids of one turn share ranges, in groups; `isSingle`:
-   * in a range that this engine owns; `place`: in that one (task/ids.ts).
+   * in a range that this engine owns; `place`: in that one (model/task/ids.ts).
    */
   mintId(isSingle = false, place?: number): string {
     if (place !== undefined) return this.#ids.nextAt(place, id => isAt(place, id))

@@ -1,13 +1,13 @@
 /**
  * Event feed: the events of the whole mesh for all who watch them in this thread, a program's loops as well as the clients of the HTTP API.
  * They share one question to the engine, which is open while somebody watches. What is missing shows in the numbers of the events
- * (wire/events.ts), and becomes a gap.
+ * (model/wire/events.ts), and becomes a gap.
  */
 
 import { CarillonError, isCarillonError } from '../errors.ts'
 import { CorruptBytes } from '../lib/bytes.ts'
 import { sleep } from '../lib/try-again.ts'
-import type { CallAnswers, CallRequest } from '../wire/calls.ts'
+import type { CallAnswers, CallRequest } from '../model/wire/calls.ts'
 import {
   type EventBatch,
   type EventFilter,
@@ -16,7 +16,7 @@ import {
   readBatch,
   topicsOf,
   WATCHED_TOPICS_MAX,
-} from '../wire/events.ts'
+} from '../model/wire/events.ts'
 import type { WorkerClock } from './workers/worker.ts'
 
 interface EventFeedParts {

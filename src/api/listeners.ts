@@ -1,6 +1,6 @@
 /** The listeners of a node or a client. */
 
-import type { EngineEvent } from '../wire/calls.ts'
+import type { EngineEvent } from '../model/wire/calls.ts'
 import type { ClientEvents, NodeEvents } from './types.ts'
 
 export const NODE_EVENTS: Readonly<Record<keyof NodeEvents, true>> = {

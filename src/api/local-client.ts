@@ -3,7 +3,7 @@
 import { workerName } from '../adapters/system/process-identity.ts'
 import { SystemClock } from '../adapters/system/system-clock.ts'
 import { SystemRandom } from '../adapters/system/system-random.ts'
-import { invalid } from '../task/options/schema.ts'
+import { invalid } from '../model/task/options/schema.ts'
 import { AlertCalls } from './alerts.ts'
 import { BaseClient, type BaseClientOptions, type BaseClientParts } from './base-client.ts'
 import { checkSignal } from './call-options.ts'

@@ -5,11 +5,20 @@
 
 import { type Fields, Type } from '../lib/json-schema.ts'
 import { NODE_NAME } from '../lib/text.ts'
-import { clientOptionFor, nodeOptionFor } from '../task/options/hints.ts'
-import type { Duration } from '../task/options/options.ts'
-import { checkerOf, DURATION, FLAG, integer, LABEL, object, oneOf, text } from '../task/options/schema.ts'
-import type { Profile } from '../task/policy.ts'
-import { LABELS_MAX } from '../task/policy-text.ts'
+import { clientOptionFor, nodeOptionFor } from '../model/task/options/hints.ts'
+import type { Duration } from '../model/task/options/options.ts'
+import {
+  checkerOf,
+  DURATION,
+  FLAG,
+  integer,
+  LABEL,
+  object,
+  oneOf,
+  text,
+} from '../model/task/options/schema.ts'
+import type { Profile } from '../model/task/policy.ts'
+import { LABELS_MAX } from '../model/task/policy-text.ts'
 import type { Handlers, NamedLimits } from './types.ts'
 
 /** Options for `createNode()`. */

@@ -14,8 +14,8 @@
 
 import { CarillonError, isCarillonError } from '../errors.ts'
 import { waitUntil } from '../lib/try-again.ts'
+import type { CallAnswers } from '../model/wire/calls.ts'
 import type { Clock } from '../ports/clock.ts'
-import type { CallAnswers } from '../wire/calls.ts'
 
 interface ReadyWaitOptions {
   /** There is no mesh to wait for. */

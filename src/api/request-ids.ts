@@ -10,11 +10,11 @@
 
 import { createHash } from 'node:crypto'
 import { type CarillonError, isCarillonError } from '../errors.ts'
-import { CALLER_BYTES, type DefinitionInput } from '../task/definition.ts'
-import { hashText } from '../task/derived-ids.ts'
-import { idAt, placeOfId } from '../task/ids.ts'
-import { invalid } from '../task/options/invalid-input.ts'
-import type { ChangeRequest } from '../wire/calls.ts'
+import { CALLER_BYTES, type DefinitionInput } from '../model/task/definition.ts'
+import { hashText } from '../model/task/derived-ids.ts'
+import { idAt, placeOfId } from '../model/task/ids.ts'
+import { invalid } from '../model/task/options/invalid-input.ts'
+import type { ChangeRequest } from '../model/wire/calls.ts'
 import { optionsOf } from './call-options.ts'
 import type { ChangeOptions } from './types.ts'
 

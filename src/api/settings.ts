@@ -1,6 +1,6 @@
 /**
  * Shared settings, as the user's thread has them: entries by their names, the same on every node and client of the mesh, kept and
- * replicated like tasks. wire/settings.ts says which settings there are, and what two changes at once make of one.
+ * replicated like tasks. model/wire/settings.ts says which settings there are, and what two changes at once make of one.
  *
  *     const keys = await client.settings.read('access-keys')                           // Map of name -> { value, version }
  *     await client.settings.change('access-keys', 'ci', { role: 'reader' }, null)       // null: there must be none of that name yet
@@ -15,9 +15,9 @@
 
 import { isCarillonError } from '../errors.ts'
 import { sleep } from '../lib/try-again.ts'
-import { hashText } from '../task/derived-ids.ts'
-import { jsonText } from '../task/json-value.ts'
-import { invalid } from '../task/options/schema.ts'
+import { hashText } from '../model/task/derived-ids.ts'
+import { jsonText } from '../model/task/json-value.ts'
+import { invalid } from '../model/task/options/schema.ts'
 import {
   entriesOf,
   isEntryName,
@@ -25,7 +25,7 @@ import {
   type SettingEntry,
   type SettingName,
   settingId,
-} from '../wire/settings.ts'
+} from '../model/wire/settings.ts'
 import type { EngineCalls } from './calls.ts'
 import { callListener } from './listeners.ts'
 import type { CallOptions } from './types.ts'

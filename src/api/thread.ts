@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { extname } from 'node:path'
 import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker as Thread } from 'node:worker_threads'
-import type { OpenMonitor } from '../adapters/monitor/monitor.ts'
+import type { OpenMonitor } from '../adapters/monitoring/monitor.ts'
 import { DATABASE } from '../adapters/network/addresses.ts'
 import { REAL_TIME } from '../adapters/system/real-time.ts'
 import { MessagePortChannel } from '../adapters/threads/channels.ts'
@@ -16,8 +16,8 @@ import type { AttachRequest, PoolAnswer, PoolRequest, SaveRequest } from '../ada
 import { CarillonError } from '../errors.ts'
 import { printable } from '../lib/text.ts'
 import { tryAgain } from '../lib/try-again.ts'
+import { rebuiltError } from '../model/wire/frame.ts'
 import type { WorkerChannel } from '../ports/worker-channel.ts'
-import { rebuiltError } from '../wire/frame.ts'
 
 /** By the file that a thread runs. */
 interface ThreadData {

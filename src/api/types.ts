@@ -5,11 +5,11 @@
 
 import type { Alerts, CallOptions, ChangeOptions, CommonCalls, RecoverOptions } from '../http/common-calls.ts'
 import type { Role } from '../http/contract.ts'
-import type { LimitOptions } from '../task/limits.ts'
-import type { CommandOptions } from '../task/options/options.ts'
-import type { OccurrenceSpec } from '../task/schedule/recurrence.ts'
-import type { DrainView } from '../task/views.ts'
-import type { EngineEvent } from '../wire/calls.ts'
+import type { LimitOptions } from '../model/task/limits.ts'
+import type { CommandOptions } from '../model/task/options/options.ts'
+import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
+import type { DrainView } from '../model/task/views.ts'
+import type { EngineEvent } from '../model/wire/calls.ts'
 import type { AnyHandlerOptions, HandlerOptions } from './handlers/define-handler.ts'
 import type { GivenTask, GivenTasks, MessageFor, ResultOf } from './handlers/handler-types.ts'
 import type { ContainerOptions, HandlerAtOptions } from './handlers/place-options.ts'
@@ -24,7 +24,7 @@ export type {
   TokenOptions,
   WatchFilter,
 } from '../http/common-calls.ts'
-export type { LimitOptions } from '../task/limits.ts'
+export type { LimitOptions } from '../model/task/limits.ts'
 export type {
   CommandOptions,
   DebounceOptions,
@@ -34,8 +34,8 @@ export type {
   MisfireOptions,
   RetryOptions,
   TaskOptions,
-} from '../task/options/options.ts'
-export type { EventType, MeshEvent } from '../wire/events.ts'
+} from '../model/task/options/options.ts'
+export type { EventType, MeshEvent } from '../model/wire/events.ts'
 export type { Register, TaskFor } from './handlers/handler-types.ts'
 
 /**

@@ -6,10 +6,10 @@
 import { isDeepStrictEqual } from 'node:util'
 import { isOfOneCaller, rangePartOf } from '../lib/id-generator.ts'
 import { nodeNamer, printable } from '../lib/text.ts'
-import { heldAdvice } from '../task/held.ts'
-import { CopiesWatch } from '../task/missing-copies.ts'
-import type { StatusView, TaskView } from '../task/views.ts'
-import type { CallAnswers, EngineEvent } from '../wire/calls.ts'
+import { heldAdvice } from '../model/task/held.ts'
+import { CopiesWatch } from '../model/task/missing-copies.ts'
+import type { StatusView, TaskView } from '../model/task/views.ts'
+import type { CallAnswers, EngineEvent } from '../model/wire/calls.ts'
 
 /** Takes one line, without its end. */
 export type Log = (line: string) => void

@@ -2,7 +2,7 @@
 
 import { isCarillonError } from '../errors.ts'
 import { readJson } from '../lib/json.ts'
-import { parseDuration } from '../task/schedule/duration.ts'
+import { parseDuration } from '../model/task/schedule/duration.ts'
 
 export const EXIT = { done: 0, failed: 1, usage: 2, unreachable: 3 } as const
 

@@ -1,7 +1,11 @@
 /** Prints which events of a file went into a calendar, and which were left out. */
 
 import { printable } from '../lib/text.ts'
-import { type CalendarReport, type EventGroup, REASON_TEXTS } from '../task/schedule/calendars/report.ts'
+import {
+  type CalendarReport,
+  type EventGroup,
+  REASON_TEXTS,
+} from '../model/task/schedule/calendars/report.ts'
 import { counted } from './arguments.ts'
 
 const NAMES_MAX = 100

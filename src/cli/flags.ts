@@ -3,7 +3,7 @@
  * so that an error does too; one that the command does not have is a fault, whether it was given or not.
  */
 
-import type { AnySchema } from '../task/options/schema.ts'
+import type { AnySchema } from '../model/task/options/schema.ts'
 import { durationOf, jsonOf, numberOf } from './arguments.ts'
 
 /** The candidates for a word: files, directories, or names that a running node knows. */

@@ -5,9 +5,9 @@
  */
 
 import { isCarillonError } from '../errors.ts'
-import { parseDuration } from '../task/schedule/duration.ts'
-import { endOfDay, isLocalTime, noSuchDay, readInstant } from '../task/schedule/instant.ts'
-import { DAY_MS, localFields } from '../task/schedule/zone.ts'
+import { parseDuration } from '../model/task/schedule/duration.ts'
+import { endOfDay, isLocalTime, noSuchDay, readInstant } from '../model/task/schedule/instant.ts'
+import { DAY_MS, localFields } from '../model/task/schedule/zone.ts'
 import { wrongUse } from './arguments.ts'
 
 interface InstantReference {

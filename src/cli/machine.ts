@@ -3,7 +3,7 @@
 import { realpathSync } from 'node:fs'
 import { isProcessAlive } from '../adapters/system/process-identity.ts'
 import { isCarillonError } from '../errors.ts'
-import { checkZone } from '../task/schedule/zone.ts'
+import { checkZone } from '../model/task/schedule/zone.ts'
 import { EXIT } from './arguments.ts'
 import type { World } from './context.ts'
 import type { Nodes } from './remote.ts'

@@ -4,8 +4,8 @@
  */
 
 import { Argument, Command, CommanderError, Option } from 'commander'
+import { optionHint } from '../model/task/options/hints.ts'
 import { VERSION } from '../package-version.ts'
-import { optionHint } from '../task/options/hints.ts'
 import { EXIT, wrongUse } from './arguments.ts'
 import { instead, plainLine } from './command-names.ts'
 import { CommandContext, hasColour, type World } from './context.ts'

@@ -1,7 +1,7 @@
 /** Waits for the end of runs, and formats runs for people. Used by schedule, trigger, retry, show and runs. */
 
 import { printable } from '../lib/text.ts'
-import type { RunView } from '../task/views.ts'
+import type { RunView } from '../model/task/views.ts'
 import { EXIT } from './arguments.ts'
 import type { CommandContext, Style } from './context.ts'
 import type { Flags } from './flags.ts'

@@ -2,7 +2,7 @@
 
 import { CarillonError, isCarillonError } from '../errors.ts'
 import { hasRole, IMPORT_ROLE, type Role } from '../http/contract.ts'
-import { isExported } from '../task/options/export.ts'
+import { isExported } from '../model/task/options/export.ts'
 import type { RemoteNode } from './remote.ts'
 
 /** Rejects with FORBIDDEN. A client that joined the mesh has every right. */

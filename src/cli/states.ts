@@ -1,9 +1,9 @@
 /** The states of tasks and runs by the words that people have for them: those that lists and the page show, and those of other tools. */
 
 import type { TasksFilter } from '../http/common-calls.ts'
-import { isHiddenAsEnded } from '../task/pending.ts'
-import { RUN_ENDS, type RunState, TASK_STATES, type TaskState } from '../task/states.ts'
-import type { TaskView } from '../task/views.ts'
+import { isHiddenAsEnded } from '../model/task/pending.ts'
+import { RUN_ENDS, type RunState, TASK_STATES, type TaskState } from '../model/task/states.ts'
+import type { TaskView } from '../model/task/views.ts'
 import type { OptionSpec } from './flags.ts'
 import type { RemoteNode } from './remote.ts'
 

@@ -1,7 +1,7 @@
 /** For commands that compare the tasks of a file with those of a node before they change any. */
 
-import { idOfKey } from '../task/derived-ids.ts'
-import type { defineTask } from '../task/options/validate.ts'
+import { idOfKey } from '../model/task/derived-ids.ts'
+import type { defineTask } from '../model/task/options/validate.ts'
 
 /** To define a task without a node, and so without its profile. */
 export function bareDefaults(now: number, id = ''): Parameters<typeof defineTask>[1] {

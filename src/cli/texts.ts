@@ -3,14 +3,14 @@
  * comparison. Programs get epoch milliseconds (--json).
  */
 
-import { jitterText } from '../task/schedule/auto-jitter.ts'
-import { exceptionsText } from '../task/schedule/calendars/words.ts'
-import { exactLength, WRITTEN_UNITS } from '../task/schedule/duration.ts'
-import type { Schedule } from '../task/schedule/schedule.ts'
-import { localFields } from '../task/schedule/zone.ts'
-import { commandOf } from '../task/task-label.ts'
-import type { RunView, TaskView } from '../task/views.ts'
-import { isWhen, whenText } from '../task/when.ts'
+import { jitterText } from '../model/task/schedule/auto-jitter.ts'
+import { exceptionsText } from '../model/task/schedule/calendars/words.ts'
+import { exactLength, WRITTEN_UNITS } from '../model/task/schedule/duration.ts'
+import type { Schedule } from '../model/task/schedule/schedule.ts'
+import { localFields } from '../model/task/schedule/zone.ts'
+import { commandOf } from '../model/task/task-label.ts'
+import type { RunView, TaskView } from '../model/task/views.ts'
+import { isWhen, whenText } from '../model/task/when.ts'
 import type { RemoteNode } from './remote.ts'
 
 /** '3h 12m', '1.9s', '250ms': the two largest units, and tenths of the first ten seconds. */

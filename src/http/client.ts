@@ -3,22 +3,22 @@
 import { REAL_TIME } from '../adapters/system/real-time.ts'
 import { CarillonError, PASSING_THERE } from '../errors.ts'
 import type { Static } from '../lib/json-schema.ts'
-import type { FreezeProgress, FreezeView, Thawed } from '../task/freeze.ts'
-import { checkStepName, invalid, messageText } from '../task/options/invalid-input.ts'
-import type { Instant } from '../task/options/options.ts'
+import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
+import { checkStepName, invalid, messageText } from '../model/task/options/invalid-input.ts'
+import type { Instant } from '../model/task/options/options.ts'
 import {
   type HistorySource,
   PagedHistory,
   pages,
   type RunHistory,
   type RunsFilter,
-} from '../task/options/run-filter.ts'
-import type { OccurrenceSpec } from '../task/schedule/recurrence.ts'
-import type * as views from '../task/views.ts'
-import type { BackupCut, BackupPage, BackupRead, Inbox } from '../wire/backup.ts'
-import type { ForgottenStore } from '../wire/calls.ts'
-import type { MeshEvent } from '../wire/events.ts'
-import type { CopiedRuns } from '../wire/history.ts'
+} from '../model/task/options/run-filter.ts'
+import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
+import type * as views from '../model/task/views.ts'
+import type { BackupCut, BackupPage, BackupRead, Inbox } from '../model/wire/backup.ts'
+import type { ForgottenStore } from '../model/wire/calls.ts'
+import type { MeshEvent } from '../model/wire/events.ts'
+import type { CopiedRuns } from '../model/wire/history.ts'
 import type { AccessKeyCalls } from './access.ts'
 import type {
   Alerts,

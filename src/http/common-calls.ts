@@ -3,14 +3,14 @@
  * extends CommonCalls, so the compiler asks all of them for a call that is added here.
  */
 
-import type { AlertOptions, AlertView } from '../alerts/options.ts'
-import type { FreezeProgress, FreezeView, Thawed } from '../task/freeze.ts'
-import type { Duration, Instant } from '../task/options/options.ts'
-import type { RunHistory, RunsFilter } from '../task/options/run-filter.ts'
-import type { CalendarView } from '../task/schedule/calendars/calendar.ts'
-import type { CalendarOptions } from '../task/schedule/calendars/options.ts'
-import type { CalendarResult } from '../task/schedule/calendars/report.ts'
-import type { TaskState } from '../task/states.ts'
+import type { AlertOptions, AlertView } from '../engine/alerts/options.ts'
+import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
+import type { Duration, Instant } from '../model/task/options/options.ts'
+import type { RunHistory, RunsFilter } from '../model/task/options/run-filter.ts'
+import type { CalendarView } from '../model/task/schedule/calendars/calendar.ts'
+import type { CalendarOptions } from '../model/task/schedule/calendars/options.ts'
+import type { CalendarResult } from '../model/task/schedule/calendars/report.ts'
+import type { TaskState } from '../model/task/states.ts'
 import type {
   BackfillView,
   Explanation,
@@ -20,8 +20,8 @@ import type {
   Skipped,
   StatusView,
   TaskView,
-} from '../task/views.ts'
-import type { EventFilter, MeshEvent } from '../wire/events.ts'
+} from '../model/task/views.ts'
+import type { EventFilter, MeshEvent } from '../model/wire/events.ts'
 import type { RetryChange } from './contract.ts'
 
 /**

@@ -12,7 +12,7 @@ export const RUNS_MAX = 1000
 /** Less than the time limit of common proxies. */
 export const WAIT_MS_MAX = 60_000
 
-/** The header by which a client says who schedules: `program`, or an origin of task/policy-text.ts. Earlier versions pass over it. */
+/** The header by which a client says who schedules: `program`, or an origin of model/task/policy-text.ts. Earlier versions pass over it. */
 export const ORIGIN_HEADER = 'carillon-origin'
 export const PROGRAM = 'program'
 

@@ -6,7 +6,7 @@
 
 import type { Writable } from 'node:stream'
 import { CarillonError } from '../errors.ts'
-import type { EventFilter } from '../wire/events.ts'
+import type { EventFilter } from '../model/wire/events.ts'
 
 /** The events of the node, for one client. */
 export interface EventSource {

@@ -6,8 +6,8 @@
 
 import { isCarillonError } from '../errors.ts'
 import { type Fields, type ObjectOf, type Static, Type } from '../lib/json-schema.ts'
-import { hashText } from '../task/derived-ids.ts'
-import type { RunView, TaskView } from '../task/views.ts'
+import { hashText } from '../model/task/derived-ids.ts'
+import type { RunView, TaskView } from '../model/task/views.ts'
 import type { CallOptions } from './common-calls.ts'
 import { errorPattern, ignoresStepChanges, type RetryChange } from './contract.ts'
 import { inParallel, type NodeCalls, refusedOf } from './route.ts'

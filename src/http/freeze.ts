@@ -2,16 +2,16 @@
 
 import { CarillonError, PASSING_THERE } from '../errors.ts'
 import { backoffMs, sleep } from '../lib/try-again.ts'
-import type { Clock } from '../ports/clock.ts'
 import {
   FREEZE_MS_MAX,
   type FreezeProgress,
   type FreezeView,
   nodesText,
   WHY_LENGTH_MAX,
-} from '../task/freeze.ts'
-import { invalid } from '../task/options/invalid-input.ts'
-import { parseDuration } from '../task/schedule/duration.ts'
+} from '../model/task/freeze.ts'
+import { invalid } from '../model/task/options/invalid-input.ts'
+import { parseDuration } from '../model/task/schedule/duration.ts'
+import type { Clock } from '../ports/clock.ts'
 import type { CommonCalls, FreezeOptions } from './common-calls.ts'
 
 /** So long a node has to confirm, ms: one that restarts is back by then. */

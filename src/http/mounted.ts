@@ -8,7 +8,7 @@
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { CarillonError } from '../errors.ts'
-import { shown } from '../task/options/schema.ts'
+import { shown } from '../model/task/options/schema.ts'
 import { ROLES } from './contract.ts'
 import { type ParsedRequest, parsedBody } from './parsed-body.ts'
 import type { NodeCalls } from './route.ts'

@@ -4,7 +4,7 @@
  */
 
 import { isOfJson } from '../lib/json-schema.ts'
-import { TASK_SCHEMA } from '../task/options/options.ts'
+import { TASK_SCHEMA } from '../model/task/options/options.ts'
 import { PROBLEM_TYPE } from './error-answers.ts'
 import type { Route } from './route.ts'
 import { ERROR, EVENT, PROBLEM, SCHEDULED } from './schemas/shared.ts'

@@ -2,8 +2,8 @@
 
 import { CarillonError } from '../errors.ts'
 import { mergePatched } from '../lib/json.ts'
-import { notKept, wereUndone } from '../task/held.ts'
-import type { RunView, TaskView } from '../task/views.ts'
+import { notKept, wereUndone } from '../model/task/held.ts'
+import type { RunView, TaskView } from '../model/task/views.ts'
 import type { CallOptions, CommonCalls, RetryPlan } from './common-calls.ts'
 import type { RetryChange } from './contract.ts'
 
@@ -22,7 +22,7 @@ export async function runToRetry(
   )
 }
 
-/** By the rule of task/steps/retry.ts. */
+/** By the rule of model/task/steps/retry.ts. */
 export function retryPlanOf({ id, steps = [] }: RunView, from: string | undefined): RetryPlan {
   const own = steps.filter(({ kind }) => kind !== 'undo')
   const ended = own.filter(({ endedAt }) => endedAt !== null).map(({ name }) => name)

@@ -41,7 +41,7 @@ export const RANGES_MAX = 65_536
 
 /**
  * The range of an id: the hash space is cut into `ranges` equal parts, at most 65,536, by the top bits of the hash. Of
- * generated ids only the group counts. A notice to a task lies in the range of that task (task/notices.ts).
+ * generated ids only the group counts. A notice to a task lies in the range of that task (model/task/notices.ts).
  */
 export function rangeOf(id: string, ranges: number): number {
   const mark = id.length > GENERATED_ID_LENGTH ? id.indexOf(NOTICE_MARK) : -1

@@ -1,4 +1,4 @@
-/** Trying again, and waiting for something: the loops and pauses of all rooms. The retries of runs are in task/retry.ts. */
+/** Trying again, and waiting for something: the loops and pauses of all rooms. The retries of runs are in model/task/retry.ts. */
 
 import type { Clock } from '../ports/clock.ts'
 

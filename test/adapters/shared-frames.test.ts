@@ -7,7 +7,7 @@ import {
   sharedFrames,
 } from '../../src/adapters/workers/shared-frames.ts'
 import { ByteReader } from '../../src/lib/bytes.ts'
-import { MESSAGE } from '../../src/wire/frame.ts'
+import { MESSAGE } from '../../src/model/wire/frame.ts'
 
 /** Both ends, with the messages between them in the hands of the test. */
 function pair(): {

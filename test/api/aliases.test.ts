@@ -1,8 +1,8 @@
 /** Each standard name and its deprecated predecessor behave alike. */
 
 import { expect, onTestFinished, test } from 'vitest'
-import { carillon } from '../../src/frameworks/fastify.ts'
 import { createNode, type DashboardHandler, type Node, type Run } from '../../src/index.ts'
+import { carillon } from '../../src/integrations/frameworks/fastify.ts'
 import { createTestMesh } from '../../testing/index.ts'
 import { ClientBed } from '../support/client-bed.ts'
 

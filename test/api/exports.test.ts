@@ -3,9 +3,9 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { NonRetryableError, type Run } from '../../src/index.ts'
-import { exportedTask } from '../../src/task/options/export.ts'
-import type { TaskOptions } from '../../src/task/options/options.ts'
-import type { TaskView } from '../../src/task/views.ts'
+import { exportedTask } from '../../src/model/task/options/export.ts'
+import type { TaskOptions } from '../../src/model/task/options/options.ts'
+import type { TaskView } from '../../src/model/task/views.ts'
 import { type TestMesh as AnyMesh, createTestMesh } from '../../testing/index.ts'
 
 const START = Date.UTC(2026, 2, 27, 12)

@@ -6,8 +6,8 @@ import { join, posix } from 'node:path'
 import { afterAll, afterEach, beforeAll, describe, expect, expectTypeOf, test } from 'vitest'
 import { createHttpClient } from '../../src/api/http-client.ts'
 import type { Task } from '../../src/api/types.ts'
-import type { RunView } from '../../src/task/views.ts'
-import { importsOf, ROOT } from '../house/source.ts'
+import type { RunView } from '../../src/model/task/views.ts'
+import { importsOf, ROOT } from '../architecture/source.ts'
 import { ApiBed } from '../http/bed.ts'
 
 interface Handlers {

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { DuplicateScheduleCheck } from '../../src/api/warnings.ts'
 import { createNode, type TaskOptions } from '../../src/index.ts'
-import type { TaskView } from '../../src/task/views.ts'
+import type { TaskView } from '../../src/model/task/views.ts'
 import { eventually } from '../support/loopback-nodes.ts'
 
 const REPORT = { name: 'report', payload: { of: ['sales'] }, cron: '0 2 1 1 *' } satisfies TaskOptions

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { ReadyWait } from '../../src/api/readiness.ts'
 import { CarillonError } from '../../src/errors.ts'
-import type { CallAnswers } from '../../src/wire/calls.ts'
+import type { CallAnswers } from '../../src/model/wire/calls.ts'
 
 type Answer = CallAnswers['ready']
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { RecentEvents } from '../../src/api/events.ts'
-import type { MeshEvent } from '../../src/wire/events.ts'
+import type { MeshEvent } from '../../src/model/wire/events.ts'
 
 const eventOf = (n: number, name = 'mail'): MeshEvent => ({
   type: 'no-worker',

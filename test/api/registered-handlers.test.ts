@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { ROOT } from '../house/source.ts'
+import { ROOT } from '../architecture/source.ts'
 
 const PROGRAM = `
 import type { MessageFor, Run } from 'carillon'

@@ -3,7 +3,7 @@
 import { expect, test } from 'vitest'
 import { Repeats } from '../../src/api/request-ids.ts'
 import { CarillonError } from '../../src/errors.ts'
-import type { DefinitionInput } from '../../src/task/definition.ts'
+import type { DefinitionInput } from '../../src/model/task/definition.ts'
 
 const UNKNOWN = new CarillonError('NOT_DURABLE', 'too few have it')
 const REFUSED = new CarillonError('INVALID', 'no')

@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { ROOT } from '../house/source.ts'
+import { ROOT } from '../architecture/source.ts'
 
 const CALLS: ReadonlyArray<readonly [call: string, error: string]> = [
   ["{ name: 'mail', payload: { too: 5 } }", "'too' does not exist in type '{ to: string; }'"],

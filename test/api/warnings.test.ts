@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, test } from 'vitest'
 import { COPIES_MS, HANDLER_MS, READY_MS, Warnings } from '../../src/api/warnings.ts'
-import type { StatusView } from '../../src/task/views.ts'
-import type { EngineEvent } from '../../src/wire/calls.ts'
+import type { StatusView } from '../../src/model/task/views.ts'
+import type { EngineEvent } from '../../src/model/wire/calls.ts'
 
 let lines: string[]
 let heard: Set<string>

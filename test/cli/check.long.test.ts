@@ -97,7 +97,7 @@ test('check --app finds the handlers that an application registers, and leaves i
     file(
       'app.ts',
       `import { createServer } from 'node:http'
-      import { CarillonModule } from '${new URL('../../src/frameworks/nest.ts', import.meta.url)}'
+      import { CarillonModule } from '${new URL('../../src/integrations/frameworks/nest.ts', import.meta.url)}'
       class Orders {
         async order(run: any) { ${steps}; await run.waitFor('packed') }
       }

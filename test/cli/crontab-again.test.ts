@@ -7,7 +7,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { movedInstants } from '../../src/cli/crontab/import-plan.ts'
 import { machineZone } from '../../src/cli/machine.ts'
 import { CarillonError } from '../../src/errors.ts'
-import type { CronSchedule } from '../../src/task/schedule/schedule.ts'
+import type { CronSchedule } from '../../src/model/task/schedule/schedule.ts'
 import { carillon, FakeNode, NOW } from './fake-node.ts'
 
 const AUTO = { gap: 'auto', overlap: 'auto' } as const

@@ -10,7 +10,7 @@ import { adviceToWrite } from '../../src/cli/doctor/machine-checks.ts'
 import { clocks, peers } from '../../src/cli/doctor/node-checks.ts'
 import { Flags } from '../../src/cli/flags.ts'
 import { createNode } from '../../src/index.ts'
-import type { MeshView, StatusView } from '../../src/task/views.ts'
+import type { MeshView, StatusView } from '../../src/model/task/views.ts'
 import { carillon, FakeNode, NOW, type WorldOptions, worldOf } from './fake-node.ts'
 
 const HERE: WorldOptions = { env: { NO_COLOR: '1' } }

@@ -3,22 +3,29 @@
  * world around it whose clock stands still and whose streams are kept.
  */
 
-import { type AlertView, alertOf, alertView } from '../../src/alerts/options.ts'
 import type { World } from '../../src/cli/context.ts'
 import { runProgram } from '../../src/cli/program.ts'
 import type { Address, MeshEntry, RemoteAnswer, RemoteNode } from '../../src/cli/remote.ts'
+import { type AlertView, alertOf, alertView } from '../../src/engine/alerts/options.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { errorBody } from '../../src/http/error-answers.ts'
 import type { Failures, Retried } from '../../src/http/failures.ts'
-import { idOfKey } from '../../src/task/derived-ids.ts'
-import type { TaskOptions } from '../../src/task/options/options.ts'
-import { PagedHistory, type RunHistory, type RunsFilter } from '../../src/task/options/run-filter.ts'
-import { defineTask } from '../../src/task/options/validate.ts'
-import { DEFAULT_POLICY, type Policy, policyText } from '../../src/task/policy.ts'
-import { recurrenceOf } from '../../src/task/schedule/recurrence.ts'
-import type { DrainView, Explanation, RingView, RunView, StatusView, TaskView } from '../../src/task/views.ts'
-import type { ForgottenStore } from '../../src/wire/calls.ts'
-import type { EventFilter, MeshEvent } from '../../src/wire/events.ts'
+import { idOfKey } from '../../src/model/task/derived-ids.ts'
+import type { TaskOptions } from '../../src/model/task/options/options.ts'
+import { PagedHistory, type RunHistory, type RunsFilter } from '../../src/model/task/options/run-filter.ts'
+import { defineTask } from '../../src/model/task/options/validate.ts'
+import { DEFAULT_POLICY, type Policy, policyText } from '../../src/model/task/policy.ts'
+import { recurrenceOf } from '../../src/model/task/schedule/recurrence.ts'
+import type {
+  DrainView,
+  Explanation,
+  RingView,
+  RunView,
+  StatusView,
+  TaskView,
+} from '../../src/model/task/views.ts'
+import type { ForgottenStore } from '../../src/model/wire/calls.ts'
+import type { EventFilter, MeshEvent } from '../../src/model/wire/events.ts'
 
 /** 2026-11-27T12:00:00Z, a Friday. */
 export const NOW = Date.UTC(2026, 10, 27, 12)

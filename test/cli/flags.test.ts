@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { Flags } from '../../src/cli/flags.ts'
 import { COMMANDS } from '../../src/cli/specs/commands.ts'
 import { taskFlag } from '../../src/cli/specs/options.ts'
-import { TASK_SCHEMA } from '../../src/task/options/options.ts'
+import { TASK_SCHEMA } from '../../src/model/task/options/options.ts'
 
 const specsOf = (command: string) => COMMANDS.find(({ name }) => name === command)?.options ?? []
 

@@ -1,7 +1,7 @@
 /** The commands about a mesh, with a fake node. */
 
 import { expect, test } from 'vitest'
-import type { DrainView, MeshView, RingView } from '../../src/task/views.ts'
+import type { DrainView, MeshView, RingView } from '../../src/model/task/views.ts'
 import { carillon, FakeNode, NOW } from './fake-node.ts'
 
 const store = { boot: 1, suspect: false, zone: '', weight: 1, skewMs: 0 }

@@ -6,7 +6,7 @@ import { afterAll, describe, expect, test } from 'vitest'
 import { COMMANDS } from '../../src/cli/specs/commands.ts'
 import { lengthText, relativeText, scheduleText, utcText, wallText } from '../../src/cli/texts.ts'
 import { nearest } from '../../src/lib/nearest.ts'
-import { exactLength, parseDuration } from '../../src/task/schedule/duration.ts'
+import { exactLength, parseDuration } from '../../src/model/task/schedule/duration.ts'
 import { carillon, FakeNode, NOW, run } from './fake-node.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'carillon-cli-'))

@@ -15,7 +15,7 @@ import { carillon, worldOf } from './fake-node.ts'
 /** The commands against a real node: `carillon up` as a process of its own, found by its data directory. */
 
 const MAIN = join(import.meta.dirname, '..', '..', 'src', 'cli', 'main.ts')
-const CORPUS = join(import.meta.dirname, '..', 'task', 'crontab', 'corpus')
+const CORPUS = join(import.meta.dirname, '..', 'model', 'task', 'crontab', 'corpus')
 let folder: string
 let data: string
 let up: ChildProcess

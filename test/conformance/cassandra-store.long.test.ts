@@ -17,9 +17,12 @@ import {
   test,
   vi,
 } from 'vitest'
-import { cassandraDatabase } from '../../src/adapters/databases/cassandra/database.ts'
-import { DatabaseStore, type DatabaseStoreOptions } from '../../src/adapters/databases/database-store.ts'
 import type { Message } from '../../src/adapters/network/database/messages.ts'
+import { cassandraDatabase } from '../../src/adapters/stores/databases/cassandra/database.ts'
+import {
+  DatabaseStore,
+  type DatabaseStoreOptions,
+} from '../../src/adapters/stores/databases/database-store.ts'
 import { createNode } from '../../src/api/create-node.ts'
 import type { StoreOp } from '../../src/ports/store.ts'
 import { CassandraServer, hasCassandra } from '../support/cassandra-server.ts'

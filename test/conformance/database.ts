@@ -1,11 +1,11 @@
-/** What any database of stores has to do (src/adapters/databases/database-store.ts): the contract of Store, and slots with one holder each. */
+/** What any database of stores has to do (src/adapters/stores/databases/database-store.ts): the contract of Store, and slots with one holder each. */
 
 import { afterEach, describe, expect, test } from 'vitest'
 import {
   type Connect,
   DatabaseStore,
   type DatabaseStoreOptions,
-} from '../../src/adapters/databases/database-store.ts'
+} from '../../src/adapters/stores/databases/database-store.ts'
 import type { StoreOp } from '../../src/ports/store.ts'
 import { type StoreUnderTest, storeConformance } from './store.ts'
 

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe } from 'vitest'
-import { connect } from '../../src/adapters/databases/etcd/driver.ts'
+import { connect } from '../../src/adapters/stores/databases/etcd/driver.ts'
 import { EtcdServer, hasEtcd } from '../support/etcd-server.ts'
 import { recordDriverConformance } from './record-driver.ts'
 

@@ -1,8 +1,11 @@
 import { randomBytes } from 'node:crypto'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
-import type { DatabaseStore, DatabaseStoreOptions } from '../../src/adapters/databases/database-store.ts'
-import { databaseStore } from '../../src/adapters/databases/kinds.ts'
-import { connect } from '../../src/adapters/databases/mongodb/driver.ts'
+import type {
+  DatabaseStore,
+  DatabaseStoreOptions,
+} from '../../src/adapters/stores/databases/database-store.ts'
+import { databaseStore } from '../../src/adapters/stores/databases/kinds.ts'
+import { connect } from '../../src/adapters/stores/databases/mongodb/driver.ts'
 import { isPassing } from '../../src/errors.ts'
 import type { StoreOp } from '../../src/ports/store.ts'
 import { eventually } from '../support/loopback-nodes.ts'

@@ -1,4 +1,4 @@
-import { recordDatabase } from '../../src/adapters/databases/records/database.ts'
+import { recordDatabase } from '../../src/adapters/stores/databases/records/database.ts'
 import { MemoryDatabase } from '../support/memory-driver.ts'
 import { databaseConformance } from './database.ts'
 import { recordDriverConformance } from './record-driver.ts'

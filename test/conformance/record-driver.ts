@@ -1,11 +1,11 @@
-/** The contract of a RecordDriver (src/adapters/databases/records/driver.ts), and all that is made of one. */
+/** The contract of a RecordDriver (src/adapters/stores/databases/records/driver.ts), and all that is made of one. */
 
 import { randomBytes } from 'node:crypto'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
-import { DatabaseStore } from '../../src/adapters/databases/database-store.ts'
-import { recordDatabase } from '../../src/adapters/databases/records/database.ts'
-import type { Part, RecordDriver, Versioned } from '../../src/adapters/databases/records/driver.ts'
 import type { Message } from '../../src/adapters/network/database/messages.ts'
+import { DatabaseStore } from '../../src/adapters/stores/databases/database-store.ts'
+import { recordDatabase } from '../../src/adapters/stores/databases/records/database.ts'
+import type { Part, RecordDriver, Versioned } from '../../src/adapters/stores/databases/records/driver.ts'
 import { isPassing } from '../../src/errors.ts'
 import { type DatabaseUnderTest, databaseConformance } from './database.ts'
 

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { DatabaseStore } from '../../src/adapters/databases/database-store.ts'
-import { redisDatabase } from '../../src/adapters/databases/redis/entries.ts'
+import { DatabaseStore } from '../../src/adapters/stores/databases/database-store.ts'
+import { redisDatabase } from '../../src/adapters/stores/databases/redis/entries.ts'
 import { hasRedis, RedisServer } from '../support/redis-server.ts'
 import { storeConformance } from './store.ts'
 

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { ROLES, type Role } from '../../src/http/contract.ts'
 import { ROUTES } from '../../src/http/routes.ts'
-import type { EngineEvent } from '../../src/wire/calls.ts'
+import type { EngineEvent } from '../../src/model/wire/calls.ts'
 import { type Answer, ApiBed } from './bed.ts'
 
 let bed: ApiBed

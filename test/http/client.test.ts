@@ -2,7 +2,7 @@ import { createServer, type RequestListener, type Server } from 'node:http'
 import { createServer as createTcp } from 'node:net'
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest'
 import { HttpClient } from '../../src/http/client.ts'
-import type { MeshEvent } from '../../src/wire/events.ts'
+import type { MeshEvent } from '../../src/model/wire/events.ts'
 import { ApiBed } from './bed.ts'
 
 let bed: ApiBed

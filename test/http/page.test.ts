@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { buildPage } from '../../scripts/page.ts'
+import { buildPage } from '../../scripts/dashboard.ts'
 import { pageAnswer } from '../../src/http/page.ts'
 import { ApiBed } from './bed.ts'
 

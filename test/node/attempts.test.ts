@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { NonRetryableError } from '../../src/api/handlers/run-errors.ts'
-import type { RunView } from '../../src/task/views.ts'
+import type { RunView } from '../../src/model/task/views.ts'
 import { Bed } from './bed.ts'
 
 let bed: Bed

@@ -14,9 +14,9 @@ import { VirtualClock } from '../../sim/virtual-clock.ts'
 import type { Run } from '../../src/api/handlers/run.ts'
 import { LocalNode } from '../../src/api/local-node.ts'
 import type { Handler, Node } from '../../src/api/types.ts'
-import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/node/config.ts'
-import { Engine } from '../../src/node/engine.ts'
-import type { EngineEvent } from '../../src/wire/calls.ts'
+import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/engine/config.ts'
+import { Engine } from '../../src/engine/engine.ts'
+import type { EngineEvent } from '../../src/model/wire/calls.ts'
 import { settledWithin } from '../support/settled.ts'
 
 /** A Wednesday, when the bed's clock begins. */

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { NonRetryableError } from '../../src/api/handlers/run-errors.ts'
-import { DEFAULT_OPTIONS } from '../../src/node/config.ts'
+import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { BEGAN_AT, Bed, listed, SHORT_SEGMENTS } from './bed.ts'
 
 let bed: Bed

@@ -8,7 +8,7 @@ import { delimiter, join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test, vi } from 'vitest'
 import { createNode, handlerAt, type Node, type TaskOptions } from '../../src/index.ts'
-import type { RunView } from '../../src/task/views.ts'
+import type { RunView } from '../../src/model/task/views.ts'
 import { eventually } from '../support/loopback-nodes.ts'
 import { canRunContainers, makeRoot } from '../support/root-file-system.ts'
 

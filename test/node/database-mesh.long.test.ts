@@ -9,7 +9,7 @@ import { NodeProcess } from '../support/node-process.ts'
 import { hasPostgres, PostgresServer } from '../support/postgres-server.ts'
 import { hasRedis, RedisServer } from '../support/redis-server.ts'
 
-/** What founders write once they have a mesh (src/membership/persistence.ts). */
+/** What founders write once they have a mesh (src/protocols/membership/persistence.ts). */
 const MESH_ID = /"meshId":"([0-9a-f]+)"/g
 
 interface Bed {

@@ -1,8 +1,8 @@
 /** Ended runs are kept by count, past runs by age and size: these are the answers that only one of the two can give. */
 
 import { afterEach, expect, test } from 'vitest'
-import { DEFAULT_OPTIONS } from '../../src/node/config.ts'
-import type { PastRunsOptions } from '../../src/store/history/options.ts'
+import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
+import type { PastRunsOptions } from '../../src/engine/store/history/options.ts'
 import { Bed, listed, SHORT_SEGMENTS } from './bed.ts'
 
 const DAY = 86_400_000

@@ -1,7 +1,7 @@
 /** Explanations are held to what the simulated node did, and to its clock. */
 
 import { afterEach, describe, expect, test } from 'vitest'
-import type { Explanation } from '../../src/task/views.ts'
+import type { Explanation } from '../../src/model/task/views.ts'
 import { BEGAN_AT, Bed, listed, SHORT_SEGMENTS } from './bed.ts'
 
 const MINUTE = 60_000

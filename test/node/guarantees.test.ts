@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
-import { DEFAULT_OPTIONS } from '../../src/node/config.ts'
+import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { BEGAN_AT, Bed, listed } from './bed.ts'
 
 let bed: Bed

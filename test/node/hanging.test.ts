@@ -1,8 +1,8 @@
 /** Runs that hang, what waits for them, and when a task succeeded last: days later, too. */
 
 import { afterEach, expect, test } from 'vitest'
-import type { HangingRun } from '../../src/task/hanging.ts'
-import { hangingReason, hangingTitle } from '../../src/task/hanging.ts'
+import type { HangingRun } from '../../src/model/task/hanging.ts'
+import { hangingReason, hangingTitle } from '../../src/model/task/hanging.ts'
 import { BEGAN_AT, Bed, SHORT_SEGMENTS } from './bed.ts'
 
 const MINUTE = 60_000

@@ -9,7 +9,7 @@ import type { AddressInfo } from 'node:net'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { retryAfterMs } from '../../src/api/handlers/http-handler.ts'
 import { createNode, handlerAt, type Node, type TaskOptions } from '../../src/index.ts'
-import type { RunView } from '../../src/task/views.ts'
+import type { RunView } from '../../src/model/task/views.ts'
 import { eventually } from '../support/loopback-nodes.ts'
 
 interface Received {

@@ -5,7 +5,7 @@
 
 import { expect, test } from 'vitest'
 import { SeededRandom } from '../../sim/seeded-random.ts'
-import { DEFAULT_OPTIONS } from '../../src/node/config.ts'
+import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { BEGAN_AT, Bed, listed, SHORT_SEGMENTS } from './bed.ts'
 
 const SEEDS = 25

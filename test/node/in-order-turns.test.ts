@@ -1,7 +1,7 @@
 /** Who has the turn among tasks in order gives it back, whatever is done with it by hand, by clocks, and for want of room. */
 
 import { expect, test } from 'vitest'
-import { DEFAULT_OPTIONS } from '../../src/node/config.ts'
+import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { Bed, SHORT_SEGMENTS } from './bed.ts'
 
 const TASK = { name: 'sync', tenant: 'acme', inOrder: true } as const

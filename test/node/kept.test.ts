@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import type { LocalNode } from '../../src/api/local-node.ts'
-import { DEFAULT_OPTIONS } from '../../src/node/config.ts'
+import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
 import { Bed, listed, SHORT_SEGMENTS } from './bed.ts'
 
 let bed: Bed

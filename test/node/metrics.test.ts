@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { HANDLERS_MAX, OTHER } from '../../src/events/events.ts'
+import { HANDLERS_MAX, OTHER } from '../../src/engine/events/events.ts'
 import type { Buckets } from '../../src/lib/histogram.ts'
 import { Bed } from './bed.ts'
 

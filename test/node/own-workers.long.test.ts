@@ -7,7 +7,7 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from 'vitest'
 import { processStart } from '../../src/adapters/system/process-identity.ts'
 import { createNode, type Handler, handlerAt, type Node, type TaskOptions } from '../../src/index.ts'
-import type { RunView } from '../../src/task/views.ts'
+import type { RunView } from '../../src/model/task/views.ts'
 import { eventually } from '../support/loopback-nodes.ts'
 import type { Order, Place } from '../support/obedient.ts'
 

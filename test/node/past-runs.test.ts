@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, describe, expect, onTestFinished, test } from 'vitest'
 import { createNode, type Run } from '../../src/index.ts'
-import type { RunView } from '../../src/task/views.ts'
+import type { RunView } from '../../src/model/task/views.ts'
 import { Bed, listed, SHORT_SEGMENTS } from './bed.ts'
 
 const HOUR = 3_600_000

@@ -2,8 +2,8 @@
 
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
-import { type Belonging, Readiness } from '../../src/node/readiness.ts'
-import { MeshBed } from '../mesh/bed.ts'
+import { type Belonging, Readiness } from '../../src/engine/mesh/readiness.ts'
+import { MeshBed } from '../engine/mesh/bed.ts'
 
 const JOIN = ['a:1', 'b:1']
 const SHUT_OUT_MS = 10_000

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
-import type { TaskOptions } from '../../src/task/options/options.ts'
+import type { TaskOptions } from '../../src/model/task/options/options.ts'
 import { BEGAN_AT, Bed } from './bed.ts'
 
 let bed: Bed

@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
-import { MeshRejection, TOLD_MS } from '../../src/node/readiness.ts'
+import { MeshRejection, TOLD_MS } from '../../src/engine/mesh/readiness.ts'
 
 function made(others: readonly string[]) {
   const clock = new VirtualClock()

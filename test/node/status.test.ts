@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest'
-import type { MemberState, MemberView, StoreId, ViewStore } from '../../src/membership/view.ts'
-import { storesToForget } from '../../src/node/drain.ts'
-import { type KnownRange, ringView, shortages } from '../../src/node/status.ts'
-import { Placement } from '../../src/ranges/placement/placement.ts'
+import { storesToForget } from '../../src/engine/mesh/drain.ts'
+import { Placement } from '../../src/engine/mesh/ranges/placement/placement.ts'
+import { type KnownRange, ringView, shortages } from '../../src/engine/mesh/status.ts'
+import type { MemberState, MemberView, StoreId, ViewStore } from '../../src/protocols/membership/view.ts'
 
 const RANGES = 64
 

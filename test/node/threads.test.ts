@@ -5,8 +5,8 @@ import type { Worker as Thread } from 'node:worker_threads'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { createNode } from '../../src/api/create-node.ts'
 import type { Node } from '../../src/api/types.ts'
-import type { RunView } from '../../src/task/views.ts'
-import type { EngineEvent } from '../../src/wire/calls.ts'
+import type { RunView } from '../../src/model/task/views.ts'
+import type { EngineEvent } from '../../src/model/wire/calls.ts'
 
 /** Real threads and real time, as little of it as will do. */
 

@@ -5,8 +5,8 @@
 
 import { stripTypeScriptTypes } from 'node:module'
 import { inspect, isDeepStrictEqual } from 'node:util'
-import * as guard from '../../src/guard/index.ts'
 import * as carillon from '../../src/index.ts'
+import * as guard from '../../src/integrations/guard/index.ts'
 import { createTestMesh, type TestMesh } from '../../testing/index.ts'
 
 export interface Block {

@@ -9,17 +9,17 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
-import { ROOT } from '../house/source.ts'
+import { ROOT } from '../architecture/source.ts'
 import { filesOf } from '../terminal/transcript.ts'
 import { allBlocksOf, type Block, compare } from './blocks.ts'
 
 /** The source file of each package entry that examples import. */
 export const ENTRIES: Readonly<Record<string, string>> = {
   carillon: join(ROOT, 'src/index.ts'),
-  'carillon/guard': join(ROOT, 'src/guard/index.ts'),
+  'carillon/guard': join(ROOT, 'src/integrations/guard/index.ts'),
   'carillon/http': join(ROOT, 'src/api/http-client.ts'),
-  'carillon/outbox': join(ROOT, 'src/outbox/index.ts'),
-  'carillon/shared': join(ROOT, 'src/frameworks/shared-node.ts'),
+  'carillon/outbox': join(ROOT, 'src/integrations/outbox/index.ts'),
+  'carillon/shared': join(ROOT, 'src/integrations/frameworks/shared-node.ts'),
   'carillon/testing': join(ROOT, 'testing/index.ts'),
 }
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { optionHint } from '../../src/task/options/hints.ts'
+import { optionHint } from '../../src/model/task/options/hints.ts'
 import { carillon } from '../cli/fake-node.ts'
 import { filesOf } from '../cli/imports/dry-run.ts'
 import { PAGES, textOf } from './pages.ts'

@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { NOTICE } from '../../site/reference/markdown.ts'
-import { filesUnder, ROOT } from '../house/source.ts'
+import { filesUnder, ROOT } from '../architecture/source.ts'
 
 /** Paths from the root. */
 export const PAGES: readonly string[] = ['README.md', 'CONTRIBUTING.md', ...filesUnder('docs', '.md')]

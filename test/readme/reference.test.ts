@@ -75,7 +75,7 @@ test('each command has a section', () => {
 })
 
 test('each metric has a section', () => {
-  const source = textOf('src/node/metrics.ts') + textOf('src/adapters/monitor/monitor.ts')
+  const source = textOf('src/engine/metrics.ts') + textOf('src/adapters/monitoring/monitor.ts')
   expect(headings(reference('metrics.md')).sort()).toEqual(
     matches(source, /'((?:carillon|process)_\w+)'/g).sort(),
   )
@@ -86,8 +86,8 @@ test.each([
   ['src/api/options.ts', 'MeshOptions', 'interfaces/MeshOptions'],
   ['src/api/types.ts', 'Node', 'interfaces/Node'],
   ['src/http/common-calls.ts', 'CommonCalls', 'interfaces/Node'],
-  ['src/task/options/options.ts', 'TaskOptions', 'interfaces/TaskOptions'],
-  ['src/task/options/options.ts', 'RetryOptions', 'interfaces/RetryOptions'],
+  ['src/model/task/options/options.ts', 'TaskOptions', 'interfaces/TaskOptions'],
+  ['src/model/task/options/options.ts', 'RetryOptions', 'interfaces/RetryOptions'],
   ['src/api/handlers/handler-types.ts', 'Run', 'interfaces/Run'],
   ['testing/types.ts', 'TestMeshOptions', 'testing/interfaces/TestMeshOptions'],
   ['testing/types.ts', 'TestMesh', 'testing/interfaces/TestMesh'],
@@ -100,7 +100,7 @@ test.each([
 
 test('each event has a section', () => {
   const events = matches(
-    textOf('src/wire/calls.ts') + textOf('src/wire/events.ts'),
+    textOf('src/model/wire/calls.ts') + textOf('src/model/wire/events.ts'),
     /readonly type: '([\w-]+)'/g,
   )
   expect(events).toContain('missed')

@@ -4,10 +4,10 @@
  */
 
 import { describe, expect, test } from 'vitest'
-import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/node/config.ts'
-import type { TaskOptions } from '../../src/task/options/options.ts'
+import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/engine/config.ts'
+import type { TaskOptions } from '../../src/model/task/options/options.ts'
+import { judge, offsetReader, walk } from '../model/task/minute-stepper.ts'
 import { BEGAN_AT, Bed } from '../node/bed.ts'
-import { judge, offsetReader, walk } from '../task/minute-stepper.ts'
 
 const HOUR_MS = 3_600_000
 const DAY_MS = 24 * HOUR_MS

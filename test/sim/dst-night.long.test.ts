@@ -5,10 +5,17 @@
  */
 
 import { describe, expect, test } from 'vitest'
-import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/node/config.ts'
-import type { TaskOptions } from '../../src/task/options/options.ts'
+import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/engine/config.ts'
+import type { TaskOptions } from '../../src/model/task/options/options.ts'
+import {
+  judge,
+  offsetReader,
+  type Policy,
+  transitionsOf,
+  type Walk,
+  walk,
+} from '../model/task/minute-stepper.ts'
 import { BEGAN_AT, Bed } from '../node/bed.ts'
-import { judge, offsetReader, type Policy, transitionsOf, type Walk, walk } from '../task/minute-stepper.ts'
 
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS

@@ -1,16 +1,16 @@
 /**
  * Sequences of events that broke earlier designs, through the whole engine of one node, as its users and their handlers
- * see them. (test/store has the same sequences for the store alone.)
+ * see them. (test/engine/store has the same sequences for the store alone.)
  */
 
 import { afterEach, describe, expect, test } from 'vitest'
 import { channelPair } from '../../sim/channel.ts'
 import { SimulatedProcess } from '../../sim/process.ts'
 import { Trace } from '../../sim/trace.ts'
+import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/engine/config.ts'
 import { ByteReader, ByteWriter } from '../../src/lib/bytes.ts'
-import { DEFAULT_OPTIONS, type EngineOptions } from '../../src/node/config.ts'
-import { type DefinitionInput, writeDefinition } from '../../src/task/definition.ts'
-import { MESSAGE, SCHEDULE_STATUS } from '../../src/wire/frame.ts'
+import { type DefinitionInput, writeDefinition } from '../../src/model/task/definition.ts'
+import { MESSAGE, SCHEDULE_STATUS } from '../../src/model/wire/frame.ts'
 import { Bed, listed, SHORT_SEGMENTS } from '../node/bed.ts'
 
 let bed: Bed

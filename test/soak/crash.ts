@@ -17,7 +17,7 @@ import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { SeededRandom } from '../../sim/seeded-random.ts'
-import { databaseStore } from '../../src/adapters/databases/kinds.ts'
+import { databaseStore } from '../../src/adapters/stores/databases/kinds.ts'
 import { DATABASES } from '../support/databases.ts'
 import { failingDatabase, type Way } from './failing-database.ts'
 

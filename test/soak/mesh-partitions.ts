@@ -7,7 +7,7 @@
 
 import { readFileSync } from 'node:fs'
 import { SeededRandom } from '../../sim/seeded-random.ts'
-import type { MeshView } from '../../src/task/views.ts'
+import type { MeshView } from '../../src/model/task/views.ts'
 import { againInNamespaces, type Family, type Loss, ownNamespaces } from '../support/namespaces.ts'
 import { Clients } from './partition-clients.ts'
 import {

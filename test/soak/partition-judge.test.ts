@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { MeshView } from '../../src/task/views.ts'
+import type { MeshView } from '../../src/model/task/views.ts'
 import type { ListedTask, StoreListing } from '../support/store-listing.ts'
 import {
   attemptsOf,

@@ -3,8 +3,8 @@
  * functions; those that run the mesh stand in mesh-partitions.ts.
  */
 
-import { Placement } from '../../src/ranges/placement/placement.ts'
-import type { MeshView } from '../../src/task/views.ts'
+import { Placement } from '../../src/engine/mesh/ranges/placement/placement.ts'
+import type { MeshView } from '../../src/model/task/views.ts'
 import type { StoreListing } from '../support/store-listing.ts'
 import type { Step } from './partition-scenarios.ts'
 

@@ -9,7 +9,7 @@ const VITEST = join(ROOT, 'node_modules/vitest/vitest.mjs')
 export function zones(): string[] {
   const { status, signal } = spawnSync(
     process.execPath,
-    [VITEST, 'run', 'test/task/schedule/recurrence-zones.long.test.ts'],
+    [VITEST, 'run', 'test/model/task/schedule/recurrence-zones.long.test.ts'],
     {
       cwd: ROOT,
       stdio: 'inherit',

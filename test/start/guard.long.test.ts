@@ -4,7 +4,7 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { ROOT } from '../house/source.ts'
+import { ROOT } from '../architecture/source.ts'
 
 test('a payment, a parcel and a price are right, though an answer is lost and an attempt comes late', async () => {
   const { stdout } = await promisify(execFile)(process.execPath, [join(ROOT, 'examples/guard.ts')])

@@ -4,7 +4,7 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { ROOT } from '../house/source.ts'
+import { ROOT } from '../architecture/source.ts'
 
 test('an order is charged once, though its handler is replaced, and refunded if it can not be shipped', async () => {
   const { stdout } = await promisify(execFile)(process.execPath, [join(ROOT, 'examples/order.ts')])

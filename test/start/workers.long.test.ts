@@ -4,7 +4,7 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { ROOT } from '../house/source.ts'
+import { ROOT } from '../architecture/source.ts'
 
 test('the same file runs here, in a thread and in a process, and a service checks who asks', async () => {
   const { stdout } = await promisify(execFile)(process.execPath, [join(ROOT, 'examples/workers/main.ts')])

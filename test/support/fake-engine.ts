@@ -4,11 +4,10 @@
  */
 
 import { ByteReader, ByteWriter } from '../../src/lib/bytes.ts'
-import type { WorkerChannel } from '../../src/ports/worker-channel.ts'
-import { readDefinition } from '../../src/task/change.ts'
-import type { Definition } from '../../src/task/definition.ts'
-import type { CallRequest, EngineEvent } from '../../src/wire/calls.ts'
-import { MESSAGE, SCHEDULE_STATUS, type ScheduleStatus, type WireError } from '../../src/wire/frame.ts'
+import { readDefinition } from '../../src/model/task/change.ts'
+import type { Definition } from '../../src/model/task/definition.ts'
+import type { CallRequest, EngineEvent } from '../../src/model/wire/calls.ts'
+import { MESSAGE, SCHEDULE_STATUS, type ScheduleStatus, type WireError } from '../../src/model/wire/frame.ts'
 import {
   ABORT_REASONS,
   type AbortReason,
@@ -17,7 +16,8 @@ import {
   type RunMessage,
   readOutcome,
   writeRun,
-} from '../../src/wire/worker-protocol.ts'
+} from '../../src/model/wire/worker-protocol.ts'
+import type { WorkerChannel } from '../../src/ports/worker-channel.ts'
 
 export interface ScheduleMessage {
   readonly call: number

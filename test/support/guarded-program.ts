@@ -4,8 +4,8 @@
  */
 
 import pg from 'pg'
-import { guardTables, once } from '../../src/guard/index.ts'
 import { createNode, type Run } from '../../src/index.ts'
+import { guardTables, once } from '../../src/integrations/guard/index.ts'
 
 const [dataDir = '', connectionString = ''] = process.argv.slice(2)
 const pool = new pg.Pool({ connectionString })

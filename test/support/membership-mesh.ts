@@ -8,13 +8,13 @@ import { SeededRandom } from '../../sim/seeded-random.ts'
 import { SimulatedDisk, SimulatedStore } from '../../sim/simulated-store.ts'
 import { Trace } from '../../sim/trace.ts'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
+import { startIdentity } from '../../src/engine/store/meta.ts'
 import { hexOf } from '../../src/lib/bytes.ts'
-import { Membership } from '../../src/membership/membership.ts'
-import type { RefusalCode } from '../../src/membership/messages.ts'
-import { DEFAULT_MEMBERSHIP_OPTIONS, type MembershipOptions } from '../../src/membership/options.ts'
-import type { MemberState, MemberView, StoreId } from '../../src/membership/view.ts'
 import type { StoreOp } from '../../src/ports/store.ts'
-import { startIdentity } from '../../src/store/meta.ts'
+import { Membership } from '../../src/protocols/membership/membership.ts'
+import type { RefusalCode } from '../../src/protocols/membership/messages.ts'
+import { DEFAULT_MEMBERSHIP_OPTIONS, type MembershipOptions } from '../../src/protocols/membership/options.ts'
+import type { MemberState, MemberView, StoreId } from '../../src/protocols/membership/view.ts'
 
 export class MemberOfTest {
   readonly name: string

@@ -1,6 +1,6 @@
 /** Members of tests, by number. */
 
-import type { MemberRecord, StoreId } from '../../src/membership/view.ts'
+import type { MemberRecord, StoreId } from '../../src/protocols/membership/view.ts'
 
 export function storeId(number: number): StoreId {
   return number.toString(16).padStart(32, '0') as StoreId

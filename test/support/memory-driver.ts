@@ -1,4 +1,4 @@
-/** A database without scripts in memory (src/adapters/databases/records/driver.ts), whose calls a test can lose and delay. */
+/** A database without scripts in memory (src/adapters/stores/databases/records/driver.ts), whose calls a test can lose and delay. */
 
 import assert from 'node:assert'
 import type {
@@ -8,8 +8,8 @@ import type {
   RecordDriver,
   RecordName,
   Versioned,
-} from '../../src/adapters/databases/records/driver.ts'
-import { bytesOf } from '../../src/adapters/databases/records/parts.ts'
+} from '../../src/adapters/stores/databases/records/driver.ts'
+import { bytesOf } from '../../src/adapters/stores/databases/records/parts.ts'
 import { CarillonError } from '../../src/errors.ts'
 import { fromLatin1, toLatin1 } from '../../src/lib/bytes.ts'
 

@@ -3,9 +3,9 @@
 import { openDataDir } from '../../src/adapters/stores/data-dir.ts'
 import { SystemClock } from '../../src/adapters/system/system-clock.ts'
 import { SystemRandom } from '../../src/adapters/system/system-random.ts'
-import { DEFAULT_OPTIONS } from '../../src/node/config.ts'
-import { TaskStore } from '../../src/store/task-store.ts'
-import { Run } from '../../src/task/record.ts'
+import { DEFAULT_OPTIONS } from '../../src/engine/config.ts'
+import { TaskStore } from '../../src/engine/store/task-store.ts'
+import { Run } from '../../src/model/task/record.ts'
 
 export interface StoreListing {
   readonly store: string

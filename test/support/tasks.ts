@@ -6,10 +6,10 @@
 import fc from 'fast-check'
 import { expect } from 'vitest'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../src/lib/bytes.ts'
-import { Definition, type DefinitionInput, writeDefinition } from '../../src/task/definition.ts'
-import { Run, TaskRecord } from '../../src/task/record.ts'
-import type { Schedule } from '../../src/task/schedule/schedule.ts'
-import { RUN_STATES } from '../../src/task/states.ts'
+import { Definition, type DefinitionInput, writeDefinition } from '../../src/model/task/definition.ts'
+import { Run, TaskRecord } from '../../src/model/task/record.ts'
+import type { Schedule } from '../../src/model/task/schedule/schedule.ts'
+import { RUN_STATES } from '../../src/model/task/states.ts'
 
 /** The same values at every run of a property; to hunt, change the seed. */
 export const runs = (numRuns: number): { numRuns: number; seed: number } => ({ numRuns, seed: 20_260 })

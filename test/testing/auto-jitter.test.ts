@@ -2,9 +2,9 @@
 
 import { expect, test } from 'vitest'
 import type { TaskOptions } from '../../src/index.ts'
-import { exportedTask } from '../../src/task/options/export.ts'
-import { delayedBy } from '../../src/task/schedule/auto-jitter.ts'
-import { stableJitter } from '../../src/task/schedule/recurrence.ts'
+import { exportedTask } from '../../src/model/task/options/export.ts'
+import { delayedBy } from '../../src/model/task/schedule/auto-jitter.ts'
+import { stableJitter } from '../../src/model/task/schedule/recurrence.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 

@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../src/index.ts'
-import { exportedTask } from '../../src/task/options/export.ts'
+import { exportedTask } from '../../src/model/task/options/export.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 

@@ -1,7 +1,7 @@
 /** With one wrong clock no run starts early, none is stuck, and calls through the other nodes go on. */
 
 import { expect, test } from 'vitest'
-import type { MeshView } from '../../src/task/views.ts'
+import type { MeshView } from '../../src/model/task/views.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 

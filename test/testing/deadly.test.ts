@@ -2,7 +2,7 @@
 
 import { expect, test } from 'vitest'
 import type { Node } from '../../src/api/types.ts'
-import type { RunView } from '../../src/task/views.ts'
+import type { RunView } from '../../src/model/task/views.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 

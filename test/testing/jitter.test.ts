@@ -2,10 +2,10 @@
 
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import type { TaskOptions } from '../../src/index.ts'
-import { exceptionsText } from '../../src/task/schedule/calendars/words.ts'
-import { Jitter } from '../../src/task/schedule/jitter.ts'
-import { stableJitter } from '../../src/task/schedule/recurrence.ts'
-import type { RecurringSchedule } from '../../src/task/schedule/schedule.ts'
+import { exceptionsText } from '../../src/model/task/schedule/calendars/words.ts'
+import { Jitter } from '../../src/model/task/schedule/jitter.ts'
+import { stableJitter } from '../../src/model/task/schedule/recurrence.ts'
+import type { RecurringSchedule } from '../../src/model/task/schedule/schedule.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 

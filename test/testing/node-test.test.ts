@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { ROOT } from '../house/source.ts'
+import { ROOT } from '../architecture/source.ts'
 
 test("the example for Node's own test runner passes there", () => {
   const { NODE_TEST_CONTEXT: _, NODE_OPTIONS: __, ...env } = process.env

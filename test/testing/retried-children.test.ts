@@ -3,7 +3,7 @@
 import { expect, test, vi } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
 import type { LocalNode } from '../../src/api/local-node.ts'
-import { Children } from '../../src/runs/steps/children.ts'
+import { Children } from '../../src/engine/runs/steps/children.ts'
 import { meshOf } from './meshes.ts'
 
 vi.setConfig({ restoreMocks: true })

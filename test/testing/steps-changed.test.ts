@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
-import type { TaskOptions } from '../../src/task/options/options.ts'
+import type { TaskOptions } from '../../src/model/task/options/options.ts'
 import { meshOf } from './meshes.ts'
 
 type Work = (run: Run) => unknown

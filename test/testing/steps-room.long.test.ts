@@ -2,10 +2,10 @@
 
 import { expect, test, vi } from 'vitest'
 import type { Run } from '../../src/api/handlers/run.ts'
-import { MeshRecords } from '../../src/store/mesh-records.ts'
-import { TaskStore } from '../../src/store/task-store.ts'
-import { exportedTask } from '../../src/task/options/export.ts'
-import { Steps } from '../../src/task/steps.ts'
+import { MeshRecords } from '../../src/engine/store/mesh-records.ts'
+import { TaskStore } from '../../src/engine/store/task-store.ts'
+import { exportedTask } from '../../src/model/task/options/export.ts'
+import { Steps } from '../../src/model/task/steps.ts'
 import type { TestMesh } from '../../testing/index.ts'
 import { meshOf } from './meshes.ts'
 

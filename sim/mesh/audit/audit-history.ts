@@ -1,7 +1,7 @@
 /** AuditHistory: everything that the users and handlers of the audit workload observed. Times are on the monotonic clock. */
 
-import type { Guarantee } from '../../../src/task/policy.ts'
-import type { RunView, TaskView } from '../../../src/task/views.ts'
+import type { Guarantee } from '../../../src/model/task/policy.ts'
+import type { RunView, TaskView } from '../../../src/model/task/views.ts'
 import type { Job, Recurring } from './jobs.ts'
 
 /** One transmission of a call. */

@@ -4,9 +4,9 @@
  * a proxy that lost the response.
  */
 
-import { idOfKey } from '../../../src/task/derived-ids.ts'
-import { isRunEnd } from '../../../src/task/states.ts'
-import type { RunView } from '../../../src/task/views.ts'
+import { idOfKey } from '../../../src/model/task/derived-ids.ts'
+import { isRunEnd } from '../../../src/model/task/states.ts'
+import type { RunView } from '../../../src/model/task/views.ts'
 import { Arrivals } from '../../arrivals.ts'
 import { below, type SeededRandom } from '../../seeded-random.ts'
 import { AUDIT_HANDLER, SCARCE_HANDLER, taskOptionsOf } from './audit-handlers.ts'

@@ -1,7 +1,7 @@
 /** The tasks of the audit workload, as data that is drawn from the seed. */
 
+import type { Guarantee } from '../../../src/model/task/policy.ts'
 import type { Random } from '../../../src/ports/random.ts'
-import type { Guarantee } from '../../../src/task/policy.ts'
 import { below, pickOf } from '../../seeded-random.ts'
 
 /** A one-shot task. Every invocation of its handler produces different steps, children, follow-ups and a different result. */

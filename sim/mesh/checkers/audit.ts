@@ -3,8 +3,8 @@
  * partitions or crashes: each rule depends only on the guarantee of the task.
  */
 
-import { isStrict } from '../../../src/task/policy.ts'
-import { TASK_ENDS } from '../../../src/task/states.ts'
+import { isStrict } from '../../../src/model/task/policy.ts'
+import { TASK_ENDS } from '../../../src/model/task/states.ts'
 import type { FailureKind } from '../../failures.ts'
 import { newStory } from '../../history.ts'
 import { type AuditedTask, acksOf, type Invocation, type ReportedEnd } from '../audit/audit-history.ts'

@@ -6,7 +6,7 @@
  * one.
  */
 
-import type { StoreId } from '../../../src/membership/view.ts'
+import type { StoreId } from '../../../src/protocols/membership/view.ts'
 import type { MeshHistory, StoreStart, ViewReport } from '../history.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { busyMs } from './trouble.ts'

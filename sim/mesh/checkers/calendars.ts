@@ -4,7 +4,7 @@
  * others any may come, and if each calendar has one between two common instants, at least one does.
  */
 
-import type { CronSchedule, EverySchedule } from '../../../src/task/schedule/schedule.ts'
+import type { CronSchedule, EverySchedule } from '../../../src/model/task/schedule/schedule.ts'
 import { instantsOf } from '../../checkers/calendar.ts'
 import { offsetsBefore } from '../old-rules.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'

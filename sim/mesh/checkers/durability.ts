@@ -3,7 +3,7 @@
  * completed run; future tasks are in all stores that should have them. Runs may be late, but not missing.
  */
 
-import { parseRunId } from '../../../src/task/ids.ts'
+import { parseRunId } from '../../../src/model/task/ids.ts'
 import { runsOf, UNDER_WAY_MS } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'

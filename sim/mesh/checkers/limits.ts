@@ -12,7 +12,7 @@ const TIMERS_MAX = 25
 /** A growth within half a minute up to this is chance; a leak of one in three seconds exceeds it. */
 const GROWTH_MAX = 10
 const RUNNING_MAX = 100
-/** After a crash those that were running wait for their turn, and up to 100 that may have begun; for a minute at most (src/runs/recovery.ts). */
+/** After a crash those that were running wait for their turn, and up to 100 that may have begun; for a minute at most (src/engine/runs/recovery.ts). */
 const QUEUED_MAX = RUNNING_MAX + 100
 /** A store without space checks once a second whether there is any. */
 const SPACE_MS = 1500

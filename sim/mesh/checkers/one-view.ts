@@ -3,7 +3,7 @@
  * and no others are), and then it stays the same.
  */
 
-import type { MemberState, MemberView } from '../../../src/membership/view.ts'
+import type { MemberState, MemberView } from '../../../src/protocols/membership/view.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 
 /** All have heard of a restart by then. */

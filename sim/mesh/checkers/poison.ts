@@ -1,6 +1,6 @@
 /** A run fails as poison only if its handler was invoked, and only after two nodes died or became unreachable while the run was open. */
 
-import type { RunView } from '../../../src/task/views.ts'
+import type { RunView } from '../../../src/model/task/views.ts'
 import { FLOW_HANDLERS } from '../flow/flow-handlers.ts'
 import type { MeshHistory } from '../history.ts'
 import type { TaskHistory } from '../tasks/task-history.ts'

@@ -4,8 +4,8 @@
  * to be caught up, none is missed under faults either.
  */
 
-import { parseRunId } from '../../../src/task/ids.ts'
-import type { CronSchedule, EverySchedule } from '../../../src/task/schedule/schedule.ts'
+import { parseRunId } from '../../../src/model/task/ids.ts'
+import type { CronSchedule, EverySchedule } from '../../../src/model/task/schedule/schedule.ts'
 import { runsOf } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'

@@ -9,7 +9,7 @@
  */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
-import type { RunView } from '../../../src/task/views.ts'
+import type { RunView } from '../../../src/model/task/views.ts'
 import type { FailureKind } from '../../failures.ts'
 import { newStory } from '../../history.ts'
 import { RANGES } from '../engine-node.ts'

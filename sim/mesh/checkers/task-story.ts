@@ -1,4 +1,4 @@
-import { parseRunId } from '../../../src/task/ids.ts'
+import { parseRunId } from '../../../src/model/task/ids.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
 import { UNSURE } from '../tasks/mesh-client.ts'

@@ -1,6 +1,6 @@
 /** Equal view ids mean equal views, and different views have different ids: of all views that any node ever had. */
 
-import type { MemberView } from '../../../src/membership/view.ts'
+import type { MemberView } from '../../../src/protocols/membership/view.ts'
 import type { MeshChecker } from './checker.ts'
 
 export const viewIds: MeshChecker = {

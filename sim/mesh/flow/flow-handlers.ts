@@ -1,7 +1,7 @@
 /** The handlers of flow control. Both take a while, and those of tasks in order fail a few times before they complete. */
 
 import type { Run } from '../../../src/api/handlers/run.ts'
-import { type HandlerLimit, handlerLimitOf, type Rate, rateText } from '../../../src/task/limits.ts'
+import { type HandlerLimit, handlerLimitOf, type Rate, rateText } from '../../../src/model/task/limits.ts'
 import type { Application } from '../tasks/front-worker.ts'
 import type { FlowHandler, FlowHistory } from './flow-history.ts'
 

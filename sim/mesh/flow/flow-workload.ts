@@ -3,8 +3,8 @@
  * same with and without it. A task in order is scheduled once the one before it is acknowledged, so that their order is known.
  */
 
+import { idAt, placeOf } from '../../../src/model/task/ids.ts'
 import type { Random } from '../../../src/ports/random.ts'
-import { idAt, placeOf } from '../../../src/task/ids.ts'
 import { Arrivals } from '../../arrivals.ts'
 import { newStory } from '../../history.ts'
 import { pickOf } from '../../seeded-random.ts'

@@ -2,7 +2,7 @@
 
 import type { Run } from '../../../src/api/handlers/run.ts'
 import type { Handlers } from '../../../src/api/types.ts'
-import type { Guarantee } from '../../../src/task/policy.ts'
+import type { Guarantee } from '../../../src/model/task/policy.ts'
 import { type Action, type Part, RACE, type Script } from './script.ts'
 import type { Entry, StepHistory } from './step-history.ts'
 

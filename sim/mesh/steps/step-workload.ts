@@ -4,8 +4,8 @@
  * one before.
  */
 
+import type { Guarantee } from '../../../src/model/task/policy.ts'
 import { type Random, streamOf } from '../../../src/ports/random.ts'
-import type { Guarantee } from '../../../src/task/policy.ts'
 import { Arrivals } from '../../arrivals.ts'
 import { newStory } from '../../history.ts'
 import { pickOf } from '../../seeded-random.ts'

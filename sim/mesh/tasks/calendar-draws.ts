@@ -3,8 +3,8 @@
  * the local times on both sides, also those that do not exist or exist twice.
  */
 
+import type { CronSchedule } from '../../../src/model/task/schedule/schedule.ts'
 import type { Random } from '../../../src/ports/random.ts'
-import type { CronSchedule } from '../../../src/task/schedule/schedule.ts'
 import { offsetOf } from '../../checkers/calendar.ts'
 
 /** Zones and instants of clock changes; forwards and back by an hour or half of one, at midnight, at two and at three. */

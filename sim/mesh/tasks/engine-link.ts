@@ -3,8 +3,8 @@
  * delivers each answer, or the loss of the channel; answers after the caller's patience are delivered, too.
  */
 
+import type { CallAnswers, CallRequest } from '../../../src/model/wire/calls.ts'
 import type { WorkerChannel } from '../../../src/ports/worker-channel.ts'
-import type { CallAnswers, CallRequest } from '../../../src/wire/calls.ts'
 import { CallFailed, callBytes, readFrame } from '../../frames.ts'
 import type { SimulatedProcess } from '../../process.ts'
 

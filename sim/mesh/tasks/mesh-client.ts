@@ -5,8 +5,8 @@
  * packets.
  */
 
+import type { CallRequest } from '../../../src/model/wire/calls.ts'
 import { type Random, streamOf } from '../../../src/ports/random.ts'
-import type { CallRequest } from '../../../src/wire/calls.ts'
 import { CallFailed, callBytes, definitionBytes, scheduleBytes } from '../../frames.ts'
 import type { Op, Spec } from '../../history.ts'
 import { UNSENT } from '../../history.ts'

@@ -6,9 +6,9 @@
  * for the answer to the call before. A call whose turn comes too early is left out.
  */
 
-import { DEFAULT_POLICY, type Policy } from '../../../src/task/policy.ts'
-import type { RetryPolicy } from '../../../src/task/retry.ts'
-import type { CronSchedule, Schedule } from '../../../src/task/schedule/schedule.ts'
+import { DEFAULT_POLICY, type Policy } from '../../../src/model/task/policy.ts'
+import type { RetryPolicy } from '../../../src/model/task/retry.ts'
+import type { CronSchedule, Schedule } from '../../../src/model/task/schedule/schedule.ts'
 import { type Conduct, type Method, QUICK, type Spec } from '../../history.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import type { MeshClient } from './mesh-client.ts'

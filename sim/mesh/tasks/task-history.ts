@@ -5,8 +5,8 @@
  * Instants named `at` are on the monotonic clock; those with `wall` in their names are epoch ms.
  */
 
-import type { RangeInspection } from '../../../src/ranges/ranges.ts'
-import type { Explanation, RunView } from '../../../src/task/views.ts'
+import type { RangeInspection } from '../../../src/engine/mesh/ranges/ranges.ts'
+import type { Explanation, RunView } from '../../../src/model/task/views.ts'
 import type { Op, Story } from '../../history.ts'
 import { storyIn } from '../../history.ts'
 import type { AuditHistory } from '../audit/audit-history.ts'

@@ -5,9 +5,9 @@
 
 import { hash32 } from '../../../src/lib/hash.ts'
 import { IdGenerator } from '../../../src/lib/id-generator.ts'
+import { DEFAULT_POLICY, type Policy } from '../../../src/model/task/policy.ts'
+import type { Schedule } from '../../../src/model/task/schedule/schedule.ts'
 import type { Random } from '../../../src/ports/random.ts'
-import { DEFAULT_POLICY, type Policy } from '../../../src/task/policy.ts'
-import type { Schedule } from '../../../src/task/schedule/schedule.ts'
 import { Arrivals } from '../../arrivals.ts'
 import { type Conduct, isCancelled, isPaused, lastSpecOf, QUICK, recurs, type Spec } from '../../history.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'

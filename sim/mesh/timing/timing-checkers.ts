@@ -1,7 +1,7 @@
 /** What the manual promises of a freeze, a skip, a backfill and `when`, by what handlers saw. */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
-import { parseRunId } from '../../../src/task/ids.ts'
+import { parseRunId } from '../../../src/model/task/ids.ts'
 import { type MeshChecker, seconds } from '../checkers/checker.ts'
 import { clockCaughtUpAt } from '../checkers/own-clock.ts'
 import { keptBy, ownersOf, reasonForTwo } from '../checkers/repetition.ts'

@@ -1,12 +1,12 @@
 /** Known bugs of freezes, skips, backfills and `when`: each of their judges finds some. */
 
-import { Freeze } from '../../../src/node/freeze.ts'
-import { Lifecycle } from '../../../src/runs/lifecycle.ts'
-import type { LiveRecord } from '../../../src/runs/live-run.ts'
-import { type KeptMark, Marks } from '../../../src/runs/when/marks.ts'
-import { TaskStore } from '../../../src/store/task-store.ts'
-import { withSchedule } from '../../../src/task/definition.ts'
-import type { FreezeProgress } from '../../../src/task/freeze.ts'
+import { Freeze } from '../../../src/engine/requests/freeze.ts'
+import { Lifecycle } from '../../../src/engine/runs/lifecycle.ts'
+import type { LiveRecord } from '../../../src/engine/runs/live-run.ts'
+import { type KeptMark, Marks } from '../../../src/engine/runs/when/marks.ts'
+import { TaskStore } from '../../../src/engine/store/task-store.ts'
+import { withSchedule } from '../../../src/model/task/definition.ts'
+import type { FreezeProgress } from '../../../src/model/task/freeze.ts'
 import type { Mutant } from '../../mutants/mutant.ts'
 import { patched } from '../../mutants/patched.ts'
 

@@ -5,7 +5,7 @@
 
 import type { BaseClient } from '../../../src/api/base-client.ts'
 import { isCarillonError } from '../../../src/errors.ts'
-import type { TaskOptions } from '../../../src/task/options/options.ts'
+import type { TaskOptions } from '../../../src/model/task/options/options.ts'
 import { SimulatedProcess } from '../../process.ts'
 import { below, pickOf, type SeededRandom } from '../../seeded-random.ts'
 import type { Trace } from '../../trace.ts'

@@ -5,7 +5,7 @@
 
 import { hostname } from 'node:os'
 import { unescape as percentDecode } from 'node:querystring'
-import type { Alert, AlertMessage } from '../../alerts/alert.ts'
+import type { Alert, AlertMessage } from '../../engine/alerts/alert.ts'
 import { redact } from '../../lib/redact.ts'
 import { shellHandler } from '../shell/shell.ts'
 

@@ -1,10 +1,10 @@
 /** The alerts of one node, over its engine and the machine. */
 
-import { Alerts, type AlertsParts } from '../../alerts/notifier.ts'
+import { Alerts, type AlertsParts } from '../../engine/alerts/notifier.ts'
+import type { Engine } from '../../engine/engine.ts'
 import { shortNode } from '../../lib/text.ts'
-import type { Engine } from '../../node/engine.ts'
+import { entriesOf, readSetting, settingId } from '../../model/wire/settings.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { entriesOf, readSetting, settingId } from '../../wire/settings.ts'
 
 interface NodeAlertsOptions {
   readonly clock: Clock

@@ -1,6 +1,6 @@
 /** Has an engine tell of tasks in trouble, as its settings say. The code is loaded here, as a client has no alerts. */
 
-import type { Engine } from '../../node/engine.ts'
+import type { Engine } from '../../engine/engine.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 interface AlertsOptions {

@@ -5,12 +5,12 @@
  * The trade: while it reads a long journal, this node's own engine has a part of the thread only.
  */
 
+import type { Engine } from '../../engine/engine.ts'
+import { isOfRuns } from '../../engine/events/event-types.ts'
 import { CarillonError, isCarillonError } from '../../errors.ts'
-import { isOfRuns } from '../../events/event-types.ts'
-import type { ViewStore } from '../../membership/view.ts'
-import type { Engine } from '../../node/engine.ts'
+import { lackText } from '../../model/task/lost-changes.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { lackText } from '../../task/lost-changes.ts'
+import type { ViewStore } from '../../protocols/membership/view.ts'
 import { openAlerts } from '../alerts/open-alerts.ts'
 import { DATABASE, endpointText, parseAddress } from '../network/addresses.ts'
 import type { OpenDatabase } from '../stores/open-store.ts'

@@ -2,24 +2,24 @@
  * Failover: in a mesh that keeps each range once, in a database, another node takes the slot of one that is gone, and goes on as
  * that one, in a second engine (failover-engine.ts). To the others it is the same member, started again.
  *
- * The rule: of two engines in one slot only the later one writes, as each write names the epoch of its holder (adapters/databases/slots.ts). So a
+ * The rule: of two engines in one slot only the later one writes, as each write names the epoch of its holder (adapters/stores/databases/slots.ts). So a
  * node that was held for dead by mistake loses its slot, and no task is lost. That should be rare all the same: a slot is taken only if it was released,
  * its holder has ended, or is silent both in the database and to the other nodes. Where nodes talk through the database that is one silence, and has
  * to last for a whole lease.
  *
  * A server that comes back as an older copy may show a slot as left whose next holder lives, and has to write again what the copy lacks
- * (adapters/databases/lease.ts). So a slot whose epoch has gone back is left alone for a while.
+ * (adapters/stores/databases/lease.ts). So a slot whose epoch has gone back is left alone for a while.
  *
  * Of several nodes the one with the fewest slots comes first. An instance that looks for a slot asks for one that was taken so
- * (adapters/databases/slot-search.ts): its engine ends in order, and the instance goes on.
+ * (adapters/stores/databases/slot-search.ts): its engine ends in order, and the instance goes on.
  */
 
 import { isCarillonError } from '../../errors.ts'
 import { type NamedNode, nodeText } from '../../lib/text.ts'
-import type { MemberView, ViewStore } from '../../membership/view.ts'
-import type { SharedDatabase } from '../databases/shared-database.ts'
-import { type HeldSlot, isOfEnded, type KnownSlot, LEASE_MS, SILENT_MS } from '../databases/slots.ts'
+import type { MemberView, ViewStore } from '../../protocols/membership/view.ts'
 import { DATABASE } from '../network/addresses.ts'
+import type { SharedDatabase } from '../stores/databases/shared-database.ts'
+import { type HeldSlot, isOfEnded, type KnownSlot, LEASE_MS, SILENT_MS } from '../stores/databases/slots.ts'
 import { type Holder, thisProcess } from '../system/process-identity.ts'
 
 export interface FailoverTarget {

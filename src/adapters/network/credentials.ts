@@ -10,7 +10,7 @@ import { createPrivateKey, createPublicKey, randomBytes } from 'node:crypto'
 import { join, resolve } from 'node:path'
 import { CarillonError } from '../../errors.ts'
 import type { Store } from '../../ports/store.ts'
-import type { SharedDatabase } from '../databases/shared-database.ts'
+import type { SharedDatabase } from '../stores/databases/shared-database.ts'
 import { assertPrivate, readIfThere, storeError, writeWhole } from '../system/atomic-files.ts'
 import { type UsedTokenStore, usedTokensIn } from './join-token.ts'
 import { accessIn, type MeshAccess } from './mesh-secret.ts'
@@ -126,7 +126,7 @@ function seedOf(text: string, path: string): Uint8Array {
   )
 }
 
-/** Under the letter `n` of the store (store/keys.ts). */
+/** Under the letter `n` of the store (engine/store/keys.ts). */
 const NODE_KEY = Uint8Array.of(0x6e, 0x6b)
 const TOKENS_KEY = Uint8Array.of(0x6e, 0x74)
 

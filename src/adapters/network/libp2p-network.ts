@@ -1,6 +1,6 @@
 /**
  * Libp2pNetwork: the Network port over TCP, encrypted by Noise, with a stream for each plane. Only nodes that have proven
- * the mesh's secret become peers. libp2p provides the connections only; membership and gossip are in src/membership.
+ * the mesh's secret become peers. libp2p provides the connections only; membership and gossip are in src/protocols/membership.
  *
  * Its parts: libp2p.ts has the links, dialler.ts dials, connector.ts and admission.ts admit, duplicate-connections.ts
  * chooses between two connections with one peer, peer-connection.ts and plane-stream.ts send and receive.

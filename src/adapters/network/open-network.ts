@@ -5,7 +5,7 @@
 
 import { CarillonError } from '../../errors.ts'
 import type { Network } from '../../ports/network.ts'
-import type { SharedDatabase } from '../databases/shared-database.ts'
+import type { SharedDatabase } from '../stores/databases/shared-database.ts'
 import { SystemClock } from '../system/system-clock.ts'
 import { SystemRandom } from '../system/system-random.ts'
 import {

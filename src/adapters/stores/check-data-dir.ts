@@ -3,11 +3,11 @@
  * so a node that starts waits for it.
  */
 
+import { DEFAULT_OPTIONS } from '../../engine/config.ts'
+import { TaskStore } from '../../engine/store/task-store.ts'
 import { isCarillonError } from '../../errors.ts'
-import { DEFAULT_OPTIONS } from '../../node/config.ts'
+import { Run } from '../../model/task/record.ts'
 import type { Store } from '../../ports/store.ts'
-import { TaskStore } from '../../store/task-store.ts'
-import { Run } from '../../task/record.ts'
 import { SystemClock } from '../system/system-clock.ts'
 import { SystemRandom } from '../system/system-random.ts'
 import { openDataDir } from './data-dir.ts'

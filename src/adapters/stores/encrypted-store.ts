@@ -9,14 +9,14 @@
  * The trade: the first start with a new key takes as long as rewriting the store. In return the old key is not needed afterwards.
  */
 
+import { META_KEY } from '../../engine/store/keys.ts'
+import { ENCRYPTED, storeIn } from '../../engine/store/meta.ts'
 import { CarillonError } from '../../errors.ts'
 import { hexOf } from '../../lib/bytes.ts'
 import { openJson, sealJson } from '../../lib/checksum.ts'
 import type { CursorOptions, KeyRange, Space, Store, StoreCursor, StoreOp } from '../../ports/store.ts'
-import { META_KEY } from '../../store/keys.ts'
-import { ENCRYPTED, storeIn } from '../../store/meta.ts'
-import type { KnownSlot } from '../databases/slots.ts'
 import { Cipher } from './cipher.ts'
+import type { KnownSlot } from './databases/slots.ts'
 
 /** The value of META_KEY. */
 interface EncryptedMeta {

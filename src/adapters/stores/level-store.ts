@@ -13,7 +13,7 @@
  *   starts the next without syncing it. A synced write that follows unsynced ones therefore syncs older log files.
  *   (Left open: a power cut right after a change of logs may lose the end of the old one and keep unsynced writes
  *   in the new one, so unsynced writes are not always lost strictly newest first. A journal has a gap then, behind which
- *   the start goes on: store/replay.ts.)
+ *   the start goes on: engine/store/replay.ts.)
  * - A store whose file CURRENT is missing would be opened as an empty one, and its data deleted: here it is STORE_CORRUPT.
  * - LevelDB's lock is lost when any part of the process closes a descriptor of LOCK: here it is replaced by one that is not.
  *   Within one process LevelDB knows a path by its name only, so the store is to be opened through data-dir.ts.

@@ -1,17 +1,17 @@
 /** Opens the store of an engine: a data directory, a slot of one, a slot in a database, or memory; encrypted, if the node has keys. */
 
 import { parentPort } from 'node:worker_threads'
+import { META_KEY } from '../../engine/store/keys.ts'
+import { noKeys } from '../../engine/store/meta.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Store } from '../../ports/store.ts'
-import { META_KEY } from '../../store/keys.ts'
-import { noKeys } from '../../store/meta.ts'
-import type { DatabaseStore } from '../databases/database-store.ts'
-import { databaseStore } from '../databases/kinds.ts'
-import { type SharedDatabase, SLOTS_MAX } from '../databases/shared-database.ts'
-import type { KnownSlot } from '../databases/slots.ts'
 import { DATABASE } from '../network/addresses.ts'
 import type { EngineThreadData, LogLine } from '../threads/thread-data.ts'
 import { openDataDir, openSlot } from './data-dir.ts'
+import type { DatabaseStore } from './databases/database-store.ts'
+import { databaseStore } from './databases/kinds.ts'
+import { type SharedDatabase, SLOTS_MAX } from './databases/shared-database.ts'
+import type { KnownSlot } from './databases/slots.ts'
 import { MemoryStore } from './memory-store.ts'
 
 /** Others take a slot over once its holder is silent (adapters/failover/failover.ts). */
@@ -113,6 +113,6 @@ function ofMesh(store: DatabaseStore): OpenDatabase {
 async function loadMesh(listen: unknown): Promise<void> {
   await Promise.all([
     listen === DATABASE ? import('../network/database/network.ts') : import('../network/libp2p-network.ts'),
-    import('../../node/mesh.ts'),
+    import('../../engine/mesh/mesh.ts'),
   ])
 }

@@ -4,10 +4,10 @@
  */
 
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { ClientProxy } from '../../client/proxy.ts'
+import { DEFAULT_CLIENT_OPTIONS } from '../../engine/config.ts'
+import { ClientProxy } from '../../engine/mesh/client/proxy.ts'
 import { CarillonError } from '../../errors.ts'
-import { DEFAULT_CLIENT_OPTIONS } from '../../node/config.ts'
-import { wireError } from '../../wire/frame.ts'
+import { wireError } from '../../model/wire/frame.ts'
 import { type EntrySettings, type OpenedNetwork, openNetwork } from '../network/open-network.ts'
 import { SystemClock } from '../system/system-clock.ts'
 import { SystemRandom } from '../system/system-random.ts'

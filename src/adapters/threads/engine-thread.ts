@@ -8,17 +8,17 @@
 
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { parentPort, workerData } from 'node:worker_threads'
+import type { Engine } from '../../engine/engine.ts'
 import { CarillonError, isPassing } from '../../errors.ts'
-import type { Engine } from '../../node/engine.ts'
+import { lackText } from '../../model/task/lost-changes.ts'
+import { type WireError, wireError } from '../../model/wire/frame.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
-import { lackText } from '../../task/lost-changes.ts'
-import { type WireError, wireError } from '../../wire/frame.ts'
 import { openAlerts } from '../alerts/open-alerts.ts'
-import { StartRefusal } from '../databases/database-server.ts'
 import type { Failover } from '../failover/failover.ts'
-import type { OpenMonitor } from '../monitor/monitor.ts'
+import type { OpenMonitor } from '../monitoring/monitor.ts'
 import { OTHERS_IN_DATABASE } from '../network/addresses.ts'
 import type { OpenedNetwork } from '../network/open-network.ts'
+import { StartRefusal } from '../stores/databases/database-server.ts'
 import { type OpenDatabase, type OpenStore, openStore } from '../stores/open-store.ts'
 import { slotPath } from '../stores/slots.ts'
 import { SystemClock } from '../system/system-clock.ts'
@@ -65,7 +65,7 @@ async function run(data: EngineThreadData): Promise<void> {
       const { shared } = open
       if (data.monitor !== undefined && monitor === undefined) {
         // Its code is loaded for those who have one.
-        const { openMonitor } = await import('../monitor/monitor.ts')
+        const { openMonitor } = await import('../monitoring/monitor.ts')
         const observed = { engine: () => engine, store: () => open?.store }
         monitor = await openMonitor(data.monitor, open, observed)
       }

@@ -1,13 +1,13 @@
 /** Makes the engine of an open store, with its network, over the real clock and randomness. */
 
-import { MESH_KEY } from '../../membership/persistence.ts'
-import { DEFAULT_OPTIONS, type EngineOptions } from '../../node/config.ts'
-import { Engine } from '../../node/engine.ts'
-import { PAST_RUNS_DEFAULTS } from '../../store/history/options.ts'
-import { databaseName } from '../databases/database-server.ts'
+import { DEFAULT_OPTIONS, type EngineOptions } from '../../engine/config.ts'
+import { Engine } from '../../engine/engine.ts'
+import { PAST_RUNS_DEFAULTS } from '../../engine/store/history/options.ts'
+import { MESH_KEY } from '../../protocols/membership/persistence.ts'
 import { DATABASE, endpointText, parseAddress } from '../network/addresses.ts'
 import { DatabaseCredentials, MeshFiles } from '../network/credentials.ts'
 import { type NetworkKeeping, type OpenedNetwork, openNetwork } from '../network/open-network.ts'
+import { databaseName } from '../stores/databases/database-server.ts'
 import type { OpenStore } from '../stores/open-store.ts'
 import { portOfSlot } from '../stores/slots.ts'
 import type { SystemClock } from '../system/system-clock.ts'
@@ -46,7 +46,7 @@ export async function openEngine(
       random: new SystemRandom(),
       store: open.store,
       network: network?.network,
-      Mesh: network && (await import('../../node/mesh.ts')).Mesh,
+      Mesh: network && (await import('../../engine/mesh/mesh.ts')).Mesh,
       makeToken: network?.makeToken,
       isStandIn,
     },

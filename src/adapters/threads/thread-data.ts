@@ -1,8 +1,8 @@
 /** What an engine's thread is started with: the options of a node, checked and with defaults. */
 
 import type { MessagePort } from 'node:worker_threads'
-import type { PastRunsOptions } from '../../store/history/options.ts'
-import type { MonitorSettings } from '../monitor/monitor.ts'
+import type { PastRunsOptions } from '../../engine/store/history/options.ts'
+import type { MonitorSettings } from '../monitoring/monitor.ts'
 import type { NetworkSettings } from '../network/open-network.ts'
 
 /** The data of a new engine thread. */

@@ -7,8 +7,8 @@
 
 import type { MessagePort } from 'node:worker_threads'
 import { ByteWriter } from '../../lib/bytes.ts'
+import { writeStarted } from '../../model/wire/worker-protocol.ts'
 import type { WorkerChannel, WorkerChannelEvents } from '../../ports/worker-channel.ts'
-import { writeStarted } from '../../wire/worker-protocol.ts'
 import { REPLACE_THREAD } from './started-worker.ts'
 
 /** Bytes that were ever taken, and written, as they wrap at 2^32; whether the reader has been woken. */

@@ -5,9 +5,9 @@
 
 import { extname } from 'node:path'
 import { CarillonError } from '../../errors.ts'
+import type { Profile } from '../../model/task/policy.ts'
+import { rebuiltError, type WireError } from '../../model/wire/frame.ts'
 import type { WorkerChannel, WorkerChannelEvents } from '../../ports/worker-channel.ts'
-import type { Profile } from '../../task/policy.ts'
-import { rebuiltError, type WireError } from '../../wire/frame.ts'
 
 /** What a worker needs to carry out the runs of one handler. It crosses to it as it is. */
 export interface WorkerSpec {

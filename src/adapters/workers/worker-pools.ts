@@ -5,8 +5,8 @@
 
 import type { MessagePort } from 'node:worker_threads'
 import { backoffMs, sleep } from '../../lib/try-again.ts'
+import { type WireError, wireError } from '../../model/wire/frame.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
-import { type WireError, wireError } from '../../wire/frame.ts'
 import { exitGuardsEnded } from '../shell/exit-guard.ts'
 import { REAL_TIME } from '../system/real-time.ts'
 import { LEAVE, StartedWorker, type WorkerBody, type WorkerSpec } from './started-worker.ts'

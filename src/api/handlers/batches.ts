@@ -4,11 +4,11 @@
  */
 
 import { CarillonError } from '../../errors.ts'
+import { invalid } from '../../model/task/options/invalid-input.ts'
+import type { Duration } from '../../model/task/options/options.ts'
+import { parseDuration } from '../../model/task/schedule/duration.ts'
+import type { AbortReason } from '../../model/wire/worker-protocol.ts'
 import type { Clock } from '../../ports/clock.ts'
-import { invalid } from '../../task/options/invalid-input.ts'
-import type { Duration } from '../../task/options/options.ts'
-import { parseDuration } from '../../task/schedule/duration.ts'
-import type { AbortReason } from '../../wire/worker-protocol.ts'
 import { abortRun, completed, failed } from './inline-executor.ts'
 import { type PayloadSchema, runWithPayload } from './payload-schema.ts'
 import type { Executor, ExecutorHost, HandlerRun } from './run.ts'

@@ -9,7 +9,7 @@ import { promisify } from 'node:util'
 import { runContainer } from '../../adapters/containers/run-container.ts'
 import type { ContainerSpec } from '../../adapters/containers/runtime.ts'
 import { CarillonError } from '../../errors.ts'
-import { RESULT_BYTES_MAX } from '../../wire/worker-protocol.ts'
+import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import type { AnyHandler } from './inline-executor.ts'
 import type { HandlerRun } from './run.ts'
 

@@ -3,8 +3,8 @@
  * of one run like any other, so tests call it as it is.
  */
 
-import { handlerLimitOf, type LimitOptions } from '../../task/limits.ts'
-import { invalid } from '../../task/options/invalid-input.ts'
+import { handlerLimitOf, type LimitOptions } from '../../model/task/limits.ts'
+import { invalid } from '../../model/task/options/invalid-input.ts'
 import { isOfTask, optionsOf } from '../call-options.ts'
 import { type Batches, type BatchOptions, batchesOf, checkBatch } from './batches.ts'
 import type { AnyHandler } from './inline-executor.ts'

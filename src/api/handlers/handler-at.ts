@@ -5,7 +5,7 @@
  */
 
 import { redactUrl } from '../../lib/redact.ts'
-import { invalid } from '../../task/options/schema.ts'
+import { invalid } from '../../model/task/options/schema.ts'
 import { HandlerWorkers } from '../thread.ts'
 import type { Handler } from '../types.ts'
 import type { HandlerOptions } from './define-handler.ts'

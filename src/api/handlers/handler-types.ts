@@ -9,8 +9,8 @@
  *   }
  */
 
-import type { CommandOptions, Duration, TaskOptions } from '../../task/options/options.ts'
-import type { Instant } from '../../task/schedule/instant.ts'
+import type { CommandOptions, Duration, TaskOptions } from '../../model/task/options/options.ts'
+import type { Instant } from '../../model/task/schedule/instant.ts'
 import type {
   ChildrenOptions,
   IfChanged,

@@ -3,9 +3,14 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { invokeHandler } from '../../adapters/system/call-stack.ts'
 import { CarillonError } from '../../errors.ts'
-import { lostPart } from '../../task/json-value.ts'
-import { shownName } from '../../task/steps/keys.ts'
-import { ABORT_TEXT, type AbortReason, errorText, RESULT_BYTES_MAX } from '../../wire/worker-protocol.ts'
+import { lostPart } from '../../model/task/json-value.ts'
+import { shownName } from '../../model/task/steps/keys.ts'
+import {
+  ABORT_TEXT,
+  type AbortReason,
+  errorText,
+  RESULT_BYTES_MAX,
+} from '../../model/wire/worker-protocol.ts'
 import type { Executor, ExecutorHost, HandlerRun } from './run.ts'
 import { EndUnknown, isRetryable, thrownError } from './run-errors.ts'
 

@@ -2,8 +2,8 @@
 
 import { fileURLToPath } from 'node:url'
 import { type ContainerSpec, RUNTIMES, type RuntimeName } from '../../adapters/containers/runtime.ts'
-import { invalid } from '../../task/options/schema.ts'
-import { parseDuration } from '../../task/schedule/duration.ts'
+import { invalid } from '../../model/task/options/schema.ts'
+import { parseDuration } from '../../model/task/schedule/duration.ts'
 import { optionsOf } from '../call-options.ts'
 import { type HandlerOptions, handlerOptionsOf } from './define-handler.ts'
 import type { HttpTarget } from './http-handler.ts'

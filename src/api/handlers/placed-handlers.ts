@@ -4,10 +4,10 @@
  */
 
 import { CarillonError } from '../../errors.ts'
+import type { DefinitionInput } from '../../model/task/definition.ts'
+import { type HandlerLimit, handlerLimitOf } from '../../model/task/limits.ts'
+import type { Profile } from '../../model/task/policy.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { DefinitionInput } from '../../task/definition.ts'
-import { type HandlerLimit, handlerLimitOf } from '../../task/limits.ts'
-import type { Profile } from '../../task/policy.ts'
 import { HandlerWorkers } from '../thread.ts'
 import type { Worker } from '../workers/worker.ts'
 import { BatchExecutor } from './batches.ts'

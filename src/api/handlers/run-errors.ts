@@ -1,8 +1,8 @@
 /** Errors of handlers, in the shape in which they are kept. */
 
 import { CarillonError } from '../../errors.ts'
-import type { RunView } from '../../task/views.ts'
-import type { WireError } from '../../wire/frame.ts'
+import type { RunView } from '../../model/task/views.ts'
+import type { WireError } from '../../model/wire/frame.ts'
 
 /**
  * Throw this error from a handler to fail the run permanently, without further retries. Any error with the

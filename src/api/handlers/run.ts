@@ -6,20 +6,20 @@
 import { format } from 'node:util'
 import { CarillonError } from '../../errors.ts'
 import { utf8Of } from '../../lib/bytes.ts'
-import type { Timer } from '../../ports/clock.ts'
-import type { FailedChild } from '../../task/definition.ts'
-import { hashText } from '../../task/derived-ids.ts'
-import { backfilledOf, runIdOf } from '../../task/ids.ts'
-import type { Duration, TaskOptions } from '../../task/options/options.ts'
-import type { Instant } from '../../task/schedule/instant.ts'
-import { decodeKnown } from '../../wire/steps.ts'
+import type { FailedChild } from '../../model/task/definition.ts'
+import { hashText } from '../../model/task/derived-ids.ts'
+import { backfilledOf, runIdOf } from '../../model/task/ids.ts'
+import type { Duration, TaskOptions } from '../../model/task/options/options.ts'
+import type { Instant } from '../../model/task/schedule/instant.ts'
+import { decodeKnown } from '../../model/wire/steps.ts'
 import {
   type AbortReason,
   FOLLOW_UPS_BYTES_MAX,
   FOLLOW_UPS_MAX,
   type OutcomeKind,
   type RunMessage,
-} from '../../wire/worker-protocol.ts'
+} from '../../model/wire/worker-protocol.ts'
+import type { Timer } from '../../ports/clock.ts'
 import { RunSteps } from '../steps/run-steps.ts'
 import type {
   ChildrenOptions,

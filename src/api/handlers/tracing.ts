@@ -1,11 +1,11 @@
 /**
  * Spans, for programs that have a provider of OpenTelemetry: one for each schedule(), and one for each attempt of a run, on whatever node,
- * with a link to the first. The task carries the trace context (task/policy-text.ts).
+ * with a link to the first. The task carries the trace context (model/task/policy-text.ts).
  *
  * Without a provider nothing is loaded: whether there is one shows in the place that all copies of @opentelemetry/api share.
  */
 
-import type { OutcomeKind } from '../../wire/worker-protocol.ts'
+import type { OutcomeKind } from '../../model/wire/worker-protocol.ts'
 import type { HandlerRun } from './run.ts'
 
 interface Tracing {

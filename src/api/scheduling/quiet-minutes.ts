@@ -5,14 +5,18 @@
  */
 
 import { inParallel } from '../../http/route.ts'
-import type { DefinitionInput } from '../../task/definition.ts'
-import { delayedBy, staysPut, WINDOW_MS_MAX, windowWithin } from '../../task/schedule/auto-jitter.ts'
-import { byName, type CalendarsByName, type CalendarView } from '../../task/schedule/calendars/calendar.ts'
-import { Forecast, type Foreseen, MINUTE_MS, MINUTES } from '../../task/schedule/forecast.ts'
-import { foreseenRecurrence, stableJitter } from '../../task/schedule/recurrence.ts'
-import { calendarsOf, type Schedule } from '../../task/schedule/schedule.ts'
-import type { TaskView } from '../../task/views.ts'
-import { isWhen } from '../../task/when.ts'
+import type { DefinitionInput } from '../../model/task/definition.ts'
+import { delayedBy, staysPut, WINDOW_MS_MAX, windowWithin } from '../../model/task/schedule/auto-jitter.ts'
+import {
+  byName,
+  type CalendarsByName,
+  type CalendarView,
+} from '../../model/task/schedule/calendars/calendar.ts'
+import { Forecast, type Foreseen, MINUTE_MS, MINUTES } from '../../model/task/schedule/forecast.ts'
+import { foreseenRecurrence, stableJitter } from '../../model/task/schedule/recurrence.ts'
+import { calendarsOf, type Schedule } from '../../model/task/schedule/schedule.ts'
+import type { TaskView } from '../../model/task/views.ts'
+import { isWhen } from '../../model/task/when.ts'
 
 interface QuietMinutesParts {
   readonly now: () => number

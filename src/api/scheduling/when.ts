@@ -5,14 +5,14 @@
  * That takes a while, and these tasks may be due at once. So what is asked about any of them meanwhile, in the same list or in later calls, waits.
  */
 
+import type { TaskOrder } from '../../engine/requests/call-order.ts'
 import { CarillonError } from '../../errors.ts'
 import { backoffMs, sleep } from '../../lib/try-again.ts'
+import type { DefinitionInput } from '../../model/task/definition.ts'
+import type { TaskView } from '../../model/task/views.ts'
+import { awaitedOf, circleError, circleOf } from '../../model/task/when.ts'
+import { olderNodes } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { TaskOrder } from '../../requests/call-order.ts'
-import type { DefinitionInput } from '../../task/definition.ts'
-import type { TaskView } from '../../task/views.ts'
-import { awaitedOf, circleError, circleOf } from '../../task/when.ts'
-import { olderNodes } from '../../wire/calls.ts'
 
 interface WhenParts {
   /** Of the calls of this node or client. */

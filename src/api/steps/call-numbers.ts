@@ -5,10 +5,10 @@
  * Entries keep their keys, so releases that ignore the notes still replay the run in order of arrival.
  */
 
-import { hashText } from '../../task/derived-ids.ts'
-import { type StepKind, valueIn } from '../../task/steps/entries.ts'
-import { keyOf } from '../../task/steps/keys.ts'
-import { BRANCH, noted } from '../../task/steps/notes.ts'
+import { hashText } from '../../model/task/derived-ids.ts'
+import { type StepKind, valueIn } from '../../model/task/steps/entries.ts'
+import { keyOf } from '../../model/task/steps/keys.ts'
+import { BRANCH, noted } from '../../model/task/steps/notes.ts'
 import type { StepLog } from './step-log.ts'
 
 /** The calls of one kind, name and label. */

@@ -5,7 +5,7 @@
  * invocation. A call that follows I/O or a timer outside of steps may not.
  */
 
-import type { StepEntry, StepKind } from '../../task/steps/entries.ts'
+import type { StepEntry, StepKind } from '../../model/task/steps/entries.ts'
 
 export interface TrackedCall {
   readonly kind: StepKind

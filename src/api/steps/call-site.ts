@@ -6,7 +6,7 @@ import {
   captureStack,
   isHandlerStarting,
 } from '../../adapters/system/call-stack.ts'
-import { keyOf } from '../../task/steps/keys.ts'
+import { keyOf } from '../../model/task/steps/keys.ts'
 import { CallNumbers } from './call-numbers.ts'
 import type { CallOrder } from './call-order.ts'
 import { isConstantSleep, sleepExpression, sourcesOn } from './handler-source.ts'

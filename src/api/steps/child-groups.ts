@@ -8,9 +8,9 @@
 
 import { callersOf, captureStack } from '../../adapters/system/call-stack.ts'
 import { CarillonError } from '../../errors.ts'
-import { childrenHead, hashText, retryIdOf } from '../../task/derived-ids.ts'
-import type { TaskOptions } from '../../task/options/options.ts'
-import { invalid } from '../../task/options/schema.ts'
+import { childrenHead, hashText, retryIdOf } from '../../model/task/derived-ids.ts'
+import type { TaskOptions } from '../../model/task/options/options.ts'
+import { invalid } from '../../model/task/options/schema.ts'
 import {
   type ChildrenWanted,
   isSetAside,
@@ -21,11 +21,11 @@ import {
   sizeOfGroup,
   valueIn,
   wantedOf,
-} from '../../task/steps/entries.ts'
-import { firstKey, groupOfChild, keyOf, numbered } from '../../task/steps/keys.ts'
-import { againNote, noted, noteOf, substituteNote } from '../../task/steps/notes.ts'
-import type { Steps } from '../../task/steps.ts'
-import { FOLLOW_UPS_MAX } from '../../wire/worker-protocol.ts'
+} from '../../model/task/steps/entries.ts'
+import { firstKey, groupOfChild, keyOf, numbered } from '../../model/task/steps/keys.ts'
+import { againNote, noted, noteOf, substituteNote } from '../../model/task/steps/notes.ts'
+import type { Steps } from '../../model/task/steps.ts'
+import { FOLLOW_UPS_MAX } from '../../model/wire/worker-protocol.ts'
 import { optionsOf } from '../call-options.ts'
 import { startsChildren } from './handler-source.ts'
 import { type ChildrenOptions, changeOf, checkStepName, type StepsHost } from './step-options.ts'

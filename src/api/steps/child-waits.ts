@@ -1,6 +1,6 @@
 /** The wait of a `run.all()` for its child tasks: it begins those that are not kept (child-groups.ts), and notes how it has ended. */
 
-import { NO_BODY, type StepEntry } from '../../task/steps/entries.ts'
+import { NO_BODY, type StepEntry } from '../../model/task/steps/entries.ts'
 import { type AskedChildren, ChildGroups } from './child-groups.ts'
 import type { KeptSteps } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'

@@ -4,8 +4,8 @@
  * steps are undone, as after a failure.
  */
 
-import { NO_BODY, STEP_ENTRY, type StepEntry } from '../../task/steps/entries.ts'
-import { NOTE, noted, noteOf } from '../../task/steps/notes.ts'
+import { NO_BODY, STEP_ENTRY, type StepEntry } from '../../model/task/steps/entries.ts'
+import { NOTE, noted, noteOf } from '../../model/task/steps/notes.ts'
 import type { Attempt } from './attempt.ts'
 import type { KeptSteps } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'

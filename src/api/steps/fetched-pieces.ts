@@ -1,10 +1,10 @@
 /**
- * Results that lie in pieces (task/steps/pieces.ts) are fetched from the run's owner before the handler is entered, a page at a time: no
+ * Results that lie in pieces (model/task/steps/pieces.ts) are fetched from the run's owner before the handler is entered, a page at a time: no
  * message has all of a large run, and no queue waits behind one.
  */
 
-import type { StepEntry } from '../../task/steps/entries.ts'
-import { bytesOfBody, isInPieces } from '../../task/steps/pieces.ts'
+import type { StepEntry } from '../../model/task/steps/entries.ts'
+import { bytesOfBody, isInPieces } from '../../model/task/steps/pieces.ts'
 import type { StepLog } from './step-log.ts'
 import type { StepsAttempt } from './step-options.ts'
 

@@ -4,8 +4,8 @@
  */
 
 import { type CallStack, callersOf } from '../../adapters/system/call-stack.ts'
-import { hashText } from '../../task/derived-ids.ts'
-import type { StepKind } from '../../task/steps/entries.ts'
+import { hashText } from '../../model/task/derived-ids.ts'
+import type { StepKind } from '../../model/task/steps/entries.ts'
 
 /** A name in a call of `step` or `waitFor`, or in the option `was`. */
 export interface NamedCall {

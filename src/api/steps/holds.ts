@@ -7,10 +7,10 @@
  * test/testing/steps-held.test.ts, and the simulator's handlers.
  */
 
+import type { StepEntry, StepKind } from '../../model/task/steps/entries.ts'
+import { numbered, shownName } from '../../model/task/steps/keys.ts'
+import { droppedNote, type Hold, holdNote, NOTE, noted, noteOf } from '../../model/task/steps/notes.ts'
 import type { Timer } from '../../ports/clock.ts'
-import type { StepEntry, StepKind } from '../../task/steps/entries.ts'
-import { numbered, shownName } from '../../task/steps/keys.ts'
-import { droppedNote, type Hold, holdNote, NOTE, noted, noteOf } from '../../task/steps/notes.ts'
 import type { KeptSteps } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'
 import { NOTHING, type StepsAttempt, type StepsHost } from './step-options.ts'

@@ -6,8 +6,8 @@
  * A stored step is therefore expected later if one of the calling functions still names it (handler-source.ts). Otherwise the run is held.
  */
 
-import type { StepEntry, StepKind } from '../../task/steps/entries.ts'
-import { numbered } from '../../task/steps/keys.ts'
+import type { StepEntry, StepKind } from '../../model/task/steps/entries.ts'
+import { numbered } from '../../model/task/steps/keys.ts'
 import { FunctionSource, type NamedCall } from './handler-source.ts'
 
 /** Entries of one kind that the same calls may request. */

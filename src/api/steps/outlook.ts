@@ -1,8 +1,8 @@
 /** A replay check stops at the first call that has no stored result. This file predicts from the source what would happen after that call. */
 
-import type { StepEntry } from '../../task/steps/entries.ts'
-import { keyOf, numbered } from '../../task/steps/keys.ts'
-import type { Steps } from '../../task/steps.ts'
+import type { StepEntry } from '../../model/task/steps/entries.ts'
+import { keyOf, numbered } from '../../model/task/steps/keys.ts'
+import type { Steps } from '../../model/task/steps.ts'
 import { FunctionSource, startsChildren } from './handler-source.ts'
 import type { KeptSteps } from './replayed-steps.ts'
 import { sleepCall, waitCall } from './wait-calls.ts'

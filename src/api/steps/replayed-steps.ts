@@ -1,11 +1,11 @@
 /** The steps that a run had done before this attempt: their names, and the order in which the handler gets their results. */
 
 import { Heap } from '../../lib/heap.ts'
-import { hashText } from '../../task/derived-ids.ts'
-import { ASKED, isSetAside, type StepEntry, type StepKind } from '../../task/steps/entries.ts'
-import { firstKey, keyOf } from '../../task/steps/keys.ts'
-import { droppedNote, noteOf } from '../../task/steps/notes.ts'
-import type { Steps } from '../../task/steps.ts'
+import { hashText } from '../../model/task/derived-ids.ts'
+import { ASKED, isSetAside, type StepEntry, type StepKind } from '../../model/task/steps/entries.ts'
+import { firstKey, keyOf } from '../../model/task/steps/keys.ts'
+import { droppedNote, noteOf } from '../../model/task/steps/notes.ts'
+import type { Steps } from '../../model/task/steps.ts'
 import type { CallNumbers } from './call-numbers.ts'
 import { LeftOver } from './left-over.ts'
 

@@ -2,10 +2,10 @@
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { CarillonError } from '../../errors.ts'
+import { retryDelayMs } from '../../model/task/retry.ts'
+import { NO_BODY, type StepEntry, valueIn } from '../../model/task/steps/entries.ts'
+import { firstKey } from '../../model/task/steps/keys.ts'
 import type { Timer } from '../../ports/clock.ts'
-import { retryDelayMs } from '../../task/retry.ts'
-import { NO_BODY, type StepEntry, valueIn } from '../../task/steps/entries.ts'
-import { firstKey } from '../../task/steps/keys.ts'
 import { isRetryable, thrownError } from '../handlers/run-errors.ts'
 import type { StepLog, Writable } from './step-log.ts'
 import {

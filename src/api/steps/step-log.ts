@@ -7,18 +7,18 @@
 
 import { CarillonError } from '../../errors.ts'
 import { Deque } from '../../lib/deque.ts'
-import { hashText } from '../../task/derived-ids.ts'
+import { hashText } from '../../model/task/derived-ids.ts'
 import {
   NO_BODY,
   STEP_BYTES_MAX,
   STEP_ENTRY,
   type StepEntry,
   type StepKind,
-} from '../../task/steps/entries.ts'
-import { droppedNote, noted, noteOf } from '../../task/steps/notes.ts'
-import type { Steps } from '../../task/steps.ts'
-import type { WireError } from '../../wire/frame.ts'
-import { encodeSteps } from '../../wire/steps.ts'
+} from '../../model/task/steps/entries.ts'
+import { droppedNote, noted, noteOf } from '../../model/task/steps/notes.ts'
+import type { Steps } from '../../model/task/steps.ts'
+import type { WireError } from '../../model/wire/frame.ts'
+import { encodeSteps } from '../../model/wire/steps.ts'
 import type { StepsHost } from './step-options.ts'
 import { errorBody, errorIn } from './step-values.ts'
 

@@ -5,14 +5,14 @@
  * comes to where it was. Only what stands outside of steps is done again.
  */
 
+import type { FailedChild } from '../../model/task/definition.ts'
+import { checkStepName } from '../../model/task/options/invalid-input.ts'
+import { checkStepShape, retryOf, type TaskOptions } from '../../model/task/options/options.ts'
+import { invalid } from '../../model/task/options/schema.ts'
+import type { RetryPolicy } from '../../model/task/retry.ts'
+import { parseDuration } from '../../model/task/schedule/duration.ts'
+import type { Instant } from '../../model/task/schedule/instant.ts'
 import type { Timer } from '../../ports/clock.ts'
-import type { FailedChild } from '../../task/definition.ts'
-import { checkStepName } from '../../task/options/invalid-input.ts'
-import { checkStepShape, retryOf, type TaskOptions } from '../../task/options/options.ts'
-import { invalid } from '../../task/options/schema.ts'
-import type { RetryPolicy } from '../../task/retry.ts'
-import { parseDuration } from '../../task/schedule/duration.ts'
-import type { Instant } from '../../task/schedule/instant.ts'
 import { optionsOf } from '../call-options.ts'
 import type { Turns } from './turns.ts'
 

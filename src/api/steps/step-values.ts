@@ -1,9 +1,9 @@
 /** Results and errors of steps, between a handler and the bytes that are kept. */
 
 import { CarillonError, type ErrorCode } from '../../errors.ts'
-import { NO_BODY, STEP_BYTES_MAX, type StepEntry, valueIn } from '../../task/steps/entries.ts'
-import type { WireError } from '../../wire/frame.ts'
-import { errorText } from '../../wire/worker-protocol.ts'
+import { NO_BODY, STEP_BYTES_MAX, type StepEntry, valueIn } from '../../model/task/steps/entries.ts'
+import type { WireError } from '../../model/wire/frame.ts'
+import { errorText } from '../../model/wire/worker-protocol.ts'
 import { handlerError, isRetryable, thrownError } from '../handlers/run-errors.ts'
 
 /** Throws INVALID for what can't be kept: the step is done, and to do it again would not help. */

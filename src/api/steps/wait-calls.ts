@@ -3,9 +3,9 @@
  * an expression such as `deadline - Date.now()` may have become negative.
  */
 
-import { invalid } from '../../task/options/schema.ts'
-import { type Duration, parseDuration } from '../../task/schedule/duration.ts'
-import { type Instant, readInstant } from '../../task/schedule/instant.ts'
+import { invalid } from '../../model/task/options/schema.ts'
+import { type Duration, parseDuration } from '../../model/task/schedule/duration.ts'
+import { type Instant, readInstant } from '../../model/task/schedule/instant.ts'
 import { optionsOf } from '../call-options.ts'
 import { changeOf, checkStepName, type SleepOptions, type WaitOptions } from './step-options.ts'
 import type { WaitCall } from './wait-identity.ts'

@@ -7,9 +7,9 @@
  * run. Entries of earlier releases have no note, and are verified by their order and their end time.
  */
 
-import type { StepEntry, StepKind } from '../../task/steps/entries.ts'
-import { firstKey, keyOf, numbered, shownName } from '../../task/steps/keys.ts'
-import { NOTE, noted, noteOf, originNote, skippedNote } from '../../task/steps/notes.ts'
+import type { StepEntry, StepKind } from '../../model/task/steps/entries.ts'
+import { firstKey, keyOf, numbered, shownName } from '../../model/task/steps/keys.ts'
+import { NOTE, noted, noteOf, originNote, skippedNote } from '../../model/task/steps/notes.ts'
 import type { CallOrder, ReceivedCall, TrackedCall } from './call-order.ts'
 import type { Asked, KeptSteps } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'

@@ -3,10 +3,10 @@
  * never hears of that: what it awaits does not settle.
  */
 
+import { progressNote } from '../../model/task/steps/continuation.ts'
+import { ASKED, NO_BODY, STEP_ENTRY, type StepEntry, valueIn } from '../../model/task/steps/entries.ts'
+import { isCleanUp, NOTE } from '../../model/task/steps/notes.ts'
 import type { Timer } from '../../ports/clock.ts'
-import { progressNote } from '../../task/steps/continuation.ts'
-import { ASKED, NO_BODY, STEP_ENTRY, type StepEntry, valueIn } from '../../task/steps/entries.ts'
-import { isCleanUp, NOTE } from '../../task/steps/notes.ts'
 import { pausedGroup } from './child-groups.ts'
 import type { KeptSteps } from './replayed-steps.ts'
 import type { StepLog } from './step-log.ts'

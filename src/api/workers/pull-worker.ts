@@ -4,9 +4,9 @@
  */
 
 import type { FetchedRun } from '../../http/schemas/workers.ts'
+import type { AbortReason, OutcomeKind } from '../../model/wire/worker-protocol.ts'
 import type { Random } from '../../ports/random.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
-import type { AbortReason, OutcomeKind } from '../../wire/worker-protocol.ts'
 import { EngineLink } from '../engine-link.ts'
 import type { ChildDefinitions } from '../handlers/child-definitions.ts'
 import type { Executor, ExecutorHost, HandlerRun } from '../handlers/run.ts'

@@ -13,13 +13,11 @@
 import { type ByteReader, ByteWriter } from '../../lib/bytes.ts'
 import { Deque } from '../../lib/deque.ts'
 import { HandleMap } from '../../lib/fast-maps.ts'
-import type { Clock } from '../../ports/clock.ts'
-import type { Random } from '../../ports/random.ts'
-import type { HandlerLimit } from '../../task/limits.ts'
-import { labelled, processLabel, TENANT_BYTES_MAX } from '../../task/policy-text.ts'
-import { STEP_BYTES_MAX } from '../../task/steps/entries.ts'
-import { MESSAGE } from '../../wire/frame.ts'
-import { STEPS_MESSAGE_MAX } from '../../wire/steps.ts'
+import type { HandlerLimit } from '../../model/task/limits.ts'
+import { labelled, processLabel, TENANT_BYTES_MAX } from '../../model/task/policy-text.ts'
+import { STEP_BYTES_MAX } from '../../model/task/steps/entries.ts'
+import { MESSAGE } from '../../model/wire/frame.ts'
+import { STEPS_MESSAGE_MAX } from '../../model/wire/steps.ts'
 import {
   ABORT_REASONS,
   type AbortReason,
@@ -30,7 +28,9 @@ import {
   readRun,
   writeOutcome,
   writeStarted,
-} from '../../wire/worker-protocol.ts'
+} from '../../model/wire/worker-protocol.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { Random } from '../../ports/random.ts'
 import type { EngineLink, LinkUser } from '../engine-link.ts'
 import {
   type AddedHandler,

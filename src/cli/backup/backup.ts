@@ -1,15 +1,15 @@
 /**
- * `carillon backup`: writes all tasks as of one consistent cut (requests/backup-cut.ts), with calendars and run history. Ended tasks that are
+ * `carillon backup`: writes all tasks as of one consistent cut (engine/requests/backup-cut.ts), with calendars and run history. Ended tasks that are
  * still retained are included.
  */
 
+import { placeFrom } from '../../engine/store/history/past-run.ts'
 import { isCarillonError } from '../../errors.ts'
 import { fromBase64 } from '../../lib/bytes.ts'
-import { placeFrom } from '../../store/history/past-run.ts'
-import { pages } from '../../task/options/run-filter.ts'
-import type { StatusView } from '../../task/views.ts'
-import type { BackupCut } from '../../wire/backup.ts'
-import type { CopiedRuns } from '../../wire/history.ts'
+import { pages } from '../../model/task/options/run-filter.ts'
+import type { StatusView } from '../../model/task/views.ts'
+import type { BackupCut } from '../../model/wire/backup.ts'
+import type { CopiedRuns } from '../../model/wire/history.ts'
 import { counted, EXIT, wrongUse } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'

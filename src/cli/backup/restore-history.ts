@@ -2,7 +2,7 @@
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { RequestTooLarge } from '../../http/foreign-answers.ts'
-import type { CopiedRuns } from '../../wire/history.ts'
+import type { CopiedRuns } from '../../model/wire/history.ts'
 import { counted } from '../arguments.ts'
 import type { RemoteNode } from '../remote.ts'
 import type { Backup } from './backup-file.ts'

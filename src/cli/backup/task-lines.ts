@@ -1,11 +1,11 @@
 /** Reads the tasks of a mesh, with their pending messages, as lines of a backup. */
 
-import { isFollowUpId } from '../../task/derived-ids.ts'
-import { isNotice } from '../../task/notices.ts'
-import { pages } from '../../task/options/run-filter.ts'
-import type { RunView, TaskView } from '../../task/views.ts'
-import { awaitedOf } from '../../task/when.ts'
-import type { BackupCut, BackupPage, BackupTask } from '../../wire/backup.ts'
+import { isFollowUpId } from '../../model/task/derived-ids.ts'
+import { isNotice } from '../../model/task/notices.ts'
+import { pages } from '../../model/task/options/run-filter.ts'
+import type { RunView, TaskView } from '../../model/task/views.ts'
+import { awaitedOf } from '../../model/task/when.ts'
+import type { BackupCut, BackupPage, BackupTask } from '../../model/wire/backup.ts'
 import { withPieces } from '../commands/export.ts'
 import type { RemoteNode } from '../remote.ts'
 import type { BackupLine, TaskLine } from './backup-file.ts'

@@ -1,8 +1,8 @@
 /** `carillon alert`: sets, lists, tests and removes the alerts of a mesh. */
 
-import type { AlertKind } from '../../alerts/alert.ts'
-import type { AlertOptions, AlertView } from '../../alerts/options.ts'
-import { exactLength } from '../../task/schedule/duration.ts'
+import type { AlertKind } from '../../engine/alerts/alert.ts'
+import type { AlertOptions, AlertView } from '../../engine/alerts/options.ts'
+import { exactLength } from '../../model/task/schedule/duration.ts'
 import { EXIT, wrongUse } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'

@@ -1,8 +1,8 @@
 /** `carillon backfill`: runs the instants of a past range, and tells how each stands. */
 
 import { printable } from '../../lib/text.ts'
-import { SKIPPED_TEXT } from '../../task/schedule/calendars/exceptions.ts'
-import { type BackfillView, backfillTagOf } from '../../task/views.ts'
+import { SKIPPED_TEXT } from '../../model/task/schedule/calendars/exceptions.ts'
+import { type BackfillView, backfillTagOf } from '../../model/task/views.ts'
 import { counted, EXIT, given, wrongUse } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'

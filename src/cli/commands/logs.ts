@@ -4,7 +4,7 @@
  */
 
 import { printable } from '../../lib/text.ts'
-import { isAhead, type RunView } from '../../task/views.ts'
+import { isAhead, type RunView } from '../../model/task/views.ts'
 import { EXIT } from '../arguments.ts'
 import { type CommandContext, faultOf } from '../context.ts'
 import { findNode } from '../find-node.ts'

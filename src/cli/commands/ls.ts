@@ -1,7 +1,7 @@
 /** `carillon ls`: tasks, how each stands, how its last run ended, and when it goes on. */
 
-import { FAILURES_MAX } from '../../task/states.ts'
-import type { TaskView } from '../../task/views.ts'
+import { FAILURES_MAX } from '../../model/task/states.ts'
+import type { TaskView } from '../../model/task/views.ts'
 import { EXIT } from '../arguments.ts'
 import { type CommandContext, sayJsonArray } from '../context.ts'
 import { findNode } from '../find-node.ts'

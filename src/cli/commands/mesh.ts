@@ -2,7 +2,7 @@
 
 import { isCarillonError } from '../../errors.ts'
 import { nodeNamer, nodeText, printable, shortNode } from '../../lib/text.ts'
-import type { DrainView, RangeView, RingView } from '../../task/views.ts'
+import type { DrainView, RangeView, RingView } from '../../model/task/views.ts'
 import { CliError, counted, EXIT, wrongUse } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'

@@ -2,20 +2,20 @@
 
 import { isCarillonError } from '../../errors.ts'
 import { printable } from '../../lib/text.ts'
-import { byName, type CalendarsByName } from '../../task/schedule/calendars/calendar.ts'
-import { Exceptions, MOVE_MS_MAX } from '../../task/schedule/calendars/exceptions.ts'
-import { type ClockChange, nextClockChange, nightText } from '../../task/schedule/clock-changes.ts'
-import { parseInterval } from '../../task/schedule/cron-advice.ts'
-import { exactLength } from '../../task/schedule/duration.ts'
+import { byName, type CalendarsByName } from '../../model/task/schedule/calendars/calendar.ts'
+import { Exceptions, MOVE_MS_MAX } from '../../model/task/schedule/calendars/exceptions.ts'
+import { type ClockChange, nextClockChange, nightText } from '../../model/task/schedule/clock-changes.ts'
+import { parseInterval } from '../../model/task/schedule/cron-advice.ts'
+import { exactLength } from '../../model/task/schedule/duration.ts'
 import {
   type OccurrenceSpec,
   recurrenceOf,
   recurrenceWith,
   scheduleOf,
-} from '../../task/schedule/recurrence.ts'
-import { calendarsOf, type RecurringSchedule, zoneNameOf } from '../../task/schedule/schedule.ts'
-import { checkZone } from '../../task/schedule/zone.ts'
-import { idsText, isWhen } from '../../task/when.ts'
+} from '../../model/task/schedule/recurrence.ts'
+import { calendarsOf, type RecurringSchedule, zoneNameOf } from '../../model/task/schedule/schedule.ts'
+import { checkZone } from '../../model/task/schedule/zone.ts'
+import { idsText, isWhen } from '../../model/task/when.ts'
 import { CliError, durationOf, EXIT, wrongUse } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'

@@ -5,9 +5,9 @@
 
 import type { FailureFilter } from '../../http/failures.ts'
 import { printable } from '../../lib/text.ts'
-import type { RunsFilter } from '../../task/options/run-filter.ts'
-import { isRunEnd, type RunState } from '../../task/states.ts'
-import type { RunCount, RunView } from '../../task/views.ts'
+import type { RunsFilter } from '../../model/task/options/run-filter.ts'
+import { isRunEnd, type RunState } from '../../model/task/states.ts'
+import type { RunCount, RunView } from '../../model/task/views.ts'
 import { EXIT, given, wrongUse } from '../arguments.ts'
 import { type CommandContext, sayJsonArray } from '../context.ts'
 import { findNode } from '../find-node.ts'

@@ -1,8 +1,8 @@
 /** The commands that show a task: show, runs. */
 
 import { type NodeNamer, nodeNamer, printable } from '../../lib/text.ts'
-import type { LastRun, RunView, TaskView } from '../../task/views.ts'
-import { isWhen } from '../../task/when.ts'
+import type { LastRun, RunView, TaskView } from '../../model/task/views.ts'
+import { isWhen } from '../../model/task/when.ts'
 import { CliError, EXIT } from '../arguments.ts'
 import { type CommandContext, faultOf } from '../context.ts'
 import { findNode } from '../find-node.ts'

@@ -1,12 +1,12 @@
 /** `carillon status`: the state of a node, in short. */
 
 import { nodeText, printable } from '../../lib/text.ts'
+import { frozenText, nodesText } from '../../model/task/freeze.ts'
+import { hangingAdvice, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
+import { heldAdvice, heldTitle } from '../../model/task/held.ts'
+import { lackText } from '../../model/task/lost-changes.ts'
+import type { LimitView, MeshView } from '../../model/task/views.ts'
 import { CLOCKS_APART_MS } from '../../ports/clock.ts'
-import { frozenText, nodesText } from '../../task/freeze.ts'
-import { hangingAdvice, hangingReason, hangingTitle } from '../../task/hanging.ts'
-import { heldAdvice, heldTitle } from '../../task/held.ts'
-import { lackText } from '../../task/lost-changes.ts'
-import type { LimitView, MeshView } from '../../task/views.ts'
 import { counted, EXIT } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'

@@ -4,8 +4,8 @@
  */
 
 import { printable } from '../../lib/text.ts'
-import { heldAdvice } from '../../task/held.ts'
-import type { RunView, StepView, TaskView } from '../../task/views.ts'
+import { heldAdvice } from '../../model/task/held.ts'
+import type { RunView, StepView, TaskView } from '../../model/task/views.ts'
 import { counted } from '../arguments.ts'
 import { type CommandContext, shellWord } from '../context.ts'
 import { outcomeText, paintState, shortJson } from '../progress.ts'

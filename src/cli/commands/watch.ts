@@ -2,7 +2,7 @@
 
 import { checkedFilter } from '../../http/route.ts'
 import { type NodeNamer, nodeNamer, printable } from '../../lib/text.ts'
-import type { EventType, MeshEvent } from '../../wire/events.ts'
+import type { EventType, MeshEvent } from '../../model/wire/events.ts'
 import { EXIT } from '../arguments.ts'
 import type { CommandContext, Style } from '../context.ts'
 import { findNode } from '../find-node.ts'

@@ -5,9 +5,9 @@
 
 import type { Node } from '../../api/types.ts'
 import { isCarillonError } from '../../errors.ts'
-import type { TaskOptions } from '../../task/options/options.ts'
-import type { Schedule } from '../../task/schedule/schedule.ts'
-import type { TaskView } from '../../task/views.ts'
+import type { TaskOptions } from '../../model/task/options/options.ts'
+import type { Schedule } from '../../model/task/schedule/schedule.ts'
+import type { TaskView } from '../../model/task/views.ts'
 import { CliError, EXIT } from '../arguments.ts'
 import { type CommandContext, faultOf } from '../context.ts'
 import { findNode } from '../find-node.ts'

@@ -1,12 +1,12 @@
 /** What a running node says of itself and its mesh. */
 
 import { nodeText, printable } from '../../lib/text.ts'
+import { frozenText } from '../../model/task/freeze.ts'
+import { hangingAdvice, hangingReason, hangingTitle } from '../../model/task/hanging.ts'
+import { heldAdvice, heldTitle } from '../../model/task/held.ts'
+import { lackText } from '../../model/task/lost-changes.ts'
+import type { MeshView, StatusView } from '../../model/task/views.ts'
 import { CLOCKS_APART_MS } from '../../ports/clock.ts'
-import { frozenText } from '../../task/freeze.ts'
-import { hangingAdvice, hangingReason, hangingTitle } from '../../task/hanging.ts'
-import { heldAdvice, heldTitle } from '../../task/held.ts'
-import { lackText } from '../../task/lost-changes.ts'
-import type { MeshView, StatusView } from '../../task/views.ts'
 import { counted } from '../arguments.ts'
 import { lengthText, timeText } from '../texts.ts'
 import { type Finding, failure, ok, warning } from './finding.ts'

@@ -1,7 +1,7 @@
 /** The jobs of Agenda, from what mongoexport writes of its collection: a document on each line, or an array. The name of a job is that of its handler. */
 
 import { isObject } from '../../lib/json.ts'
-import type { TaskOptions } from '../../task/options/options.ts'
+import type { TaskOptions } from '../../model/task/options/options.ts'
 import { cronParserTimes } from './dialects.ts'
 import { Fields, handlerOf, priorityOf } from './fields.ts'
 import { exactNumber, jsonValues, stringifyExact } from './json.ts'

@@ -3,10 +3,10 @@
  * of a job is that of its handler.
  */
 
-import { type RedisReader, readRedis } from '../../adapters/databases/foreign-data.ts'
+import { type RedisReader, readRedis } from '../../adapters/stores/databases/foreign-data.ts'
 import { isObject } from '../../lib/json.ts'
-import type { TaskOptions } from '../../task/options/options.ts'
-import { DAY_MS } from '../../task/schedule/zone.ts'
+import type { TaskOptions } from '../../model/task/options/options.ts'
+import { DAY_MS } from '../../model/task/schedule/zone.ts'
 import { cronParserTimes } from './dialects.ts'
 import { attemptsOf, Fields, handlerOf, priorityOf } from './fields.ts'
 import { parseExact } from './json.ts'

@@ -3,7 +3,7 @@
  * and in nights when the clocks change: so each is read by its own rules, and none is handed to our parser as it is.
  */
 
-import { CRON_MACROS } from '../../task/schedule/cron.ts'
+import { CRON_MACROS } from '../../model/task/schedule/cron.ts'
 import { NotTaken } from './reading.ts'
 import { range, sorted, type Times, type Weekday } from './times.ts'
 

@@ -6,7 +6,7 @@
 
 import { dirname, resolve } from 'node:path'
 import { isObject } from '../../lib/json.ts'
-import type { TaskOptions } from '../../task/options/options.ts'
+import type { TaskOptions } from '../../model/task/options/options.ts'
 import { calledModules, isDeployed, stacksOf } from './deployment.ts'
 import { eventBridgeTimes } from './dialects.ts'
 import { attemptsOf, Fields, handlerOf, plainName } from './fields.ts'

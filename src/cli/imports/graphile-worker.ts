@@ -1,7 +1,7 @@
 /** The crontab of graphile-worker, which is a file, and its waiting jobs, which are in its database. The name of a task is that of its handler. */
 
-import { type PostgresReader, readPostgres } from '../../adapters/databases/foreign-data.ts'
-import type { TaskOptions } from '../../task/options/options.ts'
+import { type PostgresReader, readPostgres } from '../../adapters/stores/databases/foreign-data.ts'
+import type { TaskOptions } from '../../model/task/options/options.ts'
 import { graphileTimes } from './dialects.ts'
 import { attemptsOf, Fields, handlerOf, priorityOf } from './fields.ts'
 import { exactNumber, parseExact } from './json.ts'

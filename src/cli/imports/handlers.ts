@@ -1,6 +1,6 @@
 /** Detects jobs that different code processes at the source, but that would share a handler after the import. */
 
-import type { TaskView } from '../../task/views.ts'
+import type { TaskView } from '../../model/task/views.ts'
 import { type Draft, type Remark, safeName } from './reading.ts'
 
 const QUEUE_TAG = 'queue:'

@@ -3,8 +3,8 @@
  * removes nothing, and changes nothing at the source.
  */
 
-import { checkZone } from '../../task/schedule/zone.ts'
-import type { TaskView } from '../../task/views.ts'
+import { checkZone } from '../../model/task/schedule/zone.ts'
+import type { TaskView } from '../../model/task/views.ts'
 import { counted, EXIT, wrongUse } from '../arguments.ts'
 import { type CommandContext, faultOf } from '../context.ts'
 import { checkCommands, nodeIfAny } from '../crontab/import.ts'

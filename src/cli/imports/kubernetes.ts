@@ -4,7 +4,7 @@
  */
 
 import { isObject } from '../../lib/json.ts'
-import type { Overlap } from '../../task/policy.ts'
+import type { Overlap } from '../../model/task/policy.ts'
 import type { CommandContext } from '../context.ts'
 import { kubernetesTimes } from './dialects.ts'
 import { type DocumentFormat, documentsOf } from './documents.ts'

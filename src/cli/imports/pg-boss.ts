@@ -1,8 +1,8 @@
 /** Schedules and waiting jobs of pg-boss, read from its tables. The name of a queue is that of its handler. */
 
-import { readPostgres } from '../../adapters/databases/foreign-data.ts'
-import type { TaskOptions } from '../../task/options/options.ts'
-import { DAY_MS } from '../../task/schedule/zone.ts'
+import { readPostgres } from '../../adapters/stores/databases/foreign-data.ts'
+import type { TaskOptions } from '../../model/task/options/options.ts'
+import { DAY_MS } from '../../model/task/schedule/zone.ts'
 import { cronParserTimes } from './dialects.ts'
 import { attemptsOf, Fields, handlerOf, priorityOf } from './fields.ts'
 import { parseExact } from './json.ts'

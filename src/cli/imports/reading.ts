@@ -1,7 +1,7 @@
 /** The result of reading a source: a draft task for each schedule and job, and everything that could not be carried over. */
 
 import { isCarillonError } from '../../errors.ts'
-import type { TaskOptions } from '../../task/options/options.ts'
+import type { TaskOptions } from '../../model/task/options/options.ts'
 import type { CommandContext } from '../context.ts'
 import type { Times } from './times.ts'
 

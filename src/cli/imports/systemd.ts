@@ -4,7 +4,7 @@
  */
 
 import { basename, dirname, join } from 'node:path'
-import type { TaskOptions } from '../../task/options/options.ts'
+import type { TaskOptions } from '../../model/task/options/options.ts'
 import type { CommandContext } from '../context.ts'
 import { Fields } from './fields.ts'
 import { onCalendarTimes } from './on-calendar.ts'

@@ -3,9 +3,9 @@
  * options of tasks; and they are walked day by day, without our patterns and rules, to see that the task fires when its source would.
  */
 
-import type { TaskOptions } from '../../task/options/options.ts'
-import type { Recurrence } from '../../task/schedule/schedule.ts'
-import { civilFromDays, DAY_MS, daysFromCivil, weekdayOf, zoneOf } from '../../task/schedule/zone.ts'
+import type { TaskOptions } from '../../model/task/options/options.ts'
+import type { Recurrence } from '../../model/task/schedule/schedule.ts'
+import { civilFromDays, DAY_MS, daysFromCivil, weekdayOf, zoneOf } from '../../model/task/schedule/zone.ts'
 
 export interface Weekday {
   /** 0 is Sunday. */

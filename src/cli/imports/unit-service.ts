@@ -1,6 +1,6 @@
 /** Converts the [Service] section of a systemd unit into the command, timeout and retry policy of a task. */
 
-import type { TaskOptions } from '../../task/options/options.ts'
+import type { TaskOptions } from '../../model/task/options/options.ts'
 import type { Fields } from './fields.ts'
 import { timeSpan } from './on-calendar.ts'
 import { NotTaken } from './reading.ts'

@@ -4,16 +4,16 @@
  */
 
 import { isDeepStrictEqual } from 'node:util'
-import type { DefinitionInput } from '../../task/definition.ts'
-import { exportedTask } from '../../task/options/export.ts'
-import { DEFAULT_POLICY, type Policy } from '../../task/policy.ts'
-import type { CalendarsByName } from '../../task/schedule/calendars/calendar.ts'
-import { missingCalendar } from '../../task/schedule/calendars/names.ts'
-import { isPast, recurrenceOf } from '../../task/schedule/recurrence.ts'
-import type { RecurringSchedule } from '../../task/schedule/schedule.ts'
-import { TASK_ENDS } from '../../task/states.ts'
-import type { TaskView } from '../../task/views.ts'
-import { awaitedOf } from '../../task/when.ts'
+import type { DefinitionInput } from '../../model/task/definition.ts'
+import { exportedTask } from '../../model/task/options/export.ts'
+import { DEFAULT_POLICY, type Policy } from '../../model/task/policy.ts'
+import type { CalendarsByName } from '../../model/task/schedule/calendars/calendar.ts'
+import { missingCalendar } from '../../model/task/schedule/calendars/names.ts'
+import { isPast, recurrenceOf } from '../../model/task/schedule/recurrence.ts'
+import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
+import { TASK_ENDS } from '../../model/task/states.ts'
+import type { TaskView } from '../../model/task/views.ts'
+import { awaitedOf } from '../../model/task/when.ts'
 import { ownerIn, type SchedulesFile, type WantedTask } from './schedules-file.ts'
 
 /** `over`: it has had its `max`, or its `end` is past. */

@@ -1,6 +1,6 @@
 /** The commands about one node: how it is, who may call it, whom it tells of trouble. */
 
-import { ALERT_KINDS } from '../../alerts/alert.ts'
+import { ALERT_KINDS } from '../../engine/alerts/alert.ts'
 import { ROLES } from '../../http/contract.ts'
 import type { CommandSpec } from './command.ts'
 import { NODE, withDeprecatedAlias } from './options.ts'

@@ -1,8 +1,8 @@
 /** Options and words that several commands have. */
 
 import type { Schema } from '../../lib/json-schema.ts'
-import { TASK_SCHEMA } from '../../task/options/options.ts'
-import { schemaAt } from '../../task/options/schema.ts'
+import { TASK_SCHEMA } from '../../model/task/options/options.ts'
+import { schemaAt } from '../../model/task/options/schema.ts'
 import { type Flag, longFlag, type OptionSpec } from '../flags.ts'
 
 /**

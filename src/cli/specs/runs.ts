@@ -1,6 +1,6 @@
 /** The commands that tell what ran, what runs and what failed, and retry it. */
 
-import { EVENT_TYPES } from '../../wire/events.ts'
+import { EVENT_TYPES } from '../../model/wire/events.ts'
 import { RUN_STATE } from '../states.ts'
 import type { CommandSpec } from './command.ts'
 import { LIMIT, NODE, TASK_OR_RUN, TASKS, WAIT, withDeprecatedAlias } from './options.ts'

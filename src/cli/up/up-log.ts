@@ -4,8 +4,8 @@
  */
 
 import { type Logger, pino, stdTimeFunctions } from 'pino'
-import type { RunView } from '../../task/views.ts'
-import type { EngineEvent } from '../../wire/calls.ts'
+import type { RunView } from '../../model/task/views.ts'
+import type { EngineEvent } from '../../model/wire/calls.ts'
 
 interface UpLogOptions {
   /** Problems only. */

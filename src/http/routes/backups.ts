@@ -1,7 +1,7 @@
 /** The routes that `carillon backup` reads a consistent cut with, and the route that restores pending messages. */
 
 import { Type } from '../../lib/json-schema.ts'
-import type { Inbox } from '../../wire/backup.ts'
+import type { Inbox } from '../../model/wire/backup.ts'
 import { route } from '../route.ts'
 import { after, CURSOR, text } from '../schemas/shared.ts'
 

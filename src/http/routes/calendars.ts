@@ -1,15 +1,15 @@
 /** The routes about exceptions to schedules: the calendars of the mesh, and skips. */
 
 import { type Fields, Type } from '../../lib/json-schema.ts'
-import { type Instant, TASK_SCHEMA } from '../../task/options/options.ts'
-import type { CalendarView } from '../../task/schedule/calendars/calendar.ts'
-import { CALENDAR_OPTIONS } from '../../task/schedule/calendars/options.ts'
+import { type Instant, TASK_SCHEMA } from '../../model/task/options/options.ts'
+import type { CalendarView } from '../../model/task/schedule/calendars/calendar.ts'
+import { CALENDAR_OPTIONS } from '../../model/task/schedule/calendars/options.ts'
 import {
   type CalendarReport,
   type EventGroup,
   LEFT_OUT_REASONS,
-} from '../../task/schedule/calendars/report.ts'
-import type { Skipped } from '../../task/views.ts'
+} from '../../model/task/schedule/calendars/report.ts'
+import type { Skipped } from '../../model/task/views.ts'
 import type { SkipOptions } from '../common-calls.ts'
 import { route } from '../route.ts'
 import { instant, orNull } from '../schemas/shared.ts'

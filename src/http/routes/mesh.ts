@@ -1,7 +1,7 @@
 /** The routes about a mesh and its members. */
 
 import { Type } from '../../lib/json-schema.ts'
-import { DURATION } from '../../task/options/schema.ts'
+import { DURATION } from '../../model/task/options/schema.ts'
 import { route } from '../route.ts'
 import { MEMBER, orNull, text } from '../schemas/shared.ts'
 import { DRAIN, FREEZE, RING } from '../schemas/views.ts'

@@ -1,7 +1,7 @@
 /** The routes about one node: how it is, who may call it, whom it alerts. */
 
-import { ALERT_KINDS } from '../../alerts/alert.ts'
-import { ALERT_OPTIONS, type AlertView } from '../../alerts/options.ts'
+import { ALERT_KINDS } from '../../engine/alerts/alert.ts'
+import { ALERT_OPTIONS, type AlertView } from '../../engine/alerts/options.ts'
 import { type Fields, Type } from '../../lib/json-schema.ts'
 import { route } from '../route.ts'
 import { type ApiCaller, CALLER, KEY, NEW_KEY, orNull } from '../schemas/shared.ts'

@@ -4,7 +4,7 @@
  */
 
 import { type Schema, type Static, Type } from '../../lib/json-schema.ts'
-import { EVENT_TYPES } from '../../wire/events.ts'
+import { EVENT_TYPES } from '../../model/wire/events.ts'
 import { ROLES } from '../contract.ts'
 
 export const PAGE_MAX = 1000

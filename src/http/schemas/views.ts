@@ -1,15 +1,15 @@
 /**
- * The views of task/views.ts as JSON Schemas, for the description of the API. The types stay written by hand, as users read them and their
+ * The views of model/task/views.ts as JSON Schemas, for the description of the API. The types stay written by hand, as users read them and their
  * comments in an editor. The compiler holds the two together: `satisfies Fields` asks for each field, and a route for the type of each.
  */
 
 import { type Fields, Type } from '../../lib/json-schema.ts'
-import type { FreezeView } from '../../task/freeze.ts'
-import type { HangingRun } from '../../task/hanging.ts'
-import { ORIGINS } from '../../task/policy-text.ts'
-import { RUN_ENDS, RUN_STATES, TASK_STATES } from '../../task/states.ts'
-import type * as views from '../../task/views.ts'
-import { VERDICTS } from '../../task/views.ts'
+import type { FreezeView } from '../../model/task/freeze.ts'
+import type { HangingRun } from '../../model/task/hanging.ts'
+import { ORIGINS } from '../../model/task/policy-text.ts'
+import { RUN_ENDS, RUN_STATES, TASK_STATES } from '../../model/task/states.ts'
+import type * as views from '../../model/task/views.ts'
+import { VERDICTS } from '../../model/task/views.ts'
 import { HANDLER, instant, orNull, STORE_STATE } from './shared.ts'
 
 const NODE_NAME = Type.Optional(Type.String("the node's display name, by default its host or dyno name"))

@@ -1,10 +1,10 @@
 /** Which slots are taken over, and by whom (the rest needs real processes: test/node/failover.long.test.ts). */
 
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
-import type { HeldSlot, KnownSlot } from '../../../src/adapters/databases/slots.ts'
 import { Failover, isLeft, rankOf } from '../../../src/adapters/failover/failover.ts'
+import type { HeldSlot, KnownSlot } from '../../../src/adapters/stores/databases/slots.ts'
 import { type Holder, thisProcess } from '../../../src/adapters/system/process-identity.ts'
-import type { MemberView } from '../../../src/membership/view.ts'
+import type { MemberView } from '../../../src/protocols/membership/view.ts'
 
 const ELSEWHERE: Holder = { ...thisProcess(), machine: 'another machine' }
 

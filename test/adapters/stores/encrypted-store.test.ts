@@ -7,10 +7,10 @@ import { openDataDir } from '../../../src/adapters/stores/data-dir.ts'
 import { EncryptedStore, encrypted } from '../../../src/adapters/stores/encrypted-store.ts'
 import { MemoryStore } from '../../../src/adapters/stores/memory-store.ts'
 import { SystemClock } from '../../../src/adapters/system/system-clock.ts'
+import { allOf, META_KEY } from '../../../src/engine/store/keys.ts'
+import { encodeMeta } from '../../../src/engine/store/meta.ts'
 import { createNode } from '../../../src/index.ts'
 import type { Store } from '../../../src/ports/store.ts'
-import { allOf, META_KEY } from '../../../src/store/keys.ts'
-import { encodeMeta } from '../../../src/store/meta.ts'
 import { storeConformance } from '../../conformance/store.ts'
 
 const [A, B, C] = ['a', 'b', 'c'].map(letter => letter.repeat(32)) as [string, string, string]

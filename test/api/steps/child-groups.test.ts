@@ -2,8 +2,8 @@
 
 import { expect, test } from 'vitest'
 import { ChildGroups, childrenPlan } from '../../../src/api/steps/child-groups.ts'
-import { STEP_ENTRY, type StepEntry } from '../../../src/task/steps/entries.ts'
-import { Steps } from '../../../src/task/steps.ts'
+import { STEP_ENTRY, type StepEntry } from '../../../src/model/task/steps/entries.ts'
+import { Steps } from '../../../src/model/task/steps.ts'
 
 const host = { id: 'a@1', askedBy: 'me', child: () => new Uint8Array(0) }
 const wanted = Buffer.from(JSON.stringify({ count: 2, prefix: 'a@1/c0.1.', mode: 'all' }))

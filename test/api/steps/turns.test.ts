@@ -4,9 +4,9 @@ import { setImmediate as tick } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { RunSteps } from '../../../src/api/steps/run-steps.ts'
 import type { StepsHost } from '../../../src/api/steps/step-options.ts'
-import { jsonBody, STEP_ENTRY, type StepEntry } from '../../../src/task/steps/entries.ts'
-import { MATCHING } from '../../../src/task/steps/notes.ts'
-import { decodeSteps, encodeNews } from '../../../src/wire/steps.ts'
+import { jsonBody, STEP_ENTRY, type StepEntry } from '../../../src/model/task/steps/entries.ts'
+import { MATCHING } from '../../../src/model/task/steps/notes.ts'
+import { decodeSteps, encodeNews } from '../../../src/model/wire/steps.ts'
 
 function attempt() {
   const said: StepEntry[] = []

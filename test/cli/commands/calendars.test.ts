@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { SYSTEM_NODES } from '../../../src/cli/machine.ts'
 import { ApiBed } from '../../http/bed.ts'
-import { FILES } from '../../task/schedule/calendars/files.ts'
+import { FILES } from '../../model/task/schedule/calendars/files.ts'
 import { carillon } from '../fake-node.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'carillon-calendars-'))

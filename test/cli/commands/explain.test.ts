@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { Explanation } from '../../../src/task/views.ts'
+import type { Explanation } from '../../../src/model/task/views.ts'
 import { carillon, FakeNode, NOW } from '../fake-node.ts'
 
 const LOST = '12D3KooWabcdefghQk3vXz8T'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { TaskView } from '../../../src/task/views.ts'
+import type { TaskView } from '../../../src/model/task/views.ts'
 import { carillon, FakeNode, NOW, run } from '../fake-node.ts'
 
 /** What runs right now, and what ended of one task. */

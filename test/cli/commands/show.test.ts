@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { widthOf } from '../../../src/cli/table.ts'
 import { CarillonError } from '../../../src/errors.ts'
-import type { TaskView } from '../../../src/task/views.ts'
+import type { TaskView } from '../../../src/model/task/views.ts'
 import { carillon, FakeNode, NOW, run } from '../fake-node.ts'
 
 async function nodeWith(...tasks: object[]): Promise<FakeNode> {

@@ -1,7 +1,7 @@
 /** What commands tell of runs with steps: enough for somebody who knows nothing of them, and is in a hurry. */
 
 import { describe, expect, test } from 'vitest'
-import type { RunView, StepView, TaskView } from '../../../src/task/views.ts'
+import type { RunView, StepView, TaskView } from '../../../src/model/task/views.ts'
 import { carillon, FakeNode, NOW, run } from '../fake-node.ts'
 
 const HOUR = 3_600_000

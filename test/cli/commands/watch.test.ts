@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { MeshEvent } from '../../../src/wire/events.ts'
+import type { MeshEvent } from '../../../src/model/wire/events.ts'
 import { carillon, FakeNode, NOW } from '../fake-node.ts'
 
 const ABOUT = {

@@ -3,11 +3,11 @@ import { join } from 'node:path'
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { importName, planImport, wantedOf } from '../../../src/cli/crontab/import-plan.ts'
-import { parseCrontab } from '../../../src/task/crontab/parse.ts'
-import type { TaskView } from '../../../src/task/views.ts'
+import { parseCrontab } from '../../../src/model/task/crontab/parse.ts'
+import type { TaskView } from '../../../src/model/task/views.ts'
 import { carillon, FakeNode, NOW } from '../fake-node.ts'
 
-const CORPUS = join(import.meta.dirname, '..', '..', 'task', 'crontab', 'corpus')
+const CORPUS = join(import.meta.dirname, '..', '..', 'model', 'task', 'crontab', 'corpus')
 const files = readdirSync(CORPUS).filter(name => name.endsWith('.crontab'))
 
 const importing = (node: FakeNode, text: string, ...flags: string[]) =>

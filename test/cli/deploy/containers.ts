@@ -4,7 +4,7 @@ import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { delimiter, dirname, join } from 'node:path'
 import { promisify } from 'node:util'
-import type { StatusView } from '../../../src/task/views.ts'
+import type { StatusView } from '../../../src/model/task/views.ts'
 import { freePort } from '../../support/free-port.ts'
 
 export type Variables = Readonly<Record<string, string | undefined>>

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { Fields } from '../../../src/cli/imports/fields.ts'
 import { HandlerNames } from '../../../src/cli/imports/handlers.ts'
-import { parseCrontab } from '../../../src/task/crontab/parse.ts'
-import type { TaskView } from '../../../src/task/views.ts'
+import { parseCrontab } from '../../../src/model/task/crontab/parse.ts'
+import type { TaskView } from '../../../src/model/task/views.ts'
 import { dryRun, remarked } from './dry-run.ts'
 
 test('reports unread fields, wrong types and competing spellings', () => {

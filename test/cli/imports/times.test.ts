@@ -16,7 +16,7 @@ import {
   occurrences,
   recurrenceOf,
   scheduleOf,
-} from '../../../src/task/schedule/recurrence.ts'
+} from '../../../src/model/task/schedule/recurrence.ts'
 
 const FROM = Date.UTC(2030, 0, 1)
 const YEAR_END = Date.UTC(2031, 0, 1)

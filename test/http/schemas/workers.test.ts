@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import type { EndAnswer, FetchedRun, OverRun, RunEnd } from '../../../src/http/schemas/workers.ts'
-import type { RunView } from '../../../src/task/views.ts'
+import type { RunView } from '../../../src/model/task/views.ts'
 import { eventually } from '../../support/loopback-nodes.ts'
 import { type Answer, ApiBed } from '../bed.ts'
 

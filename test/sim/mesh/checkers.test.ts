@@ -11,7 +11,7 @@ import { viewIds } from '../../../sim/mesh/checkers/view-ids.ts'
 import { type Alarm, MeshHistory, type StoreStart } from '../../../sim/mesh/history.ts'
 import { type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
-import type { MemberState, MemberView, StoreId } from '../../../src/membership/view.ts'
+import type { MemberState, MemberView, StoreId } from '../../../src/protocols/membership/view.ts'
 
 const PLAN = planMesh({ seed: 1, mix: 'all', minutes: 1 })
 const CROWDED: MeshPlan = { ...PLAN, isCrowded: true }

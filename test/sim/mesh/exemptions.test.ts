@@ -10,7 +10,7 @@ import { TaskHistory } from '../../../sim/mesh/tasks/task-history.ts'
 import { backfill, freeze, skip, when } from '../../../sim/mesh/timing/timing-checkers.ts'
 import { type TimedEntry, TimingHistory } from '../../../sim/mesh/timing/timing-history.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
-import type { StoreId } from '../../../src/membership/view.ts'
+import type { StoreId } from '../../../src/protocols/membership/view.ts'
 
 const PLAN = planMesh({ seed: 1, mix: 'task-calm', minutes: 1, nodes: 3 })
 

@@ -11,8 +11,8 @@ import { SeededRandom } from '../../../sim/seeded-random.ts'
 import { Trace } from '../../../sim/trace.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import { ByteWriter } from '../../../src/lib/bytes.ts'
-import { MESSAGE } from '../../../src/wire/frame.ts'
-import { writeRun } from '../../../src/wire/worker-protocol.ts'
+import { MESSAGE } from '../../../src/model/wire/frame.ts'
+import { writeRun } from '../../../src/model/wire/worker-protocol.ts'
 
 function runs(taskId: string): Uint8Array {
   const out = new ByteWriter(64)

@@ -7,8 +7,8 @@ import { type OldRule, offsetsBefore, zoneBefore } from '../../../sim/mesh/old-r
 import { NIGHTS } from '../../../sim/mesh/tasks/calendar-draws.ts'
 import { TaskHistory } from '../../../sim/mesh/tasks/task-history.ts'
 import { SeededRandom } from '../../../sim/seeded-random.ts'
-import { recurrenceOf } from '../../../src/task/schedule/recurrence.ts'
-import type { CronSchedule } from '../../../src/task/schedule/schedule.ts'
+import { recurrenceOf } from '../../../src/model/task/schedule/recurrence.ts'
+import type { CronSchedule } from '../../../src/model/task/schedule/schedule.ts'
 
 const DAY_MS = 86_400_000
 const PATTERNS = ['30 1 * * *', '15 2 * * *', '45 */2 * * *']

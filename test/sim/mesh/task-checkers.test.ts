@@ -24,11 +24,11 @@ import {
   TaskHistory,
 } from '../../../sim/mesh/tasks/task-history.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
-import type { StoreId } from '../../../src/membership/view.ts'
-import { runIdOf } from '../../../src/task/ids.ts'
-import { DEFAULT_POLICY, type Policy } from '../../../src/task/policy.ts'
-import type { Schedule } from '../../../src/task/schedule/schedule.ts'
-import type { RunView } from '../../../src/task/views.ts'
+import { runIdOf } from '../../../src/model/task/ids.ts'
+import { DEFAULT_POLICY, type Policy } from '../../../src/model/task/policy.ts'
+import type { Schedule } from '../../../src/model/task/schedule/schedule.ts'
+import type { RunView } from '../../../src/model/task/views.ts'
+import type { StoreId } from '../../../src/protocols/membership/view.ts'
 
 const PLAN = planMesh({ seed: 1, mix: 'task-calm', minutes: 3, nodes: 3 })
 const ENDED_AT = 300_000

@@ -6,7 +6,7 @@ import { type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'
 import { runPlan } from '../../../sim/mesh/run.ts'
 import { tooLittleWork } from '../../../sim/mesh/work.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
-import type { StoreId } from '../../../src/membership/view.ts'
+import type { StoreId } from '../../../src/protocols/membership/view.ts'
 
 const PLAN: MeshPlan = {
   ...planMesh({ seed: 1, mix: 'task-calm', minutes: 1, nodes: 3 }),

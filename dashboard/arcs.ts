@@ -1,0 +1,35 @@
+/** The ranges of the ring as arcs around its middle. */
+
+import type { RingView } from '../src/model/task/views.ts'
+
+const OUTER = 76
+const INNER = 60
+
+export interface Arc {
+  readonly from: number
+  readonly to: number
+  readonly owner: number | null
+}
+
+/** Neighbours with the same owner are one. */
+export function arcsOf(owners: RingView['owners']): Arc[] {
+  const arcs: Arc[] = []
+  for (const [range, owner] of owners.entries()) {
+    const last = arcs.at(-1)
+    if (last?.owner === owner) arcs[arcs.length - 1] = { ...last, to: range + 1 }
+    else arcs.push({ from: range, to: range + 1, owner })
+  }
+  return arcs
+}
+
+/** From the top, clockwise; `from` and `to` are parts of the whole. */
+export function arcPath(from: number, to: number): string {
+  // A whole turn would end where it begins, and be nothing.
+  const end = Math.min(to, from + 0.9999)
+  const at = (part: number, radius: number): string => {
+    const angle = 2 * Math.PI * part
+    return `${(radius * Math.sin(angle)).toFixed(2)} ${(-radius * Math.cos(angle)).toFixed(2)}`
+  }
+  const isLarge = end - from > 0.5 ? 1 : 0
+  return `M${at(from, OUTER)}A${OUTER} ${OUTER} 0 ${isLarge} 1 ${at(end, OUTER)}L${at(end, INNER)}A${INNER} ${INNER} 0 ${isLarge} 0 ${at(from, INNER)}z`
+}

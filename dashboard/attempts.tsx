@@ -1,0 +1,97 @@
+/** The attempts of a run on a time line, a line for each node: who began when, and how that ended. */
+
+import type { JSX } from 'preact'
+import type { AttemptView } from '../src/model/task/views.ts'
+import { Shape } from './marks.tsx'
+import { outcomeOfAttempt } from './outcomes.ts'
+import { useWidth } from './parts.tsx'
+import { padded, ticksOf, tracksOf } from './span.ts'
+import { lengthText, nodeText, secondsText } from './words.ts'
+
+const LINE_PX = 26
+const BAR_PX = 13
+const LEFT = 84
+/** The last seconds have room for a label. */
+const RIGHT = 12
+
+export function Attempts({
+  at,
+  attempts,
+  now,
+}: {
+  /** The instant that they are for. */
+  at: number
+  attempts: readonly AttemptView[]
+  now: number
+}): JSX.Element {
+  const [place, width] = useWidth<HTMLDivElement>()
+  const bars = attempts.flatMap(attempt =>
+    attempt.startedAt === null
+      ? []
+      : [{ attempt, from: attempt.startedAt, to: Math.max(attempt.startedAt, attempt.endedAt ?? now) }],
+  )
+  const tracks = [...Map.groupBy(bars, ({ attempt }) => attempt.node)].flatMap(([node, own]) => {
+    const placed = tracksOf(own)
+    return Array.from({ length: Math.max(...placed) + 1 }, (_, track) => ({
+      node,
+      isFirst: track === 0,
+      bars: own.filter((_, i) => placed[i] === track),
+    }))
+  })
+  const from = Math.min(at, ...bars.map(bar => bar.from))
+  const to = Math.max(...bars.map(bar => bar.to))
+  const bounds = { from, to: from + Math.max(10, (to - from) * 1.04) }
+  const span = padded(bounds, bounds, 0, 10)
+  const room = Math.max(1, width - LEFT - RIGHT)
+  const xOf = (instant: number): number => LEFT + ((instant - span.from) / (span.to - span.from)) * room
+  const height = tracks.length * LINE_PX
+  return (
+    <div ref={place} class="attempts">
+      {width > 0 && (
+        <svg width={width} height={height + 22} aria-hidden="true">
+          {ticksOf({ from: 0, to: span.to - span.from }, room, 70).map(ms => (
+            <g key={ms}>
+              <line class="grid" x1={xOf(from + ms)} x2={xOf(from + ms)} y1={0} y2={height} />
+              <text x={xOf(from + ms)} y={height + 16} text-anchor={ms === 0 ? 'start' : 'middle'}>
+                {ms === 0 ? secondsText(from) : lengthText(ms)}
+              </text>
+            </g>
+          ))}
+          {tracks.map(({ node, isFirst, bars: own }, line) => {
+            const middle = line * LINE_PX + LINE_PX / 2
+            return (
+              <g key={`${node} ${line}`}>
+                {isFirst && (
+                  <text class="name" x={0} y={middle + 4}>
+                    {node === '' ? 'unknown' : nodeText(node, own[0]?.attempt.worker)}
+                  </text>
+                )}
+                {own.map(({ attempt, from: start, to: end }) => {
+                  const outcome = outcomeOfAttempt(attempt.end)
+                  const long = Math.max(3, xOf(end) - xOf(start))
+                  return (
+                    <g key={attempt.attempt}>
+                      <rect
+                        class={`tone-${outcome} full`}
+                        x={xOf(start)}
+                        y={middle - BAR_PX / 2}
+                        width={long}
+                        height={BAR_PX}
+                        rx={2}
+                      />
+                      {outcome !== 'ok' && outcome !== 'running' && (
+                        <g class="ended">
+                          <Shape outcome={outcome} x={xOf(start) + long + 9} y={middle} />
+                        </g>
+                      )}
+                    </g>
+                  )
+                })}
+              </g>
+            )
+          })}
+        </svg>
+      )}
+    </div>
+  )
+}

@@ -1,0 +1,77 @@
+/** The next instants of a schedule, and the nights on which clocks change. */
+
+import type { JSX } from 'preact'
+import {
+  type ClockChange,
+  isAcrossChange,
+  nextClockChange,
+  nightText,
+} from '../src/model/task/schedule/clock-changes.ts'
+import type { Schedule } from '../src/model/task/schedule/schedule.ts'
+import { awayText, dateText, dayText, lengthText, ZONE } from './words.ts'
+
+export function Coming({
+  schedule,
+  instants,
+  now,
+}: {
+  schedule: Schedule
+  instants: readonly number[]
+  now: number
+}): JSX.Element {
+  const zone = schedule.kind === 'cron' ? schedule.tz : ZONE
+  return (
+    <>
+      <ul class="card list">
+        {instants.map((at, i) => (
+          <li key={at}>
+            <span class="at">{dateText(at, now)}</span>
+            {isAcrossChange(zone, instants[i - 1] ?? now, at) ? (
+              <span class="late">after a clock change, {awayText(at, now)}</span>
+            ) : (
+              <span>{awayText(at, now)}</span>
+            )}
+          </li>
+        ))}
+      </ul>
+      {schedule.kind === 'cron' && <Nights schedule={schedule} now={now} />}
+    </>
+  )
+}
+
+/** The two nights of the next year. */
+function Nights({
+  schedule,
+  now,
+}: {
+  schedule: Schedule & { kind: 'cron' }
+  now: number
+}): JSX.Element | null {
+  const first = nextClockChange(schedule.tz, now)
+  if (first === undefined) return null
+  const second = nextClockChange(schedule.tz, first.at + 1)
+  const changes = second === undefined ? [first] : [first, second]
+  const told = changes.map(change => ({ change, text: nightText(schedule, change) }))
+  const dayOf = ({ at }: ClockChange): string => dayText(at - 1, schedule.tz)
+  if (told.every(({ text }) => text === undefined))
+    return (
+      <p class="soft small nights">
+        Clocks in {schedule.tz} change on {changes.map(dayOf).join(' and ')}. This schedule has no occurrences
+        in the skipped or repeated hours.
+      </p>
+    )
+  return (
+    <ul class="nights">
+      {told.map(({ change, text }) => (
+        <li key={change.at}>
+          <b>
+            {dayOf(change)}: clocks in {schedule.tz} go {lengthText(Math.abs(change.byMs))}{' '}
+            {change.byMs > 0 ? 'forward' : 'back'}
+          </b>
+          <br />
+          {text ?? 'No occurrence falls in that hour'}.
+        </li>
+      ))}
+    </ul>
+  )
+}

@@ -1,0 +1,31 @@
+/** How the runs of a period ended, in a sentence. */
+
+import { RUN_ENDS } from '../src/model/task/states.ts'
+import type { RunCount } from '../src/model/task/views.ts'
+import type { ErrorGroup } from './error-groups.ts'
+import { counted, numberText } from './words.ts'
+
+/** Runs that failed and ran again since need nobody: they are counted apart. `isWhole`: `groups` has all that still stand. */
+export function endsText(
+  counts: readonly RunCount[],
+  groups: readonly ErrorGroup[],
+  isWhole: boolean,
+): string {
+  const sum = (ends: readonly (keyof RunCount)[]): number =>
+    counts.reduce((all, each) => all + ends.reduce((own, end) => own + Number(each[end]), 0), 0)
+  const [all, failed, missed] = [sum(RUN_ENDS), sum(['failed', 'unknown']), sum(['missed'])]
+  if (all === 0) return 'nothing ran.'
+  const stand = isWhole ? groups.reduce((runs, group) => runs + group.runs.length, 0) : failed
+  const again = Math.max(0, failed - stand)
+  const reasons = groups.length < 2 ? '' : ` with ${numberText(groups.length)} different errors`
+  const parts = [
+    ...(stand === 0 ? [] : [`${numberText(stand)} failed${reasons}`]),
+    ...(again === 0
+      ? []
+      : [
+          `${numberText(again)} ${stand === 0 ? 'failed and' : 'more'} ${again === 1 ? 'was' : 'were'} retried`,
+        ]),
+    ...(missed === 0 ? [] : [`${numberText(missed)} ${missed === 1 ? 'was' : 'were'} missed`]),
+  ]
+  return `${counted(all, 'run')} finished. ${parts.length === 0 ? 'None failed.' : `${parts.join(', ')}.`}`
+}

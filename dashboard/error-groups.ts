@@ -1,0 +1,24 @@
+/** Failed runs of the same handler whose errors are alike, as one: alike is what `carillon failures` takes for the same error. */
+
+import { errorPattern } from '../src/http/contract.ts'
+import type { RunView } from '../src/model/task/views.ts'
+
+export interface ErrorGroup {
+  readonly key: string
+  /** Newest first. */
+  readonly runs: readonly [RunView, ...RunView[]]
+}
+
+/** The largest first. A run that failed again counts once, by its last end. */
+export function errorGroups(failed: readonly RunView[]): ErrorGroup[] {
+  const seen = new Set<string>()
+  const latest = failed.filter(({ id }) => !seen.has(id) && seen.add(id))
+  return [
+    ...Map.groupBy(
+      latest,
+      ({ name, error }) => `${name} ${error?.name} ${errorPattern(error?.message ?? '')}`,
+    ),
+  ]
+    .map(([key, runs]) => ({ key, runs: runs as [RunView, ...RunView[]] }))
+    .sort((a, b) => b.runs.length - a.runs.length)
+}

@@ -1,0 +1,16 @@
+/** What people call a task: its id, or for a line of a crontab, whose id is made of numbers, its command. */
+
+import { commandOf, isNamed } from '../src/model/task/task-label.ts'
+import type { TaskView } from '../src/model/task/views.ts'
+import { shortJson } from './words.ts'
+
+const LENGTH_MAX = 120
+
+export function isOfCrontab(id: string): boolean {
+  return id.startsWith('crontab:') || id.startsWith('reboot:')
+}
+
+export function labelOf({ id, payload }: Pick<TaskView, 'id' | 'payload'>): string {
+  const command = isNamed(id) ? '' : commandOf(payload)
+  return command === '' ? id : shortJson(command, LENGTH_MAX)
+}

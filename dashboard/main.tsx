@@ -1,0 +1,227 @@
+/** The frame around all views: who is signed in, where one can go, and whether the page is live. */
+
+import { type JSX, render } from 'preact'
+import { useEffect, useMemo, useState } from 'preact/hooks'
+import type { StatusView } from '../src/model/task/views.ts'
+import type { MeshEvent } from '../src/model/wire/events.ts'
+import { Bell } from './bell.tsx'
+import { useFreshPage } from './fresh-page.ts'
+import { errorOf, Mesh, MeshContext, useLoaded, useMesh, useSilence } from './mesh.ts'
+import { MeshPage } from './mesh-view.tsx'
+import { NextDay } from './next-day.tsx'
+import { Overview } from './overview.tsx'
+import { Sayings } from './parts.tsx'
+import { hrefOf, type Place } from './place.ts'
+import { Signed } from './role.tsx'
+import { Runs } from './runs.tsx'
+import { BASE, IS_IN_APP, SIGN_IN } from './served.ts'
+import { forgetToken, keepToken, tokenOfOthers, tokenOfTab } from './session.ts'
+import { SignIn, SignInElsewhere } from './sign-in.tsx'
+import { Task } from './task.tsx'
+import { TaskForm } from './task-form.tsx'
+import { Tasks } from './tasks.tsx'
+import { goTo, usePlace } from './use-place.ts'
+import { learnNames, nodeText, secondsText, ZONE } from './words.ts'
+
+const VIEWS: readonly {
+  readonly view: string
+  readonly title: string
+  /** The view that leads to this one, which has no link of its own in the frame. */
+  readonly within?: string
+  readonly show: (place: Place) => JSX.Element
+}[] = [
+  { view: '', title: 'Overview', show: () => <Overview /> },
+  {
+    view: 'tasks',
+    title: 'Tasks',
+    show: place =>
+      place.id === undefined ? (
+        <Tasks place={place} />
+      ) : (
+        <Task key={place.id} id={place.id} chosen={place.query.run} at={place.query.at} />
+      ),
+  },
+  {
+    view: 'schedule',
+    title: 'Schedule',
+    within: 'tasks',
+    show: ({ id, query }) => <TaskForm key={`${id} ${query.like}`} id={id} like={query.like} />,
+  },
+  { view: 'forecast', title: 'Forecast', show: () => <NextDay /> },
+  { view: 'runs', title: 'Runs', show: place => <Runs place={place} /> },
+  { view: 'mesh', title: 'Mesh', show: () => <MeshPage /> },
+]
+
+/** In place of a token, where the app has let its user in. */
+const BY_APP = ''
+/** A tab that is busy has so long to give its token, while the form is shown, ms. */
+const LATE_TAB_MS = 5000
+
+function Page({ first }: { first: string | undefined }): JSX.Element {
+  const [token, setToken] = useState(first)
+  const [why, setWhy] = useState('')
+  const mesh = useMemo(
+    () => (token === undefined ? undefined : new Mesh(BASE, token || undefined, IS_IN_APP)),
+    [token],
+  )
+  useEffect(() => {
+    void mesh?.watch()
+    return () => mesh?.stop()
+  }, [mesh])
+  useEffect(() => {
+    if (first !== undefined || SIGN_IN === 'app') return
+    void tokenOfOthers(LATE_TAB_MS).then(late => {
+      if (late === undefined || tokenOfTab() !== undefined) return
+      keepToken(late)
+      setToken(late)
+    })
+  }, [first])
+  if (mesh === undefined && SIGN_IN === 'app') return <SignInElsewhere />
+  if (mesh === undefined) {
+    const signedIn = (given: string): void => {
+      keepToken(given)
+      setToken(given)
+    }
+    return <SignIn why={why} signedIn={signedIn} />
+  }
+  const signOut = (reason = ''): void => {
+    forgetToken()
+    setWhy(reason)
+    setToken(undefined)
+  }
+  return (
+    <MeshContext.Provider value={mesh}>
+      <Signed>
+        <Sayings>
+          <Frame signOut={signOut} />
+        </Sayings>
+      </Signed>
+    </MeshContext.Provider>
+  )
+}
+
+function Frame({ signOut }: { signOut: (why?: string) => void }): JSX.Element {
+  const place = usePlace()
+  const current = VIEWS.find(({ view }) => view === place.view) ?? VIEWS[0]
+  const silentSince = useSilence()
+  const mesh = useMesh()
+  const isOfMembers = ({ type }: MeshEvent): boolean => type === 'member'
+  const { value: status } = useLoaded('names', signal => mesh.calls.status({ signal }), 60_000, isOfMembers)
+  learnNames(status?.mesh?.stores)
+  useFreshPage(place)
+  useEffect(() => {
+    document.title = `${place.id ?? current?.title}, Carillon`
+  }, [place.id, current])
+  useEffect(() => scrollTo(0, 0), [place.view, place.id])
+  useEffect(() => {
+    addEventListener('keydown', search)
+    return () => removeEventListener('keydown', search)
+  }, [])
+  return (
+    <>
+      <button type="button" class="skip" onClick={() => document.getElementById('content')?.focus()}>
+        Skip to content
+      </button>
+      <header class="frame">
+        <a class="name" href={hrefOf('')}>
+          <Bell /> Carillon
+        </a>
+        <nav aria-label="Views">
+          {VIEWS.filter(({ within }) => within === undefined).map(({ view, title }) => (
+            <a
+              key={view}
+              href={hrefOf(view)}
+              aria-current={view === (current?.within ?? current?.view) ? 'page' : undefined}
+            >
+              {title}
+            </a>
+          ))}
+        </nav>
+        <Connection signOut={signOut} />
+        <span class="zone">Times in {ZONE}</span>
+        {SIGN_IN !== 'app' && (
+          <button type="button" class="quiet" onClick={() => signOut()}>
+            Sign out
+          </button>
+        )}
+      </header>
+      {silentSince !== undefined && (
+        <p class="as-of" role="alert">
+          No response since {secondsText(silentSince)}. The dashboard shows the last known data and reconnects
+          automatically.
+        </p>
+      )}
+      <div id="content" tabIndex={-1}>
+        {current?.show(place)}
+      </div>
+    </>
+  )
+}
+
+/** `/` leads to the search from everywhere. */
+function search(event: KeyboardEvent): void {
+  const isWriting =
+    event.target instanceof Element && event.target.closest('input, textarea, select, dialog') !== null
+  if (event.key !== '/' || isWriting || event.ctrlKey || event.metaKey || event.altKey) return
+  event.preventDefault()
+  const field = document.getElementById('find')
+  if (field !== null) return field.focus()
+  goTo(hrefOf('tasks'))
+  // The view is drawn first.
+  setTimeout(() => document.getElementById('find')?.focus(), 50)
+}
+
+function Connection({ signOut }: { signOut: (why: string) => void }): JSX.Element {
+  const mesh = useMesh()
+  const silentSince = useSilence()
+  const { error } = useLoaded('connection', signal => mesh.calls.caller({ signal }), 5000)
+  // Here, where another address is noticed within seconds.
+  const { value: status } = useLoaded(`node ${mesh.url}`, signal => mesh.calls.status({ signal }), 60_000)
+  const isOut = error?.code === 'UNAUTHORIZED'
+  useEffect(() => {
+    if (!isOut) return undefined
+    // The token may be one for a single node, which may come back.
+    if (mesh.url !== BASE) return mesh.stayAtOrigin()
+    // A node that has just lost others may not know the token yet.
+    const timer = setTimeout(() => signOut('The token is no longer valid. Sign in again.'), 6000)
+    return () => clearTimeout(timer)
+  }, [isOut])
+  if (silentSince !== undefined || isOut) {
+    return (
+      <span class="live off" role="status">
+        disconnected, retrying
+      </span>
+    )
+  }
+  const node = status === undefined ? undefined : nodeOf(status)
+  const isElsewhere = mesh.url !== BASE
+  return (
+    <span class="live" role="status">
+      {node === undefined ? 'connecting' : 'connected to '}
+      {isElsewhere ? <a href={`${mesh.url}/${location.hash}`}>{node}</a> : node}
+      {isElsewhere && node !== undefined && ' (failover)'}
+    </span>
+  )
+}
+
+function nodeOf({ mesh, store, name }: StatusView): string {
+  const own = mesh?.stores.find(each => each.store === store)
+  return own === undefined ? (name ?? store.slice(0, 8)) : nodeText(own.node)
+}
+
+/** Undefined: the app has refused this user. Whatever else fails is told by the page, which tries again. */
+function byApp(): Promise<string | undefined> {
+  return new Mesh(BASE, undefined).calls.caller().then(
+    () => BY_APP,
+    error => (errorOf(error).code === 'UNAUTHORIZED' ? undefined : BY_APP),
+  )
+}
+
+const root = document.getElementById('page')
+if (root !== null) {
+  const first = SIGN_IN === 'app' ? await byApp() : (tokenOfTab() ?? (await tokenOfOthers()))
+  if (first) keepToken(first)
+  root.replaceChildren()
+  render(<Page first={first} />, root)
+  document.documentElement.dataset.ready = ''
+}

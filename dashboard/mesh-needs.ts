@@ -1,0 +1,114 @@
+/** What is wrong with the mesh itself, each trouble once: a node that is away has copies missing, which is no second one. */
+
+import { UNHEARD } from '../src/model/task/freeze.ts'
+import type { MeshView, RingView, StatusView } from '../src/model/task/views.ts'
+import type { Need } from './needs.ts'
+import { counted, lengthText, MEMBER_STATES, nodeText, numberText, sentence } from './words.ts'
+
+/** Tasks come by the clock of their node, so people see this. */
+const SKEW_MS = 500
+/** A call takes a while as well. */
+const BROWSER_SKEW_MS = 10_000
+
+export function meshNeeds({ mesh, now: nodeNow }: StatusView, ring: RingView | null, now: number): Need[] {
+  const needs =
+    mesh === null || mesh.quorum === null
+      ? []
+      : [...stops(mesh), ...takenOver(mesh), ...away(mesh, ring), ...clocks(mesh)]
+  const offMs = nodeNow - now
+  if (Math.abs(offMs) > BROWSER_SKEW_MS)
+    needs.push({
+      key: 'clock here',
+      isBad: false,
+      title: `This browser's clock is ${lengthText(Math.abs(offMs))} ${offMs > 0 ? 'behind' : 'ahead of'} the node's clock`,
+      reason: 'Relative times on the dashboard are off by that amount. Correct the wrong clock.',
+    })
+  return needs
+}
+
+function stops({ ready, missing, ranges, refusals }: MeshView): Need[] {
+  const needs: Need[] = []
+  const see = { view: 'mesh' }
+  if (ready === false)
+    needs.push({
+      key: 'ready',
+      isBad: true,
+      title: 'The mesh is not ready on this node',
+      reason: `${sentence(missing ?? 'Too few nodes are reachable')} Start any stopped nodes, and check the network between the nodes.`,
+      see,
+    })
+  else if (ranges.belowQuorum > 0)
+    needs.push({
+      key: 'quorum',
+      isBad: true,
+      title: `Tasks in ${counted(ranges.belowQuorum, 'range')} cannot be changed`,
+      reason: 'Too few replicas are reachable. Restart the missing nodes.',
+      see,
+    })
+  for (const { code, line } of refusals)
+    needs.push({
+      key: line,
+      isBad: code === UNHEARD,
+      title: `${code === UNHEARD ? 'A node cannot start runs' : 'A node was rejected'}: ${code}`,
+      reason: `${sentence(line)} See the error reference for this code.`,
+      see,
+    })
+  return needs
+}
+
+function takenOver({ stores }: MeshView): Need[] {
+  return stores
+    .filter(({ told }) => told?.isStandIn === true)
+    .map(({ node, store }) => ({
+      key: `taken over ${store}`,
+      isBad: false,
+      title: `The process of node ${nodeText(node)} has stopped`,
+      reason: 'Another process has taken over its tasks. Restart the stopped process to restore capacity.',
+      see: { view: 'mesh' },
+    }))
+}
+
+function away({ stores, ranges }: MeshView, ring: RingView | null): Need[] {
+  const missing = stores.filter(({ state }) => state !== 'live')
+  if (missing.length === 0) {
+    if (ranges.belowReplicas === 0 || ranges.copying > 0) return []
+    return [
+      {
+        key: 'copies',
+        isBad: false,
+        title: `${counted(ranges.belowReplicas, 'range')} of ${numberText(ranges.of)} ${ranges.belowReplicas === 1 ? 'has' : 'have'} too few replicas`,
+        reason:
+          'All nodes are reachable, but no data is being transferred. Add a node, or check the disks of the existing nodes.',
+        see: { view: 'mesh' },
+      },
+    ]
+  }
+  return missing.map(({ node, store, state }) => {
+    const kept = ring?.nodes.find(each => each.node === node)?.kept ?? 0
+    const copies =
+      kept === 0 ? '' : `, and ${counted(kept, 'range')} ${kept === 1 ? 'has' : 'have'} one replica fewer`
+    return {
+      key: `away ${store}`,
+      isBad: false,
+      title: `Node ${nodeText(node)} is ${MEMBER_STATES[state]}`,
+      reason: `Other nodes are running its tasks${copies}. Restart the node, or remove it with "Forget node" if it is permanently lost.`,
+      see: { view: 'mesh' },
+      forget: store,
+    }
+  })
+}
+
+function clocks({ stores }: MeshView): Need[] {
+  return stores.flatMap(({ node, state, skewMs }) => {
+    if (state !== 'live' || skewMs === null || Math.abs(skewMs) < SKEW_MS) return []
+    return [
+      {
+        key: `clock ${node}`,
+        isBad: false,
+        title: `The clock of node ${nodeText(node)} is ${lengthText(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead' : 'behind'}`,
+        reason: `Tasks on this node start ${skewMs > 0 ? 'early' : 'late'} by that amount. Synchronize the clock with chrony or systemd-timesyncd.`,
+        see: { view: 'mesh' },
+      },
+    ]
+  })
+}

@@ -1,0 +1,224 @@
+/** The mesh itself: its nodes, who owns what, copies under way, clocks and versions, and what to do about each trouble. */
+
+import type { JSX } from 'preact'
+import type { MeshView, RingView, StatusView } from '../src/model/task/views.ts'
+import { useLoaded, useMesh } from './mesh.ts'
+import { meshNeeds } from './mesh-needs.ts'
+import { Needs } from './need-card.tsx'
+import { Trouble, useNow } from './parts.tsx'
+import { Ring, toneOf } from './ring.tsx'
+import { awayText, counted, issuesText, lengthText, MEMBER_STATES, nodeText, numberText } from './words.ts'
+
+interface Facts {
+  readonly status: StatusView
+  readonly ring: RingView | null
+  readonly at: number
+}
+
+export function MeshPage(): JSX.Element {
+  const mesh = useMesh()
+  const now = useNow()
+  const {
+    value: own,
+    error,
+    again,
+  } = useLoaded<Facts>(
+    'mesh',
+    async signal => {
+      const status = await mesh.calls.status({ signal })
+      const ring = status.mesh === null ? null : await mesh.calls.ring(undefined, { signal })
+      return { status, ring, at: Date.now() }
+    },
+    5000,
+    ({ type }) => type === 'member' || type === 'refused' || type === 'gap',
+  )
+  // The overview asks for the same.
+  const value = own ?? mesh.recall<Facts>('overview')?.value
+  if (value === undefined)
+    return (
+      <main>
+        <h1>{error === undefined ? 'Loading…' : 'Cannot load the mesh status.'}</h1>
+        <Trouble error={error} again={again} />
+      </main>
+    )
+  const { status, ring, at } = value
+  const needs = meshNeeds(status, ring, at)
+  return (
+    <main class="mesh">
+      <header class="top">
+        <h1>{headline(status, needs.length)}</h1>
+        {status.mesh !== null && <p class="soft">{copiesText(status.mesh, ring)}</p>}
+      </header>
+      <Trouble error={error} at={at} again={again} />
+      <Needs needs={needs} isHere={view => view === 'mesh'} again={again} />
+      {status.mesh === null || ring === null ? (
+        <Alone status={status} now={now} />
+      ) : (
+        <div class="card whole">
+          <Ring ring={ring} />
+          <Nodes mesh={status.mesh} ring={ring} self={status.store} now={now} />
+        </div>
+      )}
+      {status.mesh !== null && <Notes mesh={status.mesh} />}
+    </main>
+  )
+}
+
+function headline({ mesh }: StatusView, troubles: number): string {
+  if (mesh === null) return 'Standalone node'
+  if (mesh.quorum === null) return 'This node is connecting to its mesh.'
+  const live = mesh.stores.filter(({ state }) => state === 'live').length
+  const count =
+    live === mesh.stores.length ? counted(live, 'node') : `${live} of ${counted(mesh.stores.length, 'node')}`
+  if (troubles === 0) return `${count}, no issues.`
+  return `${count} ${live === 1 ? 'is' : 'are'} live. ${issuesText(troubles)}`
+}
+
+function copiesText({ ranges, quorum, stores }: MeshView, ring: RingView | null): string {
+  if (quorum === null) return 'This node starts no runs until it reaches the other nodes.'
+  const copying = Math.max(ranges.copying, ...stores.map(({ told }) => told?.copying ?? 0))
+  const replicas = Math.min(ring?.replicas ?? stores.length, stores.length)
+  const { of, belowReplicas } = ranges
+  const live = stores.filter(({ state }) => state === 'live').length
+  if (live < replicas)
+    return `Tasks have ${counted(live, 'replica')} instead of ${replicas} until ${replicas - live === 1 ? 'one more node is' : 'more nodes are'} live.`
+  const whole =
+    belowReplicas === 0
+      ? `All tasks have ${counted(replicas, 'replica')}`
+      : `${Math.floor((100 * (of - belowReplicas)) / of)}% of ranges are fully replicated`
+  return `${whole}${copying === 0 ? '' : `. Transferring ${counted(copying, 'range')}`}.`
+}
+
+function Nodes({
+  mesh,
+  ring,
+  self,
+  now,
+}: {
+  mesh: MeshView
+  ring: RingView
+  self: string
+  now: number
+}): JSX.Element {
+  return (
+    <table class="members">
+      <thead>
+        <tr>
+          <th scope="col">Node</th>
+          <th scope="col">State</th>
+          <th scope="col">Owned ranges</th>
+          <th scope="col">Replicas</th>
+          <th scope="col">Running</th>
+          <th scope="col">Queued</th>
+          <th scope="col">Transfers</th>
+          <th scope="col">Clock skew</th>
+          <th scope="col">Version</th>
+          <th scope="col">Started</th>
+        </tr>
+      </thead>
+      <tbody>
+        {ring.nodes.map(({ node, owned, kept }, place) => {
+          const stores = mesh.stores.filter(each => each.node === node)
+          const store = stores.find(({ state }) => state === 'live') ?? stores[0]
+          const {
+            state = 'gone',
+            suspect = false,
+            addresses = [],
+            skewMs = null,
+            told,
+            zone = '',
+          } = store ?? {}
+          const isLive = state === 'live'
+          return (
+            <tr key={node}>
+              <th scope="row">
+                <i style={{ background: toneOf(place, ring.nodes.length) }} />
+                <b title={node}>{nodeText(node)}</b>
+                <span>
+                  {[addresses[0], zone, store?.store === self ? 'connected node' : '']
+                    .filter(Boolean)
+                    .join(', ')}
+                </span>
+              </th>
+              <td data-of="state" class={isLive && !suspect ? '' : 'bad'}>
+                {suspect ? 'not responding' : MEMBER_STATES[state]}
+              </td>
+              <td data-of="owned">{numberText(owned)}</td>
+              <td data-of="replicas">{numberText(kept)}</td>
+              <td data-of="running">{told === undefined ? '–' : numberText(told.running)}</td>
+              <td data-of="queued">{told === undefined ? '–' : numberText(told.queued)}</td>
+              <td data-of="transfers">{told === undefined ? '–' : numberText(told.copying)}</td>
+              <td data-of="clock">{isLive && skewMs !== null ? skewText(skewMs) : '–'}</td>
+              <td data-of="version">{told === undefined ? '–' : (told.version ?? 'unknown')}</td>
+              <td data-of="started">{told === undefined ? '–' : awayText(told.startedAt, now)}</td>
+            </tr>
+          )
+        })}
+      </tbody>
+    </table>
+  )
+}
+
+function skewText(ms: number): string {
+  return Math.abs(ms) < 1 ? 'none' : `${lengthText(Math.abs(ms))} ${ms > 0 ? 'ahead' : 'behind'}`
+}
+
+/** What is no trouble, and good to know. */
+function Notes({ mesh }: { mesh: MeshView }): JSX.Element | null {
+  const { quorum, stores, ranges } = mesh
+  if (quorum === null) return null
+  const versions = new Set(
+    stores.flatMap(({ told }) => (told === undefined ? [] : [told.version ?? 'unknown'])),
+  )
+  const notes = [
+    `Tasks are divided into ${numberText(ranges.of)} hash ranges. One node, the owner, starts the tasks of each range. If it fails, a node that has a copy takes over.`,
+    stores.length === 2
+      ? 'With two nodes, a write is acknowledged after one node has stored it. Losing that node before the write is replicated loses the write. Add a third node to prevent this.'
+      : `A write is acknowledged once ${counted(quorum, 'node')} ${quorum === 1 ? 'has' : 'have'} it on disk.`,
+    ...(versions.size > 1
+      ? [
+          `The nodes run different versions (${[...versions].sort().join(', ')}). New features become available once all nodes are upgraded.`,
+        ]
+      : []),
+  ]
+  return (
+    <ul class="notes soft">
+      {notes.map(note => (
+        <li key={note}>{note}</li>
+      ))}
+    </ul>
+  )
+}
+
+function Alone({ status, now }: { status: StatusView; now: number }): JSX.Element {
+  const { runs, version, startedAt, freeBytes } = status
+  return (
+    <div class="card">
+      <p>
+        This node stores all tasks, so nothing runs while it is down. For failover, add two more nodes. Start
+        this node with a listen address, then create a join token on its machine for each new node:
+      </p>
+      <pre>
+        {
+          'carillon up --listen 10.0.0.1:7400\ncarillon token\ncarillon up --listen 10.0.0.2:7400 --join crl1....'
+        }
+      </pre>
+      <dl class="facts">
+        <dt>running</dt>
+        <dd>{numberText(runs.running)}</dd>
+        <dt>queued</dt>
+        <dd>{numberText(runs.queued)}</dd>
+        <dt>version</dt>
+        <dd>{version ?? 'unknown'}</dd>
+        <dt>started</dt>
+        <dd>{awayText(startedAt, now)}</dd>
+        {freeBytes !== null && (
+          <>
+            <dt>free disk space</dt>
+            <dd>{numberText(Math.floor(freeBytes / 2 ** 30))} GiB</dd>
+          </>
+        )}
+      </dl>
+    </div>
+  )
+}

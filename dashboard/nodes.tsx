@@ -1,0 +1,49 @@
+/** The nodes of the mesh, and what share of the tasks each looks after. */
+
+import type { JSX } from 'preact'
+import type { RingView, StatusView } from '../src/model/task/views.ts'
+import { hrefOf } from './place.ts'
+import { Ring, toneOf } from './ring.tsx'
+import { counted, MEMBER_STATES, nodeText } from './words.ts'
+
+const NODES_SEEN = 8
+
+export function Nodes({ status, ring }: { status: StatusView; ring: RingView | null }): JSX.Element {
+  const { mesh } = status
+  const lacking = mesh?.ranges.belowReplicas ?? 0
+  return (
+    <section aria-labelledby="nodes">
+      <h2 id="nodes">
+        <a href={hrefOf('mesh')}>Mesh</a>
+        <span>
+          {mesh === null ? 'standalone node' : lacking === 0 ? 'fully replicated' : 'under-replicated'}
+        </span>
+      </h2>
+      <div class="card">
+        {ring === null ? (
+          <p class="soft">This node stores all tasks, so nothing runs while it is down.</p>
+        ) : (
+          <>
+            <Ring ring={ring} />
+            <ul class="list nodes">
+              {ring.nodes.slice(0, NODES_SEEN).map(({ node, owned, stores }, place) => {
+                const state = stores.find(each => each.state !== 'live')?.state
+                return (
+                  <li key={node}>
+                    <b title={node}>
+                      <i aria-hidden="true" style={{ background: toneOf(place, ring.nodes.length) }} />
+                      {nodeText(node)}
+                    </b>
+                    <span class={state === undefined ? '' : 'bad'}>
+                      {state === undefined ? counted(owned, 'range') : MEMBER_STATES[state]}
+                    </span>
+                  </li>
+                )
+              })}
+            </ul>
+          </>
+        )}
+      </div>
+    </section>
+  )
+}

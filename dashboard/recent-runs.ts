@@ -1,0 +1,182 @@
+/**
+ * The runs of the last hour: those that the history had when the page was opened, and since then what the events of the mesh tell. A
+ * mesh may end thousands in a second, so single runs are kept up to a limit, and all are counted by the minute.
+ */
+
+import type { MeshEvent } from '../src/model/wire/events.ts'
+import { latenessOf, type SeenRun } from './outcomes.ts'
+
+/** What an event makes of a run that has begun. */
+const OPEN = { retry: 'retrying', wait: 'waiting', 'go-on': 'running' } as const
+type OfRun = Extract<MeshEvent, { readonly type: 'run' | 'start' | keyof typeof OPEN }>
+
+const MINUTE_MS = 60_000
+export const SPAN_MS = 60 * MINUTE_MS
+const RUNS_MAX = 4000
+/** Enough for a 99th percentile that does not jump. */
+const LATENESS_MAX = 500
+
+interface Minute {
+  ended: number
+  failed: number
+  /** Drawn from all: each has the same chance to be there. */
+  readonly lateness: number[]
+  measured: number
+}
+
+export interface MinuteView {
+  readonly at: number
+  /** Null: not known. */
+  readonly ended: number | null
+  readonly failed: number | null
+  readonly p50: number | null
+  readonly p99: number | null
+}
+
+export interface TotalView {
+  /** False: there may have been more. */
+  readonly isWhole: boolean
+  readonly ended: number
+  readonly failed: number
+  /** The share that began within a second of its instant; null: nothing began. */
+  readonly onTime: number | null
+  readonly p50: number | null
+  readonly p99: number | null
+  readonly latest: number
+}
+
+export class RecentRuns {
+  readonly #runs = new Map<string, SeenRun>()
+  readonly #minutes = new Map<number, Minute>()
+  /** Nothing is known of what was before. */
+  from: number
+  /** Events were left out then, so there may have been more runs than are known. */
+  #gapAt = Number.NEGATIVE_INFINITY
+
+  constructor(from: number) {
+    this.from = from
+  }
+
+  /**
+   * Runs of the history: all that ended between the oldest and the newest of them. Events may have told of the same, or have left some out,
+   * so for each minute that source counts which knows of more.
+   */
+  add(runs: readonly SeenRun[]): void {
+    const minutes = new Map<number, Minute>()
+    for (const run of runs) {
+      if (run.endedAt !== null) countRun(minutes, run, run.endedAt)
+      const known = this.#runs.get(run.id)
+      if (known === undefined || known.endedAt === null) this.#keep(run)
+    }
+    for (const [at, minute] of minutes)
+      if (minute.ended > (this.#minutes.get(at)?.ended ?? 0)) this.#minutes.set(at, minute)
+  }
+
+  hear(events: readonly MeshEvent[]): void {
+    for (const event of events) {
+      if (event.type === 'gap' && event.count > 0) this.#gapAt = event.at
+      if (!isOfRun(event)) continue
+      const { run: id, task, name, scheduledAt, attempt, at } = event
+      const before = this.#runs.get(id)
+      const first = before === undefined ? undefined : latenessOf(before)
+      const latenessMs =
+        first ?? (event.type === 'start' && attempt === 1 ? Math.max(0, at - scheduledAt) : undefined)
+      const base = { id, task, name, scheduledAt, attempt, latenessMs }
+      if (event.type === 'start') this.#keep({ ...base, state: 'running', startedAt: at, endedAt: null })
+      else if (event.type !== 'run')
+        this.#keep({ ...base, state: OPEN[event.type], startedAt: before?.startedAt ?? null, endedAt: null })
+      else if (before?.endedAt === null || before === undefined) {
+        const { state, startedAt, error } = event
+        const ended = { ...base, state, startedAt, endedAt: at, error }
+        this.#keep(ended)
+        countRun(this.#minutes, ended, at)
+      }
+    }
+  }
+
+  all(): IterableIterator<SeenRun> {
+    return this.#runs.values()
+  }
+
+  /** The last hour. */
+  minutes(now: number): MinuteView[] {
+    const views: MinuteView[] = []
+    for (let at = minuteOf(now - SPAN_MS) + MINUTE_MS; at <= now; at += MINUTE_MS) {
+      const none = at < minuteOf(this.from) ? null : 0
+      const { ended, failed, lateness } = this.#minutes.get(at) ?? { ended: none, failed: none, lateness: [] }
+      const sorted = [...lateness].sort((a, b) => a - b)
+      views.push({ at, ended, failed, p50: shareOf(sorted, 0.5), p99: shareOf(sorted, 0.99) })
+    }
+    return views
+  }
+
+  /** Of the whole span. */
+  total(now: number): TotalView {
+    const known = [...this.#minutes]
+      .filter(([at]) => at > now - SPAN_MS - MINUTE_MS)
+      .map(([, minute]) => minute)
+    const sorted = known.flatMap(({ lateness }) => lateness).sort((a, b) => a - b)
+    const onTime = sorted.findLastIndex(ms => ms <= 1000) + 1
+    return {
+      isWhole: this.#gapAt < now - SPAN_MS,
+      ended: known.reduce((sum, { ended }) => sum + ended, 0),
+      failed: known.reduce((sum, { failed }) => sum + failed, 0),
+      onTime: sorted.length === 0 ? null : onTime / sorted.length,
+      p50: shareOf(sorted, 0.5),
+      p99: shareOf(sorted, 0.99),
+      latest: sorted.at(-1) ?? 0,
+    }
+  }
+
+  #keep(run: SeenRun): void {
+    this.#runs.delete(run.id)
+    this.#runs.set(run.id, run)
+    if (this.#runs.size <= RUNS_MAX) return
+    this.#thinOut()
+  }
+
+  /** Of the busiest handler every second run that went well: its line still shows that it ran, all along. */
+  #thinOut(): void {
+    const byName = Map.groupBy(this.#runs.values(), ({ name }) => name)
+    const busiest = [...byName.values()].reduce((most, each) => (each.length > most.length ? each : most))
+    const well = busiest.filter(({ state }) => state === 'completed')
+    // If nearly all go wrong, the oldest go.
+    const dropped =
+      well.length > busiest.length / 2
+        ? well.filter((_, i) => i % 2 === 0)
+        : busiest.slice(0, busiest.length / 2)
+    for (const { id } of dropped) this.#runs.delete(id)
+  }
+}
+
+function countRun(minutes: Map<number, Minute>, run: SeenRun, endedAt: number): void {
+  const at = minuteOf(endedAt)
+  let minute = minutes.get(at)
+  if (minute === undefined) {
+    minute = { ended: 0, failed: 0, lateness: [], measured: 0 }
+    minutes.set(at, minute)
+    for (const old of minutes.keys()) if (old < at - SPAN_MS - MINUTE_MS) minutes.delete(old)
+  }
+  minute.ended++
+  if (run.state === 'failed' || run.state === 'unknown' || run.state === 'missed') minute.failed++
+  const lateness = latenessOf(run)
+  if (lateness === undefined) return
+  minute.measured++
+  if (minute.lateness.length < LATENESS_MAX) minute.lateness.push(lateness)
+  else {
+    const place = Math.floor(Math.random() * minute.measured)
+    if (place < LATENESS_MAX) minute.lateness[place] = lateness
+  }
+}
+
+function isOfRun(event: MeshEvent): event is OfRun {
+  return event.type === 'run' || event.type === 'start' || event.type in OPEN
+}
+
+function minuteOf(at: number): number {
+  return Math.floor(at / MINUTE_MS) * MINUTE_MS
+}
+
+function shareOf(sorted: readonly number[], share: number): number | null {
+  return sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? null
+}

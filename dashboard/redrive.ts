@@ -1,0 +1,82 @@
+/**
+ * Failed runs once more, as they were or with another payload. A one-shot that failed for good goes on with the new one. A recurring task
+ * keeps its own, which belongs to all its runs: there a task that runs once stands in for the run.
+ */
+
+import { CarillonError, type ErrorCode } from '../src/errors.ts'
+import type { HttpClient } from '../src/http/client.ts'
+import type { RunView, TaskView } from '../src/model/task/views.ts'
+import { callEach } from './bulk.ts'
+import { BY_HAND, knownOptions } from './draft.ts'
+import { errorOf } from './mesh.ts'
+import { counted, numberText } from './words.ts'
+
+type Calls = Pick<HttpClient, 'each' | 'retry' | 'task' | 'scheduleEach'>
+
+/** The payload of a run from that of its task. */
+export type Edit = (payload: unknown) => unknown
+
+export interface Driven {
+  /** They run again. */
+  readonly started: readonly RunView[]
+  /** They have not failed any more: somebody was faster. */
+  readonly well: readonly RunView[]
+  readonly refused: number
+  /** The first reason. */
+  readonly why: string | undefined
+}
+
+/** Runs that have not failed any more need no care: that is no refusal. */
+const WELL: ReadonlySet<string> = new Set<ErrorCode>(['CONFLICT', 'NOT_FOUND'])
+
+export async function redrive(calls: Calls, runs: readonly RunView[], edit?: Edit): Promise<Driven> {
+  const byId = new Map(runs.map(run => [run.id, run]))
+  const refused = new Map<string, { readonly code: string; readonly message: string }>()
+  if (edit === undefined) {
+    for await (const changed of calls.each('retry', [...byId.keys()]))
+      for (const each of changed.refused) refused.set(each.id, each)
+  } else {
+    await callEach([...byId.keys()], id =>
+      driveEdited(calls, byId.get(id) as RunView, edit).catch((error: unknown) => {
+        refused.set(id, errorOf(error))
+      }),
+    )
+  }
+  const told = [...refused.values()].filter(({ code }) => !WELL.has(code))
+  return {
+    started: [...byId.values()].filter(({ id }) => !refused.has(id)),
+    well: [...byId.values()].filter(({ id }) => WELL.has(refused.get(id)?.code ?? '')),
+    refused: told.length,
+    why: told[0]?.message,
+  }
+}
+
+/** For example, '3 runs retried, 1 no longer needed a retry'. */
+export function drivenText({ started, well, refused, why }: Driven): string {
+  const parts = [
+    `${counted(started.length, 'run')} retried`,
+    ...(well.length === 0 ? [] : [`${numberText(well.length)} no longer needed a retry`]),
+    ...(refused === 0 ? [] : [`${numberText(refused)} could not be retried: ${why}`]),
+  ]
+  return parts.join(', ')
+}
+
+async function driveEdited(calls: Calls, run: RunView, edit: Edit): Promise<void> {
+  const task = await calls.task(run.task)
+  if (task === null) throw new CarillonError('NOT_FOUND', `Task ${run.task} has already finished.`)
+  const payload = edit(task.payload)
+  if (task.schedule.kind === 'at') {
+    await calls.retry(task.id, { payload })
+    return
+  }
+  const [answer] = await calls.scheduleEach([standIn(task, payload)])
+  if (answer !== undefined && 'error' in answer)
+    throw new CarillonError('INVALID', answer.error.message, answer.error)
+}
+
+/** As the task is, without its id and its times: it runs now. */
+function standIn(task: TaskView, payload: unknown): object {
+  const { name, guarantee, precision, priority, retry, timeout, keep, tags = [] } = knownOptions(task)
+  const own = { guarantee, precision, priority, retry, timeout, keep, tags: [...new Set([...tags, BY_HAND])] }
+  return { name, payload, ...own }
+}

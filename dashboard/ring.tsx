@@ -1,0 +1,37 @@
+/** The ring: all ranges in their order, each in the tone of the node that owns it. */
+
+import type { JSX } from 'preact'
+import type { RingView } from '../src/model/task/views.ts'
+import { arcPath, arcsOf } from './arcs.ts'
+import { counted } from './words.ts'
+
+/** Of the node at this place: one colour in steps, as nodes are alike. */
+export function toneOf(place: number, count: number): string {
+  const share = count < 2 ? 100 : 100 - (place / (count - 1)) * 72
+  return `color-mix(in srgb, var(--bronze) ${Math.round(share)}%, var(--card))`
+}
+
+export function Ring({ ring }: { ring: RingView }): JSX.Element {
+  const { owners, nodes, replicas } = ring
+  const live = nodes.filter(({ stores }) => stores.some(({ state }) => state === 'live')).length
+  return (
+    <svg class="ring-of-nodes" viewBox="-80 -80 160 160" aria-hidden="true">
+      {arcsOf(owners).map(({ from, to, owner }) => (
+        <path
+          key={from}
+          d={arcPath(from / owners.length, to / owners.length)}
+          class={owner === null ? 'nobody' : ''}
+          style={owner === null ? {} : { fill: toneOf(owner, nodes.length) }}
+        />
+      ))}
+      <text class="count" y={2} text-anchor="middle">
+        {counted(live, 'node')}
+      </text>
+      <text y={18} text-anchor="middle">
+        {live < nodes.length
+          ? `${nodes.length - live} unreachable`
+          : counted(Math.min(replicas, nodes.length), 'replica')}
+      </text>
+    </svg>
+  )
+}

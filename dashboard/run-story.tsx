@@ -1,0 +1,225 @@
+/**
+ * One instant of a task: what became of it and why, in words first, then its attempts on a time line, its steps, and what its handler logged,
+ * gave back or threw.
+ */
+
+import type { JSX } from 'preact'
+import { useState } from 'preact/hooks'
+import { isRunEnd } from '../src/model/task/states.ts'
+import type { RunView, StepView, TaskView } from '../src/model/task/views.ts'
+import type { MeshEvent } from '../src/model/wire/events.ts'
+import { Attempts } from './attempts.tsx'
+import { Mark } from './marks.tsx'
+import { useLoaded, useMesh } from './mesh.ts'
+import { OtherPayload } from './other-payload.tsx'
+import { outcomeOf } from './outcomes.ts'
+import { CallButton, Trouble } from './parts.tsx'
+import { useMay } from './role.tsx'
+import { explained, storyOf } from './story.ts'
+import { dateText, lengthText, secondsText, shortJson } from './words.ts'
+
+const STEPS_SEEN = 50
+
+export function RunStory({
+  run,
+  task,
+  now,
+  again,
+}: {
+  run: RunView
+  task: TaskView | null
+  now: number
+  again: () => void
+}): JSX.Element {
+  const { calls } = useMesh()
+  const { id, scheduledAt, state, error, result, steps = [], progress } = run
+  const isOpen = !isRunEnd(state)
+  const isOfRun = (event: MeshEvent): boolean => 'run' in event && event.run === id
+  const { value: logs = [] } = useLoaded(
+    `logs ${id}`,
+    signal => calls.logs(id, { signal }),
+    isOpen ? 3000 : 60_000,
+    isOfRun,
+  )
+  const { value: told } = useLoaded(
+    `why ${id}`,
+    signal => calls.explain(id, undefined, { signal }),
+    isOpen ? 5000 : 60_000,
+    isOfRun,
+  )
+  // The run may have gone on since it was explained.
+  const isKnown = told?.run?.state === state
+  const isTwice = told?.reasons.some(({ code }) => code === 'ran-twice') === true
+  const outcome = isTwice && state === 'completed' ? 'twice' : outcomeOf(run, task?.policy.precision)
+  const isOver = state === 'failed' || state === 'unknown'
+  return (
+    <section aria-labelledby="run">
+      <h2 id="run">
+        {dateText(scheduledAt, now)} <span class="run-id">{id}</span>
+      </h2>
+      <div class="card">
+        <p class="why">
+          <Mark outcome={outcome} />{' '}
+          {told !== undefined && isKnown ? explained({ ...told, run }, task, now) : storyOf(run, task, now)}
+        </p>
+        {told !== undefined && told.attempts.length > 1 && (
+          <Attempts at={scheduledAt} attempts={told.attempts} now={now} />
+        )}
+        {isOver && <Again run={run} task={task} again={again} />}
+        {isOpen && (
+          <p class="acts">
+            {run.held !== undefined && (
+              <CallButton
+                needs="operator"
+                call={() => calls.retry(id, { ignoreStepChanges: true })}
+                done="Run resumed"
+                then={again}
+              >
+                Ignore step changes
+              </CallButton>
+            )}
+            <CallButton needs="worker" call={() => calls.cancel(id)} done="Run cancelled" then={again}>
+              Cancel run
+            </CallButton>
+          </p>
+        )}
+        {steps.length > 0 && (
+          <>
+            <h3>Steps</h3>
+            <ol class="steps">
+              {steps.slice(-STEPS_SEEN).map((step, i) => (
+                <Step key={`${step.name} ${i}`} step={step} now={now} />
+              ))}
+            </ol>
+          </>
+        )}
+        {logs.length > 0 && (
+          <>
+            <h3>Log</h3>
+            <pre>
+              {logs.map(({ at, line }, i) => (
+                <span key={`${at} ${i}`}>
+                  <i>{secondsText(at)}</i> {line}
+                  {'\n'}
+                </span>
+              ))}
+            </pre>
+          </>
+        )}
+        {progress !== undefined && !isRunEnd(state) && <Value title="Progress" value={progress} />}
+        {result !== undefined && result !== null && <Value title="Result" value={result} />}
+        {error !== undefined && state !== 'skipped' && state !== 'missed' && (
+          <>
+            <h3>Error</h3>
+            <pre>
+              {[error.stack ?? `${error.name}: ${error.message}`, error.stdout, error.stderr]
+                .filter(Boolean)
+                .join('\n\n')}
+            </pre>
+          </>
+        )}
+      </div>
+    </section>
+  )
+}
+
+function Again({
+  run,
+  task,
+  again,
+}: {
+  run: RunView
+  task: TaskView | null
+  again: () => void
+}): JSX.Element | null {
+  const { calls } = useMesh()
+  const mayStepIn = useMay('operator')
+  const [isAsked, setAsked] = useState(false)
+  if (!mayStepIn) return null
+  return (
+    <p class="acts">
+      <CallButton needs="operator" call={() => calls.retry(run.id)} done="Run retried" then={again}>
+        Retry run
+      </CallButton>
+      {task !== null && (
+        <button type="button" onClick={() => setAsked(true)}>
+          Edit and retry
+        </button>
+      )}
+      {isAsked && <OtherPayload runs={[run]} closed={() => setAsked(false)} driven={again} />}
+    </p>
+  )
+}
+
+/** An instant that has no run: one to come, one that was left out, or one that never was. */
+export function InstantStory({
+  id,
+  at,
+  task,
+  now,
+}: {
+  id: string
+  at: number
+  task: TaskView | null
+  now: number
+}): JSX.Element {
+  const { calls } = useMesh()
+  const { value, error, again } = useLoaded(
+    `why ${id} ${at}`,
+    signal => calls.explain(id, at, { signal }),
+    10_000,
+  )
+  return (
+    <section aria-labelledby="run">
+      <h2 id="run">{dateText(at, now)}</h2>
+      <Trouble error={error} again={again} />
+      {value !== undefined && (
+        <div class="card">
+          <p class="why">
+            <Mark outcome={value.verdict === 'will-run' ? 'next' : 'none'} word="" />{' '}
+            {explained(value, task, now)}
+          </p>
+        </div>
+      )}
+    </section>
+  )
+}
+
+function Value({ title, value }: { title: string; value: unknown }): JSX.Element {
+  return (
+    <>
+      <h3>{title}</h3>
+      <pre>{typeof value === 'string' ? value : JSON.stringify(value, null, 2)}</pre>
+    </>
+  )
+}
+
+const KINDS = {
+  step: '',
+  sleep: 'sleep',
+  wait: 'wait for',
+  all: 'wait for child tasks',
+  undo: 'undo',
+} as const
+
+function Step({ step, now }: { step: StepView; now: number }): JSX.Element {
+  const { name, kind, state, endedAt, ms, attempt = 1, result, error, until } = step
+  const words = kind === 'sleep' || kind === 'all' ? KINDS[kind] : `${KINDS[kind]} ${name}`.trim()
+  return (
+    <li>
+      <Mark outcome={state === 'completed' ? 'ok' : state === 'failed' ? 'failed' : 'waiting'} word={state} />
+      <b>{words}</b>
+      <span class="soft">
+        {endedAt !== null && secondsText(endedAt)}
+        {ms !== undefined && `, took ${lengthText(ms)}`}
+        {attempt > 1 && `, attempt ${attempt}`}
+        {step.unasked === true && ', no longer called by the handler'}
+        {step.bytes !== undefined && `, ${step.bytes} bytes`}
+        {endedAt === null && typeof until === 'number' && `until ${dateText(until, now)}`}
+      </span>
+      <code>
+        {error === undefined ? (result === undefined ? '' : shortJson(result, 120)) : error.message}
+      </code>
+    </li>
+  )
+}

@@ -1,0 +1,283 @@
+/** What ended, of all tasks: last night in two clicks, and errors that are alike as one. */
+
+import type { JSX } from 'preact'
+import { useMemo, useState } from 'preact/hooks'
+import { shortNode } from '../src/lib/text.ts'
+import { RUN_ENDS } from '../src/model/task/states.ts'
+import type { RunCount, RunView } from '../src/model/task/views.ts'
+import { Chart } from './chart.tsx'
+import { type Column, Head } from './columns.tsx'
+import { endsText } from './ends.ts'
+import { ErrorCard } from './error-card.tsx'
+import { errorGroups } from './error-groups.ts'
+import { Filters, setFilter } from './filters.tsx'
+import { isOfCrontab, labelOf } from './labels.ts'
+import { Mark } from './marks.tsx'
+import { type Page, useLoaded, useMesh } from './mesh.ts'
+import { latenessOf, outcomeOf } from './outcomes.ts'
+import { Loading, Trouble, useNow } from './parts.tsx'
+import { PERIODS, periodOf } from './periods.ts'
+import { hrefOf, type Place } from './place.ts'
+import { clockText, dateText, lengthText, nodeText, numberText, shortJson } from './words.ts'
+
+const PAGE = 50
+const FAILURES_SEEN = 1000
+const COMMANDS_SEEN = 1000
+const HOUR_MS = 3_600_000
+
+export function Runs({ place }: { place: Place }): JSX.Element {
+  const mesh = useMesh()
+  const now = useNow(10_000)
+  const { state = '', task = '', name = '', tag = '', node = '' } = place.query
+  const when = PERIODS.find(({ id }) => id === place.query.when)?.id ?? 'day'
+  const key = JSON.stringify([when, state, task, name, tag, node])
+  const [pages, setPages] = useState({ key, count: 1 })
+  const count = pages.key === key ? pages.count : 1
+  const { value, at, error, again } = useLoaded(
+    `runs ${key} ${count}`,
+    async signal => {
+      const { since, until } = periodOf(when, Date.now())
+      const period = { since: String(since), ...(until !== undefined && { until: String(until) }) }
+      const own = Object.entries({ state, task, name, tag, node }).filter(([, text]) => text !== '')
+      const endedAs = (end: string): Promise<Page<RunView>> =>
+        mesh.history({ ...period, state: end, retried: 'false' }, FAILURES_SEEN, undefined, signal)
+      const [listed, failures, lost, counts] = await Promise.all([
+        mesh.history({ ...period, ...Object.fromEntries(own) }, PAGE * count, undefined, signal),
+        endedAs('failed'),
+        endedAs('unknown'),
+        mesh.counts(period, signal),
+      ])
+      // A run has only the id of its task.
+      const isNamed = !listed.items.some(run => isOfCrontab(run.task))
+      const commands = isNamed
+        ? []
+        : (await mesh.tasks({ name: 'command' }, COMMANDS_SEEN, undefined, signal)).items
+      const labels = new Map(commands.map(task => [task.id, labelOf(task)]))
+      const isWhole = failures.after === null && lost.after === null
+      // Nodes tell of what ended in the meantime, and two lists are joined.
+      const items = listed.items.toSorted(newestFirst)
+      const failed = [...failures.items, ...lost.items].sort(newestFirst)
+      return { listed: { ...listed, items }, failures: failed, isWhole, counts, labels, since, until }
+    },
+    15_000,
+    event => event.type === 'failing' || event.type === 'gap',
+  )
+  // Those that were driven again just now, and have not ended yet.
+  const [driven, setDriven] = useState<ReadonlySet<string>>(new Set())
+  const groups = useMemo(
+    () => errorGroups((value?.failures ?? []).filter(run => !driven.has(endOf(run)))),
+    [value, driven],
+  )
+  const drive = (runs: readonly RunView[]): void => {
+    setDriven(before => new Set([...before, ...runs.map(endOf)]))
+    again()
+  }
+  return (
+    <main class="history">
+      <h1>
+        {value === undefined
+          ? 'Runs'
+          : `${PERIODS.find(({ id }) => id === when)?.words ?? `Since ${clockText(value.since)}`}, ${endsText(value.counts, groups, value.isWhole)}`}
+      </h1>
+      <nav aria-label="Period">
+        {PERIODS.map(({ id, title }) => (
+          <a
+            key={id}
+            href={hrefOf('runs', undefined, { ...place.query, when: id })}
+            aria-current={id === when ? 'page' : undefined}
+          >
+            {title}
+          </a>
+        ))}
+      </nav>
+      <Trouble error={error} at={at} again={again} />
+      {value === undefined && <Loading error={error} />}
+      {value !== undefined && value.counts.length > 0 && (
+        <Hours counts={value.counts} since={value.since} until={value.until ?? now} />
+      )}
+      {groups.length > 0 && (
+        <section aria-labelledby="errors">
+          <h2 id="errors">
+            Failed runs{' '}
+            <span>
+              {value?.isWhole === true
+                ? 'grouped by error'
+                : `latest ${numberText(FAILURES_SEEN)}, grouped by error`}
+            </span>
+          </h2>
+          <ul class="errors">
+            {groups.map(group => (
+              <ErrorCard key={group.key} group={group} now={now} driven={drive} />
+            ))}
+          </ul>
+        </section>
+      )}
+      <section aria-labelledby="all">
+        <h2 id="all">All runs</h2>
+        <Filters place={place} title="Outcome" states={RUN_ENDS} behind={<NodeFilter place={place} />}>
+          <label class="long">
+            Task ID contains
+            <input
+              type="search"
+              value={task}
+              onInput={event => setFilter(place, 'task', event.currentTarget.value.trim())}
+            />
+          </label>
+        </Filters>
+        {value?.listed.items.length === 0 && (
+          <p class="soft nothing">
+            {value.counts.length === 0 ? 'No runs finished in this period.' : 'No runs match the filters.'}
+          </p>
+        )}
+        {value !== undefined && value.listed.items.length > 0 && (
+          <Table runs={value.listed.items} labels={value.labels} now={now} />
+        )}
+        {value?.listed.after != null && PAGE * count < 1000 && (
+          <p class="more">
+            <button type="button" onClick={() => setPages({ key, count: count + 1 })}>
+              Show more
+            </button>
+          </p>
+        )}
+      </section>
+    </main>
+  )
+}
+
+function newestFirst(a: RunView, b: RunView): number {
+  return (b.endedAt ?? b.scheduledAt) - (a.endedAt ?? a.scheduledAt)
+}
+
+function endOf({ id, endedAt }: RunView): string {
+  return `${id} ${endedAt}`
+}
+
+/** A node that has left by now can still be asked for, by a URL. */
+function NodeFilter({ place }: { place: Place }): JSX.Element | null {
+  const { calls } = useMesh()
+  const { node = '' } = place.query
+  const { value = [] } = useLoaded(
+    'nodes',
+    async signal => {
+      const { mesh, store } = await calls.status({ signal })
+      return mesh === null ? [store] : [...new Set(mesh.stores.map(each => each.node))]
+    },
+    300_000,
+  )
+  const nodes = value.some(each => each.endsWith(node)) ? value : [...value, node]
+  if (nodes.length < 2) return null
+  return (
+    <label>
+      Node
+      <select value={node} onChange={event => setFilter(place, 'node', event.currentTarget.value)}>
+        <option value="">all</option>
+        {nodes.map(each => (
+          <option key={each} value={shortNode(each)}>
+            {nodeText(each)}
+          </option>
+        ))}
+      </select>
+    </label>
+  )
+}
+
+const LOST = ['failed', 'missed', 'unknown'] as const
+
+function Hours({
+  counts,
+  since,
+  until,
+}: {
+  counts: readonly RunCount[]
+  since: number
+  until: number
+}): JSX.Element {
+  const first = Math.floor(since / HOUR_MS) * HOUR_MS
+  const at = Array.from({ length: Math.ceil((until - first) / HOUR_MS) }, (_, i) => first + i * HOUR_MS)
+  const byHour = Map.groupBy(counts, ({ hour }) => hour)
+  const sum = (hour: number, ends: readonly (keyof RunCount)[]): number =>
+    (byHour.get(hour) ?? []).reduce(
+      (all, each) => all + ends.reduce((own, end) => own + Number(each[end]), 0),
+      0,
+    )
+  const failed = at.map(hour => sum(hour, LOST) || null)
+  return (
+    <section class="card" aria-labelledby="hours">
+      <h2 id="hours">Runs per hour</h2>
+      <Chart
+        at={at}
+        series={[
+          { label: 'finished', tone: 'run', values: at.map(hour => sum(hour, RUN_ENDS)), isFilled: true },
+          { label: 'failed or missed', tone: 'bad', values: failed },
+        ]}
+        text={numberText}
+        about={`Runs per hour over ${at.length} hours, peak ${Math.max(0, ...at.map(hour => sum(hour, RUN_ENDS)))}`}
+      />
+    </section>
+  )
+}
+
+const COLUMNS: readonly Column[] = [
+  { title: 'Finished', class: 'ended' },
+  { title: 'Task', class: 'id' },
+  { title: 'State', class: 'state' },
+  { title: 'Handler', class: 'handler' },
+  { title: 'Node', class: 'node' },
+  { title: 'Result', class: 'result' },
+  { title: 'Duration', class: 'end' },
+]
+
+function Table({
+  runs,
+  labels,
+  now,
+}: {
+  runs: readonly RunView[]
+  /** By the ids of tasks; missing: the id says it. */
+  labels: ReadonlyMap<string, string>
+  now: number
+}): JSX.Element {
+  return (
+    <table class="tasks past-runs">
+      <Head columns={COLUMNS} />
+      <tbody>
+        {runs.map(run => (
+          <Row key={endOf(run)} run={run} label={labels.get(run.task) ?? run.task} now={now} />
+        ))}
+      </tbody>
+    </table>
+  )
+}
+
+function Row({ run, label, now }: { run: RunView; label: string; now: number }): JSX.Element {
+  const { id, task, name, node, state, error, result, scheduledAt, startedAt, endedAt } = run
+  const outcome = outcomeOf(run)
+  const told = error?.message ?? (result == null ? '' : shortJson(result, 120))
+  return (
+    <tr>
+      <td class="ended soft">{dateText(endedAt ?? scheduledAt, now)}</td>
+      <td class="id">
+        <a href={hrefOf('tasks', task, { run: id })} title={id}>
+          {label}
+        </a>
+      </td>
+      <td class="state">
+        <Mark
+          outcome={outcome}
+          word={outcome === 'late' ? `${lengthText(latenessOf(run) ?? 0)} late` : state}
+          isNamed
+        />
+      </td>
+      <td class="handler soft">{name}</td>
+      <td class="node soft" title={node}>
+        {node === undefined ? '' : nodeText(node, run.worker)}
+      </td>
+      <td class={error === undefined ? 'result soft' : 'result'} title={told}>
+        {told}
+      </td>
+      <td class="end soft">
+        {startedAt === null || endedAt === null ? '' : lengthText(endedAt - startedAt)}
+      </td>
+    </tr>
+  )
+}

@@ -1,0 +1,515 @@
+/** A task as a form, new or as it is, with what its schedule means beside it, while somebody writes. */
+
+import type { ComponentChildren, JSX } from 'preact'
+import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
+import { CarillonError } from '../src/errors.ts'
+import { nearest } from '../src/lib/nearest.ts'
+import type { TaskView } from '../src/model/task/views.ts'
+import { isWhen } from '../src/model/task/when.ts'
+import { calendars, instantsOf, learnCalendars } from './calendars.ts'
+import { Coming } from './coming.tsx'
+import {
+  type Checked,
+  checked,
+  type Draft,
+  draftOf,
+  emptyDraft,
+  type Field,
+  fieldOf,
+  isRecurring,
+  type When,
+} from './draft.ts'
+import { errorOf, ONCE, useLoaded, useMesh } from './mesh.ts'
+import { isOfProgram, ProgramNote } from './origin.tsx'
+import { Trouble, useNow, useSay } from './parts.tsx'
+import { hrefOf } from './place.ts'
+import { useMay } from './role.tsx'
+import { goTo } from './use-place.ts'
+import { MISFIRE, OVERLAP, scheduleInWords } from './words.ts'
+
+const INSTANTS = 8
+
+/** Without an id a new one. `like`: the id of a task that it begins as. */
+export function TaskForm({ id, like }: { id: string | undefined; like: string | undefined }): JSX.Element {
+  const mesh = useMesh()
+  const from = id ?? like
+  const { value, error, again } = useLoaded(
+    `form ${from}`,
+    async signal => {
+      const [status, task] = await Promise.all([
+        mesh.calls.status({ signal }),
+        from === undefined ? null : mesh.calls.task(from, { signal }),
+        learnCalendars(mesh.calls),
+      ])
+      return { handlers: status.handlers, task }
+    },
+    ONCE,
+  )
+  if (value === undefined || (from !== undefined && value.task === null))
+    return (
+      <main>
+        <h1>{from ?? 'New task'}</h1>
+        <Trouble error={error} again={again} />
+        {value !== undefined && <p class="soft nothing">This task does not exist or has finished.</p>}
+      </main>
+    )
+  const { task, handlers } = value
+  const first = task === null ? emptyDraft() : { ...draftOf(task), ...(id === undefined ? { id: '' } : {}) }
+  return <Form task={id === undefined ? undefined : (task ?? undefined)} first={first} handlers={handlers} />
+}
+
+interface FormParts {
+  readonly draft: Draft
+  readonly set: (field: Field, value: string) => void
+  /** Shown at its field. */
+  readonly problem: CarillonError | undefined
+}
+
+function Form({
+  task,
+  first,
+  handlers,
+}: {
+  task: TaskView | undefined
+  first: Draft
+  handlers: readonly string[]
+}): JSX.Element {
+  const { calls } = useMesh()
+  const say = useSay()
+  const now = useNow()
+  const [draft, setDraft] = useState(first)
+  const [refused, setRefused] = useState<CarillonError | undefined>()
+  const [isBusy, setBusy] = useState(false)
+  const form = useRef<HTMLFormElement>(null)
+  const result = useMemo(() => checked(draft, task, Date.now()), [draft, task])
+  const problem = refused ?? result.error
+  const may = useMay('worker')
+  const isMisplaced = problem !== undefined && fieldOf(problem) === undefined
+  const parts: FormParts = {
+    draft,
+    problem,
+    set: (field, value) => {
+      setDraft(before => ({ ...before, [field]: value }))
+      setRefused(undefined)
+    },
+  }
+  // What is wrong is where the keyboard goes.
+  useEffect(() => {
+    if (refused !== undefined) form.current?.querySelector<HTMLElement>('[aria-invalid=true]')?.focus()
+  }, [refused])
+  const save = async (event: SubmitEvent): Promise<void> => {
+    event.preventDefault()
+    const { options, error } = checked(draft, task, Date.now(), true)
+    if (options === undefined) return setRefused(error)
+    if (isBusy) return
+    setBusy(true)
+    try {
+      if (task === undefined && options.id !== undefined && (await calls.task(options.id)) !== null)
+        throw new CarillonError(
+          'CONFLICT',
+          `Task ${options.id} already exists. Edit that task, or choose another ID.`,
+          {
+            field: 'id',
+          },
+        )
+      const [answer] = await calls.scheduleEach([options])
+      if (answer === undefined) throw new CarillonError('UNREACHABLE', 'The node did not respond.')
+      if ('error' in answer) throw new CarillonError('INVALID', answer.error.message, answer.error)
+      say(task === undefined ? 'Task created' : 'Task saved')
+      goTo(hrefOf('tasks', answer.id))
+    } catch (error) {
+      setRefused(errorOf(error))
+    }
+    setBusy(false)
+  }
+  return (
+    <main class="making">
+      <header class="top">
+        <p class="soft">
+          <a href={task === undefined ? hrefOf('tasks') : hrefOf('tasks', task.id)}>
+            {task === undefined ? 'Tasks' : task.id}
+          </a>
+        </p>
+        <h1>{task === undefined ? 'New task' : `Edit ${task.id}`}</h1>
+        {task !== undefined && isOfProgram(task) && <ProgramNote task={task} />}
+      </header>
+      <form ref={form} class="fields" noValidate onSubmit={event => void save(event)}>
+        <What parts={parts} handlers={handlers} isNew={task === undefined} />
+        <Times parts={parts} />
+        <aside>
+          <Preview result={result} now={now} id={draft.id} />
+        </aside>
+        <Retries parts={parts} />
+        <More parts={parts} isNew={task === undefined} />
+        {isMisplaced && (
+          <p class="bad" role="alert">
+            {problem.message}
+          </p>
+        )}
+        <div class="acts">
+          {!may && <p class="soft">Your role is read-only and cannot schedule tasks.</p>}
+          {may && (
+            <button type="submit" class="main" aria-busy={isBusy}>
+              {task === undefined ? 'Create task' : 'Save'}
+            </button>
+          )}
+          <a class="button" href={task === undefined ? hrefOf('tasks') : hrefOf('tasks', task.id)}>
+            Discard
+          </a>
+        </div>
+      </form>
+    </main>
+  )
+}
+
+function What({
+  parts,
+  handlers,
+  isNew,
+}: {
+  parts: FormParts
+  handlers: readonly string[]
+  isNew: boolean
+}): JSX.Element {
+  const name = parts.draft.name.trim()
+  const isUnknown = name !== '' && !handlers.includes(name)
+  const near = isUnknown ? nearest(name, handlers) : undefined
+  return (
+    <fieldset>
+      <legend>Task</legend>
+      <div class="pair">
+        <Text parts={parts} field="name" label="Handler" list="handlers" autoFocus={isNew}>
+          {isUnknown &&
+            `This node does not have this handler. Runs wait unless another process has it.${near === undefined ? '' : ` Did you mean ${near}?`}`}
+        </Text>
+        {isNew && (
+          <Text parts={parts} field="id" label="ID" placeholder="auto-generated">
+            Optional. A custom ID makes the task easier to find.
+          </Text>
+        )}
+      </div>
+      <datalist id="handlers">
+        {handlers.map(each => (
+          <option key={each} value={each} />
+        ))}
+      </datalist>
+      <Text parts={parts} field="payload" label="Payload (JSON)" rows={3} placeholder="none" />
+    </fieldset>
+  )
+}
+
+const WAYS: readonly { readonly when: When; readonly title: string }[] = [
+  { when: 'cron', title: 'Cron' },
+  { when: 'rrule', title: 'RRULE' },
+  { when: 'every', title: 'Interval' },
+  { when: 'at', title: 'At a time' },
+  { when: 'after', title: 'After a delay' },
+  { when: 'now', title: 'Now' },
+  { when: 'when', title: 'After other tasks' },
+]
+
+const PATTERNS = [
+  ['0 9 * * 1-5', 'weekdays at 09:00'],
+  ['0 2 * * *', 'daily at 02:00'],
+  ['0 * * * *', 'every hour'],
+  ['*/15 * * * *', 'every 15 minutes'],
+  ['0 6 1 * *', 'monthly on the 1st at 06:00'],
+] as const
+
+function Times({ parts }: { parts: FormParts }): JSX.Element {
+  const { draft, set } = parts
+  const { when } = draft
+  const isLocal = when === 'cron' || when === 'rrule'
+  const hasCalendars = draft.except !== '' || draft.only !== ''
+  const hasZone =
+    isLocal || when === 'at' || (when !== 'when' && (draft.start + draft.end !== '' || hasCalendars))
+  return (
+    <fieldset>
+      <legend>Schedule</legend>
+      <div class="ways" role="radiogroup" aria-label="Schedule type">
+        {WAYS.map(way => (
+          <label key={way.when}>
+            <input
+              type="radio"
+              name="when"
+              value={way.when}
+              checked={way.when === when}
+              onChange={() => set('when', way.when)}
+            />
+            <span>{way.title}</span>
+          </label>
+        ))}
+      </div>
+      <div class="pair">
+        {when === 'cron' && (
+          <Text parts={parts} field="cron" label="Cron expression" list="patterns">
+            Minute, hour, day, month and weekday. An optional extra first field sets the seconds.
+          </Text>
+        )}
+        {when === 'rrule' && (
+          <Text parts={parts} field="rrule" label="iCalendar recurrence rule" rows={2}>
+            The rule starts at its DTSTART or at “Start time”. Put RDATE and EXDATE on separate lines.
+          </Text>
+        )}
+        {when === 'every' && (
+          <Text parts={parts} field="every" label="Interval">
+            For example, 90s, 15m, 1h30m or 2d.
+          </Text>
+        )}
+        {when === 'at' && (
+          <Text parts={parts} field="at" label="Date and time" type="datetime-local" step={1} />
+        )}
+        {when === 'after' && (
+          <Text parts={parts} field="after" label="Delay">
+            For example, 90s, 15m, 1h30m or 2d.
+          </Text>
+        )}
+        {when === 'when' && (
+          <>
+            <Text parts={parts} field="awaited" label="Task IDs" placeholder="load, rates">
+              The task runs whenever all these tasks have completed since its last run.
+            </Text>
+            <Text parts={parts} field="max" label="Maximum runs" inputMode="numeric" />
+          </>
+        )}
+        {hasZone && <Text parts={parts} field="tz" label="Time zone" list="zones" />}
+        {when === 'every' && <Choice parts={parts} field="from" label="Interval mode" values={FROM} />}
+      </div>
+      <datalist id="patterns">
+        {PATTERNS.map(([pattern, words]) => (
+          <option key={pattern} value={pattern}>
+            {words}
+          </option>
+        ))}
+      </datalist>
+      <datalist id="zones">
+        {['UTC', ...Intl.supportedValuesOf('timeZone')].map(zone => (
+          <option key={zone} value={zone} />
+        ))}
+      </datalist>
+      {isRecurring(draft) && (
+        <details open={[draft.start, draft.end, draft.max, draft.jitter, draft.first].some(Boolean)}>
+          <summary>Start, end, jitter and daylight saving time</summary>
+          <div class="pair">
+            <Text parts={parts} field="start" label="Start time" type="datetime-local" />
+            <Text parts={parts} field="end" label="End time" type="datetime-local" />
+            <Text parts={parts} field="max" label="Maximum runs" inputMode="numeric" />
+            <Text parts={parts} field="jitter" label="Jitter">
+              Delays the task by a fixed offset within this duration, to spread load. Enter “auto” to pick the
+              least busy minute of the hour when you save.
+            </Text>
+            <Choice parts={parts} field="first" label="First run" values={FIRST} />
+            {isLocal && (
+              <>
+                <Choice parts={parts} field="gap" label="If a clock change skips the time" values={GAP} />
+                <Choice
+                  parts={parts}
+                  field="twice"
+                  label="If a clock change repeats the time"
+                  values={TWICE}
+                />
+              </>
+            )}
+          </div>
+        </details>
+      )}
+      {isRecurring(draft) && (calendars.size > 0 || hasCalendars) && (
+        <div class="pair">
+          <Text parts={parts} field="except" label="Exclude calendars" list="calendars" placeholder="none" />
+          <Text parts={parts} field="only" label="Restrict to calendar" list="calendars" placeholder="none" />
+          {hasCalendars && (
+            <Choice parts={parts} field="otherwise" label="Excluded occurrences" values={OTHERWISE} />
+          )}
+          <datalist id="calendars">
+            {[...calendars.keys()].map(name => (
+              <option key={name} value={name} />
+            ))}
+          </datalist>
+        </div>
+      )}
+    </fieldset>
+  )
+}
+
+const FROM = { phase: 'fixed rate', completion: 'fixed delay after each run' }
+const FIRST = { '': 'on schedule', now: 'when the task is created' }
+const OTHERWISE = {
+  skip: 'skip',
+  next: 'move to the next allowed time',
+  previous: 'move to the previous allowed time',
+}
+const GAP = { auto: 'same as cron', skip: 'skip', shift: 'run later' }
+const TWICE = {
+  auto: 'same as cron',
+  first: 'run the first time',
+  second: 'run the second time',
+  both: 'run both times',
+}
+const KINDS = { exponential: 'exponential', fixed: 'fixed', immediate: 'none' }
+const GUARANTEE = {
+  'at-least-once': 'at least once',
+  'at-most-once': 'at most once',
+  'exactly-once': 'exactly once',
+}
+const PRECISION = { high: 'high', normal: 'normal', low: 'low' }
+
+function Retries({ parts }: { parts: FormParts }): JSX.Element {
+  const { guarantee, attempts, retryKind } = parts.draft
+  const isOnce = guarantee === 'at-most-once'
+  return (
+    <fieldset>
+      <legend>Retries</legend>
+      {isOnce ? (
+        <p class="soft">At-most-once tasks are never retried automatically.</p>
+      ) : (
+        <div class="pair">
+          <Text parts={parts} field="attempts" label="Maximum attempts" inputMode="numeric" />
+          {attempts.trim() !== '1' && (
+            <>
+              <Choice parts={parts} field="retryKind" label="Backoff" values={KINDS} />
+              {retryKind !== 'immediate' && <Text parts={parts} field="retryBase" label="Initial delay" />}
+              {retryKind === 'exponential' && (
+                <Text parts={parts} field="retryMaxDelay" label="Maximum delay" />
+              )}
+            </>
+          )}
+        </div>
+      )}
+    </fieldset>
+  )
+}
+
+function More({ parts, isNew }: { parts: FormParts; isNew: boolean }): JSX.Element {
+  const { draft, problem } = parts
+  const at = problem === undefined ? undefined : fieldOf(problem)
+  const isHere = ['timeout', 'misfire', 'overlap', 'guarantee', 'precision', 'priority', 'tags', 'keep']
+  return (
+    <details open={at !== undefined && isHere.includes(at)}>
+      <summary>Advanced: timeout, overlap, tags</summary>
+      <div class="pair">
+        <Text parts={parts} field="timeout" label="Timeout per attempt" placeholder="none" />
+        {isRecurring(draft) && (
+          <Choice parts={parts} field="overlap" label="If runs overlap" values={OVERLAP} />
+        )}
+        <Choice parts={parts} field="misfire" label="Missed runs (misfire policy)" values={MISFIRE} />
+        {isNew && <Choice parts={parts} field="guarantee" label="Guarantee" values={GUARANTEE} />}
+        <Choice parts={parts} field="precision" label="Precision" values={PRECISION} />
+        <Text parts={parts} field="priority" label="Priority (-100 to 100)" inputMode="numeric" />
+        <Text parts={parts} field="tags" label="Tags (comma-separated)" />
+        <Text parts={parts} field="keep" label="Run history retention" placeholder="node default" />
+      </div>
+    </details>
+  )
+}
+
+interface FieldAttributes {
+  readonly type?: 'text' | 'datetime-local'
+  readonly list?: string
+  readonly placeholder?: string
+  readonly inputMode?: 'numeric'
+  readonly step?: number
+  readonly autoFocus?: boolean
+}
+
+/** A field with its hint, or what is wrong in it. */
+function Text({
+  parts: { draft, set, problem },
+  field,
+  label,
+  rows,
+  children,
+  ...attributes
+}: FieldAttributes & {
+  parts: FormParts
+  field: Field
+  label: string
+  rows?: number
+  children?: ComponentChildren
+}): JSX.Element {
+  const isWrong = problem !== undefined && fieldOf(problem) === field
+  const own = {
+    id: `of-${field}`,
+    value: draft[field],
+    'aria-invalid': isWrong,
+    'aria-describedby': `hint-${field}`,
+  }
+  return (
+    <div class="field">
+      <label for={own.id}>{label}</label>
+      {rows === undefined ? (
+        <input
+          {...own}
+          {...(attributes as object)}
+          autoComplete="off"
+          spellcheck={false}
+          onInput={event => set(field, event.currentTarget.value)}
+        />
+      ) : (
+        <textarea
+          {...own}
+          {...(attributes as object)}
+          rows={rows}
+          spellcheck={false}
+          onInput={event => set(field, event.currentTarget.value)}
+        />
+      )}
+      <p id={`hint-${field}`} class={isWrong ? 'bad small' : 'soft small'}>
+        {isWrong ? problem.message : children}
+      </p>
+    </div>
+  )
+}
+
+function Choice({
+  parts: { draft, set },
+  field,
+  label,
+  values,
+}: {
+  parts: FormParts
+  field: Field
+  label: string
+  values: Readonly<Record<string, string>>
+}): JSX.Element {
+  return (
+    <label class="field">
+      {label}
+      <select value={draft[field]} onChange={event => set(field, event.currentTarget.value)}>
+        {Object.entries(values).map(([value, words]) => (
+          <option key={value} value={value}>
+            {words}
+          </option>
+        ))}
+      </select>
+    </label>
+  )
+}
+
+function Preview({ result, now, id }: { result: Checked; now: number; id: string }): JSX.Element {
+  // The last one that was valid stays while the next is being written.
+  const latest = useRef(result.defined)
+  latest.current = result.defined ?? latest.current
+  const schedule = latest.current?.schedule
+  const instants = useMemo(() => {
+    if (schedule === undefined || isWhen(schedule)) return []
+    if (schedule.kind === 'at') return [schedule.at]
+    const recurrence = instantsOf(schedule, id)
+    const found: number[] = []
+    for (let at = recurrence.next(Date.now()); at !== undefined; at = recurrence.next(at)) {
+      found.push(at)
+      if (found.length === Math.min(INSTANTS, schedule.max ?? INSTANTS)) break
+    }
+    return found
+  }, [schedule, id, Math.floor(now / 60_000)])
+  if (schedule === undefined) return <p class="soft">Enter a schedule to preview its upcoming runs.</p>
+  return (
+    <section aria-labelledby="preview">
+      {result.defined === undefined && (
+        <p class="soft small">The form has an error. This preview shows the last valid schedule.</p>
+      )}
+      <h2 id="preview">{schedule.kind === 'at' ? 'Scheduled time' : 'Upcoming runs'}</h2>
+      <p class="why">{scheduleInWords(schedule, now)}</p>
+      {!isWhen(schedule) && <Coming schedule={schedule} instants={instants} now={now} />}
+    </section>
+  )
+}

@@ -1,0 +1,172 @@
+/**
+ * The instants of a task in their order: what became of each, and how late it began; now; and what comes. The runs are below it as a list,
+ * for the keyboard and for who does not see the line.
+ */
+
+import type { JSX } from 'preact'
+import type { Precision } from '../src/model/task/policy.ts'
+import type { RunView } from '../src/model/task/views.ts'
+import { AnotherInstant } from './another-instant.tsx'
+import { Legend, Mark, Shape } from './marks.tsx'
+import { useLoaded, useMesh } from './mesh.ts'
+import { latenessOf, OUTCOMES, type Outcome, outcomeOf } from './outcomes.ts'
+import { useWidth } from './parts.tsx'
+import { hrefOf } from './place.ts'
+import { dateText, lengthText } from './words.ts'
+
+const SHOWN = 40
+const COMING = 6
+/** Of so many retried runs it is asked whether an attempt was lost. */
+const ASKED = 8
+const LISTED = 8
+const HEIGHT = 150
+const FLOOR = 116
+const LEFT = 44
+
+export function TaskInstants({
+  id,
+  runs,
+  next,
+  chosen,
+  chosenAt,
+  precision,
+  now,
+}: {
+  id: string
+  runs: readonly RunView[]
+  next: readonly number[]
+  chosen: RunView | undefined
+  /** One without a run. */
+  chosenAt: number | undefined
+  precision: Precision | undefined
+  now: number
+}): JSX.Element {
+  const [place, width] = useWidth<HTMLDivElement>()
+  const places = Math.max(6, Math.min(SHOWN, Math.floor((width - LEFT) / 18)))
+  const coming = next.slice(0, Math.min(COMING, Math.floor(places / 4)))
+  const shown = runs.slice(0, places - coming.length).reverse()
+  const step = (width - LEFT) / Math.max(12, shown.length + coming.length)
+  const nowX = LEFT + step * shown.length
+  const top = Math.max(1000, ...shown.map(run => latenessOf(run) ?? 0))
+  const yOf = (ms: number): number => FLOOR - (Math.log10(Math.max(1, ms)) / Math.log10(top * 1.5)) * 100
+  const marks = [1, 10, 100, 1000, 60_000, 3_600_000, 86_400_000].filter(ms => ms <= top)
+  const twice = useTwice(shown)
+  const outcome = (run: RunView): Outcome => (twice.has(run.id) ? 'twice' : outcomeOf(run, precision))
+  const seen = new Set<Outcome>([...shown.map(outcome), ...(coming.length > 0 ? (['next'] as const) : [])])
+  const around = runs.findIndex(run => run.id === chosen?.id)
+  const from = Math.max(0, Math.min(around - 3, runs.length - LISTED))
+  const oldest = shown[0]
+  const last = coming.at(-1) ?? (shown.length > 8 ? shown.at(-1)?.scheduledAt : undefined)
+  return (
+    <section aria-labelledby="past">
+      <h2 id="past">
+        {shown.length < 2 ? 'Runs' : `Last ${shown.length} runs`}
+        {coming.length > 0 && shown.length > 1 && ' and upcoming runs'}{' '}
+        <span>scheduling lag and outcome</span>
+      </h2>
+      <div class="card">
+        <div ref={place}>
+          {width > 0 && (
+            <svg class="past" width={width} height={HEIGHT} aria-hidden="true">
+              {marks.map(ms => (
+                <g key={ms}>
+                  <line class="grid" x1={LEFT} x2={width} y1={yOf(ms)} y2={yOf(ms)} />
+                  <text x={0} y={yOf(ms) + 4}>
+                    {lengthText(ms)}
+                  </text>
+                </g>
+              ))}
+              {shown.map((run, i) => {
+                const [x, y] = [LEFT + step * (i + 0.5), yOf(latenessOf(run) ?? 1)]
+                return (
+                  <a key={run.id} href={hrefOf('tasks', id, { run: run.id })} tabindex={-1}>
+                    <title>{dateText(run.scheduledAt, now)}</title>
+                    <rect class="hit" x={x - step / 2} y={0} width={step} height={FLOOR + 8} />
+                    {run.id === chosen?.id && <circle class="chosen" cx={x} cy={y} r={9} />}
+                    <Shape outcome={outcome(run)} x={x} y={y} size={4.4} />
+                  </a>
+                )
+              })}
+              {coming.length > 0 && (
+                <>
+                  <line class="now" x1={nowX} x2={nowX} y1={4} y2={FLOOR + 8} />
+                  <text class="ink" x={nowX} y={HEIGHT - 4} text-anchor="middle">
+                    now
+                  </text>
+                </>
+              )}
+              {coming.map((at, i) => {
+                const x = nowX + step * (i + 0.5)
+                return (
+                  <a key={at} href={hrefOf('tasks', id, { at: String(at) })} tabindex={-1}>
+                    <title>{dateText(at, now)}</title>
+                    <rect class="hit" x={x - step / 2} y={0} width={step} height={FLOOR + 8} />
+                    {at === chosenAt && <circle class="chosen" cx={x} cy={yOf(1)} r={9} />}
+                    <Shape outcome="next" x={x} y={yOf(1)} size={4.4} />
+                  </a>
+                )
+              })}
+              {oldest !== undefined && (
+                <text x={LEFT} y={HEIGHT - 4}>
+                  {dateText(oldest.scheduledAt, now)}
+                </text>
+              )}
+              {last !== undefined && width > 560 && (
+                <text x={nowX + step * coming.length} y={HEIGHT - 4} text-anchor="end">
+                  {dateText(last, now)}
+                </text>
+              )}
+            </svg>
+          )}
+        </div>
+        <Legend outcomes={OUTCOMES.filter(outcome => seen.has(outcome)).reverse()} />
+        <ol class="list runs">
+          {runs.slice(from, from + LISTED).map(run => {
+            const lateMs = latenessOf(run)
+            const lasted =
+              run.startedAt === null || run.endedAt === null ? undefined : run.endedAt - run.startedAt
+            return (
+              <li key={run.id}>
+                <a
+                  href={hrefOf('tasks', id, { run: run.id })}
+                  aria-current={run.id === chosen?.id ? 'true' : undefined}
+                >
+                  {dateText(run.scheduledAt, now)}
+                </a>
+                <span>
+                  {lateMs !== undefined && lateMs >= 1000 && `${lengthText(lateMs)} late, `}
+                  {lasted !== undefined && `took ${lengthText(lasted)}`}
+                </span>
+                <Mark outcome={outcome(run)} isNamed />
+              </li>
+            )
+          })}
+        </ol>
+        <p class="more">
+          <a href={hrefOf('runs', undefined, { task: id, when: 'week' })}>All runs in the last 7 days</a>
+        </p>
+        <AnotherInstant id={id} />
+      </div>
+    </section>
+  )
+}
+
+/** Runs that began twice, as an attempt was lost: a run itself tells only how many attempts it took. */
+function useTwice(runs: readonly RunView[]): ReadonlySet<string> {
+  const { calls } = useMesh()
+  const ids = runs
+    .flatMap(({ id, attempt, endedAt }) => (attempt > 1 && endedAt !== null ? [id] : []))
+    .slice(-ASKED)
+  const { value = [] } = useLoaded(
+    `twice ${ids.join()}`,
+    signal =>
+      Promise.all(
+        ids.map(async id => {
+          const { reasons } = await calls.explain(id, undefined, { signal })
+          return reasons.some(({ code }) => code === 'ran-twice') ? [id] : []
+        }),
+      ),
+    3_600_000,
+  )
+  return new Set(value.flat())
+}

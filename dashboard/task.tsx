@@ -1,0 +1,466 @@
+/** One task: what became of its last runs and why, what comes next, and what one can do about it. */
+
+import type { JSX } from 'preact'
+import { useState } from 'preact/hooks'
+import { isPendingOneShot } from '../src/model/task/pending.ts'
+import type { RunView, TaskView } from '../src/model/task/views.ts'
+import { isWhen } from '../src/model/task/when.ts'
+import { Backfill, mayBackfill } from './backfill.tsx'
+import { learnCalendars } from './calendars.ts'
+import { Coming } from './coming.tsx'
+import { ConfirmDialog, Dialog } from './dialog.tsx'
+import { payloadOf } from './draft.ts'
+import { labelOf } from './labels.ts'
+import { nextInstants } from './lines.ts'
+import { errorOf, useLoaded, useMesh } from './mesh.ts'
+import { isFailing, timesText } from './needs.ts'
+import { isOfProgram } from './origin.tsx'
+import { CallButton, Loading, Trouble, useNow, useSay } from './parts.tsx'
+import { hrefOf } from './place.ts'
+import { useMay } from './role.tsx'
+import { InstantStory, RunStory } from './run-story.tsx'
+import { awaitedMessage } from './story.ts'
+import { TaskInstants } from './task-instants.tsx'
+import {
+  awayText,
+  dateText,
+  lengthText,
+  MISFIRE,
+  OVERLAP,
+  scheduleInWords,
+  scheduleText,
+  sentence,
+} from './words.ts'
+
+const RUNS_SEEN = 100
+const NEXT_SEEN = 6
+
+/** `chosen`: the id of a run; `at`: an instant, which may have none. */
+export function Task({
+  id,
+  chosen,
+  at,
+}: {
+  id: string
+  chosen: string | undefined
+  at: string | undefined
+}): JSX.Element {
+  const mesh = useMesh()
+  const now = useNow()
+  const {
+    value,
+    at: knownAt,
+    error,
+    again,
+  } = useLoaded(
+    `task ${id}`,
+    async signal => {
+      const [task, runs] = await Promise.all([
+        mesh.calls.task(id, { signal }),
+        mesh.calls.runs(id, { limit: RUNS_SEEN, signal }),
+      ])
+      await learnCalendars(mesh.calls, [task])
+      // Open ones come first, and may be older than others.
+      return { task, runs: runs.toSorted((a, b) => b.scheduledAt - a.scheduledAt) }
+    },
+    10_000,
+    event => event.type === 'gap' || ('task' in event && event.task === id),
+  )
+  if (value === undefined) {
+    return (
+      <main>
+        <h1>{id}</h1>
+        {error?.code === 'NOT_FOUND' ? <NoTask id={id} /> : <Trouble error={error} again={again} />}
+        <Loading error={error} />
+      </main>
+    )
+  }
+  const { task, runs } = value
+  const chosenAt = at === undefined || !Number.isFinite(Number(at)) ? undefined : Number(at)
+  const run =
+    chosenAt === undefined
+      ? (runs.find(each => each.id === chosen) ?? runs[0])
+      : runs.find(({ scheduledAt }) => scheduledAt === chosenAt)
+  const next = task === null ? [] : nextInstants(task, Number.POSITIVE_INFINITY, NEXT_SEEN)
+  return (
+    <main class="task">
+      <header class="top">
+        <div>
+          <p class="soft">
+            <a href={hrefOf('tasks')}>Tasks</a>
+          </p>
+          <h1>{task === null ? id : labelOf(task)}</h1>
+          <p class="soft">{task === null ? endedText(runs) : aboutText(task, now)}</p>
+        </div>
+        {task !== null && <Actions task={task} again={again} />}
+      </header>
+      <Trouble error={error} at={knownAt} again={again} />
+      <div class="wide">
+        {runs.length === 0 && (
+          <section class="card">
+            <p class="soft">
+              {task === null ? 'No runs of this task are retained.' : 'This task has not run yet.'}
+            </p>
+          </section>
+        )}
+        {(runs.length > 1 || (runs.length === 1 && next.length > 0)) && (
+          <TaskInstants
+            {...{ id, runs, next, chosenAt, now }}
+            chosen={run}
+            precision={task?.policy.precision}
+          />
+        )}
+        {run === undefined && chosenAt !== undefined && (
+          <InstantStory key={chosenAt} id={id} at={chosenAt} task={task} now={now} />
+        )}
+        {run !== undefined && <RunStory key={run.id} run={run} task={task} now={now} again={again} />}
+      </div>
+      {task !== null && (
+        <aside>
+          <Next task={task} now={now} again={again} />
+          <Settings task={task} now={now} />
+        </aside>
+      )}
+    </main>
+  )
+}
+
+function NoTask({ id }: { id: string }): JSX.Element {
+  return (
+    <>
+      <p class="nothing soft">
+        Task not found. The task never existed, or it finished and is no longer retained.
+      </p>
+      <a class="button" href={hrefOf('tasks', undefined, { q: id })}>
+        Search tasks
+      </a>
+    </>
+  )
+}
+
+function aboutText(task: TaskView, now: number): string {
+  const { schedule, name, state, nextAt, lastRun } = task
+  const words = scheduleInWords(schedule, now)
+  const next =
+    state === 'paused'
+      ? 'The task is paused and does not run until you resume it.'
+      : state === 'dead'
+        ? 'The last run failed permanently and will not be retried automatically.'
+        : nextAt === null
+          ? ''
+          : `Next run ${awayText(nextAt, now)}.`
+  const failures = isFailing(lastRun) ? (lastRun?.failures ?? 0) : 0
+  const failed = failures > 1 ? ` Failed ${timesText(failures)} in a row.` : ''
+  return `${sentence(words)} Handler: ${name}. ${next}${failed}`
+}
+
+function endedText([latest]: readonly RunView[]): string {
+  return latest === undefined
+    ? 'Task not found. The task never existed, or it finished and is no longer retained.'
+    : 'This task has finished. Its run history is shown below.'
+}
+
+function Actions({ task, again }: { task: TaskView; again: () => void }): JSX.Element {
+  const { calls } = useMesh()
+  const { id, state, open } = task
+  const mayWork = useMay('worker')
+  const [asked, setAsked] = useState<'trigger' | 'cancel' | 'message' | 'backfill' | undefined>()
+  const mayOperate = useMay('operator')
+  const message = open.map(awaitedMessage).find(name => name !== undefined)
+  const hasSteps = open.some(({ state }) => state === 'waiting')
+  const close = (): void => setAsked(undefined)
+  return (
+    <div class="acts">
+      {state === 'dead' ? (
+        <CallButton
+          needs="operator"
+          class="main"
+          call={() => calls.retry(id)}
+          done="Run retried"
+          then={again}
+        >
+          Retry
+        </CallButton>
+      ) : isPendingOneShot(task) ? (
+        mayWork && (
+          <button type="button" class="main" onClick={() => setAsked('trigger')}>
+            Run now
+          </button>
+        )
+      ) : (
+        <CallButton
+          needs="worker"
+          class="main"
+          call={() => calls.trigger(id)}
+          done="Run triggered"
+          then={again}
+        >
+          Run now
+        </CallButton>
+      )}
+      {state === 'paused' ? (
+        <CallButton needs="operator" call={() => calls.resume(id)} done="Task resumed" then={again}>
+          Resume
+        </CallButton>
+      ) : (
+        state !== 'dead' && (
+          <CallButton needs="operator" call={() => calls.pause(id)} done="Task paused" then={again}>
+            Pause
+          </CallButton>
+        )
+      )}
+      {hasSteps && mayWork && (
+        <button type="button" onClick={() => setAsked('message')}>
+          Send a message
+        </button>
+      )}
+      {mayOperate && mayBackfill(task) && (
+        <button type="button" onClick={() => setAsked('backfill')}>
+          Backfill
+        </button>
+      )}
+      {mayWork && (
+        <a class="button" href={hrefOf('schedule', id)}>
+          Edit
+        </a>
+      )}
+      {mayWork && (
+        <button type="button" onClick={() => setAsked('cancel')}>
+          Cancel
+        </button>
+      )}
+      {asked === 'trigger' && (
+        <ConfirmDialog
+          title={`Run ${id} twice?`}
+          action="Start a second run"
+          needs="worker"
+          call={() => calls.trigger(id)}
+          done="A second run has started"
+          then={again}
+          closed={close}
+        >
+          This one-off task is still {state}. Running it now starts a second run from the beginning, and does
+          not replace the first.
+        </ConfirmDialog>
+      )}
+      {asked === 'cancel' && (
+        <ConfirmDialog
+          title={`Cancel ${id}?`}
+          action="Cancel the task"
+          needs="worker"
+          call={() => calls.cancel(id)}
+          done="Task cancelled"
+          then={again}
+          closed={close}
+        >
+          The task will not run again{open.length === 0 ? '' : ', and its runs in flight will be aborted'}.
+          You cannot undo this.
+        </ConfirmDialog>
+      )}
+      {asked === 'backfill' && <Backfill task={task} close={close} />}
+      {asked === 'message' && <Message id={id} name={message ?? ''} close={close} again={again} />}
+    </div>
+  )
+}
+
+function Message({
+  id,
+  name,
+  close,
+  again,
+}: {
+  id: string
+  name: string
+  close: () => void
+  again: () => void
+}): JSX.Element {
+  const { calls } = useMesh()
+  const say = useSay()
+  const [problem, setProblem] = useState('')
+  const sent = async (event: SubmitEvent): Promise<void> => {
+    event.preventDefault()
+    const form = new FormData(event.currentTarget as HTMLFormElement)
+    const text = String(form.get('value')).trim()
+    let value: unknown
+    try {
+      value = payloadOf(text, 'The value')
+    } catch (error) {
+      setProblem(errorOf(error).message)
+      return
+    }
+    try {
+      await calls.send(id, String(form.get('name')), value)
+      say('Message sent')
+      close()
+      again()
+    } catch (error) {
+      setProblem(errorOf(error).message)
+    }
+  }
+  return (
+    <Dialog title={`Send a message to ${id}`} closed={close}>
+      <form class="fields" onSubmit={event => void sent(event)}>
+        <label>
+          Name
+          <input name="name" value={name} required maxLength={200} />
+        </label>
+        <label>
+          Value (JSON)
+          <textarea name="value" rows={3} placeholder="true" />
+        </label>
+        <p class="bad" role="alert">
+          {problem}
+        </p>
+        <div class="acts">
+          <button type="submit" class="main">
+            Send
+          </button>
+          <button type="button" onClick={close}>
+            Close
+          </button>
+        </div>
+      </form>
+    </Dialog>
+  )
+}
+
+function Next({ task, now, again }: { task: TaskView; now: number; again: () => void }): JSX.Element | null {
+  const { calls } = useMesh()
+  const { id, schedule, state } = task
+  if (isWhen(schedule)) return <Awaited task={task} all={schedule.when.all} />
+  const hasSkips = 'skips' in schedule
+  const instants = nextInstants(task, Number.POSITIVE_INFINITY, NEXT_SEEN)
+  if (instants.length === 0 && !hasSkips) {
+    return state !== 'paused' ? null : (
+      <section aria-labelledby="next">
+        <h2 id="next">Upcoming</h2>
+        <p class="card soft">No upcoming runs, because the task is paused.</p>
+      </section>
+    )
+  }
+  return (
+    <section aria-labelledby="next">
+      <h2 id="next">Upcoming</h2>
+      <Coming schedule={schedule} instants={instants} now={now} />
+      {schedule.kind !== 'at' && (
+        <div class="acts">
+          {instants.length > 0 && (
+            <CallButton needs="operator" call={() => calls.skip(id)} done="Next run skipped" then={again}>
+              Skip next run
+            </CallButton>
+          )}
+          {hasSkips && (
+            <CallButton
+              needs="operator"
+              call={() => calls.skip(id, undefined, { undo: true })}
+              done="Skips cleared"
+              then={again}
+            >
+              Clear skips
+            </CallButton>
+          )}
+        </div>
+      )}
+    </section>
+  )
+}
+
+/** What a task with `when` waits for, and why that has not come. */
+function Awaited({ task, all }: { task: TaskView; all: readonly string[] }): JSX.Element {
+  const { calls } = useMesh()
+  const { id, waitsFor = [] } = task
+  const { value } = useLoaded(
+    `awaited ${id} ${waitsFor}`,
+    signal => calls.explain(id, undefined, { signal }),
+    10_000,
+  )
+  const troubles = value?.reasons.filter(({ code }) => code === 'circle' || code.startsWith('awaited-')) ?? []
+  return (
+    <section aria-labelledby="next">
+      <h2 id="next">Dependencies</h2>
+      <ul class="card list">
+        {all.map(each => (
+          <li key={each}>
+            <a href={hrefOf('tasks', each)}>{each}</a>
+            <span class="soft">{waitsFor.includes(each) ? 'pending' : 'completed'}</span>
+          </li>
+        ))}
+      </ul>
+      {troubles.map(({ text }) => (
+        <p key={text} class="bad">
+          {text}
+        </p>
+      ))}
+    </section>
+  )
+}
+
+function Settings({ task, now }: { task: TaskView; now: number }): JSX.Element {
+  const { policy, schedule, name, payload, createdAt } = task
+  const { retry, timeoutMs, guarantee, misfire, overlap, tags, precision } = policy
+  const retries = retry.max <= 1 ? 'none' : `${retry.max - 1}, initial delay ${lengthText(retry.baseMs)}`
+  return (
+    <section aria-labelledby="settings">
+      <h2 id="settings">Settings</h2>
+      <dl class="card facts">
+        {labelOf(task) !== task.id && (
+          <>
+            <dt>id</dt>
+            <dd>{task.id}</dd>
+          </>
+        )}
+        <dt>handler</dt>
+        <dd>
+          <a href={hrefOf('tasks', undefined, { name })}>{name}</a>
+        </dd>
+        <dt>schedule</dt>
+        <dd>{scheduleText(schedule, now)}</dd>
+        <dt>retries</dt>
+        <dd>{retries}</dd>
+        <dt>timeout</dt>
+        <dd>{timeoutMs === 0 ? 'none' : lengthText(timeoutMs)}</dd>
+        <dt>guarantee</dt>
+        <dd>{guarantee.replaceAll('-', ' ')}</dd>
+        <dt>precision</dt>
+        <dd>{precision}</dd>
+        <dt>missed runs</dt>
+        <dd>{MISFIRE[misfire.kind]}</dd>
+        {schedule.kind !== 'at' && (
+          <>
+            <dt>overlap</dt>
+            <dd>{OVERLAP[overlap]}</dd>
+          </>
+        )}
+        {tags.length > 0 && (
+          <>
+            <dt>tags</dt>
+            <dd>
+              {tags.map(tag => (
+                <a key={tag} class="tag" href={hrefOf('tasks', undefined, { tag })}>
+                  {tag}
+                </a>
+              ))}
+            </dd>
+          </>
+        )}
+        {task.lastSuccess !== undefined && (
+          <>
+            <dt>last success</dt>
+            <dd>{dateText(task.lastSuccess.endedAt, now)}</dd>
+          </>
+        )}
+        <dt>created</dt>
+        <dd>
+          {isOfProgram(task) && 'in code, '}
+          {dateText(createdAt, now)}
+        </dd>
+      </dl>
+      {payload !== undefined && (
+        <details>
+          <summary>Payload</summary>
+          <pre>{JSON.stringify(payload, null, 2)}</pre>
+        </details>
+      )}
+    </section>
+  )
+}

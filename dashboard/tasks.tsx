@@ -1,0 +1,455 @@
+/** All tasks: found by filters that are in the URL, and paused, resumed, triggered or cancelled many at once. */
+
+import type { JSX, RefObject } from 'preact'
+import { useEffect, useReducer, useRef, useState } from 'preact/hooks'
+import type { EachCall } from '../src/http/route.ts'
+import { isPendingOneShot } from '../src/model/task/pending.ts'
+import { TASK_STATES, type TaskState } from '../src/model/task/states.ts'
+import type { MeshEvent } from '../src/model/wire/events.ts'
+import { callEach } from './bulk.ts'
+import { type Column, Head } from './columns.tsx'
+import { Dialog } from './dialog.tsx'
+import { Filters, setFilter } from './filters.tsx'
+import { Mark } from './marks.tsx'
+import { errorOf, type Mesh, useAnswered, useLoaded, useMesh, useSilence } from './mesh.ts'
+import { timesText } from './needs.ts'
+import type { Outcome } from './outcomes.ts'
+import { Loading, Trouble, useNow, useSay } from './parts.tsx'
+import { hrefOf, type Place } from './place.ts'
+import { useMay } from './role.tsx'
+import { TaskList, type TaskRow } from './task-list.ts'
+import { awayText, counted, numberText, scheduleText } from './words.ts'
+
+const ROW_PX = 41
+/** On a small screen. */
+const TALL_ROW_PX = 80
+/** Rows beyond the window, so that a quick scroll shows no gap. */
+const BEYOND = 12
+const LOOK_AGAIN_MS = 1000
+const ERROR_AGAIN_MS = 3000
+
+const OUTCOME_OF: Readonly<Record<TaskState, Outcome>> = {
+  scheduled: 'next',
+  running: 'running',
+  waiting: 'waiting',
+  paused: 'none',
+  completed: 'ok',
+  cancelled: 'none',
+  missed: 'missed',
+  dead: 'failed',
+}
+
+const COLUMNS: readonly Column[] = [
+  { title: 'Task', class: 'id' },
+  { title: 'State', class: 'state' },
+  { title: 'Handler', class: 'handler' },
+  { title: 'Schedule', class: 'schedule' },
+  { title: 'Next run', class: 'end' },
+]
+
+export function Tasks({ place }: { place: Place }): JSX.Element {
+  const mesh = useMesh()
+  const now = useNow()
+  const mayWork = useMay('worker')
+  const { state = '', name = '', tag = '', q = '' } = place.query
+  const key = JSON.stringify([state, name, tag, q])
+  const [, redraw] = useReducer<number, void>(count => count + 1, 0)
+  const [version, setVersion] = useState(0)
+  const [error, setError] = useState<unknown>()
+  useAnswered(error)
+  useSilence()
+  const [picked, setPicked] = useState<ReadonlySet<string>>(new Set())
+  const list = useRef<TaskList | undefined>(undefined)
+  const known = mesh.recall<TaskList>(`tasks ${key}`)
+  const { current } = list
+  if (
+    known !== undefined &&
+    (current === undefined || (current.error !== undefined && current.rows.length === 0))
+  )
+    list.current = known.value
+  const [table, [first, behind], rowPx] = useRows(list.current?.rows.length ?? 0)
+  useEffect(() => {
+    const filter = {
+      state: (TASK_STATES as readonly string[]).includes(state) ? (state as TaskState) : undefined,
+      name: name || undefined,
+      tag: tag || undefined,
+    }
+    let timer: ReturnType<typeof setTimeout> | undefined
+    const own = new TaskList(mesh, filter, q, () => {
+      setError(own.error)
+      clearTimeout(timer)
+      if (own.error === undefined) mesh.keep(`tasks ${key}`, own)
+      else timer = setTimeout(() => setVersion(count => count + 1), ERROR_AGAIN_MS)
+      // The rows from before stay until there are others, so that nothing flickers.
+      list.current = own
+      redraw()
+    })
+    void own.fill(100)
+    return () => {
+      clearTimeout(timer)
+      own.stop()
+    }
+  }, [mesh, key, version])
+  useEffect(() => setPicked(new Set()), [key])
+  useEffect(() => void list.current?.fill(behind + 100), [behind])
+  useFresh(mesh, list, first, behind, () => setVersion(count => count + 1))
+
+  const { value: status } = useLoaded(
+    'handlers',
+    signal => mesh.calls.status({ signal }),
+    15_000,
+    isOfHandlers,
+  )
+  const lacking = new Set(status?.withoutWorker.map(each => each.name))
+  const { rows = [], isWhole = false, seen = 0 } = list.current ?? {}
+  const pick = (id: string): void => {
+    const next = new Set(picked)
+    if (!next.delete(id)) next.add(id)
+    setPicked(next)
+  }
+  const pickAll = async (): Promise<void> => {
+    if (picked.size > 0) return setPicked(new Set())
+    const own = list.current
+    await own?.fill(Number.POSITIVE_INFINITY)
+    setPicked(new Set(own?.rows.map(({ id }) => id)))
+  }
+  const isFiltered = `${state}${name}${tag}${q}` !== ''
+  return (
+    <main>
+      <header class="split">
+        <h1>{list.current === undefined ? 'Tasks' : headline(rows.length, isWhole, isFiltered)}</h1>
+        {mayWork && (
+          <a class="button main" href={hrefOf('schedule')}>
+            New task
+          </a>
+        )}
+      </header>
+      <Filters
+        place={place}
+        title="State"
+        states={['scheduled', 'running', 'waiting', 'paused', 'dead']}
+        behind={
+          isFiltered && (
+            <a class="button" href={hrefOf('tasks')}>
+              Show all
+            </a>
+          )
+        }
+      >
+        <label class="long">
+          Search by ID, command or key
+          <input
+            id="find"
+            type="search"
+            value={q}
+            onInput={event => setFilter(place, 'q', event.currentTarget.value)}
+            placeholder="Press / to search"
+          />
+        </label>
+      </Filters>
+      <Trouble
+        error={error === undefined ? undefined : errorOf(error)}
+        at={known?.at}
+        again={() => setVersion(version + 1)}
+      />
+      <Bulk
+        rows={rows}
+        picked={picked}
+        done={() => setPicked(new Set())}
+        again={() => setVersion(version + 1)}
+      />
+      {list.current === undefined && <Loading error={error === undefined ? undefined : errorOf(error)} />}
+      {rows.length === 0 && list.current !== undefined && error === undefined && (
+        <p class="soft nothing">
+          {!isWhole
+            ? `Searching: ${numberText(seen)} tasks checked…`
+            : isFiltered
+              ? 'No tasks match the filters. For finished tasks, see Runs.'
+              : 'New tasks appear here automatically.'}
+        </p>
+      )}
+      <table
+        class={mayWork ? 'tasks' : 'tasks looking'}
+        ref={table}
+        aria-rowcount={isWhole ? rows.length + 1 : -1}
+        hidden={rows.length === 0}
+      >
+        <Head columns={COLUMNS}>
+          <th class="pick">
+            <input
+              type="checkbox"
+              aria-label="Select all matching tasks"
+              checked={picked.size > 0}
+              onChange={() => void pickAll()}
+            />
+          </th>
+        </Head>
+        <tbody>
+          <Gap rows={first} rowPx={rowPx} />
+          {rows.slice(first, behind).map((row, i) => (
+            <Row
+              key={row.id}
+              row={row}
+              index={first + i + 2}
+              now={now}
+              isServed={!lacking.has(row.name)}
+              isPicked={picked.has(row.id)}
+              pick={pick}
+            />
+          ))}
+          <Gap rows={Math.max(0, rows.length - behind)} rowPx={rowPx} />
+        </tbody>
+      </table>
+    </main>
+  )
+}
+
+function headline(count: number, isWhole: boolean, isFiltered: boolean): string {
+  if (count === 0 && isWhole && !isFiltered) return 'Nothing is scheduled yet.'
+  return `${isWhole ? '' : 'At least '}${counted(count, isFiltered ? 'matching task' : 'task')}`
+}
+
+function Row({
+  row,
+  index,
+  now,
+  isServed,
+  isPicked,
+  pick,
+}: {
+  row: TaskRow
+  index: number
+  now: number
+  /** Some process has its handler. */
+  isServed: boolean
+  isPicked: boolean
+  pick: (id: string) => void
+}): JSX.Element {
+  const { id, label, name, state, schedule, nextAt } = row
+  return (
+    <tr aria-rowindex={index} class={isPicked ? 'picked' : ''}>
+      <td class="pick">
+        <input type="checkbox" aria-label={`Select ${label}`} checked={isPicked} onChange={() => pick(id)} />
+      </td>
+      <td class="id">
+        <a href={hrefOf('tasks', id)} title={id}>
+          {label}
+        </a>
+      </td>
+      <td class="state">
+        <StateMark row={row} isServed={isServed} />
+      </td>
+      <td class="handler soft">{name}</td>
+      <td class="schedule soft" title={scheduleText(schedule, now)}>
+        {scheduleText(schedule, now)}
+      </td>
+      <td class="end soft">{nextAt === null || state === 'paused' ? '' : awayText(nextAt, now)}</td>
+    </tr>
+  )
+}
+
+const isOfHandlers = ({ type }: MeshEvent): boolean => type === 'no-worker'
+
+/** What is wrong comes first: a task that fails each night is scheduled, too. */
+function StateMark({
+  row: { state, open, failures },
+  isServed,
+}: {
+  row: TaskRow
+  isServed: boolean
+}): JSX.Element {
+  if (!isServed && open === 'waiting') return <Mark outcome="missed" word="no handler" isNamed />
+  if (failures > 0 && state !== 'paused' && state !== 'dead')
+    return (
+      <Mark outcome="failed" word={failures === 1 ? 'failed' : `failed ${timesText(failures)}`} isNamed />
+    )
+  const isOpen = state === 'scheduled' && open !== null
+  const outcome = isOpen || state === 'running' ? (open ?? 'running') : OUTCOME_OF[state]
+  if (isOpen || state === 'running') return <Mark outcome={outcome} isNamed />
+  return <Mark outcome={outcome} word={state} isNamed />
+}
+
+function Gap({ rows, rowPx }: { rows: number; rowPx: number }): JSX.Element | null {
+  if (rows === 0) return null
+  return (
+    <tr class="gap">
+      <td colSpan={6} style={{ height: `${rows * rowPx}px` }} />
+    </tr>
+  )
+}
+
+/** The rows that the window shows, by the place of the table in it. */
+function useRows(count: number): [RefObject<HTMLTableElement | null>, readonly [number, number], number] {
+  const table = useRef<HTMLTableElement | null>(null)
+  const [shown, setShown] = useState<readonly [number, number, number]>([0, 60, ROW_PX])
+  useEffect(() => {
+    const look = (): void => {
+      const top = table.current?.tBodies[0]?.getBoundingClientRect().top ?? 0
+      const rowPx = innerWidth <= 640 ? TALL_ROW_PX : ROW_PX
+      const first = Math.max(0, Math.floor(-top / rowPx) - BEYOND)
+      const behind = first + Math.ceil(innerHeight / rowPx) + 2 * BEYOND
+      setShown(before =>
+        before[0] === first && before[1] === behind && before[2] === rowPx ? before : [first, behind, rowPx],
+      )
+    }
+    look()
+    addEventListener('scroll', look, { passive: true })
+    addEventListener('resize', look)
+    return () => {
+      removeEventListener('scroll', look)
+      removeEventListener('resize', look)
+    }
+  }, [])
+  const [first, behind, rowPx] = shown
+  const start = Math.min(first, Math.max(0, count - 1))
+  return [table, [start, Math.min(behind, count)], rowPx]
+}
+
+/** Rows in the window follow what happens; a short list is read anew, so that new tasks are in it. */
+function useFresh(
+  mesh: Mesh,
+  list: { readonly current: TaskList | undefined },
+  first: number,
+  behind: number,
+  again: () => void,
+): void {
+  const latest = useRef({ first, behind, again })
+  latest.current = { first, behind, again }
+  useEffect(() => {
+    let timer: ReturnType<typeof setTimeout> | undefined
+    let heard = new Set<string>()
+    let isNew = false
+    const look = async (): Promise<void> => {
+      const [own, ids, hadNew] = [list.current, heard, isNew]
+      heard = new Set()
+      isNew = false
+      if (own !== undefined) {
+        const seen = own.rows.slice(latest.current.first, latest.current.behind)
+        if (hadNew && own.isWhole && own.seen <= 500) latest.current.again()
+        else
+          await callEach(
+            seen.flatMap(({ id }) => (ids.has(id) ? [id] : [])),
+            async id => own.put(id, await mesh.calls.task(id)),
+          )
+      }
+      timer = heard.size > 0 || isNew ? setTimeout(() => void look(), LOOK_AGAIN_MS) : undefined
+    }
+    const hear = (events: readonly MeshEvent[]): void => {
+      for (const event of events) {
+        if ('task' in event) heard.add(event.task)
+        if (event.type === 'scheduled' || event.type === 'gap') isNew = true
+      }
+      timer ??= setTimeout(() => void look(), LOOK_AGAIN_MS)
+    }
+    const deaf = mesh.listen(hear)
+    return () => {
+      deaf()
+      clearTimeout(timer)
+    }
+  }, [mesh])
+}
+
+interface Action {
+  readonly needs: 'worker' | 'operator'
+  readonly word: string
+  readonly done: string
+  readonly call: EachCall
+}
+
+const ACTIONS: readonly Action[] = [
+  { needs: 'worker', word: 'Run now', done: 'started', call: 'trigger' },
+  { needs: 'operator', word: 'Pause', done: 'paused', call: 'pause' },
+  { needs: 'operator', word: 'Resume', done: 'resumed', call: 'resume' },
+  { needs: 'operator', word: 'Retry', done: 'retried', call: 'retry' },
+  { needs: 'worker', word: 'Cancel', done: 'cancelled', call: 'cancel' },
+]
+
+function Bulk({
+  rows,
+  picked,
+  done,
+  again,
+}: {
+  rows: readonly TaskRow[]
+  picked: ReadonlySet<string>
+  done: () => void
+  again: () => void
+}): JSX.Element | null {
+  const { calls } = useMesh()
+  const say = useSay()
+  const mayStepIn = useMay('operator')
+  const [moved, setMoved] = useState<number | undefined>()
+  const [asked, setAsked] = useState<Action | undefined>()
+  if (picked.size === 0) return null
+  const secondRuns = ({ call }: Action): number =>
+    call === 'trigger' ? rows.filter(row => picked.has(row.id) && isPendingOneShot(row)).length : 0
+  const carryOut = async (action: Action): Promise<void> => {
+    setAsked(undefined)
+    setMoved(0)
+    let [count, refused] = [0, 0]
+    let why: string | undefined
+    try {
+      for await (const changed of calls.each(action.call, [...picked])) {
+        count += changed.done
+        refused += changed.refused.length
+        why ??= changed.refused[0]?.message
+        setMoved(count + refused)
+      }
+    } catch (error) {
+      refused = picked.size - count
+      why = errorOf(error).message
+    }
+    setMoved(undefined)
+    const text = `${counted(count, 'task')} ${action.done}`
+    say(refused === 0 ? text : `${text}, ${numberText(refused)} failed: ${why}`, refused > 0)
+    if (refused === 0) done()
+    again()
+  }
+  return (
+    <div class="bulk" role="toolbar" aria-label="Actions for the selected tasks">
+      <b>
+        {moved === undefined
+          ? `${numberText(picked.size)} selected`
+          : `${numberText(moved)} of ${numberText(picked.size)}`}
+      </b>
+      {ACTIONS.filter(({ needs }) => mayStepIn || needs === 'worker').map(action => (
+        <button
+          key={action.word}
+          type="button"
+          aria-busy={moved !== undefined}
+          onClick={() => {
+            if (moved !== undefined) return
+            // One click for a few; what can't be taken back, or is much, is asked.
+            if (action.word === 'Cancel' || picked.size > 20 || secondRuns(action) > 0) setAsked(action)
+            else void carryOut(action)
+          }}
+        >
+          {action.word}
+        </button>
+      ))}
+      {asked !== undefined && (
+        <Dialog title={`${asked.word}: ${counted(picked.size, 'task')}?`} closed={() => setAsked(undefined)}>
+          <p>
+            {[...picked].slice(0, 5).join(', ')}
+            {picked.size > 5 && ` and ${numberText(picked.size - 5)} more`}
+          </p>
+          {asked.word === 'Cancel' && <p>These tasks will not run again. You cannot undo this.</p>}
+          {secondRuns(asked) > 0 && (
+            <p>
+              {counted(secondRuns(asked), 'one-off task')} will run twice: the new run does not replace the
+              pending run.
+            </p>
+          )}
+          <div class="acts">
+            <button type="button" class="main" onClick={() => void carryOut(asked)}>
+              {asked.word === 'Cancel' ? 'Cancel the tasks' : asked.word}
+            </button>
+            <button type="button" onClick={() => setAsked(undefined)}>
+              Close
+            </button>
+          </div>
+        </Dialog>
+      )}
+    </div>
+  )
+}

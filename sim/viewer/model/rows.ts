@@ -1,0 +1,79 @@
+/**
+ * Rows: the items of each lane, row by row, laid out in tracks so that overlapping ones are below each other, and indexed by
+ * time. Pure, and made once.
+ */
+
+import { type Span, tracksOf } from '../../../dashboard/span.ts'
+import { KINDS, ROWS, type Row } from '../kinds.ts'
+import type { Item, Recording } from '../recording.ts'
+
+export interface RowItems {
+  readonly lane: number
+  readonly row: Row
+  /** Indices into the recording, by beginning. */
+  readonly items: readonly number[]
+  /** The track of each. */
+  readonly tracks: readonly number[]
+  readonly trackCount: number
+  /** The latest end up to each item: the items that overlap an instant begin with the first one that reaches it. */
+  readonly reach: readonly number[]
+}
+
+export function endOf({ from, to }: Item): number {
+  return to ?? from
+}
+
+export function rowsOf({ lanes, items, ranges }: Recording): RowItems[] {
+  const byPlace = new Map<string, number[]>()
+  for (const [index, { lane, kind }] of items.entries()) {
+    const place = `${lane} ${KINDS[kind].row}`
+    const known = byPlace.get(place)
+    if (known === undefined) byPlace.set(place, [index])
+    else known.push(index)
+  }
+  return lanes.flatMap((_, lane) =>
+    ROWS.flatMap(row => {
+      const own = byPlace.get(`${lane} ${row}`)
+      return own === undefined ? [] : [rowOf(lane, row, own, items, ranges)]
+    }),
+  )
+}
+
+function rowOf(
+  lane: number,
+  row: Row,
+  own: readonly number[],
+  items: readonly Item[],
+  ranges: number,
+): RowItems {
+  const isStrip =
+    own.every(index => items[index]?.range !== undefined) && (row === 'acts' || row === 'owners')
+  const tracks = isStrip
+    ? own.map(index => items[index]?.range ?? 0)
+    : tracksOf(own.map(index => items[index] as Item))
+  let latest = Number.NEGATIVE_INFINITY
+  const reach = own.map(index => {
+    latest = Math.max(latest, endOf(items[index] as Item))
+    return latest
+  })
+  const trackCount = isStrip ? ranges : tracks.reduce((most, track) => Math.max(most, track + 1), 1)
+  return { lane, row, items: own, tracks, trackCount, reach }
+}
+
+/** The part of `row.items` that may be visible: [first, last + 1). */
+export function seenIn(row: RowItems, items: readonly Item[], { from, to }: Span): [number, number] {
+  const first = lowest(row.reach.length, at => (row.reach[at] as number) >= from)
+  const behind = lowest(row.items.length, at => (items[row.items[at] as number] as Item).from > to)
+  return [Math.min(first, behind), behind]
+}
+
+/** The lowest number below `count` for which `holds` is true, if it is true for all above; otherwise `count`. */
+export function lowest(count: number, holds: (at: number) => boolean): number {
+  let [low, high] = [0, count]
+  while (low < high) {
+    const middle = (low + high) >> 1
+    if (holds(middle)) high = middle
+    else low = middle + 1
+  }
+  return low
+}

@@ -1,0 +1,47 @@
+/** Metrics in the text format of Prometheus, written by prom-client. This file is loaded when somebody first asks for them. */
+
+import { type MetricObject, Registry } from 'prom-client'
+import type { Metric, Sample } from '../../engine/metrics.ts'
+import type { Buckets } from '../../lib/histogram.ts'
+
+export const CONTENT_TYPE: string = Registry.PROMETHEUS_CONTENT_TYPE
+
+interface Value {
+  readonly metricName?: string
+  readonly labels: Readonly<Record<string, string | number>>
+  readonly value: number
+}
+
+export function metricsText(metrics: readonly Metric[]): Promise<string> {
+  const registry = new Registry()
+  for (const { name, help, type, samples } of metrics) {
+    const values = samples.flatMap(sample => valuesOf(name, sample))
+    const metric = { name, help, type, aggregator: 'sum', values }
+    // Its own classes count each event themselves; the registry asks a metric for no more than this.
+    registry.registerMetric({ ...metric, get: async () => metric } as unknown as Parameters<
+      typeof registry.registerMetric
+    >[0] &
+      MetricObject)
+  }
+  return registry.metrics()
+}
+
+function valuesOf(name: string, { labels, value }: Sample): Value[] {
+  return typeof value === 'number' ? [{ labels, value }] : histogramValues(name, labels, value)
+}
+
+/** Each bucket counts all values up to its bound. */
+function histogramValues(name: string, labels: Sample['labels'], { bounds, counts, sum }: Buckets): Value[] {
+  let count = 0
+  const buckets = Array.from(counts, (each, i) => {
+    count += each
+    const bound = bounds[i]
+    const le = bound === undefined ? '+Inf' : bound / 1000
+    return { metricName: `${name}_bucket`, labels: { ...labels, le }, value: count }
+  })
+  return [
+    ...buckets,
+    { metricName: `${name}_sum`, labels, value: sum / 1000 },
+    { metricName: `${name}_count`, labels, value: count },
+  ]
+}

@@ -1,0 +1,244 @@
+/**
+ * The monitor: a small HTTP server in the engine's thread, at an address of its own, which answers while the user's thread is blocked.
+ *
+ *     /healthz   200 while the engine lives. No token: it says nothing else
+ *     /readyz    200 if the node accepts work and has caught up with its mesh, else 503. No token; with it, the reason is said
+ *     /metrics   the metrics in the text format of Prometheus, with the token, unless the user has opened them
+ *
+ * A request has no body, costs little, and none before its token was right costs more than a comparison.
+ */
+
+import { timingSafeEqual } from 'node:crypto'
+import type { IncomingMessage, Server, ServerResponse } from 'node:http'
+import type { Engine } from '../../engine/engine.ts'
+import type { Metric } from '../../engine/metrics.ts'
+import { CarillonError } from '../../errors.ts'
+import type { Store } from '../../ports/store.ts'
+import { portOfSlot } from '../stores/slots.ts'
+import { accessToken, freshToken } from '../system/api-files.ts'
+import {
+  addressText,
+  bearerToken,
+  boundConnections,
+  CONNECTION_TIMES,
+  tokenDigest,
+  urlOf,
+} from '../system/http-server.ts'
+import { LoopDelay } from './loop-delay.ts'
+
+export interface MonitorSettings {
+  readonly host: string
+  readonly port: number
+  /** Undefined: that of the data directory; false: anybody may read the metrics. */
+  readonly token: string | false | undefined
+  /** Of the user's thread: see LoopDelay. */
+  readonly userLoop: SharedArrayBuffer
+}
+
+export interface OpenMonitor {
+  readonly url: string
+  /** Undefined: none is needed. */
+  readonly token: string | undefined
+}
+
+interface SlotPath {
+  /** Undefined: there is no data directory. */
+  readonly path?: string
+  readonly slot?: number
+}
+
+/** What is observed; not there before it was made. */
+interface Observed {
+  readonly engine: () => Engine | undefined
+  readonly store: () => Store | undefined
+}
+
+/**
+ * Opens the monitor of one node: what it serves is of the engine, its store, and the process around them. It is to be
+ * there before the engine starts: a start that reads much must not look like a dead node.
+ */
+export async function openMonitor(
+  settings: MonitorSettings,
+  { path, slot }: SlotPath,
+  { engine, store }: Observed,
+): Promise<OpenMonitor> {
+  const { host, userLoop } = settings
+  const given =
+    settings.token ?? (path === undefined ? freshToken() : await accessToken(path, 'METRICS_TOKEN'))
+  const token = given === false ? undefined : given
+  const port = slot === undefined ? settings.port : portOfSlot(settings.port, slot)
+  const loops = { engine: new LoopDelay().start(), user: new LoopDelay(userLoop) }
+  const url = await startMonitor(
+    {
+      missing: () => {
+        const running = engine()
+        return running === undefined ? 'the node is starting' : running.missing
+      },
+      metrics: async () => {
+        const { CONTENT_TYPE, metricsText } = await import('./metrics-text.ts')
+        const own = engine()?.metrics() ?? []
+        return { type: CONTENT_TYPE, text: await metricsText([...own, ...(await ofProcess(store(), loops))]) }
+      },
+    },
+    { host, port, token },
+  )
+  return { url, token }
+}
+
+export async function ofProcess(
+  store: Pick<Store, 'bytes'> | undefined,
+  loops: Readonly<Record<string, Pick<LoopDelay, 'longestMs'>>>,
+): Promise<Metric[]> {
+  const { user, system } = process.cpuUsage()
+  const storeBytes = await store?.bytes?.().catch((error: unknown) => {
+    // It is closed, or was not opened yet.
+    if (error instanceof CarillonError) return undefined
+    throw error
+  })
+  return [
+    {
+      name: 'carillon_event_loop_delay_seconds',
+      help: 'Longest event loop delay in the last 30 to 60 seconds, by thread (engine is the scheduler, user is the application)',
+      type: 'gauge',
+      samples: Object.entries(loops).map(([thread, { longestMs }]) => ({
+        labels: { thread },
+        value: Math.max(0, longestMs) / 1000,
+      })),
+    },
+    ...(storeBytes === undefined
+      ? []
+      : [
+          plain(
+            'carillon_store_bytes',
+            'gauge',
+            'Disk space used by stored tasks (only with a data directory)',
+            storeBytes,
+          ),
+        ]),
+    plain('process_cpu_seconds_total', 'counter', 'CPU time of the process', (user + system) / 1e6),
+    plain(
+      'process_resident_memory_bytes',
+      'gauge',
+      'Resident memory of the process',
+      process.memoryUsage.rss(),
+    ),
+  ]
+}
+
+function plain(name: string, type: 'counter' | 'gauge', help: string, value: number): Metric {
+  return { name, help, type, samples: [{ labels: {}, value }] }
+}
+
+interface MonitorOptions {
+  readonly host: string
+  readonly port: number
+  /** Undefined: anybody may read the metrics. */
+  readonly token: string | undefined
+}
+
+export interface MonitorHost {
+  /** Why the node is not ready; undefined if it is. */
+  missing(): string | undefined
+  metrics(): Promise<{ readonly type: string; readonly text: string }>
+}
+
+/** Connections at once; further ones are dropped. */
+const CONNECTIONS_MAX = 100
+const HEADER_BYTES_MAX = 8 * 1024
+
+interface Answer {
+  readonly status: number
+  readonly text: string
+  readonly headers?: Readonly<Record<string, string>>
+}
+
+/** The server itself. Resolves with its URL. Rejects with LISTEN_FAILED. */
+export async function startMonitor(host: MonitorHost, options: MonitorOptions): Promise<string> {
+  const wanted = options.token === undefined ? undefined : tokenDigest(options.token)
+  // An import would load all of fetch and WebSocket with it.
+  const { createServer } = process.getBuiltinModule('node:http')
+  const server = createServer(
+    {
+      ...CONNECTION_TIMES,
+      maxHeaderSize: HEADER_BYTES_MAX,
+      requireHostHeader: false,
+    },
+    (request, response) => {
+      answer(host, wanted, request).then(
+        said => send(request, response, said),
+        (error: unknown) => send(request, response, { status: 500, text: `Internal error: ${error}` }),
+      )
+    },
+  )
+  boundConnections(server, CONNECTIONS_MAX)
+  await listen(server, options)
+  return urlOf(server, options.host)
+}
+
+async function answer(
+  host: MonitorHost,
+  wanted: Buffer | undefined,
+  { method = '', url = '', headers }: IncomingMessage,
+): Promise<Answer> {
+  const path = url.split('?', 1)[0]
+  if (path !== '/healthz' && path !== '/readyz' && path !== '/metrics')
+    return {
+      status: 404,
+      text: 'Not found. This port serves /healthz, /readyz and /metrics. The HTTP API has a separate address.',
+    }
+  if (method !== 'GET' && method !== 'HEAD')
+    return { status: 405, text: `${method} is not allowed`, headers: { allow: 'GET, HEAD' } }
+  if (path === '/healthz') return { status: 200, text: 'ok' }
+  const given = bearerToken(headers.authorization)
+  const isKnown = wanted === undefined || (given !== undefined && timingSafeEqual(tokenDigest(given), wanted))
+  if (path === '/readyz') {
+    const missing = host.missing()
+    if (missing === undefined) return { status: 200, text: 'ready' }
+    return { status: 503, text: isKnown ? `not ready: ${missing}` : 'not ready' }
+  }
+  if (!isKnown) {
+    const what = given === undefined ? 'The token is missing' : 'The token is invalid'
+    return {
+      status: 401,
+      text: `${what}. Send "Authorization: Bearer TOKEN". By default, the token is in the file METRICS_TOKEN in the data directory.`,
+      headers: { 'www-authenticate': 'Bearer' },
+    }
+  }
+  const { type, text } = await host.metrics()
+  return { status: 200, text, headers: { 'content-type': type } }
+}
+
+function send(
+  { method }: IncomingMessage,
+  response: ServerResponse,
+  { status, text, headers }: Answer,
+): void {
+  const body = text.endsWith('\n') ? text : `${text}\n`
+  response.writeHead(status, {
+    'content-type': 'text/plain; charset=utf-8',
+    'content-length': Buffer.byteLength(body),
+    'cache-control': 'no-store',
+    ...headers,
+  })
+  response.end(method === 'HEAD' ? undefined : body)
+}
+
+const WHY: Readonly<Record<string, string>> = {
+  EADDRINUSE: 'the port is in use. Stop the other process, or choose another port',
+  EACCES: 'permission denied. Choose a port of 1024 or more',
+  EADDRNOTAVAIL:
+    'the address does not belong to this machine. Use a local address such as 127.0.0.1 or 0.0.0.0',
+  ENOTFOUND: 'the host name cannot be resolved. Use a local address such as 127.0.0.1 or 0.0.0.0',
+}
+
+function listen(server: Server, { host, port }: MonitorOptions): Promise<void> {
+  return new Promise((resolve, reject) => {
+    server.once('error', (error: NodeJS.ErrnoException) => {
+      const why = WHY[error.code ?? ''] ?? error.message
+      const message = `Cannot listen on ${addressText(host, port)} for metrics and health checks: ${why}.`
+      reject(new CarillonError('LISTEN_FAILED', message, { cause: error }))
+    })
+    // Otherwise Node's cluster would share one port between all its processes.
+    server.listen({ port, host, exclusive: true }, resolve)
+  })
+}

@@ -1,0 +1,251 @@
+/**
+ * A Cassandra cluster by its URL: the only file that imports `cassandra-driver`, which its user installs.
+ *
+ * Each statement is one of a quorum, and may be repeated: so the driver sends it to a second member where the first is gone or slow. One without an
+ * answer may or may not have been carried out, and may yet be.
+ */
+
+import type { Client, ClientOptions, QueryOptions } from 'cassandra-driver'
+import { CarillonError } from '../../../../errors.ts'
+import { Deque } from '../../../../lib/deque.ts'
+import { installCommand, SilentServer, StartRefusal } from '../database-server.ts'
+import type { CassandraUrl } from './url.ts'
+
+type Driver = typeof import('cassandra-driver')
+export type Value = Uint8Array | string | number | null | readonly Value[]
+export interface Statement {
+  readonly query: string
+  readonly params: readonly Value[]
+}
+
+/** Less than a lease. More than the 2 s after which Cassandra gives a write up by itself, and says why. */
+const SILENT_MS = 4500
+/** And so much more for what a write brings: else a large one would never get over a slow line. */
+const BYTES_PER_MS = 500
+/** A change of the schema waits for all members. */
+const SETUP_MS = 20_000
+/** Without an answer for so long a second member is asked. */
+const SLOW_MS = 700
+const RECONNECT_MS = 500
+/** Statements about entries that are under way at a time. More: those about leases wait behind them at the server. */
+const UNDER_WAY_MAX = 48
+const PROTOCOL = 4
+const BAD_CREDENTIALS = 0x100
+/** From here on: a statement that is wrong, a right or a table that is missing. */
+const FIRST_REFUSAL = 0x2000
+
+export class Cluster {
+  readonly name: string
+  /** How often a member was gone. */
+  losses = 0
+  readonly #driver: Driver
+  readonly #client: Client
+  readonly #options: QueryOptions
+  readonly #waiting = new Deque<{ resolve(): void; reject(error: unknown): void }>()
+  #underWay = 0
+  #isServing = false
+  #isClosed = false
+
+  private constructor(driver: Driver, url: CassandraUrl, options: ClientOptions) {
+    const { consistencies } = driver.types
+    this.name = url.name
+    this.#driver = driver
+    this.#client = new driver.Client(options)
+    this.#client.on('hostDown', () => this.losses++)
+    this.#options = {
+      isIdempotent: true,
+      consistency: url.isLocal ? consistencies.localQuorum : consistencies.quorum,
+      serialConsistency: url.isLocal ? consistencies.localSerial : consistencies.serial,
+    }
+  }
+
+  /**
+   * `datacenter`: whose members alone are spoken to. Without one it waits for one member alone, and serves to ask about the cluster. Rejects
+   * with UNSUPPORTED where the driver is not installed.
+   */
+  static async connect(url: CassandraUrl, datacenter?: string): Promise<Cluster> {
+    const driver = await cassandraDriver()
+    const cluster = new Cluster(driver, url, optionsOf(driver, url, datacenter))
+    try {
+      await cluster.#carryOut(() => cluster.#client.connect())
+    } catch (error) {
+      await cluster.close()
+      throw error
+    }
+    return cluster
+  }
+
+  get datacenters(): readonly string[] {
+    return [...new Set(this.#client.hosts.values().map(host => host.datacenter))].sort()
+  }
+
+  /** It has carried out a write of this node, so its URL is right: whatever it refuses from now on is waited for. */
+  serves(): void {
+    this.#isServing = true
+  }
+
+  /** `serial`: a read that first settles a conditional write whose end is open. `everywhere`: a conditional write that all datacenters agree on. */
+  async rows<Row>({ query, params }: Statement, how?: 'serial' | 'everywhere'): Promise<Row[]> {
+    // Partitions are small, so one page is enough unless the server ends it early.
+    const options = { ...this.#options, prepare: true, fetchSize: 2 ** 31 - 1 }
+    if (how === 'serial') options.consistency = options.serialConsistency as number
+    if (how === 'everywhere') options.serialConsistency = this.#driver.types.consistencies.serial
+    return this.#allRows(query, params.map(parameterOf), options)
+  }
+
+  /** Of a statement with IF: whether its condition held. */
+  async isApplied(statement: Statement): Promise<boolean> {
+    const [row] = await this.rows<{ '[applied]': boolean }>(statement)
+    return row?.['[applied]'] === true
+  }
+
+  /** Statements about one partition: all or none. `stamp`: of two writes to a cell the one with the higher counts; without one, the time. */
+  async write(statements: readonly Statement[], stamp?: bigint): Promise<void> {
+    let bytes = 0
+    for (const { params } of statements)
+      for (const each of params) if (each instanceof Uint8Array) bytes += each.length
+    const readTimeout = SILENT_MS + Math.round(bytes / BYTES_PER_MS)
+    const options: QueryOptions = { ...this.#options, prepare: true, logged: false, readTimeout }
+    if (stamp !== undefined) options.timestamp = this.#driver.types.Long.fromString(String(stamp))
+    const batch = statements.map(({ query, params }) => ({ query, params: params.map(parameterOf) }))
+    await this.#carryOut(() => this.#client.batch(batch, options))
+  }
+
+  /** Lets only so many run at a time. When one finds no server, those that wait are not sent: each would wait as long. */
+  async limited<T>(work: () => Promise<T>): Promise<T> {
+    if (this.#underWay < UNDER_WAY_MAX) this.#underWay++
+    else await new Promise<void>((resolve, reject) => this.#waiting.push({ resolve, reject }))
+    try {
+      return await work()
+    } catch (error) {
+      while (this.#waiting.length > 0) this.#waiting.shift()?.reject(error)
+      throw error
+    } finally {
+      const next = this.#waiting.shift()
+      if (next === undefined) this.#underWay--
+      else next.resolve()
+    }
+  }
+
+  /** A statement of a start, which is made once: about the schema, or a table that each member has for itself. */
+  async setUp<Row>(query: string, params: readonly string[] = []): Promise<Row[]> {
+    const options = { consistency: this.#driver.types.consistencies.one, readTimeout: SETUP_MS }
+    return this.#allRows(query, [...params], options)
+  }
+
+  /** The rows of each member of the datacenter that answers, by its address; none if they refuse. Rejects if none says either. */
+  async askEach<Row>(datacenter: string, query: string): Promise<Map<string, Row[]>> {
+    const answers = new Map<string, Row[]>()
+    const consistency = this.#driver.types.consistencies.one
+    const hosts = this.#client.hosts.values().filter(host => host.datacenter === datacenter)
+    const ends = await Promise.allSettled(
+      hosts.map(async host => {
+        answers.set(host.address, await this.#allRows<Row>(query, [], { host, consistency }))
+      }),
+    )
+    const errors = ends.flatMap(end => (end.status === 'rejected' ? [end.reason] : []))
+    if (answers.size === 0 && !errors.some(error => error instanceof StartRefusal)) throw errors[0]
+    return answers
+  }
+
+  /** Safe to call twice. */
+  async close(): Promise<void> {
+    this.#isClosed = true
+    await this.#client.shutdown()
+  }
+
+  /** A server may end a page at any size, even with no rows. Only a reply without a paging state is the last one. */
+  async #allRows<Row>(query: string, params: unknown[], options: QueryOptions): Promise<Row[]> {
+    const all: Row[] = []
+    for (let next = options; ; ) {
+      const { rows, pageState } = await this.#carryOut(() => this.#client.execute(query, params, next))
+      for (const row of rows ?? []) all.push(row as Row)
+      if (!pageState) return all
+      next = { ...options, pageState }
+    }
+  }
+
+  async #carryOut<T>(work: () => Promise<T>): Promise<T> {
+    if (this.#isClosed) throw new CarillonError('CLOSED', `The connection to ${this.name} is closed.`)
+    try {
+      return await work()
+    } catch (error) {
+      throw this.#translate(error)
+    }
+  }
+
+  /** Without a `cause`: errors of the driver have the statement's values, which are tasks. */
+  #translate(failure: unknown): CarillonError {
+    const { errors } = this.#driver
+    const inner: unknown[] =
+      failure instanceof errors.NoHostAvailableError ? Object.values(failure.innerErrors ?? {}) : []
+    const error =
+      inner.find(each => each instanceof errors.AuthenticationError) ??
+      inner.find(each => each instanceof Error) ??
+      failure
+    const { message, code } = error as Error & { readonly code?: unknown }
+    const isNone = failure instanceof errors.NoHostAvailableError && error === failure
+    const text = `Storage error at ${this.name}: ${isNone ? 'no Cassandra node is responding' : message}`
+    if (error instanceof errors.OperationTimedOutError) return new SilentServer('STORE_UNREACHABLE', text)
+    // A table that another node has just made may not have reached each member.
+    if (this.#isServing || /table (?:\S+\.)?carillon_\w+ does not exist/i.test(message))
+      return new CarillonError('STORE_UNREACHABLE', text)
+    if (typeof code === 'number' && code >= FIRST_REFUSAL) return new StartRefusal('STORE_FAILED', text)
+    // A member that can't read its roles just now refuses each password, with other words.
+    const isPassword =
+      (error instanceof errors.AuthenticationError || code === BAD_CREDENTIALS) &&
+      !/unable to perform|consistency/i.test(message)
+    const isCertificate = typeof code === 'string' && /CERT|SIGNATURE|^ERR_(?:OSSL|SSL)/.test(code)
+    return new (isPassword || isCertificate ? StartRefusal : CarillonError)('STORE_UNREACHABLE', text)
+  }
+}
+
+function optionsOf(
+  { policies, errors }: Driver,
+  url: CassandraUrl,
+  datacenter: string | undefined,
+): ClientOptions {
+  const { DCAwareRoundRobinPolicy, RoundRobinPolicy, TokenAwarePolicy } = policies.loadBalancing
+  const retry = new policies.retry.RetryPolicy()
+  retry.onRequestError = (_info, _consistency, error) =>
+    error instanceof errors.OperationTimedOutError
+      ? retry.rethrowResult()
+      : retry.retryResult(undefined as never, false)
+  const isAsking = datacenter === undefined
+  return {
+    contactPoints: [...url.hosts],
+    protocolOptions: { port: url.port, maxVersion: PROTOCOL },
+    // The driver's types lack them.
+    ...{ applicationName: 'carillon', monitorReporting: { enabled: false } },
+    ...(url.credentials && { credentials: url.credentials }),
+    ...(url.tls && { sslOptions: url.tls }),
+    ...(!isAsking && { keyspace: url.keyspace }),
+    policies: {
+      loadBalancing: isAsking
+        ? new RoundRobinPolicy()
+        : new TokenAwarePolicy(new DCAwareRoundRobinPolicy(datacenter)),
+      reconnection: new policies.reconnection.ConstantReconnectionPolicy(RECONNECT_MS),
+      speculativeExecution: new policies.speculativeExecution.ConstantSpeculativeExecutionPolicy(SLOW_MS, 2),
+      retry,
+    },
+    isMetadataSyncEnabled: !isAsking,
+    prepareOnAllHosts: false,
+    // A connection that has left a statement without an answer is replaced: a router may have forgotten it.
+    socketOptions: { readTimeout: SILENT_MS, connectTimeout: SILENT_MS, defunctReadTimeoutThreshold: 1 },
+    pooling: { warmup: !isAsking, heartBeatInterval: 5000 },
+  }
+}
+
+function parameterOf(value: Value): unknown {
+  if (Array.isArray(value)) return value.map(parameterOf)
+  return value instanceof Uint8Array ? Buffer.from(value.buffer, value.byteOffset, value.length) : value
+}
+
+async function cassandraDriver(): Promise<Driver> {
+  try {
+    return (await import('cassandra-driver')).default
+  } catch (cause) {
+    const message = `Cassandra storage needs the package cassandra-driver. Install it with: ${installCommand('cassandra-driver')}`
+    throw new CarillonError('UNSUPPORTED', message, { cause })
+  }
+}

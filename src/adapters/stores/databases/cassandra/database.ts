@@ -1,0 +1,178 @@
+/**
+ * Cassandra as a store needs it. Leases, and what a mesh shares, are records that light-weight transactions set (records/slots.ts); the entries of a slot
+ * need none (entries.ts).
+ */
+
+import { CopyBuffers, plainBytes } from '../../../../lib/bytes.ts'
+import type { CursorOptions, KeyRange, StoreOp } from '../../../../ports/store.ts'
+import type { Connect, Entry, Holding, Outcome, SlotEntries } from '../database-store.ts'
+import type { Statement, Step } from '../recent-writes.ts'
+import type { RecordName, Records, Versioned } from '../records/driver.ts'
+import { RecordSlots } from '../records/slots.ts'
+import type { Cluster } from './cluster.ts'
+import { FencedEntries, type Found, shownValue } from './entries.ts'
+import { checkSync, type Keyspace, openKeyspace } from './keyspace.ts'
+import { CassandraMessages } from './messages.ts'
+import { CassandraPartitions } from './partitions.ts'
+import { readUrl } from './url.ts'
+
+/** Leases that are read in one go. Each is a partition: conditional writes to the same one would wait for each other. */
+const LEASES = 4
+/** Of no holder: whoever gets it raises the epoch. */
+const NO_MARK = '?'
+/** With `commitlog_sync: periodic`, whose period is 10 s. */
+const SYNCED_MS = 15_000
+const RECORD = 'kind = ? and id = ?'
+
+export function cassandraDatabase(url: string): Connect {
+  return async () => {
+    const keyspace = await openKeyspace(readUrl(url))
+    const { cluster } = keyspace
+    return {
+      slots: new RecordSlots(new CassandraRecords(keyspace), {
+        value: (slot, key) => shownValue(new CassandraPartitions(cluster, slot, false), key),
+        messages: async box => new CassandraMessages(cluster, box),
+      }),
+      prepare: async options => checkSync(keyspace, options),
+      entries: holding => CassandraEntries.open(cluster, holding),
+      close: () => cluster.close(),
+    }
+  }
+}
+
+interface RecordRow {
+  readonly id: number
+  readonly version: string
+  readonly body: Buffer | null
+}
+
+class CassandraRecords implements Records {
+  readonly name: string
+  readonly #cluster: Cluster
+  readonly #home: string
+
+  constructor({ cluster, home }: Keyspace) {
+    this.name = cluster.name
+    this.#cluster = cluster
+    this.#home = home
+  }
+
+  async record({ kind, id }: RecordName): Promise<Versioned | undefined> {
+    const query = `select version, body from carillon_records where ${RECORD}`
+    const [row] = await this.#cluster.rows<RecordRow>({ query, params: [kind, id] }, 'serial')
+    return row && versionedOf(row)
+  }
+
+  /** Slots are taken in their order. */
+  async leases(): Promise<ReadonlyMap<number, Versioned>> {
+    const query = "select id, version, body from carillon_records where kind = 'lease' and id in ?"
+    const leases = new Map<number, Versioned>()
+    for (let first = 1; leases.size >= first - 1; first += LEASES) {
+      const ids = Array.from({ length: LEASES }, (_, at) => first + at)
+      for (const row of await this.#cluster.rows<RecordRow>({ query, params: [ids] }))
+        leases.set(row.id, versionedOf(row))
+    }
+    return leases
+  }
+
+  swap({ kind, id }: RecordName, before: string | undefined, { version, body }: Versioned): Promise<boolean> {
+    const query = `update carillon_records set version = ?, body = ? where ${RECORD} if version = ?`
+    return this.#cluster.isApplied({ query, params: [version, body, kind, id, before ?? null] })
+  }
+
+  async home(): Promise<string> {
+    return this.#home
+  }
+}
+
+function versionedOf({ version, body }: RecordRow): Versioned {
+  return { version, body: body === null ? new Uint8Array(0) : plainBytes(body) }
+}
+
+type Change = Statement & ({ readonly ops: readonly StoreOp[] } | { readonly range: KeyRange })
+
+class CassandraEntries implements SlotEntries<Change> {
+  base = ''
+  readonly syncedMs: number | undefined
+  readonly #holding: Holding
+  readonly #entries: FencedEntries
+  readonly #copies = new CopyBuffers(64 * 1024)
+
+  private constructor(cluster: Cluster, holding: Holding) {
+    const {
+      lease,
+      options: { isLax },
+    } = holding
+    this.syncedMs = isLax ? SYNCED_MS : undefined
+    this.#holding = holding
+    this.#entries = new FencedEntries(new CassandraPartitions(cluster, lease.slot, isLax))
+  }
+
+  static async open(cluster: Cluster, holding: Holding): Promise<CassandraEntries> {
+    const entries = new CassandraEntries(cluster, holding)
+    entries.base = await entries.fence()
+    cluster.serves()
+    return entries
+  }
+
+  writing(given: readonly StoreOp[]): Change {
+    let bytes = 0
+    const copy = (original: Uint8Array): Uint8Array => {
+      bytes += original.length
+      return this.#copies.of(original)
+    }
+    const ops = given.map(op =>
+      op.type === 'put' ? { ...op, key: copy(op.key), value: copy(op.value) } : { ...op, key: copy(op.key) },
+    )
+    return { ops, bytes, sync: this.syncedMs === undefined }
+  }
+
+  clearing({ gte, lt }: KeyRange): Change {
+    const range = { gte: new Uint8Array(gte), lt: new Uint8Array(lt) }
+    return { range, bytes: gte.length + lt.length, sync: this.syncedMs === undefined }
+  }
+
+  /** The write before is there, or the term of the entries is over. */
+  async carryOut({ statement, mark }: Step<Change>): Promise<Outcome | undefined> {
+    this.#holding.lease.check()
+    if ('ops' in statement) return (await this.#entries.write(statement.ops, mark)) ? 'done' : undefined
+    const isWhole = await this.#entries.clear(statement.range, mark)
+    if (isWhole === undefined) return undefined
+    return isWhole ? 'done' : 'more'
+  }
+
+  async carryOutAll(steps: readonly Step<Change>[]): Promise<boolean> {
+    for (const step of steps) if ((await this.carryOut(step)) === undefined) return false
+    return true
+  }
+
+  async mark(): Promise<string> {
+    return (await this.#entries.getMany([]))?.mark ?? NO_MARK
+  }
+
+  async fence(): Promise<string> {
+    const { lease } = this.#holding
+    for (;;) {
+      const mark = await this.#entries.begin(lease.epoch)
+      if (mark !== undefined) return mark
+      // The lease says whether the fence is a later holder's, or has itself gone back.
+      await lease.raiseEpoch()
+    }
+  }
+
+  values(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
+    return this.#read(() => this.#entries.getMany(keys))
+  }
+
+  page(range: Required<CursorOptions>, max: number): Promise<Entry[]> {
+    return this.#read(() => this.#entries.page(range, max))
+  }
+
+  ended(): Promise<void> {
+    return this.#entries.settled()
+  }
+
+  #read<T>(read: () => Promise<Found<T[]>>): Promise<T[]> {
+    return this.#holding.read(async () => (await read()) ?? { mark: NO_MARK, found: [] })
+  }
+}

@@ -1,0 +1,136 @@
+/**
+ * The directory of a slot: which keys are in which bucket. A bucket is a partition with the keys from its own first one up to that of the next bucket, all
+ * with the same first byte, so that journal, index and history never share one.
+ *
+ * It is kept in partition 0, a row for each number that a bucket ever had. Rows are overwritten and numbers used again: the directory has no tombstones.
+ */
+
+import type { KeyRange, StoreOp } from '../../../../ports/store.ts'
+import type { Entry } from '../database-store.ts'
+
+export const DIRECTORY = 0
+
+export interface Bucket {
+  /** Of its partition, from 1. */
+  readonly id: number
+  readonly from: Uint8Array
+  /** How much more may be written to it, in rows and KB, and how many more rows deleted. */
+  readonly room: number
+  readonly deletions: number
+}
+
+/** The rest of both is stored in such steps, rounded down: so few writes change the directory. */
+const ROOM_STEP = 256
+const DELETIONS_STEP = 64
+/** So many free numbers rest: the rows of a dropped partition slow its reads until they are compacted away. */
+const RESTING = 256
+const FREE = new Uint8Array(0)
+
+export class Directory {
+  /** In the order of their keys. */
+  #buckets: Bucket[] = []
+  /** The one that is free for longest first. */
+  readonly #free = new Set<number>()
+  #idMax = 0
+
+  constructor(rows: readonly Entry[]) {
+    for (const [key, value] of rows) {
+      const id = Buffer.from(key).readUInt32BE()
+      this.#idMax = Math.max(this.#idMax, id)
+      if (value.length === 0) this.#free.add(id)
+      else {
+        const [room = 0, deletions = 0] = value
+        this.#buckets.push({
+          id,
+          from: value.slice(2),
+          room: room * ROOM_STEP,
+          deletions: deletions * DELETIONS_STEP,
+        })
+      }
+    }
+    this.#buckets.sort(inOrder)
+  }
+
+  /** Undefined: there is none, and no such key. */
+  of(key: Uint8Array): Bucket | undefined {
+    const bucket = this.#buckets[this.#after(key) - 1]
+    return bucket?.from[0] === key[0] ? bucket : undefined
+  }
+
+  /** The next one with the same first byte. */
+  behind({ from }: Pick<Bucket, 'from'>): Bucket | undefined {
+    const bucket = this.#buckets[this.#after(from)]
+    return bucket?.from[0] === from[0] ? bucket : undefined
+  }
+
+  /** Those that may have keys of the range, in its order or against it. */
+  *within({ gte, lt }: KeyRange, reverse = false): Generator<Bucket> {
+    if (Buffer.compare(gte, lt) >= 0) return
+    const first = this.#after(gte) - (this.of(gte) === undefined ? 0 : 1)
+    let end = this.#after(lt)
+    if (end > 0 && Buffer.compare((this.#buckets[end - 1] as Bucket).from, lt) === 0) end--
+    for (let at = first; at < end; at++) yield this.#buckets[reverse ? end - 1 - (at - first) : at] as Bucket
+  }
+
+  /** Numbers for new buckets. They stay free until `change` names them. */
+  *freeIds(): Generator<number, never> {
+    let left = this.#free.size
+    for (const id of this.#free) {
+      if (left-- <= RESTING) break
+      yield id
+    }
+    for (let id = this.#idMax + 1; ; id++) yield id
+  }
+
+  /** The changes of partition 0 that `change` stands for. */
+  rowsOf(set: readonly Bucket[], dropped: readonly Bucket[]): StoreOp[] {
+    const changed = set.filter(bucket => {
+      const before = this.of(bucket.from)
+      return before?.id !== bucket.id || Buffer.compare(rowOf(before), rowOf(bucket)) !== 0
+    })
+    return [
+      ...changed.map(bucket => ({ type: 'put' as const, key: keyOf(bucket), value: rowOf(bucket) })),
+      ...dropped.map(bucket => ({ type: 'put' as const, key: keyOf(bucket), value: FREE })),
+    ]
+  }
+
+  change(set: readonly Bucket[], dropped: readonly Bucket[]): void {
+    for (const { id, from } of dropped) {
+      this.#buckets.splice(this.#after(from) - 1, 1)
+      this.#free.add(id)
+    }
+    for (const bucket of set) {
+      const at = this.#after(bucket.from)
+      if (this.#buckets[at - 1]?.id === bucket.id) this.#buckets[at - 1] = bucket
+      else this.#buckets.splice(at, 0, bucket)
+      this.#free.delete(bucket.id)
+      this.#idMax = Math.max(this.#idMax, bucket.id)
+    }
+  }
+
+  /** The place of the first bucket that begins behind the key. */
+  #after(key: Uint8Array): number {
+    let [low, high] = [0, this.#buckets.length]
+    while (low < high) {
+      const middle = (low + high) >> 1
+      if (Buffer.compare((this.#buckets[middle] as Bucket).from, key) <= 0) low = middle + 1
+      else high = middle
+    }
+    return low
+  }
+}
+
+export function inOrder(one: Pick<Bucket, 'from'>, other: Pick<Bucket, 'from'>): number {
+  return Buffer.compare(one.from, other.from)
+}
+
+function keyOf({ id }: Bucket): Uint8Array {
+  return Uint8Array.of(id >>> 24, id >>> 16, id >>> 8, id)
+}
+
+function rowOf({ room, deletions, from }: Bucket): Uint8Array {
+  return Buffer.concat([
+    Uint8Array.of(Math.floor(room / ROOM_STEP), Math.floor(deletions / DELETIONS_STEP)),
+    from,
+  ])
+}

@@ -1,0 +1,98 @@
+/** `cassandra://user:password@host:9042,other/keyspace?datacenter=…`. No refusal shows the password, or a part of the URL that may be one. */
+
+import { readFileSync } from 'node:fs'
+import type { ConnectionOptions } from 'node:tls'
+import { CarillonError } from '../../../../errors.ts'
+
+export interface CassandraUrl {
+  /** Of the database, as errors show it. */
+  readonly name: string
+  /** With their ports, if the URL has these. */
+  readonly hosts: readonly string[]
+  /** Of the members that the URL does not name. */
+  readonly port: number
+  readonly keyspace: string
+  readonly credentials: { readonly username: string; readonly password: string } | undefined
+  /** Undefined: the only one of the cluster. */
+  readonly datacenter: string | undefined
+  /** A quorum is one of the replicas in that datacenter, not of all. */
+  readonly isLocal: boolean
+  readonly tls: ConnectionOptions | undefined
+}
+
+const PORT = 9042
+const FORM = /^cassandra:\/\/(?:([^:@/?#]*)(?::([^/?#]*))?@)?([^@/?#]+)\/(\w{1,48})(?:\?([^#@]*))?$/i
+const HOST = /^(?:[\w.-]+|\[[\da-f:.]+\])(?::(\d{1,5}))?$/i
+const FILES = { sslrootcert: 'ca', sslcert: 'cert', sslkey: 'key' } as const
+const PARAMETERS = ['datacenter', 'consistency', 'sslmode', ...Object.keys(FILES)]
+
+/** Throws INVALID. */
+export function readUrl(url: string): CassandraUrl {
+  const [, user, password = '', list = '', keyspace, query] = FORM.exec(url) ?? []
+  const hosts = list.split(',')
+  const ports = hosts.map(host => Number(HOST.exec(host)?.[1] ?? PORT))
+  if (
+    keyspace === undefined ||
+    !hosts.every(host => HOST.test(host)) ||
+    ports.some(port => port < 1 || port > 65_535)
+  )
+    throw invalid(
+      'expected a Cassandra URL such as cassandra://user:password@host:9042,other-host/keyspace. In a password, encode /, ? and # as %2F, %3F and %23',
+    )
+  const parameters = new URLSearchParams(query)
+  for (const name of parameters.keys())
+    if (!PARAMETERS.includes(name))
+      throw invalid(
+        `the Cassandra URL has the unknown parameter '${name}'. Valid parameters: ${PARAMETERS.join(', ')}`,
+      )
+  return {
+    name: `cassandra://${user ? `${user}@` : ''}${list}/${keyspace}`,
+    hosts,
+    port: ports[0] as number,
+    keyspace,
+    credentials: user ? { username: decoded(user), password: decoded(password) } : undefined,
+    datacenter: parameters.get('datacenter') || undefined,
+    isLocal: choice(parameters, 'consistency', ['local_quorum', 'quorum']) !== 'quorum',
+    tls: tlsOf(parameters),
+  }
+}
+
+function tlsOf(parameters: URLSearchParams): ConnectionOptions | undefined {
+  const files = Object.entries(FILES).filter(([name]) => parameters.has(name))
+  const mode = choice(parameters, 'sslmode', ['verify-full', 'verify-ca'])
+  if (mode === undefined && files.length === 0) return undefined
+  if (mode === 'verify-ca' && !parameters.has('sslrootcert'))
+    throw invalid(
+      'sslmode=verify-ca needs sslrootcert. Without it, any certificate from a public authority would be accepted',
+    )
+  // The driver's own default accepts any certificate.
+  const tls: ConnectionOptions = { rejectUnauthorized: true }
+  if (mode === 'verify-ca') tls.checkServerIdentity = () => undefined
+  for (const [name, option] of files) {
+    try {
+      tls[option] = readFileSync(parameters.get(name) as string, 'utf8')
+    } catch (cause) {
+      // Its value is not shown: it may be the key in place of its file.
+      throw invalid(`cannot read the ${name} file: ${(cause as { code?: string }).code}`)
+    }
+  }
+  return tls
+}
+
+function choice(parameters: URLSearchParams, name: string, values: readonly string[]): string | undefined {
+  const value = parameters.get(name)?.toLowerCase()
+  if (value === undefined || values.includes(value)) return value
+  throw invalid(`${name} in a Cassandra URL must be ${values.join(' or ')}`)
+}
+
+function decoded(text: string): string {
+  try {
+    return decodeURIComponent(text)
+  } catch {
+    throw invalid('encode % as %25 in the user name and password of the URL')
+  }
+}
+
+function invalid(why: string): CarillonError {
+  return new CarillonError('INVALID', `store: ${why}.`, { field: 'store' })
+}

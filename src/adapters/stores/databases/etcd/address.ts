@@ -1,0 +1,83 @@
+/** `etcd://user:password@one:2379,two:2379/prefix`; with TLS `etcds://…?cacert=FILE&cert=FILE&key=FILE`, the names of etcdctl's flags. */
+
+import { readFileSync } from 'node:fs'
+import { CarillonError } from '../../../../errors.ts'
+import { databaseName } from '../database-server.ts'
+
+export interface Tls {
+  readonly ca?: Buffer
+  readonly cert?: Buffer
+  readonly key?: Buffer
+}
+
+export interface Address {
+  /** As errors show it. */
+  readonly name: string
+  /** `https://host:port` of each member. */
+  readonly origins: readonly string[]
+  /** Of all keys: it begins and ends with a slash. */
+  readonly prefix: string
+  readonly user: { readonly name: string; readonly password: string } | undefined
+  /** Reads the files anew, as certificates are replaced. */
+  readonly tls: () => Tls
+}
+
+const PORT = 2379
+const PREFIX = '/carillon'
+/** Each key of a request has it. */
+export const PREFIX_LENGTH_MAX = 100
+const FILES = new Map([
+  ['cacert', 'ca'],
+  ['cert', 'cert'],
+  ['key', 'key'],
+])
+
+/** Throws INVALID. A URL that can't be taken apart is not shown: any part of it may be the password. */
+export function addressOf(url: string): Address {
+  const [, secure, who, hosts = '', path = '', query] =
+    /^etcd(s)?:\/\/(?:([^/?#]*)@)?([^/?#@]*)(\/[^?#@]*)?(?:\?([^#@]*))?$/i.exec(url) ?? []
+  const origins = hosts.split(',').map(host => {
+    const [, name, port = PORT] = /^([\w.-]+|\[[\d:.a-f]+\])(?::(\d+))?$/i.exec(host) ?? []
+    const origin = `${secure === undefined ? 'http' : 'https'}://${name}:${port}`
+    if (name !== undefined && URL.canParse(origin)) return origin
+    throw invalid(
+      'expected an etcd URL such as etcd://user:password@one:2379,two:2379/prefix. In a password, encode / ? # as %2F %3F %23',
+    )
+  })
+  const name = databaseName(url)
+  const prefix = `${path.replace(/\/+$/, '') || PREFIX}/`
+  if (!/^[\w./-]+$/.test(prefix) || prefix.length > PREFIX_LENGTH_MAX)
+    throw invalid(
+      `the key prefix of ${name} must consist of at most ${PREFIX_LENGTH_MAX} letters, digits or _ . / - characters`,
+    )
+  const files = new URLSearchParams(query)
+  if ([...files.keys()].some(parameter => !FILES.has(parameter)))
+    throw invalid(`${name} has an unknown parameter. Valid parameters: ${[...FILES.keys()].join(', ')}`)
+  if (files.size > 0 && secure === undefined)
+    throw invalid(`${name} has TLS parameters but does not use TLS. Start the URL with etcds://`)
+  if (files.has('cert') !== files.has('key')) throw invalid(`${name} needs both cert and key, or neither`)
+  const read = (parameter: string, file: string): Buffer => {
+    try {
+      return readFileSync(file)
+    } catch (error) {
+      // Its value is not shown: it may be the key in place of its file.
+      throw invalid(`cannot read the ${parameter} file of ${name}: ${(error as { code?: string }).code}`)
+    }
+  }
+  const tls = (): Tls =>
+    Object.fromEntries([...files].map(([parameter, file]) => [FILES.get(parameter), read(parameter, file)]))
+  return { name, origins, prefix, user: who === undefined ? undefined : userOf(who), tls }
+}
+
+function userOf(text: string): Address['user'] {
+  try {
+    const [name = '', ...rest] = text.split(':').map(decodeURIComponent)
+    return { name, password: rest.join(':') }
+  } catch {
+    throw invalid('encode % as %25 in the user name and password of the URL')
+  }
+}
+
+function invalid(why: string): CarillonError {
+  return new CarillonError('INVALID', `store: ${why}.`, { field: 'store' })
+}

@@ -1,0 +1,200 @@
+/**
+ * The members of an etcd as one: calls go to one of them, and to the next when that one fails. Any member passes a write on to the leader, and asks it
+ * before it answers a read.
+ *
+ * A call is repeated without knowing whether it was carried out, which the contract of drivers allows (../records/driver.ts). It has to be: a write
+ * that was passed on to a leader who dies gets no answer.
+ */
+
+import { get as getHttp } from 'node:http'
+import { get as getHttps } from 'node:https'
+import { text } from 'node:stream/consumers'
+import { CarillonError, type ErrorCode } from '../../../../errors.ts'
+import { sleep } from '../../../../lib/try-again.ts'
+import { REAL_TIME } from '../../../system/real-time.ts'
+import { GrowingTimeout, SilentServer, StartRefusal } from '../database-server.ts'
+import type { Address } from './address.ts'
+import { Connection, FRAME_BYTES, NoAnswer, Refusal } from './connection.ts'
+import { encode, type Field, Message } from './protobuf.ts'
+
+/** For one member's answer; a call has twice as long. Less: a slow member is left for the next. More: a dead leader costs a lease. */
+const ANSWER_MS = 2000
+/** Between two tries, while a leader is elected. */
+const PAUSE_MS = 100
+/** Of gRPC: no leader, a new one, or a member that stops. */
+const UNAVAILABLE = 14
+/** Rejections that concern only the member that was asked. Since etcd 3.5 their status is FAILED_PRECONDITION. */
+const WRONG_MEMBER = /not supported for learner|not leader|not capable/
+const STALE_TOKEN = /invalid auth token|revision (?:of auth store|in header) is old|user name is empty/
+
+export class Cluster {
+  readonly #address: Address
+  /** Of the member that gets the calls. */
+  #index = 0
+  #connection: Connection | undefined
+  #token: Promise<string | undefined> | undefined
+  readonly #timeout = new GrowingTimeout(ANSWER_MS)
+  #isServing = false
+  #isClosed = false
+
+  constructor(address: Address) {
+    this.#address = address
+  }
+
+  /** It has carried out a write of this node, so its URL is right: whatever it refuses from now on is waited for. */
+  serves(): void {
+    this.#isServing = true
+  }
+
+  /** `method`: 'KV/Range'. */
+  async call(method: string, fields: readonly Field[]): Promise<Message> {
+    const request = encode(fields, FRAME_BYTES)
+    const { name, origins, user } = this.#address
+    const from = performance.now()
+    const answerMs = this.#timeout.next(from)
+    for (let failures = 0, mayLogIn = user !== undefined; ; ) {
+      const connection = this.#connected()
+      const sentAt = performance.now()
+      this.#token ??= this.#logIn(connection, answerMs)
+      const token = this.#token
+      let isLoggedIn = false
+      try {
+        const value = await token
+        isLoggedIn = true
+        return new Message(await connection.call(method, request, value, answerMs))
+      } catch (error) {
+        const isStale = mayLogIn && STALE_TOKEN.test((error as Error).message)
+        if ((isStale || !isLoggedIn) && this.#token === token) this.#token = undefined
+        if (isStale) {
+          mayLogIn = false
+          continue
+        }
+        if (error instanceof Refusal && error.status !== UNAVAILABLE && !WRONG_MEMBER.test(error.message))
+          throw this.#translate(error)
+        const isLate = error instanceof NoAnswer
+        // A member that has answered other calls meanwhile lives.
+        if (!isLate || connection.heardAt < sentAt + answerMs / 2) this.#leave(connection)
+        // One more than there are members: the first connection may have been lost long ago.
+        if (!isLate && !(error instanceof Refusal) && ++failures > origins.length)
+          throw this.#translate(error)
+        const now = performance.now()
+        if (now - from >= 2 * answerMs) {
+          if (isLate && this.#timeout.next(now) === answerMs) this.#timeout.gaveUp()
+          const why = isLate ? 'the server is not responding' : (error as Error).message
+          throw new SilentServer('STORE_UNREACHABLE', `Storage error at ${name}: ${why}`, { cause: error })
+        }
+        if (error instanceof Refusal) await sleep(REAL_TIME, PAUSE_MS)
+      }
+    }
+  }
+
+  /** Of the member that gets the calls, in the text format of Prometheus; undefined: it does not tell. */
+  metrics(): Promise<string | undefined> {
+    const { origins, tls } = this.#address
+    const url = `${origins[this.#index]}/metrics`
+    return new Promise<string | undefined>((resolve, reject) => {
+      const options = { ...tls(), agent: false, signal: AbortSignal.timeout(ANSWER_MS) }
+      const get = url.startsWith('https:') ? getHttps : getHttp
+      get(url, options, response => resolve(text(response))).on('error', reject)
+    }).catch(() => undefined)
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#connection?.close()
+  }
+
+  #connected(): Connection {
+    const { name, origins, tls } = this.#address
+    if (this.#isClosed) throw new CarillonError('STORE_UNREACHABLE', `The connection to ${name} is closed.`)
+    if (this.#connection?.isOpen !== true) {
+      if (this.#connection !== undefined) this.#leave(this.#connection)
+      try {
+        this.#connection = new Connection(origins[this.#index] as string, tls())
+      } catch (error) {
+        throw this.#translate(error)
+      }
+    }
+    return this.#connection
+  }
+
+  #leave(connection: Connection): void {
+    connection.close()
+    if (connection !== this.#connection) return
+    this.#connection = undefined
+    this.#index = (this.#index + 1) % this.#address.origins.length
+  }
+
+  /** A token is good at every member, until it expires or they restart. */
+  async #logIn(connection: Connection, timeoutMs: number): Promise<string | undefined> {
+    const { user } = this.#address
+    if (user === undefined) return undefined
+    const request = encode(
+      [
+        [1, user.name],
+        [2, user.password],
+      ],
+      FRAME_BYTES,
+    )
+    try {
+      const answer = new Message(await connection.call('Auth/Authenticate', request, undefined, timeoutMs))
+      return new TextDecoder().decode(answer.bytes(2))
+    } catch (error) {
+      // Users get their passwords before it is switched on.
+      if (/authentication is not enabled/.test((error as Error).message)) return undefined
+      throw error
+    }
+  }
+
+  #translate(cause: unknown): CarillonError {
+    if (cause instanceof CarillonError && !this.#isServing) return cause
+    const { name, prefix } = this.#address
+    const { message, code = '', reason } = cause as Error & { code?: string; reason?: string }
+    const said = `Storage error at ${name}: ${reason ?? (message || code)}`
+    if (/database space exceeded/.test(message))
+      return new CarillonError('STORE_FULL', `${said}. ${TO_FREE}`, { cause })
+    const [, errorCode, advice] = SETTINGS.find(([words]) => words.test(`${code} ${message}`)) ?? []
+    const hint =
+      advice?.replace('PREFIX', prefix) ??
+      (this.#isServing || cause instanceof Refusal ? undefined : this.#hintAtTls(code))
+    const line = hint === undefined ? said : `${said}. ${hint}`
+    return errorCode === undefined || this.#isServing
+      ? new CarillonError('STORE_UNREACHABLE', line, { cause })
+      : new StartRefusal(errorCode, line, { cause })
+  }
+
+  /** A server that expects the other protocol, or a certificate, may only end the connection. */
+  #hintAtTls(code: string): string | undefined {
+    if (!/^(?:|ECONNRESET|EPIPE|ERR_HTTP2_\w+|ERR_SSL_\w+)$/.test(code)) return undefined
+    return this.#address.origins[0]?.startsWith('https:')
+      ? 'If the server does not use TLS, start the URL with etcd://. If it requires a client certificate, add the cert and key parameters'
+      : 'If the server uses TLS, start the URL with etcds://'
+  }
+}
+
+const TO_FREE = 'To make etcd accept writes again, run etcdctl compact, defrag and alarm disarm'
+
+/** Refusals that end a start, as they won't pass, with what to do. */
+const SETTINGS: ReadonlyArray<readonly [words: RegExp, code: ErrorCode, advice: string]> = [
+  [/authentication failed/, 'STORE_UNREACHABLE', 'Check the user and the password'],
+  [
+    /user name is empty/,
+    'STORE_UNREACHABLE',
+    'Add a user and a password, or a client certificate, to the URL',
+  ],
+  [/permission denied/, 'STORE_FAILED', 'Grant the etcd user readwrite on the prefix PREFIX'],
+  [/too many operations/, 'STORE_FAILED', 'Set --max-txn-ops to 128 or more'],
+  [/request is too large|larger than max/, 'STORE_FAILED', 'Set --max-request-bytes to 1572864 or more'],
+  [
+    /ALERT_\w*(?:CERTIFICATE|UNKNOWN_CA)/,
+    'STORE_UNREACHABLE',
+    'Set the cert and key parameters to a client certificate that the server accepts',
+  ],
+  [/ALTNAME/, 'STORE_UNREACHABLE', 'Use a host name that is listed in the server certificate'],
+  [
+    /SELF_SIGNED|UNABLE_TO_(?:GET|VERIFY)/,
+    'STORE_UNREACHABLE',
+    'Set the cacert parameter to the CA certificate of the server',
+  ],
+  [/ERR_OSSL/, 'STORE_FAILED', 'Check the files in the cert and key parameters'],
+]

@@ -1,0 +1,245 @@
+/**
+ * Records and entries in an etcd, version 3.4 or newer. A swap with its parts is one transaction, so no part comes late.
+ *
+ * Keys: `PREFIX/@lease/1/version` and `…/body` of a record, which are two as etcd compares only whole values; `PREFIX/@1/data/KEY` of an entry. No
+ * prefix has an @, so one may lie within another. The numbers of fields are those of etcd's rpc.proto and kv.proto.
+ */
+
+import { CarillonError } from '../../../../errors.ts'
+import type { CursorOptions, Space } from '../../../../ports/store.ts'
+import { keyAfter } from '../database-store.ts'
+import type { Area, Entry, Limits, Part, RecordDriver, RecordName, Versioned } from '../records/driver.ts'
+import { addressOf } from './address.ts'
+import { Cluster } from './cluster.ts'
+import type { Field, Message } from './protobuf.ts'
+
+/** Of a transaction, by default. The list of one within it counts, and not their sum: 16 of 64 are allowed. */
+const OPERATIONS_MAX = 128
+const GROUP = 64
+/** A request has 1.5 MB by default, prefixes included. More parts: the other users of the cluster wait longer for one write. */
+const LIMITS: Limits = { valueBytes: 128 * 1024, parts: 16 * GROUP, bytes: 1024 * 1024 }
+/** etcd bounds an answer by its entries alone: 32 MB, if all are as large as they may be. */
+const PAGE_MAX = 256
+/** A node that has little space asks with each call. */
+const SPACE_MS = 2000
+const UNBOUNDED: Space = { freeBytes: Number.POSITIVE_INFINITY, totalBytes: Number.POSITIVE_INFINITY }
+
+const RANGE = { key: 1, end: 2, limit: 3, revision: 4, order: 5, keysOnly: 8 }
+const DESCENDING = 2
+const TXN = { compare: 1, success: 2 }
+const OPERATION = { range: 1, put: 2, delete: 3, txn: 4 }
+const COMPARE = { target: 2, key: 3, version: 4, value: 7 }
+const TARGET_VALUE = 3
+const ANSWER = { header: 1, entries: 2, more: 3, succeeded: 2, operations: 3 }
+const HEADER_REVISION = 3
+
+const decoder = new TextDecoder()
+
+/** Rejects with INVALID if the URL can't be read, with STORE_UNREACHABLE, and with STORE_FAILED if a right is missing. */
+export async function connect(url: string): Promise<RecordDriver> {
+  const address = addressOf(url)
+  const driver = new EtcdDriver(address.name, address.prefix, new Cluster(address))
+  try {
+    await driver.leases()
+  } catch (error) {
+    await driver.close()
+    throw error
+  }
+  return driver
+}
+
+class EtcdDriver implements RecordDriver {
+  readonly name: string
+  readonly limits = LIMITS
+  readonly clearsRanges = true
+  readonly #prefix: string
+  readonly #cluster: Cluster
+  #space: Promise<Space> = Promise.resolve(UNBOUNDED)
+  #spaceAt = Number.NEGATIVE_INFINITY
+
+  constructor(name: string, prefix: string, cluster: Cluster) {
+    this.name = name
+    this.#prefix = `${prefix}@`
+    this.#cluster = cluster
+  }
+
+  async record({ kind, id }: RecordName): Promise<Versioned | undefined> {
+    return (await this.#records(`${kind}/${id}`)).get(id)
+  }
+
+  leases(): Promise<ReadonlyMap<number, Versioned>> {
+    return this.#records('lease')
+  }
+
+  async swap(
+    { kind, id }: RecordName,
+    before: string | undefined,
+    next: Versioned,
+    parts: readonly Part[] = [],
+  ): Promise<boolean> {
+    const at = `${this.#prefix}${kind}/${id}/`
+    // A key that is not there has been written 0 times.
+    const condition: Field[] =
+      before === undefined
+        ? [[COMPARE.version, 0]]
+        : [
+            [COMPARE.target, TARGET_VALUE],
+            [COMPARE.value, before],
+          ]
+    const answer = await this.#cluster.call('KV/Txn', [
+      [TXN.compare, [[COMPARE.key, `${at}version`], ...condition]],
+      operation('put', `${at}version`, next.version),
+      operation('put', `${at}body`, next.body),
+      ...this.#operations(id, parts),
+    ])
+    const isSet = answer.number(ANSWER.succeeded) === 1
+    if (isSet) this.#cluster.serves()
+    return isSet
+  }
+
+  async apply(slot: number, parts: readonly Part[]): Promise<void> {
+    // The head is not written, and etcd counts against its quota only the puts of the outermost list.
+    for (const some of chunks(parts, OPERATIONS_MAX))
+      await this.#cluster.call(
+        'KV/Txn',
+        some.map(part => this.#operation(slot, part)),
+      )
+  }
+
+  async get(slot: number, area: Area, keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
+    // Not one within another: etcd would take it for a write.
+    const answers = await Promise.all(
+      chunks(keys, OPERATIONS_MAX).map(some =>
+        this.#cluster.call(
+          'KV/Txn',
+          some.map(key => [TXN.success, [[OPERATION.range, [[RANGE.key, this.#key(slot, area, key)]]]]]),
+        ),
+      ),
+    )
+    const replies = answers.flatMap(answer => answer.messages(ANSWER.operations))
+    if (replies.length !== keys.length) throw this.#incomplete()
+    return replies.map(each => entriesOf(each.message(OPERATION.range))[0]?.[1])
+  }
+
+  async page(slot: number, area: Area, range: Required<CursorOptions>, max: number): Promise<Entry[]> {
+    const key = this.#key(slot, area, range.gte)
+    const { entries } = await this.#range([
+      [RANGE.key, key],
+      [RANGE.end, this.#key(slot, area, range.lt)],
+      [RANGE.limit, Math.min(max, PAGE_MAX)],
+      [RANGE.order, range.reverse ? DESCENDING : 0],
+      [RANGE.keysOnly, range.values ? 0 : 1],
+    ])
+    return entries.map(([whole, value]) => [whole.subarray(key.length - range.gte.length), value])
+  }
+
+  /** A snapshot that is restored at other members has another id of its cluster. */
+  async home(): Promise<string> {
+    const answer = await this.#cluster.call('KV/Range', [[RANGE.key, this.#prefix]])
+    return `${answer.message(ANSWER.header).number(1)} ${this.#prefix}`
+  }
+
+  /** The rest of the quota: a node stops to take work before the cluster refuses the writes of all its users. */
+  space(): Promise<Space> {
+    const now = performance.now()
+    if (now - this.#spaceAt >= SPACE_MS) {
+      this.#spaceAt = now
+      const before = this.#space
+      this.#space = this.#cluster.metrics().then(text => spaceIn(text ?? '') ?? before)
+    }
+    return this.#space
+  }
+
+  async close(): Promise<void> {
+    this.#cluster.close()
+  }
+
+  /** By their ids. `folder`: of one record, or of all of a kind. */
+  async #records(folder: string): Promise<ReadonlyMap<number, Versioned>> {
+    const entries = await this.#wholeRange(`${this.#prefix}${folder}/`, `${this.#prefix}${folder}0`)
+    const records = new Map<number, Versioned>()
+    for (const [i, [key, value]] of entries.entries()) {
+      const [id, what] = decoder.decode(key).split('/').slice(-2)
+      // Its body comes right before it.
+      const body = entries[i - 1]?.[1] ?? new Uint8Array(0)
+      if (what === 'version') records.set(Number(id), { version: decoder.decode(value), body })
+    }
+    return records
+  }
+
+  /** Reads every page at the revision of the first, so that the version and the body of a record match. */
+  async #wholeRange(from: string, end: string): Promise<Entry[]> {
+    const entries: Entry[] = []
+    for (let revision = 0; ; ) {
+      const last = entries.at(-1)?.[0]
+      const answer = await this.#range([
+        [RANGE.key, last === undefined ? from : keyAfter(last)],
+        [RANGE.end, end],
+        [RANGE.revision, revision],
+      ])
+      entries.push(...answer.entries)
+      if (!answer.hasMore) return entries
+      revision ||= answer.revision
+    }
+  }
+
+  async #range(request: readonly Field[]): Promise<{ entries: Entry[]; hasMore: boolean; revision: number }> {
+    const answer = await this.#cluster.call('KV/Range', request)
+    const entries = entriesOf(answer)
+    const hasMore = answer.number(ANSWER.more) === 1
+    if (hasMore && entries.length === 0) throw this.#incomplete()
+    return { entries, hasMore, revision: answer.message(ANSWER.header).number(HEADER_REVISION) }
+  }
+
+  #incomplete(): CarillonError {
+    return new CarillonError(
+      'STORE_UNREACHABLE',
+      `Storage error at ${this.name}: the server sent an incomplete reply.`,
+    )
+  }
+
+  #operations(slot: number, parts: readonly Part[]): Field[] {
+    const all = parts.map(part => this.#operation(slot, part))
+    if (all.length + 2 <= OPERATIONS_MAX) return all
+    return chunks(all, GROUP).map(group => [TXN.success, [[OPERATION.txn, group]]])
+  }
+
+  #operation(slot: number, part: Part): Field {
+    const { area } = part
+    if (part.type === 'put') return operation('put', this.#key(slot, area, part.key), part.value)
+    if (part.type === 'del') return operation('delete', this.#key(slot, area, part.key), '')
+    return operation('delete', this.#key(slot, area, part.gte), this.#key(slot, area, part.lt))
+  }
+
+  #key(slot: number, area: Area, key: Uint8Array): Buffer {
+    return Buffer.concat([Buffer.from(`${this.#prefix}${slot}/${area}/`), key])
+  }
+}
+
+/** `second`: the value of a put; the end of what is deleted, empty for one key. */
+function operation(type: 'put' | 'delete', key: string | Uint8Array, second: string | Uint8Array): Field {
+  const request: Field[] = [
+    [1, key],
+    [2, second],
+  ]
+  return [TXN.success, [[OPERATION[type], request]]]
+}
+
+function entriesOf(range: Message): Entry[] {
+  return range.messages(ANSWER.entries).map(entry => [entry.bytes(1), entry.bytes(5)])
+}
+
+function chunks<T>(all: readonly T[], size: number): T[][] {
+  return Array.from({ length: Math.ceil(all.length / size) }, (_, i) => all.slice(i * size, (i + 1) * size))
+}
+
+/** Pages of its file that are free are used again; but a file that has reached the quota takes nothing. */
+function spaceIn(metrics: string): Space | undefined {
+  const [quota = 0, file = 0, used = 0] = [
+    'server_quota_backend_bytes',
+    'mvcc_db_total_size_in_bytes',
+    'mvcc_db_total_size_in_use_in_bytes',
+  ].map(name => Number(new RegExp(`^etcd_${name} (\\S+)$`, 'm').exec(metrics)?.[1]))
+  if (!(quota > 0 && used > 0)) return undefined
+  return { freeBytes: file >= quota ? 0 : quota - used, totalBytes: quota }
+}

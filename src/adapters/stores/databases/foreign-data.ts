@@ -1,0 +1,124 @@
+/** Reads what other schedulers keep in Redis and PostgreSQL, for imports. Neither reader has a call that writes. */
+
+import { CarillonError, isCarillonError } from '../../../errors.ts'
+import { redact } from '../../../lib/redact.ts'
+import { databaseName } from './database-server.ts'
+
+export interface RedisReader {
+  /** Whether the server is one of several shards of a cluster. `keys` then finds only the keys of this shard. */
+  isShard(): Promise<boolean>
+  /** The number of members of a sorted set. */
+  count(key: string): Promise<number>
+  keys(pattern: string): Promise<string[]>
+  hash(key: string): Promise<Record<string, string>>
+  list(key: string): Promise<string[]>
+  scores(key: string): Promise<{ readonly value: string; readonly score: number }[]>
+}
+
+export interface PostgresReader {
+  /** The rows as JSON, with whatever columns the table has; undefined if there is no such table. */
+  rows(schema: string, table: string, where?: string): Promise<Record<string, unknown>[] | undefined>
+}
+
+/** `name`: the address without its password. */
+type Use<Reader> = (reader: Reader, name: string) => Promise<void>
+
+const CONNECT_MS = 10_000
+const SILENCE_MS = 120_000
+const INSUFFICIENT_PRIVILEGE = '42501'
+
+export async function readRedis(url: string, use: Use<RedisReader>): Promise<void> {
+  checkUrl(url, /^rediss?:$/, 'redis://HOST:6379')
+  const { redisDriver } = await import('./redis/server.ts')
+  const { createClient } = await redisDriver('the source')
+  const socket = { connectTimeout: CONNECT_MS, socketTimeout: SILENCE_MS, reconnectStrategy: false } as const
+  const asked = askerOf(url)
+  const client = await asked(async () => createClient({ url, socket }))
+  // Calls reject with the same error.
+  client.on('error', () => undefined)
+  try {
+    await asked(() => client.connect())
+    const keys = async (pattern: string): Promise<string[]> => {
+      const found = new Set<string>()
+      for await (const some of client.scanIterator({ MATCH: pattern, COUNT: 1000 }))
+        for (const key of some) found.add(key)
+      return [...found]
+    }
+    const isShard = async (): Promise<boolean> => {
+      // An account or a hosted server may forbid any of these commands. A cluster also reveals itself by rejecting keys of different slots.
+      const reply = (...words: string[]): Promise<string> =>
+        client.sendCommand(words).then(value => JSON.stringify(value), String)
+      const nodes = await reply('CLUSTER', 'NODES')
+      if (nodes.includes('myself')) return !/myself[^\\]* 0-16383/.test(nodes)
+      const mode = /"mode"[:,]"(\w+)"/.exec(await reply('HELLO'))?.[1]
+      return mode === undefined
+        ? /CROSSSLOT|CLUSTERDOWN/.test(await reply('EXISTS', 'a', 'b'))
+        : mode === 'cluster'
+    }
+    const reader: RedisReader = {
+      isShard,
+      count: key => asked(() => client.zCard(key)),
+      keys: pattern => asked(() => keys(pattern)),
+      hash: key => asked(() => client.hGetAll(key)),
+      list: key => asked(() => client.lRange(key, 0, -1)),
+      scores: key => asked(() => client.zRangeWithScores(key, 0, -1)),
+    }
+    await use(reader, databaseName(url))
+  } finally {
+    if (client.isOpen) client.destroy()
+  }
+}
+
+/** All tables are read as they were at one moment. `parse` decodes the JSON of a row. */
+export async function readPostgres(
+  url: string,
+  parse: (json: string) => unknown,
+  use: Use<PostgresReader>,
+): Promise<void> {
+  checkUrl(url, /^postgres(?:ql)?:$/, 'postgres://USER@HOST/DATABASE')
+  const { postgresDriver } = await import('./postgres/database.ts')
+  const { Client } = await postgresDriver('the source')
+  const asked = askerOf(url)
+  const limits = { connectionTimeoutMillis: CONNECT_MS, query_timeout: SILENCE_MS }
+  const client = await asked(async () => new Client({ connectionString: url, ...limits }))
+  client.on('error', () => undefined)
+  try {
+    await asked(() => client.connect())
+    await asked(() => client.query('BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY'))
+    // With this setting, a query that row-level security would filter fails instead of returning fewer rows.
+    await asked(() => client.query('SET LOCAL row_security = off'))
+    const rows: PostgresReader['rows'] = (schema, table, where = 'true') =>
+      asked(async () => {
+        const name = `${client.escapeIdentifier(schema)}.${client.escapeIdentifier(table)}`
+        const known = await client.query('SELECT to_regclass($1) AS found', [name])
+        if (known.rows[0].found === null) return undefined
+        const result = await client.query(`SELECT row_to_json(t)::text AS row FROM ${name} t WHERE ${where}`)
+        return result.rows.map(({ row }) => parse(row) as Record<string, unknown>)
+      })
+    await use({ rows }, databaseName(url))
+  } finally {
+    await client.end()
+  }
+}
+
+function checkUrl(url: string, protocol: RegExp, example: string): void {
+  if (!protocol.test(URL.parse(url)?.protocol ?? ''))
+    throw new CarillonError('INVALID', `The import source must be a URL such as ${example}`)
+}
+
+/** Adds the database name to driver errors. The original error is not kept as `cause`, because it may quote the URL's secrets. */
+function askerOf(url: string): <T>(ask: () => Promise<T>) => Promise<T> {
+  return ask =>
+    ask().catch((cause: unknown) => {
+      if (isCarillonError(cause)) throw cause
+      const { message, code } = cause as NodeJS.ErrnoException
+      const advice =
+        code === INSUFFICIENT_PRIVILEGE
+          ? '. Connect as the owner of the tables, or as a role with SELECT and BYPASSRLS'
+          : ''
+      throw new CarillonError(
+        'UNREACHABLE',
+        `Cannot read ${databaseName(url)}: ${redact(message || String(code))}${advice}`,
+      )
+    })
+}

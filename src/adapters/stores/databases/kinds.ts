@@ -1,0 +1,60 @@
+/** The databases that `store` may name, by the schemes of their URLs. The code of each is loaded for those who have one. */
+
+import { invariant } from '../../../errors.ts'
+import type { Connect, DatabaseStore, DatabaseStoreOptions } from './database-store.ts'
+import type { RecordDriver } from './records/driver.ts'
+
+interface DatabaseKind {
+  readonly name: string
+  /** The first one is shown. */
+  readonly schemes: readonly string[]
+  readonly load: () => Promise<(url: string) => Connect>
+}
+
+export const DATABASE_KINDS: readonly DatabaseKind[] = [
+  {
+    name: 'PostgreSQL',
+    schemes: ['postgres', 'postgresql'],
+    load: async () => (await import('./postgres/entries.ts')).postgresDatabase,
+  },
+  {
+    name: 'Redis',
+    schemes: ['redis', 'rediss'],
+    load: async () => (await import('./redis/entries.ts')).redisDatabase,
+  },
+  {
+    name: 'MongoDB',
+    schemes: ['mongodb', 'mongodb+srv'],
+    load: () => overRecords(import('./mongodb/driver.ts')),
+  },
+  {
+    name: 'Cassandra',
+    schemes: ['cassandra'],
+    load: async () => (await import('./cassandra/database.ts')).cassandraDatabase,
+  },
+  { name: 'etcd', schemes: ['etcd', 'etcds'], load: () => overRecords(import('./etcd/driver.ts')) },
+]
+
+/** Undefined: it is no URL of a database. */
+export function kindOf(url: string): DatabaseKind | undefined {
+  const scheme = /^([^:/]+):\/\//.exec(url)?.[1]?.toLowerCase() ?? ''
+  return DATABASE_KINDS.find(({ schemes }) => schemes.includes(scheme))
+}
+
+/** It is not open. */
+export async function databaseStore(
+  url: string,
+  options: Partial<DatabaseStoreOptions> = {},
+): Promise<DatabaseStore> {
+  const kind = kindOf(url)
+  invariant(kind !== undefined, 'the URL of a store was checked')
+  const [database, { DatabaseStore }] = await Promise.all([kind.load(), import('./database-store.ts')])
+  return new DatabaseStore(database(url), options)
+}
+
+async function overRecords(
+  driver: Promise<{ connect(url: string): Promise<RecordDriver> }>,
+): Promise<(url: string) => Connect> {
+  const [{ connect }, { recordDatabase }] = await Promise.all([driver, import('./records/database.ts')])
+  return url => recordDatabase(() => connect(url))
+}

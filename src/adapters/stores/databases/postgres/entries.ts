@@ -1,0 +1,255 @@
+/**
+ * The entries of a slot on PostgreSQL (slots.ts, schema.ts).
+ *
+ * - A write is one statement, and so a transaction: it sees in itself that this node still has its slot, and that the write before is there
+ *   (adapters/stores/databases/lease.ts). It names the last operation of each key only, as a statement changes a row once.
+ * - Unsynced writes are `synchronous_commit = off` for their transaction alone. The server's log is one: a later synced write takes them along, as it is
+ *   carried out only where they are.
+ * - An answer that was lost says nothing of its write. Before the next one the epoch is raised, so that the lost write has happened or never will;
+ *   where it has not it is made again.
+ */
+
+import { plainBytes, toLatin1 } from '../../../../lib/bytes.ts'
+import type { CursorOptions, KeyRange, StoreOp } from '../../../../ports/store.ts'
+import {
+  type Connect,
+  type Entry,
+  type Holding,
+  type Outcome,
+  PAGE_BYTES,
+  type SlotEntries,
+} from '../database-store.ts'
+import { GatheredReads } from '../gathered-reads.ts'
+import type { Statement, Step } from '../recent-writes.ts'
+import { byteaArray, Database, type Row, type Values } from './database.ts'
+import { prepareSchema } from './schema.ts'
+import { PostgresSlots } from './slots.ts'
+
+/** Reads of one turn are one statement, up to so many values, or keys alone. More: other reads wait longer for it. */
+const GATHERED_VALUES_MAX = 2000
+const GATHERED_KEYS_MAX = 20_000
+/** So many keys are deleted by one statement. */
+const CLEARED_MAX = 10_000
+
+/** No key of a store is empty: at that one lies the mark of its last write. */
+const NO_KEY = new Uint8Array(0)
+const MARK_KEY = `''::bytea`
+
+const SYNC = `case current_setting('synchronous_commit') when 'off' then 'on' else current_setting('synchronous_commit') end`
+/** $3: the mark of the write before; $4: that of this one (adapters/stores/databases/recent-writes.ts). */
+const mine = (sync: boolean): string =>
+  `with mine as materialized (
+     select set_config('synchronous_commit', ${sync ? SYNC : `'off'`}, true)
+     from carillon.places where place = $1 and epoch = $2
+     and (select value from carillon.entries where place = $1 and key = ${MARK_KEY}) = $3 for key share)`
+const next = (sync: boolean): string =>
+  `${mine(sync)},
+   next as (update carillon.entries set value = $4
+     where place = $1 and key = ${MARK_KEY} and exists (select from mine) returning 1)`
+const PUT = `insert into carillon.entries (place, key, value)`
+const REPLACE = 'on conflict (place, key) do update set value = excluded.value'
+
+/** By what they do, and whether they are synced. Each gives a row if it was carried out. */
+const STATEMENTS = {
+  nothing: both(sync => `${next(sync)} select 1 from next`),
+  // The commonest one, and so without a part of its own for the mark.
+  put: both(
+    sync => `${mine(sync)} ${PUT} select $1, key, value
+      from mine, (values (${MARK_KEY}, $4::bytea), ($5, $6)) as given (key, value) ${REPLACE} returning 1`,
+  ),
+  all: both(
+    sync => `${next(sync)},
+      gone as (delete from carillon.entries
+        where place = $1 and key = any($5::bytea[]) and exists (select from next)),
+      here as (${PUT} select $1, key, value from unnest($6::bytea[], $7::bytea[]) as given (key, value)
+        where exists (select from next) ${REPLACE})
+      select 1 from next`,
+  ),
+  clear: both(
+    sync => `${next(sync)},
+      gone as (delete from carillon.entries where place = $1 and exists (select from next) and key in
+        (select key from carillon.entries where place = $1 and key >= $5 and key < $6 order by key limit ${CLEARED_MAX})
+        returning 1)
+      select (select count(*) from gone) from next`,
+  ),
+}
+
+interface Change extends Statement {
+  readonly does: keyof typeof STATEMENTS
+  /** Not changed by their caller any more. */
+  readonly values: readonly Uint8Array[]
+}
+
+interface KeysPage extends KeyRange {
+  readonly max: number
+}
+
+/** A server that went back to before the first write has no mark. */
+const FIRST = `${PUT} values ($1, ${MARK_KEY}, '') on conflict (place, key) do update set value = entries.value returning null, value`
+
+export function postgresDatabase(url: string): Connect {
+  return async () => {
+    const database = await Database.of(url)
+    return {
+      slots: new PostgresSlots(database),
+      prepare: () => prepareSchema(database),
+      entries: async holding => {
+        const [row] = await database.write(FIRST, [holding.lease.slot])
+        return new PostgresEntries(database, holding, markIn(row))
+      },
+      close: () => database.close(),
+    }
+  }
+}
+
+class PostgresEntries implements SlotEntries<Change> {
+  readonly base: string
+  readonly #database: Database
+  readonly #holding: Holding
+  readonly #values = new GatheredReads<readonly Uint8Array[], Array<Uint8Array | undefined>>({
+    read: lists => this.#valuesOf(lists),
+    sizeOf: keys => keys.length,
+    sizeMax: GATHERED_VALUES_MAX,
+  })
+  readonly #keys = { ascending: this.#gatheredKeys('asc'), descending: this.#gatheredKeys('desc') }
+
+  constructor(database: Database, holding: Holding, base: string) {
+    this.#database = database
+    this.#holding = holding
+    this.base = base
+  }
+
+  writing(ops: readonly StoreOp[], sync: boolean): Change {
+    const [only] = ops
+    if (only === undefined) return changeOf('nothing', sync, [])
+    if (ops.length === 1 && only.type === 'put')
+      return changeOf('put', sync, [only.key.slice(), only.value.slice()])
+    const last = new Map(ops.map(op => [toLatin1(op.key), op]))
+    const puts = [...last.values()].filter(op => op.type === 'put')
+    const gone = [...last.values()].filter(op => op.type === 'del')
+    const values = [gone.map(({ key }) => key), puts.map(({ key }) => key), puts.map(({ value }) => value)]
+    return changeOf('all', sync, values.map(byteaArray))
+  }
+
+  clearing({ gte, lt }: KeyRange): Change {
+    return changeOf('clear', false, [gte.slice(), lt.slice()])
+  }
+
+  async carryOut(step: Step<Change>): Promise<Outcome | undefined> {
+    const { text, values } = this.#textOf(step)
+    const [row] = await this.#database.write(text, values)
+    if (row === undefined) return undefined
+    this.#database.serves()
+    return Number(row[0]) < CLEARED_MAX ? 'done' : 'more'
+  }
+
+  carryOutAll(steps: readonly Step<Change>[]): Promise<boolean> {
+    return this.#database.writeAll([
+      { text: FIRST, values: [this.#holding.lease.slot] },
+      ...steps.map((step, i) => this.#textOf({ ...step, sync: i === steps.length - 1 })),
+    ])
+  }
+
+  async mark(): Promise<string> {
+    const [row] = await this.#database.query(
+      `select null, value from carillon.entries where place = $1 and key = ${MARK_KEY}`,
+      [this.#holding.lease.slot],
+    )
+    return markIn(row)
+  }
+
+  values(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
+    return this.#values.ask(keys)
+  }
+
+  async page({ gte, lt, reverse, values }: Required<CursorOptions>, max: number): Promise<Entry[]> {
+    const keys = reverse ? this.#keys.descending : this.#keys.ascending
+    const rows = await (values
+      ? this.#read(pageStatement(reverse), [gte, lt, max])
+      : keys.ask({ gte, lt, max }))
+    return rows.map(([key, value]) => [
+      plainBytes(key as Buffer),
+      values ? plainBytes(value as Buffer) : new Uint8Array(0),
+    ])
+  }
+
+  async #valuesOf(
+    lists: ReadonlyArray<readonly Uint8Array[]>,
+  ): Promise<Array<Array<Uint8Array | undefined>>> {
+    const rows = await this.#read(
+      `select null, value from unnest($2::bytea[]) with ordinality as wanted (key, nr)
+       left join carillon.entries e on e.place = $1 and e.key = wanted.key order by nr`,
+      [byteaArray([NO_KEY, ...lists.flat()])],
+    )
+    const values = rows.map(([, value]) => (value === null ? undefined : plainBytes(value as Buffer)))
+    return lists.map(keys => values.splice(0, keys.length))
+  }
+
+  #gatheredKeys(order: 'asc' | 'desc'): GatheredReads<KeysPage, Row[]> {
+    return new GatheredReads({
+      read: pages => this.#keysOf(pages, order),
+      sizeOf: ({ max }) => max,
+      sizeMax: GATHERED_KEYS_MAX,
+    })
+  }
+
+  async #keysOf(pages: readonly KeysPage[], order: 'asc' | 'desc'): Promise<Row[][]> {
+    const rows = await this.#read(
+      `select ${MARK_KEY} as key, (select value from carillon.entries where place = $1 and key = ${MARK_KEY}), 0 as nr
+       union all select key, null, nr::integer
+       from unnest($2::bytea[], $3::bytea[], $4::integer[]) with ordinality as page (gte, lt, most, nr), lateral (
+         select key from carillon.entries where place = $1 and key >= gte and key < lt order by key ${order} limit most) found
+       order by nr, key ${order}`,
+      [
+        byteaArray(pages.map(({ gte }) => gte)),
+        byteaArray(pages.map(({ lt }) => lt)),
+        pages.map(({ max }) => String(max)),
+      ],
+    )
+    const found = pages.map((): Row[] => [])
+    for (const row of rows) found[Number(row[2]) - 1]?.push(row)
+    return found
+  }
+
+  /** Of a statement whose first row has the mark of the last write. */
+  #read(text: string, values: Values): Promise<readonly Row[]> {
+    const { lease, read } = this.#holding
+    return read(async () => {
+      const [first, ...found] = await this.#database.query(text, [lease.slot, ...values])
+      return { mark: markIn(first), found }
+    })
+  }
+
+  #textOf({ statement, before, mark, sync }: Step<Change>): { text: string; values: Values } {
+    const { slot, epoch } = this.#holding.lease
+    return {
+      text: STATEMENTS[statement.does][`${sync}`],
+      values: [slot, epoch, Buffer.from(before), Buffer.from(mark), ...statement.values],
+    }
+  }
+}
+
+function changeOf(does: Change['does'], sync: boolean, values: readonly Uint8Array[]): Change {
+  return { does, sync, values, bytes: values.reduce((sum, { length }) => sum + length, 0) }
+}
+
+/** None before the first write of all. */
+function markIn(row: Row | undefined): string {
+  return row?.[1] == null ? '' : String(row[1])
+}
+
+function both(text: (sync: boolean) => string): { readonly true: string; readonly false: string } {
+  return { true: text(true), false: text(false) }
+}
+
+/** The mark, then values of up to PAGE_BYTES together, and the first in any case. */
+function pageStatement(reverse: boolean): string {
+  const order = `key ${reverse ? 'desc' : 'asc'}`
+  return `select key, value from (
+      select 0 as part, ${MARK_KEY} as key, (select value from carillon.entries where place = $1 and key = ${MARK_KEY}) as value
+      union all select 1, key, value from (
+        select key, value, sum(octet_length(value)) over (order by ${order}) - octet_length(value) as before
+        from (select key, value from carillon.entries where place = $1 and key >= $2 and key < $3 order by ${order} limit $4) page) sized
+      where before < ${PAGE_BYTES}) found
+    order by part, ${order}`
+}

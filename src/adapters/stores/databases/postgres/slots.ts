@@ -1,0 +1,236 @@
+/**
+ * Slots on PostgreSQL: rows of `carillon.places`, on the clock of the server.
+ *
+ * Every write reads the row's epoch in its own statement and locks it as a key (`for key share`); whoever takes the slot raises the
+ * epoch, which waits for writes under way and turns away all later ones.
+ */
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { META_KEY } from '../../../../engine/store/keys.ts'
+import { storeIn } from '../../../../engine/store/meta.ts'
+import { plainBytes } from '../../../../lib/bytes.ts'
+import { MESH_KEY } from '../../../../protocols/membership/persistence.ts'
+import type { MessageBox } from '../../../network/database/messages.ts'
+import type { Holder } from '../../../system/process-identity.ts'
+import {
+  type DatabaseSlots,
+  type HeldSlot,
+  isOfCopy,
+  type KnownSlot,
+  keptAtHome,
+  LEASE_MS,
+  type Renewal,
+  type Taker,
+} from '../slots.ts'
+import type { Database, Row } from './database.ts'
+import { PostgresMessages } from './messages.ts'
+
+const LEASE = `interval '${LEASE_MS} ms'`
+const UNTIL = `clock_timestamp() + ${LEASE}`
+const IS_OVER = `greatest(held_until, pg_postmaster_start_time() + ${LEASE}) < clock_timestamp()`
+const SILENT_MS = `extract(epoch from clock_timestamp() - held_until) * 1000 + ${LEASE_MS}`
+const HELD = `place, epoch, token, holder, held_until::text, ${SILENT_MS}, addresses, ${IS_OVER}`
+/** $1: the key of a store's id. */
+const KNOWN = `${HELD}, (select value from carillon.entries e where e.place = p.place and key = $1)`
+/** A row is locked for long only by a node that stands still, or a commit that waits for a standby. Other slots use the same connection. */
+const IMPATIENT = `set_config('lock_timeout', '500ms', true)`
+
+export class PostgresSlots implements DatabaseSlots {
+  readonly #database: Database
+
+  constructor(database: Database) {
+    this.#database = database
+  }
+
+  get name(): string {
+    return this.#database.name
+  }
+
+  async held(count: number): Promise<HeldSlot[]> {
+    const rows = await this.#database.control(
+      `select ${HELD} from carillon.places where place <= $1 and token is not null order by place`,
+      [count],
+    )
+    return rows.map(heldIn)
+  }
+
+  async all(): Promise<KnownSlot[]> {
+    const rows = await this.#database.control(`select ${KNOWN} from carillon.places p order by place`, [
+      META_KEY,
+    ])
+    return rows.map(knownIn)
+  }
+
+  async take(slot: number, { token, holder, dead, asMesh }: Taker): Promise<string | undefined> {
+    // Apart: an upsert names one unique index, and of two nodes that make the row at once one would fail at the other index.
+    if (holder.isStandIn !== true)
+      await this.#database.write(
+        'insert into carillon.places (place, epoch) values ($1, 0) on conflict do nothing',
+        [slot],
+      )
+    const [row] = await this.#database.write(
+      `update carillon.places
+       set epoch = epoch + 1, token = $2, holder = $3, held_until = ${UNTIL}, addresses = ${asMesh ? `'[]'` : 'null'}
+       ${holder.isStandIn === true ? `from ${IMPATIENT}` : ''}
+       where place = $1 and (token is null or epoch = $4 or ${IS_OVER}) returning epoch`,
+      [slot, token, JSON.stringify(holder), dead],
+    )
+    return row && String(row[0])
+  }
+
+  async renew(slot: number, token: string, withSlots: boolean): Promise<Renewal | undefined> {
+    // It is not synced: after a crash of the server each holder has a lease to come back anyway.
+    const rows = await this.#database.control(
+      `with renewed as (update carillon.places set held_until = ${UNTIL}
+         from ${IMPATIENT} locks, set_config('synchronous_commit', 'off', true) syncs
+         where place = $2 and token = $3 returning 1)
+       select ${KNOWN}, (select value from carillon.entries where place = $2 and key = ''::bytea)
+       from carillon.places p where exists (select from renewed) ${withSlots ? '' : 'and place = $2'} order by place`,
+      [META_KEY, slot, token],
+    )
+    if (rows.length === 0) return undefined
+    return { mark: String(rows[0]?.at(-1) ?? ''), slots: withSlots ? rows.map(knownIn) : undefined }
+  }
+
+  async raiseEpoch(slot: number, token: string): Promise<string | undefined> {
+    const [row] = await this.#database.write(
+      `update carillon.places set epoch = epoch + 1, held_until = ${UNTIL} where place = $1 and token = $2 returning epoch`,
+      [slot, token],
+    )
+    return row && String(row[0])
+  }
+
+  async release(slot: number, token: string): Promise<void> {
+    await this.#database.write(
+      `update carillon.places set token = null, held_until = null, addresses = null
+       where place = $1 and token = $2`,
+      [slot, token],
+    )
+  }
+
+  async askFor({ slot, epoch, holder }: HeldSlot): Promise<void> {
+    await this.#database.write('update carillon.places set holder = $3 where place = $1 and epoch = $2', [
+      slot,
+      epoch,
+      JSON.stringify({ ...holder, isAskedFor: true }),
+    ])
+  }
+
+  async announce(slot: number, token: string, addresses: readonly string[]): Promise<void> {
+    await this.#database.write(
+      'update carillon.places set addresses = $3::jsonb where place = $1 and token = $2',
+      [slot, token, JSON.stringify(addresses)],
+    )
+  }
+
+  async isFounded(slots: 'all' | 'held'): Promise<boolean> {
+    // A look at one key of each slot, however many entries there are.
+    const [row] = await this.#database.query(
+      `select 1 from carillon.places p, lateral (
+         select 1 from carillon.entries where place = p.place and key = $1 limit 1) found
+       ${slots === 'held' ? `where token is not null and not (${IS_OVER})` : ''} limit 1`,
+      [MESH_KEY],
+    )
+    return row !== undefined
+  }
+
+  async awaitMesh(): Promise<void> {
+    await this.#database.query(
+      `insert into carillon.mesh (awaited_until) values (${UNTIL})
+       on conflict (is_one) do update set awaited_until = excluded.awaited_until`,
+      [],
+    )
+  }
+
+  async isMeshAwaited(): Promise<boolean> {
+    const [row] = await this.#database.query(
+      'select 1 from carillon.mesh where awaited_until > clock_timestamp()',
+      [],
+    )
+    return row !== undefined
+  }
+
+  async access(): Promise<string | undefined> {
+    const kept = await this.#access()
+    if (kept === undefined) return undefined
+    const here = keptAtHome(kept, await homeOf(this.#database))
+    if (here === undefined) return kept
+    // Until then the nodes of the original seem to hold their slots.
+    if (isOfCopy(here)) await sleep(LEASE_MS)
+    await this.#database.query('update carillon.mesh set access = $1::jsonb where access::text = $2', [
+      here,
+      kept,
+    ])
+    return this.#access()
+  }
+
+  async isCopy(): Promise<boolean> {
+    const kept = await this.access()
+    if (kept !== undefined) return isOfCopy(kept)
+    // Its nodes were given a secret: only the home is kept.
+    await this.keepAccess(JSON.stringify({ home: await homeOf(this.#database) }))
+    return false
+  }
+
+  async #access(): Promise<string | undefined> {
+    const [row] = await this.#database.query(
+      'select access::text from carillon.mesh where access is not null',
+      [],
+    )
+    return row && String(row[0])
+  }
+
+  async keepAccess(access: string): Promise<void> {
+    await this.#database.query(
+      `insert into carillon.mesh (access) values ($1::jsonb)
+       on conflict (is_one) do update set access = excluded.access
+       where mesh.access is null or mesh.access -> 'secrets' is null`,
+      [access],
+    )
+  }
+
+  async messages(token: string): Promise<MessageBox> {
+    return new PostgresMessages(this.#database, token)
+  }
+}
+
+function knownIn(row: Row): KnownSlot {
+  const [slot, epoch, token, holder] = row
+  const meta = row[8] as Buffer | null
+  return {
+    slot: Number(slot),
+    epoch: String(epoch),
+    ...(meta === null ? { store: undefined } : storeIn(plainBytes(meta))),
+    held: token === null ? undefined : heldIn(row),
+    isAwaited: token === null && (holder as Holder | null)?.isAskedFor === true,
+  }
+}
+
+function heldIn([slot, epoch, token, holder, until, silentMs, addresses, isOver]: Row): HeldSlot {
+  return {
+    slot: Number(slot),
+    epoch: String(epoch),
+    token: String(token),
+    holder: holder as Holder,
+    until: String(until),
+    silentMs: Number(silentMs),
+    isOver: isOver === true,
+    addresses: (addresses as readonly string[] | null) ?? undefined,
+  }
+}
+
+// --- Where a database is, so that a copy of it is known for one. A dump that is tried out elsewhere has the addresses
+// of the nodes that use the original, and their secret: nodes of the copy must not join those. So they dial only whom
+// the copy knows (network/addresses.ts).
+//
+// A database that has moved by a dump counts as a copy too: its nodes find each other there as before. A copy of the
+// server's files has the home of the original (docs/databases/postgresql.md).
+
+const OIDS = `(select oid::text from pg_database where datname = current_database())
+  || '/' || 'carillon.places'::regclass::oid`
+
+/** Changes with each database and restored table, and not with a new version of the server. */
+async function homeOf(database: Database): Promise<string> {
+  const [[oids] = []] = await database.query(`select ${OIDS}`, [])
+  return String(oids)
+}

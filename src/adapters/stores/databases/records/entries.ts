@@ -1,0 +1,268 @@
+/**
+ * The entries of a slot in a database without scripts. Writes go through the slot's head (head.ts).
+ *
+ * The rule: no read shows a part of a batch. Only the holder reads its slot, so its reads and its batches take turns here. Each read then asks for the
+ * head, and counts only if that is still this holder's: the next one may be in the middle of a batch.
+ *
+ * A value is stored after the byte 0. One that is too large for the database is the byte 1, u32 its length and u32 the number of its pieces, which
+ * lie in an area of their own, each at u32 its number (big endian) and the key.
+ */
+
+import { CarillonError, isCarillonError } from '../../../../errors.ts'
+import { fromLatin1, plainBytes, toLatin1 } from '../../../../lib/bytes.ts'
+import type { CursorOptions, KeyRange, StoreOp } from '../../../../ports/store.ts'
+import { type Entry, type Holding, type Outcome, PAGE_BYTES, type SlotEntries } from '../database-store.ts'
+import { GatheredReads } from '../gathered-reads.ts'
+import type { Statement, Step } from '../recent-writes.ts'
+import type { Part, RecordDriver } from './driver.ts'
+import { Head } from './head.ts'
+import { bytesOf, keysIn, piecesOf, valuesOf } from './parts.ts'
+
+/** Reads of one turn ask once for the head, up to so many values or pages. More: other reads and batches wait longer for them. */
+const GATHERED_VALUES_MAX = 2000
+const GATHERED_PAGES_MAX = 64
+/** Of no holder: whoever gets it takes the head again. */
+const NO_MARK = '?'
+const WHOLE = 0
+const IN_PIECES = 1
+
+type Change = Statement & ({ readonly parts: readonly Part[] } | { readonly range: KeyRange })
+
+interface PageQuestion {
+  readonly range: Required<CursorOptions>
+  readonly max: number
+}
+
+export class RecordEntries implements SlotEntries<Change> {
+  base = ''
+  readonly #driver: RecordDriver
+  readonly #holding: Holding
+  readonly #slot: number
+  readonly #head: Head
+  /** The number of pieces by key, of the values that have some. */
+  readonly #large = new Map<string, number>()
+  /** False: a batch may be there in part, or may yet come. */
+  #isWhole = false
+  #batch: Promise<unknown> | undefined
+  readonly #reads = new Set<Promise<unknown>>()
+  readonly #values = new GatheredReads<readonly Uint8Array[], Array<Uint8Array | undefined>>({
+    read: lists => this.#read(() => this.#valuesOf(lists)),
+    sizeOf: keys => keys.length,
+    sizeMax: GATHERED_VALUES_MAX,
+  })
+  readonly #pages = new GatheredReads<PageQuestion, Entry[]>({
+    read: pages => this.#read(() => Promise.all(pages.map(page => this.#pageOf(page)))),
+    sizeOf: () => 1,
+    sizeMax: GATHERED_PAGES_MAX,
+  })
+
+  private constructor(driver: RecordDriver, holding: Holding) {
+    this.#driver = driver
+    this.#holding = holding
+    this.#slot = holding.lease.slot
+    this.#head = new Head(driver, holding.lease)
+  }
+
+  static async open(driver: RecordDriver, holding: Holding): Promise<RecordEntries> {
+    const entries = new RecordEntries(driver, holding)
+    entries.base = await entries.fence()
+    return entries
+  }
+
+  /** Each write is synced. */
+  writing(ops: readonly StoreOp[]): Change {
+    const last = ops.length === 1 ? ops : new Map(ops.map(op => [toLatin1(op.key), op])).values()
+    const parts: Part[] = []
+    for (const op of last) {
+      const key = new Uint8Array(op.key)
+      if (op.type === 'del') parts.push({ type: 'del', area: 'data', key })
+      else parts.push(...putsOf(key, op.value, this.#driver.limits.valueBytes))
+    }
+    return { parts, sync: true, bytes: parts.reduce((sum, part) => sum + bytesOf(part), 0) }
+  }
+
+  clearing({ gte, lt }: KeyRange): Change {
+    return {
+      range: { gte: new Uint8Array(gte), lt: new Uint8Array(lt) },
+      sync: true,
+      bytes: gte.length + lt.length,
+    }
+  }
+
+  async carryOut({ statement, before, mark }: Step<Change>): Promise<Outcome | undefined> {
+    if (!this.#isWhole || this.#head.mark !== before) return undefined
+    const given = 'parts' in statement ? statement.parts : await this.#clearingParts(statement.range)
+    const parts = this.#withOldPieces(given)
+    const write = (): Promise<boolean> => this.#head.write(mark, parts)
+    // Reads go on beside a journal blob.
+    const isDone = await (parts.length <= 1 ? write() : this.#alone(write))
+    if (!isDone) return undefined
+    return 'range' in statement && given[0]?.type === 'del' ? 'more' : 'done'
+  }
+
+  async carryOutAll(steps: readonly Step<Change>[]): Promise<boolean> {
+    for (const step of steps) if ((await this.carryOut(step)) === undefined) return false
+    return true
+  }
+
+  async mark(): Promise<string> {
+    return (await this.#head.markThere()) ?? NO_MARK
+  }
+
+  async fence(): Promise<string> {
+    await this.#alone(async () => {
+      await this.#head.take()
+      const keys = await keysIn(this.#driver, this.#slot, 'pieces')
+      this.#large.clear()
+      for (const key of keys) this.#count(key)
+      return true
+    })
+    return this.#head.mark
+  }
+
+  values(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
+    return this.#values.ask(keys)
+  }
+
+  page(range: Required<CursorOptions>, max: number): Promise<Entry[]> {
+    return this.#pages.ask({ range, max })
+  }
+
+  /** While no read is under way. Unless it resolves to true, none is let through until the head is taken again. */
+  #alone(work: () => Promise<boolean>): Promise<boolean> {
+    const done = Promise.allSettled(this.#reads)
+      .then(async () => {
+        this.#isWhole = false
+        this.#isWhole = await work()
+        return this.#isWhole
+      })
+      .finally(() => {
+        this.#batch = undefined
+      })
+    this.#batch = done.catch(() => undefined)
+    return done
+  }
+
+  async #clearingParts(range: KeyRange): Promise<Part[]> {
+    const area = 'data'
+    if (isEmpty(range)) return []
+    if (this.#driver.clearsRanges) return [{ type: 'clear', area, ...range }]
+    const keys = { ...range, reverse: false, values: false }
+    const page = await this.#driver.page(this.#slot, area, keys, this.#driver.limits.parts)
+    return page.map(([key]) => ({ type: 'del', area, key }))
+  }
+
+  /** With the deletion of the pieces that no value has afterwards. */
+  #withOldPieces(parts: readonly Part[]): readonly Part[] {
+    const before = new Map<string, number>()
+    for (const part of this.#large.size === 0 ? [] : parts) {
+      if (part.area !== 'data') continue
+      const names = part.type === 'clear' ? namesIn(part, this.#large.keys()) : [toLatin1(part.key)]
+      for (const name of names) {
+        before.set(name, this.#large.get(name) ?? 0)
+        this.#large.delete(name)
+      }
+    }
+    // If the write fails they are counted anew, as the head is taken again.
+    for (const part of parts) if (part.type === 'put' && part.area === 'pieces') this.#count(part.key)
+    const old: Part[] = []
+    for (const [name, count] of before)
+      for (let at = this.#large.get(name) ?? 0; at < count; at++)
+        old.push({ type: 'del', area: 'pieces', key: pieceKey(fromLatin1(name), at) })
+    return old.length === 0 ? parts : [...parts, ...old]
+  }
+
+  #count(piece: Uint8Array): void {
+    const name = toLatin1(piece.subarray(4))
+    this.#large.set(name, (this.#large.get(name) ?? 0) + 1)
+  }
+
+  #read<T>(read: () => Promise<T[]>): Promise<T[]> {
+    return this.#holding.read(async () => {
+      while (this.#batch !== undefined) await this.#batch
+      if (!this.#isWhole) return { mark: NO_MARK, found: [] }
+      const reading = read()
+      this.#reads.add(reading)
+      try {
+        const found = await reading.finally(() => this.#reads.delete(reading))
+        return { mark: await this.mark(), found }
+      } catch (error) {
+        if (!isCarillonError(error, 'STORE_CORRUPT') || (await this.mark()) !== NO_MARK) throw error
+        return { mark: NO_MARK, found: [] }
+      }
+    })
+  }
+
+  async #valuesOf(
+    lists: ReadonlyArray<readonly Uint8Array[]>,
+  ): Promise<Array<Array<Uint8Array | undefined>>> {
+    const keys = lists.flat()
+    const values = await valuesOf(this.#driver, this.#slot, 'data', keys)
+    for (const [at, stored] of values.entries())
+      if (stored !== undefined)
+        values[at] = wholeValue(stored) ?? (await this.#joined(keys[at] as Uint8Array, stored))
+    return lists.map(({ length }) => values.splice(0, length))
+  }
+
+  async #pageOf({ range, max }: PageQuestion): Promise<Entry[]> {
+    if (isEmpty(range)) return []
+    const page = await this.#driver.page(this.#slot, 'data', range, max)
+    if (!range.values) return page.map(([key]) => [plainBytes(key), new Uint8Array(0)])
+    const entries: Entry[] = []
+    for (const [key, stored] of page) {
+      const value = wholeValue(stored) ?? (await this.#joined(key, stored))
+      entries.push([plainBytes(key), value])
+      if (stored[0] === IN_PIECES && value.length >= PAGE_BYTES) break
+    }
+    return entries
+  }
+
+  async #joined(key: Uint8Array, stored: Uint8Array): Promise<Uint8Array> {
+    if (stored[0] === IN_PIECES && stored.length === 9) {
+      const head = Buffer.from(stored)
+      const keys = Array.from({ length: head.readUInt32LE(5) }, (_, at) => pieceKey(key, at))
+      const pieces = await valuesOf(this.#driver, this.#slot, 'pieces', keys)
+      const value = Buffer.concat(pieces.filter(piece => piece !== undefined))
+      if (value.length === head.readUInt32LE(1)) return plainBytes(value)
+    }
+    throw new CarillonError(
+      'STORE_CORRUPT',
+      `Storage error at ${this.#driver.name}: a stored value is incomplete. Restore the database from a backup.`,
+    )
+  }
+}
+
+/** Undefined: it is in pieces. */
+export function wholeValue(stored: Uint8Array): Uint8Array | undefined {
+  return stored[0] === WHOLE ? plainBytes(stored).subarray(1) : undefined
+}
+
+function putsOf(key: Uint8Array, value: Uint8Array, valueBytes: number): Part[] {
+  const stored = new Uint8Array(1 + value.length)
+  stored.set(value, 1)
+  if (stored.length <= valueBytes) return [{ type: 'put', area: 'data', key, value: stored }]
+  const pieces = piecesOf(stored.subarray(1), valueBytes)
+  const head = Buffer.alloc(9, IN_PIECES)
+  head.writeUInt32LE(value.length, 1)
+  head.writeUInt32LE(pieces.length, 5)
+  return [
+    { type: 'put', area: 'data', key, value: head },
+    ...pieces.map((value, at): Part => ({ type: 'put', area: 'pieces', key: pieceKey(key, at), value })),
+  ]
+}
+
+function pieceKey(key: Uint8Array, index: number): Uint8Array {
+  const piece = Buffer.alloc(4 + key.length)
+  piece.writeUInt32BE(index)
+  piece.set(key, 4)
+  return piece
+}
+
+function isEmpty({ gte, lt }: KeyRange): boolean {
+  return Buffer.compare(gte, lt) >= 0
+}
+
+function namesIn(range: KeyRange, names: Iterable<string>): string[] {
+  const [gte, lt] = [toLatin1(range.gte), toLatin1(range.lt)]
+  return [...names].filter(name => name >= gte && name < lt)
+}

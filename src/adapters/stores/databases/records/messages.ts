@@ -1,0 +1,153 @@
+/**
+ * Messages between nodes in a database without scripts: entries in the slot of their receiver, who deletes what it has read.
+ *
+ * The messages of one call to one box are one parcel, each after its length, and a parcel is sent in pieces, one after the other.
+ *
+ *   key     the box, that of the sender, the number of the parcel and that of the piece in 12 digits each, with a space between them
+ *   value   u8 1 if it is the last piece, else 0; the piece
+ */
+
+import { ByteReader, ByteWriter, fromLatin1, readable, toLatin1 } from '../../../../lib/bytes.ts'
+import type { Message, MessageBox, OutgoingMessage } from '../../../network/database/messages.ts'
+import { MessageWait } from '../message-wait.ts'
+import type { Part, RecordDriver } from './driver.ts'
+import { callsOf, keysIn, piecesOf } from './parts.ts'
+import type { Boxes } from './slots.ts'
+
+const AREA = 'messages'
+/** Pieces that are read at once. */
+const READ_MAX = 200
+/** Where the driver tells of messages, only to be sure. */
+const WATCHING_MS = 1000
+
+export class RecordMessages implements MessageBox {
+  readonly #driver: RecordDriver
+  readonly #box: string
+  readonly #slot: number
+  readonly #look: () => Promise<Boxes>
+  #boxes: Boxes
+  #parcels = 0
+  /** By sender: the parcel of which some pieces have come. */
+  readonly #begun = new Map<string, { readonly parcel: string; readonly pieces: Uint8Array[] }>()
+  #read: Uint8Array[] = []
+  readonly #poll = new MessageWait()
+  /** There may be messages that were not read. */
+  #isWoken = true
+  readonly #unwatch: (() => void) | undefined
+  #isClosed = false
+
+  private constructor(driver: RecordDriver, box: string, look: () => Promise<Boxes>, boxes: Boxes) {
+    this.#driver = driver
+    this.#box = box
+    this.#look = look
+    this.#boxes = boxes
+    // Nobody sends to a holder that has lost its slot.
+    this.#slot = boxes.get(box) ?? 0
+    this.#unwatch = driver.watchMessages?.(this.#slot, () => {
+      this.#isWoken = true
+      this.#poll.wake()
+    })
+  }
+
+  static async open(driver: RecordDriver, box: string, look: () => Promise<Boxes>): Promise<RecordMessages> {
+    const messages = new RecordMessages(driver, box, look, await look())
+    // Leftovers take only space.
+    messages.clear().catch(() => undefined)
+    return messages
+  }
+
+  async send(messages: readonly OutgoingMessage[]): Promise<void> {
+    if (messages.some(({ to }) => !this.#boxes.has(to))) this.#boxes = await this.#look()
+    const parcel = digits(++this.#parcels)
+    const sent = [...Map.groupBy(messages, ({ to }) => to)].map(async ([to, some]) => {
+      const slot = this.#boxes.get(to)
+      if (slot === undefined) return
+      const out = new ByteWriter()
+      for (const { bytes } of some) out.lenBytes(bytes)
+      const pieces = piecesOf(out.view(), this.#driver.limits.valueBytes - 1)
+      for (const [at, piece] of pieces.entries()) {
+        const key = fromLatin1(`${to} ${this.#box} ${parcel} ${digits(at)}`)
+        const value = Buffer.concat([Uint8Array.of(at === pieces.length - 1 ? 1 : 0), piece])
+        await this.#driver.apply(slot, [{ type: 'put', area: AREA, key, value }])
+      }
+    })
+    // All have ended before the call is repeated.
+    await Promise.allSettled(sent)
+    await Promise.all(sent)
+    // An answer may come soon.
+    this.#poll.shorten()
+    if (this.#unwatch === undefined) this.#poll.wake()
+  }
+
+  async receive(): Promise<readonly Message[]> {
+    const range = {
+      gte: fromLatin1(`${this.#box} `),
+      lt: fromLatin1(`${this.#box}!`),
+      reverse: false,
+      values: true,
+    }
+    while (!this.#isClosed) {
+      await this.#delete(this.#read)
+      this.#read = []
+      if (!this.#isWoken && !this.#isClosed) await this.#poll.wait(this.#unwatch && WATCHING_MS)
+      if (this.#isClosed) break
+      this.#isWoken = false
+      const page = await this.#driver.page(this.#slot, AREA, range, READ_MAX)
+      if (page.length === 0) continue
+      // A page may end early.
+      this.#isWoken = true
+      this.#poll.shorten()
+      this.#read = page.map(([key]) => key)
+      const messages = page.flatMap(([key, value]) => this.#messagesWith(key, value))
+      if (messages.length > 0) return messages
+    }
+    return []
+  }
+
+  /** Each holder does so for its own slot. */
+  async clear(): Promise<void> {
+    const keys = await keysIn(this.#driver, this.#slot, AREA)
+    if (keys.length === 0) return
+    // After the keys: a box that has come since has none among them.
+    const boxes = await this.#look()
+    await this.#delete(keys.filter(key => !boxes.has(toLatin1(key).split(' ')[0] as string)))
+  }
+
+  async close(): Promise<void> {
+    if (this.#isClosed) return
+    this.#isClosed = true
+    this.#unwatch?.()
+    this.#poll.wake()
+    await this.#delete(this.#read).catch(() => undefined)
+  }
+
+  /** None until a parcel is whole. One whose sending has failed is sent again under a later number. */
+  #messagesWith(key: Uint8Array, value: Uint8Array): Message[] {
+    const [, from = '', parcel = '', index] = toLatin1(key).split(' ')
+    let begun = this.#begun.get(from)
+    if (begun === undefined || begun.parcel < parcel) {
+      begun = { parcel, pieces: [] }
+      this.#begun.set(from, begun)
+    }
+    if (begun.parcel !== parcel || begun.pieces.length !== Number(index)) return []
+    begun.pieces.push(value.subarray(1))
+    if (value[0] === 0) return []
+    this.#begun.delete(from)
+    const reader = new ByteReader(Buffer.concat(begun.pieces))
+    const messages: Message[] = []
+    readable(() => {
+      while (reader.remaining > 0)
+        messages.push({ from, bytes: new Uint8Array(reader.lenBytes(reader.remaining)) })
+    })
+    return messages
+  }
+
+  async #delete(keys: readonly Uint8Array[]): Promise<void> {
+    const parts = keys.map((key): Part => ({ type: 'del', area: AREA, key }))
+    for (const call of callsOf(parts, this.#driver.limits)) await this.#driver.apply(this.#slot, call)
+  }
+}
+
+function digits(number: number): string {
+  return String(number).padStart(12, '0')
+}

@@ -1,0 +1,102 @@
+/** The parts of a batch: cut to the limits of a driver, and as the bytes of an intent (head.ts). */
+
+import { ByteReader, ByteWriter, CorruptBytes } from '../../../../lib/bytes.ts'
+import type { KeyRange } from '../../../../ports/store.ts'
+import { keyAfter } from '../database-store.ts'
+import type { Area, Limits, Part, RecordDriver } from './driver.ts'
+
+/** Stored by their places here. */
+const TYPES = ['put', 'del', 'clear'] as const
+const AREAS = ['data', 'pieces'] as const
+/** Of a part in an intent, beside its keys and value. */
+const PART_BYTES = 12
+
+/** All keys of an area but `data`: none of them begins with 255. */
+const WHOLE_AREA: KeyRange = { gte: Uint8Array.of(0), lt: Uint8Array.of(255) }
+
+export function bytesOf(part: Part): number {
+  if (part.type === 'clear') return part.gte.length + part.lt.length
+  return part.key.length + (part.type === 'put' ? part.value.length : 0)
+}
+
+/** In their order, as many as one call takes. */
+export function callsOf(parts: readonly Part[], limits: Limits): Part[][] {
+  const calls: Part[][] = []
+  let call: Part[] = []
+  let bytes = Number.POSITIVE_INFINITY
+  for (const part of parts) {
+    if (call.length === limits.parts || bytes + bytesOf(part) > limits.bytes) {
+      call = []
+      calls.push(call)
+      bytes = 0
+    }
+    call.push(part)
+    bytes += bytesOf(part)
+  }
+  return calls
+}
+
+/** Views of at most `size` bytes. */
+export function piecesOf(bytes: Uint8Array, size: number): Uint8Array[] {
+  return Array.from({ length: Math.ceil(bytes.length / size) }, (_, at) =>
+    bytes.subarray(at * size, (at + 1) * size),
+  )
+}
+
+/** Any number of them. */
+export async function valuesOf(
+  driver: RecordDriver,
+  slot: number,
+  area: Area,
+  keys: readonly Uint8Array[],
+): Promise<Array<Uint8Array | undefined>> {
+  const { parts, bytes, valueBytes } = driver.limits
+  // Values of the other areas are as large as they may be.
+  const count = area === 'data' ? parts : Math.min(parts, Math.floor(bytes / valueBytes))
+  const calls = Array.from({ length: Math.ceil(keys.length / count) }, (_, at) =>
+    keys.slice(at * count, (at + 1) * count),
+  )
+  if (area === 'data') return (await Promise.all(calls.map(some => driver.get(slot, area, some)))).flat()
+  const values: Array<Uint8Array | undefined> = []
+  for (const some of calls) values.push(...(await driver.get(slot, area, some)))
+  return values
+}
+
+/** All keys of an area but `data`. */
+export async function keysIn(driver: RecordDriver, slot: number, area: Area): Promise<Uint8Array[]> {
+  const keys: Uint8Array[] = []
+  for (let { gte } = WHOLE_AREA; ; ) {
+    const range = { ...WHOLE_AREA, gte, reverse: false, values: false }
+    const page = await driver.page(slot, area, range, driver.limits.parts)
+    if (page.length === 0) return keys
+    for (const [key] of page) keys.push(key)
+    gte = keyAfter(keys.at(-1) as Uint8Array)
+  }
+}
+
+/** For each: u8 type, u8 area, then its key and value, or its bounds, each after its length. */
+export function encodeParts(parts: readonly Part[]): Uint8Array {
+  const out = new ByteWriter(parts.reduce((sum, part) => sum + bytesOf(part) + PART_BYTES, PART_BYTES))
+  for (const part of parts) {
+    out.u8(TYPES.indexOf(part.type))
+    out.u8(AREAS.indexOf(part.area as 'data'))
+    out.lenBytes(part.type === 'clear' ? part.gte : part.key)
+    if (part.type !== 'del') out.lenBytes(part.type === 'put' ? part.value : part.lt)
+  }
+  return out.view()
+}
+
+/** Throws CorruptBytes. */
+export function decodeParts(bytes: Uint8Array): Part[] {
+  const reader = new ByteReader(bytes)
+  const next = (): Uint8Array => reader.lenBytes(bytes.length)
+  const parts: Part[] = []
+  while (reader.remaining > 0) {
+    const [type, area] = [TYPES[reader.u8()], AREAS[reader.u8()]]
+    if (type === undefined || area === undefined) throw new CorruptBytes('a part of an unknown kind')
+    if (type === 'put') parts.push({ type, area, key: next(), value: next() })
+    else if (type === 'del') parts.push({ type, area, key: next() })
+    else parts.push({ type, area, gte: next(), lt: next() })
+  }
+  return parts
+}

@@ -1,0 +1,212 @@
+/**
+ * The entries of a slot on Redis (slots.ts). A write is one script, which Redis carries out and logs as a whole.
+ *
+ * An acknowledged write is as durable as the server's own log: with `appendfsync always` like a synced write, with `everysec` without the last
+ * second. So a node that is to sync refuses a server that does not. Without its log, or if it may evict keys, a server is refused in any case.
+ */
+
+import { CarillonError } from '../../../../errors.ts'
+import { plainBytes } from '../../../../lib/bytes.ts'
+import type { CursorOptions, KeyRange, Space, StoreOp } from '../../../../ports/store.ts'
+import {
+  type Connect,
+  type Entry,
+  type Holding,
+  type Outcome,
+  PAGE_BYTES,
+  type SlotEntries,
+  UNBOUNDED,
+} from '../database-store.ts'
+import type { Statement, Step } from '../recent-writes.ts'
+import { CLEAR, PAGE, WRITE } from './scripts.ts'
+import { type Argument, Server } from './server.ts'
+import { holderKey, RedisSlots, valuesKey } from './slots.ts'
+
+/** So many keys are deleted by one script: the server does nothing else meanwhile. */
+const CLEARED_MAX = 1000
+/** With `appendfsync everysec` a write waits for a sync that takes longer than two seconds. */
+const SYNCED_MS = 3000
+
+interface Change extends Statement {
+  readonly script: string
+  /** Not changed by their caller any more. */
+  readonly args: readonly Argument[]
+}
+
+export function redisDatabase(url: string): Connect {
+  return async () => {
+    const server = await Server.connect(url)
+    return {
+      slots: new RedisSlots(server),
+      prepare: ({ isLax }) => checkServer(server, isLax),
+      entries: async holding => new RedisEntries(server, holding, await markOf(server, holding.lease.slot)),
+      space: { full: 'no memory left (maxmemory)', ask: () => spaceOf(server) },
+      close: () => server.close(),
+    }
+  }
+}
+
+class RedisEntries implements SlotEntries<Change> {
+  readonly base: string
+  readonly syncedMs: number | undefined
+  readonly #server: Server
+  readonly #holding: Holding
+  /** Of every script: the set of keys, the values, the holder. */
+  readonly #keys: readonly [string, string, string]
+
+  constructor(server: Server, holding: Holding, base: string) {
+    const { slot } = holding.lease
+    this.#server = server
+    this.#holding = holding
+    this.#keys = [`{carillon:${slot}}:keys`, valuesKey(slot), holderKey(slot)]
+    this.base = base
+    this.syncedMs = holding.options.isLax ? SYNCED_MS : undefined
+  }
+
+  writing(ops: readonly StoreOp[]): Change {
+    const args: Argument[] = []
+    const copy = copier(ops)
+    for (const op of ops) {
+      if (op.type === 'put') args.push('p', copy(op.key), copy(op.value))
+      else args.push('d', copy(op.key))
+    }
+    return this.#changeOf(WRITE, args)
+  }
+
+  clearing({ gte, lt }: KeyRange): Change {
+    return this.#changeOf(CLEAR, [including(gte), excluding(lt), CLEARED_MAX])
+  }
+
+  async carryOut(step: Step<Change>): Promise<Outcome | undefined> {
+    const count = await this.#server.run<number>(...this.#callOf(step))
+    if (count === -1) return undefined
+    this.#server.serves()
+    return count < CLEARED_MAX ? 'done' : 'more'
+  }
+
+  async carryOutAll(steps: readonly Step<Change>[]): Promise<boolean> {
+    return !(await this.#server.runAll<number>(steps.map(step => this.#callOf(step)))).includes(-1)
+  }
+
+  mark(): Promise<string> {
+    return markOf(this.#server, this.#holding.lease.slot)
+  }
+
+  async values(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
+    const values = await this.#read<Buffer | null>(() =>
+      this.#server.command('HMGET', [this.#keys[1], '', ...keys]),
+    )
+    return values.map(value => (value === null ? undefined : plainBytes(value)))
+  }
+
+  async page({ gte, lt, reverse, values }: Required<CursorOptions>, max: number): Promise<Entry[]> {
+    const args = [including(gte), excluding(lt), max, PAGE_BYTES, reverse ? 'reverse' : '']
+    const page = await this.#read<Buffer>(() => this.#server.run(PAGE, this.#keys.slice(0, 2), args))
+    const entries: Entry[] = []
+    for (let i = 0; i < page.length; i += 2)
+      entries.push([
+        plainBytes(page[i] as Buffer),
+        values ? plainBytes(page[i + 1] as Buffer) : new Uint8Array(0),
+      ])
+    return entries
+  }
+
+  /** Of an answer that begins with the mark of the last write. */
+  #read<T extends Buffer | null>(read: () => Promise<T[]>): Promise<T[]> {
+    return this.#holding.read(async () => {
+      const [mark, ...found] = await read()
+      return { mark: String(mark ?? ''), found }
+    })
+  }
+
+  #callOf({ statement, before, mark }: Step<Change>): [string, readonly string[], Argument[]] {
+    return [statement.script, this.#keys, [this.#holding.lease.epoch, before, mark, ...statement.args]]
+  }
+
+  #changeOf(script: string, args: readonly Argument[]): Change {
+    const bytes = args.reduce<number>((sum, arg) => sum + (typeof arg === 'object' ? arg.length : 0), 0)
+    return { script, args, bytes, sync: !this.#holding.options.isLax }
+  }
+}
+
+async function markOf(server: Server, slot: number): Promise<string> {
+  return String((await server.command<Buffer | null>('HGET', [valuesKey(slot), ''])) ?? '')
+}
+
+/** Copies all of them into one piece of memory. */
+function copier(ops: readonly StoreOp[]): (bytes: Uint8Array) => Buffer {
+  let size = 0
+  for (const op of ops) size += op.key.length + (op.type === 'put' ? op.value.length : 0)
+  const all = Buffer.allocUnsafeSlow(size)
+  let at = 0
+  return bytes => {
+    all.set(bytes, at)
+    at += bytes.length
+    return all.subarray(at - bytes.length, at)
+  }
+}
+
+async function spaceOf(server: Server): Promise<Space> {
+  const memory = await infoOf(server, 'memory')
+  const totalBytes = Number(memory.get('maxmemory') ?? 0)
+  if (totalBytes === 0) return UNBOUNDED
+  return { freeBytes: Math.max(0, totalBytes - Number(memory.get('used_memory'))), totalBytes }
+}
+
+async function checkServer(server: Server, isLax: boolean): Promise<void> {
+  const refuse = (why: string): never => {
+    throw new CarillonError('UNSUPPORTED', `The database ${server.name} could lose tasks: ${why}.`, {
+      field: 'store',
+    })
+  }
+  // This check comes first, because on some services no setting can satisfy it.
+  if ((await infoOf(server, 'persistence')).get('aof_enabled') !== '1')
+    refuse(
+      'it has no append-only file (AOF). Set appendonly to yes. If the service does not offer AOF, as with Amazon ElastiCache, ' +
+        'Carillon cannot store tasks there: use a Redis with AOF, another database such as PostgreSQL, or a data directory',
+    )
+  const memory = await infoOf(server, 'memory')
+  const policy = memory.get('maxmemory_policy') ?? 'noeviction'
+  if (policy !== 'noeviction' && memory.get('maxmemory') !== '0')
+    refuse(`it evicts keys when its memory is full. Set maxmemory-policy to noeviction (it is ${policy})`)
+
+  const sync = await settingOf(server, 'appendfsync')
+  if (sync === 'no')
+    refuse(`it never syncs its append-only file to disk. Set appendfsync to ${isLax ? 'everysec' : 'always'}`)
+  if (sync === 'everysec' && !isLax)
+    refuse(
+      `it syncs its append-only file only once a second. Set appendfsync to always (it is ${sync}), or accept the risk with durability: 'interval'`,
+    )
+  if ((await settingOf(server, 'no-appendfsync-on-rewrite')) === 'yes')
+    refuse('it does not sync while rewriting its append-only file. Set no-appendfsync-on-rewrite to no')
+}
+
+/** Undefined: hosted servers don't tell. What they promise is theirs to say. */
+async function settingOf(server: Server, name: string): Promise<string | undefined> {
+  const answer = await server.asked<unknown>('CONFIG', ['GET', name])
+  return answer === undefined ? undefined : pairsOf(answer).get(name)
+}
+
+async function infoOf(server: Server, section: string): Promise<ReadonlyMap<string, string>> {
+  const text = String(await server.command<Buffer>('INFO', [section]))
+  return new Map(
+    text.split(/\r?\n/).map(line => [line.slice(0, line.indexOf(':')), line.slice(line.indexOf(':') + 1)]),
+  )
+}
+
+/** A list of names and values in turns, or what stands for a map in a later protocol. */
+function pairsOf(answer: unknown): ReadonlyMap<string, string> {
+  if (answer instanceof Map) return new Map([...answer].map(([name, value]) => [String(name), String(value)]))
+  const list = Array.isArray(answer) ? answer : Object.entries(answer as object).flat()
+  return new Map(
+    list.flatMap((name, i) => (i % 2 === 0 ? [[String(name), String(list[i + 1])] as const] : [])),
+  )
+}
+
+function including(key: Uint8Array): Buffer {
+  return Buffer.concat([Buffer.from('['), key])
+}
+
+function excluding(key: Uint8Array): Buffer {
+  return Buffer.concat([Buffer.from('('), key])
+}

@@ -1,0 +1,138 @@
+/**
+ * Messages between nodes on Redis: a stream for each box. One connection waits for all boxes of a process. The stream of a node that is gone ends
+ * by itself.
+ */
+
+import { plainBytes } from '../../../../lib/bytes.ts'
+import type { Message, MessageBox, OutgoingMessage } from '../../../network/database/messages.ts'
+import type { Server } from './server.ts'
+
+/** Messages that are read at once. */
+const READ_MAX = 200
+/** Less than the time after which a server that says nothing is asked whether it lives (adapters/stores/databases/database-server.ts). */
+const WAIT_MS = 800
+/** How long a stream is kept that nobody writes to. Lower: a node that halts for so long loses its connections. */
+const KEPT_MS = 30_000
+
+/** KEYS: the stream. ARGV: how long it is kept, the sender, the message. */
+const SEND = `redis.call('xadd', KEYS[1], '*', 'from', ARGV[2], 'body', ARGV[3])
+redis.call('pexpire', KEYS[1], ARGV[1])`
+
+type Entry = [id: Buffer, fields: [Buffer, from: Buffer, Buffer, body: Buffer]]
+
+/** By their names: a list of pairs before the third version of the protocol. */
+type Streams = Array<[Buffer, Entry[]]> | Record<string, Entry[]>
+
+export class RedisMessages implements MessageBox {
+  readonly #server: Server
+  readonly #reader: StreamReader
+  readonly #box: string
+  #stream: Stream | undefined
+
+  constructor(server: Server, box: string) {
+    this.#server = server
+    this.#reader = StreamReader.of(server)
+    this.#box = box
+  }
+
+  async send(messages: readonly OutgoingMessage[]): Promise<void> {
+    const sent = messages.map(({ to, bytes }) =>
+      this.#server.run(SEND, [streamOf(to)], [KEPT_MS, this.#box, bytes]),
+    )
+    await Promise.all(sent)
+  }
+
+  async receive(): Promise<readonly Message[]> {
+    this.#stream ??= this.#reader.add(streamOf(this.#box))
+    const stream = this.#stream
+    while (stream.messages.length === 0 && !stream.isClosed)
+      await new Promise<void>((resolve, reject) => {
+        stream.wake = resolve
+        this.#reader.read().then(resolve, reject)
+      })
+    return stream.messages.splice(0)
+  }
+
+  /** They go by themselves. */
+  async clear(): Promise<void> {}
+
+  async close(): Promise<void> {
+    this.#reader.remove(streamOf(this.#box))
+    await this.#server.command('DEL', [streamOf(this.#box)]).catch(() => undefined)
+  }
+}
+
+interface Stream {
+  /** The id of the entry that was read last. */
+  last: string
+  readonly messages: Message[]
+  isClosed: boolean
+  wake: () => void
+}
+
+/** Reads the streams of all boxes of a process with one command. */
+class StreamReader {
+  static readonly #all = new WeakMap<Server, StreamReader>()
+  readonly #server: Server
+  readonly #streams = new Map<string, Stream>()
+  #reading: { readonly keys: readonly string[]; readonly done: Promise<void> } | undefined
+
+  private constructor(server: Server) {
+    this.#server = server
+  }
+
+  static of(server: Server): StreamReader {
+    const reader = StreamReader.#all.get(server) ?? new StreamReader(server)
+    StreamReader.#all.set(server, reader)
+    return reader
+  }
+
+  add(key: string): Stream {
+    const stream: Stream = { last: '0', messages: [], isClosed: false, wake: () => undefined }
+    this.#streams.set(key, stream)
+    // The command under way does not wait for this one: an empty entry ends it.
+    const [awaited] = this.#reading?.keys ?? []
+    if (awaited !== undefined) this.#server.run(SEND, [awaited], [KEPT_MS, '', '']).catch(() => undefined)
+    return stream
+  }
+
+  remove(key: string): void {
+    const stream = this.#streams.get(key)
+    if (stream === undefined) return
+    this.#streams.delete(key)
+    stream.isClosed = true
+    stream.wake()
+  }
+
+  /** Resolves when messages have come for one of the streams, or after a while. */
+  read(): Promise<void> {
+    if (this.#reading !== undefined) return this.#reading.done
+    const keys = [...this.#streams.keys()]
+    const done = this.#read(keys).finally(() => {
+      this.#reading = undefined
+    })
+    this.#reading = { keys, done }
+    return done
+  }
+
+  async #read(keys: readonly string[]): Promise<void> {
+    const read = await this.#server.waiter.command<Streams | null>('XREAD', [
+      ...['COUNT', READ_MAX, 'BLOCK', WAIT_MS],
+      ...['STREAMS', ...keys, ...[...this.#streams.values()].map(({ last }) => last)],
+    ])
+    for (const [key, entries] of Array.isArray(read) ? read : Object.entries(read ?? {})) {
+      const stream = this.#streams.get(String(key))
+      if (stream === undefined || entries.length === 0) continue
+      const ids = entries.map(([id]) => String(id))
+      stream.last = ids.at(-1) as string
+      this.#server.command('XDEL', [String(key), ...ids]).catch(() => undefined)
+      for (const [, [, from, , body]] of entries)
+        if (body.length > 0) stream.messages.push({ from: String(from), bytes: plainBytes(body) })
+    }
+  }
+}
+
+/** The braces keep it beside the other keys of the mesh. */
+function streamOf(box: string): string {
+  return `{carillon:mesh}:to:${box}`
+}

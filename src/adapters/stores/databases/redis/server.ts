@@ -1,0 +1,294 @@
+/**
+ * A Redis server by its URL: the only file that imports `redis`, which its user installs.
+ *
+ * A command without an answer may or may not have been carried out. It is given up when the server is silent, or has forgotten the connection
+ * (adapters/stores/databases/database-server.ts). The client connects again by itself; commands wait for that a little.
+ *
+ * A process has one connection for commands, one that waits for messages, and for moments one that asks whether the server lives.
+ */
+
+import type { RedisClientType } from 'redis'
+import { CarillonError, type ErrorCode } from '../../../../errors.ts'
+import { backoffMs, waitUntil } from '../../../../lib/try-again.ts'
+import { REAL_TIME } from '../../../system/real-time.ts'
+import { databaseName, installCommand, SilenceWatch, StartRefusal } from '../database-server.ts'
+
+export type Argument = Uint8Array | string | number
+
+const CONNECT_MS = 5000
+/** How long a command waits for a connection that was lost a moment ago. */
+const READY_MS = 1000
+/** From a connection to its first answers: the client itself would wait for ever. */
+const GREETING_MS = 10_000
+const LOOK_MS = 20
+const RECONNECT = { firstMs: 50, mostMs: 1000 }
+const BLOB_STRING = 36
+
+export class Server {
+  /** As errors name it: without what is secret. */
+  readonly name: string
+  /** Of a `waiter`: the one that it belongs to. */
+  readonly #main: Server | undefined
+  #waiter: Server | undefined
+  #asking: Promise<void> | undefined
+  #client: RedisClientType
+  readonly #silence: SilenceWatch<RedisClientType>
+  #greeting: NodeJS.Timeout | undefined
+  /** Why there is no connection: commands only learn that there is none. */
+  #trouble: unknown
+  #isServing = false
+  #isClosed = false
+
+  private constructor(name: string, client: RedisClientType, main?: Server) {
+    this.name = name
+    this.#main = main
+    this.#client = client
+    this.#listen(client)
+    this.#silence = new SilenceWatch({
+      name: this.name,
+      ask: async timeoutMs => {
+        await (this.#main ?? this).#askOnce(timeoutMs)
+        // It carries out one command after the other: those of before are done.
+        return new Set()
+      },
+      gaveUp: () => this.#renew(),
+    })
+  }
+
+  /** Rejects with UNSUPPORTED where `redis` is not installed, with INVALID if the URL can't be read, with STORE_UNREACHABLE. */
+  static async connect(url: string): Promise<Server> {
+    const name = databaseName(url)
+    const { createClient } = await redisDriver('the store')
+    let client: RedisClientType
+    try {
+      client = createClient({
+        url,
+        name: 'carillon',
+        disableOfflineQueue: true,
+        socket: { connectTimeout: CONNECT_MS, reconnectStrategy: tries => backoffMs(RECONNECT, tries) },
+      }) as unknown as RedisClientType
+    } catch (cause) {
+      const why = cause instanceof Error ? cause.message : String(cause)
+      throw new CarillonError('INVALID', `store: cannot use ${name}: ${why}`, { field: 'store' })
+    }
+    const server = new Server(name, client)
+    const { promise, reject } = Promise.withResolvers<never>()
+    client.once('error', reject)
+    try {
+      await Promise.race([client.connect(), promise])
+    } catch (error) {
+      client.destroy()
+      throw server.#translate(error)
+    }
+    return server
+  }
+
+  /** It has carried out a write of this node, so its URL is right: whatever it refuses from now on is waited for. */
+  serves(): void {
+    this.#isServing = true
+  }
+
+  /** The connection for commands that wait. */
+  get waiter(): Server {
+    if (this.#isClosed) return this
+    if (this.#waiter !== undefined) return this.#waiter
+    const client = this.#client.duplicate()
+    this.#waiter = new Server(this.name, client, this)
+    client.connect().catch(() => undefined)
+    return this.#waiter
+  }
+
+  /** Strings come as Buffers. */
+  command<T>(name: string, args: readonly Argument[]): Promise<T> {
+    return this.#carryOut([args], client =>
+      client.sendCommand<T>([name, ...args.map(argumentOf)], { typeMapping: { [BLOB_STRING]: Buffer } }),
+    )
+  }
+
+  /** The same; undefined if the server refuses it, as hosted ones do with what is not for their users. */
+  async asked<T>(name: string, args: readonly Argument[]): Promise<T | undefined> {
+    try {
+      return await this.command<T>(name, args)
+    } catch (error) {
+      if (isRefusal((error as Error).cause)) return undefined
+      throw error
+    }
+  }
+
+  /** Carries a script out (scripts.ts). */
+  run<T>(script: string, keys: readonly string[], args: readonly Argument[]): Promise<T> {
+    return this.command<T>('EVAL', [script, keys.length, ...keys, ...args])
+  }
+
+  /** Carries scripts out one after the other, in one transaction. What follows one that fails is carried out all the same. */
+  runAll<T>(
+    calls: ReadonlyArray<readonly [script: string, keys: readonly string[], args: readonly Argument[]]>,
+  ): Promise<T[]> {
+    return this.#carryOut(
+      calls.map(([, , args]) => args),
+      client => {
+        const all = client.multi()
+        for (const [script, keys, args] of calls)
+          all.addCommand(['EVAL', script, String(keys.length), ...keys, ...args.map(argumentOf)])
+        return all.exec().catch((error: { readonly replies?: readonly unknown[] }) => {
+          throw error.replies?.find(reply => reply instanceof Error) ?? error
+        }) as Promise<T[]>
+      },
+    )
+  }
+
+  /** Safe to call twice. */
+  close(): void {
+    if (this.#isClosed) return
+    this.#isClosed = true
+    this.#silence.stop()
+    clearTimeout(this.#greeting)
+    this.#client.destroy()
+    this.#waiter?.close()
+  }
+
+  async #carryOut<T>(
+    sent: ReadonlyArray<readonly Argument[]>,
+    work: (client: RedisClientType) => Promise<T>,
+  ): Promise<T> {
+    if (this.#isClosed) throw new CarillonError('CLOSED', `The connection to ${this.name} is closed.`)
+    let bytes = 0
+    for (const args of sent) for (const value of args) if (typeof value === 'object') bytes += value.length
+    if (!this.#client.isReady) await this.#ready()
+    const client = this.#client
+    try {
+      return await this.#silence.answered(work(client), { connection: () => client, bytes })
+    } catch (error) {
+      if (isDemoted(error) && client === this.#client) this.#renew()
+      throw this.#translate(error)
+    }
+  }
+
+  /** Resolves once there is a connection, and in any case after a while. */
+  async #ready(): Promise<void> {
+    const isReady = (): boolean => this.#client.isReady || this.#isClosed
+    await waitUntil(REAL_TIME, isReady, { pauseMs: LOOK_MS, forMs: READY_MS })
+  }
+
+  #listen(client: RedisClientType): void {
+    client.on('error', error => {
+      if (client === this.#client) this.#trouble = error
+    })
+    client.on('ready', () => {
+      this.#trouble = undefined
+    })
+    client.on('connect', () => {
+      clearTimeout(this.#greeting)
+      this.#greeting = setTimeout(() => {
+        if (this.#client === client && !client.isReady) this.#renew()
+      }, GREETING_MS)
+      this.#greeting.unref()
+    })
+  }
+
+  /** Gives the connection up: what is under way on it fails. */
+  #renew(): void {
+    if (this.#isClosed) return
+    const old = this.#client
+    this.#client = old.duplicate()
+    this.#listen(this.#client)
+    old.destroy()
+    this.#client.connect().catch(() => undefined)
+  }
+
+  #askOnce(timeoutMs: number): Promise<void> {
+    this.#asking ??= this.#ask(timeoutMs).finally(() => {
+      this.#asking = undefined
+    })
+    return this.#asking
+  }
+
+  async #ask(timeoutMs: number): Promise<void> {
+    const client = this.#client.duplicate({ disableOfflineQueue: false })
+    const { promise, reject } = Promise.withResolvers<never>()
+    client.on('error', reject)
+    const timer = setTimeout(() => reject(new Error(`no answer within ${timeoutMs} ms`)), timeoutMs)
+    try {
+      await Promise.race([client.connect().then(() => client.ping()), promise])
+    } catch (error) {
+      if (!isRefusal(error)) throw error
+    } finally {
+      clearTimeout(timer)
+      client.destroy()
+    }
+  }
+
+  #translate(failure: unknown): CarillonError {
+    if (failure instanceof CarillonError) return failure
+    const error = isRefusal(failure) ? failure : (this.#trouble ?? failure)
+    if (isRefusal(error)) return serverError(error, this.name, this.#isServing)
+    // Errors of the client itself mean that there is no connection, or no answer in time.
+    const message = error instanceof Error ? error.message : String(error)
+    return new CarillonError('STORE_UNREACHABLE', `Storage error at ${this.name}: ${message}`, {
+      cause: error,
+    })
+  }
+}
+
+function argumentOf(value: Argument): string | Buffer {
+  if (typeof value !== 'object') return String(value)
+  return Buffer.isBuffer(value) ? value : Buffer.from(value.buffer, value.byteOffset, value.length)
+}
+
+/** Anywhere in a refusal: before version 7 that of a script has other words around it. MISCONF: its last save to disk has failed. */
+const FULL = /\bOOM\b|out of memory|no space left|\bMISCONF\b/i
+
+/** Refusals that end a start, as they won't pass: a password, a right, a setting of the server. */
+const SETTINGS: ReadonlyArray<readonly [words: RegExp, code: ErrorCode]> = [
+  [/\b(?:NOAUTH|WRONGPASS)\b/, 'STORE_UNREACHABLE'],
+  [
+    /\b(?:NOPERM|NOPROTO|MOVED|CROSSSLOT|WRONGTYPE|AUTH)\b|invalid password|unknown command|permission|can't run this command|DB index|cluster mode/,
+    'STORE_FAILED',
+  ],
+]
+
+/**
+ * A refusal of Redis, of what speaks like it, or of a proxy in front of it, as an error of ours
+ * (adapters/stores/databases/database-server.ts). `isServing`: the server has carried out a write of this node.
+ */
+export function serverError(refusal: Error, name: string, isServing: boolean): CarillonError {
+  const { message } = refusal
+  const text = `Storage error at ${name}: ${message}`
+  const options = { cause: refusal }
+  if (FULL.test(message)) return new CarillonError('STORE_FULL', text, options)
+  const setting = isServing ? undefined : SETTINGS.find(([words]) => words.test(message))
+  if (setting !== undefined) return new StartRefusal(setting[1], text + adviceFor(message), options)
+  return new CarillonError('STORE_UNREACHABLE', text, options)
+}
+
+/** The keys and commands that the store uses, including those in its scripts. */
+const ACL_RULES =
+  '~{carillon:* +@connection +@transaction +@string +@hash +@sortedset +@stream +eval +del +exists +pexpire +time +info'
+
+function adviceFor(rejection: string): string {
+  if (/\bNOPERM\b|permission|can't run this command/.test(rejection))
+    return `. Grant the missing rights with: ACL SETUSER <user> ${ACL_RULES}`
+  if (/unknown command/.test(rejection))
+    return '. Carillon needs this command. Enable it on the server (see rename-command), or connect without the proxy that blocks it'
+  if (/\b(?:MOVED|CROSSSLOT)\b|cluster mode/.test(rejection))
+    return '. Redis Cluster is not supported. Use a server with cluster mode disabled'
+  return ''
+}
+
+/** The server itself has refused something: its refusals begin with a code in capitals. Not every version of the client gives their class away. */
+function isRefusal(error: unknown): error is Error {
+  return error instanceof Error && /^[A-Z]+ /.test(error.message)
+}
+
+/** The server became a replica: where its name leads now another one may answer. */
+function isDemoted(error: unknown): boolean {
+  return /\bREADONLY\b/.test(String(error))
+}
+
+/** Rejects with UNSUPPORTED where it is not installed. `what`: 'the store'. */
+export function redisDriver(what: string): Promise<typeof import('redis')> {
+  return import('redis').catch((cause: unknown) => {
+    const message = `Using Redis as ${what} needs the package redis. Install it with: ${installCommand('redis')}`
+    throw new CarillonError('UNSUPPORTED', message, { cause })
+  })
+}

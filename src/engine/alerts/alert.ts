@@ -1,0 +1,105 @@
+/**
+ * Alerts: what somebody wants to be told of, and where. They are shared settings of the whole mesh (model/wire/settings.ts), and watched by
+ * every node (notifier.ts).
+ */
+
+/**
+ * The kinds of incident that an alert can report.
+ *
+ * - `failed`: a run failed permanently.
+ * - `late`: runs started late, or are waiting for a failed dependency.
+ * - `never-ran`: a run is overdue, stalled, or blocked by a replay mismatch.
+ * - `dead`: the number of dead tasks is growing.
+ * - `clock`: a node's clock differs from the other clocks.
+ * - `copies`: tasks are under-replicated.
+ * - `disk`: a node is low on disk space or cannot write to its database.
+ * - `outage`: all nodes were down while tasks were due.
+ * - `calendar`: a calendar is missing or ends soon.
+ */
+export const ALERT_KINDS = [
+  'failed',
+  'late',
+  'never-ran',
+  'dead',
+  'clock',
+  'copies',
+  'disk',
+  'outage',
+  'calendar',
+] as const
+export type AlertKind = (typeof ALERT_KINDS)[number]
+
+/** The stored settings of an alert: which problems to report, and where to send the message. */
+export interface Alert {
+  /** The kinds of problem that fire the alert, such as `'failed'` or `'late'`. */
+  readonly on: readonly AlertKind[]
+  /**
+   * The alert reports failed, late and overdue runs only for the handlers with these names. `undefined` means
+   * all handlers.
+   */
+  readonly handlers?: readonly string[] | undefined
+  /** The webhook URL. An alert has either `url` or `command`. */
+  readonly url?: string | undefined
+  /** The shell command that delivers the alert. */
+  readonly command?: string | undefined
+  /**
+   * The alert fires when a run starts more than this many milliseconds after its scheduled time (a `late`
+   * incident).
+   */
+  readonly lateMs: number
+  /**
+   * The alert fires when a run has still not started this many milliseconds after it was due (a `never-ran`
+   * incident).
+   */
+  readonly neverRanMs: number
+  /** The alert fires when the number of permanently failed tasks grows by this much (a `dead` incident). */
+  readonly dead: number
+  /** The alert fires when a node's clock is off by this many milliseconds (a `clock` incident). */
+  readonly skewMs: number
+  /** The alert fires when a node has fewer than this many bytes of free storage (a `disk` incident). */
+  readonly freeBytes: number
+  /** The minimum time between two messages about the same incident, in milliseconds. */
+  readonly againMs: number
+}
+
+export const DEFAULT_ALERT: Omit<Alert, 'url' | 'command' | 'handlers'> = {
+  on: ALERT_KINDS.filter(kind => kind !== 'calendar'),
+  lateMs: 60_000,
+  neverRanMs: 300_000,
+  dead: 10,
+  skewMs: 1000,
+  freeBytes: 2 ** 30,
+  againMs: 3_600_000,
+}
+
+/** `calendar` is not among the kinds that released versions store for "all": an alert that has all of those is told of it, too. */
+export function isTold(kind: AlertKind, { on }: Pick<Alert, 'on'>): boolean {
+  return on.includes(kind) || DEFAULT_ALERT.on.every(each => on.includes(each))
+}
+
+/** One incident of a message. */
+export interface ToldOf {
+  readonly kind: AlertKind
+  readonly subject: string
+  readonly text: string
+  /** It has passed. */
+  readonly isOver?: true
+}
+
+/** What is sent: all that came together, the cause first. */
+export interface AlertMessage {
+  /** The name of the alert. */
+  readonly alert: string
+  readonly kind: AlertKind | 'test'
+  /** The handler, or the node, that it is about; '' for the whole mesh. */
+  readonly subject: string
+  /** For people. */
+  readonly text: string
+  readonly at: number
+  /** `kind` and `subject` are those of the first. */
+  readonly incidents?: readonly ToldOf[]
+  /** The page of the mesh, if its address is known. */
+  readonly link?: string
+  /** All of it has passed. */
+  readonly isOver?: true
+}

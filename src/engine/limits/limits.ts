@@ -1,0 +1,603 @@
+/**
+ * Limits of handlers, for the whole mesh. Before a run of a limited handler gets a worker, it takes a permit of each limit that holds for it
+ * (allowance.ts); these come from the keeper of the limit, which may be another node (permit-keeper.ts). The run gives them back once its
+ * worker is free of it. A handler without a limit costs one look into an empty map for each turn.
+ *
+ * The dispatcher asks before it takes a run out of the queue, so runs that wait for a permit stay there, and are counted there.
+ */
+
+import { CarillonError } from '../../errors.ts'
+import { type Bound, type HandlerLimit, rateText } from '../../model/task/limits.ts'
+import type { LimitView } from '../../model/task/views.ts'
+import type { LimitKey, PermitAsk, PermitGrant, PermitsRequest, StartsCopy } from '../../model/wire/limits.ts'
+import type { Clock, Timer } from '../../ports/clock.ts'
+import { Allowance, type Lack } from './allowance.ts'
+import { ANSWERED_MS, keyText, PermitKeeper } from './permit-keeper.ts'
+
+/** The other nodes, as limits need them. */
+export interface LimitsMesh {
+  readonly self: string
+  /** The range of the key of a limit, whose owner keeps it. */
+  rangeOf(text: string): number
+  ownerOf(range: number): string | undefined
+  /** All nodes of the mesh, this one included. */
+  nodes(): ReadonlyArray<{
+    readonly node: string
+    readonly isLive: boolean
+    /** Another one after each start of its process. */
+    readonly start?: string
+  }>
+  /** When a node came back last that had not ended meanwhile, monotonic ms: another keeper may have lent it permits. */
+  readonly reunitedAt: number
+  /** Says something to a node. `done` is called once: whether it was understood, or undefined if no answer came. */
+  say(node: string, request: PermitsRequest, done: (isUnderstood: boolean | undefined) => void): void
+}
+
+interface LimitsParts {
+  readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
+  /** Undefined: the node is alone. */
+  readonly mesh: () => LimitsMesh | undefined
+  /** Runs of the handler may start again; with a tenant, only of this one. */
+  readonly ready: (handler: string, tenant: string | undefined) => void
+  /** Runs of the handler may go on for which no node holds a permit. */
+  readonly isUncounted?: (handler: string) => boolean
+  readonly requestTurnEnd: () => void
+}
+
+/** `all`: no run of the handler may start now. `tenant`: none of this tenant. */
+export type Admission = 'yes' | 'all' | 'tenant'
+
+/** Held by a run for as long as it takes room at a worker. */
+export class Permit {
+  readonly #allowances: readonly Allowance[]
+  /** Those with a rate, until it is known whether the handler begins. */
+  #rated: readonly Allowance[]
+  readonly #now: () => number
+  readonly #changed: (allowance: Allowance) => void
+
+  /** `isRunning`: the handler has begun, under an earlier engine. */
+  constructor(
+    allowances: readonly Allowance[],
+    now: () => number,
+    changed: (allowance: Allowance) => void,
+    isRunning = false,
+  ) {
+    this.#allowances = allowances
+    if (isRunning) for (const allowance of allowances) allowance.takeRunning(now())
+    this.#rated = isRunning ? [] : allowances.filter(allowance => allowance.take(now()))
+    this.#now = now
+    this.#changed = changed
+  }
+
+  /** It has to be told when the handler begins. */
+  get awaitsStart(): boolean {
+    return this.#rated.length > 0
+  }
+
+  /** The handler of the run has begun. */
+  begin(): void {
+    const rated = this.#rated
+    this.#rated = []
+    for (const allowance of rated) {
+      allowance.begin(this.#now())
+      if (allowance.isDue) this.#changed(allowance)
+    }
+  }
+
+  /** The run is over, or does not come. `hasBegun`: its handler may have been entered. */
+  give(hasBegun = true): void {
+    if (hasBegun) this.begin()
+    else for (const allowance of this.#rated) allowance.giveBack(this.#now())
+    this.#rated = []
+    for (const allowance of this.#allowances) {
+      allowance.give(this.#now())
+      this.#changed(allowance)
+    }
+  }
+}
+
+const ALONE = ''
+const LACKS: readonly Lack[] = ['permit', 'start']
+/** Between two looks at all that is held, ms. Less: more messages. It must be well below the lease. */
+const LOOK_MS = 300
+/** The same while nothing is held or wanted. */
+const QUIET_MS = 10_000
+
+export class Limits {
+  readonly #parts: LimitsParts
+  readonly #life: number
+  readonly #stated = new Map<string, HandlerLimit>()
+  readonly #allowances = new Map<string, Allowance>()
+  readonly #due = new Set<Allowance>()
+  readonly #keeper: PermitKeeper
+  /** When the latest question was asked that the node has answered, monotonic ms. */
+  readonly #answeredAt = new Map<string, number>()
+  /** Nodes of versions that know no limits: this one counts by itself what they should. */
+  readonly #older = new Set<string>()
+  /** By range: since when this node owns it. */
+  readonly #ownedSince = new Map<number, number>()
+  /** By node. */
+  readonly #starts = new Map<string, string>()
+  /** By node: the process that was heard last. */
+  readonly #lives = new Map<string, number>()
+  /** Nodes whose process has not been told of the starts that are known here. */
+  readonly #newcomers = new Set<string>()
+  #admitted: Allowance[] = []
+  #saidAt = Number.NEGATIVE_INFINITY
+  #timer: Timer | undefined
+  #timerAt = Number.POSITIVE_INFINITY
+  #lookAt = Number.POSITIVE_INFINITY
+  #skippedMs = 0
+  #isStopped = false
+
+  constructor(parts: LimitsParts) {
+    this.#parts = parts
+    this.#life = this.#now
+    this.#keeper = new PermitKeeper({
+      now: () => this.#now,
+      isAlone: () => (parts.mesh()?.nodes().length ?? 1) < 2,
+      ownedSince: key => this.#ownedSinceOf(key),
+      refusal: () => this.#refusal(),
+      isUncounted: handler => parts.isUncounted?.(handler) === true,
+      isLive: node =>
+        parts
+          .mesh()
+          ?.nodes()
+          .some(each => each.node === node && each.isLive) ?? node === ALONE,
+    })
+  }
+
+  // --- for the dispatcher
+
+  /** The strictest limit that a live worker states; undefined: none does. */
+  state(handler: string, limit: HandlerLimit | undefined): void {
+    const before = this.#stated.get(handler)
+    if (before === limit || JSON.stringify(before) === JSON.stringify(limit)) return
+    if (limit === undefined) this.#stated.delete(handler)
+    else this.#stated.set(handler, limit)
+    for (const allowance of this.#allowances.values()) {
+      const { key } = allowance
+      if (key.handler !== handler) continue
+      allowance.bound = (key.tenant === undefined ? limit?.all : limit?.tenant) ?? {}
+      allowance.isDue = true
+      this.#look(allowance)
+    }
+  }
+
+  has(handler: string): boolean {
+    return this.#stated.size > 0 && this.#stated.has(handler)
+  }
+
+  /** Asks for a run of a limited handler, of which so many wait. After `yes` it has to start, with the permit that take() returns. */
+  admit(handler: string, tenant: string, waiting: number): Admission {
+    const limit = this.#stated.get(handler)
+    if (limit === undefined) return 'yes'
+    const now = this.#now
+    const allowances = this.#allowancesOf(handler, tenant, limit)
+    for (const lack of LACKS)
+      for (const allowance of allowances) {
+        if (!allowance.lacks(lack, now)) continue
+        allowance.want(lack, waiting)
+        if (allowance.isDue) this.#due.add(allowance)
+        this.#setLook(now + LOOK_MS)
+        return allowance.key.tenant === undefined ? 'all' : 'tenant'
+      }
+    this.#admitted = allowances
+    return 'yes'
+  }
+
+  #allowancesOf(handler: string, tenant: string, limit: HandlerLimit): Allowance[] {
+    const allowances: Allowance[] = []
+    // In one order for all: else two nodes could each have what the other one waits for.
+    if (needsPermits(limit.tenant)) allowances.push(this.#allowanceOf({ handler, tenant }, limit.tenant))
+    if (needsPermits(limit.all)) allowances.push(this.#allowanceOf({ handler }, limit.all))
+    return allowances
+  }
+
+  /** The permit of a run that goes on, whether or not one is free. */
+  takeRunning(handler: string, tenant: string): Permit {
+    const limit = this.#stated.get(handler) ?? {}
+    const allowances = this.#allowancesOf(handler, tenant, limit)
+    // The keeper has to hear of it now: nothing else may bring these to a look.
+    for (const allowance of allowances) this.#due.add(allowance)
+    this.#setLook(this.#now + LOOK_MS)
+    return new Permit(
+      allowances,
+      () => this.#now,
+      allowance => this.#look(allowance),
+      true,
+    )
+  }
+
+  /** The permit of the run that was admitted last. */
+  take(): Permit {
+    return new Permit(
+      this.#admitted,
+      () => this.#now,
+      allowance => this.#look(allowance),
+    )
+  }
+
+  /** Why no further task of the handler that is due at once is taken; undefined: it is. `waitingOf` as for views(). */
+  refusalOf(
+    handler: string,
+    tenant: string | undefined,
+    waitingOf: (handler: string, tenant?: string) => number,
+  ): CarillonError | undefined {
+    if (!this.has(handler)) return undefined
+    const { all, tenant: each } = this.#stated.get(handler) ?? {}
+    if (all?.waiting !== undefined && waitingOf(handler) >= all.waiting)
+      return queueFull(`${all.waiting} runs of handler "${handler}" are waiting`)
+    if (each?.waiting !== undefined && waitingOf(handler, tenant ?? '') >= each.waiting)
+      return queueFull(
+        `${each.waiting} runs of handler "${handler}" are waiting for tenant "${tenant ?? ''}"`,
+      )
+    return undefined
+  }
+
+  // --- for the engine
+
+  /** Counts time that the monotonic clock has not shown, so that rate windows expire. */
+  timeSkipped(ms: number): void {
+    this.#skippedMs += ms
+    this.#timerAt = Number.NaN
+    this.#setTimer()
+  }
+
+  /** The end of a turn: says what has changed. */
+  flush(): void {
+    if (this.#isStopped) return
+    if (this.#allowances.size === 0 && this.#keeper.isIdle && this.#newcomers.size === 0) return
+    const now = this.#now
+    if (now >= this.#lookAt) this.#lookAtAll(now)
+    const messages = new Messages(this.#self, this.#life)
+    for (const node of this.#newcomers) messages.to(node).copies = this.#keeper.allCopies()
+    this.#newcomers.clear()
+    for (const allowance of this.#due) {
+      const keeper = this.#keeperOf(allowance.key)
+      if (keeper === undefined) {
+        allowance.why = 'no node is currently available to enforce the limit'
+        continue
+      }
+      const ask = allowance.ask(keeper, now)
+      if (keeper === this.#self) this.#keeper.hear(keeper, ask)
+      else messages.ask(keeper, ask)
+    }
+    this.#due.clear()
+    for (const { node, grant } of this.#keeper.flush())
+      if (node === this.#self) this.#granted(node, grant)
+      else messages.grant(node, grant)
+    const hasNews = this.#keeper.hasNews && this.#others.length > 0
+    if ((this.#keeper.isActive || hasNews) && now >= this.#saidAt + LOOK_MS) {
+      // Most of them have to answer while this node grants.
+      this.#saidAt = now
+      const copies = hasNews ? this.#keeper.takeCopies() : []
+      for (const { node } of this.#others) {
+        const message = messages.to(node)
+        if (copies.length > 0) message.copies = [...(message.copies ?? []), ...copies]
+      }
+      messages.keeps = this.#kept()
+    }
+    for (const request of messages.all) this.#say(request.node, request.message)
+    if (this.#due.size > 0) this.#parts.requestTurnEnd()
+    if (this.#keeper.isActive || hasNews) this.#setLook(now + LOOK_MS)
+    this.#setTimer()
+  }
+
+  /** Another node has said something. */
+  hear({ from, asks, grants, keeps = [], copies = [], life }: PermitsRequest): void {
+    this.#older.delete(from)
+    if (copies.length > 0) this.#keeper.learn(copies)
+    if (life !== undefined && this.#lives.get(from) !== life) {
+      this.#lives.set(from, life)
+      if (this.#keeper.allCopies().length > 0) this.#newcomers.add(from)
+    }
+    // After a cut two may own a range for a moment.
+    for (const range of keeps) if (this.#ownedSince.has(range)) this.#ownedSince.set(range, this.#now)
+    for (const ask of asks) this.#keeper.hear(from, ask)
+    for (const grant of grants) this.#granted(from, grant)
+    this.#parts.requestTurnEnd()
+  }
+
+  ownershipChanged(acquired: readonly number[], released: ReadonlySet<number>): void {
+    const now = this.#now
+    for (const range of released) this.#ownedSince.delete(range)
+    for (const range of acquired) this.#ownedSince.set(range, now)
+    const { rangeOf } = this.#parts.mesh() ?? {}
+    const moved = new Set([...released, ...acquired])
+    if (rangeOf !== undefined && !this.#keeper.isIdle)
+      this.#keeper.drop(key => moved.has(rangeOf(keyText(key))))
+    if (this.#allowances.size === 0) return
+    for (const allowance of this.#allowances.values())
+      if (this.#keeperOf(allowance.key) !== allowance.keeper) this.#due.add(allowance)
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.#timer?.cancel()
+  }
+
+  /** When runs that wait for a permit may go on, ms from now; Infinity: none wait. */
+  get waitMs(): number {
+    let isWaiting = false
+    for (const { lacking } of this.#allowances.values()) if (lacking !== undefined) isWaiting = true
+    return isWaiting ? Math.min(this.#lookAt, this.#keeper.nextAt) - this.#now : Number.POSITIVE_INFINITY
+  }
+
+  /** Why runs of the handler, or of the tenant, can't start now, for people; undefined: no limit holds them. */
+  waitsFor(handler: string, tenant: string | undefined): string | undefined {
+    const limit = this.#stated.get(handler)
+    if (limit === undefined) return undefined
+    const keys: LimitKey[] = [{ handler, tenant: tenant ?? '' }, { handler }]
+    const allowance = keys
+      .map(key => this.#allowances.get(keyText(key)))
+      .find(each => each?.lacking !== undefined)
+    if (allowance === undefined) return undefined
+    const { bound, key, lacking, taken, why } = allowance
+    const of = `handler "${handler}"${key.tenant ? ` for tenant "${key.tenant}"` : ''}`
+    const because = why === undefined ? '' : ` (${why})`
+    if (lacking === 'start' && bound.rate !== undefined)
+      return `is waiting because ${of} has reached its rate limit of ${rateText(bound.rate)}${because}`
+    const most = bound.concurrency ?? 0
+    return `is waiting for the concurrency limit of ${of}: ${Math.min(taken, most)} of ${most} slots are in use${because}`
+  }
+
+  /** The limits that hold, in the order of their handlers. `waitingOf`: runs of the handler, or of a tenant of it, that are due. */
+  views(waitingOf: (handler: string, tenant?: string) => number): LimitView[] {
+    const views: LimitView[] = []
+    for (const [name, { all, tenant }] of [...this.#stated].sort(([a], [b]) => (a < b ? -1 : 1))) {
+      const own = [...this.#allowances.values()].filter(({ key }) => key.handler === name)
+      const view = (bound: Bound, isOfTenants: boolean): LimitView => {
+        const held = own.filter(({ key }) => (key.tenant !== undefined) === isOfTenants)
+        const waiting = held.filter(({ lacking }) => lacking !== undefined)
+        return {
+          name,
+          ...(isOfTenants ? { per: 'tenant' } : {}),
+          ...viewOf(bound),
+          running: held.reduce((sum, { used }) => sum + used, 0),
+          waiting: waiting.reduce((sum, { key }) => sum + waitingOf(name, key.tenant), 0),
+        }
+      }
+      if (all !== undefined) views.push(view(all, false))
+      if (tenant !== undefined) views.push(view(tenant, true))
+    }
+    return views
+  }
+
+  // --- what this node holds
+
+  get #now(): number {
+    return this.#parts.clock.monotonic() + this.#skippedMs
+  }
+
+  get #self(): string {
+    return this.#parts.mesh()?.self ?? ALONE
+  }
+
+  #allowanceOf(key: LimitKey, bound: Bound): Allowance {
+    const text = keyText(key)
+    let allowance = this.#allowances.get(text)
+    if (allowance === undefined) {
+      allowance = new Allowance(key, bound, this.#life)
+      this.#allowances.set(text, allowance)
+    } else if (allowance.bound !== bound) allowance.bound = bound
+    return allowance
+  }
+
+  #granted(node: string, grant: PermitGrant): void {
+    let allowance = this.#allowances.get(keyText(grant))
+    if (allowance === undefined && grant.quota + grant.starts > 0) {
+      // It crossed the word that nothing is needed any more, which has to be said again.
+      const { handler, tenant } = grant
+      allowance = this.#allowanceOf({ handler, ...(tenant === undefined ? {} : { tenant }) }, {})
+      allowance.keeper = node
+      allowance.isDue = true
+    }
+    // It may be of a former keeper.
+    if (allowance?.keeper !== node) return
+    allowance.granted(grant, this.#now)
+    this.#look(allowance)
+  }
+
+  /** Something has changed: runs that wait may go on, and the keeper may have to know. */
+  #look(allowance: Allowance): void {
+    const { lacking, key } = allowance
+    if (allowance.isDue) this.#due.add(allowance)
+    if (lacking !== undefined && !allowance.lacks(lacking, this.#now)) {
+      allowance.lacking = undefined
+      this.#parts.ready(key.handler, key.tenant)
+    }
+    this.#parts.requestTurnEnd()
+  }
+
+  #lookAtAll(now: number): void {
+    this.#lookAtStarts()
+    let isBusy = false
+    for (const [text, allowance] of this.#allowances) {
+      const state = allowance.look(now)
+      if (state === 'over') this.#allowances.delete(text)
+      else if (state === 'busy') isBusy = true
+      if (allowance.isDue) this.#due.add(allowance)
+    }
+    this.#keeper.sweep()
+    const isLeft = this.#allowances.size > 0 || !this.#keeper.isIdle
+    const isActive = isBusy || this.#keeper.isActive
+    this.#lookAt = isLeft ? now + (isActive ? LOOK_MS : QUIET_MS) : Number.POSITIVE_INFINITY
+  }
+
+  // --- the other nodes
+
+  #kept(): number[] {
+    const { rangeOf } = this.#parts.mesh() ?? {}
+    if (rangeOf === undefined) return []
+    return [...new Set(this.#keeper.inUse.map(key => rangeOf(keyText(key))))]
+  }
+
+  get #others(): Array<{ readonly node: string; readonly isLive: boolean }> {
+    const { nodes, self } = { nodes: this.#parts.mesh()?.nodes() ?? [], self: this.#self }
+    return nodes.filter(({ node, isLive }) => node !== self && isLive)
+  }
+
+  #keeperOf(key: LimitKey): string | undefined {
+    const mesh = this.#parts.mesh()
+    if (mesh === undefined) return ALONE
+    const owner = mesh.ownerOf(mesh.rangeOf(keyText(key)))
+    return owner !== undefined && this.#older.has(owner) ? mesh.self : owner
+  }
+
+  #ownedSinceOf(key: LimitKey): number | undefined {
+    const mesh = this.#parts.mesh()
+    if (mesh === undefined) return Number.NEGATIVE_INFINITY
+    const range = mesh.rangeOf(keyText(key))
+    const owner = mesh.ownerOf(range)
+    if (owner !== undefined && this.#older.has(owner)) return Number.NEGATIVE_INFINITY
+    const since = this.#ownedSince.get(range)
+    return since === undefined ? undefined : Math.max(since, mesh.reunitedAt + this.#skippedMs)
+  }
+
+  #refusal(): string | undefined {
+    const mesh = this.#parts.mesh()
+    if (mesh === undefined) return undefined
+    const from = this.#now - ANSWERED_MS
+    const nodes = mesh.nodes()
+    const answering = nodes.filter(
+      ({ node, isLive }) =>
+        node === mesh.self || (isLive && (this.#answeredAt.get(node) ?? Number.NEGATIVE_INFINITY) > from),
+    )
+    if (2 * answering.length > nodes.length || nodes.length <= 2) return undefined
+    // Of two equal halves, only the one with the smallest node id grants permits.
+    const hasSmallest = answering.some(({ node }) => nodes.every(other => node <= other.node))
+    if (2 * answering.length === nodes.length && hasSmallest) return undefined
+    return `only ${answering.length} of ${nodes.length} nodes are reachable, and limits require a majority`
+  }
+
+  #say(node: string, message: PermitsRequest): void {
+    const at = this.#now
+    this.#parts.mesh()?.say(node, message, isUnderstood => {
+      if (isUnderstood === undefined) return this.#lost(node)
+      if (!isUnderstood && !this.#older.has(node)) {
+        this.#older.add(node)
+        this.#lost(node)
+      }
+      const hadRefusal = this.#refusal() !== undefined
+      this.#answeredAt.set(node, at)
+      if (hadRefusal && this.#refusal() === undefined) this.#keeper.lookAtAll()
+      this.#parts.requestTurnEnd()
+    })
+  }
+
+  /** A node that is back under its name within the time of a lease may never have seemed to be away. */
+  #lookAtStarts(): void {
+    for (const { node, start } of this.#parts.mesh()?.nodes() ?? []) {
+      const before = this.#starts.get(node)
+      if (start === undefined || start === before) continue
+      this.#starts.set(node, start)
+      if (before === undefined) continue
+      this.#lost(node)
+      this.#keeper.ended(node)
+    }
+  }
+
+  /** What was said to it may not have come. */
+  #lost(node: string): void {
+    for (const allowance of this.#allowances.values()) {
+      if (allowance.keeper !== node) continue
+      allowance.forgetKeeper()
+    }
+    this.#setLook(this.#now + LOOK_MS)
+    this.#setTimer()
+  }
+
+  // --- time
+
+  #setLook(at: number): void {
+    if (at < this.#lookAt) this.#lookAt = at
+  }
+
+  #setTimer(): void {
+    const at = Math.min(this.#lookAt, this.#keeper.nextAt)
+    if (at === this.#timerAt || this.#isStopped) return
+    this.#timer?.cancel()
+    this.#timer = undefined
+    this.#timerAt = at
+    if (at === Number.POSITIVE_INFINITY) return
+    this.#timer = this.#parts.clock.setTimer(Math.max(1, at - this.#now), () => {
+      this.#timer = undefined
+      this.#timerAt = Number.POSITIVE_INFINITY
+      this.#parts.requestTurnEnd()
+    })
+  }
+}
+
+/** What a turn has for one node. */
+interface Message {
+  readonly asks: PermitAsk[]
+  readonly grants: PermitGrant[]
+  copies?: readonly StartsCopy[]
+}
+
+/** What a turn has for each node. */
+class Messages {
+  readonly #from: string
+  readonly #life: number
+  readonly #byNode = new Map<string, Message>()
+  keeps: readonly number[] | undefined
+
+  constructor(from: string, life: number) {
+    this.#from = from
+    this.#life = life
+  }
+
+  to(node: string): Message {
+    let message = this.#byNode.get(node)
+    if (message === undefined) {
+      message = { asks: [], grants: [] }
+      this.#byNode.set(node, message)
+    }
+    return message
+  }
+
+  ask(node: string, ask: PermitAsk): void {
+    this.to(node).asks.push(ask)
+  }
+
+  grant(node: string, grant: PermitGrant): void {
+    this.to(node).grants.push(grant)
+  }
+
+  get all(): Array<{ readonly node: string; readonly message: PermitsRequest }> {
+    return [...this.#byNode].map(([node, message]) => ({
+      node,
+      message: {
+        method: 'permits',
+        from: this.#from,
+        life: this.#life,
+        ...message,
+        ...(this.keeps === undefined ? {} : { keeps: this.keeps }),
+      },
+    }))
+  }
+}
+
+function needsPermits(bound: Bound | undefined): bound is Bound {
+  return bound !== undefined && (bound.concurrency !== undefined || bound.rate !== undefined)
+}
+
+function queueFull(what: string): CarillonError {
+  return new CarillonError(
+    'QUEUE_FULL',
+    `The queue is full: ${what} on the node responsible for this task. Retry later, or raise the \`waiting\` limit.`,
+  )
+}
+
+function viewOf({
+  concurrency,
+  rate,
+  waiting,
+}: Bound): Pick<LimitView, 'concurrency' | 'rate' | 'waitingMax'> {
+  return {
+    ...(concurrency === undefined ? {} : { concurrency }),
+    ...(rate === undefined ? {} : { rate: rateText(rate) }),
+    ...(waiting === undefined ? {} : { waitingMax: waiting }),
+  }
+}

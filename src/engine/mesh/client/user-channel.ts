@@ -1,0 +1,105 @@
+/** Both ways between a client's proxy and the user's thread: what the proxy says, and what it has to read of what the thread says. */
+
+import type { CarillonError } from '../../../errors.ts'
+import { type ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
+import { type CallRequest, callOf, type EngineEvent } from '../../../model/wire/calls.ts'
+import {
+  ITEMS_MAX,
+  JSON_BYTES_MAX,
+  MESSAGE,
+  SAME_ERROR,
+  SCHEDULE_STATUS,
+  wireError,
+} from '../../../model/wire/frame.ts'
+import type { Hello } from '../../../model/wire/worker-protocol.ts'
+import type { WorkerChannel } from '../../../ports/worker-channel.ts'
+import type { UnansweredMessage } from './unanswered.ts'
+
+/** Messages to the user's thread: gathered in a turn, and sent as one frame. */
+export class UserOutbox {
+  readonly out = new ByteWriter(16 * 1024)
+
+  answer(call: number, answer: object): void {
+    this.out.u8(MESSAGE.answer)
+    this.out.varuint(call)
+    this.out.u8(1)
+    this.out.utf8(JSON.stringify(answer))
+  }
+
+  /** The error, in the form in which the call expects its answer. */
+  refuse(
+    { call, kind, count }: Pick<UnansweredMessage, 'call' | 'kind' | 'count'>,
+    error: CarillonError,
+  ): void {
+    const { out } = this
+    const text = JSON.stringify(wireError(error))
+    out.u8(kind === 'call' ? MESSAGE.answer : MESSAGE.scheduled)
+    out.varuint(call)
+    if (kind === 'call') {
+      out.u8(0)
+      out.utf8(text)
+      return
+    }
+    out.varuint(count)
+    out.varuint(0)
+    out.u8(1)
+    out.u8(SCHEDULE_STATUS.indexOf('error'))
+    out.utf8(text)
+    for (let i = 1; i < count; i++) out.u8(SAME_ERROR)
+  }
+
+  event(event: EngineEvent | string): void {
+    this.out.u8(MESSAGE.event)
+    this.out.utf8(typeof event === 'string' ? event : JSON.stringify(event))
+  }
+
+  flush(channel: WorkerChannel): void {
+    if (this.out.position === 0) return
+    const frame = this.out.take()
+    this.out.reset()
+    channel.send(frame)
+  }
+}
+
+export type UserMessage =
+  /** To be answered: its bytes, a copy. */
+  | {
+      readonly type: 'ask'
+      readonly kind: 'schedule' | 'call'
+      readonly call: number
+      readonly count: number
+      readonly hasNoDeadline: boolean
+      readonly bytes: Uint8Array
+    }
+  | { readonly type: 'forget'; readonly call: number; readonly of: number }
+  | { readonly type: 'close'; readonly call: number; readonly graceMs: number }
+  | { readonly type: 'hello'; readonly hello: Hello }
+  /** The worker's: the reader stands behind the type byte. */
+  | { readonly type: 'report'; readonly report: number }
+
+const HELLO_BYTES_MAX = 4 * 1024 * 1024
+
+/** Throws CorruptBytes or SyntaxError. */
+export function readUserMessage(reader: ByteReader): UserMessage {
+  const from = reader.position
+  const type = reader.u8()
+  if (type === MESSAGE.schedule) {
+    const call = reader.varuint()
+    reader.varuint() // the mark: it stays as it is
+    const count = reader.varuint()
+    if (count === 0 || count > ITEMS_MAX) throw new CorruptBytes(`${count} items in a batch`)
+    for (let i = 0; i < count; i++) reader.skip(reader.u32le())
+    const bytes = reader.source.slice(from, reader.position)
+    return { type: 'ask', kind: 'schedule', call, count, hasNoDeadline: false, bytes }
+  }
+  if (type === MESSAGE.hello)
+    return { type: 'hello', hello: JSON.parse(reader.utf8(HELLO_BYTES_MAX)) as Hello }
+  if (type !== MESSAGE.call) return { type: 'report', report: type }
+  const call = reader.varuint()
+  const request = JSON.parse(reader.utf8(JSON_BYTES_MAX)) as CallRequest
+  if (request.method === 'forget') return { type: 'forget', call, of: request.call }
+  if (request.method === 'close') return { type: 'close', call, graceMs: request.graceMs }
+  const bytes = reader.source.slice(from, reader.position)
+  const hasNoDeadline = callOf(request.method)?.waits === 'without limit'
+  return { type: 'ask', kind: 'call', call, count: 1, hasNoDeadline, bytes }
+}

@@ -1,0 +1,267 @@
+/**
+ * A question about all ranges of the mesh: each range is answered by one node that keeps it. That is its owner, or, where it has none or
+ * that does not answer, another store of its list: what ended is on all of them. So a question is answered as long as every range has
+ * a live store.
+ */
+
+import { CarillonError, isCarillonError } from '../../../errors.ts'
+import { CorruptBytes } from '../../../lib/bytes.ts'
+import { backoffMs, sleep } from '../../../lib/try-again.ts'
+import type { FreezeState } from '../../../model/task/freeze.ts'
+import type { StatusView } from '../../../model/task/views.ts'
+import {
+  type CallAnswers,
+  type CallRequest,
+  type FreezesElsewhere,
+  type KnownElsewhere,
+  type NotedElsewhere,
+  rangesText,
+} from '../../../model/wire/calls.ts'
+import { parseJson } from '../../../model/wire/frame.ts'
+import type { Clock } from '../../../ports/clock.ts'
+import type { MemberView } from '../../../protocols/membership/view.ts'
+import { isNotedRun } from '../../requests/history.ts'
+import { isKnownTask, isStatus } from '../../requests/merged-answers.ts'
+import { askLink, type PeerLink } from './links.ts'
+import type { AgainOptions } from './owner-lookup.ts'
+
+interface AllRangesParts {
+  readonly clock: Clock
+  readonly self: string
+  readonly ranges: number
+  /** Nodes that keep the range, the owner first. */
+  readonly replicas: (range: number) => readonly string[]
+  readonly link: (node: string) => PeerLink | undefined
+}
+
+interface AllRangesOptions extends AgainOptions {
+  readonly callDeadlineMs: number
+}
+
+/** One question in its three forms. */
+export interface RangesQuestion<A> {
+  readonly request: (ranges: string) => CallRequest
+  readonly here: (ranges: ReadonlySet<number>) => Promise<A>
+  /** Throws CorruptBytes. */
+  readonly read: (answer: unknown) => A
+}
+
+/** A node that has not answered by then is passed over, ms. */
+const ANSWER_MS = 3000
+
+export class AllRanges {
+  readonly #parts: AllRangesParts
+  readonly #options: AllRangesOptions
+
+  constructor(parts: AllRangesParts, options: AllRangesOptions) {
+    this.#parts = parts
+    this.#options = options
+  }
+
+  /** Rejects with NOT_OWNER if nobody answers for some range. */
+  async ask<A>(question: RangesQuestion<A>): Promise<A[]> {
+    const { clock, ranges } = this.#parts
+    const until = clock.monotonic() + this.#options.callDeadlineMs
+    const answers: A[] = []
+    const silent = new Map<string, CarillonError>()
+    const left = new Set(Array.from({ length: ranges }, (_, range) => range))
+    for (let tries = 0; left.size > 0; tries++) {
+      const byNode = this.#assigned(left, silent)
+      const asked = [...byNode].map(async ([node, own]) => {
+        const answer = await this.#askNode(node, own, question)
+        if (answer instanceof CarillonError) return void silent.set(node, answer)
+        answers.push(answer)
+        for (const range of own) left.delete(range)
+      })
+      await Promise.all(asked)
+      if (left.size === 0 || byNode.size > 0) continue
+      if (clock.monotonic() >= until) throw unanswered(left, ranges, [...silent.values()].at(-1))
+      // All that may have them were asked in vain: they are asked anew.
+      silent.clear()
+      await sleep(clock, backoffMs(this.#options.again, tries))
+    }
+    return answers
+  }
+
+  /** Tells each live store of each range, once. Rejects if one does not confirm it. */
+  async tell({ request, here }: Omit<RangesQuestion<unknown>, 'read'>): Promise<void> {
+    const { clock, self, ranges, replicas, link } = this.#parts
+    const byNode = new Map<string, Set<number>>()
+    for (let range = 0; range < ranges; range++) {
+      const nodes = replicas(range)
+      if (nodes.length === 0)
+        throw new CarillonError(
+          'NOT_OWNER',
+          `Some tasks are unavailable, because no reachable node stores them (hash range ${range}). Retry later.`,
+        )
+      for (const node of nodes) byNode.set(node, (byNode.get(node) ?? new Set<number>()).add(range))
+    }
+    const told = [...byNode].map(([node, own]) =>
+      node === self
+        ? here(own)
+        : askLink(clock, node, link(node), request(rangesText(own)), this.#options.callDeadlineMs),
+    )
+    await Promise.all(told)
+  }
+
+  #assigned(left: ReadonlySet<number>, silent: ReadonlyMap<string, unknown>): Map<string, Set<number>> {
+    const { self, replicas, link } = this.#parts
+    const byNode = new Map<string, Set<number>>()
+    for (const range of left) {
+      const node = replicas(range).find(
+        each => !silent.has(each) && (each === self || link(each)?.isFull === false),
+      )
+      if (node === undefined) continue
+      byNode.set(node, (byNode.get(node) ?? new Set<number>()).add(range))
+    }
+    return byNode
+  }
+
+  /** Returns an error that passes, or that another node may not have, and throws any other. */
+  async #askNode<A>(
+    node: string,
+    ranges: ReadonlySet<number>,
+    { request, here, read }: RangesQuestion<A>,
+  ): Promise<A | CarillonError> {
+    if (node === this.#parts.self) return here(ranges)
+    try {
+      const { clock, link } = this.#parts
+      const asked = request(rangesText(ranges))
+      return read(parseJson(await askLink(clock, node, link(node), asked, ANSWER_MS)))
+    } catch (error) {
+      if (isCarillonError(error, 'INVALID') && error.field !== 'method') throw error
+      if (isCarillonError(error)) return error
+      if (!(error instanceof CorruptBytes)) throw error
+      return new CarillonError('UNREACHABLE', `Node ${node} sent a malformed response: ${error.message}.`, {
+        cause: error,
+      })
+    }
+  }
+}
+
+function unanswered(
+  left: ReadonlySet<number>,
+  ranges: number,
+  cause: CarillonError | undefined,
+): CarillonError {
+  const why = cause === undefined ? 'No replica is connected.' : cause.message
+  return new CarillonError(
+    'NOT_OWNER',
+    `Cannot read part of the run history (${left.size} of ${ranges} hash ranges). Request this page again when the nodes that store it are reachable. Cause: ${why}`,
+    { cause },
+  )
+}
+
+// --- Questions to the other nodes, all at once, before this one answers a call: what they have of a task, and how they are.
+
+interface OtherNodesParts {
+  readonly clock: Clock
+  readonly self: string
+  readonly view: () => MemberView
+  readonly link: (node: string) => PeerLink | undefined
+  /** Stores that keep the task, or kept it. */
+  readonly replicas: (id: string) => Iterable<string>
+  /** Those that are there may lack what others know of the task. */
+  readonly mayLack: (id: string) => boolean
+}
+
+/** So long they have to say what they have, ms: one that hangs is asked again. */
+const KNOWN_MS = 1000
+/** The same, to say how they are. */
+const STATUS_MS = 500
+/** The same, to sync a freeze. */
+const FREEZE_MS = 2000
+/** In a larger mesh these are asked, the same by all. */
+const STATUSES_MAX = 32
+
+export class OtherNodes {
+  readonly #parts: OtherNodesParts
+
+  constructor(parts: OtherNodesParts) {
+    this.#parts = parts
+  }
+
+  get self(): string {
+    return this.#parts.self
+  }
+
+  get live(): readonly string[] {
+    return this.#live(() => true)
+  }
+
+  async ask(node: string, request: CallRequest, withinMs: number): Promise<unknown> {
+    const { clock, link } = this.#parts
+    return parseJson(await askLink(clock, node, link(node), request, withinMs))
+  }
+
+  async known(id: string): Promise<KnownElsewhere> {
+    const { answers, isWhole } = await this.#askReplicas(id, { method: 'known', id })
+    return { answers: answers.filter(isKnownTask), isWhole }
+  }
+
+  async noted(id: string, at: number): Promise<NotedElsewhere> {
+    const { answers, isWhole } = await this.#askReplicas(id, { method: 'noted', id, at })
+    return { answers: answers.filter(isNotedRun), isWhole }
+  }
+
+  async #askReplicas(id: string, request: CallRequest): Promise<{ answers: unknown[]; isWhole: boolean }> {
+    const replicas = new Set(this.#parts.replicas(id))
+    const nodes = this.#live(store => replicas.has(store))
+    const { answers, isSilent } = await this.#askAll(nodes, request, KNOWN_MS)
+    return { answers, isWhole: !isSilent && !this.#parts.mayLack(id) }
+  }
+
+  async statuses(): Promise<readonly StatusView[]> {
+    const nodes = this.#live(() => true).slice(0, STATUSES_MAX)
+    const { answers } = await this.#askAll(nodes, { method: 'status', own: true }, STATUS_MS)
+    return answers.filter(isStatus).map(({ status }) => status)
+  }
+
+  /** Also nodes that leave the mesh: runs may go on there. */
+  async freezes(state: FreezeState | undefined): Promise<FreezesElsewhere> {
+    const { clock, link, view, self } = this.#parts
+    const nodes = new Set(view().stores.map(({ node }) => node))
+    const answers = new Map<string, CallAnswers['freeze-state']>()
+    const older: string[] = []
+    const ask = async (node: string): Promise<void> => {
+      try {
+        const json = await askLink(clock, node, link(node), { method: 'freeze-state', state }, FREEZE_MS)
+        answers.set(node, parseJson(json) as CallAnswers['freeze-state'])
+      } catch (error) {
+        if (!isCarillonError(error)) throw error
+        if (error.field === 'method') older.push(node)
+      }
+    }
+    await Promise.all([...nodes].filter(node => node !== self).map(ask))
+    return { self, answers, older: older.sort() }
+  }
+
+  /** In the order of their names. */
+  #live(isAsked: (store: string) => boolean): string[] {
+    const { view, self } = this.#parts
+    const stores = view().stores.filter(each => each.state === 'live' && isAsked(each.store))
+    return [...new Set(stores.map(({ node }) => node))].filter(node => node !== self).sort()
+  }
+
+  /**
+   * The answers in the order of the nodes. One of an earlier version, which does not know the question, has none. `isSilent`: some
+   * could not be asked, or have not answered in time.
+   */
+  async #askAll(
+    nodes: readonly string[],
+    request: CallRequest,
+    withinMs: number,
+  ): Promise<{ answers: unknown[]; isSilent: boolean }> {
+    const { clock, link } = this.#parts
+    const ends = await Promise.allSettled(
+      nodes.map(node => askLink(clock, node, link(node), request, withinMs)),
+    )
+    const errors = ends.flatMap(end => (end.status === 'rejected' ? [end.reason] : []))
+    return {
+      answers: ends.flatMap(end => (end.status === 'fulfilled' ? [parseJson(end.value)] : [])),
+      isSilent: errors.some(
+        error => isCarillonError(error, 'UNREACHABLE') || isCarillonError(error, 'TOO_MANY'),
+      ),
+    }
+  }
+}

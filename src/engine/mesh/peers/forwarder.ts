@@ -1,0 +1,374 @@
+/**
+ * Forwarder: any node takes any call. A client's call about a task goes to the node that owns its range: this one, or another one over
+ * its link. A batch is cut by ranges, in the bytes in which it came, and answered when all its parts are.
+ *
+ * Rules
+ * - A call that was refused (NOT_OWNER), or may have been carried out (its link was lost), is sent again in the same bytes: a
+ *   request that comes twice is carried out once. That ends at a deadline, which a call that waits for a result does not have.
+ * - Who may have been heard is not told that nothing was done: a store without room, or a database that is away, refuses the second
+ *   try of what the first may have brought about.
+ * - Calls of other nodes are not sent on (engine/requests/request-router.ts): nothing goes in circles.
+ * - One client's calls about one task keep their order (forwarded-calls.ts).
+ * - The calls of a client that is gone are not sent again, and its waits end everywhere.
+ *
+ * Bounded: calls that wait for other nodes (forwarded-calls.ts), and those of one link; beyond it a call is refused with TOO_MANY.
+ */
+
+import { CarillonError, isCarillonError, isPassing } from '../../../errors.ts'
+import type { Definition } from '../../../model/task/definition.ts'
+import type { TaskRequest } from '../../../model/wire/calls.ts'
+import type { Clock } from '../../../ports/clock.ts'
+import { isSentAgain, RefusalEpochs } from '../../requests/call-order.ts'
+import type { Client, RequestRouter } from '../../requests/request-router.ts'
+import type { Responder } from '../../requests/results.ts'
+import type { Results } from '../../requests/schedule.ts'
+import { isUndecided } from '../../runs/commit-log.ts'
+import {
+  CallLimits,
+  type CallLimitsOptions,
+  type CallPart,
+  ClientCalls,
+  changeBefore,
+  ForwardedCall,
+  givenUp,
+  type TaskBatch,
+} from './forwarded-calls.ts'
+import type { LinkResponder, PeerLink } from './links.ts'
+import { type AgainOptions, type AskingParts, NamedOwners, WaitingCalls } from './owner-lookup.ts'
+
+export interface ForwarderOptions extends CallLimitsOptions, AgainOptions {}
+
+interface ForwarderParts extends AskingParts {
+  readonly clock: Clock
+  readonly rangeOf: (id: string) => number
+  readonly router: Pick<RequestRouter, 'scheduleHere' | 'callHere'>
+  /** Why no mesh lets this node in; undefined: it is in one, or has not heard why. */
+  readonly rejection: () => string | undefined
+  /** Which nodes have the tasks of the range, and are away; undefined: none. */
+  readonly away?: ((range: number) => string | undefined) | undefined
+  /** The call of this asker is given up. */
+  readonly forgetHere: (asker: Responder) => void
+}
+
+export class Forwarder {
+  readonly #parts: ForwarderParts
+  readonly #options: ForwarderOptions
+  readonly #clients = new Map<Client, ClientCalls>()
+  readonly #owners: NamedOwners
+  readonly #limits: CallLimits
+  readonly #waiting: WaitingCalls
+  /** Of calls that are carried out here. */
+  readonly #refusalEpochs = new RefusalEpochs()
+  /** In which calls are sent now; each refusal that is heard begins another one. */
+  #round = 0
+  /** Parts that no longer wait for an earlier change, while the first of them is routed. */
+  readonly #next: CallPart[] = []
+  /** Calls that were asked again. */
+  repeated = 0
+
+  constructor(parts: ForwarderParts, options: ForwarderOptions) {
+    this.#parts = parts
+    this.#options = options
+    this.#owners = new NamedOwners(parts)
+    this.#limits = new CallLimits(parts.clock, options, calls => this.#giveUp(calls))
+    this.#waiting = new WaitingCalls(parts.clock, options, {
+      ask: (part, told) => this.#ask(part, told),
+      route: part => this.#route([part]),
+    })
+  }
+
+  /** Calls that have no answer yet. */
+  get pending(): number {
+    let pending = 0
+    for (const { byNumber } of this.#clients.values()) pending += byNumber.size
+    return pending
+  }
+
+  /** Those of them that do not wait for an end, and are to be answered soon. */
+  get asked(): readonly ForwardedCall[] {
+    return [...this.#clients.values()].flatMap(({ byNumber }) =>
+      [...byNumber.values()].filter(({ hasNoDeadline }) => !hasNoDeadline),
+    )
+  }
+
+  schedule(client: Client, number: number, definitions: readonly Definition[], mark: number): void {
+    this.#take(client, number, { method: 'schedule', definitions, mark })
+  }
+
+  call(client: Client, number: number, request: TaskRequest): void {
+    this.#take(client, number, request)
+  }
+
+  /** The client no longer waits for this result. */
+  forget(client: Client, number: number): void {
+    const call = this.#clients.get(client)?.byNumber.get(number)
+    if (call?.hasNoDeadline === true) this.#end([call])
+  }
+
+  gone(client: Client): void {
+    const calls = this.#clients.get(client)
+    this.#clients.delete(client)
+    if (calls !== undefined) this.#end([...calls.byNumber.values()])
+  }
+
+  /** Ranges may have other owners. */
+  viewChanged(): void {
+    this.#owners.clear()
+    this.retryNow()
+  }
+
+  /** There may be a node to ask about ranges that had none: this one owns more, or a link was opened. */
+  retryNow(): void {
+    this.#waiting.retryNow()
+  }
+
+  stop(): void {
+    for (const client of [...this.#clients.keys()]) this.gone(client)
+    this.#limits.stop()
+    this.#waiting.stop()
+  }
+
+  // --- on the way
+
+  #take(client: Client, number: number, request: TaskBatch | TaskRequest): void {
+    const calls = this.#clients.get(client) ?? new ClientCalls()
+    this.#clients.set(client, calls)
+    const same = calls.byNumber.get(number)
+    if (same !== undefined) this.#end([same])
+    const call = new ForwardedCall(client, number, request, this.#parts.rangeOf)
+    const full = call.hasNoDeadline ? this.#limits.add(call) : undefined
+    if (full !== undefined) return client.refuse(number, full)
+    calls.add(call)
+    this.#route(call.parts)
+  }
+
+  /** Sends these parts of one call to the owners of their ranges, or has them wait. */
+  #route(parts: readonly CallPart[]): void {
+    const byNode = new Map<string, CallPart[]>()
+    for (const part of parts) {
+      if (part.isSettled) continue
+      const node = this.#waiting.has(part.range) ? undefined : this.#owners.nodeToAsk(part.range)
+      const before = node === undefined ? undefined : changeBefore(part, node, this.#round)
+      if (node === undefined || before !== undefined) this.#wait(part, before)
+      else {
+        const together = byNode.get(node)
+        if (together === undefined) byNode.set(node, [part])
+        else together.push(part)
+      }
+    }
+    for (const [node, together] of byNode) this.#send(node, together)
+  }
+
+  /** Until the change `before` it lets it pass, or until a node takes calls about its range. */
+  #wait(part: CallPart, before?: CallPart, why?: string): void {
+    const full = this.#limits.add(part.call)
+    if (full !== undefined) this.#refuse(part, full)
+    else if (before !== undefined) before.followers.push(part)
+    else this.#waiting.add(part, why)
+  }
+
+  #send(node: string, parts: readonly CallPart[]): void {
+    const { self, link, router, forgetHere } = this.#parts
+    const { call } = parts[0] as CallPart
+    const { request } = call
+    const peer = node === self ? undefined : (link(node) as PeerLink)
+    if (peer !== undefined) {
+      const error = peer.isFull ? fullLink(node) : this.#limits.add(call)
+      // A call that was taken on may be carried out already: TOO_MANY would say that it is not.
+      if (error !== undefined && call.items > 0)
+        for (const part of parts) this.#wait(part, undefined, `: ${error.message}`)
+      else if (error !== undefined) for (const part of parts) this.#refuse(part, error)
+      if (error !== undefined) return
+    }
+    const at = { node, round: this.#round, forget: (): void => undefined }
+    for (const part of parts) part.at = at
+    const asker = this.#responder(parts, at)
+    const round = this.#refusalEpochs.at(at.round)
+    if (request.method === 'schedule') {
+      const definitions: Definition[] = []
+      for (const { indexes } of parts)
+        for (let i = 0; i < indexes.length; i++)
+          definitions.push(request.definitions[indexes[i] as number] as Definition)
+      if (peer === undefined) router.scheduleHere(definitions, request.mark, asker, round)
+      else peer.schedule(definitions, request.mark, asker, at.round)
+    } else if (peer === undefined) {
+      at.forget = () => forgetHere(asker)
+      router.callHere(asker, 0, request, round)
+    } else {
+      const number = peer.call(request, asker, at.round)
+      at.forget = () => peer.forget(number)
+    }
+    for (const part of parts) this.#proceed(part)
+  }
+
+  /** The part is at a node, or settled: later calls about its tasks may go on. */
+  #proceed({ followers }: CallPart): void {
+    if (followers.length === 0) return
+    const isOutermost = this.#next.length === 0
+    for (const part of followers.splice(0)) this.#next.push(part)
+    // Followers may have followers, very many in a row: all are routed here, none further down the stack.
+    if (!isOutermost) return
+    for (const part of this.#next) this.#route([part])
+    this.#next.length = 0
+  }
+
+  /** Asks the owner of the part's range about one of its tasks: any answer but a refusal means that it takes calls. */
+  #ask({ call, range, indexes }: CallPart, told: (why: string | undefined) => void): void {
+    const node = this.#owners.nodeToAsk(range)
+    if (node === this.#parts.self) return told(undefined)
+    const link = node === undefined ? undefined : this.#parts.link(node)
+    if (link === undefined || link.isFull) return
+    const refused = (error: CarillonError): void => {
+      const isRefused = isSentAgain(error)
+      if (isRefused) this.#owners.refused(range, link.node, error.owner)
+      told(isRefused ? saidBy(link.node, error) : undefined)
+    }
+    const asker = { answered: () => told(undefined), refused, lost: () => undefined }
+    link.call({ method: 'task', id: call.taskId(indexes[0] as number) }, asker, this.#round)
+  }
+
+  // --- answers
+
+  #responder(
+    parts: readonly CallPart[],
+    { node, round }: { node: string; round: number },
+  ): Required<LinkResponder> & Responder {
+    const [first] = parts as [CallPart]
+    const heard = (error: unknown): void => {
+      if (isSentAgain(error)) this.#round = Math.max(this.#round, round + 1)
+    }
+    const answered = (json: string): void => {
+      first.call.answered(first, json)
+      this.#settled(first)
+    }
+    const refused = (error: CarillonError): void => {
+      heard(error)
+      // An end that too few have confirmed: what became of it is learned by asking again.
+      const isOpen = first.call.hasNoDeadline && error.code === 'NOT_DURABLE'
+      if (isOpen || isSentAgain(error) || isUnsure(first, error)) this.#again(new Map([[first, error]]), node)
+      else this.#refuse(first, error)
+    }
+    return {
+      scheduled: (results, copies) => {
+        const isPlain = results.every(result => result === undefined)
+        if (!isPlain) for (const result of results) heard(result)
+        this.#scheduled(parts, node, isPlain ? [] : results, copies)
+      },
+      answered,
+      answer: (_, answer) => answered(JSON.stringify(answer)),
+      refused,
+      refuse: (_, error) =>
+        refused(isCarillonError(error) ? error : new CarillonError('ENGINE_STOPPED', String(error))),
+      lost: () => this.#again(new Map(parts.map(part => [part, undefined])), node),
+    }
+  }
+
+  #scheduled(parts: readonly CallPart[], node: string, results: Results, copies: number): void {
+    const refused = new Map<CallPart, CarillonError>()
+    const answered: Array<readonly [CallPart, Results]> = []
+    let from = 0
+    for (const part of parts) {
+      const own = results.slice(from, from + part.indexes.length)
+      from += part.indexes.length
+      const refusal = own.find(result => isSentAgain(result) || isUnsure(part, result))
+      if (refusal instanceof CarillonError) refused.set(part, refusal)
+      else answered.push([part, own])
+    }
+    this.#again(refused, node)
+    for (const [part, own] of answered) {
+      part.call.scheduled(part, own, copies)
+      this.#settled(part)
+    }
+    const { call } = parts[0] as CallPart
+    if (call.left === 0) call.release()
+  }
+
+  /** Sends parts again that the node refused, or did not answer (undefined): at once where it named another owner. */
+  #again(parts: ReadonlyMap<CallPart, CarillonError | undefined>, node: string): void {
+    const named: CallPart[] = []
+    for (const [part, error] of parts) {
+      if (part.isSettled) continue
+      this.repeated++
+      part.at = undefined
+      if (error === undefined || isUndecided(error)) part.unanswered = node
+      const isNamed = this.#owners.refused(part.range, node, error?.owner)
+      // Only once: two nodes may name each other.
+      if (isNamed && part.tries === 0) named.push(part)
+      else this.#wait(part, undefined, error && saidBy(node, error))
+      part.tries++
+    }
+    this.#route(named)
+  }
+
+  // --- ends
+
+  #refuse(part: CallPart, error: CarillonError): void {
+    part.call.refused(part, error)
+    this.#settled(part)
+  }
+
+  #giveUp(calls: readonly ForwardedCall[]): void {
+    const { callDeadlineMs } = this.#options
+    for (const call of calls) {
+      // One error for all parts with the same reason: a batch may have thousands.
+      const errors = new Map<string | undefined, CarillonError>()
+      for (const part of call.parts) {
+        if (part.isSettled) continue
+        part.unanswered = part.at?.node ?? part.unanswered
+        const why = this.#notLinked(part.range) ?? this.#waiting.why(part.range)
+        const reason = part.unanswered ?? why
+        const error = errors.get(reason) ?? givenUp(part, why, callDeadlineMs, this.#parts.rejection())
+        errors.set(reason, error)
+        call.refused(part, error)
+      }
+    }
+    this.#end(calls)
+  }
+
+  #notLinked(range: number): string | undefined {
+    const { self, nodeFor, link, away } = this.#parts
+    const node = nodeFor(range)
+    if (node === undefined) {
+      const why = away?.(range)
+      return why && `: ${why}`
+    }
+    if (node === self || link(node) !== undefined) return undefined
+    return `. Node ${node} is responsible for the task, but is not connected to this node.`
+  }
+
+  /** Their clients have their answers, or want none. All are dropped first: none must go on because another one ends. */
+  #end(calls: readonly ForwardedCall[]): void {
+    for (const call of calls) call.drop()
+    for (const { parts, hasNoDeadline } of calls) {
+      for (const part of parts) {
+        if (hasNoDeadline) part.at?.forget()
+        this.#settled(part)
+      }
+    }
+  }
+
+  #settled(part: CallPart): void {
+    const { call } = part
+    part.at = undefined
+    this.#waiting.remove(part)
+    this.#clients.get(call.client)?.settled(part)
+    if (call.left === 0) this.#limits.remove(call)
+    this.#proceed(part)
+  }
+}
+
+/** An earlier try has no answer, and the node that was asked now can do nothing, so it may not know of that one. */
+function isUnsure({ unanswered, call }: CallPart, refusal: unknown): boolean {
+  return unanswered !== undefined && call.isChange && isPassing(refusal)
+}
+
+function saidBy(node: string, error: CarillonError): string {
+  return `. The last response came from node ${node}: ${error.message}`
+}
+
+function fullLink(node: string): CarillonError {
+  return new CarillonError(
+    'TOO_MANY',
+    `Too many calls are in flight to node ${node}, which is responsible for the task. Await earlier calls first.`,
+  )
+}

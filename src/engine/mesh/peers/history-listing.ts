@@ -1,0 +1,164 @@
+/**
+ * The past runs of the whole mesh, a page at a time, newest first. Each node gives a page of its ranges; what is older than the last run
+ * of a page that goes on is left for the next one, so nothing is missed between them. A backup takes them the same way.
+ */
+
+import { CarillonError } from '../../../errors.ts'
+import { CorruptBytes, fromBase64 } from '../../../lib/bytes.ts'
+import type { RunCount, RunView } from '../../../model/task/views.ts'
+import type { CallAnswers } from '../../../model/wire/calls.ts'
+import type { CopiedRuns, RunFilter } from '../../../model/wire/history.ts'
+import type { MemberView } from '../../../protocols/membership/view.ts'
+import { cursorPlace, cursorText, newestFirst, placeOfView } from '../../requests/history.ts'
+import type { HistoryBackup } from '../../requests/history-backup.ts'
+import { copiedFrom } from '../../store/history/past-copies.ts'
+import type { AllRanges, RangesQuestion } from './fan-out.ts'
+
+type Page = CallAnswers['history']
+
+export interface HistoryListingParts {
+  readonly all: AllRanges
+  readonly rangeOf: (id: string) => number
+  readonly view: () => MemberView
+  readonly backup: Pick<HistoryBackup, 'page' | 'restore'>
+  readonly here: {
+    page(
+      filter: RunFilter,
+      after: string | undefined,
+      limit: number,
+      ranges: ReadonlySet<number> | undefined,
+    ): Promise<Page>
+    counts(filter: RunFilter, ranges: ReadonlySet<number> | undefined): Promise<readonly RunCount[]>
+  }
+}
+
+const LIMIT_MAX = 1000
+
+export class HistoryListing {
+  readonly #parts: HistoryListingParts
+
+  constructor(parts: HistoryListingParts) {
+    this.#parts = parts
+  }
+
+  async page(filter: RunFilter, after: string | undefined, limit: number): Promise<Page> {
+    const { all, here, rangeOf } = this.#parts
+    const max = Math.min(Math.max(1, limit), LIMIT_MAX)
+    if (after !== undefined) cursorPlace(after)
+    const question: RangesQuestion<Page> = {
+      request: ranges => ({ method: 'history', filter, after, limit: max, ranges }),
+      here: ranges => here.page(filter, after, max, ranges),
+      read: pageFrom,
+    }
+    return joinedPage(await all.ask(question), max, rangeOf)
+  }
+
+  async counts(filter: RunFilter): Promise<readonly RunCount[]> {
+    const { all, here } = this.#parts
+    const question: RangesQuestion<readonly RunCount[]> = {
+      request: ranges => ({ method: 'run-counts', filter, ranges }),
+      here: ranges => here.counts(filter, ranges),
+      read: countsFrom,
+    }
+    return joinedCounts((await all.ask(question)).flat())
+  }
+
+  async copy(after: string | undefined): Promise<CopiedRuns> {
+    const { all, backup } = this.#parts
+    if (after !== undefined) cursorPlace(after)
+    const pages = await all.ask<CopiedRuns>({
+      request: ranges => ({ method: 'copy-history', after, ranges }),
+      here: ranges => backup.page(after, ranges),
+      read: answer => copiedFrom(answer) && (answer as CopiedRuns),
+    })
+    const bound = boundOf(pages)
+    return {
+      runs: pages
+        .flatMap(({ runs }) => runs)
+        .filter(([, place]) => bound === undefined || Buffer.compare(fromBase64(place), bound) <= 0),
+      starts: Object.assign({}, ...pages.map(({ starts }) => starts)),
+      counts: pages.flatMap(({ counts }) => counts),
+      successes: pages.flatMap(({ successes = [] }) => successes),
+      after: bound === undefined ? null : cursorText(bound),
+    }
+  }
+
+  /** A store that comes back fetches only what ended while it was away, so it would never get these. */
+  async restore(copy: CopiedRuns): Promise<object> {
+    const { all, backup, view } = this.#parts
+    const away = view().stores.find(({ state }) => state === 'away')
+    if (away !== undefined)
+      throw new CarillonError(
+        'CONFLICT',
+        `Cannot restore the run history while node ${away.node} is unreachable. Restart that node or remove it with \`carillon forget\`, then restore again.`,
+      )
+    await all.tell({
+      request: ranges => ({ method: 'restore-history', copy, ranges }),
+      here: ranges => backup.restore(copy, ranges),
+    })
+    return {}
+  }
+}
+
+/** So far all of the pages have told everything; undefined: to the end. */
+function boundOf(pages: ReadonlyArray<Pick<Page, 'after'>>): Uint8Array | undefined {
+  const ends = pages.flatMap(({ after }) => (after === null ? [] : [cursorPlace(after)]))
+  return ends.sort(Buffer.compare)[0]
+}
+
+/** Joins pages of distinct ranges. */
+function joinedPage(pages: readonly Page[], limit: number, rangeOf: (id: string) => number): Page {
+  const bound = boundOf(pages)
+  const found = pages
+    .flatMap(({ runs }) => runs.map(run => ({ run, place: placeOfView(run, rangeOf) })))
+    .filter(({ place }) => bound === undefined || Buffer.compare(place, bound) <= 0)
+    .sort((a, b) => Buffer.compare(a.place, b.place))
+  const runs = found.slice(0, limit)
+  const last = found.length > limit ? runs.at(-1)?.place : bound
+  return { runs: runs.map(({ run }) => run), after: last === undefined ? null : cursorText(last) }
+}
+
+function joinedCounts(counts: readonly RunCount[]): RunCount[] {
+  const joined = new Map<string, RunCount>()
+  for (const each of counts) {
+    const key = `${each.hour} ${each.name}`
+    const known = joined.get(key)
+    joined.set(key, known === undefined ? each : sumOf(known, each))
+  }
+  return [...joined.values()].sort(newestFirst)
+}
+
+function sumOf(a: RunCount, b: RunCount): RunCount {
+  return {
+    ...a,
+    completed: a.completed + b.completed,
+    failed: a.failed + b.failed,
+    cancelled: a.cancelled + b.cancelled,
+    missed: a.missed + b.missed,
+    skipped: a.skipped + b.skipped,
+    unknown: a.unknown + b.unknown,
+  }
+}
+
+function pageFrom(answer: unknown): Page {
+  const { runs, after } = (answer ?? {}) as Partial<Page>
+  if (!Array.isArray(runs) || !runs.every(isRun) || (after !== null && typeof after !== 'string'))
+    throw new CorruptBytes('a page of runs that can not be read')
+  return { runs, after }
+}
+
+function isRun(run: Partial<RunView> | null): boolean {
+  return (
+    typeof run?.task === 'string' && Number.isFinite(run.scheduledAt) && Number.isFinite(run.endedAt ?? 0)
+  )
+}
+
+const STATES = ['hour', 'completed', 'failed', 'cancelled', 'missed', 'skipped', 'unknown'] as const
+
+function countsFrom(answer: unknown): readonly RunCount[] {
+  const { counts } = (answer ?? {}) as { readonly counts?: unknown }
+  const isCount = (count: Partial<RunCount> | null): boolean =>
+    typeof count?.name === 'string' && STATES.every(state => Number.isSafeInteger(count[state]))
+  if (!Array.isArray(counts) || !counts.every(isCount)) throw new CorruptBytes('counts that can not be read')
+  return counts as RunCount[]
+}

@@ -1,0 +1,64 @@
+/** The mesh as limits see it (engine/limits/limits.ts): who keeps a limit follows from who owns the range of its key. */
+
+import type { Clock } from '../../../ports/clock.ts'
+import type { MemberView } from '../../../protocols/membership/view.ts'
+import type { LimitsMesh } from '../../limits/limits.ts'
+import type { PeerLink } from './links.ts'
+
+interface LimitsMeshParts {
+  readonly clock: Clock
+  readonly self: string
+  readonly view: () => MemberView
+  readonly rangeOf: (id: string) => number
+  readonly nodeFor: (range: number) => string | undefined
+  readonly link: (node: string) => PeerLink | undefined
+}
+
+/** To be told of each view. */
+export interface WatchedMesh extends LimitsMesh {
+  viewChanged(view: MemberView): void
+}
+
+export function limitsMesh({ clock, self, view, rangeOf, nodeFor, link }: LimitsMeshParts): WatchedMesh {
+  let reunitedAt = Number.NEGATIVE_INFINITY
+  /** By store, of those that are away: the start that they had. */
+  const away = new Map<string, string>()
+  let seen: { readonly view: string; readonly nodes: ReturnType<LimitsMesh['nodes']> } | undefined
+  return {
+    self,
+    ownerOf: nodeFor,
+    get reunitedAt() {
+      return reunitedAt
+    },
+    viewChanged: ({ stores }) => {
+      for (const { store, state, startId } of stores) {
+        if (state !== 'live') away.set(store, startId)
+        else if (away.get(store) === startId) reunitedAt = clock.monotonic()
+        if (state === 'live') away.delete(store)
+      }
+    },
+    // No task has such an id.
+    rangeOf: text => rangeOf(`~limit/${text}`),
+    nodes: () => {
+      const { id, stores } = view()
+      if (seen?.view === id) return seen.nodes
+      const nodes = new Map<string, ReturnType<LimitsMesh['nodes']>[number]>()
+      for (const { node, state, startId } of stores) {
+        const isLive = state === 'live'
+        if (isLive || !nodes.has(node)) nodes.set(node, { node, isLive, start: startId })
+      }
+      seen = { view: id, nodes: [...nodes.values()] }
+      return seen.nodes
+    },
+    say: (node, request, done) => {
+      const peer = link(node)
+      if (peer === undefined || peer.isFull) return done(undefined)
+      peer.call(request, {
+        answered: () => done(true),
+        // An earlier version does not know the call.
+        refused: error => done(error.code === 'INVALID' ? false : undefined),
+        lost: () => done(undefined),
+      })
+    },
+  }
+}

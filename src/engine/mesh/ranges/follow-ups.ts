@@ -1,0 +1,67 @@
+/** The follow-ups of this node, as the replication delivers them (protocols/replication/follow-up-delivery.ts): those that wait here, and those that arrive. */
+
+import { isNotice, targetOf } from '../../../model/task/notices.ts'
+import type { FollowUp, FollowUpHost } from '../../../protocols/replication/replica-host.ts'
+import type { ScheduleCalls } from '../../requests/schedule.ts'
+import type { CommitLog, LogPosition } from '../../runs/commit-log.ts'
+import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
+import type { OwnedTask } from '../../runs/ownership.ts'
+import type { Receipts } from '../../runs/strict/receipts.ts'
+import type { TaskStore } from '../../store/task-store.ts'
+
+export function followUpHost(
+  store: TaskStore<LiveRun>,
+  scheduleCalls: ScheduleCalls,
+  receipts: Pick<Receipts, 'verify'>,
+  committed: CommitLog['committed'],
+  ownsTask: (task: OwnedTask) => boolean,
+): FollowUpHost {
+  /** Follow-ups that are on their way into a range of this node. */
+  const delivering = new Set<string>()
+  return {
+    outbox: range => followUpsOf([...store.outboxOf(range)], store, ownsTask),
+    deliverFollowUp: ({ id, definition, source }, done) => {
+      if (delivering.has(id)) return
+      delivering.add(id)
+      const accept = (): Promise<LogPosition | undefined> => scheduleCalls.acceptFollowUp(definition, source)
+      const accepting =
+        receipts.verify(definition, source)?.then(isCurrent => (isCurrent ? accept() : undefined)) ?? accept()
+      store.mesh.afterRead(accepting, position => {
+        if (position === undefined) return void delivering.delete(id)
+        committed(position, error => {
+          // Without a commit the next delivery asks for it again.
+          delivering.delete(id)
+          if (error === undefined) done()
+        })
+      })
+    },
+    followUpDelivered: (source, id) => scheduleCalls.handedOn(source, id),
+  }
+}
+
+/**
+ * Follow-ups that wait in one range, that of their runs, as they are sent to their own. A notice waits for its task, if that is made in the
+ * same way: one that came before it would find nothing to cancel.
+ */
+export function followUpsOf(
+  all: readonly LiveRecord[],
+  store: Pick<TaskStore<LiveRun>, 'rangeOf' | 'outboxOf'>,
+  ownsTask: (task: OwnedTask) => boolean,
+): FollowUp[] {
+  // Only the holder of the epoch knows that a strict follow-up was not delivered long ago (engine/runs/strict/receipts.ts).
+  const records = all.filter(({ range, definition }) => ownsTask({ range, definition }))
+  const notices = records.filter(({ definition }) => isNotice(definition))
+  if (notices.length === 0) return records.map(record => followUpOf(record, store))
+  const { range } = notices[0] as LiveRecord
+  const waiting = new Set(Array.from(store.outboxOf(range), ({ id }) => id))
+  return records
+    .filter(({ id, definition }) => !isNotice(definition) || !waiting.has(targetOf(id)))
+    .map(record => followUpOf(record, store))
+}
+
+function followUpOf(
+  { id, range, definition: { source, start, end } }: LiveRecord,
+  store: Pick<TaskStore<LiveRun>, 'rangeOf'>,
+): FollowUp {
+  return { source: range, range: store.rangeOf(id), id, definition: source.slice(start, end) }
+}

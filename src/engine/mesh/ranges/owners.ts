@@ -1,0 +1,294 @@
+/**
+ * Owners: which ranges this node owns. Only the replication writes it, as a range is activated, sealed, or given up
+ * (ranges.ts); everything else of the engine asks here, or gets the changes of a turn at its end.
+ */
+
+import { CarillonError } from '../../../errors.ts'
+import { isStrict } from '../../../model/task/policy.ts'
+import { TaskRecord } from '../../../model/task/record.ts'
+import { type Actors, epochOf, START_PREFIX_BYTES } from '../../../model/task/versions.ts'
+import { OWNED_RANGES_MAX, type OwnedRanges } from '../../../model/wire/frame.ts'
+import type { Clock } from '../../../ports/clock.ts'
+import type { StrictRanges } from '../../../protocols/consensus/strict-ranges.ts'
+import type { MemberView } from '../../../protocols/membership/view.ts'
+import type { Replication } from '../../../protocols/replication/replication.ts'
+import type { OwnedTask, Ownership } from '../../runs/ownership.ts'
+import type { QuorumContact } from './quorum-contact.ts'
+
+export interface OwnersParts {
+  readonly clock: Pick<Clock, 'monotonic'>
+  readonly self: string
+  readonly ranges: number
+  readonly actors: Pick<Actors, 'nameOf'>
+  readonly contact: Pick<QuorumContact, 'hasWriteQuorum' | 'mayBePartitioned' | 'canDiverge'>
+  readonly endedStarts: Pick<EndedStarts, 'isLive'>
+  /** Undefined: this store belongs to no mesh yet, and owns nothing. */
+  readonly replication: () => Replication | undefined
+  /** Undefined as long as there is no mesh. */
+  readonly strict: () => StrictRanges | undefined
+  readonly nodeOf: (store: string) => string | undefined
+  readonly lookAtClock: () => void
+  /** The node runs a version that applies strict changes before their commit. */
+  readonly isOlder: (node: string) => boolean
+  readonly changed: (range: number, owns: boolean) => void
+}
+
+/** The changes of one turn. */
+export interface OwnershipChanges {
+  readonly acquired: readonly number[]
+  readonly released: ReadonlySet<number>
+  /** All that this node owns now: the first of them, if they are very many. */
+  readonly owned: OwnedRanges
+}
+
+/** Longer than it takes to hear who owned the ranges meanwhile. */
+const DOUBT_MS = 5000
+
+/** Time for this node to detect a partition that has just begun, ms. */
+const DETECTION_MS = 30_000
+
+export class Owners implements Ownership {
+  readonly isShared = true
+  readonly #parts: OwnersParts
+  /** An attempt of an unknown node is waited for so long from when its range was acquired, ms. */
+  readonly #orphanMs: number
+  /** By range: since when this node owns it, monotonic ms; NaN: it does not. */
+  readonly #since: Float64Array
+  /** Ranges that were acquired or released in this turn. */
+  readonly #changed = new Set<number>()
+  readonly #refusals = new Map<string | undefined, CarillonError>()
+  #isWaking = false
+  /** By range that was released after a sleep: when it is no longer waited for what the others say, monotonic ms. */
+  readonly #doubtUntil = new Map<number, number>()
+
+  constructor(parts: OwnersParts, orphanMs: number) {
+    this.#parts = parts
+    this.#orphanMs = orphanMs
+    this.#since = new Float64Array(parts.ranges).fill(Number.NaN)
+  }
+
+  owns(range: number): boolean {
+    return !Number.isNaN(this.#since[range] as number)
+  }
+
+  ownsTask(task: OwnedTask): boolean {
+    if (!this.owns(task.range)) return false
+    return (
+      !isStrict(task.definition.policy) ||
+      (this.#parts.strict()?.isHeld(task.range) === true && !isOutdated(task))
+    )
+  }
+
+  get count(): number {
+    let count = 0
+    for (const since of this.#since) if (!Number.isNaN(since)) count++
+    return count
+  }
+
+  isInDoubt(range: number): boolean {
+    if (this.#doubtUntil.size === 0) return false
+    const until = this.#doubtUntil.get(range)
+    if (until === undefined) return false
+    if (!this.owns(range) && this.#parts.clock.monotonic() < until) return true
+    this.#doubtUntil.delete(range)
+    return false
+  }
+
+  acquire(range: number): void {
+    if (!this.owns(range)) this.#set(range, this.#parts.clock.monotonic())
+  }
+
+  release(range: number): void {
+    if (!this.owns(range)) return
+    this.#set(range, Number.NaN)
+    if (this.#isWaking) this.#doubtUntil.set(range, this.#parts.clock.monotonic() + DOUBT_MS)
+  }
+
+  #set(range: number, since: number): void {
+    this.#since[range] = since
+    this.#changed.add(range)
+    this.#parts.changed(range, this.owns(range))
+  }
+
+  /** The changes since the last call; undefined: there are none. */
+  takeChanges(): OwnershipChanges | undefined {
+    if (this.#changed.size === 0) return undefined
+    const changed = [...this.#changed]
+    this.#changed.clear()
+    return {
+      acquired: changed.filter(range => this.owns(range)),
+      released: new Set(changed.filter(range => !this.owns(range))),
+      owned: this.#owned(),
+    }
+  }
+
+  #owned(): OwnedRanges {
+    const of = this.#since.length
+    const ranges: number[] = []
+    for (let range = 0; range < of && ranges.length < OWNED_RANGES_MAX; range++)
+      if (this.owns(range)) ranges.push(range)
+    return { of, ranges }
+  }
+
+  // --- where another node owns
+
+  /** The node that owns the range, as far as this one knows; this one, if it is about to. */
+  nodeFor(range: number): string | undefined {
+    const owner = this.#parts.replication()?.owner(range)
+    return owner === undefined ? undefined : this.#parts.nodeOf(owner)
+  }
+
+  refusal(range: number): CarillonError | undefined {
+    if (this.owns(range)) return undefined
+    const { replication, self } = this.#parts
+    const known = replication()
+    if (known === undefined) {
+      return new CarillonError(
+        'NOT_OWNER',
+        'This node has not joined a mesh yet. Retry later, or call another node.',
+      )
+    }
+    const owner = known.owner(range)
+    return this.#notOwner(owner === self ? undefined : owner)
+  }
+
+  refusalOf(task: OwnedTask): CarillonError | undefined {
+    const refusal = this.refusal(task.range)
+    if (refusal !== undefined || !isStrict(task.definition.policy)) return refusal
+    return (
+      this.#parts.strict()?.refusal(task.range) ?? (isOutdated(task) ? this.#notOwner(undefined) : undefined)
+    )
+  }
+
+  noticeFence(range: number, fence: number): void {
+    this.#parts.strict()?.noticeEpoch(range, epochOf(fence))
+  }
+
+  keeps(range: number): boolean {
+    return this.#parts.replication()?.replica(range)?.takesEnds === true
+  }
+
+  hasApplied(range: number, actor: string, n: number): boolean {
+    const { replication, actors } = this.#parts
+    const applied = replication()?.replica(range)?.applied
+    return (
+      n === 0 || applied?.actors.some(each => actors.nameOf(each) === actor && applied.of(each) >= n) === true
+    )
+  }
+
+  hasOlderOwner(range: number): boolean {
+    const node = this.nodeFor(range)
+    return node !== undefined && this.#parts.isOlder(node)
+  }
+
+  confirm(task: OwnedTask, done: (acts: boolean) => void): void {
+    const strict = this.#parts.strict()
+    if (!this.ownsTask(task) || strict === undefined || !isStrict(task.definition.policy))
+      done(this.ownsTask(task))
+    else strict.look(task.range, done)
+  }
+
+  /** One for each owner: a bulk call may get thousands, and most of what an error costs is its stack. */
+  #notOwner(owner: string | undefined): CarillonError {
+    let error = this.#refusals.get(owner)
+    if (error === undefined) {
+      const node = owner === undefined ? undefined : this.#parts.nodeOf(owner)
+      const who =
+        node === undefined
+          ? 'No other node has taken over the task yet. Retry the call.'
+          : `Send the call to node ${node}.`
+      error = new CarillonError('NOT_OWNER', `This node is not responsible for the task. ${who}`, {
+        owner: node,
+      })
+      this.#refusals.set(owner, error)
+    }
+    return error
+  }
+
+  /** Stores may have other nodes from here on. */
+  viewChanged(): void {
+    this.#refusals.clear()
+  }
+
+  quorumRefusal(): CarillonError | undefined {
+    if (this.#parts.contact.hasWriteQuorum) return undefined
+    return new CarillonError(
+      'NOT_OWNER',
+      'This node cannot reach enough nodes to store the change safely, so it has not executed the call. Retry later, or call another node.',
+    )
+  }
+
+  mayLackChanges(range: number, ageMs = Number.POSITIVE_INFINITY): boolean {
+    const { contact, replication } = this.#parts
+    if (!contact.canDiverge) return false
+    const replica = replication()?.replica(range)
+    if (replica === undefined || replica.unsure || replica.lists.open.length > 0) return true
+    return ageMs < DETECTION_MS || contact.mayBePartitioned
+  }
+
+  lifeMin(range: number): number {
+    return this.#parts.replication()?.replica(range)?.lifeMin ?? Number.NEGATIVE_INFINITY
+  }
+
+  mayRunElsewhere(range: number, actor: number): boolean {
+    const { clock, actors, endedStarts } = this.#parts
+    // A copy may tell of an attempt whose start was not written yet: then no actor is named.
+    const known = actor < 0 ? undefined : endedStarts.isLive(actors.nameOf(actor))
+    return known ?? clock.monotonic() - (this.#since[range] as number) < this.#orphanMs
+  }
+
+  noticeSleep(): void {
+    this.#parts.lookAtClock()
+    this.#isWaking = true
+    this.#parts.replication()?.noticeSleep()
+    this.#isWaking = false
+  }
+}
+
+/** A strict record that was looked up before the present tenure began. It is not the task's draft, so it must not be changed. */
+function isOutdated(task: OwnedTask): boolean {
+  return task instanceof TaskRecord && task.tenure?.isOpen !== true
+}
+
+// --- Ended starts: which starts of stores are over. A change names the start that wrote it, and so tells whether an attempt that it began may
+// still run. A start is over when a later one has replaced it, or its store is away.
+//
+// Invariant: each start of a member of the view is known, and so are the latest of those that no member has any more. A forgotten
+// start is like one that was never heard of.
+
+/** Most starts of the past that are known. More: memory, some 100 bytes each; fewer: attempts of long ago wait for `orphanMs`. */
+export const PAST_STARTS_MAX = 1000
+
+export class EndedStarts {
+  readonly #self: string
+  /** Starts of the members, by the prefix that the actors of a start share; true: its store is live. */
+  #present: ReadonlyMap<string, boolean> = new Map()
+  /** Latest last. */
+  readonly #past = new Set<string>()
+
+  constructor(self: string) {
+    this.#self = prefixOf(self)
+  }
+
+  update({ stores }: MemberView): void {
+    const before = this.#present
+    this.#present = new Map(stores.map(({ startId, state }) => [prefixOf(startId), state === 'live']))
+    for (const start of before.keys()) if (!this.#present.has(start)) this.#past.add(start)
+    for (const start of this.#present.keys()) this.#past.delete(start)
+    for (const oldest of this.#past) {
+      if (this.#past.size <= PAST_STARTS_MAX) break
+      this.#past.delete(oldest)
+    }
+  }
+
+  /** Undefined: this start was never heard of. An attempt of this process that it does not know of is over. */
+  isLive(startId: string): boolean | undefined {
+    const prefix = prefixOf(startId)
+    if (prefix === this.#self) return false
+    return this.#present.get(prefix) ?? (this.#past.has(prefix) ? false : undefined)
+  }
+}
+
+function prefixOf(startId: string): string {
+  return startId.slice(0, 2 * START_PREFIX_BYTES)
+}

@@ -1,0 +1,297 @@
+/**
+ * The members that keep each range: consistent hashing with bounded loads. A range walks the ring and takes each member it
+ * meets, except those at their bound of places, and those of a zone that already has its turn.
+ *
+ * If not all rules can hold: the members of a list are always distinct; zones come before the bound, since a failed zone is
+ * worse than a store with more to do.
+ */
+
+import { invariant } from '../../../../errors.ts'
+import type { ZonePlaces } from './bounded-loads.ts'
+import type { Ring } from './hash-ring.ts'
+
+/** After this many chains of swaps without room for a place, it may exceed the bound. */
+const WAYS_MAX = 16
+
+/** The `places` members of each range, in the order of its walk. Without `bounds` it takes every member it meets. */
+export function listsOf(
+  ring: Ring,
+  zones: ZonePlaces,
+  ranges: number,
+  places: number,
+  bounds?: Int32Array | undefined,
+): Int32Array {
+  return new Lists(ring, zones, ranges, places, bounds ?? new Int32Array(ring.size).fill(ranges)).build()
+}
+
+class Lists {
+  readonly #ring: Ring
+  readonly #zones: ZonePlaces
+  readonly #ranges: number
+  readonly #places: number
+  readonly #bounds: Int32Array
+  readonly #loads: Int32Array
+  /** Range by range, `#places` for each. */
+  readonly #members: Int32Array
+  /** The number of members of each list. Only the current list is incomplete. */
+  readonly #lengths: Int32Array
+  /** Of the current list: members of each zone, and the places left beyond the bases. */
+  readonly #inZone: Int32Array
+  #extraLeft = 0
+  /** Lists that are no longer in the order of their walk. */
+  readonly #unsorted = new Set<number>()
+
+  constructor(ring: Ring, zones: ZonePlaces, ranges: number, places: number, bounds: Int32Array) {
+    this.#ring = ring
+    this.#zones = zones
+    this.#ranges = ranges
+    this.#places = places
+    this.#bounds = bounds
+    this.#loads = new Int32Array(ring.size)
+    this.#members = new Int32Array(ranges * places)
+    this.#lengths = new Int32Array(ranges)
+    this.#inZone = new Int32Array(zones.base.length)
+  }
+
+  build(): Int32Array {
+    for (let range = 0; range < this.#ranges; range++) {
+      this.#lookAt(range)
+      this.#fill(range)
+      while (this.#length(range) < this.#places) this.#fillByForce(range)
+    }
+    this.#sort()
+    return this.#members
+  }
+
+  #fill(range: number): void {
+    this.#ring.walk(range, member => {
+      if (this.#hasRoom(member) && this.#zoneHasTurn(member)) this.#add(range, member)
+      return this.#length(range) === this.#places
+    })
+  }
+
+  /** Fills one more place by swaps in earlier lists; if that fails, with the member that is least above its bound. */
+  #fillByForce(range: number): void {
+    this.#unsorted.add(range)
+    for (let ways = 0; ways < WAYS_MAX; ways++) {
+      this.#lookAt(range)
+      const wanted = this.#wanted(range)
+      const free = wanted.find(member => this.#hasRoom(member))
+      if (free !== undefined) {
+        this.#add(range, free)
+        return
+      }
+      const way = swapsFor({
+        size: this.#ring.size,
+        wanted,
+        hasRoom: member => this.#hasRoom(member),
+        replacements: member => this.#replacements(member),
+      })
+      if (way === undefined) break
+      // A swap can prevent a later one in the same list; the earlier ones remain valid.
+      for (const swap of way) if (!this.#made(swap)) break
+    }
+    this.#lookAt(range)
+    const above = (member: number) => (this.#loads[member] as number) - (this.#bounds[member] as number)
+    const [first, ...others] = this.#wanted(range)
+    invariant(first !== undefined, 'a list that is not full lacks someone')
+    this.#add(
+      range,
+      others.reduce((least, member) => (above(member) < above(least) ? member : least), first),
+    )
+  }
+
+  /** Members that the list could still take, in the order of the walk. */
+  #wanted(range: number): number[] {
+    const wanted: number[] = []
+    this.#ring.walk(range, member => {
+      if (!this.#has(range, member) && this.#zoneHasTurn(member)) wanted.push(member)
+      return false
+    })
+    return wanted
+  }
+
+  *#replacements(member: number): Generator<{ range: number; by: number }> {
+    for (let range = 0; range < this.#ranges && this.#length(range) > 0; range++) {
+      if (!this.#has(range, member)) continue
+      for (let by = 0; by < this.#ring.size; by++) {
+        if (this.#mayReplace(range, member, by)) yield { range, by }
+      }
+    }
+  }
+
+  #mayReplace(range: number, member: number, by: number): boolean {
+    if (this.#has(range, by)) return false
+    const [from, to] = [this.#zoneOf(member), this.#zoneOf(by)]
+    if (from === to) return true
+    const { base, mayHaveMore } = this.#zones
+    const spare = this.#countIn(range, from) > (base[from] as number)
+    return spare && this.#countIn(range, to) === base[to] && mayHaveMore[to] === true
+  }
+
+  #made({ range, member, by }: Swap): boolean {
+    if (!this.#has(range, member) || !this.#mayReplace(range, member, by) || !this.#hasRoom(by)) return false
+    const at = this.#members.indexOf(member, range * this.#places)
+    this.#members[at] = by
+    this.#loads[member]!--
+    this.#loads[by]!++
+    this.#unsorted.add(range)
+    return true
+  }
+
+  /** Restores the order of the walk after members came by swaps or beyond their bound. */
+  #sort(): void {
+    for (const range of this.#unsorted) {
+      const list = this.#list(range)
+      const members = new Set(list)
+      let at = 0
+      this.#ring.walk(range, member => {
+        if (members.has(member)) list[at++] = member
+        return at === list.length
+      })
+    }
+  }
+
+  /** Counts the zones of a list. */
+  #lookAt(range: number): void {
+    this.#inZone.fill(0)
+    this.#extraLeft = this.#zones.extra
+    for (let i = 0; i < this.#length(range); i++) this.#count(this.#at(range, i))
+  }
+
+  #count(member: number): void {
+    const zone = this.#zoneOf(member)
+    if (this.#inZone[zone] === this.#zones.base[zone]) this.#extraLeft--
+    this.#inZone[zone]!++
+  }
+
+  #countIn(range: number, zone: number): number {
+    let count = 0
+    for (let i = 0; i < this.#length(range); i++) if (this.#zoneOf(this.#at(range, i)) === zone) count++
+    return count
+  }
+
+  #zoneHasTurn(member: number): boolean {
+    const zone = this.#zoneOf(member)
+    const [has, base] = [this.#inZone[zone] as number, this.#zones.base[zone] as number]
+    return has < base || (has === base && this.#extraLeft > 0)
+  }
+
+  #add(range: number, member: number): void {
+    this.#members[range * this.#places + this.#length(range)] = member
+    this.#lengths[range]!++
+    this.#loads[member]!++
+    this.#count(member)
+  }
+
+  #list(range: number): Int32Array {
+    return this.#members.subarray(range * this.#places, range * this.#places + this.#length(range))
+  }
+
+  #has(range: number, member: number): boolean {
+    for (let i = 0; i < this.#length(range); i++) if (this.#at(range, i) === member) return true
+    return false
+  }
+
+  #hasRoom(member: number): boolean {
+    return (this.#loads[member] as number) < (this.#bounds[member] as number)
+  }
+
+  #zoneOf(member: number): number {
+    return this.#zones.zoneOf[member] as number
+  }
+
+  #at(range: number, i: number): number {
+    return this.#members[range * this.#places + i] as number
+  }
+
+  #length(range: number): number {
+    return this.#lengths[range] as number
+  }
+}
+
+// --- The first member of each list, which owns the range while all are live. Ownership has a bound of its own, as it means work
+// (timers, claims, dispatch), while a place in a list means copies. It is the first member of the walk that is below its
+// bound of ranges.
+
+/**
+ * The owner of each range, one of its list. It exceeds its bound, by one, only if no swap can prevent that, which weights
+ * and zones can cause.
+ */
+export function ownersOf(lists: Int32Array, ranges: number, bounds: Int32Array): Int32Array {
+  const places = lists.length / ranges
+  const owners = new Int32Array(ranges).fill(-1)
+  const loads = new Int32Array(bounds.length)
+  const hasRoom = (member: number) => (loads[member] as number) < (bounds[member] as number)
+  const listOf = (range: number) => lists.subarray(range * places, (range + 1) * places)
+  function* replacements(member: number) {
+    for (let range = owners.indexOf(member); range !== -1; range = owners.indexOf(member, range + 1)) {
+      for (const by of listOf(range)) yield { range, by }
+    }
+  }
+  const above = (member: number) => (loads[member] as number) - (bounds[member] as number)
+
+  for (let range = 0; range < ranges; range++) {
+    const list = listOf(range)
+    let owner = list.find(hasRoom)
+    if (owner === undefined) {
+      for (const swap of swapsFor({ size: bounds.length, wanted: list, hasRoom, replacements }) ?? []) {
+        owners[swap.range] = swap.by
+        loads[swap.member]!--
+        loads[swap.by]!++
+      }
+      owner = list.reduce((least, member) => (above(member) < above(least) ? member : least))
+    }
+    owners[range] = owner
+    loads[owner]!++
+  }
+  return owners
+}
+
+// --- Makes room for a range whose walk found none: the shortest chain of swaps from members at their bound to one below it (an
+// augmenting path, found breadth first). Such a range is rare, but without this the bound could not be kept.
+
+interface Swaps {
+  /** The number of members. */
+  readonly size: number
+  /** Members that may give up one of their places for the place to be filled. */
+  readonly wanted: Iterable<number>
+  /** The member is below its bound. */
+  hasRoom(member: number): boolean
+  /** The ranges in which `member` could be replaced, each with the replacement. */
+  replacements(member: number): Iterable<{ readonly range: number; readonly by: number }>
+}
+
+export interface Swap {
+  readonly range: number
+  readonly member: number
+  readonly by: number
+}
+
+/** The swaps, last one first: each makes room for the member of the next; the last one frees a wanted member. */
+export function swapsFor(swaps: Swaps): Swap[] | undefined {
+  const reachedBy: (Swap | undefined)[] = new Array(swaps.size)
+  const reached = new Uint8Array(swaps.size)
+  const queue: number[] = []
+  for (const member of swaps.wanted) {
+    reached[member] = 1
+    queue.push(member)
+  }
+  for (let i = 0; i < queue.length; i++) {
+    const member = queue[i] as number
+    for (const { range, by } of swaps.replacements(member)) {
+      if (reached[by] === 1) continue
+      reached[by] = 1
+      reachedBy[by] = { range, member, by }
+      if (swaps.hasRoom(by)) return pathTo(by, reachedBy)
+      queue.push(by)
+    }
+  }
+  return undefined
+}
+
+function pathTo(member: number, reachedBy: readonly (Swap | undefined)[]): Swap[] {
+  const path: Swap[] = []
+  for (let swap = reachedBy[member]; swap !== undefined; swap = reachedBy[swap.member]) path.push(swap)
+  return path
+}

@@ -1,0 +1,280 @@
+/**
+ * Proposals: commits the changes of strict tasks before they are applied (docs/internals/raft.md).
+ *
+ * 1. Propose. The changes that the engine has made to drafts (engine/store/drafts.ts) are stored as an intent, and replicated.
+ * 2. Commit. Once a write quorum has the intent, one Raft entry marks the intent and the last of its changes.
+ * 3. Publish. The owner applies the changes, and drops the intent.
+ * 4. Take over. The holder of the next epoch publishes the marked intents, and drops all others.
+ *
+ * Invariant: a dot names one change for ever. An actor with discarded changes is therefore never used in that range again.
+ */
+
+import { EarliestTimer } from '../../../lib/earliest-timer.ts'
+import type { Clock } from '../../../ports/clock.ts'
+import type { Marks } from '../../../protocols/consensus/epochs.ts'
+import type { StrictRanges, Tenures } from '../../../protocols/consensus/strict-ranges.ts'
+import type { Replication } from '../../../protocols/replication/replication.ts'
+import { VersionVector } from '../../../protocols/replication/version-vector.ts'
+import type { CommitLog } from '../../runs/commit-log.ts'
+import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
+import { Proposal, type RangeDrafts } from '../../store/drafts.ts'
+import { unstage } from '../../store/staged-records.ts'
+import type { TaskStore } from '../../store/task-store.ts'
+import { type Changes, Intents } from './intents.ts'
+
+/** The engine, as the commit protocol needs it. */
+export interface TenureHost {
+  /** The engine has loaded the records that every end of a run needs. */
+  readonly hasStarted: boolean
+  /** Strict work may start in the range. */
+  served(range: number): void
+  tenureEnded(range: number): void
+}
+
+interface ProposalsParts {
+  readonly clock: Clock
+  readonly store: TaskStore<LiveRun>
+  readonly replication: Pick<Replication, 'replica' | 'writerOf'>
+  readonly commits: CommitLog
+  readonly strict: () => StrictRanges
+  readonly host: TenureHost
+  /** A member of the mesh runs a version that cannot publish intents. */
+  readonly hasOlderMember: () => boolean
+}
+
+interface OpenTenure {
+  readonly drafts: RangeDrafts<LiveRun>
+  /** The records that hold each sealed proposal. */
+  readonly intents: Map<Proposal, readonly LiveRecord[]>
+  /** Raft has committed the changes below this number. */
+  committedBelow: number
+  /** The causes that the published changes have named. */
+  named: VersionVector
+  /** When the range counts as stalled unless a proposal is published, monotonic ms. */
+  stallsAt: number
+  isStalled: boolean
+}
+
+export class Proposals implements Tenures {
+  readonly #parts: ProposalsParts
+  readonly #patienceMs: number
+  readonly #intents: Intents
+  readonly #tenures = new Map<number, OpenTenure>()
+  /** The actors of this process for strict changes. All ranges use them in the same order, which keeps the actor table small. */
+  readonly #actors: number[] = []
+  /** By range: the index of its latest actor, and the number of that actor's next change. */
+  readonly #used = new Map<number, { readonly index: number; nextN: number }>()
+  readonly #committed = new Set<OpenTenure>()
+  /** Ranges that may have intents of other epochs. */
+  readonly #toSweep = new Set<number>()
+  /** By range: marks that were committed as the tenure ended. If the next owner may be an older node, this node publishes them. */
+  readonly #forOlderOwner = new Map<number, Marks>()
+  readonly #timer: EarliestTimer
+
+  /** `patienceMs`: how long a proposal may wait before its range counts as stalled. */
+  constructor(parts: ProposalsParts, patienceMs: number) {
+    this.#parts = parts
+    this.#patienceMs = patienceMs
+    this.#intents = new Intents(parts.store)
+    this.#timer = new EarliestTimer(parts.clock, () => this.#findStalled())
+  }
+
+  /** A proposal of this node is neither published nor discarded. */
+  get isBusy(): boolean {
+    if (this.#forOlderOwner.size > 0 || this.#parts.store.mesh.drafts.hasFailures) return true
+    return [...this.#tenures.values()].some(({ drafts }) => drafts.hasPending)
+  }
+
+  isStalled(range: number): boolean {
+    return this.#tenures.get(range)?.isStalled === true
+  }
+
+  begin(range: number, epoch: number, marks: Marks): boolean {
+    const { store, replication, host } = this.#parts
+    const replica = replication.writerOf(range)
+    if (!host.hasStarted || !this.#intents.catchUp(replica, marks)) return false
+    const actor = this.#actorFor(range, replica.applied)
+    this.#tenures.set(range, {
+      drafts: store.mesh.drafts.open(range, epoch, actor, replica.applied.of(actor) + 1),
+      intents: new Map(),
+      committedBelow: 0,
+      named: VersionVector.EMPTY,
+      stallsAt: Number.POSITIVE_INFINITY,
+      isStalled: false,
+    })
+    this.#toSweep.add(range)
+    host.served(range)
+    return true
+  }
+
+  /** Reuses the range's actor if all its changes were published, so that the version vector does not grow with each epoch. */
+  #actorFor(range: number, applied: VersionVector): number {
+    let { index = 0, nextN = 1 } = this.#used.get(range) ?? {}
+    const last = this.#actors[index]
+    if (last !== undefined && applied.of(last) + 1 !== nextN) [index, nextN] = [index + 1, 1]
+    this.#used.set(range, { index, nextN })
+    this.#actors[index] ??= this.#parts.store.mesh.newActor()
+    return this.#actors[index] as number
+  }
+
+  end(range: number): void {
+    const { store, host } = this.#parts
+    const tenure = this.#tenures.get(range) as OpenTenure
+    this.#tenures.delete(range)
+    store.mesh.drafts.close(tenure.drafts)
+    // Raft was never asked to commit these proposals, so they are void already.
+    for (const [{ isSubmitted }, parts] of tenure.intents)
+      if (!isSubmitted) tenure.drafts.after(() => this.#dropVoid(range, parts))
+    host.tenureEnded(range)
+  }
+
+  #dropVoid(range: number, parts: readonly LiveRecord[]): void {
+    const { store, replication } = this.#parts
+    if (replication.replica(range)?.takesEnds === true) unstage(store, parts)
+  }
+
+  /** A staged record has arrived in the range. */
+  noticeStaged(range: number): void {
+    if (this.#tenures.has(range)) this.#toSweep.add(range)
+  }
+
+  /** The first part of a turn's end: publishes what is committed. The rest of the turn acts on the result. */
+  settle(): void {
+    const { store, replication, hasOlderMember } = this.#parts
+    for (const tenure of this.#committed) {
+      this.#committed.delete(tenure)
+      this.#publish(tenure)
+    }
+    for (const [range, marks] of this.#forOlderOwner) {
+      const replica = replication.replica(range)
+      if (replica?.holds !== true || !hasOlderMember() || this.#intents.catchUp(replica, marks))
+        this.#forOlderOwner.delete(range)
+    }
+    store.mesh.drafts.reportFailures()
+  }
+
+  /** The last part of a turn's end: proposes the changes of the turn. */
+  flush(): void {
+    for (const range of this.#toSweep) this.#sweep(range)
+    const { touched } = this.#parts.store.mesh.drafts
+    if (touched.size === 0) return
+    const all = [...touched]
+    touched.clear()
+    for (const { range, isOpen } of all) if (isOpen) this.#propose(this.#tenures.get(range) as OpenTenure)
+  }
+
+  stop(): void {
+    this.#timer.stop()
+  }
+
+  #sweep(range: number): void {
+    this.#toSweep.delete(range)
+    const tenure = this.#tenures.get(range)
+    if (tenure === undefined) return
+    this.#intents.dropBefore(range, tenure.drafts.epoch)
+    this.#parts.strict().noticeEpoch(range, this.#intents.latestEpoch(range))
+  }
+
+  #propose(tenure: OpenTenure): void {
+    const { drafts } = tenure
+    const { range, epoch, current: proposal, sealed } = drafts
+    const last = sealed.at(-1)
+    if (proposal.count === 0) {
+      const waiters = proposal.waiters.splice(0)
+      if (waiters.length > 0) this.#parts.store.mesh.drafts.touch(drafts)
+      for (const waiter of waiters)
+        if (last === undefined) waiter.done('committed')
+        else last.waiters.push(waiter)
+      return
+    }
+    // Only one intent of a range is replicated at a time, so proposals grow with the load.
+    if (last?.isSubmitted === false) return
+    if (last === undefined) this.#expectProgress(tenure)
+    drafts.current = new Proposal(drafts.nextN)
+    sealed.push(proposal)
+    ;(this.#used.get(range) as { nextN: number }).nextN = drafts.nextN
+    const parts = this.#intents.write(range, epoch, changesIn(drafts, proposal), this.#parts.clock.now())
+    tenure.intents.set(proposal, parts)
+    this.#commit(tenure, proposal, parts.at(-1) as LiveRecord)
+  }
+
+  /** The intent needs its replicas before it is marked. Otherwise the next holder could wait for an intent that was lost with one disk. */
+  #commit(tenure: OpenTenure, proposal: Proposal, intent: LiveRecord): void {
+    const { commits, store, strict } = this.#parts
+    const { drafts } = tenure
+    const { range, epoch, writer } = drafts
+    commits.committed(commits.position(intent), error => {
+      if (!drafts.isOpen) return
+      if (error !== undefined) return this.#commit(tenure, proposal, intent)
+      const below = proposal.n + proposal.count
+      const marks = new Map([
+        [store.actors.nameOf(intent.actor), intent.definedN],
+        [store.actors.nameOf(writer.actor), below - 1],
+      ])
+      const committed = (): void => {
+        tenure.committedBelow = Math.max(tenure.committedBelow, below)
+        this.#committed.add(tenure)
+      }
+      proposal.isSubmitted = true
+      strict().commit({ range, epoch, marks, committed })
+      store.mesh.drafts.touch(drafts)
+    })
+  }
+
+  #publish(tenure: OpenTenure): void {
+    const { store, replication, strict, host } = this.#parts
+    const { drafts, committedBelow } = tenure
+    const { range, sealed, writer } = drafts
+    if (!drafts.isOpen) {
+      this.#forOlderOwner.set(range, new Map([[store.actors.nameOf(writer.actor), committedBelow - 1]]))
+      return
+    }
+    const replica = replication.writerOf(range)
+    while (drafts.isOpen && drafts.pendingFrom < committedBelow) {
+      const proposal = sealed[0] as Proposal
+      const changes = changesIn(drafts, proposal)
+      // Only the holder of a later epoch can have published these changes.
+      if (replica.applied.of(writer.actor) >= proposal.n || replica.activeCopies.brings(changes))
+        return strict().renew(range)
+      this.#intents.publish(replica, changes, tenure.named)
+      tenure.named = replica.applied
+      sealed.shift()
+      store.mesh.drafts.forgetRequests(proposal)
+      unstage(store, tenure.intents.get(proposal) ?? [])
+      tenure.intents.delete(proposal)
+      this.#expectProgress(tenure)
+      if (tenure.isStalled) host.served(range)
+      tenure.isStalled = false
+      for (const { done } of proposal.waiters) done('committed')
+    }
+  }
+
+  #expectProgress(tenure: OpenTenure): void {
+    tenure.stallsAt = this.#parts.clock.monotonic() + this.#patienceMs
+    this.#timer.by(tenure.stallsAt)
+  }
+
+  /** A timeout never voids a proposal, because Raft may have accepted it. It only releases the callers that cannot wait. */
+  #findStalled(): void {
+    const now = this.#parts.clock.monotonic()
+    for (const tenure of this.#tenures.values()) {
+      const { sealed, current } = tenure.drafts
+      if (sealed.length === 0) continue
+      if (tenure.stallsAt > now) {
+        this.#timer.by(tenure.stallsAt)
+        continue
+      }
+      tenure.isStalled = true
+      this.#expectProgress(tenure)
+      for (const proposal of [...sealed, current]) {
+        const { waiters } = proposal
+        proposal.waiters = waiters.filter(({ isImpatient }) => !isImpatient)
+        for (const { done, isImpatient } of waiters) if (isImpatient) done('stalled')
+      }
+    }
+  }
+}
+
+function changesIn({ writer }: RangeDrafts<LiveRun>, { n, count, out }: Proposal): Changes {
+  return { actor: writer.actor, n, count, bytes: out.view() }
+}

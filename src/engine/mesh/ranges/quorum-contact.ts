@@ -1,0 +1,101 @@
+/**
+ * Tracks whether this node is in contact with a write quorum, and with the whole mesh.
+ *
+ * An isolated node can take longer to declare its peers unreachable than the peers take to fail over. A retried call that the node
+ * executed in between could undo changes that the new owner has acknowledged. So the right to execute calls is also a lease. Every frame
+ * from a member renews the lease, and the lease expires before the shortest suspicion can time out. Runs start without a lease.
+ */
+
+import type { Clock } from '../../../ports/clock.ts'
+import { defaultCopies } from '../../../protocols/replication/acknowledgements.ts'
+import type { ReplicationView } from '../../../protocols/replication/replica-host.ts'
+
+/** The lease in probe intervals. A suspicion lasts at least three. A shorter lease delays calls after one lost probe. */
+const LEASE_PROBES = 2.5
+/** Time for a returning member to announce the replica sets that it formed during a partition, ms. */
+const REJOIN_MS = 60_000
+
+interface QuorumContactOptions {
+  /** The probe interval of the failure detector. */
+  readonly probeMs: number
+  /** A member that is gone for this long is no longer waited for. */
+  readonly goneRetireMs: number
+}
+
+export class QuorumContact {
+  readonly #clock: Pick<Clock, 'monotonic' | 'now'>
+  readonly #options: QuorumContactOptions
+  #view: ReplicationView | undefined
+  #memberNodes: ReadonlySet<string> = new Set()
+  #replicas = 0
+  #needsPeers = false
+  #hasLiveQuorum = false
+  /** Monotonic ms. */
+  #receivedAt: number
+  #viewChangedAt = 0
+  #rejoinsUntil = 0
+
+  constructor(clock: Pick<Clock, 'monotonic' | 'now'>, options: QuorumContactOptions) {
+    this.#clock = clock
+    this.#options = options
+    this.#receivedAt = clock.monotonic()
+  }
+
+  viewChanged(view: ReplicationView, memberNodes: Iterable<string>, replicas: number): void {
+    if (this.#missesOtherSide()) this.#rejoinsUntil = this.#clock.monotonic() + REJOIN_MS
+    this.#view = view
+    this.#replicas = replicas
+    this.#viewChangedAt = this.#clock.monotonic()
+    this.#memberNodes = new Set(memberNodes)
+    this.#needsPeers = view.quorum > 1 && defaultCopies(view.roster().length) === 'majority'
+    // Any live member can become a temporary replica, so the count is the same for all ranges.
+    this.#hasLiveQuorum = [...view.live()].length >= view.quorum
+  }
+
+  /** A frame has arrived from the node, which may be a member or a client. */
+  received(node: string): void {
+    if (this.#memberNodes.has(node)) this.#receivedAt = this.#clock.monotonic()
+  }
+
+  get hasWriteQuorum(): boolean {
+    if (!this.#needsPeers) return true
+    const silenceMs = this.#clock.monotonic() - this.#receivedAt
+    return this.#hasLiveQuorum && silenceMs < LEASE_PROBES * this.#options.probeMs
+  }
+
+  /** A member is unreachable or may have just returned. The member may hold tasks of any range. */
+  get mayBePartitioned(): boolean {
+    const view = this.#view
+    if (view === undefined || this.#clock.monotonic() - this.#viewChangedAt < REJOIN_MS) return true
+    return this.#unreachableCount(view) > 0
+  }
+
+  /** Members that are unreachable, or have just returned, may belong to replica sets that are unknown here. */
+  get mayHaveSecondQuorum(): boolean {
+    return this.#missesOtherSide() || this.#clock.monotonic() < this.#rejoinsUntil
+  }
+
+  #missesOtherSide(): boolean {
+    const view = this.#view
+    if (view === undefined || !this.canDiverge) return false
+    // One temporary replica is enough: the other members of its side may have returned without its changes.
+    return this.#unreachableCount(view) >= (this.hasSpares ? 1 : view.quorum)
+  }
+
+  /** The mesh has more members than a range has replicas. In a partition, a member can then own a range without any of its data. */
+  get hasSpares(): boolean {
+    return this.canDiverge && (this.#view?.roster().length ?? 0) > this.#replicas
+  }
+
+  #unreachableCount(view: ReplicationView): number {
+    const now = this.#clock.now()
+    const isRetired = (store: string): boolean =>
+      now - (view.goneSince(store) ?? now) >= this.#options.goneRetireMs
+    return view.roster().filter(store => !view.isLive(store) && !isRetired(store)).length
+  }
+
+  /** False if a range can never have two owners: the mesh has one member, or stores each range once. */
+  get canDiverge(): boolean {
+    return this.#view?.isKeptOnce !== true && this.#view?.roster().length !== 1
+  }
+}

@@ -1,0 +1,148 @@
+/**
+ * Transport: messages of the replication between stores, over the planes `replication` and `bulk` of the network. The messages of a
+ * turn for one peer share frames. Without credit the frames of a plane wait until it drains, up to a bound; beyond that, and without
+ * a connection, messages are dropped, since the replication sends again.
+ */
+
+import { CorruptBytes } from '../../../lib/bytes.ts'
+import type { Network } from '../../../ports/network.ts'
+import { FrameReader, FrameWriter, isBulk } from '../../../protocols/replication/frames.ts'
+import type { ReplicationMessage } from '../../../protocols/replication/messages.ts'
+import type { ActorNames } from '../../../protocols/replication/state-codec.ts'
+
+/** The planes of the replication. */
+type Ordered = 'replication' | 'bulk'
+
+export interface TransportHost {
+  /** 32 hex digits; undefined before the mesh. */
+  meshId(): string | undefined
+  /** The node of a store that belongs to the mesh. */
+  nodeOf(store: string): string | undefined
+  /** The node has given a sign of life. Returns the store of the mesh that speaks from there; undefined: none is known. */
+  heard(node: string): string | undefined
+  received(store: string, message: ReplicationMessage): void
+}
+
+/** Bytes that wait on one plane to one peer. More: longer bursts, more memory when a peer is slow. */
+const WAITING_BYTES_MAX = 16 * 1024 * 1024
+
+class PlaneQueue {
+  readonly plane: Ordered
+  readonly writer: FrameWriter
+  readonly reader: FrameReader
+  readonly waiting: Uint8Array[] = []
+  bytes = 0
+
+  constructor(plane: Ordered, mesh: string, names: ActorNames, bytesMax: number) {
+    this.plane = plane
+    this.writer = new FrameWriter(mesh, names, bytesMax)
+    this.reader = new FrameReader(mesh, names)
+  }
+}
+
+interface PeerQueues {
+  readonly replication: PlaneQueue
+  readonly bulk: PlaneQueue
+}
+
+export class Transport {
+  readonly #network: Network
+  readonly #names: ActorNames
+  readonly #host: TransportHost
+  /** By node, from the first message of a connection to its end. */
+  readonly #peers = new Map<string, PeerQueues>()
+  readonly #connected = new Set<string>()
+  readonly #touched = new Map<PlaneQueue, string>()
+  /** Messages that were not sent, as too many bytes waited. */
+  dropped = 0
+
+  constructor(network: Network, names: ActorNames, host: TransportHost) {
+    this.#network = network
+    this.#names = names
+    this.#host = host
+  }
+
+  connected(node: string): void {
+    this.#connected.add(node)
+    this.#peers.delete(node)
+  }
+
+  disconnected(node: string): void {
+    this.#connected.delete(node)
+    this.#peers.delete(node)
+  }
+
+  isConnected(store: string): boolean {
+    const node = this.#host.nodeOf(store)
+    return node !== undefined && this.#connected.has(node)
+  }
+
+  send(store: string, message: ReplicationMessage): void {
+    const node = this.#host.nodeOf(store)
+    const peer = node === undefined ? undefined : this.#peer(node)
+    if (node === undefined || peer === undefined) return
+    const queue = isBulk(message) ? peer.bulk : peer.replication
+    if (queue.bytes > WAITING_BYTES_MAX) {
+      this.dropped++
+      return
+    }
+    queue.writer.add(message)
+    this.#touched.set(queue, node)
+  }
+
+  /** Sends what was gathered. */
+  flush(): void {
+    for (const [queue, node] of this.#touched) {
+      for (const frame of queue.writer.take()) {
+        queue.waiting.push(frame)
+        queue.bytes += frame.length
+      }
+      this.#pump(node, queue)
+    }
+    this.#touched.clear()
+  }
+
+  drained(node: string, plane: Ordered): void {
+    const peer = this.#peers.get(node)
+    if (peer !== undefined) this.#pump(node, peer[plane])
+  }
+
+  frame(node: string, plane: Ordered, frame: Uint8Array): void {
+    const store = this.#host.heard(node)
+    const peer = this.#peer(node)
+    if (store === undefined || peer === undefined) return
+    let messages: ReplicationMessage[]
+    try {
+      messages = peer[plane].reader.read(frame)
+    } catch (error) {
+      if (!(error instanceof CorruptBytes)) throw error
+      // The frames after it can't be read either: a new connection begins anew.
+      this.#network.disconnect(node)
+      return
+    }
+    for (const message of messages) this.#host.received(store, message)
+  }
+
+  #pump(node: string, { plane, waiting }: PlaneQueue): void {
+    const queue = this.#peers.get(node)?.[plane]
+    if (queue?.waiting !== waiting) return
+    let sent = 0
+    while (sent < waiting.length && this.#network.send(node, plane, waiting[sent] as Uint8Array)) {
+      queue.bytes -= (waiting[sent] as Uint8Array).length
+      sent++
+    }
+    if (sent > 0) waiting.splice(0, sent)
+  }
+
+  #peer(node: string): PeerQueues | undefined {
+    const known = this.#peers.get(node)
+    const mesh = this.#host.meshId()
+    if (known !== undefined || mesh === undefined || !this.#connected.has(node)) return known
+    const { frameBytesMax } = this.#network
+    const queue = (plane: Ordered): PlaneQueue =>
+      new PlaneQueue(plane, mesh, this.#names, frameBytesMax[plane])
+    const peer = { replication: queue('replication'), bulk: queue('bulk') }
+    this.#peers.set(node, peer)
+    return peer
+  }
+}

@@ -1,0 +1,154 @@
+/**
+ * What a node tells of its mesh: how it stands with it (`carillon status`), and the owners and the copies of the ranges
+ * (`carillon ring`): the view's placement, with the readiness that is known here.
+ */
+
+import type { DrainView, MeshView, RangeView, RingView } from '../../model/task/views.ts'
+import type { Membership } from '../../protocols/membership/membership.ts'
+import type { MemberView, StoreId } from '../../protocols/membership/view.ts'
+import { defaultCopies } from '../../protocols/replication/acknowledgements.ts'
+import type { Placement, RingStore } from './ranges/placement/placement.ts'
+import type { Ranges } from './ranges/ranges.ts'
+import type { Readiness } from './readiness.ts'
+
+/** The knowledge of this node of a range, beside the view. */
+export interface KnownRange {
+  readonly list: readonly string[]
+  owner(): string | undefined
+  isReadyAt(store: string): boolean
+}
+
+export interface RingParts {
+  readonly view: MemberView
+  readonly placement: Placement
+  /** Undefined: this node has nothing to do with the range. */
+  readonly known: (range: number) => KnownRange | undefined
+  /** By node. */
+  readonly names?: ReadonlyMap<string, string>
+}
+
+interface MeshParts {
+  readonly membership: Membership
+  readonly ranges: Ranges
+  readonly readiness: Readiness
+  /** The store of this node. */
+  readonly self: string
+  /** How far the clock of another node is from this one's, ms. */
+  readonly skewOf: (node: string) => number | undefined
+  readonly draining: DrainView | null
+  readonly refusals: MeshView['refusals']
+}
+
+export function meshView(ring: RingParts, parts: MeshParts): MeshView {
+  const { view, placement } = ring
+  const { membership, ranges, readiness, self, skewOf, draining, refusals } = parts
+  const { quorum } = membership
+  const suspects = new Set<string>(membership.suspects)
+  const { acting, unsure } = ranges.status()
+  const { missing } = readiness
+  return {
+    ready: missing === undefined,
+    missing: missing ?? null,
+    id: membership.meshId ?? null,
+    admitted: membership.isAdmitted,
+    view: view.id,
+    quorum: Number.isFinite(quorum) ? quorum : null,
+    ranges: {
+      owned: acting,
+      unsure,
+      kept: placement.rangesOf(self).length,
+      of: view.ranges,
+      ...shortages(ring),
+      copying: ranges.copying,
+    },
+    stores: view.stores.map(({ startId: _, ...each }) => ({
+      ...each,
+      ...nameOf(ring, each.node),
+      suspect: suspects.has(each.store),
+      skewMs: each.store === self ? 0 : (skewOf(each.node) ?? null),
+    })),
+    strict: ranges.strictView(),
+    ...(view.isKeptOnce === true ? { isKeptOnce: true } : {}),
+    draining,
+    refusals,
+  }
+}
+
+export function ringView(
+  parts: RingParts,
+  asked?: { readonly id: string; readonly range: number },
+): RingView {
+  const { view, placement } = parts
+  const byNode = [...Map.groupBy(view.stores, ({ node }) => node)].sort(([a], [b]) => (a < b ? -1 : 1))
+  const placeOf = new Map(byNode.flatMap(([, stores], place) => stores.map(({ store }) => [store, place])))
+  const owners = Array.from({ length: view.ranges }, (_, range) => {
+    const owner = ownerOf(parts, range)
+    return owner === undefined ? null : (placeOf.get(owner as StoreId) ?? null)
+  })
+  const nodes = byNode.map(([node, stores], place) => {
+    const count = owners.filter(owner => owner === place).length
+    return {
+      node,
+      ...nameOf(parts, node),
+      stores: stores.map(({ store, state }) => ({ store, state })),
+      weight: Math.max(...stores.map(({ weight }) => weight)),
+      owned: count,
+      kept: sum(stores.map(({ store }) => placement.rangesOf(store).length)),
+      share: count / view.ranges,
+    }
+  })
+  return {
+    view: view.id,
+    ranges: view.ranges,
+    replicas: view.replicas,
+    nodes,
+    owners,
+    unowned: view.ranges - sum(nodes.map(each => each.owned)),
+    range: asked === undefined ? null : rangeView(parts, asked.id, asked.range),
+  }
+}
+
+/** How many ranges lack copies; see MeshView. */
+export function shortages(parts: RingParts): {
+  readonly belowReplicas: number
+  readonly belowQuorum: number
+} {
+  const { view, placement } = parts
+  const wanted = Math.min(view.replicas, view.stores.length)
+  const enough = defaultCopies(view.stores.length) === 'majority' ? placement.quorum : 1
+  let [belowReplicas, belowQuorum] = [0, 0]
+  for (let range = 0; range < view.ranges; range++) {
+    const live = placement.list(range).filter(({ state }) => state === 'live')
+    if (live.filter(store => isReady(parts, range, store) !== false).length < wanted) belowReplicas++
+    if (live.length < enough) belowQuorum++
+  }
+  return { belowReplicas, belowQuorum }
+}
+
+function nameOf({ names }: RingParts, node: string): { readonly name?: string } {
+  const name = names?.get(node)
+  return name === undefined ? {} : { name }
+}
+
+function rangeView(parts: RingParts, id: string, range: number): RangeView {
+  const owner = ownerOf(parts, range)
+  const list = parts.placement.list(range).map(each => {
+    const { store, node, state } = each
+    return { store, node, state, acts: store === owner, ready: isReady(parts, range, each) }
+  })
+  return { id, range, list }
+}
+
+function ownerOf({ known, placement }: RingParts, range: number): string | undefined {
+  const here = known(range)
+  return here === undefined ? placement.owner(range)?.store : here.owner()
+}
+
+function isReady({ known }: RingParts, range: number, { store }: RingStore): boolean | null {
+  const here = known(range)
+  return here?.list.includes(store) === true ? here.isReadyAt(store) : null
+}
+
+function sum(numbers: readonly number[]): number {
+  return numbers.reduce((total, each) => total + each, 0)
+}

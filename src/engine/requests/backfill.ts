@@ -1,0 +1,271 @@
+/**
+ * Backfill: the instants of a past range run as they would have. Each becomes a one-shot of its own in the range of its task, with a copy of the
+ * task's definition. So nothing is left to the caller once it is answered, and the task's own record, with its `closed`, stays as it is.
+ *
+ * Invariant: an instant runs once, however often and wherever it is asked for. Its id follows from the task and the instant without jitter, it has the same life
+ * whoever makes it, and its record stays for a year after its end, as that of a task with a key does. Only a cancel lets it be made again.
+ * The order, and how many go on at a time, are those of tasks in order (engine/runs/in-order.ts).
+ */
+
+import { CarillonError } from '../../errors.ts'
+import { ByteReader, ByteWriter, utf8Of } from '../../lib/bytes.ts'
+import { Definition, writeDefinition } from '../../model/task/definition.ts'
+import { BACKFILLED_ID_MAX, backfillIdsOf, callerOf } from '../../model/task/derived-ids.ts'
+import { invalid } from '../../model/task/options/invalid-input.ts'
+import { policyText } from '../../model/task/policy.ts'
+import { withTenant } from '../../model/task/policy-text.ts'
+import { TaskRecord } from '../../model/task/record.ts'
+import type { Exceptions } from '../../model/task/schedule/calendars/exceptions.ts'
+import { endOfDay, isDateOnly, readPastInstant } from '../../model/task/schedule/instant.ts'
+import { Jitter } from '../../model/task/schedule/jitter.ts'
+import { type Recurrence, type RecurringSchedule, zoneNameOf } from '../../model/task/schedule/schedule.ts'
+import { DAY_MS } from '../../model/task/schedule/zone.ts'
+import { type BackfillView, backfillTagOf } from '../../model/task/views.ts'
+import { awaitedOf } from '../../model/task/when.ts'
+import { type CallRequest, type FreezeCalls, type MeshCalls, olderNodes } from '../../model/wire/calls.ts'
+import type { Events } from '../events/events.ts'
+import type { CommitLog } from '../runs/commit-log.ts'
+import type { Lifecycle } from '../runs/lifecycle.ts'
+import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import type { Ownership } from '../runs/ownership.ts'
+import { stateOf } from '../runs/views.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import { hasCalendars } from './calendars.ts'
+import type { Round } from './call-order.ts'
+import { isOpenRemotely, notReplicatedYet } from './merged-answers.ts'
+import { notFound } from './queries.ts'
+
+interface BackfillParts {
+  readonly store: TaskStore<LiveRun>
+  readonly lifecycle: Lifecycle
+  readonly events: Events
+  /** Epoch ms with a fraction. */
+  readonly now: () => number
+  readonly hlc: () => number
+  readonly refusal: () => CarillonError | undefined
+  readonly mesh: () => MeshCalls | undefined
+  readonly freeze: Pick<FreezeCalls, 'older'>
+  readonly ownership: () => Ownership
+  readonly commitLog: () => CommitLog
+  readonly requestTurnEnd: () => void
+}
+
+type Request = CallRequest<'backfill'>
+type Instant = BackfillView['instants'][number]
+type LeftOut = NonNullable<BackfillView['leftOut']>
+
+/** With both ends. */
+interface Span {
+  readonly since: number
+  readonly last: number
+}
+
+const INSTANTS_MAX = 10_000
+const LEFT_OUT_MAX = 100
+/** Of all copies of the payload together. */
+const BYTES_MAX = 64 * 1024 * 1024
+/** So many are made in one turn. More: others wait longer for the engine. */
+const BATCH = 250
+/** How long it is known that an instant has run. */
+const REMEMBERED_MS = 366 * DAY_MS
+const TAGS_MAX = 20
+
+export async function backfill(parts: BackfillParts, request: Request, round: Round): Promise<BackfillView> {
+  const { id, key, concurrency, dryRun } = request
+  const task = await taskOf(parts, request, round)
+  if (hasCalendars(task)) await parts.lifecycle.exceptions.calendars.refresh()
+  const exceptions = exceptionsOf(parts, task)
+  const own = parts.lifecycle.occurrences.recurrence({ definition: task }) as Recurrence
+  const jitter = new Jitter(task, exceptions)
+  const span = spanOf(parts, task, request, jitter, exceptions?.unskipped() ?? own)
+  const instants = instantsOf(exceptions?.recurrence() ?? own, span, task)
+  const leftOut = exceptions === undefined ? [] : leftOutOf(exceptions, own, span)
+  const older = dryRun === true ? [] : await parts.freeze.older()
+  if (older.length > 0) throw olderNodes(older, 'backfills', 'would not mark the runs as backfills')
+  const all: Instant[] = []
+  for (let from = 0; from < instants.length; from += BATCH) {
+    const batch = instants
+      .slice(from, from + BATCH)
+      .map(at => ({ at, ids: backfillIdsOf(id, key, jitter.nominalOf(at), at) }))
+    all.push(...(await makeAll(parts, task, batch, request, round)))
+  }
+  return { task: id, concurrency, instants: all, ...(leftOut.length > 0 && { leftOut }) }
+}
+
+/** Throws NOT_FOUND, and INVALID for a task without instants of the past. */
+async function taskOf(parts: BackfillParts, { id }: Request, round: Round): Promise<Definition> {
+  const { store, ownership, mesh } = parts
+  const range = store.rangeOf(id)
+  const [record] = await store.load([id])
+  if (record !== undefined) store.release(record)
+  const isUnknown = record === undefined && ownership().refusal(range) === undefined
+  const known = isUnknown ? await mesh()?.others.known(id) : undefined
+  const isElsewhere = known !== undefined && isOpenRemotely(known)
+  const refusal = round.change(range, isElsewhere ? notReplicatedYet(id) : ownership().refusal(range))
+  if (refusal !== undefined) throw refusal
+  if (record === undefined) throw notFound(id)
+  const why = whyNot(record.definition)
+  if (why === undefined) return record.definition
+  throw new CarillonError('INVALID', `Cannot backfill task "${id}": ${why}.`, { field: 'id' })
+}
+
+function whyNot({ id, schedule }: Definition): string | undefined {
+  const instead = 'Use `carillon trigger` to run it now'
+  if (schedule.kind === 'at') return `the task is not recurring. ${instead}`
+  if (awaitedOf(schedule) !== undefined)
+    return `the task is triggered by its dependencies and has no schedule. ${instead}`
+  if (schedule.kind === 'every' && schedule.from === 'completion')
+    return `its interval is measured from the end of each run. ${instead}`
+  return id.length > BACKFILLED_ID_MAX ? `its id is longer than ${BACKFILLED_ID_MAX} characters` : undefined
+}
+
+/** Undefined: nothing changes its own instants. Throws CONFLICT while a calendar is missing. */
+function exceptionsOf({ lifecycle }: BackfillParts, task: Definition): Exceptions | undefined {
+  if (!task.isVeiled) return undefined
+  const exceptions = lifecycle.exceptions.of(task)
+  if (exceptions !== undefined) return exceptions
+  throw new CarillonError(
+    'CONFLICT',
+    `Cannot backfill task "${task.id}", because one of its calendars is missing. Run \`carillon explain\` to see which.`,
+  )
+}
+
+/** The due times of the occurrences whose nominal times are in the requested range. Throws INVALID. */
+function spanOf(
+  { now }: BackfillParts,
+  { schedule }: Definition,
+  request: Request,
+  jitter: Jitter,
+  occurrences: Recurrence,
+): Span {
+  const context = { tz: zoneNameOf(schedule as RecurringSchedule), now: request.madeAt }
+  const since = readPastInstant(request.since, 'since', context)
+  const { until: end = now() } = request
+  const endAt = readPastInstant(end, 'until', context)
+  const until = isDateOnly(end) ? endOfDay(endAt, context.tz) : endAt
+  if (since > now()) throw invalid('since', request.since, 'a time in the past')
+  if (until < since) throw invalid('until', request.until, 'a time that is not before `since`')
+  // A bound that was copied from a list of runs already includes the jitter. Lists show whole seconds.
+  const listedAt = (at: number): number | undefined => {
+    if (jitter.delayMs === 0 || at < 0) return undefined
+    if ([at - 1, at].some(each => endOfDay(each, context.tz) === each)) return undefined
+    if (occurrences.next(at + jitter.delayMs - 1) === at + jitter.delayMs) return undefined
+    const dueAt = occurrences.next(at - 1)
+    return dueAt !== undefined && dueAt < at + 1000 ? dueAt : undefined
+  }
+  const last = until >= now() ? until : (listedAt(until) ?? jitter.boundaryOf(until + 1, occurrences) - 1)
+  return { since: listedAt(since) ?? jitter.boundaryOf(since, occurrences), last: Math.min(last, now()) }
+}
+
+/** Oldest first. Throws TOO_MANY. */
+function instantsOf(recurrence: Recurrence, { since, last }: Span, { payload }: Definition): number[] {
+  const most = Math.min(INSTANTS_MAX, Math.floor(BYTES_MAX / payload.length))
+  const instants: number[] = []
+  for (let at = recurrence.next(since - 1); at !== undefined && at <= last; at = recurrence.next(at)) {
+    if (instants.length < most) instants.push(at)
+    else
+      throw new CarillonError(
+        'TOO_MANY',
+        `A backfill of this task is limited to ${most} occurrences. End this backfill at ${new Date(instants.at(-1) ?? at).toISOString()}, then start another for the rest.`,
+      )
+  }
+  return instants
+}
+
+/** Of instants that follow each other with one reason the first. */
+function leftOutOf(exceptions: Exceptions, own: Recurrence, { since, last }: Span): LeftOut {
+  const found: Array<LeftOut[number]> = []
+  let before: string | undefined
+  let at = own.next(since - 1)
+  for (let n = 0; at !== undefined && at <= last && n < INSTANTS_MAX; n++, at = own.next(at)) {
+    const why = exceptions.against(at)?.text
+    if (why !== undefined && why !== before && found.push({ at, why }) === LEFT_OUT_MAX) break
+    before = why
+  }
+  return found
+}
+
+/** Resolves once all of them are committed, also those that were there. */
+async function makeAll(
+  parts: BackfillParts,
+  task: Definition,
+  batch: ReadonlyArray<{ readonly at: number; readonly ids: readonly string[] }>,
+  request: Request,
+  round: Round,
+): Promise<Instant[]> {
+  const { store, ownership, commitLog } = parts
+  const range = store.rangeOf(task.id)
+  const allIds = [...new Set(batch.flatMap(({ ids }) => ids))]
+  await store.load(allIds)
+  const recordOf = (id: string): LiveRecord | undefined => {
+    const record = store.peek(id)
+    return record === 'absent' ? undefined : record
+  }
+  const records = allIds.map(recordOf)
+  const found = batch.map(({ at, ids }): Instant => {
+    // The due time of one occurrence can be the nominal time of another, so the older id counts only with a matching time.
+    const record = ids
+      .map(recordOf)
+      .find((each, i) => each !== undefined && (i === 0 || each.definition.at === at))
+    return { at, id: record?.id ?? ids[0]!, state: record === undefined ? 'new' : stateOf(record) }
+  })
+  const position = commitLog().position()
+  const owned = { range, definition: task }
+  position.addStrict(owned)
+  for (const record of records) {
+    if (record === undefined) continue
+    position.addAll(range, record.dots)
+    store.release(record)
+  }
+  if (request.dryRun === true) return found
+  const refusal = round.change(
+    range,
+    ownership().refusalOf(owned) ?? parts.refusal() ?? ownership().quorumRefusal(),
+  )
+  if (refusal !== undefined) throw refusal
+  for (const instant of found) if (instant.state === 'new') position.add(make(parts, task, instant, request))
+  return new Promise((resolve, reject) => {
+    commitLog().committed(position, error => (error === undefined ? resolve(found) : reject(error)))
+    parts.requestTurnEnd()
+  })
+}
+
+function make(parts: BackfillParts, task: Definition, { id, at }: Instant, request: Request): LiveRecord {
+  const { store, lifecycle, hlc, now } = parts
+  const lifeBefore = store.lastLifeOf(id)
+  const life = (lifeBefore ?? 0) + 1
+  const out = new ByteWriter(1024 + task.payload.length)
+  writeDefinition(
+    out,
+    {
+      ...{ id, isGenerated: false, ifAbsent: true, keyTtlMs: REMEMBERED_MS, name: task.name },
+      ...{ madeAt: Math.floor(now()), schedule: { kind: 'at', at }, policyText: policyOf(task, request) },
+      payload: task.hasPayload ? utf8Of(task.payload) : undefined,
+    },
+    callerOf(`${id} ${life}`),
+    1,
+  )
+  const bytes = out.take()
+  const definition = new Definition(new ByteReader(bytes), bytes.length)
+  const range = store.rangeOf(id)
+  const record = new TaskRecord<LiveRun>(id, range, life, lifeBefore === undefined, definition)
+  record.hlc = hlc()
+  record.actor = store.actorOf(record)
+  store.created(record)
+  if (lifeBefore !== undefined) store.forgetEnd(record)
+  lifecycle.created(record)
+  lifecycle.settle(record)
+  return record
+}
+
+/** Without what would leave out a run that is late. */
+function policyOf({ id, policy, tenant }: Definition, { concurrency }: Request): string {
+  const { misfire: _, startWithinMs: _within, overlap: _overlap, tags, ...same } = policy
+  const text = policyText({
+    ...same,
+    tags: [...tags.slice(0, TAGS_MAX - 1), backfillTagOf(id)],
+    inOrder: true,
+    backfill: { of: id, concurrency },
+  })
+  return tenant === undefined ? text : withTenant(text, tenant)
+}

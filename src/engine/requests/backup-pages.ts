@@ -1,0 +1,168 @@
+/** Turns the records of a snapshot into pages of a backup. Hidden tasks are left out, except for staged follow-ups and `when` completions. */
+
+import { ByteReader, toBase64, utf8Of } from '../../lib/bytes.ts'
+import { Definition } from '../../model/task/definition.ts'
+import {
+  type ChildNotice,
+  isCancel,
+  isInheritance,
+  isInquiry,
+  isNotice,
+  isSweep,
+  targetOf,
+} from '../../model/task/notices.ts'
+import { TaskRecord } from '../../model/task/record.ts'
+import { isStaged, type StagedItem, stagedBytes, stagedItems } from '../../model/task/staged.ts'
+import { isPiece } from '../../model/task/steps/pieces.ts'
+import { START_PREFIX_BYTES } from '../../model/task/versions.ts'
+import type { TaskView } from '../../model/task/views.ts'
+import { isWhen } from '../../model/task/when.ts'
+import type { BackupPage, BackupRead, BackupTask, Notice } from '../../model/wire/backup.ts'
+import { isHidden } from '../../model/wire/settings.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { TaskExceptions } from '../runs/exceptions.ts'
+import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import { taskView } from '../runs/views.ts'
+import { isMark, markIn } from '../runs/when/marks.ts'
+import { classOf, encodePast, isFailure, pastCopy, placeKey, placeOfPast } from '../store/history/past-run.ts'
+import type { Snapshot } from '../store/snapshots.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import type { HistoryQueries } from './history.ts'
+import { cursorOf, LAST_ID, placeOf, withNextRuns } from './queries.ts'
+import { bytesOf, listedView } from './task-lists.ts'
+
+export interface PageParts {
+  readonly store: TaskStore<LiveRun>
+  readonly clock: Pick<Clock, 'monotonic'>
+  readonly history: HistoryQueries
+  readonly exceptions: TaskExceptions
+}
+
+/** A page ends at the first of these limits. */
+const PAGE = { records: 500, bytes: 4 * 1024 * 1024, ms: 1000 }
+/** The longest retention that the run history supports. */
+const LAST_RUN_KEEP_MS = Number.POSITIVE_INFINITY
+
+export async function readBackupPage(
+  parts: PageParts,
+  snapshot: Snapshot<LiveRun>,
+  ranges: readonly number[],
+  { after, piece }: BackupRead,
+): Promise<BackupPage> {
+  const { store, clock } = parts
+  if (piece !== undefined) {
+    const record = await snapshot.get(store.rangeOf(piece), piece)
+    const tasks =
+      record !== undefined && isPiece(record.definition) ? [{ view: taskView(record, undefined) }] : []
+    return { tasks, notices: [], completions: [], lastRuns: [], after: null }
+  }
+  const from = after === undefined ? { range: 0, id: '' } : placeOf(after)
+  snapshot.releaseBelow(from.range)
+  const until = clock.monotonic() + PAGE.ms
+  const records: LiveRecord[] = []
+  let bytes = 0
+  for (const range of ranges.filter(range => range >= from.range + Number(from.id === LAST_ID))) {
+    for await (const record of snapshot.records(range, range === from.range ? from.id : '', PAGE.records)) {
+      bytes += bytesOf(record, true)
+      const isFull = records.push(record) >= PAGE.records || bytes >= PAGE.bytes
+      if (isFull && stagedFollowUps(records).every(({ isComplete }) => isComplete))
+        return pageOf(parts, records, cursorOf(record))
+    }
+    if (clock.monotonic() >= until) return pageOf(parts, records, cursorOf({ range, id: LAST_ID }))
+  }
+  return pageOf(parts, records, null)
+}
+
+async function pageOf(
+  parts: PageParts,
+  records: readonly LiveRecord[],
+  after: string | null,
+): Promise<BackupPage> {
+  const visible = records.filter(({ id, definition }) => !isHidden(id) && !isPiece(definition))
+  const tasks = visible.filter(({ definition }) => !isNotice(definition))
+  const listed = await withNextRuns(
+    parts.exceptions,
+    tasks.map(record => ({ view: listedView(parts.store, record, true), times: record })),
+  )
+  return {
+    tasks: [
+      ...listed.map(({ view, times }) => taskOf(times, view)),
+      ...stagedFollowUps(records)
+        .filter(({ isComplete }) => isComplete)
+        .map(item => stagedTaskOf(parts, item)),
+    ],
+    notices: visible
+      .filter(
+        ({ definition }) => isNotice(definition) && !isInheritance(definition) && !isInquiry(definition),
+      )
+      .map(record => ({ to: targetOf(record.id), notice: noticeOf(record) })),
+    completions: records
+      .filter(({ definition }) => isMark(definition))
+      .map(markIn)
+      .filter(({ kind }) => kind === 'completed')
+      .map(({ to, from, at, stamp: [life] }) => ({ to, from, at, life })),
+    lastRuns: (await Promise.all(tasks.map(record => missingLastRun(parts, record)))).flat(),
+    after,
+  }
+}
+
+/** Strict follow-ups of at-least-once runs that wait in their own range for a commit. */
+function stagedFollowUps(records: readonly LiveRecord[]): StagedItem<LiveRecord>[] {
+  return stagedItems(
+    records.filter(({ definition }) => isStaged(definition)),
+    'follow-up',
+  )
+}
+
+function stagedTaskOf({ store }: PageParts, item: StagedItem<LiveRecord>): BackupTask {
+  const bytes = stagedBytes(item)
+  const definition = new Definition(new ByteReader(bytes), bytes.length)
+  const { range, hlc } = item.parts[0] as LiveRecord
+  const record = new TaskRecord<LiveRun>(
+    definition.id,
+    range,
+    Math.floor(definition.madeAt),
+    true,
+    definition,
+  )
+  Object.assign(record, { hlc, outbox: true })
+  // A recurring task has no first occurrence yet. Without a record, the restore computes that occurrence.
+  return taskOf(record, listedView(store, record, !definition.recurring))
+}
+
+function taskOf({ outbox, definition, life, firstLife }: LiveRecord, view: TaskView): BackupTask {
+  return {
+    view,
+    ...(outbox && { isUndelivered: true }),
+    ...(definition.extras?.again !== undefined && { isRestart: true }),
+    ...(isWhen(view.schedule) && { lifeMin: firstLife ? 0 : life }),
+  }
+}
+
+function noticeOf({ definition }: LiveRecord): Notice {
+  if (isCancel(definition)) return { kind: 'cancel' }
+  const content = JSON.parse(utf8Of(definition.payload)) as ChildNotice
+  return { kind: isSweep(definition) ? 'sweep' : 'child', at: definition.at, content }
+}
+
+/** The task's last run as an entry of the run history, unless the history has it or the task's `keep` option excludes it. */
+async function missingLastRun(
+  { store, history }: PageParts,
+  record: LiveRecord,
+): Promise<BackupPage['lastRuns']> {
+  const { id, definition, kept, fired, lastAt } = record
+  const instant = kept.at(-1)
+  if (instant === undefined || definition.policy.keep !== undefined) return []
+  if ((await history.pastOf(id, 1, instant)).length > 0) return []
+  return (await store.endedAt([{ id, instant }])).map(last => {
+    const run = pastCopy(last.run)
+    const ended = { ...last, run, recurring: false, task: { definition, fired, lastAt, earlier: [] } }
+    const value = encodePast({ ended, start: new Uint8Array(START_PREFIX_BYTES) })
+    return [
+      classOf(LAST_RUN_KEEP_MS, isFailure(run.state)),
+      toBase64(placeKey(placeOfPast(ended))),
+      toBase64(value),
+      '',
+    ]
+  })
+}

@@ -1,0 +1,168 @@
+/** One node's part in a consistent cut (backup-cut.ts): it holds its deliveries, takes a snapshot, and serves pages of that snapshot. */
+
+import { waitUntil } from '../../lib/try-again.ts'
+import { isStaged, stagedItems } from '../../model/task/staged.ts'
+import type { BackupPage, BackupRead, BackupStep, NodeSnapshot } from '../../model/wire/backup.ts'
+import type { CallAnswers, MeshCalls } from '../../model/wire/calls.ts'
+import type { Clock, Timer } from '../../ports/clock.ts'
+import type { Events } from '../events/events.ts'
+import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import type { Ownership } from '../runs/ownership.ts'
+import { type Snapshot, snapshotLost } from '../store/snapshots.ts'
+import { type PageParts, readBackupPage } from './backup-pages.ts'
+
+export interface BackupParts extends PageParts {
+  readonly clock: Clock
+  readonly events: Events
+  readonly ownership: () => Ownership
+  /** Undefined: the node is standalone, and has no outboxes. */
+  readonly mesh: () => MeshCalls | undefined
+  readonly requestTurnEnd: () => void
+}
+
+interface Hold {
+  readonly backup: string
+  readonly ranges: readonly number[]
+  /** Outbox entries from before the hold that are not acknowledged yet. */
+  inFlight: readonly LiveRecord[]
+  /** Strict changes of an earlier owner that are not applied here yet. That owner may have delivered their follow-ups. */
+  readonly intents: readonly LiveRecord[]
+  hasOwnershipChanged: boolean
+  readonly lapse: Timer
+  readonly end: () => void
+}
+
+interface OpenSnapshot {
+  readonly snapshot: Snapshot<LiveRun>
+  readonly ranges: readonly number[]
+  expiry: Timer
+}
+
+/** How long deliveries in flight are waited for, ms. */
+export const DRAIN_MS = 4000
+/** A hold ends by itself after this long, in case its coordinator has died, ms. */
+const HOLD_MS = 10_000
+/** A snapshot that is not read for this long is discarded, ms. */
+const IDLE_MS = 600_000
+/** A further snapshot replaces the least recently read one. */
+const SNAPSHOTS_MAX = 4
+
+export class BackupParticipant {
+  readonly #parts: BackupParts
+  /** By backup id, least recently read first. */
+  readonly #snapshots = new Map<string, OpenSnapshot>()
+  #hold: Hold | undefined
+
+  constructor(parts: BackupParts) {
+    this.#parts = parts
+    parts.events.subscribe({
+      read: ({ type }) => {
+        if (type === 'ownership' && this.#hold !== undefined) this.#hold.hasOwnershipChanged = true
+      },
+    })
+  }
+
+  async step(backup: string, step: BackupStep): Promise<CallAnswers['backup-step']> {
+    if (step === 'snapshot') return { snapshot: this.#takeSnapshot(backup) }
+    if (step === 'hold') await this.#beginHold(backup)
+    else if (step === 'release') this.#intactHold(backup).end()
+    else this.#discard(backup)
+    return {}
+  }
+
+  async read(backup: string, read: BackupRead): Promise<BackupPage> {
+    const open = this.#snapshots.get(backup)
+    if (open === undefined) throw snapshotLost('it expired, or its node restarted')
+    open.expiry.cancel()
+    open.expiry = this.#expiryOf(backup)
+    this.#snapshots.delete(backup)
+    this.#snapshots.set(backup, open)
+    return readBackupPage(this.#parts, open.snapshot, open.ranges, read)
+  }
+
+  async #beginHold(backup: string): Promise<void> {
+    if (this.#hold !== undefined) throw snapshotLost('another backup is starting')
+    const { store, clock, ownership, mesh, requestTurnEnd } = this.#parts
+    const ranges = [...Array(store.identity.meta.ranges).keys()].filter(range => ownership().owns(range))
+    const inFlight = ranges.flatMap(range => [...store.outboxOf(range)])
+    const resume = mesh()?.holdDeliveries(new Set(inFlight.map(({ id }) => id)))
+    const end = (): void => {
+      this.#hold = undefined
+      lapse.cancel()
+      resume?.()
+      requestTurnEnd()
+    }
+    const lapse = clock.setTimer(HOLD_MS, end)
+    const intents = ownership().isShared ? ranges.flatMap(range => this.#inheritedIntents(range)) : []
+    const hold: Hold = { backup, ranges, inFlight, intents, hasOwnershipChanged: false, lapse, end }
+    this.#hold = hold
+    const isDrained = (): boolean => {
+      hold.inFlight = hold.inFlight.filter(entry => this.#isStored(entry))
+      const isSettled = hold.inFlight.length === 0 && !intents.some(intent => this.#isStored(intent))
+      return isSettled || hold.hasOwnershipChanged || this.#hold !== hold
+    }
+    await waitUntil(clock, isDrained, { pauseMs: 5, forMs: DRAIN_MS })
+  }
+
+  #takeSnapshot(backup: string): Omit<NodeSnapshot, 'node'> {
+    const { store, clock } = this.#parts
+    const { ranges, inFlight, intents } = this.#intactHold(backup)
+    if (!intents.every(intent => this.#isStored(intent)))
+      throw snapshotLost('at-most-once or exactly-once tasks are moving to another node')
+    // The target may have taken its snapshot before the entry arrived, so neither snapshot would have the entry.
+    if (!inFlight.every(entry => this.#isStored(entry)))
+      throw snapshotLost('a newly scheduled task was still in transit between nodes')
+    if (this.#snapshots.has(backup)) throw snapshotLost('the same snapshot was requested twice')
+    const [oldest] = this.#snapshots.keys()
+    if (oldest !== undefined && this.#snapshots.size >= SNAPSHOTS_MAX) this.#discard(oldest)
+    this.#snapshots.set(backup, {
+      snapshot: store.snapshots.take(ranges),
+      ranges,
+      expiry: this.#expiryOf(backup),
+    })
+    return {
+      ranges,
+      at: clock.now(),
+      inDoubt: [
+        ...new Set(inFlight.map(({ definition }) => definition.name)),
+        ...(intents.length > 0 ? ['strict tasks'] : []),
+      ],
+    }
+  }
+
+  #inheritedIntents(range: number): LiveRecord[] {
+    const { store } = this.#parts
+    if (store.mesh.drafts.in(range) !== undefined) return []
+    const staged = [...store.rangeRecords(range)].filter(({ definition }) => isStaged(definition))
+    return stagedItems(staged, 'intent').flatMap(({ parts }) => parts)
+  }
+
+  #intactHold(backup: string): Hold {
+    const hold = this.#hold
+    if (hold?.backup !== backup) throw snapshotLost('the nodes took too long to coordinate')
+    if (hold.hasOwnershipChanged) throw snapshotLost('tasks are moving to another node')
+    return hold
+  }
+
+  #isStored({ range, id }: LiveRecord): boolean {
+    return this.#parts.store.stored(range, id)?.gone === false
+  }
+
+  #expiryOf(backup: string): Timer {
+    return this.#parts.clock.setTimer(IDLE_MS, () => this.#discard(backup))
+  }
+
+  #discard(backup: string): void {
+    if (this.#hold?.backup === backup) this.#hold.end()
+    const open = this.#snapshots.get(backup)
+    open?.expiry.cancel()
+    open?.snapshot.close()
+    this.#snapshots.delete(backup)
+  }
+
+  stop(): void {
+    this.#hold?.lapse.cancel()
+    this.#hold = undefined
+    for (const backup of this.#snapshots.keys()) this.#discard(backup)
+  }
+}

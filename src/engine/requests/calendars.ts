@@ -1,0 +1,136 @@
+/**
+ * Calendars, as the engine has them: a shared setting (settings.ts) that is watched from the moment at which a task that names one is made
+ * or read here, or alerts look at them. Other nodes never ask for it.
+ */
+
+import { isCarillonError } from '../../errors.ts'
+import type { Definition } from '../../model/task/definition.ts'
+import { invalid } from '../../model/task/options/invalid-input.ts'
+import {
+  type Calendar,
+  type CalendarsByName,
+  type CalendarView,
+  calendarView,
+  timesOf,
+} from '../../model/task/schedule/calendars/calendar.ts'
+import { checkCalendars } from '../../model/task/schedule/calendars/names.ts'
+import { recurrenceOf } from '../../model/task/schedule/recurrence.ts'
+import { calendarsOf, type RecurringSchedule } from '../../model/task/schedule/schedule.ts'
+import { checkZone } from '../../model/task/schedule/zone.ts'
+import type { SettingEntry } from '../../model/wire/settings.ts'
+import type { NodeCalendars, TaskExceptions } from '../runs/exceptions.ts'
+import type { Settings } from './settings.ts'
+
+interface CalendarParts {
+  readonly settings: () => Settings
+  /** Has it done as an event of its own. */
+  readonly defer: (act: () => void) => void
+  /** Epoch ms. */
+  readonly now: () => number
+}
+
+/** A task whose calendar is missing is looked at more often than this, ms. */
+const MISSING_MS = 60_000
+const MISSING_MAX = 100
+
+export class KnownCalendars implements NodeCalendars {
+  readonly #parts: CalendarParts
+  #calendars: CalendarsByName | undefined
+  #views: readonly CalendarView[] | undefined
+  #isWatched = false
+  #waiting: Array<() => void> = []
+  readonly #missing = new Map<string, { readonly task: string; readonly at: number }>()
+
+  constructor(parts: CalendarParts) {
+    this.#parts = parts
+  }
+
+  known(): CalendarsByName | undefined {
+    if (!this.#isWatched) {
+      this.#isWatched = true
+      this.#parts.settings().watch('calendars', entries => this.#heard(entries))
+    }
+    return this.#calendars
+  }
+
+  async refresh(): Promise<void> {
+    this.known()
+    try {
+      await this.#parts.settings().refresh('calendars')
+    } catch (error) {
+      if (this.#calendars === undefined || !isCarillonError(error)) throw error
+    }
+  }
+
+  whenKnown(act: () => void): void {
+    this.#waiting.push(act)
+  }
+
+  missing(name: string, task: string): void {
+    if (this.#missing.size < MISSING_MAX || this.#missing.has(name))
+      this.#missing.set(name, { task, at: this.#parts.now() })
+  }
+
+  /** As far as they are known; they are watched from now on. */
+  get views(): readonly CalendarView[] {
+    const known = this.known()
+    this.#views ??= known && [...known].map(([name, calendar]) => calendarView(name, calendar))
+    return this.#views ?? []
+  }
+
+  /** Calendars that tasks of this node wait for, each with one of those. */
+  get awaited(): ReadonlyArray<{ readonly name: string; readonly task: string }> {
+    const since = this.#parts.now() - MISSING_MS
+    return [...this.#missing].flatMap(([name, { task, at }]) => (at > since ? [{ name, task }] : []))
+  }
+
+  #heard(entries: ReadonlyMap<string, SettingEntry>): void {
+    this.#calendars = readableOf(entries)
+    this.#views = undefined
+    this.#missing.clear()
+    for (const act of this.#waiting.splice(0)) this.#parts.defer(act)
+  }
+}
+
+/** One that a later version wrote, or with a zone that this Node lacks, is as good as missing. */
+function readableOf(entries: ReadonlyMap<string, SettingEntry>): CalendarsByName {
+  const calendars = new Map<string, Calendar>()
+  for (const [name, { value }] of entries) {
+    try {
+      checkZone(timesOf(value as Calendar).tz ?? 'UTC')
+      calendars.set(name, value as Calendar)
+    } catch {}
+  }
+  return calendars
+}
+
+export function hasCalendars(definition: Definition | undefined): boolean {
+  return definition?.isVeiled === true && calendarsOf(definition.schedule).length > 0
+}
+
+/**
+ * Throws INVALID for a new schedule that names a calendar which is none, or that has no instant by its calendars. They have been refreshed
+ * just before.
+ */
+export function checkNewSchedule(exceptions: TaskExceptions, definition: Definition): void {
+  const known = hasCalendars(definition) ? exceptions.calendars.known() : undefined
+  if (known === undefined) return
+  const schedule = definition.schedule as RecurringSchedule
+  checkCalendars(schedule, known)
+  const since = Math.floor(definition.madeAt)
+  // That its own instants are over is told elsewhere.
+  if (recurrenceOf(schedule, definition.id).next(since) === undefined) return
+  const made = exceptions.of(definition)
+  const isFromEnd = schedule.kind === 'every' && schedule.from === 'completion'
+  if (isFromEnd ? Number.isFinite(made?.opensAt(since)) : made?.recurrence().next(since) !== undefined) return
+  const field = schedule.only === undefined ? 'except' : 'only'
+  const hint =
+    schedule.otherwise === undefined && !isFromEnd
+      ? ". Set otherwise: 'next' to move them to the next open day"
+      : ''
+  throw invalid(
+    field,
+    schedule[field],
+    `a calendar that allows the task to run, but all occurrences in the next ten years are excluded${hint}`,
+  )
+}

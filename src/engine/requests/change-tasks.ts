@@ -1,0 +1,234 @@
+/**
+ * The calls that change a task that exists: cancel, pause, resume, skip, trigger, and retry of what failed. Each changes the record at
+ * once, and is answered when that is committed, with the number of copies. A repeated request gets the first one's answer.
+ */
+
+import { CarillonError } from '../../errors.ts'
+import type { Update } from '../../model/task/change.ts'
+import { parseRunId } from '../../model/task/ids.ts'
+import { passedUpTo } from '../../model/task/misfire.ts'
+import { isStrict } from '../../model/task/policy.ts'
+import { NEVER } from '../../model/task/record.ts'
+import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
+import { checkRequestedMove, isRunEnd } from '../../model/task/states.ts'
+import { holdOf, isCleanUp } from '../../model/task/steps/notes.ts'
+import { changeOfSteps, lookAgain, type RetryHow } from '../../model/task/steps/retry.ts'
+import { addManualRun, isOnlyRemembered, retryByHand, setPaused } from '../../model/task/transitions.ts'
+import type { CallRequest, MethodOf } from '../../model/wire/calls.ts'
+import { isSetAside } from '../runs/crash-marks.ts'
+import { isFromCompletion } from '../runs/exceptions.ts'
+import type { Lifecycle } from '../runs/lifecycle.ts'
+import { type LiveRecord, LiveRun } from '../runs/live-run.ts'
+import type { Missed } from '../runs/occurrences.ts'
+import type { Ownership } from '../runs/ownership.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import { restoreInbox } from './restore-inbox.ts'
+import { skip } from './skip.ts'
+
+export type Command = Exclude<MethodOf<'change'>, 'change-setting' | 'backfill'>
+
+export interface CommandParts {
+  readonly lifecycle: Lifecycle
+  readonly ownership: Ownership
+  readonly now: () => number
+  /** A fresh version stamp. */
+  readonly hlc: () => number
+  readonly store: TaskStore<LiveRun>
+  /** The requestId of the call: it is journaled with what the call changes. */
+  readonly request: { readonly caller: string; readonly n: number }
+  readonly rearm: (record: LiveRecord) => void
+}
+
+/** Carries the command out, and returns its answer. `record` is undefined if there is no such task now. */
+export function carryOut(
+  parts: CommandParts,
+  request: CallRequest<Exclude<Command, 'restore'>>,
+  record: LiveRecord | undefined,
+): object {
+  const { method, id } = request
+  if (method === 'cancel') return cancel(parts, id, record)
+  if (record === undefined || record.cancelled) {
+    const verb = method === 'send' ? 'send to' : method
+    throw new CarillonError(
+      'NOT_FOUND',
+      `Cannot ${verb} task "${idOf(id)}": the task does not exist or has already finished.`,
+    )
+  }
+  switch (method) {
+    case 'pause':
+      return pause(parts, record)
+    case 'resume':
+      return resume(parts, record)
+    case 'skip': {
+      const answer = skip(parts, request, record)
+      journal(parts, record, {}, answer)
+      parts.lifecycle.settle(record)
+      return answer
+    }
+    case 'trigger':
+      return trigger(parts, record)
+    case 'retry':
+      return retry(parts, id, record, {})
+    case 'redrive':
+    case 'retry-steps':
+      return retry(parts, id, record, request)
+    case 'restore-inbox':
+      return restoreInbox(parts, request, record)
+    case 'send':
+      return send(parts, request, record)
+  }
+}
+
+/** Gives a run of the task a message. */
+function send(
+  parts: CommandParts,
+  { id, name, value, caller, n }: CallRequest<'send'>,
+  record: LiveRecord,
+): object {
+  const { lifecycle } = parts
+  const run = lifecycle.steps.message(record, id, name, value, `${caller}${n}`)
+  const answer = { id: record.id, run: lifecycle.runId(run) }
+  journal(parts, record, lifecycle.updateOf(run), answer)
+  lifecycle.settle(record)
+  return answer
+}
+
+/** The task of a task id or run id. */
+export function idOf(id: string): string {
+  return parseRunId(id)?.taskId ?? id
+}
+
+function cancel(parts: CommandParts, id: string, record: LiveRecord | undefined): object {
+  const answer = { id }
+  const named = parseRunId(id)
+  if (record === undefined) return { ...answer, cancelled: false }
+  if (named === undefined) {
+    const over = record.nextAt === NEVER && !record.hasOpenRun
+    if (over && !record.runs.some(run => run.state === 'failed' || run.state === 'unknown')) {
+      return { ...answer, cancelled: false }
+    }
+    const cancelled = { ...answer, cancelled: true }
+    parts.lifecycle.cancelTask(record, parts.hlc(), { ...parts.request, answer: JSON.stringify(cancelled) })
+    return cancelled
+  }
+  const run = record.findRun(named.instant)
+  if (run === undefined || isRunEnd(run.state)) return { ...answer, cancelled: false }
+  const cancelled = { ...answer, cancelled: true }
+  parts.lifecycle.cancelRun(run, 'cancelled', { ...parts.request, answer: JSON.stringify(cancelled) })
+  return cancelled
+}
+
+/** Runs that are queued or under way go on; nothing scheduled starts until resume. */
+function pause(parts: CommandParts, record: LiveRecord): object {
+  const answer = { id: record.id, paused: true }
+  // A new version of the pause overrides an earlier resume that has not arrived here yet.
+  const mayBeResumed = !isStrict(record.definition.policy) && parts.ownership.mayLackChanges(record.range)
+  if (record.paused && !mayBeResumed) return answer
+  if (!record.paused && record.nextAt === NEVER && !record.runs.some(run => run.state === 'waiting')) {
+    throw new CarillonError(
+      'CONFLICT',
+      `Cannot pause task "${record.id}": the task has no upcoming occurrence.`,
+    )
+  }
+  journal(parts, record, paused(parts, record, true, record.next), answer)
+  parts.rearm(record)
+  return answer
+}
+
+/** Instants that were due meanwhile are passed over; a one-shot whose instant has passed fires now. */
+function resume(parts: CommandParts, record: LiveRecord): object {
+  const answer = { id: record.id, resumed: record.paused }
+  if (!record.paused) return answer
+  const passed = passPause(parts.lifecycle, record, Math.floor(parts.now()))
+  if (passed !== undefined) parts.lifecycle.passedPaused(record, passed)
+  journal(parts, record, paused(parts, record, false, record.next), answer)
+  parts.lifecycle.settle(record)
+  return answer
+}
+
+/** Gives a recurring task its first instant after now; returns those before, if any. */
+export function passPause(
+  lifecycle: Lifecycle,
+  record: LiveRecord,
+  now: number,
+): Omit<Missed, 'why'> | undefined {
+  const { definition, nextAt } = record
+  const recurrence = lifecycle.occurrences.recurrence(record)
+  if (recurrence === undefined || nextAt > now) return undefined
+  if (definition.isVeiled && !isFromCompletion(definition.schedule as RecurringSchedule))
+    return lifecycle.exceptions.passPause(record, now)
+  record.next = recurrence.next(now) ?? NEVER
+  return passedUpTo(recurrence, nextAt, now)
+}
+
+function paused(parts: CommandParts, record: LiveRecord, isPaused: boolean, next: number): Update<never> {
+  return setPaused(record, isPaused, next, parts.hlc(), parts.store.actorOf(record))
+}
+
+function trigger(parts: CommandParts, record: LiveRecord): object {
+  if (isOnlyRemembered(record))
+    throw new CarillonError('NOT_FOUND', `Cannot trigger task "${record.id}": the task has already finished.`)
+  let instant = Math.floor(parts.now())
+  // It names the run.
+  while (record.findRun(instant) !== undefined || instant === record.lastAt || instant === record.next)
+    instant++
+  const run = new LiveRun(record, instant, true)
+  const answer = { id: record.id, run: parts.lifecycle.runId(run) }
+  journal(parts, record, addManualRun(record, run), answer)
+  parts.lifecycle.settle(record)
+  return answer
+}
+
+function retry(parts: CommandParts, id: string, record: LiveRecord, how: RetryHow): object {
+  const named = parseRunId(id)
+  const run =
+    named === undefined
+      ? record.runs.findLast(
+          each => each.state === 'failed' || each.state === 'unknown' || holdOf(each) !== undefined,
+        )
+      : record.findRun(named.instant)
+  if (run === undefined) {
+    throw new CarillonError(
+      'NOT_FOUND',
+      named === undefined
+        ? `Task "${record.id}" has no failed run to retry${record.definition.recurring ? ' among its recent runs. To retry an older run, pass its run id' : ''}.`
+        : `Task "${record.id}" has no failed run ${id} to retry.`,
+    )
+  }
+  const runId = parts.lifecycle.runId(run)
+  const isHeld = holdOf(run) !== undefined
+  if (record.definition.policy.guarantee === 'at-most-once' && (!isHeld || how.from !== undefined)) {
+    throw new CarillonError(
+      'CONFLICT',
+      `Cannot retry run ${runId}, because it is at-most-once. Schedule a new task instead.`,
+    )
+  }
+  // An attempt that is lost goes back to the queue as well, but nobody may ask for that while it runs.
+  if (!isRunEnd(run.state) && !isHeld)
+    throw new CarillonError(
+      'CONFLICT',
+      `Cannot retry run ${runId}, because it is ${run.state} and has not failed.`,
+    )
+  checkRequestedMove(runId, run.state, 'queued')
+  const change = changeOfSteps(run, runId, how)
+  // Child tasks and pieces of the steps that are done again.
+  const notices =
+    how.from !== undefined || (run.steps?.isUndone === true && !isCleanUp(run.steps))
+      ? parts.lifecycle.steps.leavesBehind(run)
+      : []
+  change()
+  // With such a run its task was paused.
+  const wasPaused = record.paused && isSetAside(run)
+  const update = isHeld ? lookAgain(run, parts.now()) : retryByHand(record, run)
+  parts.store.forgetEnd(record)
+  if (wasPaused) resume(parts, record)
+  const answer = { id: record.id, run: runId }
+  parts.lifecycle.writeWith(run, notices, () => journal(parts, record, update, answer))
+  parts.lifecycle.settle(record)
+  return answer
+}
+
+/** Journals what the command changed, with its request. */
+function journal(parts: CommandParts, record: LiveRecord, update: Update<LiveRun>, answer: object): void {
+  parts.store.updated(record, { ...update, request: { ...parts.request, answer: JSON.stringify(answer) } })
+}

@@ -1,0 +1,90 @@
+/** What calendars and skips have to do with an instant, for explain.ts: by the calendars as they are now. */
+
+import { iso } from '../../lib/text.ts'
+import type { Definition } from '../../model/task/definition.ts'
+import { missingCalendar } from '../../model/task/schedule/calendars/names.ts'
+import { recurrenceOf } from '../../model/task/schedule/recurrence.ts'
+import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
+import type { Reason, Verdict } from '../../model/task/views.ts'
+import { doneUpTo, type TaskExceptions } from '../runs/exceptions.ts'
+import type { LiveRecord } from '../runs/live-run.ts'
+
+interface Asked {
+  readonly at: number
+  readonly now: number
+  readonly definition: Definition
+  readonly record: LiveRecord | undefined
+  readonly exceptions: TaskExceptions
+}
+
+/** Own instants that are tried as the one that was moved. */
+const TRIED_MAX = 500
+
+/** The task waits for a calendar. */
+export function missingReason({ definition, exceptions }: Asked): Reason | undefined {
+  if (!definition.isVeiled || exceptions.of(definition) !== undefined) return undefined
+  const known = exceptions.calendars.known()
+  const name = known && missingCalendar(definition.schedule as RecurringSchedule, known)
+  const text =
+    name === undefined
+      ? 'The task cannot run until the node responsible for it has loaded the calendars.'
+      : `The task cannot run because the calendar "${name}" does not exist. Create it with \`carillon calendar set ${name}\`.`
+  return { code: 'no-calendar', text }
+}
+
+/** The time is closed, or skipped. */
+export function leftOutReason({ at, definition, exceptions }: Asked): Reason | undefined {
+  const made = definition.isVeiled ? exceptions.of(definition) : undefined
+  const against = made?.against(at)
+  if (made === undefined || against === undefined) return undefined
+  const { code, text } = against
+  if (code === 'skip')
+    return {
+      code,
+      text: `The occurrence is excluded: ${text}. To cancel the task's skips, run \`carillon skip ${definition.id} --undo\`.`,
+    }
+  const schedule = definition.schedule as RecurringSchedule
+  const isOwn = recurrenceOf(schedule, definition.id).next(at - 1) === at
+  const moved = isOwn ? made.movedTo(at) : undefined
+  return {
+    code,
+    text:
+      moved === undefined
+        ? `The occurrence is excluded: ${text}.`
+        : `The occurrence is excluded: ${text}. The option otherwise: "${schedule.otherwise}" moves it to ${iso(moved)}.`,
+  }
+}
+
+/** What goes with a finding: where an instant comes from, and what one waits for. */
+export function exceptionReasons(
+  asked: Asked,
+  finding: { readonly verdict: Verdict; readonly reasons: readonly Reason[] },
+): Reason[] {
+  const { at, now, definition, record, exceptions } = asked
+  if (!definition.isVeiled) return []
+  const made = exceptions.of(definition)
+  if (made === undefined)
+    return finding.reasons.some(({ code }) => code === 'no-calendar') ? [] : [missingReason(asked)!]
+  const reasons: Reason[] = []
+  const schedule = definition.schedule as RecurringSchedule
+  const own = recurrenceOf(schedule, definition.id)
+  if (schedule.otherwise !== undefined && own.next(at - 1) !== at && made.unskipped().next(at - 1) === at) {
+    let from = own.next(schedule.otherwise === 'next' ? made.closedSince(at) : at)
+    for (let n = 0; from !== undefined && n < TRIED_MAX && made.movedTo(from) !== at; n++)
+      from = own.next(from)
+    const why = from !== undefined && made.movedTo(from) === at ? made.against(from) : undefined
+    if (why !== undefined)
+      reasons.push({
+        code: 'moved',
+        text: `The occurrence was moved here from ${iso(from!)}, which is excluded: ${why.text}.`,
+      })
+  }
+  const isOwed = record !== undefined && finding.verdict === 'waiting' && at > doneUpTo(record)
+  const closed = isOwed ? made.against(now) : undefined
+  if (closed?.code === 'calendar')
+    reasons.push({
+      code: 'calendar',
+      text: `The run was missed and cannot catch up now, because the current time is excluded: ${closed.text}. The misfire policy applies once the calendar allows runs again.`,
+    })
+  return reasons
+}

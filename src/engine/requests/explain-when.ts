@@ -1,0 +1,100 @@
+/** Explains what a task with `when` waits for. Its owner knows which completions it has; how the other tasks stand it asks their owners. */
+
+import { isCarillonError } from '../../errors.ts'
+import { iso } from '../../lib/text.ts'
+import type { Reason, RunView, TaskView } from '../../model/task/views.ts'
+import { awaitedOf, circleOf, circleText, idsText } from '../../model/task/when.ts'
+import type { Clock } from '../../ports/clock.ts'
+
+export interface OtherTasks {
+  readonly clock: Pick<Clock, 'setTimer'>
+  task(id: string): Promise<TaskView | null>
+  /** Rejects with NOT_FOUND if nothing is known of the task. */
+  runs(id: string): Promise<readonly RunView[]>
+}
+
+/** An owner that is away does not hold up the answer for longer, ms. */
+const PATIENCE_MS = 2000
+
+/** `missing`: those of `all` that have not completed. */
+export async function waitReasons(
+  id: string,
+  all: readonly string[],
+  missing: readonly string[],
+  others: OtherTasks,
+): Promise<Reason[]> {
+  const done = all.filter(each => !missing.includes(each))
+  const have = (ids: readonly string[]): string => `${idsText(ids)} ${ids.length === 1 ? 'has' : 'have'}`
+  if (missing.length === 0) return [{ code: 'when', text: `${have(all)} completed, so the next run is due.` }]
+  const text = `The task waits until ${have(missing)} completed.${done.length === 0 ? '' : ` ${have(done)} already completed.`}`
+  const awaited = async (each: string): Promise<readonly string[] | undefined> => {
+    const task = each === id ? undefined : await others.task(each)
+    return task === undefined ? all : task === null ? undefined : awaitedOf(task.schedule)
+  }
+  const [circle, ...reasons] = await Promise.all([
+    inTime(others, circleOf(id, awaited)),
+    ...missing.map(each => inTime(others, reasonOf(each, others))),
+  ])
+  return [
+    { code: 'when', text },
+    // Two calls at the same moment may have made it.
+    ...(circle === undefined
+      ? []
+      : [
+          {
+            code: 'circle',
+            text: `The task can never run because of a dependency cycle: ${circleText(circle)}.`,
+          },
+        ]),
+    ...reasons.map(
+      (reason, i) =>
+        reason ?? { code: 'awaited', text: `The node responsible for "${missing[i]}" did not respond.` },
+    ),
+  ]
+}
+
+async function reasonOf(id: string, others: OtherTasks): Promise<Reason> {
+  const task = await others.task(id)
+  const runs = await others.runs(id).catch((error: unknown) => {
+    if (isCarillonError(error, 'NOT_FOUND')) return []
+    throw error
+  })
+  const [open] = task?.open ?? []
+  const last = runs.find(({ endedAt }) => endedAt !== null)
+  const told = (text: string, code = 'awaited'): Reason => ({ code, text: `"${id}" ${text}.` })
+  if (open !== undefined)
+    return told(
+      open.state === 'retrying'
+        ? `failed and will be retried at ${iso(open.retryAt ?? 0)}`
+        : `is ${open.state}`,
+    )
+  const next = task === null ? '' : nextText(task)
+  if (last?.state === 'failed' || last?.state === 'unknown') {
+    const failure = `failed permanently at ${iso(last.endedAt ?? 0)}: ${last.error?.message ?? 'no error was recorded'}`
+    return told(
+      `${failure}. Retry it with \`carillon retry ${id}\`${next && `. Otherwise it ${next}`}`,
+      'awaited-failed',
+    )
+  }
+  if (next !== '') return told(next)
+  const text = last === undefined ? 'does not exist' : `finished at ${iso(last.endedAt ?? 0)}`
+  return told(
+    `${text}. The wait continues until a task with that id is created and completes`,
+    'awaited-missing',
+  )
+}
+
+/** '': nothing comes. */
+function nextText({ id, state, nextAt, waitsFor = [] }: TaskView): string {
+  if (state === 'paused') return 'is paused'
+  if (waitsFor.length > 0) return `waits for ${idsText(waitsFor)}. See \`carillon explain ${id}\``
+  return nextAt === null ? '' : `is due at ${iso(nextAt)}`
+}
+
+/** Undefined: no answer came. */
+function inTime<T>({ clock }: OtherTasks, answer: Promise<T>): Promise<T | undefined> {
+  return new Promise(resolve => {
+    const timer = clock.setTimer(PATIENCE_MS, () => resolve(undefined))
+    answer.then(resolve, () => resolve(undefined)).finally(() => timer.cancel())
+  })
+}

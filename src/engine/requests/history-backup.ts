@@ -1,0 +1,93 @@
+/**
+ * Past runs for a backup, and from one: the pages that stores give each other (engine/store/history/past-copies.ts). A backup may be of a mesh with
+ * another number of ranges, so each run is given the range that its task has here.
+ */
+
+import { CarillonError } from '../../errors.ts'
+import { fromBase64, readable, toBase64 } from '../../lib/bytes.ts'
+import type { CopiedRuns } from '../../model/wire/history.ts'
+import type { LiveRun } from '../runs/live-run.ts'
+import { copiedFrom, type PastCopies } from '../store/history/past-copies.ts'
+import { placeFrom, placeKey } from '../store/history/past-run.ts'
+import { COUNTED } from '../store/history/run-counts.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import { cursorPlace, cursorText } from './history.ts'
+
+interface HistoryBackupParts {
+  readonly store: TaskStore<LiveRun>
+  /** Why no new work is taken now, if so. */
+  readonly refusal: () => CarillonError | undefined
+}
+
+export class HistoryBackup {
+  readonly #parts: HistoryBackupParts
+
+  constructor(parts: HistoryBackupParts) {
+    this.#parts = parts
+  }
+
+  /** `ranges` undefined: all. */
+  async page(after: string | undefined, ranges = this.#all()): Promise<CopiedRuns> {
+    const page = await this.#copies().page(ranges, 0, after === undefined ? undefined : cursorPlace(after))
+    return { ...page, after: page.after === undefined ? null : cursorText(page.after) }
+  }
+
+  /** Takes in what belongs to these ranges; twice does no more than once. Rejects with INVALID, and has done nothing then. */
+  async restore(copy: CopiedRuns, ranges = this.#all()): Promise<Record<string, never>> {
+    const refusal = this.#parts.refusal()
+    if (refusal !== undefined) throw refusal
+    const isShaped = [copy.runs, copy.counts].every(list => Array.isArray(list) && list.every(Array.isArray))
+    const own = isShaped ? readable(() => copiedFrom(this.#placed(copy, ranges))) : undefined
+    if (own === undefined)
+      throw new CarillonError(
+        'INVALID',
+        'The run history in the backup is malformed. Use an unmodified backup.',
+        { field: 'runs' },
+      )
+    await this.#copies().restore(own)
+    return {}
+  }
+
+  /** Throws CorruptBytes. */
+  #placed(copy: CopiedRuns, ranges: ReadonlySet<number>): CopiedRuns {
+    const { store } = this.#parts
+    const { counts, successes } = copiedFrom(copy)
+    const runs = copy.runs.flatMap(([kind, text, value, notes]): CopiedRuns['runs'] => {
+      const place = placeFrom(fromBase64(text))
+      const range = store.rangeOf(place.id)
+      return ranges.has(range) ? [[kind, toBase64(placeKey({ ...place, range })), value, notes]] : []
+    })
+    // Counts name no tasks, and are only ever told as the sum of all ranges.
+    const sums = new Map<string, readonly [hour: number, range: number, counts: Map<string, number[]>]>()
+    for (const [hour, former, all] of counts) {
+      const range = former % store.identity.meta.ranges
+      if (!ranges.has(range)) continue
+      const sum = sums.get(`${hour} ${range}`) ?? [hour, range, new Map<string, number[]>()]
+      sums.set(`${hour} ${range}`, sum)
+      for (const [name, states] of all) {
+        const known = sum[2].get(name)
+        sum[2].set(
+          name,
+          COUNTED.map((_, state) => (known?.[state] ?? 0) + (states[state] ?? 0)),
+        )
+      }
+    }
+    return {
+      ...{ runs, starts: copy.starts, after: null },
+      counts: [...sums.values()].map(([hour, range, all]) => [hour, range, Object.fromEntries(all)]),
+      successes: successes
+        .map(([, id, success]) => [store.rangeOf(id), id, success] as const)
+        .filter(([range]) => ranges.has(range)),
+    }
+  }
+
+  #all(): ReadonlySet<number> {
+    return new Set(Array(this.#parts.store.identity.meta.ranges).keys())
+  }
+
+  #copies(): PastCopies {
+    const { copies } = this.#parts.store
+    if (copies === undefined) throw new CarillonError('CONFLICT', 'This node does not store run history.')
+    return copies
+  }
+}

@@ -1,0 +1,144 @@
+/**
+ * Answers that are merged from those of several nodes. Of a task others may know what its owner does not: that may own it
+ * since a moment ago, and have what the others have not sent yet; and ends are kept by whoever was there when they came. So nobody is
+ * told that there is no such task before the others were asked.
+ */
+
+import { CarillonError } from '../../errors.ts'
+import { joinedHanging } from '../../model/task/hanging.ts'
+import { joinedHeld } from '../../model/task/held.ts'
+import { parseRunId } from '../../model/task/ids.ts'
+import { isRunEnd } from '../../model/task/states.ts'
+import type { LimitView, MeshView, RunView, StatusView, StoreTold, TaskView } from '../../model/task/views.ts'
+import type { KnownElsewhere, KnownTask } from '../../model/wire/calls.ts'
+
+/** `open`: it is still to come, or nobody can say. */
+type End = RunView | 'open' | undefined
+
+/** The end of a task or run; undefined: nobody has heard of it. */
+export function remoteEnd(id: string, { answers, isWhole }: KnownElsewhere): End {
+  const runs = answers.flatMap(known => known.runs)
+  const tasks = answers.flatMap(({ task }) => task ?? [])
+  const found = parseRunId(id) === undefined ? endOfTask(tasks, runs) : endOfRun(id, tasks, runs)
+  return found ?? (isWhole ? undefined : 'open')
+}
+
+/** There is such a task, and it has not ended; or nobody can say. */
+export function isOpenRemotely({ answers, isWhole }: KnownElsewhere): boolean {
+  const runs = answers.flatMap(known => known.runs)
+  const tasks = answers.flatMap(({ task }) => task ?? [])
+  return (endOfTask(tasks, runs) ?? (isWhole ? undefined : 'open')) === 'open'
+}
+
+/** Newest first; undefined: nobody has heard of the task. */
+export function runsElsewhere({ answers }: KnownElsewhere): readonly RunView[] | undefined {
+  const byId = new Map<string, RunView>()
+  for (const run of answers.flatMap(known => known.runs))
+    if (!byId.has(run.id) || isRunEnd(run.state)) byId.set(run.id, run)
+  if (byId.size === 0 && answers.every(({ task }) => task === null)) return undefined
+  return [...byId.values()].sort((a, b) => b.scheduledAt - a.scheduledAt)
+}
+
+function endOfRun(id: string, tasks: readonly TaskView[], runs: readonly RunView[]): End {
+  const same = runs.filter(run => run.id === id)
+  const ended = same.find(run => isRunEnd(run.state))
+  if (ended !== undefined || same.length > 0) return ended ?? 'open'
+  const instant = parseRunId(id)?.instant ?? Number.NaN
+  return tasks.some(({ nextAt }) => nextAt !== null && nextAt <= instant) ? 'open' : undefined
+}
+
+function endOfTask(tasks: readonly TaskView[], runs: readonly RunView[]): End {
+  const ended = runs.filter(run => isRunEnd(run.state)).sort((a, b) => b.scheduledAt - a.scheduledAt)
+  const [last] = ended
+  const hasEnded = ({ schedule, state, nextAt, lastAt }: TaskView): boolean =>
+    state === 'dead' ||
+    // One store may not have heard of the end that another one keeps.
+    (schedule.kind === 'at' && ended.some(({ scheduledAt }) => scheduledAt === (nextAt ?? lastAt)))
+  return tasks.some(task => !hasEnded(task)) ? 'open' : last
+}
+
+/** To be asked again: others have it, and this node gets it soon. */
+export function notReplicatedYet(id: string): CarillonError {
+  return new CarillonError(
+    'NOT_OWNER',
+    `Task "${id}" has moved to a node that is still loading it from the other nodes. Retry the call.`,
+  )
+}
+
+/** Answers of other nodes, as far as they are any. */
+export function isKnownTask(value: unknown): value is KnownTask {
+  const { task, runs } = (value ?? {}) as Partial<KnownTask>
+  return typeof task === 'object' && Array.isArray(runs)
+}
+
+// --- The status of a node, with what is true of its whole mesh: each node knows only of the ranges that it owns, or keeps, and
+// people should hear the same wherever they ask. What is of the node alone (its store, its runs, its counters) stays its own.
+
+export function mergedStatus(own: StatusView, others: readonly StatusView[]): StatusView {
+  const { mesh, hanging = [] } = own
+  if (mesh === null) return own
+  const all = [own, ...others]
+  const meshes = all.flatMap(status => (status.mesh?.id === mesh.id ? status.mesh : []))
+  const most = (of: (ranges: MeshView['ranges']) => number): number =>
+    Math.max(...meshes.map(({ ranges }) => of(ranges)))
+  const refusals = new Map(meshes.flatMap(each => each.refusals).map(each => [each.line, each]))
+  const except = others.flatMap(({ freeze, store }) =>
+    freeze === undefined ? (mesh.stores.find(each => each.store === store)?.node ?? []) : [],
+  )
+  return {
+    ...own,
+    ...(own.freeze !== undefined && except.length > 0 ? { freeze: { ...own.freeze, except } } : {}),
+    processes: all.flatMap(({ processes = [] }) => processes),
+    withoutWorker: waitingOf(all),
+    hanging: joinedHanging([...hanging, ...others.flatMap(status => status.hanging ?? [])]),
+    held: joinedHeld(all.flatMap(({ held = [] }) => held)),
+    limits: limitsOf(all),
+    mesh: {
+      ...mesh,
+      ranges: {
+        ...mesh.ranges,
+        belowReplicas: most(ranges => ranges.belowReplicas),
+        belowQuorum: most(ranges => ranges.belowQuorum),
+      },
+      stores: mesh.stores.map(each => {
+        const status = all.find(({ store }) => store === each.store)
+        return status === undefined ? each : { ...each, told: toldBy(status) }
+      }),
+      refusals: [...refusals.values()].sort((a, b) => (a.line < b.line ? -1 : 1)),
+    },
+  }
+}
+
+function toldBy({ version, startedAt, runs, mesh, isStandIn }: StatusView): StoreTold {
+  const { queued, running } = runs
+  return {
+    ...(version === undefined ? {} : { version }),
+    ...(isStandIn === true ? { isStandIn } : {}),
+    ...{ startedAt, queued, running, copying: mesh?.ranges.copying ?? 0 },
+  }
+}
+
+/** Runs that wait for a handler that nobody has, wherever they do. */
+function waitingOf(all: readonly StatusView[]): StatusView['withoutWorker'] {
+  const waiting = new Map<string, number>()
+  for (const { withoutWorker } of all)
+    for (const each of withoutWorker) waiting.set(each.name, (waiting.get(each.name) ?? 0) + each.waiting)
+  return [...waiting].sort(([a], [b]) => (a < b ? -1 : 1)).map(([name, count]) => ({ name, waiting: count }))
+}
+
+/** All nodes know the same limits; each counts the runs of its own tasks. */
+function limitsOf(all: readonly StatusView[]): LimitView[] {
+  const limits = new Map<string, LimitView>()
+  for (const each of all.flatMap(status => status.limits ?? [])) {
+    const key = `${each.name} ${each.per ?? ''}`
+    const { running = 0, waiting = 0 } = limits.get(key) ?? {}
+    limits.set(key, { ...each, running: running + each.running, waiting: waiting + each.waiting })
+  }
+  return [...limits.values()]
+}
+
+/** True if the answer of another node is a status. */
+export function isStatus(value: unknown): value is { readonly status: StatusView } {
+  const { withoutWorker, mesh } = (value as { status?: Partial<StatusView> } | null)?.status ?? {}
+  return Array.isArray(withoutWorker) && Array.isArray(mesh?.refusals) && typeof mesh?.ranges === 'object'
+}

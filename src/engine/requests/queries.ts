@@ -1,0 +1,428 @@
+/** The calls that only look: tasks, runs, results, logs. What is not in memory is read from the index, and not kept. */
+
+import { CarillonError } from '../../errors.ts'
+import { rangePartOf } from '../../lib/id-generator.ts'
+import { parseRunId } from '../../model/task/ids.ts'
+import { isHiddenAsEnded, KEY_TTL_MS } from '../../model/task/pending.ts'
+import { isStrict } from '../../model/task/policy.ts'
+import { isRunEnd } from '../../model/task/states.ts'
+import { isOnlyRemembered } from '../../model/task/transitions.ts'
+import type { RunView, TaskView } from '../../model/task/views.ts'
+import { type CallAnswers, rangesText, type TaskFilter } from '../../model/wire/calls.ts'
+import type { RecordedEvent } from '../events/event-types.ts'
+import type { EventReader } from '../events/events.ts'
+import { type TaskExceptions, withoutPastSkips } from '../runs/exceptions.ts'
+import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import { endedView, openView, taskView } from '../runs/views.ts'
+import type { RecordKey } from '../store/index-reader.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import { hasCalendars } from './calendars.ts'
+import { type HistoryQueries, ofKey } from './history.ts'
+import { bytesOf, EndedTasks, listedView, type ToldTask, withLastRuns } from './task-lists.ts'
+
+const PAGE_MAX = 1000
+export const RUNS_MAX = 1000
+/** Tasks that are read for one answer to another node: more takes longer than such a call is waited for. */
+const LOOKED_MAX = 50_000
+/** Of payloads and errors in one answer; with one task more, it is far below what a message may hold. */
+const ANSWER_BYTES_MAX = 4 * 1024 * 1024
+/** Tasks of a list that are read at once. */
+const LISTED_CHUNK = 100
+
+export class Queries {
+  readonly #store: TaskStore<LiveRun>
+  readonly #history: HistoryQueries
+  readonly #exceptions: TaskExceptions
+
+  constructor(store: TaskStore<LiveRun>, history: HistoryQueries, exceptions: TaskExceptions) {
+    this.#exceptions = exceptions
+    this.#store = store
+    this.#history = history
+  }
+
+  async task(id: string): Promise<CallAnswers['task']> {
+    const record = await this.#load(id)
+    if (record === undefined) return { task: null }
+    const { kept, life } = record
+    const told = {
+      view: taskView(this.#store.visible(record), this.#store.node),
+      kept: [...kept],
+      life,
+      times: record,
+    }
+    const isThere = !isOnlyRemembered(record)
+    this.#store.release(record)
+    if (!isThere) return { task: null }
+    const [task = null] = await this.#withLastRuns([told])
+    return { task }
+  }
+
+  /** A page ends at `limit`, or where its answer has grown large: only `after` says whether it is the last. */
+  async tasks(filter: TaskFilter, after: string | undefined, limit: number): Promise<CallAnswers['tasks']> {
+    const max = Math.min(Math.max(1, limit), PAGE_MAX)
+    const tasks: ToldTask[] = []
+    const fits = fitting(filter)
+    let bytes = 0
+    let at = after === undefined ? undefined : placeOf(after)
+    const listed = this.#idsIn(filter.state)
+    if (listed !== undefined) return this.#listed(listed, filter, at, max)
+    const ended = new EndedTasks(this.#store, filter)
+    for (;;) {
+      const page = await this.#store.page(at, PAGE_MAX)
+      const { found, end } = await ended.join(page.records, { after: at, end: page.end, range: undefined })
+      for (const each of found) {
+        const view = each.view()
+        if (!fits(view)) continue
+        tasks.push({ view, kept: [...each.kept], life: each.life, times: each.times })
+        bytes += each.bytes()
+        if (tasks.length >= max || bytes >= ANSWER_BYTES_MAX)
+          return { tasks: await this.#withLastRuns(tasks), after: cursorOf(each) }
+      }
+      if (end === undefined) return { tasks: await this.#withLastRuns(tasks), after: null }
+      at = end
+    }
+  }
+
+  /**
+   * A page of the tasks of these ranges, as far as this node owns them; it says for which of them that is. A range that is
+   * lost while it is read is not told of. Where nothing fits a page ends early, so that who asks does not wait for ever.
+   */
+  async tasksOf(
+    asked: ReadonlySet<number>,
+    owns: (range: number) => boolean,
+    filter: TaskFilter,
+    after: string | undefined,
+    limit: number,
+  ): Promise<CallAnswers['tasks']> {
+    const from = after === undefined ? undefined : placeOf(after)
+    const told = new Set([...asked].filter(range => range >= (from?.range ?? 0) && owns(range)))
+    const max = Math.min(Math.max(1, limit), PAGE_MAX)
+    const ids = this.#idsIn(filter.state)
+    const listed = ids === undefined ? undefined : this.#byRange(ids)
+    const ended = new EndedTasks(this.#store, filter)
+    const tasks: ToldTask[] = []
+    const fits = fitting(filter)
+    let bytes = 0
+    let looked = 0
+    for (const range of [...told].sort((a, b) => a - b)) {
+      const here: ToldTask[] = []
+      let at: RecordKey | undefined = from?.range === range ? from : undefined
+      for (;;) {
+        const page: { records: LiveRecord[]; end: RecordKey | undefined } =
+          listed === undefined
+            ? await this.#store.page(at, PAGE_MAX, range)
+            : await this.#listedPage(listed.get(range) ?? [], at)
+        const { found, end } = await ended.join(page.records, { after: at, end: page.end, range })
+        if (!owns(range)) break
+        looked += found.length
+        let stop: RecordKey | undefined
+        for (const each of found) {
+          const view = each.view()
+          if (!fits(view)) continue
+          here.push({ view, kept: [...each.kept], life: each.life, times: each.times })
+          bytes += each.bytes()
+          if (tasks.length + here.length < max && bytes < ANSWER_BYTES_MAX) continue
+          stop = { range, id: each.id }
+          break
+        }
+        if (listed !== undefined) for (const record of page.records) this.#store.release(record)
+        stop ??= looked >= LOOKED_MAX ? (end ?? { range, id: LAST_ID }) : undefined
+        if (stop !== undefined) {
+          tasks.push(...here)
+          const ranges = rangesText([...told].filter(owns))
+          return { tasks: await this.#withLastRuns(tasks), after: cursorOf(stop), ranges }
+        }
+        if (end === undefined) break
+        at = end
+      }
+      if (owns(range)) tasks.push(...here)
+      else told.delete(range)
+    }
+    // One that was lost and got again meanwhile may have missed what came between.
+    const ranges = rangesText(told)
+    return { tasks: await this.#withLastRuns(tasks), after: null, ranges }
+  }
+
+  #withLastRuns(tasks: readonly ToldTask[]): Promise<TaskView[]> {
+    const told = (all: readonly ToldTask[]): Promise<TaskView[]> =>
+      withLastRuns(this.#store, this.#history, all)
+    return tasks.some(({ times }) => times?.definition.isVeiled)
+      ? withNextRuns(this.#exceptions, tasks).then(told)
+      : told(tasks)
+  }
+
+  /** Of states that few tasks have: nobody should read ten million records to find three. Undefined: all have to be read. */
+  #idsIn(state: TaskFilter['state']): ReadonlySet<string> | undefined {
+    if (state === 'dead') return new Set(this.#store.history.dead())
+    if (state !== 'running') return undefined
+    const ids = new Set<string>()
+    // What runs is in memory.
+    for (const { id, runs } of this.#store.records()) if (runs.some(isRunning)) ids.add(id)
+    return ids
+  }
+
+  #byRange(ids: ReadonlySet<string>): Map<number, string[]> {
+    const byRange = new Map<number, string[]>()
+    for (const id of ids) {
+      const range = this.#store.rangeOf(id)
+      const known = byRange.get(range)
+      if (known === undefined) byRange.set(range, [id])
+      else known.push(id)
+    }
+    for (const ids of byRange.values()) ids.sort()
+    return byRange
+  }
+
+  async #listedPage(
+    ids: readonly string[],
+    after: RecordKey | undefined,
+  ): Promise<{ records: LiveRecord[]; end: RecordKey | undefined }> {
+    const rest = after === undefined ? ids : ids.filter(id => id > after.id)
+    const page = rest.slice(0, LISTED_CHUNK)
+    const records = (await this.#store.loadStored(page)).filter(record => record !== undefined)
+    const last = page.at(-1)
+    const end =
+      rest.length > page.length && last !== undefined
+        ? { range: this.#store.rangeOf(last), id: last }
+        : undefined
+    return { records, end }
+  }
+
+  /** Released programs take each for a run: instants that were passed over are in the history alone. */
+  async runs(id: string, limit: number): Promise<CallAnswers['runs']> {
+    const record = await this.#load(id)
+    const max = Math.min(Math.max(1, limit), RUNS_MAX)
+    const open =
+      record === undefined
+        ? []
+        : this.#store
+            .visible(record)
+            .runs.filter(run => !isRunEnd(run.state))
+            .reverse()
+    const runs = open.map(run => this.#view(record as LiveRecord, run))
+    const seen = new Set(runs.map(run => run.id))
+    const kept = (await this.#store.endedRuns(id, record, max)).map(endedView)
+    const life = record?.life ?? this.#store.lastLifeOf(id)
+    // Past runs say more, and are there for longer; those that are only counted are among the others for a while.
+    const past = (await this.#history.ofTask(id, life, max)).filter(isRun)
+    const ended = [...past, ...kept]
+    for (const view of ended) {
+      if (seen.has(view.id)) continue
+      seen.add(view.id)
+      const { steps } = kept.find(each => each.id === view.id && each.state === view.state) ?? {}
+      runs.push(
+        view.steps === undefined
+          ? this.#withSteps(steps === undefined ? view : { ...view, steps }, record)
+          : view,
+      )
+    }
+    runs.sort(
+      (a, b) => Number(isRunEnd(a.state)) - Number(isRunEnd(b.state)) || b.scheduledAt - a.scheduledAt,
+    )
+    if (runs.length === 0 && record === undefined) throw notFound(id)
+    if (record !== undefined) this.#store.release(record)
+    return { runs: runs.slice(0, max) }
+  }
+
+  /** A run that failed for good keeps its steps with its task: who retries it wants to know which it has done. */
+  #withSteps(view: RunView, record: LiveRecord | undefined): RunView {
+    const run = record?.runs.find(each => each.steps !== undefined && each.instant === view.scheduledAt)
+    if (record === undefined || run === undefined) return view
+    const { id, steps } = this.#view(record, run)
+    return id === view.id && steps !== undefined ? { ...view, steps } : view
+  }
+
+  /** The end of a task or run, if it has ended; undefined if it is still to come. Throws NOT_FOUND, NO_RESULT. */
+  async result(id: string): Promise<RunView | undefined> {
+    const named = parseRunId(id)
+    const taskId = named?.taskId ?? id
+    const record = await this.#load(taskId)
+    if (named === undefined && record !== undefined) {
+      if (record.nextAt !== Number.POSITIVE_INFINITY || record.hasOpenRun) return undefined
+      const last = record.runs.at(-1)
+      if (last !== undefined) return this.#view(record, last)
+    }
+    if (named !== undefined && record !== undefined) {
+      const run = record.findRun(named.instant)
+      if (run !== undefined) return isRunEnd(run.state) ? this.#view(record, run) : undefined
+      if (record.nextAt <= named.instant) return undefined
+    }
+    const strict = record === undefined ? this.#strictEnd(taskId, named?.instant) : undefined
+    // A run's id names the life, too.
+    if (strict !== undefined && (named === undefined || strict.id === id)) return strict
+    const ended = await this.#store.endedRuns(taskId, record, RUNS_MAX)
+    const found = named === undefined ? ended[0] : ended.find(each => each.run.instant === named.instant)
+    if (found !== undefined) return endedView(found)
+    const all = await this.#history.ofTask(taskId, named?.life ?? record?.life, RUNS_MAX)
+    const past = all.filter(isRun)
+    const last = named === undefined ? past[0] : past.find(run => run.id === id)
+    if (last !== undefined) return last
+    // An id that the library made was that of a task.
+    if (record === undefined && rangePartOf(taskId) === 0) throw notFound(id)
+    throw new CarillonError('NO_RESULT', `"${id}" has finished, and its result is no longer retained.`)
+  }
+
+  /** From the ended record of a strict task. The caller needs that too, and it may leave memory while the history is read. */
+  #strictEnd(taskId: string, instant: number | undefined): RunView | undefined {
+    const record = this.#store.stored(this.#store.rangeOf(taskId), taskId)
+    if (record === undefined || !isStrict(record.definition.policy)) return undefined
+    const run = instant === undefined ? record.runs.at(-1) : record.findRun(instant)
+    return run !== undefined && isRunEnd(run.state) ? this.#view(record, run) : undefined
+  }
+
+  async #listed(
+    listed: ReadonlySet<string>,
+    filter: TaskFilter,
+    after: { id: string } | undefined,
+    limit: number,
+  ): Promise<CallAnswers['tasks']> {
+    const ids = [...listed].filter(id => after === undefined || id > after.id).sort()
+    const tasks: ToldTask[] = []
+    const fits = fitting(filter)
+    let bytes = 0
+    let last: LiveRecord | undefined
+    for (let from = 0; from < ids.length; from += LISTED_CHUNK) {
+      for (const record of await this.#store.loadStored(ids.slice(from, from + LISTED_CHUNK))) {
+        if (record === undefined) continue
+        const view = listedView(this.#store, record, filter.whole === true)
+        const isFull = tasks.length >= limit || bytes >= ANSWER_BYTES_MAX
+        if (!isFull && fits(view)) {
+          tasks.push({ view, kept: [...record.kept], life: record.life })
+          bytes += bytesOf(record, filter.whole === true)
+          last = record
+        }
+        this.#store.release(record)
+      }
+      if (last !== undefined && (tasks.length >= limit || bytes >= ANSWER_BYTES_MAX))
+        return { tasks: await this.#withLastRuns(tasks), after: cursorOf(last) }
+    }
+    return { tasks: await this.#withLastRuns(tasks), after: null }
+  }
+
+  async #load(id: string): Promise<LiveRecord | undefined> {
+    return (await this.#store.loadStored([id]))[0]
+  }
+
+  #view(record: LiveRecord, run: LiveRun): RunView {
+    return openView(record, run, this.#store.node)
+  }
+}
+
+/** The stored `next` of a veiled task is when it is looked at (engine/runs/exceptions.ts): people are told when it runs. */
+export async function withNextRuns<T extends Pick<ToldTask, 'view' | 'times'>>(
+  exceptions: TaskExceptions,
+  tasks: readonly T[],
+): Promise<T[]> {
+  if (tasks.some(({ times }) => hasCalendars(times?.definition))) await exceptions.learn()
+  return tasks.map(task => {
+    const { view, times } = task
+    if (times?.definition.isVeiled !== true) return task
+    const nextAt = exceptions.nextRunAt(times)
+    return {
+      ...task,
+      view: { ...view, schedule: withoutPastSkips(times), nextAt: Number.isFinite(nextAt) ? nextAt : null },
+    }
+  })
+}
+
+/** The cursor behind a task. */
+export function cursorOf({ range, id }: RecordKey): string {
+  return `${range}/${id}`
+}
+
+/** Throws INVALID. */
+export function placeOf(after: string): RecordKey {
+  const [, range, id] = /^(\d{1,5})\/(.{1,255})$/.exec(after) ?? []
+  if (range === undefined || id === undefined) {
+    throw new CarillonError(
+      'INVALID',
+      `after is "${after}". Expected the cursor returned with the previous page.`,
+      { field: 'after' },
+    )
+  }
+  return { range: Number(range), id }
+}
+
+/** Behind every id of a range: none has such a letter. */
+export const LAST_ID = '~~'
+
+export function notFound(id: string): CarillonError {
+  const what = parseRunId(id) === undefined ? 'task' : 'run'
+  return new CarillonError(
+    'NOT_FOUND',
+    `Cannot find ${what} "${id}". It never existed, or it has finished and is no longer retained.`,
+  )
+}
+
+/** Instants that were passed over are among the past runs, and no run was made of them. */
+function isRun({ error }: RunView): boolean {
+  return error === undefined || !('from' in error)
+}
+
+function isRunning({ state }: Pick<RunView, 'state'>): boolean {
+  return state === 'running'
+}
+
+/** A task that is paused, or has further instants, may have a run that waits in a step, or runs. */
+function waits({ open }: TaskView): boolean {
+  return open.some(
+    ({ state, startedAt, held }) => (state === 'waiting' && startedAt !== null) || held !== undefined,
+  )
+}
+
+function fitting({ state, name, tag, tenant, key, whole }: TaskFilter): (task: TaskView) => boolean {
+  const isKeyed = key === undefined ? undefined : ofKey(key)
+  // Ended tasks keep their records for their keys. Released versions list those with a long `keyTtl`, and callers may depend on that.
+  const isDone = (task: TaskView): boolean =>
+    isHiddenAsEnded(task, { state, tag, key }) &&
+    (task.policy.backfill !== undefined || (task.keyTtlMs !== undefined && task.keyTtlMs <= KEY_TTL_MS))
+  return task =>
+    (whole === true || !isDone(task)) &&
+    (state === undefined ||
+      task.state === state ||
+      (state === 'waiting' && waits(task)) ||
+      (state === 'running' && task.open.some(isRunning))) &&
+    (name === undefined || task.name === name) &&
+    (tag === undefined || task.policy.tags.includes(tag)) &&
+    (tenant === undefined || task.tenant === tenant) &&
+    isKeyed?.(task) !== false
+}
+
+// --- Log lines of handlers (run.log): the latest of the latest tasks, in memory only.
+
+interface LogLine {
+  readonly run: string
+  readonly at: number
+  readonly line: string
+}
+
+export class LogBook implements EventReader {
+  readonly #tasksMax: number
+  readonly #linesMax: number
+  /** Oldest use first: a Map keeps the order in which keys were set. */
+  readonly #byTask = new Map<string, LogLine[]>()
+
+  constructor(tasksMax: number, linesMax: number) {
+    this.#tasksMax = tasksMax
+    this.#linesMax = linesMax
+  }
+
+  read(event: RecordedEvent): void {
+    if (event.type !== 'log') return
+    const { task, run, at, line } = event
+    const lines = this.#byTask.get(task) ?? []
+    this.#byTask.delete(task)
+    lines.push({ run, at, line })
+    if (lines.length > this.#linesMax) lines.shift()
+    this.#byTask.set(task, lines)
+    if (this.#byTask.size <= this.#tasksMax) return
+    const [oldest] = this.#byTask.keys()
+    if (oldest !== undefined) this.#byTask.delete(oldest)
+  }
+
+  /** Of a task, or of one of its runs; oldest first. */
+  of(taskId: string, runId: string | undefined): LogLine[] {
+    const lines = this.#byTask.get(taskId) ?? []
+    return runId === undefined ? [...lines] : lines.filter(each => each.run === runId)
+  }
+}

@@ -1,0 +1,111 @@
+/**
+ * Gives a restored task the notices and `when` completions that it had not consumed at the time of the backup. Repeating the call is safe:
+ * a notice is idempotent, and completions are ignored once the task has run or has been replaced.
+ */
+
+import { CarillonError } from '../../errors.ts'
+import { ByteReader, readable } from '../../lib/bytes.ts'
+import { Definition } from '../../model/task/definition.ts'
+import { writeNotice } from '../../model/task/notices.ts'
+import { NOT_YET } from '../../model/task/record.ts'
+import type { Completion, Notice } from '../../model/wire/backup.ts'
+import type { CallRequest } from '../../model/wire/calls.ts'
+import { isHidden } from '../../model/wire/settings.ts'
+import type { Lifecycle } from '../runs/lifecycle.ts'
+import type { LiveRecord } from '../runs/live-run.ts'
+import { stampOf, writeMark } from '../runs/when/marks.ts'
+
+const MESSAGES_MAX = 1000
+const ROUND_MAX = 2 ** 30
+const TIMESTAMP_MAX = 8.64e15
+
+/** Throws INVALID for a malformed inbox, before anything is written. */
+export function restoreInbox(
+  { lifecycle, now }: { readonly lifecycle: Lifecycle; readonly now: () => number },
+  { inbox: { notices = [], when }, caller, n }: CallRequest<'restore-inbox'>,
+  record: LiveRecord,
+): { readonly id: string } {
+  const { id, definition, lastAt } = record
+  const isValid =
+    isListOf(notices, notice => isNoticeFor(id, notice)) &&
+    (when === undefined || isListOf(when?.completions, isCompletion))
+  if (isHidden(id) || !isValid) throw invalidInbox(id)
+  const messages = notices.map((notice, i) => encodeNotice(notice, id, `${caller} ${n} ${i}`, now()))
+  if (when?.createdAt === definition.madeAt && (when.lastAt ?? NOT_YET) === lastAt)
+    for (const [i, { from, at }] of when.completions.entries())
+      messages.push(
+        writeMark(
+          { kind: 'completed', to: id, from, stamp: stampOf(record), at },
+          `${caller} ${n} ${i}`,
+          now(),
+        ),
+      )
+  lifecycle.writeWith({ record }, messages, () => undefined)
+  return { id }
+}
+
+/** Throws INVALID for a notice that is too large. */
+function encodeNotice(notice: Notice, target: string, name: string, now: number): Uint8Array {
+  const { content, at } = notice.kind === 'cancel' ? { content: undefined, at: now } : notice
+  const bytes = writeNotice(notice.kind, target, name, now, content, at)
+  if (readable(() => new Definition(new ByteReader(bytes), bytes.length)) === undefined)
+    throw invalidInbox(target)
+  return bytes
+}
+
+function isListOf<T>(list: readonly T[], isValid: (item: T) => boolean): boolean {
+  return (
+    Array.isArray(list) && list.length <= MESSAGES_MAX && list.every(item => item !== null && isValid(item))
+  )
+}
+
+function isCompletion({ from, at }: Completion): boolean {
+  return isId(from) && isTimestamp(at)
+}
+
+function isNoticeFor(target: string, notice: Notice): boolean {
+  if (notice.kind === 'cancel') return true
+  const { kind, at, content } = notice
+  if (content?.parent?.task !== target || !isTimestamp(at)) return false
+  const { parent, id = target, body = 'null', round = 0, retriedAs = '' } = content
+  if (![parent.life, parent.instant].every(Number.isFinite)) return false
+  if (kind === 'sweep') return isId(parent.child)
+  return (
+    kind === 'child' &&
+    typeof parent.child === 'string' &&
+    typeof retriedAs === 'string' &&
+    isRound(round) &&
+    isId(id) &&
+    typeof body === 'string' &&
+    isJson(body)
+  )
+}
+
+function isId(value: unknown): boolean {
+  return typeof value === 'string' && /^[!-~]{1,255}$/.test(value)
+}
+
+function isRound(value: number): boolean {
+  return Number.isInteger(value) && value >= 0 && value <= ROUND_MAX
+}
+
+function isTimestamp(value: unknown): boolean {
+  return typeof value === 'number' && value >= 0 && value <= TIMESTAMP_MAX
+}
+
+function isJson(text: string): boolean {
+  try {
+    JSON.parse(text)
+    return true
+  } catch {
+    return false
+  }
+}
+
+function invalidInbox(id: string): CarillonError {
+  return new CarillonError(
+    'INVALID',
+    `The pending notifications for task "${id}" are malformed. Use an unmodified backup.`,
+    { field: 'notices' },
+  )
+}

@@ -1,0 +1,564 @@
+/**
+ * Schedule: a definition becomes a record, replaces one, or finds that it is there already. Ids that the library
+ * generates can't exist, so they cost no look-up; users' ids are asked of the index, a whole batch at a time.
+ */
+
+import { CarillonError, isCarillonError } from '../../errors.ts'
+import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
+import { Definition, withTimes } from '../../model/task/definition.ts'
+import { hashText, isFollowUpId, requestNumberOf } from '../../model/task/derived-ids.ts'
+import { inquiriesFor } from '../../model/task/notices.ts'
+import type { Policy } from '../../model/task/policy.ts'
+import { isStrict } from '../../model/task/policy.ts'
+import { NEVER, TaskRecord } from '../../model/task/record.ts'
+import { isPast } from '../../model/task/schedule/recurrence.ts'
+import type { Recurring } from '../../model/task/schedule/schedule.ts'
+import { keyPart } from '../../model/task/staged.ts'
+import { distinctGeneration } from '../../model/task/strict-precedence.ts'
+import { firedUnder, maxOf } from '../../model/task/transitions.ts'
+import type { ScheduleStatus } from '../../model/wire/frame.ts'
+import { FOLLOW_UPS_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
+import type { Events } from '../events/events.ts'
+import type { CommitLog, LogPosition } from '../runs/commit-log.ts'
+import { notCommitted } from '../runs/commit-log.ts'
+import type { Lifecycle } from '../runs/lifecycle.ts'
+import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import type { OwnedTask, Ownership } from '../runs/ownership.ts'
+import { isSameButSkips, keepingDelay, replaceTask } from '../runs/replace-definition.ts'
+import { receiptIdOf, writeReceipt } from '../runs/strict/receipts.ts'
+import type { KnownRequest } from '../store/request-log.ts'
+import { stage } from '../store/staged-records.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import { checkNewSchedule, hasCalendars } from './calendars.ts'
+import type { Round, TaskOrder } from './call-order.ts'
+
+interface ScheduleCallsParts {
+  readonly store: TaskStore<LiveRun>
+  readonly lifecycle: Lifecycle
+  readonly events: Events
+  readonly order: TaskOrder
+  readonly hlc: () => number
+  readonly now: () => number
+  /** Why no new work is taken now, if so. */
+  readonly refusal: () => CarillonError | undefined
+  /** Why a limit of its handler takes no further task that is due at once, if so. */
+  readonly queueRefusal: (definition: Definition) => CarillonError | undefined
+  /** The greatest stamp of the tasks before it, of one with `inOrder`. */
+  readonly stampOf: (definition: Definition) => number
+  readonly ownership: () => Ownership
+  readonly commitLog: () => CommitLog
+}
+
+export type ScheduleResult = Exclude<ScheduleStatus, 'error'> | CarillonError
+
+export class ScheduleCalls {
+  readonly #parts: ScheduleCallsParts
+
+  constructor(parts: ScheduleCallsParts) {
+    this.#parts = parts
+  }
+
+  /** Carries out a batch of one caller, in order of the items; a promise if the index had to be asked. */
+  schedule(definitions: readonly Definition[], mark: number, round: Round): Scheduled | Promise<Scheduled> {
+    return this.#parts.order.change(definitions, () =>
+      definitions.some(hasCalendars)
+        ? this.#withCalendars(definitions, mark, round)
+        : this.#schedule(definitions, mark, round),
+    )
+  }
+
+  /** A calendar may have been set just now, at another node. */
+  async #withCalendars(definitions: readonly Definition[], mark: number, round: Round): Promise<Scheduled> {
+    try {
+      await this.#parts.lifecycle.exceptions.calendars.refresh()
+    } catch (error) {
+      if (!isCarillonError(error)) throw error
+      return this.#refuse(definitions, definitions[0]!.caller, round, error)
+    }
+    return this.#schedule(definitions, mark, round)
+  }
+
+  #schedule(definitions: readonly Definition[], mark: number, round: Round): Scheduled | Promise<Scheduled> {
+    const { store, now, commitLog } = this.#parts
+    const first = definitions[0]
+    if (first === undefined) return { results: [], position: commitLog().position() }
+    const { caller } = first
+    const at = now()
+    store.requests.raiseMark(caller, mark, at)
+    const refusal = this.#parts.refusal()
+    if (refusal !== undefined) return this.#refuse(definitions, caller, round, refusal)
+    const isUnknown = ({ isGenerated, id }: Definition): boolean =>
+      !isGenerated && store.peek(id) === undefined
+    if (!definitions.some(isUnknown)) return this.#all(definitions, caller, at, round)
+    // Also those that are in memory: while the others are read they could leave it, and would count as new.
+    const ids = definitions.filter(({ isGenerated }) => !isGenerated).map(({ id }) => id)
+    return store.load(ids).then(
+      () => this.#all(definitions, caller, at, round),
+      (error: unknown) => {
+        if (isCarillonError(error, 'STORE_UNREACHABLE'))
+          return this.#refuse(definitions, caller, round, error)
+        throw error
+      },
+    )
+  }
+
+  /** A request that came before is not refused: its task is there, or will be, and who asks again has not heard of it. */
+  #refuse(
+    definitions: readonly Definition[],
+    caller: string,
+    round: Round,
+    refusal: CarillonError,
+  ): Scheduled {
+    const { store, commitLog } = this.#parts
+    const position = commitLog().position()
+    const results = definitions.map(definition =>
+      this.#known(definition, false) === undefined
+        ? round.change(store.rangeOf(definition.id), refusal)
+        : this.#one(definition, caller, round, position),
+    )
+    return { results, position }
+  }
+
+  #all(definitions: readonly Definition[], caller: string, at: number, round: Round): Scheduled {
+    const { ownership, commitLog } = this.#parts
+    const noQuorum = ownership().quorumRefusal()
+    const position = commitLog().position()
+    const { isShared } = ownership()
+    const { requests } = this.#parts.store
+    let results: Array<ScheduleResult | undefined> | undefined
+    let from = -1
+    let to = -2 // request 0 follows nothing
+    let answer: string | undefined
+    for (let i = 0; i < definitions.length; i++) {
+      const definition = definitions[i] as Definition
+      const n = definition.requestNumber
+      const result = this.#one(definition, caller, round, position, noQuorum)
+      if (result !== undefined) {
+        results ??= new Array<ScheduleResult | undefined>(definitions.length).fill(undefined)
+        results[i] = result
+      }
+      // A mesh remembers each request with its change. Else those that follow each other with one answer are remembered as one.
+      if (isShared || result instanceof CarillonError) continue
+      if (n === to + 1 && result === answer) to = n
+      else {
+        if (from >= 0) requests.add(caller, from, to, at, answer)
+        from = n
+        to = n
+        answer = result
+      }
+    }
+    if (from >= 0) requests.add(caller, from, to, at, answer)
+    return { results: results ?? NOTHING_SPECIAL, position }
+  }
+
+  /** Undefined: created. What was written or found goes to `position`. */
+  #one(
+    definition: Definition,
+    caller: string,
+    round: Round,
+    position: LogPosition,
+    noQuorum?: CarillonError,
+  ): ScheduleResult | undefined {
+    try {
+      const { store, ownership, now } = this.#parts
+      const task = ownership().isShared ? this.#subjectOf(definition) : undefined
+      if (task !== undefined) {
+        const isEarly = !definition.isGenerated && store.isBeingCreated(definition.id)
+        const refusal = round.change(
+          task.range,
+          ownership().refusalOf(task) ?? (isEarly ? notCommitted('stalled') : undefined),
+        )
+        if (refusal !== undefined) return refusal
+        position.addStrict(task)
+      }
+      const known = store.requests.find(caller, definition.requestNumber, definition.madeAt, now())
+      if (known === undefined && noQuorum !== undefined)
+        return round.change(store.rangeOf(definition.id), noQuorum)
+      if (known === undefined && task !== undefined && task.definition !== definition)
+        return store.mesh.drafts.together(task, () => this.#define(definition, position))
+      if (known === undefined) return this.#define(definition, position)
+      // The request came before: its change may not be committed yet.
+      if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
+      return known.answer === EXISTS || known.answer === REPLACED ? known.answer : undefined
+    } catch (error) {
+      if (isCarillonError(error)) return error
+      if (error instanceof CorruptBytes) {
+        return new CarillonError(
+          'INVALID',
+          `Cannot read the definition of task "${definition.id}": ${error.message}.`,
+        )
+      }
+      throw error
+    }
+  }
+
+  /** While an id has a strict record, a definition with any guarantee needs a commit. */
+  #subjectOf(definition: Definition): OwnedTask {
+    const { store } = this.#parts
+    const task = { range: store.rangeOf(definition.id, definition.range), definition }
+    if (definition.isGenerated || isStrict(definition.policy)) return task
+    const known = store.subjectOf(definition.id)
+    return isStrict(known.definition.policy) ? known : task
+  }
+
+  /** Why one of these can't be made, if so. Asked before anything of their run is written. */
+  followUpRefusal(list: readonly Uint8Array[]): CarillonError | undefined {
+    const length = list.reduce((sum, bytes) => sum + bytes.length, 0)
+    if (length > FOLLOW_UPS_BYTES_MAX)
+      return new CarillonError(
+        'TOO_MANY',
+        `The follow-up tasks total ${length} bytes, but the maximum is ${FOLLOW_UPS_BYTES_MAX}. Schedule fewer or smaller follow-up tasks.`,
+      )
+    return undefined
+  }
+
+  /**
+   * A follow-up task of a run of the range `source`, in the same commit as the completion that it follows. One that
+   * belongs to another range waits in that of its run, until it is acknowledged where it belongs (docs/internals/replication.md, rule 11): it is returned.
+   */
+  followUp(bytes: Uint8Array, source: number): LiveRecord | undefined {
+    const { store, ownership } = this.#parts
+    const definition = new Definition(new ByteReader(bytes), bytes.length)
+    if (!ownership().isShared) {
+      if (store.inMemory(definition.id) === undefined) this.#create(definition)
+      return undefined
+    }
+    // Its requestId is that of its run: an attempt that comes twice asks for the same.
+    const waits = store.rangeOf(definition.id) !== source
+    if (this.#known(definition, waits) !== undefined) return this.#inquire(definition, source)
+    if (waits) {
+      for (const { id } of store.outboxOf(source)) if (id === definition.id) return undefined
+      return this.#make(definition, source, 0, true)
+    }
+    if (this.#isMade(definition.id)) return this.#inquire(definition, source)
+    const { isProposing, isBypassed } = store.mesh.drafts
+    if (isProposing || isBypassed || !isStrict(definition.policy)) this.#create(definition)
+    else {
+      // The completion of an at-least-once run does not wait for a commit, so the holder of the epoch creates the task later.
+      const item = {
+        kind: 'follow-up',
+        key: `${keyPart(this.#parts.hlc())}-${hashText(definition.id)}`,
+        bytes,
+      } as const
+      for (const part of stage(store, source, item, this.#parts.now())) this.#parts.lifecycle.settle(part)
+    }
+    return undefined
+  }
+
+  /** The follow-up was requested before. If it is a child, it may have reported its end to another generation of its parent. */
+  #inquire(definition: Definition, source: number): LiveRecord | undefined {
+    const [inquiry] = inquiriesFor(definition, this.#parts.now())
+    return inquiry && this.followUp(inquiry, source)
+  }
+
+  /**
+   * Asked where the request is forgotten. The id of a follow-up lives once: one that has ended is not made again, which in a
+   * long cut would go on for ever.
+   */
+  #isMade(id: string): boolean {
+    const { store } = this.#parts
+    return store.inMemory(id) !== undefined || (isFollowUpId(id) && store.lastLifeOf(id) !== undefined)
+  }
+
+  /** A follow-up is made again rather than lost, where it is no longer known whether it was made. */
+  #known(definition: Definition, waits: boolean): KnownRequest | undefined {
+    const { store, now } = this.#parts
+    const { caller, madeAt } = definition
+    try {
+      return store.requests.find(caller, requestNumberOf(definition, waits), madeAt, now())
+    } catch (error) {
+      if (isCarillonError(error, 'TOO_OLD')) return undefined
+      throw error
+    }
+  }
+
+  /**
+   * A follow-up has come to the range where it belongs: creates it, if it is not there and has not been. Undefined: it
+   * can't be taken now.
+   */
+  async acceptFollowUp(bytes: Uint8Array, source: number): Promise<LogPosition | undefined> {
+    const { store } = this.#parts
+    const definition = new Definition(new ByteReader(bytes), bytes.length)
+    const receipt = isStrict(definition.policy) ? receiptIdOf(store, definition.id) : undefined
+    await store.loadForEngine(receipt === undefined ? [definition.id] : [definition.id, receipt])
+    const ownership = this.#parts.ownership()
+    const range = store.rangeOf(definition.id)
+    const task = { range, definition }
+    if (ownership.refusalOf(task) !== undefined || this.#parts.refusal() !== undefined) return undefined
+    const position = this.#parts.commitLog().position()
+    position.addStrict(task)
+    const known = this.#known(definition, false)
+    const isRepeated =
+      known !== undefined ||
+      this.#isMade(definition.id) ||
+      (receipt !== undefined && store.inMemory(receipt) !== undefined)
+    if (known?.dot !== undefined) position.addAll(range, [known.dot])
+    else if (this.#isMade(definition.id))
+      position.addAll(range, store.recordIn(range, definition.id)?.dots ?? [])
+    else if (receipt === undefined) this.#createAtLast(definition, position)
+    else if (store.inMemory(receipt) === undefined)
+      store.mesh.drafts.together(task, () => {
+        writeReceipt(store, definition.id, source, this.#parts.now())
+        this.#createAtLast(definition, position)
+      })
+    if (isRepeated) this.#inquire(definition, range)
+    return position
+  }
+
+  /** A follow-up that can't be made now never can: it counts as delivered. */
+  #createAtLast(definition: Definition, position: LogPosition): void {
+    try {
+      this.#create(definition, position)
+    } catch (error) {
+      if (!isCarillonError(error)) throw error
+    }
+  }
+
+  /** A follow-up that waited in the range of its run is acknowledged where it belongs: nobody has to deliver it any more. */
+  handedOn(source: number, id: string): void {
+    const { store, ownership } = this.#parts
+    if (ownership().refusal(source) !== undefined) return
+    for (const record of store.outboxOf(source)) {
+      if (record.id !== id) continue
+      // The removal of a strict follow-up is committed, because its receipt relies on that.
+      const task = { range: source, definition: record.definition }
+      if (ownership().ownsTask(task))
+        store.mesh.drafts.together(task, () => store.updated(record, { times: true, dropped: true }))
+      return
+    }
+  }
+
+  #define(given: Definition, position: LogPosition): ScheduleResult | undefined {
+    const record = this.#parts.store.inMemory(given.id)
+    if (!given.recurring && record?.definition.recurring !== true)
+      return this.#carryOut(given, record, position)
+    const definition = record === undefined ? given : keepingDelay(record.definition, given)
+    // A program that schedules what it has always scheduled is not stopped by a calendar that has ended.
+    if (definition.isVeiled && !(record !== undefined && isSameButSkips(record.definition, definition)))
+      checkNewSchedule(this.#parts.lifecycle.exceptions, definition)
+    return this.#parts.lifecycle.when.defines(given, record, () =>
+      this.#carryOut(definition, record, position),
+    )
+  }
+
+  #carryOut(
+    given: Definition,
+    known: LiveRecord | undefined,
+    position: LogPosition,
+  ): ScheduleResult | undefined {
+    const definition = withDebounce(known, given)
+    if (known === undefined) {
+      const refusal = definition.at <= this.#parts.now() ? this.#parts.queueRefusal(definition) : undefined
+      if (refusal !== undefined) throw refusal
+      return this.#create(definition, position)
+    }
+    // Nobody else has such an id: the request came before, and was forgotten.
+    if (definition.isGenerated) {
+      position.addAll(known.range, known.dots)
+      return undefined
+    }
+    const over = known.nextAt === NEVER && !known.hasOpenRun
+    const isSame =
+      definition.ifAbsent ||
+      (!over &&
+        !isTakenUp(known.definition, definition) &&
+        (sameDefinition(known.definition, definition) || isAtWork(known, definition)))
+    if (isSame) return this.#stays(known, definition, position)
+    return over ? this.#createAnew(known, definition, position) : this.#replace(known, definition, position)
+  }
+
+  #stays(record: LiveRecord, definition: Definition, position: LogPosition): typeof EXISTS {
+    this.#writeAnswer(record, definition, EXISTS)
+    position.addAll(record.range, record.dots)
+    return EXISTS
+  }
+
+  /** The same request, repeated at another node, gets it too, and does not put back what was replaced since. */
+  #writeAnswer(record: LiveRecord, { caller, requestNumber: n }: Definition, answer: string): void {
+    const { ownership, store } = this.#parts
+    if (ownership().isShared && !record.gone) store.updated(record, { request: { caller, n, answer } })
+  }
+
+  /** The task has ended, and its program schedules it again: `max` counts on. */
+  #createAnew(before: LiveRecord, definition: Definition, position: LogPosition): typeof EXISTS | undefined {
+    const fired = firedUnder(before, definition)
+    if (fired === 0 || fired < maxOf(definition.schedule)) return this.#create(definition, position, fired)
+    if (!before.gone) this.#parts.lifecycle.remember(before)
+    return this.#stays(before, definition, position)
+  }
+
+  /** `fired`: occurrences of earlier lives that its `max` counts. */
+  #create(given: Definition, position?: LogPosition, fired = 0): typeof EXISTS | undefined {
+    const { store, lifecycle, now } = this.#parts
+    const definition = given.policy.inOrder === true ? accepted(given, now()) : given
+    if (this.#isPast(definition)) return EXISTS
+    const lifeBefore = definition.isGenerated ? undefined : store.lastLifeOf(definition.id)
+    const before = definition.isGenerated ? undefined : store.inMemory(definition.id)
+    const record = this.#make(
+      definition,
+      store.rangeOf(definition.id),
+      (lifeBefore ?? 0) + 1,
+      lifeBefore === undefined,
+      fired,
+    )
+    // Not before: one that is refused takes no result away, nor the life that the next one has to come after.
+    if (lifeBefore !== undefined) store.forgetEnd(record)
+    if (before !== undefined) lifecycle.disarm(before)
+    lifecycle.created(record)
+    lifecycle.settle(record)
+    position?.add(record)
+    return undefined
+  }
+
+  #make(definition: Definition, range: number, lifeMin: number, isFirstLife: boolean, fired = 0): LiveRecord {
+    const { store, hlc, now, ownership, stampOf } = this.#parts
+    // Ids that were made once for ever have one life, whoever makes the task: two who do so at once make the same.
+    const isOnce = definition.isGenerated || isFollowUpId(definition.id)
+    const floor = isOnce ? Number.NEGATIVE_INFINITY : ownership().lifeMin(range)
+    const mayCollide = !isOnce && ownership().mayLackChanges(range, 0)
+    // A call may wait for a failover. By the owner's clock, its generation is above any that the isolated former owner created meanwhile.
+    // With only one possible owner, the retry of a lost creation gets the same generation, so an attempt at a client can continue.
+    const createdAt = mayCollide ? now() : definition.madeAt
+    const earliest = Math.max(Math.floor(createdAt), lifeMin, floor)
+    const life = mayCollide ? distinctGeneration(earliest, definition) : earliest
+    const record = new TaskRecord<LiveRun>(definition.id, range, life, isFirstLife, definition)
+    const stamp = hlc()
+    record.hlc = definition.policy.inOrder === true ? Math.max(stamp, stampOf(definition) + 1) : stamp
+    record.actor = store.actorOf(record)
+    record.next = this.#firstInstant(definition, fired)
+    record.fired = fired
+    if (definition.isVeiled) this.#parts.lifecycle.exceptions.begin(record, Math.floor(definition.madeAt))
+    store.created(record)
+    return record
+  }
+
+  #replace(
+    record: LiveRecord,
+    definition: Definition,
+    position: LogPosition,
+  ): typeof REPLACED | typeof EXISTS | undefined {
+    if (definition.policy.guarantee !== record.definition.policy.guarantee) {
+      throw new CarillonError(
+        'CONFLICT',
+        `Cannot change the guarantee of task "${record.id}" from ${record.definition.policy.guarantee} to ${definition.policy.guarantee}. Cancel the task first, or use another id.`,
+      )
+    }
+    const isReplaced = replaceTask(this.#parts, record, definition)
+    if (isReplaced) this.#writeAnswer(record, definition, REPLACED)
+    position.add(record)
+    return isReplaced ? REPLACED : this.#createAnew(record, definition, position)
+  }
+
+  /**
+   * It had instants, and all lie before its `end`: a program that goes on scheduling it asks for nothing new. The id is its own,
+   * or nobody could have asked before.
+   */
+  #isPast(definition: Definition): boolean {
+    const { isGenerated, schedule, madeAt } = definition
+    if (isGenerated || schedule.kind === 'at') return false
+    const recurrence = this.#parts.lifecycle.occurrences.recurrence({ definition })
+    return recurrence !== undefined && isPast(recurrence, schedule, Math.floor(madeAt))
+  }
+
+  /** `fired`: in earlier lives. */
+  #firstInstant(definition: Definition, fired: number): number {
+    if (!definition.recurring) return definition.at
+    const recurrence = this.#parts.lifecycle.occurrences.recurrence({ definition })
+    const first = recurrence?.next(Math.floor(definition.madeAt))
+    if (first === undefined) {
+      throw new CarillonError(
+        'INVALID',
+        `Task "${definition.id}" would never run, because its schedule has no future occurrence.`,
+        { field: 'schedule' },
+      )
+    }
+    const isNow = (definition.schedule as Recurring).first === 'now' && fired === 0
+    // The clock of the caller may be ahead.
+    return isNow ? Math.floor(Math.min(definition.madeAt, this.#parts.now())) : first
+  }
+}
+
+/** `undefined` means created. */
+export type Results = ReadonlyArray<ScheduleResult | undefined>
+
+export interface Scheduled {
+  readonly results: Results
+  /** Committed before the batch is answered. */
+  readonly position: LogPosition
+}
+
+/** Refused tasks stay refused; the fate of the others is not known. */
+export function unsynced(results: Results, count: number, error: CarillonError): Results {
+  return Array.from({ length: count }, (_, i) => (results[i] instanceof CarillonError ? results[i] : error))
+}
+
+const EXISTS = 'exists'
+const REPLACED = 'replaced'
+
+/** All were created. */
+const NOTHING_SPECIAL: Results = Object.freeze([])
+
+/** Of tasks in order that are due at once it counts when they were accepted: the clocks of their callers may differ. */
+function accepted(definition: Definition, now: number): Definition {
+  const { at, madeAt } = definition
+  return at <= madeAt && at > now ? withTimes(definition, Math.floor(now), madeAt) : definition
+}
+
+/**
+ * A one-shot without a time of its own is asked for once more, as at each start of a program, while its run is in the midst of its steps:
+ * another run would do them all again.
+ */
+function isAtWork(record: LiveRecord, definition: Definition): boolean {
+  const before = record.definition
+  if (before.recurring || definition.recurring || record.nextAt !== NEVER) return false
+  if (definition.at > definition.madeAt || before.at > before.madeAt) return false
+  return (
+    record.runs.some(run => run.steps !== undefined && record.isOpen(run)) &&
+    before.name === definition.name &&
+    samePolicy(before.policy, definition.policy) &&
+    Buffer.compare(before.payload, definition.payload) === 0
+  )
+}
+
+/** Somebody made it by hand, and a program schedules the same now: from here on it is the program's. */
+function isTakenUp(before: Definition, definition: Definition): boolean {
+  return before.origin !== undefined && definition.origin === undefined
+}
+
+/** Equal but for when and by whom it was asked: to schedule the same again, at every start of a program, changes nothing. */
+function sameDefinition(a: Definition, b: Definition): boolean {
+  if (a.name !== b.name || !isSameButSkips(a, b) || !samePolicy(a.policy, b.policy)) return false
+  if (!Object.is(a.at, b.at) || a.keyTtlMs !== b.keyTtlMs || a.tenant !== b.tenant) return false
+  return Buffer.compare(a.payload, b.payload) === 0
+}
+
+/** Policies of the same text are mostly the same object. */
+function samePolicy(a: Policy, b: Policy): boolean {
+  return a === b || JSON.stringify(a) === JSON.stringify(b)
+}
+
+// --- Debounce and throttle: calls that schedule the same task (by its key or id) are joined into one run, which has what the latest call said.
+// The owner of the task decides when it runs, as only it knows the calls before.
+//
+// - A run that is due, and waits for a worker, takes the new payload, and is not put off: else a steady stream of calls would put it off for
+// ever where workers are busy.
+// - A run in its handler goes on; the next one comes after it.
+
+/** The definition with the instant that follows from what is known of the task; undefined: nothing is. */
+function withDebounce(record: LiveRecord | undefined, definition: Definition): Definition {
+  const { debounce, throttleMs } = definition.policy
+  if (record === undefined || (debounce === undefined && throttleMs === undefined)) return definition
+  const before = record.definition
+  if (before.recurring) return definition
+  const isDue = record.runs.some(run => run.state === 'queued' && !run.manual && record.isOpen(run))
+  if (isDue) return withTimes(definition, before.at, definition.madeAt)
+  const isAhead = record.nextAt !== NEVER
+  if (throttleMs !== undefined) {
+    const at = isAhead ? before.at : Math.max(definition.at, record.lastAt + throttleMs)
+    return withTimes(definition, at, definition.madeAt)
+  }
+  // The first of the calls that are joined is when the one that waits was made.
+  if (!isAhead || debounce?.maxMs === undefined) return definition
+  const at = Math.max(definition.madeAt, Math.min(definition.at, before.madeAt + debounce.maxMs))
+  return withTimes(definition, at, before.madeAt)
+}

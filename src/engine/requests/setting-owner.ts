@@ -1,0 +1,211 @@
+/**
+ * The records of shared settings (model/wire/settings.ts), at the owner of their range: each is the payload of a hidden task that is paused for
+ * ever. A change is written only where at least half of the mesh's stores are live, so that the smaller part of a cut adds nothing that
+ * the other would have to be joined with.
+ */
+
+import { CarillonError, type ErrorCode } from '../../errors.ts'
+import { ByteReader, ByteWriter, CorruptBytes, utf8Of } from '../../lib/bytes.ts'
+import { Definition, writeDefinition } from '../../model/task/definition.ts'
+import { hashText } from '../../model/task/derived-ids.ts'
+import { PAYLOAD_BYTES_MAX } from '../../model/task/json-value.ts'
+import { TaskRecord } from '../../model/task/record.ts'
+import { INSTANT_MAX } from '../../model/task/schedule/instant.ts'
+import { replaceDefinition, setPaused } from '../../model/task/transitions.ts'
+import type { CallAnswers, CallRequest, MeshCalls } from '../../model/wire/calls.ts'
+import {
+  changed,
+  joined,
+  NO_SETTING,
+  readSetting,
+  SETTING_NAMES,
+  type Setting,
+  type SettingName,
+  settingId,
+  settingNameOf,
+  settingText,
+  versionOf,
+} from '../../model/wire/settings.ts'
+import type { CommitLog, LogPosition } from '../runs/commit-log.ts'
+import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import type { Ownership } from '../runs/ownership.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import type { Round } from './call-order.ts'
+import { notReplicatedYet } from './merged-answers.ts'
+
+type ReadRequest = CallRequest<'setting'>
+type ChangeRequest = CallRequest<'change-setting'>
+
+interface SettingRecordsParts {
+  readonly store: TaskStore<LiveRun>
+  /** Epoch ms with a fraction. */
+  readonly now: () => number
+  readonly hlc: () => number
+  readonly refusal: () => CarillonError | undefined
+  readonly mesh: () => MeshCalls | undefined
+  readonly ownership: () => Ownership
+  readonly commitLog: () => CommitLog
+  /** The setting was changed here, or may have been, and that is committed. */
+  readonly settingChanged: (name: SettingName) => void
+  readonly requestTurnEnd: () => void
+}
+
+/** The life of each such task: it never ends, and two that are made at once are one. */
+const LIFE = 1
+
+export class SettingRecords {
+  readonly #parts: SettingRecordsParts
+
+  constructor(parts: SettingRecordsParts) {
+    this.#parts = parts
+  }
+
+  /** How many hidden tasks are in memory, which nobody is to count. */
+  get inMemory(): number {
+    const { store } = this.#parts
+    return SETTING_NAMES.filter(name => store.inMemory(settingId(name)) !== undefined).length
+  }
+
+  async read({ id, known }: ReadRequest): Promise<CallAnswers['setting']> {
+    checkedName(id)
+    const record = await this.#load(id)
+    // A caller that knows the setting brings back what is missing here.
+    if (record === undefined && known === undefined && (await this.#isElsewhere(id)))
+      throw notReplicatedYet(id)
+    const text = settingText(settingOf(record))
+    return { setting: known === hashText(text) ? null : text }
+  }
+
+  async change(request: ChangeRequest, round: Round): Promise<CallAnswers['change-setting']> {
+    const { caller, n, madeAt, id, change, joins } = request
+    const { store, now, ownership, mesh } = this.#parts
+    const name = checkedName(id)
+    const brought = joins === undefined ? undefined : readText(joins, 'INVALID')
+    let record = await this.#load(id)
+    const isElsewhere = record === undefined && (await this.#isElsewhere(id))
+    if (isElsewhere) record = await this.#load(id)
+    const range = store.rangeOf(id)
+    const refusal =
+      ownership().refusal(range) ??
+      (isElsewhere && record === undefined ? notReplicatedYet(id) : undefined) ??
+      mesh()?.inSmallerPart() ??
+      this.#parts.refusal()
+    const refused = round.change(range, refusal)
+    if (refused !== undefined) throw refused
+    const by = `${caller}-${n}`
+    const version = change === undefined || change.value === null ? null : by
+    const position = this.#parts.commitLog().position()
+    const known = store.requests.find(caller, n, madeAt, now())
+    if (known?.dot !== undefined) position.addAll(known.dot.range, [known.dot])
+    if (known === undefined) {
+      const before = settingOf(record)
+      if (change !== undefined && versionOf(before, change.entry) !== change.version)
+        throw conflict(change.entry)
+      const after =
+        change === undefined
+          ? joined(before, brought ?? NO_SETTING)
+          : changed(before, change, by, Math.floor(now()))
+      if (settingText(after) !== settingText(before)) this.#write(record, request, after, position)
+      else if (record !== undefined) position.addAll(range, record.dots)
+    }
+    await this.#committed(position)
+    this.#parts.settingChanged(name)
+    return { version }
+  }
+
+  #write(
+    record: LiveRecord | undefined,
+    request: ChangeRequest,
+    setting: Setting,
+    position: LogPosition,
+  ): void {
+    const { store, hlc, now, ownership, commitLog } = this.#parts
+    const { id, caller, n } = request
+    const range = store.rangeOf(id)
+    const definition = definitionOf(request, settingText(setting))
+    if (record !== undefined) {
+      replaceDefinition(record, definition, INSTANT_MAX, 0, hlc(), store.actorOf(record))
+      store.created(record)
+    } else {
+      const made = new TaskRecord<LiveRun>(id, range, LIFE, true, definition)
+      made.hlc = hlc()
+      made.actor = store.actorOf(made)
+      commitLog().together(made, () => {
+        store.created(made)
+        store.updated(made, setPaused(made, true, made.next, hlc(), store.actorOf(made)))
+      })
+      position.add(made)
+    }
+    if (record !== undefined) position.add(record)
+    if (!ownership().isShared) store.requests.add(caller, n, n, now())
+  }
+
+  /** Other nodes have the setting, and this one does not yet. */
+  async #isElsewhere(id: string): Promise<boolean> {
+    const known = await this.#parts.mesh()?.others.known(id)
+    return known?.answers.some(({ task }) => task !== null) === true
+  }
+
+  async #load(id: string): Promise<LiveRecord | undefined> {
+    const { store } = this.#parts
+    const peeked = store.peek(id)
+    if (peeked !== undefined) return peeked === 'absent' ? undefined : peeked
+    return (await store.load([id]))[0]
+  }
+
+  #committed(position: LogPosition): Promise<void> {
+    const { commitLog, requestTurnEnd } = this.#parts
+    return new Promise((resolve, reject) => {
+      commitLog().committed(position, error => (error === undefined ? resolve() : reject(error)))
+      requestTurnEnd()
+    })
+  }
+}
+
+function settingOf(record: LiveRecord | undefined): Setting {
+  return record === undefined ? NO_SETTING : readText(utf8Of(record.definition.payload), 'STORE_FORMAT')
+}
+
+function readText(text: string, code: ErrorCode): Setting {
+  try {
+    return readSetting(text)
+  } catch (cause) {
+    if (!(cause instanceof CorruptBytes)) throw cause
+    throw new CarillonError(code, `This node cannot read the shared mesh configuration: ${cause.message}.`, {
+      cause,
+    })
+  }
+}
+
+function checkedName(id: string): SettingName {
+  const name = settingNameOf(id)
+  if (name !== undefined) return name
+  throw new CarillonError('INVALID', `The setting "${id}" does not exist.`, { field: 'id' })
+}
+
+function definitionOf({ id, caller, n, madeAt }: ChangeRequest, text: string): Definition {
+  if (Buffer.byteLength(text) > PAYLOAD_BYTES_MAX)
+    throw new CarillonError(
+      'TOO_MANY',
+      `The ${checkedName(id)} of this mesh would exceed their total size limit of ${PAYLOAD_BYTES_MAX} bytes. Remove some that you no longer need, then try again.`,
+    )
+  const out = new ByteWriter(text.length + 256)
+  writeDefinition(
+    out,
+    {
+      ...{ id, isGenerated: false, ifAbsent: false, keyTtlMs: 0, name: 'setting', madeAt },
+      ...{ schedule: { kind: 'at', at: INSTANT_MAX }, policyText: '', payload: text },
+    },
+    Buffer.from(caller, 'hex'),
+    n,
+  )
+  const bytes = out.take()
+  return new Definition(new ByteReader(bytes), bytes.length)
+}
+
+function conflict(entry: string): CarillonError {
+  return new CarillonError(
+    'CONFLICT',
+    `"${entry}" was changed by another caller. Read it again and repeat your change.`,
+  )
+}

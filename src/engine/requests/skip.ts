@@ -1,0 +1,162 @@
+/**
+ * Skip: instants of a recurring task that are not run, by hand. They are a part of its schedule, in a new version of its definition: so they
+ * are kept, copied and taken over with it, and no other task asks for them. A program that schedules the task again leaves them
+ * (engine/runs/replace-definition.ts).
+ *
+ * A day is kept as a day, not as its instants: it stays skipped if a deploy or a calendar changes the time.
+ */
+
+import { CarillonError } from '../../errors.ts'
+import { invalid } from '../../model/task/options/invalid-input.ts'
+import { NEVER } from '../../model/task/record.ts'
+import { readInstant } from '../../model/task/schedule/instant.ts'
+import { Jitter } from '../../model/task/schedule/jitter.ts'
+import type { Recurrence } from '../../model/task/schedule/recurrence.ts'
+import { type RecurringSchedule, type Skip, zoneNameOf } from '../../model/task/schedule/schedule.ts'
+import { checkZone, DAY_MS, INSTANT_MAX, localToInstant } from '../../model/task/schedule/zone.ts'
+import type { Skipped } from '../../model/task/views.ts'
+import { awaitedOf } from '../../model/task/when.ts'
+import type { CallRequest } from '../../model/wire/calls.ts'
+import { doneUpTo, isFromCompletion } from '../runs/exceptions.ts'
+import type { Lifecycle } from '../runs/lifecycle.ts'
+import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import { SKIPS_MAX, setSkips, withoutSpan, withSpan } from '../runs/skips.ts'
+import type { TaskStore } from '../store/task-store.ts'
+
+interface SkipParts {
+  readonly lifecycle: Lifecycle
+  readonly store: TaskStore<LiveRun>
+  readonly now: () => number
+  readonly hlc: () => number
+}
+
+/** Instants that an answer names. */
+const TOLD_MAX = 100
+
+export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, record: LiveRecord): Skipped {
+  const { exceptions } = parts.lifecycle
+  const { id, definition } = record
+  if (!definition.recurring)
+    throw new CarillonError(
+      'CONFLICT',
+      `Cannot skip task "${id}", because it is not recurring. Cancel or reschedule it instead.`,
+    )
+  const schedule = definition.schedule as RecurringSchedule
+  if (awaitedOf(schedule) !== undefined)
+    throw new CarillonError(
+      'CONFLICT',
+      `Cannot skip task "${id}", because it is triggered by its dependencies. Pause it, or skip a dependency.`,
+    )
+  const done = Math.min(doneUpTo(record), Math.max(record.lastAt, Math.floor(parts.now())))
+  const before = schedule.skips ?? []
+  const instants = unskippedOf(parts, record)
+  const next = definition.isVeiled ? exceptions.upcoming(record) : record.nextAt
+  let span = at === undefined ? undefined : spanOf(at, tz ?? zoneNameOf(schedule), parts.now())
+  // Earlier releases stored skipped days without the jitter.
+  const isStored = undo === true && before.some(({ from, to }) => from === span?.from && to === span.to)
+  if (span !== undefined && !isStored)
+    span = dueSpanOf(span, new Jitter(definition, exceptions.of(definition)), instants)
+  let changed: readonly Skip[]
+  let skips: readonly Skip[]
+  if (undo === true) {
+    const { from, to } = span ?? { from: 0, to: INSTANT_MAX }
+    changed = before.map(each => ({ from: Math.max(each.from, from), to: Math.min(each.to, to) }))
+    skips = withoutSpan(before, { from, to })
+  } else {
+    if (span === undefined && next === NEVER)
+      throw new CarillonError('CONFLICT', `Task "${id}" has no upcoming occurrence to skip.`)
+    span ??= { from: next, to: next }
+    if (within(instants, span, done).length === 0) throw noInstant(at, span, instants, done)
+    // A run that is open stays, also if the rest of its day is skipped: one within a skip is taken for that of an owner who had not heard of it.
+    const { from, to } = span
+    if (
+      record.runs.some(run => !run.manual && run.instant >= from && run.instant <= done && record.isOpen(run))
+    )
+      span = { from: done + 1, to }
+    changed = [span]
+    skips = withSpan(before, span)
+  }
+  // Past ones are for backfills, and make room.
+  while (skips.length > SKIPS_MAX && (skips[0] as Skip).to <= done) skips = skips.slice(1)
+  if (skips.length > SKIPS_MAX)
+    throw new CarillonError(
+      'TOO_MANY',
+      `Task "${id}" already has the maximum of ${SKIPS_MAX} skips. To exclude more dates, set \`except\` to a calendar.`,
+    )
+  if (JSON.stringify(skips) !== JSON.stringify(schedule.skips ?? [])) setSkips(parts, record, skips, done)
+  const nextAt = record.definition.isVeiled ? exceptions.upcoming(record) : record.nextAt
+  // A past day that is named is taken back for a backfill.
+  const toldAfter = undo === true && span !== undefined ? 0 : done
+  return {
+    id,
+    instants: changed.flatMap(each => within(instants, each, toldAfter)).slice(0, TOLD_MAX),
+    nextAt: nextAt === NEVER ? null : nextAt,
+  }
+}
+
+/** The instants that the task would have without skips. */
+function unskippedOf({ lifecycle }: SkipParts, record: LiveRecord): Recurrence {
+  const { definition, nextAt } = record
+  const exceptions = lifecycle.exceptions.of(definition)
+  if (exceptions === undefined)
+    throw new CarillonError(
+      'CONFLICT',
+      `Cannot skip task "${record.id}", because one of its calendars is missing. Run \`carillon explain\` to see which.`,
+    )
+  if (nextAt === NEVER && !isFromCompletion(definition.schedule as RecurringSchedule))
+    return { next: () => undefined }
+  if (!isFromCompletion(definition.schedule as RecurringSchedule)) return exceptions.unskipped()
+  // Only its next instants are known.
+  const known = [
+    exceptions.opensAt(nextAt === NEVER ? INSTANT_MAX : nextAt),
+    lifecycle.exceptions.upcoming(record),
+  ]
+  return { next: after => known.find(each => each > after && each < INSTANT_MAX) }
+}
+
+/** Throws INVALID. */
+function spanOf(at: number | string, tz: string, now: number): Skip {
+  checkZone(tz)
+  const [, first, last = first] = /^\s*(\d{4}-\d\d-\d\d)(?:\.\.(\d{4}-\d\d-\d\d))?\s*$/.exec(String(at)) ?? []
+  const [from = 0, lastAt = 0] = [first ?? at, last ?? at].map(each => readInstant(each, 'at', { tz, now }))
+  if (from < 0 || lastAt > INSTANT_MAX - 2 * DAY_MS)
+    throw invalid('at', at, 'a time in the years 1970 to 9999')
+  if (lastAt < from) throw invalid('at', at, 'a date range whose first day is not after its last day')
+  return { from, to: last === undefined ? from : localToInstant(Date.parse(last) + DAY_MS, tz) - 1 }
+}
+
+/** Users name occurrences by their nominal times. A skip stores due times. */
+function dueSpanOf({ from, to }: Skip, jitter: Jitter, instants: Recurrence): Skip {
+  if (from < to)
+    return { from: jitter.boundaryOf(from, instants), to: jitter.boundaryOf(to + 1, instants) - 1 }
+  const at = jitter.dueOf(from, instants)
+  return { from: at, to: at }
+}
+
+function within(instants: Recurrence, { from, to }: Skip, done: number): number[] {
+  const found: number[] = []
+  let at = instants.next(Math.max(from - 1, done))
+  for (; at !== undefined && at <= to && found.length < TOLD_MAX; at = instants.next(at)) found.push(at)
+  return found
+}
+
+function noInstant(at: unknown, { from, to }: Skip, instants: Recurrence, done: number): CarillonError {
+  const next = instants.next(Math.max(to, done))
+  // A time that is a little late means the instant before it.
+  const earlier = from === to ? within(instants, { from: from - DAY_MS / 2, to }, done) : []
+  const before = earlier.length < TOLD_MAX ? earlier.at(-1) : undefined
+  const none =
+    before === undefined
+      ? 'the task has no occurrence at that time'
+      : `the task has no occurrence at that time (the previous one is ${new Date(before).toISOString()})`
+  const why = to <= done ? 'that time is in the past' : none
+  const after =
+    next === undefined
+      ? 'and no later occurrence is known'
+      : `and the next occurrence is ${new Date(next).toISOString()}`
+  return invalid(
+    'at',
+    typeof at === 'number' ? new Date(at) : at,
+    `an upcoming occurrence of the task, or its day: ${why}, ${after}`,
+  )
+}

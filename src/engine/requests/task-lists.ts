@@ -1,0 +1,221 @@
+/**
+ * Tasks that have ended, for who lists those of one state: some have a record still (a key that is remembered), most have gone,
+ * and only their last run is kept (store/history). Both stand in one order, so that a page can end anywhere.
+ */
+
+import { isNotice } from '../../model/task/notices.ts'
+import type { Run } from '../../model/task/record.ts'
+import { FAILURES_MAX, type RunEnd } from '../../model/task/states.ts'
+import { isPiece } from '../../model/task/steps/pieces.ts'
+import { isOnlyRemembered } from '../../model/task/transitions.ts'
+import type { LastRun, TaskView } from '../../model/task/views.ts'
+import type { TaskFilter } from '../../model/wire/calls.ts'
+import { isHidden } from '../../model/wire/settings.ts'
+import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import { piecesOf } from '../runs/steps/pieces.ts'
+import { endedTaskView, taskView } from '../runs/views.ts'
+import type { RecordKey } from '../store/index-reader.ts'
+import { encodeExport } from '../store/record-codec.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import type { HistoryQueries } from './history.ts'
+
+/** A task that may be listed. */
+interface Found extends RecordKey {
+  readonly view: () => TaskView
+  /** Instants of its ended runs, if it goes on. */
+  readonly kept: readonly number[]
+  readonly life: number
+  readonly times?: LiveRecord
+  /** Its size in an answer, roughly. */
+  readonly bytes: () => number
+}
+
+interface FoundPage {
+  readonly found: readonly Found[]
+  /** Where the next page begins; undefined: this was the last. */
+  readonly end: RecordKey | undefined
+}
+
+/** Tasks without a record that are read for one page. */
+const READ_MAX = 1000
+
+export class EndedTasks {
+  readonly #store: TaskStore<LiveRun>
+  /** In the order of lists. */
+  readonly #places: readonly RecordKey[]
+
+  readonly #isWhole: boolean
+  /** A backup needs the records that only keep a task from beginning again, too. */
+  readonly #isAll: boolean
+
+  constructor(store: TaskStore<LiveRun>, { state, whole }: Pick<TaskFilter, 'state' | 'whole'>) {
+    this.#store = store
+    this.#isWhole = whole === true
+    this.#isAll = this.#isWhole && state === undefined
+    const isEnd = state === 'completed' || state === 'cancelled' || state === 'missed'
+    this.#places = isEnd ? [...store.history.endedAs(state)].sort(comparePlaces) : []
+  }
+
+  /** With what lies behind `after` and up to the end of this page of records, of one range or of all. */
+  async join(
+    all: readonly LiveRecord[],
+    {
+      after,
+      end,
+      range,
+    }: { after: RecordKey | undefined; end: RecordKey | undefined; range: number | undefined },
+  ): Promise<FoundPage> {
+    const records = all.filter(record => (this.#isAll || !isOnlyRemembered(record)) && isListed(record))
+    const found = records.map(record => ({
+      range: record.range,
+      id: record.id,
+      view: () => listedView(this.#store, record, this.#isWhole),
+      kept: record.kept,
+      times: record,
+      life: record.life,
+      bytes: () => bytesOf(record, this.#isWhole),
+    }))
+    if (this.#places.length === 0) return { found, end }
+    // One that has a record lives again, or is shown as that says.
+    const known = new Set(records.map(({ id }) => id))
+    const isHere = (place: RecordKey): boolean =>
+      (range === undefined || place.range === range) &&
+      (after === undefined || comparePlaces(place, after) > 0) &&
+      (end === undefined || comparePlaces(place, end) <= 0) &&
+      !known.has(place.id)
+    const places = this.#places.filter(isHere)
+    const last = places.length > READ_MAX ? places[READ_MAX - 1] : undefined
+    const kept = await this.#store.lastRuns(places.slice(0, READ_MAX).map(({ id }) => id))
+    const gone = kept.map(ended => ({
+      range: ended.range,
+      id: ended.taskId,
+      view: () => endedTaskView(ended),
+      kept: [],
+      life: ended.life,
+      bytes: () => (ended.task?.definition.payload.length ?? 0) + ended.run.body.length,
+    }))
+    const both = [...found, ...gone].sort(comparePlaces)
+    if (last === undefined) return { found: both, end }
+    return { found: both.filter(place => comparePlaces(place, last) <= 0), end: last }
+  }
+}
+
+function isListed({ id, definition }: LiveRecord): boolean {
+  return !isHidden(id) && !isNotice(definition) && !isPiece(definition)
+}
+
+function comparePlaces(a: RecordKey, b: RecordKey): number {
+  return a.range - b.range || (a.id < b.id ? -1 : a.id > b.id ? 1 : 0)
+}
+
+export function bytesOf(record: LiveRecord, isWhole: boolean): number {
+  let bytes = record.definition.payload.length
+  for (const run of record.runs)
+    bytes += run.body.length + (run.progress?.length ?? 0) + (run.steps?.recordBytes ?? 0)
+  // Once more, in base64.
+  return isWhole ? bytes * 2.4 : bytes
+}
+
+/** `isWhole`: with its record, as an export takes it. */
+export function listedView(store: TaskStore<LiveRun>, record: LiveRecord, isWhole: boolean): TaskView {
+  const view = taskView(isWhole ? record : store.visible(record), store.node)
+  if (!isWhole) return view
+  const pieces = record.runs.flatMap(piecesOf)
+  return {
+    ...view,
+    record: Buffer.from(encodeExport(record)).toString('base64'),
+    ...(pieces.length > 0 ? { pieces } : {}),
+  }
+}
+
+// --- The latest ended runs of recurring tasks, for lists: how the last one ended, how many have failed in a row, and when one succeeded. Mostly
+// one run is read of each task; of those that fail, all that the task keeps.
+
+/** A task that is to be told of, and the instants of its ended runs that its record lists, the one that ended last behind. */
+export interface ToldTask {
+  readonly view: TaskView
+  readonly kept: readonly number[]
+  readonly life: number
+  /** Undefined: it has ended. */
+  readonly times?: LiveRecord | undefined
+}
+
+/** Runs that are read at once of each task, newest first: FAILURES_MAX in all. */
+const STEPS = [1, 4, 15]
+/** Concurrent reads of the run history. */
+const HISTORY_READS = 32
+
+export async function withLastRuns(
+  store: TaskStore<LiveRun>,
+  history: HistoryQueries,
+  tasks: readonly ToldTask[],
+): Promise<TaskView[]> {
+  const found = new Map<string, Run[]>()
+  const recurring = tasks.filter(({ view }) => view.schedule.kind !== 'at')
+  let left = recurring.filter(({ kept }) => kept.length > 0)
+  let from = 0
+  for (const step of STEPS) {
+    if (left.length === 0) break
+    const wanted = left.flatMap(({ view: { id }, kept }) =>
+      kept
+        .slice(Math.max(0, kept.length - from - step), kept.length - from)
+        .reverse()
+        .map(instant => ({ id, instant })),
+    )
+    for (const { taskId, run } of await store.endedAt(wanted)) {
+      const runs = found.get(taskId)
+      if (runs === undefined) found.set(taskId, [run])
+      else runs.push(run)
+    }
+    from += step
+    left = left.filter(({ view, kept }) => kept.length > from && !hasCompleted(found.get(view.id)))
+  }
+  // A record that was copied or restored here lists no runs. If its task was only ever triggered, it has no `lastAt` either.
+  const unlisted = recurring.filter(
+    ({ view, kept, times }) =>
+      kept.length === 0 && (view.lastAt !== null || hasChangedSinceDefinition(times)),
+  )
+  for (let at = 0; at < unlisted.length; at += HISTORY_READS)
+    await Promise.all(
+      unlisted.slice(at, at + HISTORY_READS).map(async ({ view, life }) => {
+        const runs = (await history.pastOf(view.id, FAILURES_MAX))
+          .filter(
+            ({ ended }) => view.lastAt !== null || ended.life === life || ended.run.endedAt > view.createdAt,
+          )
+          .map(({ ended }) => ended.run)
+          .filter(run => run.startedAt > 0)
+        if (runs.length > 0) found.set(view.id, runs)
+      }),
+    )
+  const places = recurring.map(({ view: { id }, life }) => ({ range: store.rangeOf(id), id, life }))
+  const known = (await store.history.past?.successes.of(places)) ?? []
+  const successes = new Map(recurring.map(({ view }, i) => [view.id, known[i]]))
+  return tasks.map(({ view }) => {
+    const runs = found.get(view.id)
+    const success = successes.get(view.id)
+    return {
+      ...view,
+      ...(runs === undefined ? {} : { lastRun: lastRunOf(runs) }),
+      ...(success === undefined
+        ? {}
+        : { lastSuccess: { startedAt: success.startedAt, endedAt: success.endedAt } }),
+    }
+  })
+}
+
+function hasChangedSinceDefinition(record: LiveRecord | undefined): boolean {
+  return record !== undefined && (record.rev > 1 || record.dots.length > 1 || record.dotN !== record.definedN)
+}
+
+function hasCompleted(runs: readonly Run[] = []): boolean {
+  return runs.some(({ state }) => state === 'completed')
+}
+
+/** `runs`: newest first. Those that were cancelled or left out say nothing about the handler. */
+function lastRunOf(runs: readonly Run[]): LastRun {
+  const [last] = runs as readonly [Run, ...Run[]]
+  const completed = runs.findIndex(({ state }) => state === 'completed')
+  const since = completed < 0 ? runs : runs.slice(0, completed)
+  const failures = since.filter(({ state }) => state === 'failed' || state === 'unknown').length
+  return { state: last.state as RunEnd, endedAt: last.endedAt, failures }
+}

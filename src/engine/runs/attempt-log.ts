@@ -1,0 +1,160 @@
+/**
+ * The attempt log: what the owner of a run notes of its attempts, for those who ask about it later (engine/store/history/attempt-notes.ts). Most runs
+ * are carried out once, and of those only the ones that are kept get notes: a busy handler costs nothing here.
+ */
+
+import { iso } from '../../lib/text.ts'
+import { Run } from '../../model/task/record.ts'
+import { isRunEnd, type RunEnd } from '../../model/task/states.ts'
+import type { RunLine } from '../../model/task/views.ts'
+import type { Clock } from '../../ports/clock.ts'
+import {
+  ATTEMPTS_MAX,
+  type AttemptNote,
+  LINES_CHARS_MAX,
+  type OpenNotes,
+  type RunNotes,
+} from '../store/history/attempt-notes.ts'
+import type { PastRuns } from '../store/history/past-runs.ts'
+import { oncePublished } from './commit-log.ts'
+import type { LiveRecord, LiveRun } from './live-run.ts'
+import type { Missed } from './occurrences.ts'
+
+/** Lines of an attempt that runs are written once it has run for so long, ms: most end before. */
+const OPEN_MS = 1000
+
+export class AttemptLog {
+  readonly #past: PastRuns | undefined
+  readonly #clock: Clock
+
+  constructor(past: PastRuns | undefined, clock: Clock) {
+    this.#past = past
+    this.#clock = clock
+  }
+
+  /** A handler wrote a line. */
+  line(run: LiveRun, line: RunLine): void {
+    const past = this.#past
+    if (past === undefined) return
+    if (run.place !== 'sent' && (run.record.gone || isRunEnd(run.state))) return addLate(past, run, line)
+    const notes = notesOf(run)
+    notes.lines.push(line)
+    notes.chars += line.line.length
+    while (notes.chars > LINES_CHARS_MAX) {
+      notes.chars -= notes.lines.shift()?.line.length ?? 0
+      notes.cut++
+    }
+    if (this.#clock.monotonic() - run.handedAt >= OPEN_MS) this.#write(past, run, true)
+  }
+
+  /** The process is about to end, with these runs in it: what they have logged is written now. */
+  async save(runs: readonly LiveRun[]): Promise<void> {
+    const past = this.#past
+    if (past === undefined) return
+    for (const run of runs) if (run.notes !== undefined) this.#write(past, run, true)
+    await past.writeNotes()
+  }
+
+  /** An attempt is over, and the run is not. */
+  attemptEnded(run: LiveRun, end: AttemptNote['end'], at: number, error?: string): void {
+    const past = this.#past
+    if (past === undefined) return
+    const { attempts } = notesOf(run)
+    attempts.push(this.#noteOf(past, run, end, at, error))
+    if (attempts.length > ATTEMPTS_MAX) attempts.shift()
+    oncePublished(run.record, () => {
+      if (run.notes !== undefined) this.#write(past, run, false)
+    })
+  }
+
+  /** The run has ended, and is kept. */
+  ended(run: LiveRun): void {
+    const past = this.#past
+    // It was never handed out.
+    if (past === undefined || (run.attempt === 0 && run.notes === undefined)) return
+    const end = run.state === 'completed' ? 'completed' : run.state === 'unknown' ? 'lost' : 'failed'
+    const last = run.startedAt === 0 ? [] : [this.#noteOf(past, run, end, run.endedAt)]
+    const { attempts = [], lines = [], cut = 0 } = run.notes ?? {}
+    const notes: RunNotes = { attempts: [...attempts, ...last], lines, ...(cut === 0 ? {} : { cut }) }
+    run.notes = undefined
+    past.note(placeOf(run), () => notes, true)
+  }
+
+  /** Instants that passed without a run, up to the last of them: no change tells of them. */
+  passedOver(record: LiveRecord, state: 'missed' | 'skipped', missed: Missed, now: number): void {
+    const { count, from, to, why, code, until } = missed
+    const message = count === 1 ? why : `${count} occurrences starting at ${iso(from)}: ${why}`
+    const body = leftOutBody(state, message, from, code, until)
+    const run = Object.assign(new Run(missed.lastWithoutRun ?? to, false), { state, endedAt: now, body })
+    oncePublished(record, () => this.#past?.addHere(record, run, until !== undefined))
+  }
+
+  #noteOf(
+    past: PastRuns,
+    { attempt, by, startedAt, actor }: LiveRun,
+    end: AttemptNote['end'],
+    endedAt: number,
+    error?: string,
+  ): AttemptNote {
+    // Only the node that began an attempt knows who carried it out: of one that is lost with that node, the node is told.
+    const begun = actor < 0 ? '' : (past.startNodes.nodeOf(past.startNodes.of(actor)) ?? '')
+    const node = by === undefined ? begun : by.node === '' ? past.startNodes.node : by.node
+    const note = { attempt, node, worker: by?.worker ?? '', startedAt, endedAt, end }
+    return error === undefined ? note : { ...note, error }
+  }
+
+  #write(past: PastRuns, run: LiveRun, isOpen: boolean): void {
+    past.note(
+      placeOf(run),
+      () => {
+        const { attempts, lines, cut } = run.notes ?? EMPTY
+        const open = isOpen && run.place === 'sent' ? [this.#noteOf(past, run, 'open', 0)] : []
+        return { attempts: [...attempts, ...open], lines, ...(cut === 0 ? {} : { cut }) }
+      },
+      false,
+    )
+  }
+}
+
+/** A handler that was given up says more: that goes with what is about to be written of its run. */
+function addLate(past: PastRuns, run: LiveRun, line: RunLine): void {
+  const lines = past.freshNotes(placeOf(run))?.lines
+  const chars = lines?.reduce((sum, each) => sum + each.line.length, line.line.length) ?? 0
+  if (chars <= LINES_CHARS_MAX) (lines as RunLine[] | undefined)?.push(line)
+}
+
+const EMPTY: OpenNotes = { attempts: [], lines: [], chars: 0, cut: 0 }
+
+function notesOf(run: LiveRun): OpenNotes {
+  run.notes ??= { attempts: [], lines: [], chars: 0, cut: 0 }
+  return run.notes
+}
+
+function placeOf({ record, instant }: LiveRun): { range: number; id: string; instant: number } {
+  return { range: record.range, id: record.id, instant }
+}
+
+/** The body of a run that never began. `from`: it stands for all instants from that one on, which have no runs. */
+export function leftOutBody(
+  state: RunEnd,
+  message: string,
+  from?: number,
+  code?: string,
+  until?: number,
+): Uint8Array {
+  const name = state === 'skipped' ? 'Skipped' : 'Missed'
+  return Buffer.from(JSON.stringify({ name, message, from, code, until }))
+}
+
+/** The message of an error as it is stored. */
+export function messageOf(body: Uint8Array): string | undefined {
+  try {
+    const { message } = JSON.parse(Buffer.from(body).toString()) as { readonly message?: unknown }
+    return typeof message === 'string' ? message.slice(0, MESSAGE_MAX) : undefined
+  } catch {
+    return undefined
+  }
+}
+
+/** Of errors that were followed by another attempt, characters. */
+const MESSAGE_MAX = 500

@@ -1,0 +1,175 @@
+/**
+ * Resumes recurring tasks after a fast clock was corrected. A fast clock makes a task miss the occurrences that the clock jumped over, and
+ * moves its next occurrence into the future. Without this class the task would stall until real time had caught up.
+ *
+ * The run history records which occurrences were missed. If the present falls among them, the owner writes a new version of the task that
+ * continues from the present. That version skips the occurrences which were reached under the fast clock.
+ *
+ * Invariant: no occurrence runs twice. A clock that is set back to occurrences which have run finds no such history entry.
+ */
+
+import { isPassing } from '../../errors.ts'
+import { EarliestTimer } from '../../lib/earliest-timer.ts'
+import { withSchedule } from '../../model/task/definition.ts'
+import { NEVER, NOT_YET } from '../../model/task/record.ts'
+import type { RecurringSchedule, Skip } from '../../model/task/schedule/schedule.ts'
+import { INSTANT_MAX } from '../../model/task/schedule/zone.ts'
+import { replaceDefinition } from '../../model/task/transitions.ts'
+import { awaitedOf } from '../../model/task/when.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { PastPage } from '../store/history/past-reader.ts'
+import { type PastRun, placeKey, placeOfPast } from '../store/history/past-run.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import { isFromCompletion } from './exceptions.ts'
+import type { Lifecycle } from './lifecycle.ts'
+import type { LiveRecord, LiveRun } from './live-run.ts'
+import { REWIND_MS_MIN } from './occurrences.ts'
+import type { Ownership } from './ownership.ts'
+
+interface ClockRewindParts {
+  readonly clock: Clock
+  readonly store: TaskStore<LiveRun>
+  readonly lifecycle: Lifecycle
+  /** Epoch ms with a fraction. */
+  readonly now: () => number
+  readonly ownership: () => Ownership
+  readonly failed: (error: unknown) => void
+}
+
+/** Minimum time between two searches of the history, ms. */
+const PAUSE_MS = 1000
+const PAGE_MAX = 200
+const NO_PAGE: PastPage = { runs: [], after: undefined }
+
+export class ClockRewind {
+  readonly #parts: ClockRewindParts
+  readonly #timer: EarliestTimer
+  #search: Promise<void> | undefined
+  #searchedAt = NOT_YET
+  #isStopped = false
+
+  constructor(parts: ClockRewindParts) {
+    this.#parts = parts
+    this.#timer = new EarliestTimer(parts.clock, () => this.#begin())
+    const { past } = parts.store.history
+    if (past !== undefined) past.adopted = () => this.check()
+  }
+
+  /** Searches soon for stalled tasks: the node has started, its clock has moved back, ranges have moved, or history has arrived. */
+  check(): void {
+    if (!this.#isStopped) this.#timer.by(Math.max(this.#parts.clock.monotonic(), this.#searchedAt + PAUSE_MS))
+  }
+
+  /** Time until the next search, ms. Infinity if none is planned. */
+  get waitMs(): number {
+    return this.#timer.at - this.#parts.clock.monotonic()
+  }
+
+  /** Another node has changed the record. */
+  merged(record: LiveRecord | undefined): void {
+    if (
+      record?.definition.recurring === true &&
+      record.lastAt > this.#parts.now() + REWIND_MS_MIN &&
+      this.#parts.ownership().owns(record.range)
+    )
+      this.check()
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopped = true
+    this.#timer.cancel()
+    await this.#search
+  }
+
+  #begin(): void {
+    this.#searchedAt = this.#parts.clock.monotonic()
+    if (this.#search !== undefined) return this.check()
+    this.#search = this.#searchHistory()
+      .catch(error => (isPassing(error) ? this.check() : this.#parts.failed(error)))
+      .finally(() => {
+        this.#search = undefined
+      })
+  }
+
+  /** Reads the misses that were recorded at a time which is now in the future. Normally there are none. */
+  async #searchHistory(): Promise<void> {
+    const { store, now } = this.#parts
+    const query = {
+      since: now() + REWIND_MS_MIN,
+      until: INSTANT_MAX,
+      state: 'missed',
+      limit: PAGE_MAX,
+    } as const
+    let page = NO_PAGE
+    do {
+      const { after } = page
+      page = await store.readPast(
+        past =>
+          past.page({
+            ...query,
+            after,
+            ranges: undefined,
+            fits: () => true,
+          }),
+        NO_PAGE,
+      )
+      if (this.#isStopped) return
+      const records = await store.loadForEngine(page.runs.map(({ ended }) => ended.taskId))
+      for (const [i, missed] of page.runs.entries()) {
+        const record = records[i]
+        if (record !== undefined && !this.#isStopped) this.#rewind(record, missed)
+      }
+      for (const record of records) if (record !== undefined) store.release(record)
+    } while (page.after !== undefined)
+  }
+
+  #rewind(record: LiveRecord, { ended: missed, kind, value }: PastRun): void {
+    const { store, lifecycle, ownership } = this.#parts
+    const now = Math.floor(this.#parts.now())
+    const { schedule } = record.definition
+    if (record.gone || record.life !== missed.life || record.nextAt === NEVER) return
+    if (schedule.kind === 'at' || isFromCompletion(schedule) || awaitedOf(schedule) !== undefined) return
+    const { from = NEVER, until = NOT_YET } = JSON.parse(Buffer.from(missed.run.body).toString() || '{}') as {
+      from?: number
+      until?: number
+    }
+    const next = lifecycle.occurrences.recurrence(record)?.next(now) ?? NEVER
+    if (next < from || next >= until || record.lastAt < until) return
+    // The skip of an earlier rewind: some of these occurrences have run since.
+    if (schedule.skips?.some(skip => skip.from <= until && until <= skip.to) === true) return
+    // The owner lacks the history entry if it was down or unreachable at the time.
+    if (!ownership().owns(record.range)) {
+      const run = { kind, value, place: placeKey(placeOfPast(missed)) }
+      return store.history.past?.noted([], [{ range: record.range, run }])
+    }
+    // The new skip would drop a run that has not started yet.
+    const hasQueuedRun = record.runs.some(
+      run => run.state === 'queued' && run.attempt === 0 && run.steps === undefined && record.isOpen(run),
+    )
+    if (hasQueuedRun || !ownership().ownsTask(record)) return this.check()
+
+    if (record.runs.some(run => run.n === 0 && record.isOpen(run))) store.updated(record, { times: true })
+    const skips = withSkip(schedule, { from: until, to: record.lastAt }, now)
+    const definition = withSchedule(record.definition, { ...schedule, skips })
+    // The old stamp lets a concurrent cancel or replacement win.
+    replaceDefinition(record, definition, next, record.fired, record.hlc, store.actorOf(record))
+    record.lastAt = record.kept.findLast(instant => instant <= now) ?? NOT_YET
+    lifecycle.exceptions.begin(record, now)
+    store.created(record)
+    lifecycle.adopt(record)
+  }
+}
+
+/** Past skips that a rewind keeps, so that a definition does not grow without bound. */
+const PAST_SKIPS_MAX = 50
+
+/** The schedule's skips with one more, sorted and without overlaps. */
+function withSkip({ skips = [] }: RecurringSchedule, added: Skip, now: number): Skip[] {
+  const merged: Skip[] = []
+  for (const skip of [...skips, added].sort((a, b) => a.from - b.from)) {
+    const last = merged.at(-1)
+    if (last === undefined || last.to < skip.from) merged.push(skip)
+    else merged[merged.length - 1] = { ...last, to: Math.max(last.to, skip.to) }
+  }
+  return merged.filter(({ to }, i) => to > now || i >= merged.length - PAST_SKIPS_MAX)
+}

@@ -1,0 +1,155 @@
+/**
+ * Keeps `inOrder` tasks in order when the clock is set back. Tasks that were accepted before the step carry timestamps in the future, so
+ * new tasks would sort before them, and the due loader would not read them from the index.
+ *
+ * This class tracks the greatest stamp of each range, so that new tasks get greater ones. When that stamp lies beyond the due loader's
+ * reach, it scans the index up to the stamp before any task of the range gets a turn. An upper bound of the due times is stored for the next start.
+ */
+
+import { isCarillonError, isPassing } from '../../errors.ts'
+import { getF64 } from '../../lib/bytes.ts'
+import { openJson, sealJson } from '../../lib/checksum.ts'
+import type { Definition } from '../../model/task/definition.ts'
+import { NEVER } from '../../model/task/record.ts'
+import { dueFrom, ORDER_HORIZON_KEY } from '../store/keys.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import { DUE_AT, type DueLoaderOptions } from '../timers/due-loader.ts'
+import type { LiveRecord, LiveRun } from './live-run.ts'
+
+interface OrderHorizonParts {
+  readonly store: Pick<TaskStore<LiveRun>, 'shared' | 'spillWritten' | 'dueCursor' | 'loadDue' | 'release'>
+  /** Epoch ms. */
+  readonly now: () => number
+  readonly adopt: (record: LiveRecord) => void
+  readonly requestTurnEnd: () => void
+  readonly failed: (error: unknown) => void
+}
+
+export class OrderHorizon {
+  readonly #parts: OrderHorizonParts
+  readonly #pageMax: number
+  /** The due loader always reads at least this far ahead, ms. */
+  readonly #reachMs: number
+  /** By range, in epoch microseconds. */
+  readonly #stamps = new Map<number, number>()
+  /** By range: the latest scan that has not finished. */
+  readonly #scans = new Map<number, Promise<void>>()
+  #lastScan: Promise<void> = Promise.resolve()
+  /** The latest due time of an immediate task that this process has seen, and the stored upper bound of it. Epoch ms. */
+  #latestAt = 0
+  #storedAt = 0
+  #hasStarted = false
+  #isStopped = false
+
+  constructor(parts: OrderHorizonParts, { aheadMs, pageMax }: DueLoaderOptions) {
+    this.#parts = parts
+    this.#pageMax = pageMax
+    this.#reachMs = aheadMs / 2
+  }
+
+  /** Finds the tasks that an earlier process accepted while the clock showed a later time. */
+  async start(ranges: number): Promise<void> {
+    this.#storedAt = await this.#readStored()
+    const wasSetBack = this.#isOutOfReach(this.#storedAt)
+    if (wasSetBack) for (let range = 0; range < ranges; range++) await this.#scan(range, this.#storedAt)
+    this.#hasStarted = true
+    // Lowering the bound spares later starts the scan.
+    if (wasSetBack || this.#latestAt > this.#storedAt) this.#store()
+  }
+
+  stop(): Promise<void> {
+    this.#isStopped = true
+    return this.#lastScan
+  }
+
+  /** Called for every ordered task in memory, on owners and replicas. */
+  observe({ range, hlc, definition, gone }: LiveRecord): void {
+    if (gone) return
+    this.raise(range, hlc)
+    if (!isImmediate(definition) || definition.at <= this.#latestAt) return
+    this.#latestAt = definition.at
+    if (this.#hasStarted && definition.at > this.#storedAt) this.#store()
+  }
+
+  raise(range: number, stamp: number): void {
+    if (stamp > this.stampOf(range)) this.#stamps.set(range, stamp)
+  }
+
+  stampOf(range: number): number {
+    return this.#stamps.get(range) ?? 0
+  }
+
+  /** This node now owns the range. As a replica it may have evicted tasks that the due loader will not read again. */
+  acquired(range: number): void {
+    if (!this.#stamps.has(range) || !this.#isOutOfReach(this.#latestAt)) return
+    const scan = this.#lastScan
+      .then(() => this.#scan(range, this.#latestAt))
+      .then(() => {
+        if (this.#scans.get(range) === scan) this.#scans.delete(range)
+        this.#parts.requestTurnEnd()
+      }, this.#parts.failed)
+    this.#scans.set(range, scan)
+    this.#lastScan = scan
+  }
+
+  /** No task of the range that must run earlier is still being looked for. */
+  isScanned(range: number): boolean {
+    return this.#hasStarted && !this.#scans.has(range)
+  }
+
+  /** Tasks that are due up to this time are left to the due loader, epoch ms. */
+  get reach(): number {
+    return this.#parts.now() + this.#reachMs
+  }
+
+  #isOutOfReach(at: number): boolean {
+    return at > this.reach
+  }
+
+  async #readStored(): Promise<number> {
+    const [bytes] = await this.#parts.store.shared.getMany([ORDER_HORIZON_KEY])
+    try {
+      return bytes === undefined ? 0 : openJson(bytes, 'the saved timestamp for inOrder tasks', Number)
+    } catch (error) {
+      // A scan of the whole index replaces a damaged bound.
+      if (isCarillonError(error, 'STORE_CORRUPT')) return NEVER
+      throw error
+    }
+  }
+
+  /** The bound has slack, so a busy node writes it only twice a minute. */
+  #store(): void {
+    if (this.#isStopped) return
+    const { store, failed } = this.#parts
+    this.#storedAt = this.#latestAt + this.#reachMs
+    store.shared
+      .write([{ type: 'put', key: ORDER_HORIZON_KEY, value: sealJson(this.#storedAt) }], { sync: true })
+      .catch(error => isPassing(error) || failed(error))
+  }
+
+  async #scan(range: number, until: number): Promise<void> {
+    const { store, now, adopt } = this.#parts
+    await store.spillWritten()
+    if (this.#isStopped) return
+    const cursor = store.dueCursor(range, dueFrom(range, now()))
+    try {
+      for (let hasMore = true; hasMore && !this.#isStopped; ) {
+        const entries = await cursor.next(this.#pageMax)
+        const keys = entries.map(([key]) => key).filter(key => getF64(key, DUE_AT) <= until)
+        for (const { record } of await store.loadDue(keys)) {
+          if (record === undefined) continue
+          adopt(record)
+          store.release(record)
+        }
+        hasMore = keys.length === this.#pageMax
+      }
+    } finally {
+      await cursor.close()
+    }
+  }
+}
+
+/** The ordered task was due when it was scheduled. It stays due whatever the clock shows later. */
+export function isImmediate({ at, madeAt, policy }: Definition): boolean {
+  return policy.inOrder === true && at <= madeAt
+}

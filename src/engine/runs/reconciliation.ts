@@ -1,0 +1,148 @@
+/**
+ * Repairs what an owner could not know about an at-least-once task during a partition.
+ *
+ * - The owner created a task that already existed on the other side. The surviving generation inherits the users' changes of the
+ *   other generation (model/task/inheritance.ts).
+ * - Both sides changed the same generation. An overridden cancel or skip is written again (model/task/overridden.ts).
+ * - Both sides created the same child for different generations of its parent. The parent of the superseded child asks for the end of
+ *   the surviving child.
+ * - The owner completed a run without knowing that a `when` task waits for it. The missing mark is written now.
+ *
+ * Every replica that sees both sides writes the repair as a follow-up, because the next owner may only ever see the merged state.
+ * The ids of the follow-ups derive from their content, so each takes effect once. The merge itself stays a join.
+ */
+
+import { isPassing } from '../../errors.ts'
+import { runIdOf } from '../../model/task/ids.ts'
+import { areConcurrent, inheritanceNotices, revivesCancelled } from '../../model/task/inheritance.ts'
+import { inquiriesFor } from '../../model/task/notices.ts'
+import { type Conflict, overriddenNotices } from '../../model/task/overridden.ts'
+import { isStrict } from '../../model/task/policy.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
+import type { VersionVector } from '../../protocols/replication/version-vector.ts'
+import type { Applied } from '../store/fold.ts'
+import type { EndedRun } from '../store/history/ended-run.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import type { Lifecycle } from './lifecycle.ts'
+import type { LiveRecord, LiveRun } from './live-run.ts'
+import type { Ownership } from './ownership.ts'
+import { isMark, markIn, nameOfEnd, writeMark } from './when/marks.ts'
+
+interface ReconciliationParts {
+  readonly clock: Pick<Clock, 'defer'>
+  readonly store: TaskStore<LiveRun>
+  readonly lifecycle: Pick<Lifecycle, 'when' | 'writeWith'>
+  readonly ownership: () => Ownership
+  readonly now: () => number
+  readonly requestWindowMs: number
+}
+
+interface Repair {
+  readonly record: LiveRecord
+  readonly conflict?: Conflict
+  readonly followUps: () => readonly Uint8Array[]
+}
+
+/** Recent runs that are searched for a completion. */
+const RUNS_READ_MAX = 20
+
+export class Reconciliation {
+  readonly #parts: ReconciliationParts
+  /** By the superseded generation, the record with a conflict, the completed run or the late mark. Repairs are written after the whole batch of remote changes is applied. */
+  #pending = new Map<LiveRecord | LiveRun, Repair>()
+
+  constructor(parts: ReconciliationParts) {
+    this.#parts = parts
+  }
+
+  /** A change or a copied record of another node has been merged. */
+  applied({ record, before, ignored, ended, conflict, copy }: Applied<LiveRun>): void {
+    if (ignored !== undefined) this.#superseded(ignored.loser, ignored.winner, copy?.receiver)
+    if (record === undefined) return
+    if (before !== undefined) this.#superseded(before, record, copy?.sender)
+    if (isMark(record.definition)) return this.#markArrived(record, copy)
+    if (conflict !== undefined) this.#conflicted(record, conflict)
+    const { when } = this.#parts.lifecycle
+    if (ended.length === 0 || !when.isAwaited(record)) return
+    for (const run of ended) {
+      const marks = when.missingMarksOf(run, copy)
+      if (marks.length > 0) this.#add(run, { record, followUps: () => marks })
+    }
+  }
+
+  /** `seen`: the version vector of the store that had the winner. If that store has seen the loser, the loser is only a stale copy. */
+  #superseded(loser: LiveRecord, winner: LiveRecord, seen: VersionVector | undefined): void {
+    const { now, requestWindowMs } = this.#parts
+    const inherits = areConcurrent(loser, winner)
+    const inquires = loser.definition.extras?.parent?.life !== winner.definition.extras?.parent?.life
+    if (!(inherits || inquires)) return
+    // That store may have received the cancel without the creation, and could then not recognize the retry.
+    if (seen?.coversAll(loser.dots) === true && !revivesCancelled(loser, winner, requestWindowMs)) return
+    this.#add(loser, {
+      record: winner,
+      followUps: () => [
+        ...(inherits ? inheritanceNotices(loser, winner, now()) : []),
+        ...(inquires ? inquiriesFor(loser.definition, now()) : []),
+      ],
+    })
+  }
+
+  /** Within a batch, a side's last definition replaces its earlier ones. */
+  #conflicted(record: LiveRecord, { hasCancel, definitions }: Conflict): void {
+    if (record.gone || isStrict(record.definition.policy)) return
+    const earlier = this.#pending.get(record)?.conflict
+    const conflict = { hasCancel: hasCancel || earlier?.hasCancel === true, definitions }
+    this.#add(record, {
+      record,
+      conflict,
+      followUps: () => overriddenNotices(record, conflict, this.#parts.now()),
+    })
+  }
+
+  /** The awaited task may have completed on this side, and its record may be gone, before the `waits` mark has arrived. */
+  #markArrived(record: LiveRecord, copy: CopyVectors | undefined): void {
+    const { store, ownership, now } = this.#parts
+    const writtenAt = record.hlc / 1000
+    if (record.gone || record.outbox || !ownership().mayLackChanges(record.range)) return
+    if (copy !== undefined && (copy.sender.contains(copy.receiver) || copy.receiver.coversAll(record.dots)))
+      return
+    const { kind, to, from, stamp } = markIn(record)
+    if (kind !== 'waits') return
+    store.mesh.afterRead(this.#lastCompletionOf(to), last => {
+      if (last === undefined || last.run.endedAt <= writtenAt || record.gone) return
+      const { life, firstLife, run } = last
+      const mark = { kind: 'completed', to: from, from: to, stamp, at: run.endedAt } as const
+      const about = nameOfEnd(runIdOf(to, life, firstLife, run.instant))
+      this.#add(record, { record, followUps: () => [writeMark(mark, about, now())] })
+    })
+  }
+
+  async #lastCompletionOf(id: string): Promise<EndedRun | undefined> {
+    const { store } = this.#parts
+    const [record] = await store.loadForEngine([id])
+    try {
+      const runs = await store.endedRuns(id, record, RUNS_READ_MAX)
+      return runs.find(({ run }) => run.state === 'completed')
+    } catch (error) {
+      // The other replicas make the same repair.
+      if (isPassing(error)) return undefined
+      throw error
+    } finally {
+      if (record !== undefined) store.release(record)
+    }
+  }
+
+  #add(cause: LiveRecord | LiveRun, repair: Repair): void {
+    if (this.#pending.size === 0) this.#parts.clock.defer(() => this.#write())
+    this.#pending.set(cause, repair)
+  }
+
+  #write(): void {
+    const { lifecycle, ownership } = this.#parts
+    const repairs = this.#pending
+    this.#pending = new Map()
+    for (const { record, followUps } of repairs.values())
+      if (ownership().keeps(record.range)) lifecycle.writeWith({ record }, followUps(), () => undefined)
+  }
+}

@@ -1,0 +1,231 @@
+/**
+ * Replaces a definition: a live task gets another definition, as from a new version of the program that schedules it at its start. The new
+ * definition decides the instants to come. Those that the former one has reached stay: a run that waits, a retry, an instant that
+ * was missed. They run by the new definition, since the handler of the former one may be gone.
+ *
+ * - If the instants are the same, the next one stays as it is.
+ * - A one-shot is moved: it runs once, at its new time. Only a run that is in a handler already goes on beside that.
+ * - What was skipped by hand stays skipped.
+ * - A change of the jitter neither repeats nor drops an occurrence.
+ * - `max` counts on, from the first definition that had one.
+ */
+
+import { type Definition, withSchedule } from '../../model/task/definition.ts'
+import { NEVER, NOT_YET } from '../../model/task/record.ts'
+import { staysPut } from '../../model/task/schedule/auto-jitter.ts'
+import type { Exceptions } from '../../model/task/schedule/calendars/exceptions.ts'
+import { Jitter } from '../../model/task/schedule/jitter.ts'
+import { stableJitter } from '../../model/task/schedule/recurrence.ts'
+import type { RecurringSchedule, Schedule } from '../../model/task/schedule/schedule.ts'
+import { isRunEnd } from '../../model/task/states.ts'
+import { firedUnder, maxOf, replaceDefinition } from '../../model/task/transitions.ts'
+import { awaitedOf } from '../../model/task/when.ts'
+import { bareOutcome } from '../../model/wire/worker-protocol.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import { doneUpTo, isFromCompletion } from './exceptions.ts'
+import type { Lifecycle } from './lifecycle.ts'
+import { isEarly, type LiveRecord, LiveRun } from './live-run.ts'
+
+interface ReplaceParts {
+  readonly store: TaskStore<LiveRun>
+  readonly lifecycle: Lifecycle
+  readonly hlc: () => number
+  readonly now: () => number
+}
+
+/** Replaces the definition. False: the task ended first, with an instant that was due. */
+export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Definition): boolean {
+  const { store, lifecycle, hlc, now } = parts
+  const before = record.definition
+  const definition = withSkipsOf(record, given, before.isVeiled ? lifecycle.exceptions.of(before) : undefined)
+  const goesOn = isContinued(record, definition)
+  const isMoved = !goesOn && !before.recurring && !definition.recurring
+  if (!goesOn && !isMoved && !record.paused && record.nextAt <= now()) {
+    lifecycle.occurrences.reached(record, now())
+    if (record.gone || (record.nextAt === NEVER && !record.hasOpenRun)) return false
+  }
+  // The new times say that their instants were reached: after a crash these runs would be unknown.
+  if (record.runs.some(run => run.n === 0 && record.isOpen(run) && !(isMoved && isDropped(run))))
+    store.updated(record, { times: true })
+  const fired = goesOn && !definition.recurring ? record.fired : firedUnder(record, definition)
+  const messages = lifecycle.steps.earlyMessages(record)
+  lifecycle.steps.keepPayloads(record)
+  const due = Number.isFinite(record.next) ? record.next : Math.floor(now())
+  const changedAt = Math.min(goesOn ? doneUpTo(record) : Math.floor(definition.madeAt), Math.floor(now()))
+  const moved = progressWithNewJitter(lifecycle, record, definition, changedAt)
+  const next = nextOf(parts, record, definition, goesOn, fired, moved?.since)
+  lifecycle.leavesOrder(record)
+  replaceDefinition(record, definition, next, fired, hlc(), store.actorOf(record))
+  if (moved !== undefined) record.lastAt = moved.lastAt
+  if (definition.isVeiled) lifecycle.exceptions.begin(record, moved?.since ?? changedAt)
+  store.created(record)
+  const isSameLine =
+    before.name === definition.name &&
+    before.tenant === definition.tenant &&
+    before.policy.priority === definition.policy.priority
+  for (const run of [...record.runs]) {
+    const isTooEarly =
+      isEarly(run) &&
+      run.instant !== (definition.isVeiled ? lifecycle.exceptions.earlyAt(record) : record.next)
+    if ((isMoved && isDropped(run)) || isTooEarly) lifecycle.cancelRun(run, 'replaced')
+    else if (!isSameLine) takeOutOfLine(lifecycle, run)
+  }
+  if (record.next === NEVER && !record.hasOpenRun)
+    endWith(lifecycle, record, Math.max(due, record.lastAt + 1))
+  else {
+    lifecycle.steps.takeOver(record, messages)
+    lifecycle.adopt(record)
+  }
+  return true
+}
+
+/**
+ * A past skip is kept for so long, ms: for a backfill after the deploy that mends a task, and against an owner that was cut off, and comes back with
+ * a run of its instant. Not for ever, as nodes of earlier versions do not run a task that has one.
+ */
+const PAST_SKIPS_MS = 30 * 86_400_000
+
+/** The definition with the skips of the record. Past ones do not take the place of those that it brings, as from a backup. */
+export function withSkipsOf(record: LiveRecord, definition: Definition, exceptions?: Exceptions): Definition {
+  if (!record.definition.isVeiled || !definition.recurring) return definition
+  const schedule = definition.schedule as RecurringSchedule
+  if (awaitedOf(schedule) !== undefined) return definition
+  const since = doneUpTo(record) - (schedule.skips === undefined ? PAST_SKIPS_MS : 0)
+  const skips = (record.definition.schedule as RecurringSchedule).skips?.filter(({ to }) => to > since) ?? []
+  if (skips.length === 0) return definition
+  const jitter = new Jitter(record.definition, exceptions)
+  const byMs = new Jitter(definition).delayMs - jitter.delayMs
+  const moved = skips.map(({ from, to }) =>
+    from === to && !jitter.appliesTo(from) ? { from, to } : { from: from + byMs, to: to + byMs },
+  )
+  return withSchedule(definition, { ...schedule, skips: moved.sort((a, b) => a.from - b.from) })
+}
+
+/**
+ * Converts the task's progress to the jitter of its new definition: the occurrences up to `since` are handled. Otherwise a longer delay
+ * would repeat the occurrence that has just run, and a shorter delay would drop the pending occurrence. Undefined: nothing to convert.
+ */
+function progressWithNewJitter(
+  { exceptions, occurrences }: Lifecycle,
+  { definition: before, lastAt, paused }: LiveRecord,
+  after: Definition,
+  changedAt: number,
+): { readonly since: number; readonly lastAt: number } | undefined {
+  if ([before, after].some(({ schedule }) => schedule.kind === 'at' || isFromCompletion(schedule)))
+    return undefined
+  const byMs = new Jitter(after).delayMs - new Jitter(before).delayMs
+  if (byMs === 0) return undefined
+  const nextAfter = (definition: Definition, at: number): number =>
+    (exceptions.of(definition)?.unskipped() ?? occurrences.recurrence({ definition }))?.next(at) ?? NEVER
+  const handled = Math.max(changedAt, lastAt)
+  const pending = nextAfter(before, handled)
+  const isFixed = pending === NEVER || !new Jitter(before, exceptions.of(before)).appliesTo(pending)
+  const pendingAt = isFixed ? pending : pending + byMs
+  if (byMs < 0) {
+    const isOverdue = !paused && pendingAt <= handled && nextAfter(after, pendingAt - 1) === pendingAt
+    return isOverdue ? { since: pendingAt - 1, lastAt } : undefined
+  }
+  if (lastAt === NOT_YET || lastAt + byMs <= changedAt) return undefined
+  // Moving `lastAt` also keeps a resume, a skip or another replacement from returning to that occurrence.
+  const since = Math.min(lastAt + byMs, pendingAt - 1)
+  return { since, lastAt: since }
+}
+
+/** The given definition, with the delay that `jitter: 'auto'` gave the task, if that stays. */
+export function keepingDelay(known: Definition, given: Definition): Definition {
+  const [before, schedule] = [known.schedule, given.schedule]
+  if (before.kind === 'at' || schedule.kind === 'at' || !staysPut(before, schedule)) return given
+  return withSchedule(given, { ...schedule, jitterMs: before.jitterMs, autoJitter: before.autoJitter })
+}
+
+/** The same but for skips, which are nobody's option. */
+export function isSameButSkips(before: Definition, given: Definition): boolean {
+  if (before.scheduleText === given.scheduleText) return true
+  return (
+    before.isVeiled &&
+    JSON.stringify({ ...before.schedule, skips: undefined }) === JSON.stringify(given.schedule)
+  )
+}
+
+/** The new definition has no instants: the next one of the former is cancelled, so that its waiters are told. */
+function endWith(lifecycle: Lifecycle, record: LiveRecord, instant: number): void {
+  const run = new LiveRun(record, instant, false)
+  record.addRun(run)
+  lifecycle.cancelRun(run, 'replaced')
+}
+
+/** The instants are the same, and the runs at hand are as good for the new definition. */
+function isContinued(record: LiveRecord, definition: Definition): boolean {
+  const before = record.definition
+  if (before.recurring && definition.recurring) {
+    if (before.scheduleText === definition.scheduleText) return true
+    return patternOf(before.schedule) === patternOf(definition.schedule)
+  }
+  if (before.at !== definition.at) return false
+  if (record.nextAt !== NEVER) return true
+  const run = record.runs.findLast(each => !each.manual && record.isOpen(each))
+  if (run === undefined) return false
+  // The run is in a handler already: other work needs a run of its own.
+  const isInHandler = run.state === 'running' || (run.state === 'waiting' && !isEarly(run))
+  return !isInHandler || isSameWork(before, definition)
+}
+
+/** A schedule without its beginning at once, its skips and its end. */
+function patternOf(schedule: Schedule): string {
+  return JSON.stringify({ ...schedule, first: undefined, skips: undefined, max: undefined, end: undefined })
+}
+
+function isSameWork(a: Definition, b: Definition): boolean {
+  return a.name === b.name && Buffer.compare(a.payload, b.payload) === 0
+}
+
+/** The one-shot is moved, and this run was for its old time. */
+function isDropped(run: LiveRun): boolean {
+  // A strict attempt that has outlived its epoch is running while its run is idle.
+  const isWithWorker = run.place === 'sent' || (run.isFenced && run.place === 'idle')
+  const isInHandler = (run.state === 'running' && isWithWorker) || (run.state === 'waiting' && !isEarly(run))
+  return !run.manual && !isRunEnd(run.state) && !isInHandler
+}
+
+/** The run waits in the queue of the former handler, tenant or priority: it is taken out, and offered anew. */
+function takeOutOfLine(lifecycle: Lifecycle, run: LiveRun): void {
+  if (run.place !== 'queued' && run.place !== 'claiming') return
+  lifecycle.withdrawRun(run, 'replaced')
+  // It was claimed, and not started.
+  if (run.state === 'running') lifecycle.outcome(run, bareOutcome(0, 'unstarted'))
+}
+
+/** The next instant under the new definition, or NEVER. */
+function nextOf(
+  { lifecycle, now }: ReplaceParts,
+  record: LiveRecord,
+  definition: Definition,
+  goesOn: boolean,
+  fired: number,
+  movedSince: number | undefined,
+): number {
+  const recurrence = lifecycle.occurrences.recurrence({ definition })
+  if (recurrence === undefined) return goesOn ? record.next : freeInstant(record, definition.at)
+  const schedule = definition.schedule as RecurringSchedule
+  if (fired >= maxOf(schedule)) return NEVER
+  // Of a veiled task `next` may be no instant.
+  if (goesOn && record.definition.isVeiled && !definition.isVeiled && !isFromCompletion(schedule))
+    return recurrence.next(doneUpTo(record)) ?? NEVER
+  if (goesOn && record.next !== NEVER) {
+    const { end = NEVER, jitterMs = 0 } = schedule
+    return record.next - stableJitter(definition.id, jitterMs) > end ? NEVER : record.next
+  }
+  // The next instant is known when the run under way has ended.
+  if (isFromCompletion(schedule) && record.runs.some(run => !run.manual && record.isOpen(run)))
+    return record.lastAt
+  // The clock of the caller may be ahead: no instant is passed over for that.
+  const since = movedSince ?? Math.min(Math.floor(definition.madeAt), Math.floor(now()))
+  return recurrence.next(Math.max(since, record.lastAt)) ?? NEVER
+}
+
+/** The first instant from there on of which the task has had no run: a run of it would have the same id. */
+function freeInstant(record: LiveRecord, from: number): number {
+  let at = from
+  while (record.findRun(at) !== undefined || at === record.lastAt || record.kept.includes(at)) at++
+  return at
+}

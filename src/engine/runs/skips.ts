@@ -1,0 +1,53 @@
+/** Changes the skipped occurrences of a recurring task. Skips are part of the schedule, so each change is a new version of the definition. */
+
+import { withSchedule } from '../../model/task/definition.ts'
+import { NEVER } from '../../model/task/record.ts'
+import type { RecurringSchedule, Skip } from '../../model/task/schedule/schedule.ts'
+import { replaceDefinition } from '../../model/task/transitions.ts'
+import { isFromCompletion } from './exceptions.ts'
+import type { LifecycleParts, StepLifecycle } from './lifecycle-parts.ts'
+import type { LiveRecord } from './live-run.ts'
+
+interface SkipParts extends Pick<LifecycleParts, 'store' | 'hlc'> {
+  readonly lifecycle: Pick<StepLifecycle, 'exceptions' | 'occurrences'>
+}
+
+/** All skips of a task have to fit into its definition. */
+export const SKIPS_MAX = 50
+
+/** All else stays as it is: who made the task and when, its runs, and how often it has fired. */
+export function setSkips(
+  { store, lifecycle, hlc }: SkipParts,
+  record: LiveRecord,
+  skips: readonly Skip[],
+  done: number,
+): void {
+  const schedule = {
+    ...(record.definition.schedule as RecurringSchedule),
+    skips: skips.length === 0 ? undefined : skips,
+  }
+  const definition = withSchedule(record.definition, schedule)
+  // Without a veil `next` is an instant again.
+  const isInstant = !definition.isVeiled && record.next !== NEVER && !isFromCompletion(schedule)
+  const next = isInstant
+    ? (lifecycle.occurrences.recurrence({ definition })?.next(done) ?? NEVER)
+    : record.next
+  // The new times say that their instants were reached: after a crash these runs would be unknown.
+  if (record.runs.some(run => run.n === 0 && record.isOpen(run))) store.updated(record, { times: true })
+  replaceDefinition(record, definition, next, record.fired, hlc(), store.actorOf(record))
+  if (definition.isVeiled) lifecycle.exceptions.begin(record, done)
+  store.created(record)
+}
+
+export function withSpan(skips: readonly Skip[], span: Skip): readonly Skip[] {
+  return [...withoutSpan(skips, span), span].sort((a, b) => a.from - b.from)
+}
+
+export function withoutSpan(skips: readonly Skip[], gone: Skip): Skip[] {
+  return skips
+    .flatMap(({ from, to }) => [
+      { from, to: Math.min(to, gone.from - 1) },
+      { from: Math.max(from, gone.to + 1), to },
+    ])
+    .filter(({ from, to }) => from <= to)
+}

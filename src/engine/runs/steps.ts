@@ -1,0 +1,452 @@
+/**
+ * Durable steps, as the owner of a task keeps them: what a handler has done is written, and in a mesh has its copies, before the handler
+ * gets it; a run that waits leaves its worker and, once the index has it, memory; what it waits for wakes it.
+ *
+ * A message goes to the open run of a task, or, if none is open, to the next one: that run is made early, and waits for its instant.
+ */
+
+import { CarillonError } from '../../errors.ts'
+import { parseRunId, runIdOf } from '../../model/task/ids.ts'
+import { isNotice } from '../../model/task/notices.ts'
+import { NEVER } from '../../model/task/record.ts'
+import { isRunEnd, type RunEnd } from '../../model/task/states.ts'
+import { progressNote, storeStart } from '../../model/task/steps/continuation.ts'
+import { STEP_ENTRY, type StepEntry } from '../../model/task/steps/entries.ts'
+import { type Hold, holdOf, NOTE, noted, noteOf } from '../../model/task/steps/notes.ts'
+import { RECORD_BYTES_MAX } from '../../model/task/steps/pieces.ts'
+import { receiptOf } from '../../model/task/steps/receipts.ts'
+import { Steps } from '../../model/task/steps.ts'
+import { requeue, suspend, wakeRun } from '../../model/task/transitions.ts'
+import { awaitedOf } from '../../model/task/when.ts'
+import { wireError } from '../../model/wire/frame.ts'
+import { byClock, decodeSteps, encodeNews, type StepsMessage } from '../../model/wire/steps.ts'
+import { errorText } from '../../model/wire/worker-protocol.ts'
+import type { Timer } from '../../ports/clock.ts'
+import { oncePublished } from './commit-log.ts'
+import { gotFurther, isSetAside } from './crash-marks.ts'
+import type { LifecycleParts, StepLifecycle } from './lifecycle-parts.ts'
+import { isEarly, type LiveRecord, LiveRun } from './live-run.ts'
+import { StepEvents } from './run-events.ts'
+import { Children } from './steps/children.ts'
+import { CleanUps } from './steps/clean-ups.ts'
+import { HeldRuns } from './steps/held-runs.ts'
+import { Notices } from './steps/notices.ts'
+import { Pieces } from './steps/pieces.ts'
+
+/** A step that could not be committed yet is asked about again after so long, ms. */
+const AGAIN_MS = 500
+/** The pieces of a run that has failed stay for so much longer than it can be retried, ms. */
+const SWEEP_LATER_MS = 86_400_000
+
+export class StepRecorder {
+  readonly #lifecycle: StepLifecycle
+  readonly #parts: LifecycleParts
+  readonly #deadMs: number
+  readonly #events: StepEvents
+  readonly #pieces: Pieces
+  readonly #children: Children
+  readonly #notices: Notices
+  readonly cleanUps: CleanUps
+  readonly held: HeldRuns
+  readonly #timers = new Set<Timer>()
+  /** By run: the pieces that its handler has asked for last are sent. It gets them in the order of its questions. */
+  readonly #fetching = new WeakMap<LiveRun, Promise<void>>()
+
+  /** `deadMs`: how long a failed run can be retried. */
+  constructor(lifecycle: StepLifecycle, parts: LifecycleParts, deadMs: number) {
+    this.#lifecycle = lifecycle
+    this.#parts = parts
+    this.#deadMs = deadMs
+    this.#events = new StepEvents(parts)
+    const pieces = new Pieces(parts, record => lifecycle.drop(record))
+    const children = new Children(lifecycle, parts, (run, entry) => this.#give(run, entry))
+    this.#pieces = pieces
+    this.#children = children
+    this.#notices = new Notices({
+      ...parts,
+      lifecycle,
+      children,
+      pieces,
+      send: (record, name, json, number) => this.message(record, record.id, name, json, number),
+      askAgain: ask => this.#askAgain(ask),
+    })
+    this.cleanUps = new CleanUps(lifecycle, parts, pieces)
+    this.held = new HeldRuns(parts, record => lifecycle.settle(record))
+  }
+
+  /** True if the record is no task that a worker gets, or not yet: it is looked after here. */
+  takesUp(record: LiveRecord): boolean {
+    const { definition } = record
+    if (isNotice(definition)) return this.#notices.take(record)
+    const { extras } = definition
+    if (extras === undefined || record.fired > 0 || record.runs.length > 0) return false
+    if (extras.again !== undefined) return this.#notices.take(record)
+    if (extras.cleansUp !== undefined) this.cleanUps.begin(record)
+    return extras.cleansUp !== undefined
+  }
+
+  // --- the handler's steps
+
+  /** The handler of the run has done something, or is about to wait. `isLate`: the run has been cancelled since. */
+  said(run: LiveRun, bytes: Uint8Array, isLate = false): void {
+    const message = decodeSteps(bytes)
+    const { now, number, generation, tried, wanted } = message
+    const here = this.#parts.now()
+    if (isLate) {
+      if (run.record.tenure === undefined || !this.#parts.diverts(run, { kind: 'steps', bytes }))
+        this.afterCancel(run, bytes)
+      return
+    }
+    if (wanted !== undefined) return this.#sendPieces(run, wanted)
+    if (tried.length > 0) {
+      const shifted = tried.map(entry => byClock(entry, now, here))
+      return this.#events.tried(run, shifted)
+    }
+    if (run.record.tenure !== undefined && this.#parts.diverts(run, { kind: 'steps', bytes })) return
+    // Another attempt, at a node that was cut off, has restarted the run. What this one waits for is kept no more: it would never go on.
+    if (generation < (run.steps?.generation ?? 0)) {
+      this.#lifecycle.withdrawRun(run, 'elsewhere')
+      // What was merged may have given the attempt back already.
+      const isCounted = run.state === 'running' && run.attempt > 0
+      return isCounted ? this.#lifecycle.interrupted(run) : this.#lifecycle.settle(run.record)
+    }
+    this.#record(run, message, () => this.#lifecycle.writeRun(run))
+    if (number > 0) this.#answer(run, run.handle, number)
+  }
+
+  /** Adds the steps that a handler has finished after the cancel of its run to the run's clean-up. */
+  afterCancel(run: LiveRun, bytes: Uint8Array): void {
+    const { now, generation, entries } = decodeSteps(bytes)
+    this.cleanUps.saidLate(
+      run,
+      generation,
+      entries.map(entry => byClock(entry, now, this.#parts.now())),
+    )
+  }
+
+  /** Steps of a strict attempt that runs at another node. The run's state is not rewritten, because its writer identifies that node. */
+  reported(run: LiveRun, bytes: Uint8Array): void {
+    const message = decodeSteps(bytes)
+    if (message.generation >= (run.steps?.generation ?? 0))
+      this.#record(run, message, () => this.#lifecycle.writeNews(run))
+  }
+
+  /** The same for a run that was cancelled: its clean-up must compensate these steps too. */
+  reportedLate(cleanUp: LiveRun, bytes: Uint8Array): void {
+    const { now, generation, entries } = decodeSteps(bytes)
+    this.cleanUps.addSteps(
+      cleanUp,
+      generation,
+      entries.map(entry => byClock(entry, now, this.#parts.now())),
+    )
+  }
+
+  #record(run: LiveRun, { now, generation, entries, children }: StepsMessage, write: () => void): void {
+    const here = this.#parts.now()
+    run.steps ??= new Steps()
+    const { steps } = run
+    const unwanted: Uint8Array[] = []
+    if (generation > steps.generation) {
+      unwanted.push(...this.leavesBehind(run))
+      const mayDiverge = this.#parts.store.options.replicated && !run.isFenced
+      steps.restart(generation, [], mayDiverge ? entries.find(({ kind }) => kind === 'begin') : undefined)
+    }
+    const refusal = children.length === 0 ? undefined : this.#parts.followUpRefusal(children)
+    const added: StepEntry[] = []
+    for (const said of withReceipts(entries, steps)) {
+      const entry = said.kind === 'message' ? said : byClock(said, now, here)
+      const { kind, key, state } = entry
+      if (kind === 'all' && state === 'open' && refusal !== undefined) {
+        added.push(this.#refuse(run, entry, refusal))
+        continue
+      }
+      if (kind === 'all' && state !== 'open') unwanted.push(...this.#children.cancelsOf(run, key))
+      if (this.#pieces.add(run, steps, entry)) added.push(entry)
+    }
+    const followUps = refusal === undefined ? [...children, ...unwanted] : unwanted
+
+    if (followUps.length === 0) write()
+    else this.#lifecycle.writeWith(run, followUps, write)
+    if (added.some(({ key }) => key === NOTE.hold)) this.held.set(run, noteOf(steps, NOTE.hold))
+    this.#events.ended(run, added)
+  }
+
+  /** The run is about to begin a new generation: notices for the children and the pieces of this one. */
+  leavesBehind(run: LiveRun): Uint8Array[] {
+    return [...this.#children.cancelsOf(run), ...this.#pieces.sweepOf(run)]
+  }
+
+  #sendPieces(run: LiveRun, wanted: readonly StepEntry[]): void {
+    const { handle } = run
+    const sent = (this.#fetching.get(run) ?? Promise.resolve())
+      .then(() => this.#pieces.read(run, wanted))
+      // The run is held, and asks again.
+      .catch(() => wanted)
+      .then(fetched => {
+        if (run.handle !== handle) return
+        this.#lifecycle.dispatcher.news(run, encodeNews({ committed: 0, entries: [], fetched }))
+        this.#parts.requestTurnEnd()
+      })
+    this.#fetching.set(run, sent)
+  }
+
+  #refuse(run: LiveRun, entry: StepEntry, why: CarillonError): StepEntry {
+    const body = Buffer.from(errorText(wireError(why)))
+    const refused: StepEntry = { ...entry, state: 'failed', order: (run.steps as Steps).nextOrder, body }
+    run.steps?.add(refused)
+    this.#lifecycle.dispatcher.news(run, encodeNews({ committed: 0, entries: [refused] }))
+    return refused
+  }
+
+  /** The handler may go on from what it said with this number. */
+  committed(run: LiveRun, number: number): void {
+    this.#lifecycle.dispatcher.news(run, encodeNews({ committed: number, entries: [] }))
+  }
+
+  /** Tells the handler once all it has said is committed, however long that takes. */
+  #answer(run: LiveRun, handle: number, number: number): void {
+    if (run.record.tenure !== undefined)
+      return oncePublished(run.record, () => {
+        if (run.handle === handle) this.committed(run, number)
+      })
+    const log = this.#parts.commitLog()
+    log.committed(log.position(run.record), error => {
+      if (run.handle !== handle || run.record.gone) return
+      if (error === undefined) this.committed(run, number)
+      else if (error.code !== 'STORE_FAILED')
+        this.#askAgain(() => {
+          if (run.handle === handle && !run.record.gone) this.#answer(run, handle, number)
+        })
+    })
+  }
+
+  #askAgain(ask: () => void): void {
+    const timer = this.#parts.clock.setTimer(AGAIN_MS, () => {
+      this.#timers.delete(timer)
+      ask()
+    })
+    this.#timers.add(timer)
+  }
+
+  stop(): void {
+    for (const timer of this.#timers) timer.cancel()
+    this.#timers.clear()
+    this.held.stop()
+  }
+
+  // --- waiting
+
+  /** The handler was left while it waits. */
+  left(run: LiveRun): LiveRecord {
+    run.steps ??= new Steps()
+    const now = this.#parts.now()
+    const { timeoutMs } = run.record.definition.policy
+    const hold = noteOf<Hold>(run.steps, NOTE.hold)
+    const endsAt = timeoutMs > 0 && hold === undefined ? run.startedAt + timeoutMs : NEVER
+    const wakeAt = Math.min(run.steps.wakeAt(now), endsAt)
+    if (run.steps.open().some(({ kind }) => kind === 'step'))
+      storeStart(run.steps, run.attempt, run.startedAt)
+    const { runs = [] } = suspend(run, wakeAt)
+    this.#lifecycle.writeRun(runs[0] as LiveRun)
+    // Who looks on is not told of each look at a held run.
+    if (hold === undefined || now - hold.since < AGAIN_MS) this.#events.waits(run)
+    return run.record
+  }
+
+  /** The attempt is about to be requeued. It continues after its stored steps, so it keeps its start time and progress. */
+  continues(run: LiveRun): void {
+    const { steps, attempt, startedAt, progress } = run
+    if (steps === undefined || steps.version === 0) return
+    // A closing client returns its attempts as unstarted, so only the steps show that this one has started.
+    if (steps.enteredAt === 0 && !gotFurther(run)) return
+    storeStart(steps, attempt, startedAt)
+    const note = progressNote(steps, progress)
+    if (note !== undefined) steps.add(note)
+  }
+
+  /** What the run waits for has come: it goes on, in the same attempt. False: its time is over. */
+  wake(run: LiveRun, now: number): boolean {
+    const { timeoutMs } = run.record.definition.policy
+    const { steps } = run
+    // The time of a hold is not the run's.
+    const startedAt = timeoutMs > 0 && holdOf(run) !== undefined ? now : run.startedAt
+    if (steps !== undefined) steps.timeoutLeftMs = undefined
+    if (steps !== undefined && startedAt > 0) {
+      if (timeoutMs > 0 && startedAt + timeoutMs <= now) return false
+      steps.enteredAt = startedAt
+      if (timeoutMs > 0) steps.timeoutLeftMs = Math.max(1, Math.ceil(startedAt + timeoutMs - now))
+    }
+    wakeRun(run)
+    // That it begins again is to be written, though the attempt has the number that it had.
+    run.journaledAttempts = run.attempt
+    return true
+  }
+
+  /** Its attempt is lost. Returns how many of this round have been made since one that was lost had got further. */
+  lostInVain(run: LiveRun): number {
+    const { steps, attempt, roundAttempts } = run
+    if (steps === undefined) return roundAttempts
+    if (gotFurther(run)) steps.add(noted(steps, NOTE.lost, attempt))
+    return Math.min(roundAttempts, attempt - (noteOf<number>(steps, NOTE.lost) ?? 0))
+  }
+
+  /**
+   * The run has failed for good. True: it has steps to undo, and begins once more for that. A worker that knew it has undone them already.
+   */
+  undoes(run: LiveRun, error: Uint8Array): boolean {
+    const { steps, record } = run
+    if (steps === undefined || steps.isUndone || record.definition.policy.guarantee === 'at-most-once')
+      return false
+    // The fault of a deploy, or of a process: what the run has done was right, and it goes on once that is mended.
+    if (isSetAside(run) || Buffer.from(error).includes('"code":"STEPS_CHANGED"')) return false
+    if (![...steps.values()].some(({ kind, state, undo }) => kind === 'step' && state === 'done' && undo))
+      return false
+    steps.add({
+      ...STEP_ENTRY,
+      kind: 'failure',
+      key: '',
+      state: 'done',
+      at: this.#parts.now(),
+      body: error.slice(),
+    })
+    requeue(run)
+    this.#lifecycle.writeRun(run)
+    return true
+  }
+
+  // --- messages
+
+  /** Gives the task a message; returns the run that gets it. `number` tells it from others of that name. */
+  message(record: LiveRecord, id: string, name: string, json: string, number: string): LiveRun {
+    const { now } = this.#parts
+    const run = this.#receiverOf(record, parseRunId(id)?.instant, name)
+    if (run === undefined)
+      throw new CarillonError(
+        'NOT_FOUND',
+        `Cannot send a message to "${id}": ${record.nextAt === NEVER || parseRunId(id) !== undefined ? 'the run has finished' : 'the task is waiting for its dependencies and has no run yet'}.`,
+      )
+    run.steps ??= new Steps()
+    const body = Buffer.from(json)
+    // Before its instant a run may be moved to another, and pieces are found by that.
+    const isFull = isEarly(run) && run.steps.recordBytes + body.length > RECORD_BYTES_MAX
+    const lack = isFull
+      ? `${run.steps.recordBytes} bytes of messages (the limit is ${RECORD_BYTES_MAX} until the run starts)`
+      : run.steps.lack(1, body.length)
+    if (lack !== undefined)
+      throw new CarillonError(
+        'TOO_MANY',
+        `Cannot send the message: run ${runIdOf(record.id, record.life, record.firstLife, run.instant)} already stores ${lack}.`,
+      )
+    const isOther =
+      run.steps.firstMessage(name) === undefined && run.steps.awaits() && !run.steps.awaits(name)
+    // A deploy may have renamed the message that the run waits for: only its handler knows.
+    if (isOther && run.state === 'waiting') {
+      run.retryAt = Math.min(run.retryAt, now())
+      this.#lifecycle.writeRun(run)
+    }
+    const key = `${name}#${number}`
+    this.#give(run, {
+      ...STEP_ENTRY,
+      kind: 'message',
+      key,
+      state: 'open',
+      order: run.steps.nextOrder,
+      at: now(),
+      body,
+    })
+    return run
+  }
+
+  #receiverOf(record: LiveRecord, instant: number | undefined, name: string): LiveRun | undefined {
+    const open = record.runs.filter(run => record.isOpen(run))
+    if (instant !== undefined) return open.find(run => run.instant === instant)
+    const awaits = ({ steps }: LiveRun): boolean => steps?.awaits(name) === true
+    const known = open.find(awaits) ?? open.at(-1)
+    if (known !== undefined || record.nextAt === NEVER) return known
+    if (awaitedOf(record.definition.schedule) !== undefined) return undefined
+    const at = record.definition.isVeiled ? this.#lifecycle.exceptions.earlyAt(record) : record.nextAt
+    const early = new LiveRun(record, at, false)
+    early.state = 'waiting'
+    early.retryAt = at
+    record.addRun(early)
+    return early
+  }
+
+  /** An entry has come for the run from outside. It is written by the caller, or with the next change. */
+  #give(run: LiveRun, entry: StepEntry): void {
+    const steps = run.steps as Steps
+    if (isEarly(run)) steps.add(entry)
+    else this.#pieces.add(run, steps, entry)
+    oncePublished(run.record, () => {
+      if (run.place === 'sent')
+        this.#lifecycle.dispatcher.news(run, encodeNews({ committed: 0, entries: [entry] }))
+    })
+  }
+
+  /** Messages of runs that were made early, for a task whose next instant is another now. */
+  earlyMessages(record: LiveRecord): readonly StepEntry[] {
+    return record.runs
+      .filter(isEarly)
+      .flatMap(({ steps }) => [...(steps?.values() ?? [])].filter(({ kind }) => kind === 'message'))
+  }
+
+  /** The task is about to get another payload: runs that have steps go on with theirs. */
+  keepPayloads(record: LiveRecord): void {
+    for (const { steps, state } of record.runs) {
+      const begin = steps?.get('begin', '')
+      if (steps === undefined || isRunEnd(state) || begin === undefined || begin.body.length > 0) continue
+      // A body counts more than none.
+      steps.add({ ...begin, body: record.definition.payload.slice() })
+    }
+  }
+
+  takeOver(record: LiveRecord, messages: readonly StepEntry[]): void {
+    const run = messages.length === 0 ? undefined : this.#receiverOf(record, undefined, '')
+    if (run === undefined) return
+    run.steps ??= new Steps()
+    for (const entry of messages) run.steps.add(entry)
+    this.#lifecycle.writeRun(run)
+  }
+
+  // --- ends
+
+  /** What the end of the run has to tell: to the run that waits for its task, and to its own children; and what is left to do after it. */
+  noticesOf(run: LiveRun, state: RunEnd, body: Uint8Array): readonly Uint8Array[] {
+    const { record, steps } = run
+    if (record.definition.extras === undefined && steps === undefined) return NOTHING
+    this.held.set(run, undefined)
+    const cleanUp = state === 'cancelled' ? this.cleanUps.definitionOf(run) : []
+    const isKept = state === 'failed' || state === 'unknown'
+    const sweepAt = this.#parts.now() + (isKept ? this.#deadMs + SWEEP_LATER_MS : 0)
+    return [
+      ...this.#children.cancelsOf(run),
+      ...this.#children.endOf(record, run, state, body),
+      ...cleanUp,
+      ...this.#pieces.sweepOf(run, sweepAt),
+    ]
+  }
+
+  /** The record of a task that had failed is about to go. */
+  sweepsOf({ runs }: LiveRecord): Uint8Array[] {
+    return runs.flatMap(run => this.#pieces.sweepOf(run))
+  }
+}
+
+const NOTHING: readonly Uint8Array[] = Object.freeze([])
+
+/**
+ * A handler reports a consumed message immediately before the wait that consumed it. This function links the two, and puts the wait
+ * first so that the message never appears unconsumed. The message keeps its body, because a merge may make it pending again.
+ */
+function withReceipts(entries: readonly StepEntry[], steps: Steps): StepEntry[] {
+  const linked = [...entries]
+  for (const [i, { kind, key, state }] of entries.entries()) {
+    const message = kind === 'message' ? steps.get(kind, key) : undefined
+    const wait = entries[i + 1]
+    if (message === undefined || wait?.kind !== 'wait') continue
+    const ms = receiptOf(message)
+    linked[i] = { ...wait, ms }
+    linked[i + 1] = { ...message, state, ms }
+  }
+  return linked
+}

@@ -1,0 +1,121 @@
+/**
+ * The held runs of this node's tasks (api/steps/holds.ts): for the log, the status and alerts, and to wake them when a worker brings another
+ * handler. Nothing of this is stored: each held run is looked at every two minutes at the latest, and is known here again then.
+ */
+
+import { runIdOf } from '../../../model/task/ids.ts'
+import { handlerOf } from '../../../model/task/policy-text.ts'
+import { type Hold, holdOf, holdText } from '../../../model/task/steps/notes.ts'
+import type { HeldRuns as HeldView } from '../../../model/task/views.ts'
+import type { Timer } from '../../../ports/clock.ts'
+import type { LifecycleParts } from '../lifecycle-parts.ts'
+import type { LiveRecord, LiveRun } from '../live-run.ts'
+
+type HeldRunsParts = Pick<
+  LifecycleParts,
+  'store' | 'clock' | 'now' | 'events' | 'owns' | 'ownsTask' | 'requestTurnEnd'
+>
+
+interface Known {
+  readonly task: string
+  readonly range: number
+  readonly hold: Hold
+  readonly seenAt: number
+}
+
+interface OfHandler {
+  /** By their ids. */
+  readonly runs: Map<string, Known>
+  toldAt: number
+}
+
+/** Of one handler. Further ones are not counted, and go on by their own looks. */
+const RUNS_MAX = 100_000
+/** One that was not looked at for so long has gone on elsewhere, or is paused, ms. */
+const SEEN_MS = 600_000
+/** Runs of a handler that are held within this time are told of once, ms. */
+const TOLD_MS = 60_000
+/** Workers that come together wake the runs once, ms. */
+const WAKE_MS = 200
+const WAKE_PAGE = 500
+
+export class HeldRuns {
+  readonly #parts: HeldRunsParts
+  readonly #settle: (record: LiveRecord) => void
+  readonly #byHandler = new Map<string, OfHandler>()
+  readonly #changed = new Set<string>()
+  #timer: Timer | undefined
+  #isStopped = false
+
+  constructor(parts: HeldRunsParts, settle: (record: LiveRecord) => void) {
+    this.#parts = parts
+    this.#settle = settle
+  }
+
+  /** The run is held so from now on; undefined: it is not. */
+  set({ record, instant }: LiveRun, hold: Hold | undefined): void {
+    if (hold === undefined && this.#byHandler.size === 0) return
+    const { id: task, range, life, firstLife } = record
+    const { name } = record.definition
+    const run = runIdOf(task, life, firstLife, instant)
+    const known = this.#byHandler.get(name) ?? { runs: new Map(), toldAt: Number.NEGATIVE_INFINITY }
+    const now = this.#parts.now()
+    const isNew = !known.runs.has(run)
+    if (hold === undefined) known.runs.delete(run)
+    else if (!isNew || known.runs.size < RUNS_MAX) known.runs.set(run, { task, range, hold, seenAt: now })
+    if (known.runs.size === 0) this.#byHandler.delete(name)
+    else this.#byHandler.set(name, known)
+    if (hold === undefined || !isNew || now - known.toldAt < TOLD_MS) return
+    known.toldAt = now
+    this.#parts.events.record({ type: 'held', task, name, run, text: holdText(hold) })
+  }
+
+  /** By handler: how many there are, and the one that has been held longest. */
+  views(): HeldView[] {
+    const { now, owns } = this.#parts
+    return [...this.#byHandler].flatMap(([name, { runs }]) => {
+      let first: [string, Known] | undefined
+      for (const each of runs) {
+        const [run, { range, seenAt, hold }] = each
+        if (!owns(range) || now() - seenAt > SEEN_MS) runs.delete(run)
+        else if (first === undefined || hold.since < first[1].hold.since) first = each
+      }
+      if (first === undefined) return []
+      const [run, { task, hold }] = first
+      return { name, count: runs.size, task, run, text: holdText(hold), since: hold.since }
+    })
+  }
+
+  /** A worker has the handler anew, or another one of that name. */
+  handlerChanged(queue: string): void {
+    const name = handlerOf(queue)
+    if (!this.#byHandler.has(name) || this.#isStopped) return
+    this.#changed.add(name)
+    this.#timer ??= this.#parts.clock.setTimer(WAKE_MS, () => {
+      this.#timer = undefined
+      const runs = [...this.#changed].flatMap(each => [...(this.#byHandler.get(each)?.runs.values() ?? [])])
+      this.#changed.clear()
+      // Those that can't be read now come at their own instants.
+      this.#wake(runs.map(({ task }) => task)).catch(() => undefined)
+    })
+  }
+
+  async #wake(ids: readonly string[]): Promise<void> {
+    const { store, ownsTask, now } = this.#parts
+    for (let from = 0; from < ids.length; from += WAKE_PAGE)
+      for (const record of await store.loadForEngine(ids.slice(from, from + WAKE_PAGE))) {
+        if (this.#isStopped) return
+        if (record === undefined || record.gone || record.paused || !ownsTask(record)) continue
+        const held = record.runs.filter(run => holdOf(run) !== undefined && record.isOpen(run))
+        for (const run of held) run.retryAt = now()
+        if (held.length > 0) store.updated(record, { times: true, runs: held })
+        this.#settle(record)
+        this.#parts.requestTurnEnd()
+      }
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.#timer?.cancel()
+  }
+}

@@ -1,0 +1,232 @@
+/**
+ * Carries out the notices (model/task/notices.ts) that have come to ranges of this node, and the child tasks that ask for a failed one. Each is
+ * dropped in the same commit as what it does.
+ *
+ * During a partition the owner of a range may lack the target of a notice, or the step that waits for it. Such a notice is postponed
+ * until the target has arrived, or until no other node can have the target.
+ */
+
+import { utf8Of } from '../../../lib/bytes.ts'
+import {
+  type ChildNotice,
+  type InheritanceNotice,
+  type InquiryNotice,
+  isCancel,
+  isInheritance,
+  isInquiry,
+  isSweep,
+  targetOf,
+} from '../../../model/task/notices.ts'
+import { isStrict } from '../../../model/task/policy.ts'
+import { isOver } from '../../../model/task/transitions.ts'
+import { type InheritanceParts, inherit } from '../inheritance.ts'
+import type { LifecycleParts } from '../lifecycle-parts.ts'
+import type { LiveRecord } from '../live-run.ts'
+import type { OwnedTask } from '../ownership.ts'
+import { type Children, lacksFailure } from './children.ts'
+import type { Pieces } from './pieces.ts'
+
+interface NoticesParts
+  extends InheritanceParts,
+    Pick<
+      LifecycleParts,
+      'store' | 'clock' | 'now' | 'ownsTask' | 'together' | 'rearm' | 'requestTurnEnd' | 'mayLackChanges'
+    > {
+  readonly children: Children
+  readonly pieces: Pieces
+  /** Calls it a little later: the store could not be read. */
+  readonly askAgain: (ask: () => void) => void
+}
+
+/** A notice without a target is retried after this share of its age, within these bounds. Each retry writes one change. */
+const RETRY = { share: 1 / 4, minMs: 1000, maxMs: 30_000 }
+/** An inquiry waits at least this long for an unknown child, ms. The parent then receives RUN_LOST instead of waiting for ever. */
+const END_LOST_MS = 60_000
+
+export class Notices {
+  readonly #parts: NoticesParts
+  /** Those that are to be carried out after this turn: they may have come with a change that is being written. */
+  #waiting: LiveRecord[] = []
+  /** Those, and the ones whose tasks are being read. */
+  readonly #taken = new Set<LiveRecord>()
+  /** Child tasks that asked in vain, and run by themselves. */
+  readonly #alone = new WeakSet<LiveRecord>()
+
+  constructor(parts: NoticesParts) {
+    this.#parts = parts
+  }
+
+  /** False: it is a task like any other. */
+  take(record: LiveRecord): boolean {
+    if (this.#alone.has(record)) return false
+    const { now, rearm, clock } = this.#parts
+    const isPostponed = record.next > record.definition.at
+    if ((isPostponed || isSweep(record.definition)) && record.nextAt > now()) rearm(record)
+    else if (!this.#taken.has(record)) {
+      this.#taken.add(record)
+      if (this.#waiting.push(record) === 1) clock.defer(() => this.#takeWaiting())
+    }
+    return true
+  }
+
+  #takeWaiting(): void {
+    const waiting = this.#waiting
+    this.#waiting = []
+    for (const record of waiting) {
+      const { id, definition } = record
+      const again = definition.extras?.again
+      if (isSweep(definition)) this.#read(record, () => this.#sweep(record))
+      else if (isInquiry(definition)) this.#read(record, () => this.#answer(record))
+      else if (again !== undefined) this.#read(record, () => this.#askAgain(record, again))
+      else {
+        const target = this.#parts.store.peek(targetOf(id))
+        if (target === undefined) this.#read(record, () => this.#tellStored(record))
+        else {
+          this.#taken.delete(record)
+          this.#tell(record, target === 'absent' ? undefined : target)
+        }
+      }
+    }
+  }
+
+  /** `read` resolves with what is to be done in the turn in which its records are there. */
+  #read(record: LiveRecord, read: () => Promise<() => void>): void {
+    const { askAgain, lifecycle } = this.#parts
+    record.pins++
+    const then = (act: () => void): void => {
+      record.pins--
+      this.#taken.delete(record)
+      act()
+      this.#parts.requestTurnEnd()
+    }
+    read().then(then, () => askAgain(() => then(() => lifecycle.settle(record))))
+  }
+
+  /** Meanwhile another may own it. */
+  #isOurs(record: LiveRecord): boolean {
+    return !this.#parts.store.working(record).gone && this.#parts.ownsTask(record)
+  }
+
+  /** The task that the notice changes. Undefined if this node cannot change it now. */
+  #subjectFor(record: LiveRecord, id: string): OwnedTask | undefined {
+    const { store, ownsTask, askAgain, lifecycle } = this.#parts
+    if (!this.#isOurs(record)) return undefined
+    const subject = store.subjectOf(id)
+    // A notice for a strict task is adopted again when a tenure begins.
+    if (!ownsTask(subject)) return undefined
+    if (!store.isBeingCreated(id)) return subject
+    askAgain(() => lifecycle.settle(record))
+    return undefined
+  }
+
+  /** What is in memory counts: the one that was read may have left it again. */
+  #current(id: string, read: LiveRecord | undefined): LiveRecord | undefined {
+    const record = this.#parts.store.peek(id) ?? read
+    return record === 'absent' || record?.gone === true ? undefined : record
+  }
+
+  async #tellStored(record: LiveRecord): Promise<() => void> {
+    const id = targetOf(record.id)
+    const [target] = await this.#parts.store.loadForEngine([id])
+    return () => this.#tell(record, this.#current(id, target))
+  }
+
+  #tell(record: LiveRecord, target: LiveRecord | undefined): void {
+    const { together, lifecycle, mayLackChanges, now } = this.#parts
+    const subject = this.#subjectFor(record, targetOf(record.id))
+    if (subject === undefined) return
+    const ageMs = now() - record.hlc / 1000
+    together(subject, () => {
+      const isResolved =
+        target === undefined || target.gone ? this.#hasTargetEnded(record) : this.#apply(record, target)
+      if (isResolved || !mayLackChanges(record.range, ageMs)) lifecycle.drop(record)
+      else this.#postpone(record, ageMs)
+    })
+    if (target !== undefined && !target.gone) lifecycle.settle(target)
+  }
+
+  /** Returns false if the notice refers to a change that the target does not include. */
+  #apply(record: LiveRecord, target: LiveRecord): boolean {
+    const { lifecycle, children } = this.#parts
+    if (isCancel(record.definition)) lifecycle.cancelUnwanted(target)
+    else if (isInheritance(record.definition)) {
+      const notice = noticeIn(record) as InheritanceNotice
+      // The writer may know the surviving generation from an unfinished range copy, which causal order does not cover.
+      if (target.life < notice.parent.life) return false
+      inherit(this.#parts, target, notice)
+    } else return children.ended(target, noticeIn(record))
+    return true
+  }
+
+  #hasTargetEnded(record: LiveRecord): boolean {
+    const life = this.#parts.store.lastLifeOf(targetOf(record.id))
+    return life !== undefined && (isCancel(record.definition) || life >= noticeIn(record).parent.life)
+  }
+
+  #postpone(record: LiveRecord, ageMs: number): void {
+    const { lifecycle, rearm, now } = this.#parts
+    const delayMs = Math.min(RETRY.maxMs, Math.max(RETRY.minMs, ageMs * RETRY.share))
+    record.next = Math.ceil(Math.max(record.next, now()) + delayMs)
+    lifecycle.journal(record, { times: true })
+    rearm(record)
+  }
+
+  async #sweep(record: LiveRecord): Promise<() => void> {
+    await this.#parts.pieces.sweep(record, noticeIn(record).parent)
+    return () => undefined
+  }
+
+  /** Answers an inquiry from the committed state of the child. A child that has not ended will report its end itself. */
+  async #answer(record: LiveRecord): Promise<() => void> {
+    const { store, lifecycle, children, mayLackChanges, now } = this.#parts
+    const id = targetOf(record.id)
+    const [child] = await store.loadStored([id])
+    const isPending = child !== undefined && !isOver(child)
+    // An ended record can outlive its entry in the recent results.
+    const retained = child ?? store.stored(record.range, id)
+    const run = isPending ? undefined : (retained?.runs.at(-1) ?? (await store.lastRuns([id]))[0]?.run)
+    return () => {
+      if (child !== undefined) store.release(child)
+      if (!this.#isOurs(record)) return
+      if (isPending) return lifecycle.drop(record)
+      const ageMs = now() - record.hlc / 1000
+      if (run === undefined && (ageMs < END_LOST_MS || mayLackChanges(record.range, ageMs)))
+        return this.#postpone(record, ageMs)
+      const { inquirer } = noticeIn(record) as InquiryNotice
+      lifecycle.writeWith({ record }, [children.answer(inquirer, id, run, child)], () =>
+        lifecycle.drop(record),
+      )
+    }
+  }
+
+  async #askAgain(record: LiveRecord, id: string): Promise<() => void> {
+    const { store, together, lifecycle, children, mayLackChanges, now } = this.#parts
+    const [read] = await store.loadForEngine([id])
+    // The history does not have the end of a strict child until that end is committed.
+    if (read === undefined) await store.decided(id)
+    const [last] = read === undefined ? await store.endedRuns(id, undefined, 1) : []
+    return () => {
+      const subject = this.#subjectFor(record, id)
+      if (subject === undefined) return
+      const failed = this.#current(id, read)
+      // It has ended meanwhile: how is read anew.
+      if (failed === undefined && read !== undefined) return lifecycle.settle(record)
+      const ageMs = now() - record.hlc / 1000
+      if (
+        failed !== undefined &&
+        lacksFailure(record, failed) &&
+        (!isOver(failed) || mayLackChanges(record.range, ageMs))
+      )
+        return this.#postpone(record, ageMs)
+      together(isStrict(record.definition.policy) ? record : subject, () => {
+        if (!children.askAgain(record, failed, last?.run)) this.#alone.add(record)
+      })
+      if (failed !== undefined) lifecycle.settle(failed)
+      lifecycle.settle(record)
+    }
+  }
+}
+
+function noticeIn({ definition }: LiveRecord): ChildNotice {
+  return JSON.parse(utf8Of(definition.payload)) as ChildNotice
+}

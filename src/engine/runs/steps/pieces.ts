@@ -1,0 +1,136 @@
+/**
+ * Pieces of results (model/task/steps/pieces.ts), as the owner of a task writes, reads and removes them.
+ *
+ * Invariant: a piece is written before the entry that names it, so each store that has the entry has the piece; and it goes only when a sweep
+ * finds that neither the run, as it is then, nor its clean-up names it. A sweep is a notice, written with the end or the restart of the run: no crash leaves
+ * pieces behind. Noticed by: test/testing/steps-room.long.test.ts.
+ */
+
+import { utf8Of } from '../../../lib/bytes.ts'
+import type { ParentRun } from '../../../model/task/definition.ts'
+import { cleanUpIdOf } from '../../../model/task/derived-ids.ts'
+import { runIdOf } from '../../../model/task/ids.ts'
+import { writeSweep } from '../../../model/task/notices.ts'
+import { isStrict } from '../../../model/task/policy.ts'
+import { TaskRecord } from '../../../model/task/record.ts'
+import type { StepEntry } from '../../../model/task/steps/entries.ts'
+import {
+  fromPieces,
+  inPieces,
+  isInPieces,
+  needsPieces,
+  type PiecesOwner,
+  pieceIds,
+  pieceOf,
+  piecesHead,
+} from '../../../model/task/steps/pieces.ts'
+import type { Steps } from '../../../model/task/steps.ts'
+import type { LifecycleParts } from '../lifecycle-parts.ts'
+import type { LiveRecord, LiveRun } from '../live-run.ts'
+
+type PiecesParts = Pick<LifecycleParts, 'store' | 'now' | 'hlc' | 'rearm' | 'ownsTask' | 'together'>
+
+/** Records that a sweep reads at first, and at most, at a time: what lies behind the run's pieces is read in vain. */
+const PAGE_MIN = 16
+const PAGE_MAX = 1024
+
+export class Pieces {
+  readonly #parts: PiecesParts
+  readonly #drop: (record: LiveRecord) => void
+
+  constructor(parts: PiecesParts, drop: (record: LiveRecord) => void) {
+    this.#parts = parts
+    this.#drop = drop
+  }
+
+  /** Adds the entry to the steps of the run, in pieces if its record has no room for it. False: it is nothing new. */
+  add(run: LiveRun, steps: Steps, entry: StepEntry): boolean {
+    const { record } = run
+    let recordBytes = 0
+    if (entry.body.length > 0) for (const each of record.runs) recordBytes += each.steps?.recordBytes ?? 0
+    if (!needsPieces(entry, recordBytes)) return steps.add(entry)
+    const cut = inPieces(entry, steps.generation)
+    if (!steps.add(cut.entry)) return false
+    this.#parts.together(record, () => {
+      for (const [n, id] of pieceIds(ownerOf(run), cut.entry).entries())
+        this.#write(id, record.range, cut.payloads[n] as string)
+    })
+    return true
+  }
+
+  #write(id: string, range: number, payload: string): void {
+    const { store, now, hlc, rearm } = this.#parts
+    if (store.inMemory(id) !== undefined) return
+    const before = store.lastLifeOf(id)
+    const life = Math.max(Math.floor(now()), (before ?? 0) + 1)
+    const piece = new TaskRecord<LiveRun>(id, range, life, before === undefined, pieceOf(id, payload, now()))
+    piece.hlc = hlc()
+    piece.actor = store.actorOf(piece)
+    store.created(piece)
+    rearm(piece)
+  }
+
+  /** The entries with their bodies. */
+  async read(run: LiveRun, entries: readonly StepEntry[]): Promise<StepEntry[]> {
+    const { store } = this.#parts
+    const owner = ownerOf(run)
+    const texts = new Map<string, string>()
+    for (const piece of await store.loadForEngine(entries.flatMap(entry => pieceIds(owner, entry)))) {
+      if (piece === undefined) continue
+      texts.set(piece.id, utf8Of(piece.definition.payload).slice(1, -1))
+      store.release(piece)
+    }
+    return entries.map(entry => fromPieces(owner, entry, id => texts.get(id)))
+  }
+
+  /** The notice that removes what the run does not name any more at that instant; none if it has no pieces. */
+  sweepOf(run: LiveRun, at = this.#parts.now()): Uint8Array[] {
+    if (run.steps === undefined || run.steps.inPiecesCount === 0) return []
+    const { task, life, firstLife, instant } = ownerOf(run)
+    const child = cleanUpIdOf(task, runIdOf(task, life, firstLife, instant))
+    const from = `${run.record.id} ${life} ${instant} ${run.steps.generation} ${run.retryRound} ${run.state} ${at}`
+    return [writeSweep({ task, instant, child }, from, this.#parts.now(), at)]
+  }
+
+  /** Executes such a notice, and drops it together with the last pieces. Stops if this node loses the task. */
+  async sweep(notice: LiveRecord, owner: ParentRun): Promise<void> {
+    const { store, ownsTask } = this.#parts
+    const { range } = notice
+    const head = piecesHead(owner)
+    for (let [after, limit] = [head, PAGE_MIN]; ; limit = Math.min(PAGE_MAX, 2 * limit)) {
+      const { records, end } = await store.page({ range, id: after }, limit, range)
+      const ids = records.map(({ id }) => id).filter(id => id.startsWith(head))
+      const [task, cleanUp, ...pieces] = await store.loadForEngine([owner.task, owner.child, ...ids])
+      const subject =
+        [owner.task, owner.child]
+          .map(id => store.subjectOf(id))
+          .find(({ definition }) => isStrict(definition.policy)) ?? notice
+      if (notice.gone || !ownsTask(subject)) return
+      const named = new Set(
+        [task, cleanUp].flatMap(each => (each?.gone === false ? each.runs.flatMap(piecesOf) : [])),
+      )
+      for (const piece of pieces) {
+        if (piece === undefined || piece.gone) continue
+        if (named.has(piece.id)) store.release(piece)
+        else this.#parts.together(subject, () => this.#drop(piece))
+      }
+      if (end === undefined || !end.id.startsWith(head))
+        return this.#parts.together(subject, () => this.#drop(notice))
+      after = end.id
+    }
+  }
+}
+
+/** Those of a clean-up lie with the run that was cancelled. */
+function ownerOf({ record, instant }: LiveRun): PiecesOwner & Pick<LiveRecord, 'life' | 'firstLife'> {
+  const { id: task, life, firstLife, definition } = record
+  return definition.extras?.cleansUp ?? { task, life, firstLife, instant }
+}
+
+/** The ids of those that the run names. One that has failed needs its results for a retry. */
+export function piecesOf(run: LiveRun): string[] {
+  const { record, state, steps } = run
+  const isKept = record.isOpen(run) || state === 'failed' || state === 'unknown'
+  if (!isKept || steps === undefined || steps.inPiecesCount === 0) return []
+  return [...steps.values()].filter(isInPieces).flatMap(entry => pieceIds(ownerOf(run), entry))
+}

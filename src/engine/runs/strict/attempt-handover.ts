@@ -1,0 +1,259 @@
+/**
+ * Attempt handover: keeps a strict attempt alive after its node has lost the epoch, as happens in every rolling restart.
+ *
+ * Such an attempt is detached. Its node may no longer change the run, so it stages each step and the outcome as a report. The holder of the
+ * epoch accepts a report if the run still has the attempt's fence (inbox.ts). Reports are replicated records, so an outcome also survives
+ * when all nodes stop together.
+ *
+ * Invariants:
+ * - Every event of an attempt is either published or staged as a report. An event may be both, because accepting it twice has no effect.
+ * - A handler continues after a step only when that step is committed.
+ */
+
+import { EarliestTimer } from '../../../lib/earliest-timer.ts'
+import type { Tenure } from '../../../model/task/record.ts'
+import { keyPart } from '../../../model/task/staged.ts'
+import { isRunEnd } from '../../../model/task/states.ts'
+import type { Dot } from '../../../model/task/versions.ts'
+import type { CallAnswers } from '../../../model/wire/calls.ts'
+import { decodeSteps } from '../../../model/wire/steps.ts'
+import { stage, staged } from '../../store/staged-records.ts'
+import type { LiveRecord, LiveRun } from '../live-run.ts'
+import type { StrictInbox } from './inbox.ts'
+import type { StrictParts } from './parts.ts'
+import { type AttemptEvent, encodeReport, retained } from './report.ts'
+
+interface Detached {
+  readonly run: LiveRun
+  /** The owner must have applied this change before its answer counts: the latest report, or the claim. */
+  dot: Dot
+  /** The number of the handler's latest step message that is not confirmed yet, or 0. */
+  unconfirmed: number
+  /** The messages and child results that the handler received last. */
+  news: string | null
+  /** When the owner is polled next, monotonic ms. */
+  pollAt: number
+  pollMs: number
+  isPolling: boolean
+}
+
+/** The owner is polled this soon after a report, ms. The interval then doubles up to the maximum. */
+const POLL_MS_MIN = 10
+const POLL_MS_MAX = 1000
+/** Polls in flight at the same time. */
+const POLLS_MAX = 100
+
+export class AttemptHandover {
+  readonly #parts: StrictParts
+  readonly #inbox: StrictInbox
+  /** By task id, then by fence. */
+  readonly #detached = new Map<string, Map<number, Detached>>()
+  /** Ranges in which reports of this node may still wait. */
+  readonly #reported = new Set<number>()
+  readonly #timer: EarliestTimer
+  #polls = 0
+  #reports = 0
+
+  constructor(parts: StrictParts, inbox: StrictInbox) {
+    this.#parts = parts
+    this.#inbox = inbox
+    this.#timer = new EarliestTimer(parts.clock, () => this.#tick())
+  }
+
+  stop(): void {
+    this.#timer.stop()
+  }
+
+  /**
+   * Sees each event of a strict attempt first. Returns true if the caller must not apply the event to the draft, because the attempt is
+   * detached or a cancel of the run is proposed.
+   */
+  diverts(run: LiveRun, given: AttemptEvent, fence = run.handedFence): boolean {
+    if (this.#inbox.isAccepting) return false
+    const tenure = run.record.tenure as Tenure
+    const event = retained(given)
+    const { attempt } = run
+    const enteredAt = run.steps?.enteredAt ?? 0
+    const isCancelled = isRunEnd(run.state)
+    // The clean-up starts as soon as the attempt ends, so the step cannot wait for the commit of the cancel.
+    if (isCancelled && tenure.isOpen && event.kind === 'steps')
+      this.#parts.lifecycle.steps.afterCancel(run, event.bytes)
+    tenure.after(fate => {
+      if (fate !== 'committed') this.#report(run, { event, fence, attempt, enteredAt })
+      else if (isCancelled) this.#afterCancel(run, event)
+    })
+    return isCancelled || !tenure.isOpen
+  }
+
+  #afterCancel(run: LiveRun, event: AttemptEvent): void {
+    const { lifecycle } = this.#parts
+    if (event.kind === 'outcome' || event.kind === 'lost')
+      lifecycle.lateEnd(
+        run,
+        lifecycle.runId(run),
+        run.attempt,
+        event.kind === 'outcome' ? event.outcome : undefined,
+      )
+  }
+
+  /** Tenures have ended: finds the attempts that are detached now. */
+  detach(): void {
+    for (const run of this.#parts.running()) if (run.record.tenure?.isOpen === false) this.#entryOf(run)
+  }
+
+  #entryOf(run: LiveRun): Detached {
+    const { id, range } = run.record
+    const ofTask = this.#detached.get(id) ?? new Map<number, Detached>()
+    this.#detached.set(id, ofTask)
+    const known = ofTask.get(run.handedFence)
+    if (known?.run === run) return known
+    const { actor, n } = this.#parts.store.stored(range, id)?.findRun(run.instant) ?? NO_DOT
+    const entry = {
+      run,
+      dot: { actor, n },
+      unconfirmed: 0,
+      news: null,
+      pollAt: 0,
+      pollMs: 0,
+      isPolling: false,
+    }
+    ofTask.set(run.handedFence, entry)
+    this.#pollIn(entry, POLL_MS_MAX)
+    return entry
+  }
+
+  /** True if the run's attempt is detached at this node, or has a report that is not accepted yet. Such an attempt is not lost. */
+  isAlive({ record, fence }: LiveRun): boolean {
+    return this.#detached.get(record.id)?.has(fence) === true || this.#inbox.hasReport(record.range, fence)
+  }
+
+  /** A stored record has changed: aborts its detached attempts that no longer count. */
+  changed(record: LiveRecord): void {
+    // An outbox entry has the id of the task that it creates, but none of its runs.
+    if (this.#detached.size === 0 || record.outbox) return
+    for (const [fence, entry] of this.#detached.get(record.id) ?? []) {
+      const run = record.findRun(entry.run.instant)
+      if (!record.gone && run?.state === 'running' && run.fence === fence) this.#pollIn(entry, 0)
+      else this.#abort(entry, run?.state === 'cancelled')
+    }
+  }
+
+  #abort({ run }: Detached, isCancelled: boolean): void {
+    if (run.place === 'sent')
+      this.#parts.lifecycle.dispatcher.abort(run, isCancelled ? 'cancelled' : 'elsewhere')
+  }
+
+  #report(
+    run: LiveRun,
+    about: { event: AttemptEvent; fence: number; attempt: number; enteredAt: number },
+  ): void {
+    const { store, lifecycle, clock, ownership } = this.#parts
+    const { id, range, definition } = run.record
+    const { event, fence } = about
+    if (!ownership().keeps(range)) return
+    const by = run.by && { node: run.by.node || (store.node ?? ''), worker: run.by.worker }
+    const notes = event.kind === 'steps' ? undefined : run.notes
+    const bytes = encodeReport({
+      ...about,
+      task: id,
+      handler: definition.name,
+      run: lifecycle.runId(run),
+      by,
+      notes,
+    })
+    const writer = store.actors.nameOf(store.identity.actor.index)
+    const key = `${keyPart(fence)}-${writer}-${keyPart(++this.#reports)}`
+    let last!: LiveRecord
+    this.#parts.commitLog().together(store.subjectIn(range, false), () => {
+      last = stage(store, range, { kind: 'report', key, bytes }, clock.now()).at(-1) as LiveRecord
+    })
+    store.journal.syncNext()
+    this.#reported.add(range)
+    this.#timer.by(clock.monotonic() + POLL_MS_MAX)
+    this.#inbox.notice(range)
+    if (event.kind !== 'steps' || run.place !== 'sent' || run.handedFence !== fence) return
+    const entry = this.#entryOf(run)
+    entry.dot = { actor: last.dotActor, n: last.dotN }
+    entry.unconfirmed = Math.max(entry.unconfirmed, decodeSteps(event.bytes).number)
+    this.#pollIn(entry, POLL_MS_MIN)
+  }
+
+  #pollIn(entry: Detached, ms: number): void {
+    entry.pollMs = ms
+    entry.pollAt = this.#parts.clock.monotonic() + ms
+    this.#timer.by(entry.pollAt)
+  }
+
+  #tick(): void {
+    const { clock, store } = this.#parts
+    const now = clock.monotonic()
+    // An older node may have become the owner since the report was written.
+    for (const range of this.#reported)
+      if (staged(store, range, 'report').length === 0) this.#reported.delete(range)
+      else this.#inbox.notice(range)
+    const due: Detached[] = []
+    for (const [id, ofTask] of this.#detached) {
+      for (const [fence, entry] of ofTask) {
+        if (entry.run.place !== 'sent') ofTask.delete(fence)
+        else if (entry.pollAt > now) this.#timer.by(entry.pollAt)
+        else if (!entry.isPolling) due.push(entry)
+      }
+      if (ofTask.size === 0) this.#detached.delete(id)
+    }
+    due.sort((a, b) => a.pollAt - b.pollAt)
+    for (const entry of due.splice(0, POLLS_MAX - this.#polls)) this.#poll(entry)
+    if (due.length > 0) this.#timer.by(now + POLL_MS_MAX / 10)
+    else if (this.#detached.size + this.#reported.size > 0) this.#timer.by(now + POLL_MS_MAX)
+  }
+
+  /** Only the owner knows whether reports were accepted. This node may no longer be a replica of the range. */
+  #poll(entry: Detached): void {
+    const { run, dot } = entry
+    entry.isPolling = true
+    this.#polls++
+    // After an error the next poll asks again.
+    const asking = this.#ask(entry).catch(() => undefined)
+    this.#parts.store.mesh.afterRead(asking, answer => {
+      entry.isPolling = false
+      this.#polls--
+      if (entry.dot !== dot) return this.#pollIn(entry, POLL_MS_MIN)
+      if (answer?.state === 'over' || answer?.state === 'cancelled')
+        this.#abort(entry, answer.state === 'cancelled')
+      else if (answer?.state === 'running' && run.place === 'sent') this.#confirm(entry, answer.news)
+      const backoffMs = Math.min(POLL_MS_MAX, Math.max(POLL_MS_MIN, 2 * entry.pollMs))
+      this.#pollIn(entry, entry.unconfirmed > 0 ? backoffMs : POLL_MS_MAX)
+    })
+  }
+
+  async #ask({ run, dot }: Detached): Promise<CallAnswers['attempt']> {
+    const { store, lifecycle, ownership, commitLog, ask } = this.#parts
+    const { range, id } = run.record
+    const actor = dot.n === 0 ? '' : store.actors.nameOf(dot.actor)
+    const request = {
+      method: 'attempt',
+      id: lifecycle.runId(run),
+      fence: run.handedFence,
+      actor,
+      n: dot.n,
+    } as const
+    if (!ownership().hasOlderOwner(range)) return ask<'attempt'>(request)
+    // This node has written the steps itself (inbox.ts), and they count once they have their replicas.
+    const answer = await this.#inbox.stateOf(request)
+    const position = commitLog().position()
+    position.addAll(range, store.stored(range, id)?.dots ?? [])
+    return new Promise((resolve, reject) =>
+      commitLog().committed(position, error => (error === undefined ? resolve(answer) : reject(error))),
+    )
+  }
+
+  #confirm(entry: Detached, news: string | null): void {
+    const { lifecycle } = this.#parts
+    if (entry.unconfirmed > 0) lifecycle.steps.committed(entry.run, entry.unconfirmed)
+    entry.unconfirmed = 0
+    if (news !== null && news !== entry.news)
+      lifecycle.dispatcher.news(entry.run, Buffer.from(news, 'base64'))
+    entry.news = news
+  }
+}
+
+const NO_DOT: Dot = { actor: -1, n: 0 }

@@ -1,0 +1,197 @@
+/**
+ * The strict inbox: turns staged records into proposals. Only the holder of an epoch may change strict tasks, so other writers stage their
+ * input: reports of detached attempts (attempt-handover.ts), and strict follow-ups of at-least-once runs.
+ *
+ * Invariant: a staged record is dropped in the same proposal as its effect. A node with an outdated epoch can therefore neither accept nor
+ * lose one.
+ */
+
+import { ByteReader } from '../../../lib/bytes.ts'
+import { definitionIdOf } from '../../../model/task/definition.ts'
+import { cleanUpIdOf } from '../../../model/task/derived-ids.ts'
+import { parseRunId } from '../../../model/task/ids.ts'
+import { keyPart, type StagedItem, stagedBytes, stagedItems } from '../../../model/task/staged.ts'
+import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
+import type { CallAnswers, CallRequest } from '../../../model/wire/calls.ts'
+import { encodeNews } from '../../../model/wire/steps.ts'
+import { staged, unstage } from '../../store/staged-records.ts'
+import type { LiveRecord, LiveRun } from '../live-run.ts'
+import type { StrictParts } from './parts.ts'
+import { decodeReport, type Report } from './report.ts'
+
+interface Input {
+  readonly item: StagedItem<LiveRecord>
+  /** The tasks whose records must be in memory. */
+  readonly tasks: readonly string[]
+  readonly accept: () => void
+}
+
+export class StrictInbox {
+  readonly #parts: StrictParts
+  /** Ranges that are being processed. The value is true if further input has arrived meanwhile. */
+  readonly #active = new Map<number, boolean>()
+  /** True while a report is applied to its run. */
+  isAccepting = false
+
+  constructor(parts: StrictParts) {
+    this.#parts = parts
+  }
+
+  get isBusy(): boolean {
+    return this.#active.size > 0
+  }
+
+  /** The range may have new input. It is processed after this turn, because a change may be being applied right now. */
+  notice(range: number): void {
+    const isActive = this.#active.has(range)
+    if (!isActive && (this.#parts.store.stagedIn(range).size === 0 || this.#roleIn(range) === undefined))
+      return
+    this.#active.set(range, isActive)
+    if (!isActive) this.#parts.clock.defer(() => this.#process(range))
+  }
+
+  hasReport(range: number, fence: number): boolean {
+    const key = keyPart(fence)
+    const parts = [...this.#parts.store.stagedIn(range)].filter(({ id }) => id.includes(key))
+    return stagedItems(parts, 'report').some(({ isComplete }) => isComplete)
+  }
+
+  /** The committed state of an attempt, for the node at which it is detached. */
+  async stateOf({ id, fence, actor, n }: CallRequest<'attempt'>): Promise<CallAnswers['attempt']> {
+    const { store, ownership } = this.#parts
+    const { taskId = id, instant = 0 } = parseRunId(id) ?? {}
+    const range = store.rangeOf(taskId)
+    await store.loadStored([taskId])
+    // Before its tenure a node may not have loaded the reports from its index.
+    const isInformed = this.#roleIn(range) !== undefined && ownership().hasApplied(range, actor, n)
+    if (!isInformed || this.hasReport(range, fence)) return { state: 'pending', news: null }
+    const run = store.stored(range, taskId)?.findRun(instant)
+    if (run === undefined || !isAttempt(run, fence))
+      return { state: run?.state === 'cancelled' ? 'cancelled' : 'over', news: null }
+    const entries = [...(run.steps?.came() ?? [])]
+    const news =
+      entries.length === 0 ? null : Buffer.from(encodeNews({ committed: 0, entries })).toString('base64')
+    return { state: 'running', news }
+  }
+
+  /** `direct`: the owner runs an older version, which ignores staged records and expects every node to write strict changes itself. */
+  #roleIn(range: number): 'holder' | 'direct' | undefined {
+    const { store, ownership } = this.#parts
+    if (ownership().ownsTask(store.subjectIn(range, true))) return 'holder'
+    return ownership().keeps(range) && ownership().hasOlderOwner(range) ? 'direct' : undefined
+  }
+
+  #process(range: number): void {
+    const { store, commitLog } = this.#parts
+    const inputs = this.#inputsOf(range)
+    const accept = (): void => {
+      for (const input of inputs) {
+        if (!this.#isWaiting(input.item)) continue
+        // Without an epoch nothing would keep two replicas from accepting the same item.
+        if (store.mesh.drafts.isBypassed && !this.#isOwn(input.item)) continue
+        input.accept()
+        unstage(store, input.item.parts)
+      }
+    }
+    this.#active.set(range, false)
+    const tasks = inputs.flatMap(input => input.tasks)
+    store.mesh.load(range, tasks, () => {
+      const role = this.#roleIn(range)
+      if (role === 'holder') commitLog().together(store.subjectIn(range, true), accept)
+      else if (role === 'direct') store.mesh.drafts.bypass(accept)
+      const hasMore = this.#active.get(range) === true
+      this.#active.delete(range)
+      if (hasMore) this.notice(range)
+    })
+  }
+
+  /** True if this process has staged the item. */
+  #isOwn({ parts }: StagedItem<LiveRecord>): boolean {
+    const { actors, identity } = this.#parts.store
+    const prefix = actors.nameOf(identity.actor.index).slice(0, 2 * START_PREFIX_BYTES)
+    return parts.every(({ actor }) => actors.nameOf(actor).startsWith(prefix))
+  }
+
+  #isWaiting({ isComplete, parts }: StagedItem<LiveRecord>): boolean {
+    return isComplete && parts.every(part => !this.#parts.store.working(part).gone)
+  }
+
+  #inputsOf(range: number): Input[] {
+    const { store, followUp } = this.#parts
+    const waiting = (kind: 'report' | 'follow-up'): StagedItem<LiveRecord>[] =>
+      staged(store, range, kind).filter(item => this.#isWaiting(item))
+    const reports = waiting('report').map((item): Input => {
+      const report = decodeReport(stagedBytes(item))
+      return {
+        item,
+        tasks:
+          report.event.kind === 'steps' ? [report.task, cleanUpIdOf(report.task, report.run)] : [report.task],
+        accept: () => this.#acceptReport(range, report),
+      }
+    })
+    const followUps = waiting('follow-up').map((item): Input => {
+      const definition = stagedBytes(item)
+      return {
+        item,
+        tasks: [definitionIdOf(new ByteReader(definition))],
+        accept: () => followUp(definition, range),
+      }
+    })
+    return [...reports, ...followUps]
+  }
+
+  #acceptReport(range: number, report: Report): void {
+    const { store, lifecycle } = this.#parts
+    const { event, notes } = report
+    const run = store.inMemory(report.task)?.runs.find(each => isAttempt(each, report.fence))
+    if (run === undefined && event.kind === 'steps') {
+      const [cleanUp] = store.inMemory(cleanUpIdOf(report.task, report.run))?.runs ?? []
+      if (cleanUp?.state === 'waiting') lifecycle.steps.reportedLate(cleanUp, event.bytes)
+    }
+    if (run === undefined) return this.#reject(range, report)
+    if (event.kind === 'steps') return lifecycle.steps.reported(run, event.bytes)
+    // The attempt runs at a client that has reconnected to this node, and the client repeats its outcome here.
+    if (run.place !== 'idle') return
+    run.journaledAttempts = run.attempt
+    run.by = report.by
+    if (run.steps !== undefined) run.steps.enteredAt = report.enteredAt
+    if (notes !== undefined) {
+      const chars = notes.lines.reduce((sum, { line }) => sum + line.length, 0)
+      run.notes = { attempts: [...notes.attempts], lines: [...notes.lines], chars, cut: notes.cut ?? 0 }
+    }
+    this.isAccepting = true
+    try {
+      if (event.kind === 'outcome') lifecycle.outcome(run, event.outcome)
+      else if (event.kind === 'timeout') lifecycle.timedOut(run)
+      else if (event.kind === 'lost') lifecycle.lost(run, event.death)
+      else lifecycle.interrupted(run)
+    } finally {
+      this.isAccepting = false
+    }
+  }
+
+  /** Emits `late-end` for an outcome that does not count. A report may also repeat an outcome that its node had committed already. */
+  #reject(range: number, { task, handler, run, attempt, fence, event }: Report): void {
+    const { store, events } = this.#parts
+    if (event.kind !== 'outcome' || !['completed', 'failed', 'fatal'].includes(event.outcome.kind)) return
+    const { kind, endedAt } = event.outcome
+    const ended = kind === 'completed' ? kind : 'failed'
+    store.mesh.drafts.in(range)?.after(fate => {
+      if (fate !== 'committed') return
+      const record = store.stored(range, task)
+      const reading = store.endedRuns(task, record, Number.POSITIVE_INFINITY).catch(() => [])
+      store.mesh.afterRead(reading, kept => {
+        const isRepeated = [...(record?.runs ?? []), ...kept.map(each => each.run)].some(each =>
+          each.state === 'retrying'
+            ? each.fence === fence
+            : each.attempt === attempt && each.endedAt === endedAt,
+        )
+        if (!isRepeated) events.record({ type: 'late-end', task, name: handler, run, attempt, ended })
+      })
+    })
+  }
+}
+
+function isAttempt(run: LiveRun, fence: number): boolean {
+  return run.state === 'running' && run.fence === fence && !run.record.gone && run.record.isOpen(run)
+}

@@ -1,0 +1,124 @@
+/**
+ * Receipts: make the delivery of a strict follow-up to another range happen once, however late it is repeated.
+ *
+ * The source range delivers a follow-up until it receives the acknowledgement. After a long partition the task may have run and been
+ * forgotten by then. The target therefore writes a receipt together with the task, and ignores deliveries while the receipt exists.
+ *
+ * Invariant: a receipt is dropped only after the source has committed the removal of its outbox entry. A delivery that is old enough to
+ * have outlived its receipt is accepted only if the holder of the source's epoch confirms that the entry still exists.
+ */
+
+import { ByteReader, utf8Of } from '../../../lib/bytes.ts'
+import { EarliestTimer } from '../../../lib/earliest-timer.ts'
+import { Definition } from '../../../model/task/definition.ts'
+import { hashText } from '../../../model/task/derived-ids.ts'
+import { isStrict } from '../../../model/task/policy.ts'
+import { stagedId, stagedPrefix } from '../../../model/task/staged.ts'
+import { type CallAnswers, type CallRequest, OUTBOX_IDS_MAX } from '../../../model/wire/calls.ts'
+import { stage, unstage } from '../../store/staged-records.ts'
+import type { TaskStore } from '../../store/task-store.ts'
+import { notCommitted } from '../commit-log.ts'
+import type { LiveRecord, LiveRun } from '../live-run.ts'
+import type { StrictParts } from './parts.ts'
+
+/** The time between two checks, ms. A receipt outlives its outbox entry by this time, because a last delivery may still be in flight. */
+const CHECK_MS = 60_000
+
+export function receiptIdOf(store: TaskStore<LiveRun>, id: string): string {
+  return stagedId(
+    stagedPrefix(store.rangeOf(id), store.identity.meta.ranges, 'receipt'),
+    'receipt',
+    hashText(id),
+  )
+}
+
+/** Writes the receipt for the follow-up `id`, which the range `source` has delivered. `now`: epoch ms. */
+export function writeReceipt(store: TaskStore<LiveRun>, id: string, source: number, now: number): void {
+  const bytes = Buffer.from(JSON.stringify([source, id]))
+  stage(store, store.rangeOf(id), { kind: 'receipt', key: hashText(id), bytes }, now)
+}
+
+export class Receipts {
+  readonly #parts: StrictParts
+  /** Due receipts, each with the time from which it may be dropped, monotonic ms. Undefined until the source has confirmed. */
+  readonly #due = new Map<LiveRecord, number | undefined>()
+  readonly #timer: EarliestTimer
+
+  constructor(parts: StrictParts) {
+    this.#parts = parts
+    this.#timer = new EarliestTimer(parts.clock, () => this.#check())
+  }
+
+  stop(): void {
+    this.#timer.stop()
+  }
+
+  /** A receipt is in memory. One that leaves memory before the next check returns when it is due. */
+  notice(receipt: LiveRecord): void {
+    const { clock, ownership } = this.#parts
+    if (receipt.gone || this.#due.has(receipt) || !ownership().owns(receipt.range)) return
+    this.#due.set(receipt, undefined)
+    this.#timer.by(clock.monotonic() + CHECK_MS)
+  }
+
+  /** Whether the source still has the follow-up that it delivers. Undefined if the delivery needs no check. */
+  verify(bytes: Uint8Array, source: number): Promise<boolean> | undefined {
+    const { clock, ownership } = this.#parts
+    const { id, policy, madeAt } = new Definition(new ByteReader(bytes), bytes.length)
+    if (!isStrict(policy) || Math.abs(clock.now() - madeAt) < CHECK_MS || ownership().hasOlderOwner(source))
+      return undefined
+    return this.#askOutbox(source, [id]).then(
+      ({ ids }) => ids.length > 0,
+      () => false,
+    )
+  }
+
+  #askOutbox(source: number, ids: readonly string[]): Promise<CallAnswers['outbox']> {
+    const { store, ask } = this.#parts
+    return ask<'outbox'>({ method: 'outbox', id: stagedPrefix(source, store.identity.meta.ranges), ids })
+  }
+
+  /** At the source: the follow-ups among `ids` that it may still deliver. */
+  async undelivered({ id, ids }: CallRequest<'outbox'>): Promise<CallAnswers['outbox']> {
+    const { store, ownership } = this.#parts
+    const range = store.rangeOf(id)
+    const isHolder = await new Promise<boolean>(resolve =>
+      ownership().confirm(store.subjectIn(range, true), resolve),
+    )
+    if (!isHolder) throw notCommitted('void')
+    await store.mesh.loadIn(range, ids)
+    return { ids: ids.filter(each => store.stored(range, each)?.gone === false) }
+  }
+
+  #check(): void {
+    const { store, clock, ownership } = this.#parts
+    const now = clock.monotonic()
+    const bySource = new Map<number, Array<readonly [id: string, receipt: LiveRecord]>>()
+    for (const [receipt, dropAt] of this.#due) {
+      const { range, id, gone, definition } = receipt
+      if (gone || store.stored(range, id) !== receipt || !ownership().owns(range)) this.#due.delete(receipt)
+      else if (dropAt === undefined) {
+        const [source, followUp] = JSON.parse(utf8Of(definition.payload)) as [number, string]
+        const receipts = bySource.get(source) ?? []
+        receipts.push([followUp, receipt])
+        bySource.set(source, receipts)
+      } else if (dropAt <= now && this.#due.delete(receipt)) unstage(store, [receipt])
+    }
+    for (const [source, receipts] of bySource)
+      while (receipts.length > 0) this.#askSource(source, new Map(receipts.splice(0, OUTBOX_IDS_MAX)))
+    if (this.#due.size > 0) this.#timer.by(now + CHECK_MS)
+  }
+
+  #askSource(source: number, receipts: Map<string, LiveRecord>): void {
+    const { clock } = this.#parts
+    this.#askOutbox(source, [...receipts.keys()]).then(
+      ({ ids }) => {
+        for (const each of ids) receipts.delete(each)
+        for (const receipt of receipts.values())
+          if (this.#due.has(receipt)) this.#due.set(receipt, clock.monotonic() + CHECK_MS)
+      },
+      // The next check asks again.
+      () => undefined,
+    )
+  }
+}

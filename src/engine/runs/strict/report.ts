@@ -1,0 +1,71 @@
+/** A report: something that happened to a strict attempt, in the form in which it is handed to the holder of the epoch. */
+
+import {
+  ascii,
+  decode,
+  encode,
+  f64,
+  type Layout,
+  lenBytes,
+  mapped,
+  optional,
+  struct,
+  union,
+  utf8,
+  type ValueOf,
+  varuint,
+} from '../../../lib/layout.ts'
+import { copyOutcome, type OutcomeMessage, readOutcome } from '../../../model/wire/worker-protocol.ts'
+import { CHANGE_BYTES_MAX } from '../../../protocols/replication/change-batch.ts'
+import { decodeNotes, encodeNotes } from '../../store/history/attempt-notes.ts'
+
+const text = utf8(CHANGE_BYTES_MAX)
+const outcome: Layout<OutcomeMessage> = {
+  write: (out, value) => copyOutcome(out, 0, value),
+  read: readOutcome,
+}
+
+/** One kind for each call of the dispatcher that changes a run. Every kind except `steps` ends the attempt. */
+const EVENT = union('kind', {
+  steps: { bytes: lenBytes(CHANGE_BYTES_MAX) },
+  outcome: { outcome },
+  timeout: {},
+  lost: { death: optional(text) },
+  interrupted: {},
+})
+
+export type AttemptEvent = ValueOf<typeof EVENT>
+
+const REPORT = struct({
+  task: ascii,
+  handler: ascii,
+  run: text,
+  attempt: varuint,
+  fence: varuint,
+  /** When the run first started, if this attempt resumed it after a wait. Otherwise 0. */
+  enteredAt: f64,
+  by: optional(struct({ node: text, worker: text })),
+  notes: optional(mapped(lenBytes(CHANGE_BYTES_MAX), decodeNotes, encodeNotes)),
+  event: EVENT,
+})
+
+export type Report = ValueOf<typeof REPORT>
+
+export function encodeReport(report: Report): Uint8Array {
+  return encode(REPORT, report)
+}
+
+/** Throws CorruptBytes. */
+export function decodeReport(bytes: Uint8Array): Report {
+  return decode(REPORT, bytes)
+}
+
+/** A copy of the event that stays valid after the worker's frame is released. */
+export function retained(event: AttemptEvent): AttemptEvent {
+  if (event.kind === 'steps') return { kind: 'steps', bytes: new Uint8Array(event.bytes) }
+  if (event.kind !== 'outcome') return event
+  const { body, followUps } = event.outcome
+  if (body.length === 0 && followUps.length === 0) return event
+  const copies = { body: new Uint8Array(body), followUps: followUps.map(each => new Uint8Array(each)) }
+  return { kind: 'outcome', outcome: { ...event.outcome, ...copies } }
+}

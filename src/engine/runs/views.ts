@@ -1,0 +1,233 @@
+/** Views of records and runs for callers (model/task/views.ts). Payloads and results are decoded here only. */
+
+import { backfilledOf, runIdOf } from '../../model/task/ids.ts'
+import { DEFAULT_POLICY } from '../../model/task/policy.ts'
+import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
+import { isRunEnd, type TaskState } from '../../model/task/states.ts'
+import { storedProgress } from '../../model/task/steps/continuation.ts'
+import {
+  durationOf,
+  isSetAside,
+  isShown,
+  type StepEntry,
+  shownState,
+  sizeOfGroup,
+  wantedOf,
+} from '../../model/task/steps/entries.ts'
+import { shownName } from '../../model/task/steps/keys.ts'
+import { droppedNote, type Hold, holdInLook, holdOf, holdText, noteOf } from '../../model/task/steps/notes.ts'
+import { bytesOfBody, isInPieces } from '../../model/task/steps/pieces.ts'
+import type { Steps } from '../../model/task/steps.ts'
+import type { HoldView, RunView, StepView, TaskView } from '../../model/task/views.ts'
+import { isWhen } from '../../model/task/when.ts'
+import type { RunNotes } from '../store/history/attempt-notes.ts'
+import type { EndedRun } from '../store/history/ended-run.ts'
+import { taskStateOf } from '../store/history/ended-runs.ts'
+import type { PastRun } from '../store/history/past-run.ts'
+import type { LiveRecord, LiveRun } from './live-run.ts'
+
+export function stateOf(record: TaskRecord): TaskState {
+  if (record.cancelled) return 'cancelled'
+  if (record.paused) return 'paused'
+  if (record.nextAt !== NEVER) return 'scheduled'
+  if (record.hasOpenRun) {
+    const open = record.runs.filter(({ state }) => !isRunEnd(state))
+    if (open.some(({ state }) => state === 'running')) return 'running'
+    // One that is due, or is to be tried again, has its start ahead.
+    return open.every(({ state }) => state === 'waiting') ? 'waiting' : 'scheduled'
+  }
+  const last = record.runs.at(-1)
+  return last === undefined ? 'completed' : taskStateOf(last.state)
+}
+
+/** `self`: this node, as it is named to others. */
+export function taskView(record: LiveRecord, self: string | undefined): TaskView {
+  const { definition } = record
+  const schedule = definition.schedule
+  return {
+    id: record.id,
+    name: definition.name,
+    state: stateOf(record),
+    schedule,
+    policy: definition.policy,
+    ...(definition.tenant === undefined ? {} : { tenant: definition.tenant }),
+    payload: payloadOf(record),
+    ...(definition.keyTtlMs > 0 ? { keyTtlMs: definition.keyTtlMs } : {}),
+    createdAt: definition.madeAt,
+    nextAt: isWhen(schedule) ? null : finite(record.nextAt),
+    lastAt: finite(record.lastAt),
+    occurrences: record.fired,
+    open: record.runs.filter(run => !isRunEnd(run.state)).map(run => openView(record, run, self)),
+    ...(definition.origin === undefined ? {} : { origin: definition.origin }),
+  }
+}
+
+/** That with which the run of a one-shot goes on, if it got another one. */
+function payloadOf({ definition, runs }: LiveRecord): unknown {
+  const last = runs.at(-1)
+  // The run of an earlier definition has the payload of that.
+  const later = definition.recurring || last?.version !== undefined ? undefined : last?.steps?.payload
+  if (later !== undefined) return parsed(later)
+  return definition.hasPayload ? parsed(definition.payload) : undefined
+}
+
+/** A run that has not ended, with who has it. */
+export function openView(record: LiveRecord, run: LiveRun, self: string | undefined): RunView {
+  const view = runView(record, run, runIdOf(record.id, record.life, record.firstLife, run.instant))
+  if (run.state !== 'running' || run.by === undefined) return view
+  const node = run.by.node || self
+  return {
+    ...view,
+    ...(node === undefined ? {} : { node }),
+    ...(run.by.worker === '' ? {} : { worker: run.by.worker }),
+  }
+}
+
+/** A task whose record has gone, as it was at its end. */
+export function endedTaskView(ended: EndedRun): TaskView {
+  const { task, run, name } = ended
+  const definition = task?.definition
+  return {
+    id: ended.taskId,
+    name,
+    state: taskStateOf(run.state),
+    // An earlier version kept the run only.
+    schedule: definition?.schedule ?? { kind: 'at', at: run.instant },
+    policy: definition?.policy ?? DEFAULT_POLICY,
+    ...(definition?.tenant === undefined ? {} : { tenant: definition.tenant }),
+    payload: definition?.hasPayload === true ? parsed(definition.payload) : undefined,
+    createdAt: definition?.madeAt ?? ended.life,
+    nextAt: null,
+    lastAt: finite(task?.lastAt ?? run.instant),
+    occurrences: task?.fired ?? 1,
+    open: [],
+  }
+}
+
+export function runView(record: LiveRecord, run: LiveRun, id: string): RunView {
+  const view = viewOf(record.id, record.definition.name, id, run)
+  const progress = run.progress ?? (isRunEnd(run.state) ? undefined : storedProgress(run.steps))
+  return progress === undefined ? view : { ...view, progress: parsed(Buffer.from(progress)) }
+}
+
+export function endedView(ended: EndedRun): RunView {
+  const { taskId, life, firstLife, run } = ended
+  return viewOf(taskId, ended.name, runIdOf(taskId, life, firstLife, run.instant), run)
+}
+
+/** A past run with what its node noted of it, and the name of that node. */
+export function pastView(
+  { ended }: PastRun,
+  notes: RunNotes | undefined,
+  owner: string | undefined,
+): RunView {
+  const view = endedView(ended)
+  const ran = notes?.attempts.findLast(({ node }) => node !== '')
+  const node = ran?.node ?? owner
+  const first = notes?.attempts.find(({ startedAt }) => startedAt > 0)
+  const isFirst = ended.run.attempt === 1 && ended.run.startedAt > 0
+  const startedAt = first?.attempt === 1 ? first.startedAt : isFirst ? ended.run.startedAt : undefined
+  return {
+    ...view,
+    ...(node === undefined ? {} : { node }),
+    ...(ran === undefined || ran.worker === '' ? {} : { worker: ran.worker }),
+    ...(startedAt === undefined || view.backfillOf !== undefined
+      ? {}
+      : { latenessMs: Math.max(0, startedAt - ended.run.instant) }),
+  }
+}
+
+function viewOf(task: string, name: string, id: string, run: Run): RunView {
+  const ended = isRunEnd(run.state)
+  const hold = holdOf(run) ?? holdInLook(run)
+  const backfillOf = backfilledOf(task)
+  const body = run.body.length === 0 ? undefined : parsed(run.body)
+  return {
+    id,
+    task,
+    name,
+    state: run.state,
+    scheduledAt: run.instant,
+    manual: run.manual,
+    ...(backfillOf === undefined ? {} : { backfillOf }),
+    attempt: run.attempt,
+    startedAt: run.startedAt === 0 ? null : run.startedAt,
+    endedAt: ended ? run.endedAt : null,
+    retryAt: run.state === 'retrying' ? run.retryAt : null,
+    ...(run.state === 'waiting' ? { wakeAt: finite(run.retryAt) } : {}),
+    ...(run.steps === undefined || run.steps.isOnlyRetryNote
+      ? {}
+      : { steps: stepViews(run.steps, ended, hold) }),
+    ...(hold === undefined ? {} : { held: holdView(hold) }),
+    ...(body === undefined
+      ? {}
+      : run.state === 'completed'
+        ? { result: body }
+        : { error: body as RunView['error'] & object }),
+  }
+}
+
+function holdView({ by: _, isDoubtful, ...hold }: Hold): HoldView {
+  return { ...hold, text: holdText({ ...hold, isDoubtful }) }
+}
+
+function stepViews(steps: Steps, hasEnded: boolean, hold: Hold | undefined): StepView[] {
+  const isUnasked = (entry: StepEntry): boolean =>
+    noteOf(steps, droppedNote(entry)) === true ||
+    (entry.kind !== 'sleep' && hold?.left.includes(shownName(entry)) === true)
+  return [...steps.values()]
+    .filter(entry => isShown(entry) && !isSetAside(entry))
+    .sort((a, b) => (a.order || NEVER) - (b.order || NEVER))
+    .map(entry => ({ ...stepView(entry, steps, hasEnded), ...(isUnasked(entry) ? { unasked: true } : {}) }))
+}
+
+function stepView(entry: StepEntry, steps: Steps, hasEnded: boolean): StepView {
+  const { kind, at, body } = entry
+  const isOpen = entry.state === 'open'
+  const [ms, tries] = isOpen ? [0, entry.tries - entry.ms] : [durationOf(entry), entry.tries]
+  const state = shownState(entry, hasEnded)
+  const isWaiting = state === 'waiting'
+  const value = body.length === 0 || kind === 'all' || isInPieces(entry) ? undefined : parsed(body)
+  return {
+    name: shownName(entry),
+    kind: kind as StepView['kind'],
+    state,
+    endedAt: isOpen ? null : at,
+    ...(isWaiting ? { until: finite(at) } : {}),
+    ...(isWaiting && kind === 'all' ? { tasks: childrenView(entry, steps) } : {}),
+    ...(isInPieces(entry) ? { bytes: bytesOfBody(entry) } : {}),
+    ...(ms > 0 ? { ms } : {}),
+    ...(tries > 1 ? { attempt: tries } : {}),
+    ...(value === undefined
+      ? {}
+      : state === 'completed'
+        ? { result: value }
+        : { error: value as StepView['error'] & object }),
+  }
+}
+
+const CHILDREN_SHOWN_MAX = 10
+
+function childrenView(entry: StepEntry, steps: Steps): StepView['tasks'] & object {
+  const wanted = wantedOf(entry)
+  const { prefix } = wanted
+  const count = sizeOfGroup(wanted)
+  const open: string[] = []
+  for (let i = 1; i <= count && open.length < CHILDREN_SHOWN_MAX; i++)
+    if (steps.get('child', `${entry.key}/${i}`) === undefined) open.push(wanted.again?.[i] ?? `${prefix}${i}`)
+  return { count, ...steps.childrenOf(entry.key), open }
+}
+
+function finite(instant: number): number | null {
+  return Number.isFinite(instant) ? instant : null
+}
+
+/** JSON that this library wrote; a broken one shows as such and breaks nothing. */
+function parsed(bytes: Uint8Array): unknown {
+  const text = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString()
+  try {
+    return JSON.parse(text)
+  } catch {
+    return { name: 'Unreadable', message: text.slice(0, 200) }
+  }
+}

@@ -1,0 +1,345 @@
+/**
+ * Tasks that run when others have completed (model/task/when.ts). Each of those has a mark (marks.ts) that the task waits for it, and answers each
+ * completion with a mark for the task. These are the state: once there is one of each, a run opens, and they go.
+ *
+ * What holds, and how:
+ * 1. No run opens before all have completed, and no completion counts twice: its mark goes in the commit that opens the run, which leaves one
+ *    that says what it took.
+ * 2. No completion is lost: its mark is written with it. That the task waits is written with the task's definition, and belongs to an id, not to a
+ *    record: so the other task may be replaced, end, or be made later. The library answers `schedule` once these marks have arrived.
+ * 3. Two owners in a cut that have the same marks open the same run: its instant is that of the last completion.
+ *
+ * Marks arrive in any order. Of those about one waiting task the one with the greatest stamp counts.
+ */
+
+import { ByteReader } from '../../../lib/bytes.ts'
+import { EarliestTimer } from '../../../lib/earliest-timer.ts'
+import { type Definition, readDefinitionRequest } from '../../../model/task/definition.ts'
+import { waitingNumber } from '../../../model/task/derived-ids.ts'
+import { isStrict } from '../../../model/task/policy.ts'
+import { NEVER } from '../../../model/task/record.ts'
+import type { RunEnd } from '../../../model/task/states.ts'
+import { awaitedOf } from '../../../model/task/when.ts'
+import type { CopyVectors } from '../../../protocols/replication/replica-host.ts'
+import { messageOf } from '../attempt-log.ts'
+import type { LifecycleParts, StepLifecycle } from '../lifecycle-parts.ts'
+import type { LiveRecord, LiveRun } from '../live-run.ts'
+import { countedAfter, wasCounted } from './counted.ts'
+import {
+  compareStamps,
+  isMark,
+  type KeptMark,
+  type Mark,
+  Marks,
+  markIn,
+  nameOfEnd,
+  type Stamp,
+  stampOf,
+  writeMark,
+} from './marks.ts'
+
+interface WhenLifecycle extends Pick<StepLifecycle, 'settle' | 'drop' | 'journal' | 'writeWith'> {
+  readonly occurrences: { open(record: LiveRecord, instant: number): void }
+  runId(run: LiveRun): string
+}
+
+/** A mark waits so long for the one that it takes the place of, or for its task, ms. */
+const UNMATCHED_MS = 86_400_000
+/** Until another look at a task that could not be read, or is strict and not this node's yet, ms. */
+const AGAIN_MS = 1000
+const ERROR_LENGTH_MAX = 500
+const NONE: readonly Uint8Array[] = Object.freeze([])
+
+export function awaitedBy(definition: Definition): readonly string[] | undefined {
+  return definition.recurring ? awaitedOf(definition.schedule) : undefined
+}
+
+export class When {
+  readonly #lifecycle: WhenLifecycle
+  readonly #parts: LifecycleParts
+  readonly #marks: Marks
+  /** Tasks whose marks are looked at after this turn: they may have come with a change that is being written. */
+  #toLook = new Set<string>()
+  /** Tasks that are looked at later, each with when, by the monotonic clock. */
+  readonly #later = new Map<string, number>()
+  readonly #timer: EarliestTimer
+
+  constructor(lifecycle: WhenLifecycle, parts: LifecycleParts) {
+    this.#lifecycle = lifecycle
+    this.#parts = parts
+    this.#timer = new EarliestTimer(parts.clock, () => this.#lookAgain())
+    this.#marks = new Marks(record => parts.store.recordIn(record.range, record.id) === record)
+  }
+
+  stop(): void {
+    this.#timer.stop()
+  }
+
+  /** Hidden tasks in memory, which nobody is to count. */
+  get marks(): number {
+    return this.#marks.size
+  }
+
+  /** Some task may wait for this one. */
+  isAwaited({ id }: LiveRecord): boolean {
+    return this.#marks.has(id)
+  }
+
+  /** The record has come, changed or gone. True: it is a mark, for which no timer is armed. */
+  sees(record: LiveRecord): boolean {
+    const { id, definition, outbox } = record
+    if (isMark(definition)) {
+      if (!outbox) this.#look(this.#marks.note(record))
+      return true
+    }
+    if (this.#marks.has(id) && awaitedBy(definition) !== undefined) this.#look(id)
+    return false
+  }
+
+  /** Those that have not completed since the last run of the task. */
+  waitsFor(id: string, all: readonly string[]): string[] {
+    const marks = this.#marks.of(id)
+    return all.filter(each => !marks.some(({ kind, from }) => kind === 'completed' && from === each))
+  }
+
+  /** Some task does not know yet that this one waits for it. */
+  isUntold(id: string): boolean {
+    const { store } = this.#parts
+    for (const record of store.outboxOf(store.rangeOf(id))) {
+      const mark = isMark(record.definition) ? markIn(record) : undefined
+      if (mark?.kind === 'waits' && mark.from === id) return true
+    }
+    return false
+  }
+
+  // --- marks that are written
+
+  /** `define` may make the task, or replace `known`: those that it waits for, or did, are told in the same commit. */
+  defines<T>(given: Definition, known: LiveRecord | undefined, define: () => T): T {
+    const before = known === undefined ? undefined : awaitedBy(known.definition)
+    if (before === undefined && awaitedBy(given) === undefined) return define()
+    const { store, together } = this.#parts
+    const stamp = known && stampOf(known)
+    let result!: T
+    together({ range: store.rangeOf(given.id), definition: given }, () => {
+      result = define()
+      const record = store.recordIn(store.rangeOf(given.id), given.id)
+      if (record === undefined || (stamp !== undefined && compareStamps(stamp, stampOf(record)) === 0)) return
+      const all = record.nextAt === NEVER ? [] : (awaitedBy(record.definition) ?? [])
+      const left = (before ?? []).filter(each => !all.includes(each))
+      const marks = [...this.#tell('waits', record, all), ...this.#tell('leaves', record, left)]
+      this.#lifecycle.writeWith({ record }, marks, () => this.#look(record.id))
+    })
+    return result
+  }
+
+  /** The task is about to have no further run. */
+  leaves(record: LiveRecord): readonly Uint8Array[] {
+    const all = awaitedBy(record.definition)
+    return all === undefined ? NONE : this.#tell('leaves', record, all)
+  }
+
+  #tell(kind: Mark['kind'], record: LiveRecord, tasks: readonly string[]): Uint8Array[] {
+    const [at, stamp] = [this.#parts.now(), stampOf(record)]
+    return tasks.map(to => writeMark({ kind, to, from: record.id, stamp, at }, stamp.join(), at))
+  }
+
+  /** What the end of a run of an awaited task has to tell. */
+  marksOf(
+    run: LiveRun,
+    state: RunEnd,
+    at: number,
+    body: Uint8Array,
+    wishes = latestWishes(this.#marks.of(run.record.id)),
+  ): readonly Uint8Array[] {
+    const isFailure = state === 'failed' || state === 'unknown'
+    if (state !== 'completed' && !isFailure) return NONE
+    const { id } = run.record
+    const about = nameOfEnd(this.#lifecycle.runId(run), isFailure ? run.retryRound : undefined)
+    const end = isFailure
+      ? ({ kind: 'failed', error: messageOf(body)?.slice(0, ERROR_LENGTH_MAX) } as const)
+      : ({ kind: 'completed' } as const)
+    const hlc = this.#parts.hlc()
+    return wishes
+      .filter(({ kind }) => kind === 'waits')
+      .map(({ from, stamp }) =>
+        writeMark({ ...end, to: from, from: id, stamp, at, hlc }, about, this.#parts.now()),
+      )
+  }
+
+  /** The marks that another node has not written with the completion of this run, because it did not know which tasks wait. */
+  missingMarksOf(run: LiveRun, copy: CopyVectors | undefined): readonly Uint8Array[] {
+    const { record, state, endedAt, actor, n, body } = run
+    if (state !== 'completed' || isStrict(record.definition.policy)) return NONE
+    if (copy?.receiver.covers(actor, n) === true) return NONE
+    const wishes = latestWishes(this.#marks.of(record.id)).filter(
+      wish => wish.at < endedAt && copy?.sender.coversAll(wish.record.dots) !== true,
+    )
+    // In a stream of changes a mark precedes its completion, so the request log already has the mark.
+    return this.marksOf(run, state, endedAt, body, wishes).filter(bytes => {
+      const { caller, n: number } = readDefinitionRequest(new ByteReader(bytes))
+      return [number, waitingNumber(number)].every(
+        each => this.#parts.store.requests.peek(caller, each) === undefined,
+      )
+    })
+  }
+
+  // --- marks that have arrived
+
+  #look(id: string): void {
+    const { store, owns, clock } = this.#parts
+    if (!this.#marks.has(id) || !owns(store.rangeOf(id))) return
+    if (this.#toLook.size === 0)
+      clock.defer(() => {
+        const ids = this.#toLook
+        this.#toLook = new Set()
+        for (const each of ids) this.#lookAt(each)
+      })
+    this.#toLook.add(id)
+  }
+
+  #lookLater(id: string, ms: number): void {
+    const at = Math.min(this.#parts.clock.monotonic() + ms, this.#later.get(id) ?? NEVER)
+    this.#later.set(id, at)
+    this.#timer.by(at)
+  }
+
+  #lookAgain(): void {
+    const now = this.#parts.clock.monotonic()
+    let next = NEVER
+    for (const [id, at] of this.#later) {
+      if (at > now) next = Math.min(next, at)
+      else if (this.#later.delete(id)) this.#look(id)
+    }
+    if (next < NEVER) this.#timer.by(Math.max(next, now + AGAIN_MS))
+  }
+
+  #lookAt(id: string): void {
+    const { store, owns, requestTurnEnd } = this.#parts
+    if (!owns(store.rangeOf(id))) return
+    const marks = this.#marks.of(id)
+    this.#dropFormerWishes(marks.filter(isWish))
+    if (marks.every(isWish)) return
+    const record = store.peek(id)
+    if (record !== undefined) return this.#countIfOwned(id, record === 'absent' ? undefined : record)
+    const read = ([loaded]: ReadonlyArray<LiveRecord | undefined>): void => {
+      // What is in memory counts: the one that was read may have left it again.
+      const current = store.peek(id) ?? (loaded === undefined ? 'absent' : undefined)
+      if (current === undefined) this.#look(id)
+      else if (owns(store.rangeOf(id))) this.#countIfOwned(id, current === 'absent' ? undefined : current)
+      requestTurnEnd()
+    }
+    store
+      .loadForEngine([id])
+      .then(read, () => this.#lookLater(id, AGAIN_MS))
+      .catch(this.#parts.failed)
+  }
+
+  #dropFormerWishes(wishes: readonly KeptMark[]): void {
+    const latest = new Set(latestWishes(wishes))
+    const former = wishes.filter(mark => !latest.has(mark))
+    for (const { record } of former) this.#lifecycle.drop(record)
+    for (const mark of latest) {
+      if (mark.kind === 'waits') continue
+      if (former.some(({ from }) => from === mark.from)) this.#lifecycle.drop(mark.record)
+      else this.#dropInTime(mark)
+    }
+  }
+
+  #dropInTime({ record, to }: KeptMark): void {
+    const leftMs = record.hlc / 1000 + UNMATCHED_MS - this.#parts.now()
+    if (leftMs > 0) this.#lookLater(to, Math.min(leftMs, UNMATCHED_MS))
+    else this.#lifecycle.drop(record)
+  }
+
+  /** The marks of a strict task are consumed by its proposals, so they stay if these are discarded. */
+  #countIfOwned(id: string, record: LiveRecord | undefined): void {
+    const { store, ownsTask, together } = this.#parts
+    const subject = store.subjectOf(id)
+    if (ownsTask(subject) && !store.isBeingCreated(id)) together(subject, () => this.#count(id, record))
+    else this.#lookLater(id, AGAIN_MS)
+  }
+
+  /** Keeps the latest completion of each task that this one waits for, and opens a run if that is all of them. */
+  #count(id: string, record: LiveRecord | undefined): void {
+    const { store } = this.#parts
+    const all = record === undefined || record.nextAt === NEVER ? [] : (awaitedBy(record.definition) ?? [])
+    const known =
+      record === undefined ? ([store.lastLifeOf(id) ?? 0, NEVER, NEVER] as const) : stampOf(record)
+    const ends = this.#marks.of(id).filter(mark => !isWish(mark))
+    ends.sort((a, b) => b.at - a.at)
+    const isOfLife = ({ stamp }: Mark): boolean =>
+      record !== undefined && all.length > 0 && goesOnFrom(record, stamp)
+    const counted = ends.find(mark => mark.kind === 'counted' && isOfLife(mark))
+    const completed = new Map<string, KeptMark>()
+    for (const mark of ends) {
+      if (mark === counted) continue
+      const isWanted = isOfLife(mark) && all.includes(mark.from)
+      // This store may not have heard of the task yet, or of its latest definition.
+      if (!isWanted && compareStamps(mark.stamp, known) > 0) this.#dropInTime(mark)
+      else if (
+        isWanted &&
+        mark.kind === 'completed' &&
+        !completed.has(mark.from) &&
+        !wasCounted(mark, counted)
+      )
+        completed.set(mark.from, mark)
+      else this.#lifecycle.drop(mark.record)
+    }
+    if (record === undefined) return
+    for (const { kind, from, error = 'no error was recorded' } of ends)
+      if (kind === 'failed' && all.includes(from) && !completed.has(from) && !record.paused)
+        this.#parts.events.troubles?.heldUp(id, record.definition.name, from, error)
+    if (all.length > 0 && completed.size === all.length) this.#open(record, [...completed.values()], counted)
+    store.release(record)
+  }
+
+  #open(record: LiveRecord, marks: readonly KeptMark[], previous: Mark | undefined): void {
+    const { together } = this.#parts
+    const lifecycle = this.#lifecycle
+    // A run that has not begun yet is followed by one more at most, however many completions come meanwhile.
+    const isDue = (run: LiveRun): boolean => run.state === 'queued' && run.attempt === 0 && record.isOpen(run)
+    if (record.paused || record.runs.some(run => !run.manual && isDue(run))) return
+
+    const resumedAt = (record.pausedVersion?.hlc ?? 0) / 1000
+    let instant = Math.floor(Math.max(record.lastAt + 1, resumedAt, ...marks.map(({ at }) => at)))
+    while (record.findRun(instant) !== undefined) instant++
+    const { id, life } = record
+    const took = countedAfter(marks, previous)
+    const mark = { kind: 'counted', to: id, from: id, stamp: stampOf(record), at: instant, took } as const
+    const counted = writeMark(mark, `${life} ${instant}`, this.#parts.now())
+    together(record, () => {
+      for (const mark of marks) lifecycle.drop(mark.record)
+      lifecycle.occurrences.open(record, instant)
+      lifecycle.writeWith({ record }, record.nextAt === NEVER ? this.leaves(record) : [counted], () => {
+        if (!record.gone) lifecycle.journal(record, { times: true })
+      })
+    })
+    lifecycle.settle(record)
+  }
+}
+
+/**
+ * What was collected under that stamp is the record's. An owner that lacks the record of a task begins a new life when it is scheduled again, which
+ * to its user is the same task: that life knows of none before it. One that follows a cancel or an end does, and begins anew.
+ */
+function goesOnFrom({ life, firstLife, definition }: LiveRecord, [collectedIn]: Stamp): boolean {
+  // A greater generation has lost against this strict task (model/task/strict-precedence.ts), but its `waits` marks have the greater stamp.
+  if (collectedIn > life) return isStrict(definition.policy)
+  return collectedIn === life || firstLife
+}
+
+function isWish({ kind }: Mark): boolean {
+  return kind === 'waits' || kind === 'leaves'
+}
+
+/** Of each task that waits, or did, what it has said last. A task leaves under the stamp with which it came. */
+function latestWishes(marks: readonly KeptMark[]): KeptMark[] {
+  const latest = new Map<string, KeptMark>()
+  for (const mark of marks.filter(isWish)) {
+    const other = latest.get(mark.from)
+    const order = other === undefined ? 1 : compareStamps(mark.stamp, other.stamp)
+    if (order > 0 || (order === 0 && mark.kind === 'leaves')) latest.set(mark.from, mark)
+  }
+  return [...latest.values()]
+}

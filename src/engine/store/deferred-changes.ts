@@ -1,0 +1,382 @@
+/**
+ * Other stores' changes of ranges that this node does not own: they are journaled, but not applied to records yet. They are kept
+ * as the bytes that came, and applied when the range's records are read, when this node becomes owner, before their journal
+ * segment is dropped, or when they are old. Most tasks have ended by then: once all stores have the end of such a task no record
+ * is made of it here, and replicating it costs little more than its bytes.
+ *
+ * Invariants: the deferred changes of a range are applied, in order, before any of its records is read or changed. A task counts
+ * as finished only if no store will change it again.
+ *
+ * A task that finishes without a record leaves what any ended task does: its request, so that a repeated one does not create it
+ * again, its run among the ended ones, and its life.
+ */
+
+import { ByteReader, readable } from '../../lib/bytes.ts'
+import { Deque } from '../../lib/deque.ts'
+import { LazyIndex, RecentMap } from '../../lib/fast-maps.ts'
+import { changeIdOf, definesTask, mayEndTask, readChange, readHead } from '../../model/task/change.ts'
+import { isStagedId } from '../../model/task/staged.ts'
+import { isRunEnd } from '../../model/task/states.ts'
+import type { ActorCodec } from '../../model/task/versions.ts'
+import { type ChangeBatch, changesOf } from '../../protocols/replication/change-batch.ts'
+import type { VersionVector } from '../../protocols/replication/version-vector.ts'
+import type { History } from './history/ended-runs.ts'
+
+/** `bytes` are those of a batch. */
+interface Deferred extends Pick<ChangeBatch, 'actor' | 'n' | 'count' | 'bytes'> {
+  /** The journal segment. */
+  readonly segment: number
+  /** Monotonic ms. */
+  readonly at: number
+}
+
+/** The deferred changes of one task. A change is known by its batch, and the position of its length there. */
+export class DeferredTask {
+  readonly id: string
+  readonly range: number
+  /** The task has other changes, or may get some. */
+  goesOn: boolean
+  madeIn: Deferred | undefined
+  madeAt = 0
+  madeN = 0
+  endedIn: Deferred | undefined
+  endedAt = 0
+
+  constructor(id: string, range: number, goesOn: boolean) {
+    this.id = id
+    this.range = range
+    this.goesOn = goesOn
+  }
+
+  /** It was created, ran and ended while its changes were deferred. */
+  get isFinished(): boolean {
+    return this.endedIn !== undefined && !this.goesOn
+  }
+
+  made(): ByteReader {
+    return changeAt(this.madeIn as Deferred, this.madeAt)
+  }
+
+  ended(): ByteReader {
+    return changeAt(this.endedIn as Deferred, this.endedAt)
+  }
+}
+
+function changeAt({ bytes }: Deferred, at: number): ByteReader {
+  const reader = new ByteReader(bytes, at)
+  const length = reader.varuint()
+  return new ByteReader(bytes, reader.position, reader.position + length)
+}
+
+export class DeferredChanges {
+  readonly #ranges = new Map<number, Deferred[]>()
+  /** The ids of the range asked for last. */
+  #ids:
+    | {
+        readonly range: number
+        readonly of: readonly Deferred[]
+        readonly count: number
+        readonly ids: ReadonlySet<string>
+      }
+    | undefined
+  bytes = 0
+
+  has(range: number): boolean {
+    return this.#ranges.has(range)
+  }
+
+  of(range: number): readonly Deferred[] {
+    return this.#ranges.get(range) ?? NOTHING
+  }
+
+  add(range: number, deferred: Deferred): void {
+    this.bytes += deferred.bytes.length
+    const all = this.#ranges.get(range)
+    if (all === undefined) this.#ranges.set(range, [deferred])
+    else all.push(deferred)
+  }
+
+  /** The ids of the tasks with deferred changes. */
+  ids(range: number): ReadonlySet<string> {
+    const all = this.of(range)
+    const known = this.#ids
+    if (known?.range !== range || known.of !== all || known.count !== all.length)
+      this.#ids = { range, of: all, count: all.length, ids: new Set(all.flatMap(idsOf)) }
+    return this.#ids?.ids ?? new Set()
+  }
+
+  /** Removes the first ones, which are about to be applied. */
+  take(range: number, count: number): readonly Deferred[] {
+    const all = this.of(range)
+    this.#set(range, all.slice(count))
+    return all.slice(0, count)
+  }
+
+  #set(range: number, left: Deferred[]): void {
+    for (const { bytes } of this.of(range)) this.bytes -= bytes.length
+    for (const { bytes } of left) this.bytes += bytes.length
+    if (left.length === 0) this.#ranges.delete(range)
+    else this.#ranges.set(range, left)
+  }
+
+  /** When the range had so many changes, monotonic ms; Infinity: it has fewer. */
+  cameAt(range: number, count: number): number {
+    let sum = 0
+    for (const each of this.of(range)) {
+      sum += each.count
+      if (sum >= count) return each.at
+    }
+    return Number.POSITIVE_INFINITY
+  }
+
+  /** Ranges with a change that came before that time, or lies in that segment or an older one. */
+  old(before: number, segment: number): number[] {
+    const ranges: number[] = []
+    for (const [range, [first]] of this.#ranges)
+      if (first !== undefined && (first.at <= before || first.segment <= segment)) ranges.push(range)
+    return ranges
+  }
+
+  /**
+   * Removes the tasks that have finished: created by a library for one occurrence, with an end, and no change but these and their
+   * starts, all of one writer and in `stable`, which every store has. No store changes such a task again: other stores'
+   * changes would be here, and the writer has ended it. `isNew`: no record has the id; a request repeated during a partition has
+   * created its task on both sides.
+   */
+  takeFinished(range: number, stable: VersionVector, isNew: (id: string) => boolean): DeferredTask[] {
+    // An owner writes strict changes and other changes under different actors.
+    const writers = new Set(this.of(range).map(({ actor }) => actor))
+    return [...writers].flatMap(writer => this.#takeFinishedOf(writer, range, stable, isNew))
+  }
+
+  /**
+   * Removes the changes of staged records that were created and dropped while deferred, as most intents are. Such a record is never created
+   * again, so its end need not be stable.
+   */
+  skipStaged(range: number, isNew: (id: string) => boolean): void {
+    const all = this.of(range)
+    // A range with strict changes has at least two actors.
+    if (all.every(({ actor }) => actor === all[0]?.actor)) return
+    const items = new Map<string, DeferredTask>()
+    const other = new DeferredTask('', range, true)
+    const itemOf = (deferred: Deferred, bytes: Uint8Array): DeferredTask => {
+      const id = changeIdOf(new ByteReader(bytes))
+      if (definesTask(bytes) && isStagedId(id)) items.set(id, new DeferredTask(id, range, !isNew(id)))
+      const item = items.get(id) ?? other
+      if (mayEndTask(bytes[0] ?? 0)) item.endedIn = deferred
+      return item
+    }
+    const found = all.map(each =>
+      each.count > STAGED_BATCH_MAX ? [] : Array.from(changesOf(each), ({ bytes }) => itemOf(each, bytes)),
+    )
+    if (items.size > 0)
+      this.#set(
+        range,
+        all.flatMap((each, i) => leftOf(each, found[i] as DeferredTask[])),
+      )
+  }
+
+  #takeFinishedOf(
+    writer: number,
+    range: number,
+    stable: VersionVector,
+    isNew: (id: string) => boolean,
+  ): DeferredTask[] {
+    const all = this.of(range)
+    const upTo = stable.cleanOf(writer)
+    if (!all.some(each => each.actor === writer && hasEnd(each, upTo))) return []
+    const tasks = new DeferredTasks(range, isNew)
+    const told = all.map(each => (each.actor === writer ? tasks.add(each, upTo) : tasks.addOther(each)))
+    const finished = tasks.all.filter(task => task.isFinished)
+    if (finished.length > 0)
+      this.#set(
+        range,
+        all.flatMap((each, i) => leftOf(each, told[i] as DeferredTask[])),
+      )
+    return finished
+  }
+}
+
+/** The ids of the changes' tasks, as far as they can be read. */
+export function idsOf(deferred: Deferred): string[] {
+  const ids = Array.from(changesOf(deferred), ({ bytes }) =>
+    readable(() => changeIdOf(new ByteReader(bytes))),
+  )
+  return ids.filter(id => id !== undefined)
+}
+
+/** Tasks are often stable before they end: their ids need not be read twice. */
+function hasEnd({ n, bytes }: Deferred, upTo: number): boolean {
+  const reader = new ByteReader(bytes)
+  for (let at = n; reader.remaining > 0 && at <= upTo; at++) {
+    const length = reader.varuint()
+    if (mayEndTask(bytes[reader.position] ?? 0)) return true
+    reader.skip(length)
+  }
+  return false
+}
+
+/** The tasks of a range's deferred changes. */
+class DeferredTasks {
+  /** In the order of their first changes. */
+  readonly all: DeferredTask[] = []
+  readonly #byId = new LazyIndex(() => this.all)
+  readonly #range: number
+  readonly #isNew: (id: string) => boolean
+  /** Tasks mostly end in that order: the id of the next one is only compared, neither read nor looked up. */
+  #nextToEnd = 0
+  /** The same for claims. */
+  #nextToStart = 0
+
+  constructor(range: number, isNew: (id: string) => boolean) {
+    this.#range = range
+    this.#isNew = isNew
+  }
+
+  /** Adds changes of the writer, up to the n that every store has. Returns the task of each. */
+  add(deferred: Deferred, upTo: number): DeferredTask[] {
+    const told: DeferredTask[] = []
+    const reader = new ByteReader(deferred.bytes)
+    for (let n = deferred.n; reader.remaining > 0 && n <= upTo; n++) {
+      const at = reader.position
+      const end = reader.varuint() + reader.position
+      const likely = this.all.at(
+        mayEndTask(deferred.bytes[reader.position] ?? 0) ? this.#nextToEnd : this.#nextToStart,
+      )
+      const { id, kind } = readHead(reader, likely?.id ?? '')
+      reader.position = end
+      const task = kind !== 'made' && id === likely?.id ? likely : this.#of(id)
+      told.push(task)
+      if (kind === 'started' && task === likely) this.#nextToStart++
+      if (kind === 'other' || (kind === 'made') === (task.madeIn !== undefined)) task.goesOn = true
+      else if (kind === 'made') {
+        task.madeIn = deferred
+        task.madeAt = at
+        task.madeN = n
+      } else if (kind === 'ended') {
+        task.endedIn = deferred
+        task.endedAt = at
+        while (this.all.at(this.#nextToEnd)?.endedIn !== undefined) this.#nextToEnd++
+      }
+    }
+    return told
+  }
+
+  /** Tasks with changes of another writer go on. */
+  addOther(deferred: Deferred): DeferredTask[] {
+    for (const { bytes } of changesOf(deferred)) {
+      const id = changeIdOf(new ByteReader(bytes))
+      // A staged id sorts above all generated ones, and would force the list to be indexed.
+      if (!isStagedId(id)) this.#of(id).goesOn = true
+    }
+    return []
+  }
+
+  #of(id: string): DeferredTask {
+    let task = this.#byId.get(id)
+    if (task === undefined) {
+      task = new DeferredTask(id, this.#range, !this.#isNew(id))
+      this.#byId.added(task)
+      this.all.push(task)
+    }
+    return task
+  }
+}
+
+/** Without the changes of finished tasks; the rest stays in one piece where it can. `told`: the tasks of its first changes. */
+function leftOf(deferred: Deferred, told: readonly DeferredTask[]): Deferred[] {
+  const { actor, n, count, bytes, segment, at } = deferred
+  if (told.length === count && told.every(task => task.isFinished)) return []
+  const left: Deferred[] = []
+  let [from, fromN] = [0, n]
+  const add = (end: number, endN: number): void => {
+    if (endN > fromN)
+      left.push({ actor, n: fromN, count: endN - fromN, bytes: bytes.subarray(from, end), segment, at })
+  }
+  const reader = new ByteReader(bytes)
+  for (let i = 0; i < told.length; i++) {
+    const start = reader.position
+    reader.skip(reader.varuint())
+    if (!(told[i] as DeferredTask).isFinished) continue
+    add(start, n + i)
+    from = reader.position
+    fromN = n + i + 1
+  }
+  if (fromN === n) return [deferred]
+  add(bytes.length, n + count)
+  return left
+}
+
+/** Larger batches are not searched for staged records, which mostly travel alone. */
+const STAGED_BATCH_MAX = 8
+const NOTHING: readonly Deferred[] = Object.freeze([])
+
+// --- Ended runs of tasks that finished without a record. Of a busy handler only the newest thousand are kept,
+// and most are replaced before anybody asks for them: so the runs wait as bytes, and only those that are kept are decoded, on
+// demand or after a while.
+
+const NO_INSTANTS: readonly number[] = Object.freeze([])
+/** Most waiting runs. More: fewer are decoded, more memory. */
+const WAITING_MAX = 20_000
+
+export class FinishedRuns {
+  readonly #history: History
+  readonly #actors: ActorCodec
+  readonly #keptMax: number
+  /** By handler, the oldest first. */
+  readonly #waiting = new RecentMap<string, Deque<DeferredTask>>()
+  #count = 0
+  readonly #ranges = new Set<number>()
+
+  /** `keptMax`: ended runs kept for each handler. */
+  constructor(history: History, actors: ActorCodec, keptMax: number) {
+    this.#history = history
+    this.#actors = actors
+    this.#keptMax = keptMax
+  }
+
+  has(range: number): boolean {
+    return this.#ranges.has(range)
+  }
+
+  /** `name`: of its handler. */
+  add(task: DeferredTask, name: string, now: number): void {
+    let waiting = this.#waiting.get(name)
+    if (waiting === undefined) {
+      waiting = new Deque()
+      this.#waiting.set(name, waiting)
+    }
+    waiting.push(task)
+    this.#ranges.add(task.range)
+    // At once: what waited for the next look would outlive two collections, and cost the collector more than its record would have.
+    const replaced = waiting.length > this.#keptMax ? waiting.shift() : undefined
+    if (replaced !== undefined) this.#history.past?.addCount(replaced.range, name, now)
+    else if (++this.#count >= WAITING_MAX) this.addToHistory()
+  }
+
+  /** Adds the waiting runs to the history. */
+  addToHistory(): void {
+    if (this.#waiting.size === 0) return
+    const all = [...this.#waiting]
+    this.#waiting.clear()
+    this.#ranges.clear()
+    this.#count = 0
+    for (const [name, waiting] of all) {
+      while (waiting.length > 0) {
+        // Unreadable runs of finished tasks are left out.
+        readable(() => this.#keep(waiting.shift() as DeferredTask, name))
+      }
+    }
+  }
+
+  #keep(finished: DeferredTask, name: string): void {
+    const { range } = finished
+    const { id, life, firstLife, definition } = readChange(finished.made(), this.#actors)
+    for (const run of readChange(finished.ended(), this.#actors).runs) {
+      if (!isRunEnd(run.state)) continue
+      run.body = run.body.slice()
+      const task = definition && { definition, fired: 1, lastAt: run.instant, earlier: NO_INSTANTS }
+      this.#history.addFinished({ taskId: id, name, range, life, firstLife, recurring: false, run, task })
+    }
+  }
+}

@@ -1,0 +1,349 @@
+/**
+ * Drafts: the working copies of strict records, and the changes to them that are not committed yet.
+ *
+ * While a node holds the epoch of a range, the engine runs its usual transitions on drafts. The resulting changes are numbered and
+ * collected in proposals. They reach the journal, the records, the history and the request log only when engine/mesh/ranges/proposals.ts publishes
+ * them. When the node loses the epoch, it discards the drafts, and nothing has to be undone.
+ *
+ * Invariant: in a mesh, the engine never changes a stored strict record directly. Tested by: test/engine/mesh/commit-before-apply.test.ts.
+ */
+
+import { invariant } from '../../errors.ts'
+import { ByteWriter } from '../../lib/bytes.ts'
+import { ChurnMap, RecentMap } from '../../lib/fast-maps.ts'
+import { type ChangeWriter, type Update, writeCreated, writeUpdate } from '../../model/task/change.ts'
+import type { Definition } from '../../model/task/definition.ts'
+import { requestNumberOf } from '../../model/task/derived-ids.ts'
+import { isStrict, type Policy } from '../../model/task/policy.ts'
+import type { Fate, Run, TaskRecord, Tenure } from '../../model/task/record.ts'
+import type { Actors } from '../../model/task/versions.ts'
+import type { Memtable } from './memtable.ts'
+import { decodeSnapshot, encodeSnapshot } from './record-codec.ts'
+import type { KnownRequest } from './request-log.ts'
+import { UndecidedProposals } from './undecided-proposals.ts'
+
+/** A task, or a definition that is about to become one. */
+export interface Subject {
+  readonly range: number
+  readonly definition: { readonly policy: Pick<Policy, 'guarantee'> }
+}
+
+interface Waiter {
+  readonly done: (fate: Fate) => void
+  readonly isImpatient: boolean
+}
+
+/** Consecutive changes that are committed together or not at all. */
+export class Proposal {
+  /** The number of the first change. */
+  readonly n: number
+  /** For each change, the definition of its task. Publishing reuses these objects instead of decoding them. */
+  readonly definitions: Definition[] = []
+  /** The changes, each after its length. */
+  readonly out = new ByteWriter(256)
+  waiters: Waiter[] = []
+  readonly requests: Array<KnownRequest & { readonly caller: string; readonly n: number }> = []
+  /** Raft was asked to commit the proposal, so a later owner may publish it. */
+  isSubmitted = false
+
+  constructor(n: number) {
+    this.n = n
+  }
+
+  get count(): number {
+    return this.definitions.length
+  }
+}
+
+/** The drafts and proposals of one range during one epoch. */
+export class RangeDrafts<R extends Run> implements Tenure {
+  readonly range: number
+  readonly epoch: number
+  readonly writer: ChangeWriter
+  isOpen = true
+  readonly records = new ChurnMap<string, TaskRecord<R>>()
+  /** New changes are added to this proposal. */
+  current: Proposal
+  /** Earlier proposals that are not published yet, oldest first. */
+  readonly sealed: Proposal[] = []
+  readonly #all: Drafts<R>
+
+  constructor(all: Drafts<R>, range: number, epoch: number, writer: ChangeWriter, n: number) {
+    this.#all = all
+    this.range = range
+    this.epoch = epoch
+    this.writer = writer
+    this.current = new Proposal(n)
+  }
+
+  get nextN(): number {
+    return this.current.n + this.current.count
+  }
+
+  /** The number of the first change that is not published. */
+  get pendingFrom(): number {
+    return (this.sealed[0] ?? this.current).n
+  }
+
+  get hasPending(): boolean {
+    return this.pendingFrom < this.nextN
+  }
+
+  isPending({ dotActor, dotN }: TaskRecord): boolean {
+    return dotActor === this.writer.actor && dotN >= this.pendingFrom
+  }
+
+  after(done: (fate: Fate) => void, isImpatient = false): void {
+    if (!this.isOpen) return this.#all.fail(done, 'unknown')
+    this.current.waiters.push({ done, isImpatient })
+    this.#all.touch(this)
+  }
+}
+
+export interface DraftsHost<R extends Run> {
+  makeRun(record: TaskRecord<R>, instant: number, manual: boolean): R
+  /** The draft is no longer valid. The host must stop using it, and must not write anything during this call. */
+  discarded?(draft: TaskRecord<R>): void
+  /** Another node has changed a record whose draft is in use. The host must close the range's drafts during this call. */
+  conflicted?(range: number): void
+  requestTurnEnd(): void
+}
+
+export class Drafts<R extends Run> {
+  readonly #memory: Memtable<R>
+  readonly #actors: Actors
+  readonly #host: DraftsHost<R>
+  readonly #ranges = new RecentMap<number, RangeDrafts<R>>()
+  /** Ranges whose current proposal has changes or waiters. */
+  readonly touched = new Set<RangeDrafts<R>>()
+  readonly undecided = new UndecidedProposals()
+  /** Requests of unpublished changes, by caller and number. */
+  readonly #requests = new RecentMap<string, Map<number, KnownRequest>>()
+  #failures: Array<() => void> = []
+  #transaction: RangeDrafts<R> | undefined
+  #isBypassed = false
+  readonly #scratch = new ByteWriter(4096)
+
+  constructor(memory: Memtable<R>, actors: Actors, host: DraftsHost<R>) {
+    this.#memory = memory
+    this.#actors = actors
+    this.#host = host
+  }
+
+  // --- tenures
+
+  /** This node holds the epoch from now on. Its changes are numbered under `actor`, starting at `n`. */
+  open(range: number, epoch: number, actor: number, n: number): RangeDrafts<R> {
+    const drafts = new RangeDrafts(this, range, epoch, { actor, actors: this.#actors }, n)
+    this.#ranges.set(range, drafts)
+    return drafts
+  }
+
+  /** Discards the drafts and the unpublished proposals. Their waiters are called by the next `reportFailures`. */
+  close(drafts: RangeDrafts<R>): void {
+    drafts.isOpen = false
+    this.#ranges.delete(drafts.range)
+    this.touched.delete(drafts)
+    const fate = drafts.sealed[0]?.isSubmitted === true ? 'unknown' : 'void'
+    if (fate === 'unknown')
+      this.undecided.add(drafts.range, drafts.writer.actor, drafts.pendingFrom, drafts.nextN)
+    for (const proposal of [...drafts.sealed, drafts.current]) {
+      this.forgetRequests(proposal)
+      for (const { done } of proposal.waiters.splice(0)) this.fail(done, fate)
+    }
+    for (const draft of [...drafts.records.values()]) {
+      draft.gone = true
+      draft.dots = []
+      this.#host.discarded?.(draft)
+    }
+    drafts.records.clear()
+  }
+
+  /** Undefined unless this node holds the epoch of the range. */
+  in(range: number): RangeDrafts<R> | undefined {
+    return this.#ranges.size === 0 ? undefined : this.#ranges.get(range)
+  }
+
+  touch(drafts: RangeDrafts<R>): void {
+    this.touched.add(drafts)
+    this.#host.requestTurnEnd()
+  }
+
+  fail(done: (fate: Fate) => void, fate: Fate): void {
+    this.#failures.push(() => done(fate))
+    this.#host.requestTurnEnd()
+  }
+
+  get hasFailures(): boolean {
+    return this.#failures.length > 0
+  }
+
+  /** Calls the waiters of discarded proposals in their order. They may write, so this runs at the end of a turn. */
+  reportFailures(): void {
+    while (this.#failures.length > 0) for (const report of this.#failures.splice(0)) report()
+  }
+
+  // --- reading
+
+  /** The draft of a task, if it has one. The draft of a task that is about to end is `gone`. */
+  find(id: string): TaskRecord<R> | undefined {
+    return this.#ranges.size === 0 ? undefined : this.#ranges.get(this.#memory.rangeOf(id))?.records.get(id)
+  }
+
+  /** The object that the engine must use in place of a stored record. A strict record gets its draft on first use. */
+  of(record: TaskRecord<R>): TaskRecord<R> {
+    const drafts = record.tenure === undefined && !record.outbox ? this.in(record.range) : undefined
+    if (drafts === undefined) return record
+    const known = drafts.records.get(record.id)
+    if (known !== undefined) return known
+    const needsDraft = !record.gone && isStrict(record.definition.policy) && this.#memory.has(record)
+    return needsDraft ? this.#copy(drafts, record) : record
+  }
+
+  #copy(drafts: RangeDrafts<R>, record: TaskRecord<R>): TaskRecord<R> {
+    const bytes = encodeSnapshot(this.#scratch, record)
+    const draft = decodeSnapshot<R>(bytes, record.range, (...run) => this.#host.makeRun(...run))
+    draft.definition = record.definition
+    draft.outbox = record.outbox
+    this.#add(drafts, draft)
+    return draft
+  }
+
+  #add(drafts: RangeDrafts<R>, draft: TaskRecord<R>): void {
+    draft.tenure = drafts
+    if (draft.outbox) return
+    const before = drafts.records.get(draft.id)
+    if (before !== undefined) before.gone = true
+    drafts.records.set(draft.id, draft)
+  }
+
+  /** A request that an unpublished change has executed. */
+  request(caller: string, n: number): KnownRequest | undefined {
+    return this.#requests.size === 0 ? undefined : this.#requests.get(caller)?.get(n)
+  }
+
+  // --- writing
+
+  /** True inside `together` for a strict task. */
+  get isProposing(): boolean {
+    return this.#transaction !== undefined
+  }
+
+  /** If the subject is strict, every record that `write` creates or drops shares the fate of the subject's change. */
+  together<T>(subject: Subject, write: () => T): T {
+    const before = this.#transaction
+    this.#transaction = this.for(subject)
+    try {
+      return write()
+    } finally {
+      this.#transaction = before
+    }
+  }
+
+  /** Lets `write` change strict records directly, as older versions do. Only for a range whose owner runs such a version. */
+  bypass(write: () => void): void {
+    this.#isBypassed = true
+    try {
+      write()
+    } finally {
+      this.#isBypassed = false
+    }
+  }
+
+  get isBypassed(): boolean {
+    return this.#isBypassed
+  }
+
+  /** The drafts that take the subject's next change. Undefined if that change is written directly. */
+  for({ range, definition, id }: Subject & { readonly id?: string }): RangeDrafts<R> | undefined {
+    if (this.#transaction?.range === range) return this.#transaction
+    if (!isStrict(definition.policy) || this.#isBypassed) return undefined
+    if (id !== undefined && this.#memory.isOutbox(range, id)) return undefined
+    const drafts = this.#ranges.get(range)
+    invariant(drafts !== undefined, 'only the holder of the epoch changes a strict task')
+    return drafts
+  }
+
+  /** Proposes a new record, or a new definition of a draft. */
+  created(drafts: RangeDrafts<R>, record: TaskRecord<R>): void {
+    const { definition } = record
+    if (record.tenure === undefined) {
+      invariant(!this.#memory.has(record), 'a stored record is not replaced by a proposal')
+      record.outbox = this.#memory.isOutbox(record.range, record.id)
+      // Other tasks change without a commit, so they must not start before their creation is published.
+      record.gone = record.outbox || !isStrict(definition.policy)
+      this.#add(drafts, record)
+    }
+    this.#scratch.reset()
+    writeCreated(this.#scratch, record)
+    this.#append(drafts, record)
+    record.definedN = record.dotN
+    this.#noteRequest(drafts, definition.caller, requestNumberOf(definition, record.outbox), undefined)
+  }
+
+  /** Proposes a change of a draft, or the removal of a record that is not strict. */
+  updated(drafts: RangeDrafts<R>, given: TaskRecord<R>, update: Update<R>): void {
+    const isStored = given.tenure === undefined && (given.outbox || !isStrict(given.definition.policy))
+    const record = isStored ? this.#copy(drafts, given) : given
+    invariant(isStored || drafts.records.get(record.id) === record, 'a strict task changes through its draft')
+    this.#scratch.reset()
+    writeUpdate(this.#scratch, record, update, drafts.writer)
+    this.#append(drafts, record)
+    const { runs = [], request, dropped } = update
+    for (const run of runs) {
+      run.actor = record.dotActor
+      run.n = record.dotN
+    }
+    if (request !== undefined) this.#noteRequest(drafts, request.caller, request.n, request.answer)
+    if (dropped !== true) return
+    record.ended = true
+    record.gone = true
+  }
+
+  #append(drafts: RangeDrafts<R>, record: TaskRecord<R>): void {
+    record.include(drafts.writer.actor, drafts.nextN)
+    drafts.current.out.lenBytes(this.#scratch.view())
+    if (drafts.current.definitions.push(record.definition) === 1) this.touch(drafts)
+  }
+
+  #noteRequest(drafts: RangeDrafts<R>, caller: string, n: number, answer: string | undefined): void {
+    const dot = { range: drafts.range, actor: drafts.writer.actor, n: drafts.nextN - 1 }
+    const request = { caller, n, answer, dot }
+    drafts.current.requests.push(request)
+    const known = this.#requests.get(caller)
+    if (known === undefined) this.#requests.set(caller, new Map([[n, request]]))
+    else known.set(n, request)
+  }
+
+  /** The proposal that is published next, if this node has made it under `actor`. */
+  nextProposal(range: number, actor: number): Proposal | undefined {
+    const drafts = this.in(range)
+    return drafts?.writer.actor === actor ? drafts.sealed[0] : undefined
+  }
+
+  /** The proposal was published or discarded. */
+  forgetRequests({ requests }: Proposal): void {
+    for (const request of requests) {
+      const known = this.#requests.get(request.caller)
+      if (known?.get(request.n) !== request) continue
+      known.delete(request.n)
+      if (known.size === 0) this.#requests.delete(request.caller)
+    }
+  }
+
+  /** Change `n` of the task was published. Returns the task's draft. A draft whose end is published is no longer needed. */
+  published(range: number, id: string, n: number): TaskRecord<R> | undefined {
+    const records = this.in(range)?.records
+    const draft = records?.get(id)
+    if (draft?.gone === true && draft.dotN <= n) records?.delete(id)
+    return draft
+  }
+
+  /** A change of another node is about to be applied to the stored record, which makes a draft of it outdated. */
+  changedElsewhere(range: number, id: string): void {
+    const draft = this.in(range)?.records.get(id)
+    if (draft === undefined || !isStrict(draft.definition.policy)) return
+    this.#host.conflicted?.(range)
+    invariant(this.in(range) === undefined, 'outdated drafts are discarded')
+  }
+}

@@ -1,0 +1,117 @@
+/**
+ * An ended run apart from its task, kept for a while under e/ or r/ in the index (ended-runs.ts). A task's last run comes with what
+ * the task was, so that it can be shown after its record is gone.
+ *
+ * Layout: u8 format, u32 crc32 of what follows, ascii task id, ascii handler, f64 life, u8 flags, varuint 1, the run, [TASK:
+ * varuint occurrences, f64 last instant, varuint count of earlier runs, f64 instants, lenBytes definition]. The last part is
+ * newer than the format: older versions read up to the run.
+ */
+
+import { ByteReader, type ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
+import { crc32 } from '../../../lib/checksum.ts'
+import { readRuns, writeRunState } from '../../../model/task/change.ts'
+import { DEFINITION_BYTES_MAX, Definition, withoutPayload } from '../../../model/task/definition.ts'
+import { Run } from '../../../model/task/record.ts'
+
+export interface EndedRun {
+  readonly taskId: string
+  readonly name: string
+  readonly range: number
+  readonly life: number
+  readonly firstLife: boolean
+  readonly recurring: boolean
+  readonly run: Run
+  /** The task, if it has ended with this run. Undefined also for runs kept by earlier versions. */
+  readonly task?: EndedTask | undefined
+}
+
+/** An ended task. */
+export interface EndedTask {
+  /** Without its payload if that is larger than PAYLOAD_BYTES_MAX. */
+  readonly definition: Definition
+  /** The number of scheduled occurrences. */
+  readonly fired: number
+  readonly lastAt: number
+  /** Instants of its earlier runs, which are kept under e/. */
+  readonly earlier: readonly number[]
+}
+
+const FORMAT = 1
+const FIRST_LIFE = 1
+const RECURRING = 2
+const TASK = 4
+const EARLIER_MAX = 100_000
+/** Larger payloads are not kept, bytes. More: more disk, and memory until the next spill, for each ended task. */
+const PAYLOAD_BYTES_MAX = 4096
+
+/** A copy of the parts of a definition that are kept: its bytes may be a part of a much larger buffer. */
+export function keptDefinition(definition: Definition): Definition {
+  const bytes = new Uint8Array(keptBytes(definition))
+  return new Definition(new ByteReader(bytes), bytes.length)
+}
+
+function keptBytes(definition: Definition): Uint8Array {
+  const { source, start, end, payloadStart } = definition
+  const isWhole = end - payloadStart <= PAYLOAD_BYTES_MAX
+  return isWhole ? source.subarray(start, end) : withoutPayload(definition)
+}
+
+/** With the payload of the task, unless that is large. */
+export function encodeEnded(out: ByteWriter, ended: EndedRun): Uint8Array {
+  writeEndedRun(out, ended, true)
+  return out.take()
+}
+
+/** Resets `out`, and writes the run there. */
+export function writeEndedRun(out: ByteWriter, ended: EndedRun, hasPayload: boolean): void {
+  const { task } = ended
+  out.reset()
+  out.u8(FORMAT)
+  out.u32le(0)
+  out.ascii(ended.taskId)
+  out.ascii(ended.name)
+  out.f64(ended.life)
+  out.u8(
+    (ended.firstLife ? FIRST_LIFE : 0) | (ended.recurring ? RECURRING : 0) | (task === undefined ? 0 : TASK),
+  )
+  out.varuint(1)
+  writeRunState(out, ended.run)
+  if (task !== undefined) {
+    out.varuint(task.fired)
+    out.f64(task.lastAt)
+    out.varuint(task.earlier.length)
+    for (const instant of task.earlier) out.f64(instant)
+    out.lenBytes(hasPayload ? keptBytes(task.definition) : withoutPayload(task.definition))
+  }
+  out.patchU32(1, crc32(out.view(5)))
+}
+
+/** Throws CorruptBytes. */
+export function decodeEnded(bytes: Uint8Array, range: number): EndedRun {
+  const reader = new ByteReader(bytes)
+  const format = reader.u8()
+  if (format !== FORMAT)
+    throw new CorruptBytes(`unsupported run record format ${format} (expected ${FORMAT})`)
+  const sum = reader.u32le()
+  if (sum !== crc32(bytes.subarray(5))) throw new CorruptBytes('the run record does not match its checksum')
+  const taskId = reader.ascii()
+  const name = reader.ascii()
+  const life = reader.f64()
+  const flags = reader.u8()
+  const [run] = readRuns(reader, (instant, manual) => new Run(instant, manual))
+  if (run === undefined) throw new CorruptBytes('the run record is empty')
+  const [firstLife, recurring] = [(flags & FIRST_LIFE) !== 0, (flags & RECURRING) !== 0]
+  const task = (flags & TASK) === 0 ? undefined : readTask(reader)
+  return { taskId, name, range, life, firstLife, recurring, run, task }
+}
+
+function readTask(reader: ByteReader): EndedTask {
+  const fired = reader.varuint()
+  const lastAt = reader.f64()
+  const count = reader.varuint()
+  if (count > EARLIER_MAX) throw new CorruptBytes(`${count} runs of an ended task`)
+  const earlier: number[] = []
+  for (let i = 0; i < count; i++) earlier.push(reader.f64())
+  const bytes = reader.lenBytes(DEFINITION_BYTES_MAX)
+  return { fired, lastAt, earlier, definition: new Definition(new ByteReader(bytes), bytes.length) }
+}

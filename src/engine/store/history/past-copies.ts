@@ -1,0 +1,255 @@
+/**
+ * Past runs of ranges that were copied here: the copy of a range has its tasks, and what ended before has to be fetched from a store that
+ * has it. The ranges that lack it are noted on the disk, so a restart goes on with them.
+ *
+ * Past runs of a range that has left this store stay until they are old: it may come back, and nobody asks for them here.
+ */
+
+import { CorruptBytes, fromBase64, hexOf, readable, toBase64 } from '../../../lib/bytes.ts'
+import { openJson, sealJson } from '../../../lib/checksum.ts'
+import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
+import type { CopiedRuns } from '../../../model/wire/history.ts'
+import type { StoreOp } from '../../../ports/store.ts'
+import type { RetryingStore } from '../retrying-store.ts'
+import { decodeNotes, encodeNotes } from './attempt-notes.ts'
+import { type CopiedSuccess, successFrom } from './last-successes.ts'
+import type { PastReader } from './past-reader.ts'
+import {
+  classOf,
+  decodePast,
+  type FreshRun,
+  hourOf,
+  isFailure,
+  keepMsOf,
+  LACKING_KEY,
+  notesKey,
+  PAST_KEY_HEAD,
+  pastOlderThan,
+  placeFrom,
+  placeKey,
+  placeOfPast,
+} from './past-run.ts'
+import type { PastRuns } from './past-runs.ts'
+import { countsFrom } from './run-counts.ts'
+
+const PAGE = 500
+/** What was written so long before this store went away may have missed it, ms. */
+const OVERLAP_MS = 600_000
+
+export class PastCopies {
+  readonly #past: PastRuns
+  readonly #reader: PastReader
+  readonly #store: RetryingStore
+  /** Ranges whose past runs since an instant have yet to come. */
+  readonly lacking = new Map<number, number>()
+  /** Ranges that this store has had without a break since it was opened. */
+  readonly #kept = new Set<number>()
+  /** Ranges whose past runs another store has fetched to the end. */
+  readonly given = new Set<number>()
+  /** Pages that others have fetched. */
+  pagesGiven = 0
+  /** Until then its past runs are whole. */
+  #wholeUntil = 0
+  /** The range lacks its past runs. */
+  changed: (range: number) => void = () => undefined
+
+  constructor(past: PastRuns, reader: PastReader, store: RetryingStore) {
+    this.#past = past
+    this.#reader = reader
+    this.#store = store
+    past.incomplete = range => this.#markLacking(range)
+    past.deleted = range => {
+      this.#kept.delete(range)
+      if (this.lacking.delete(range)) this.#save()
+    }
+  }
+
+  /** `kept`: ranges that this store keeps. */
+  async open(kept: Iterable<number>): Promise<void> {
+    for (const range of kept) this.#kept.add(range)
+    const [value] = await this.#store.getMany([LACKING_KEY])
+    const lacking = value === undefined ? {} : openJson(value, 'the copied ranges', read => read as object)
+    for (const [range, since] of Object.entries(lacking)) this.lacking.set(Number(range), since as number)
+    for (const kind of this.#past.classes.keys()) {
+      const cursor = this.#store.cursor({ ...pastOlderThan(kind), values: false })
+      const [newest] = await cursor.next(1).finally(() => cursor.close())
+      if (newest !== undefined)
+        this.#wholeUntil = Math.max(
+          this.#wholeUntil,
+          placeFrom(newest[0], PAST_KEY_HEAD).endedAt - OVERLAP_MS,
+        )
+    }
+    // This store was away. It makes the runs that ended meanwhile from the changes that come, but only others have their notes.
+    for (const range of this.#kept)
+      this.lacking.set(range, Math.min(this.#wholeUntil, this.lacking.get(range) ?? this.#wholeUntil))
+    // Runs of this start may be on the disk before these have come.
+    if (this.#kept.size > 0) this.#save()
+  }
+
+  #markLacking(range: number): void {
+    const since = this.#kept.has(range) ? this.#wholeUntil : 0
+    this.#kept.add(range)
+    if (since < (this.lacking.get(range) ?? Number.POSITIVE_INFINITY)) {
+      this.lacking.set(range, since)
+      this.#save()
+    }
+    this.changed(range)
+  }
+
+  /** Marks these ranges as lacking their runs since the given times, unless they have left this store. */
+  fetchAgain(ranges: ReadonlyMap<number, number>): void {
+    for (const [range, since] of ranges) {
+      if (!this.#kept.has(range)) continue
+      this.lacking.set(range, Math.min(since, this.lacking.get(range) ?? since))
+      this.changed(range)
+    }
+    this.#save()
+  }
+
+  /** They have come. */
+  fetched(ranges: Iterable<number>): void {
+    for (const range of ranges) this.lacking.delete(range)
+    this.#save()
+  }
+
+  #save(): void {
+    const value = sealJson(Object.fromEntries(this.lacking))
+    const ops: StoreOp[] = [{ type: 'put', key: LACKING_KEY, value }]
+    // A store that fails ends the engine.
+    this.#store.write(ops, false).catch(() => undefined)
+  }
+
+  /** A page for another store. */
+  async give(ranges: ReadonlySet<number>, since: number, after: Uint8Array | undefined): Promise<CopiedPage> {
+    const page = await this.page(ranges, since, after)
+    this.pagesGiven++
+    if (page.after === undefined) for (const range of ranges) this.given.add(range)
+    return page
+  }
+
+  /** The same for a backup, which a store that leaves does not wait for. */
+  async page(ranges: ReadonlySet<number>, since: number, after: Uint8Array | undefined): Promise<CopiedPage> {
+    const { startNodes, counts } = this.#past
+    const page = await this.#reader.page({
+      ...{ since, until: Number.MAX_VALUE, state: undefined, ranges, after, limit: PAGE },
+      fits: () => true,
+    })
+    const notes = await this.#reader.notesOf(page.runs)
+    const named: Record<string, string> = {}
+    const runs: Array<CopiedRuns['runs'][number]> = []
+    for (const [i, run] of page.runs.entries()) {
+      const { kind, value } = run
+      const note = notes[i]
+      const place = placeKey(placeOfPast(run.ended))
+      runs.push([
+        kind,
+        toBase64(place),
+        toBase64(value),
+        note === undefined ? '' : toBase64(encodeNotes(note)),
+      ])
+      const node = startNodes.nodeOf(run.start)
+      if (node !== undefined) named[hexOf(run.start)] = node
+    }
+    const hours: Array<CopiedRuns['counts'][number]> = []
+    if (after === undefined)
+      for await (const { hour, range, counts: all } of counts.between(hourOf(since), Number.MAX_SAFE_INTEGER))
+        if (ranges.has(range)) hours.push([hour, range, Object.fromEntries(all)])
+    const successes = after === undefined ? await this.#past.successes.copies(ranges) : []
+    return { runs, starts: named, counts: hours, successes, after: page.after }
+  }
+
+  /** Takes a page of another store in. Throws CorruptBytes, and has done nothing then. */
+  async adopt(answer: unknown): Promise<string | null> {
+    const { runs, notes, starts, counts, successes, after } = copiedFrom(answer)
+    for (const [range, id, success] of successes) this.#past.successes.learn({ range, id }, success)
+    for (const [start, node] of starts) this.#past.startNodes.learn(Buffer.from(start, 'hex'), node)
+    const ops = [...notes, ...this.#past.startNodes.takeOps()]
+    for (const [hour, range, all] of counts) ops.push(await this.#past.counts.merge({ hour, range }, all))
+    await this.#past.adopt(runs, ops)
+    return after
+  }
+
+  /** The same of a backup (engine/requests/history-backup.ts): no other store gives it again, so all is synced. */
+  async restore({ runs, notes, starts, counts, successes }: Copied): Promise<void> {
+    const past = this.#past
+    for (const [start, node] of starts) past.startNodes.learn(Buffer.from(start, 'hex'), node)
+    const ops = [...notes, ...past.startNodes.takeOps(), ...(await past.successes.restore(successes))]
+    for (const [hour, range, all] of counts) ops.push(await past.counts.merge({ hour, range }, all))
+    await past.adopt(runs, ops, true)
+  }
+}
+
+type CopiedPage = Omit<CopiedRuns, 'after'> & { readonly after: Uint8Array | undefined }
+
+export interface Copied {
+  readonly runs: ReadonlyArray<Pick<FreshRun, 'kind' | 'place' | 'value'>>
+  readonly notes: readonly StoreOp[]
+  readonly starts: ReadonlyArray<readonly [start: string, node: string]>
+  readonly counts: ReadonlyArray<
+    readonly [hour: number, range: number, counts: ReturnType<typeof countsFrom>]
+  >
+  readonly successes: readonly CopiedSuccess[]
+  readonly after: string | null
+}
+
+/** What another node gives may be of any shape. Throws CorruptBytes. */
+export function copiedFrom(answer: unknown): Copied {
+  // Nodes of earlier versions give no successes.
+  const { runs, starts, counts, successes = [], after } = (answer ?? {}) as Partial<CopiedRuns>
+  const isPlain =
+    [runs, counts, successes].every(Array.isArray) && typeof starts === 'object' && starts !== null
+  if (!isPlain || (after !== null && typeof after !== 'string'))
+    throw new CorruptBytes('past runs of another store that can not be read')
+  const notes: StoreOp[] = []
+  const found = (runs as unknown[]).map(each => {
+    const [kind, place, value, note] = each as unknown[]
+    if (!Number.isSafeInteger(kind) || [place, value, note].some(part => typeof part !== 'string'))
+      throw new CorruptBytes('a past run of another store without its place')
+    const run = {
+      kind: kind as number,
+      place: fromBase64(place as string),
+      value: fromBase64(value as string),
+    }
+    const known = placeFrom(run.place)
+    const past = decodePast(run.value, known.range)
+    const { state } = past.ended.run
+    // A class that does not go with its run would never be deleted with it.
+    if (run.kind !== classOf(keepMsOf(run.kind), isFailure(state)))
+      throw new CorruptBytes(`a ${state} run of class ${run.kind}`)
+    if (Buffer.compare(placeKey(placeOfPast(past.ended)), run.place) !== 0)
+      throw new CorruptBytes('a past run in the place of another')
+    const noted = fromBase64(note as string)
+    if (noted.length > 0 && readable(() => decodeNotes(noted)) !== undefined)
+      notes.push({ type: 'put', key: notesKey(known, past.start), value: noted })
+    return run
+  })
+  const named = Object.entries(starts)
+  if (!named.every(([start, node]) => START.test(start) && typeof node === 'string' && node.length <= 200))
+    throw new CorruptBytes('starts that can not be read')
+  return {
+    ...{ runs: found, notes, starts: named, after },
+    counts: (counts as unknown[]).map(hourFrom),
+    successes: successes.map(copiedSuccess),
+  }
+}
+
+const START = new RegExp(`^[0-9a-f]{${2 * START_PREFIX_BYTES}}$`)
+
+function copiedSuccess(each: unknown): CopiedSuccess {
+  const [range, id, success] = Array.isArray(each) ? (each as unknown[]) : []
+  if (!Number.isSafeInteger(range) || (range as number) >= 65_536 || typeof id !== 'string')
+    throw new CorruptBytes('a last success of another store that can not be read')
+  return [range as number, id, successFrom(success)]
+}
+
+function hourFrom(each: unknown): Copied['counts'][number] {
+  const [hour, range, counts] = Array.isArray(each) ? (each as unknown[]) : []
+  const isPlace = Number.isSafeInteger(hour) && Number.isSafeInteger(range) && (range as number) < 65_536
+  if (!isPlace || typeof counts !== 'object' || counts === null)
+    throw new CorruptBytes('counts of another store that can not be read')
+  try {
+    return [hour as number, range as number, countsFrom(counts)]
+  } catch (cause) {
+    throw new CorruptBytes('counts of another store that can not be read', { cause })
+  }
+}

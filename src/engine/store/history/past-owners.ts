@@ -1,0 +1,222 @@
+/**
+ * Past owners: which node owned each range, and from when on, as this node saw it. Every change of the view may give ranges to other nodes;
+ * what follows from it is kept for all of them at once, under
+ *
+ *   h v <at>   the owners from then on, newest first
+ *   h s        until when this store has seen such changes
+ *
+ * It costs no write of its own: what is new goes with the next one of the past runs. A node that was down, or cut off, has not seen what
+ * others did meanwhile, and says so.
+ */
+
+import { hexOf, putF64 } from '../../../lib/bytes.ts'
+import { openJson, sealJson } from '../../../lib/checksum.ts'
+import { hashText } from '../../../model/task/derived-ids.ts'
+import { type Actors, START_PREFIX_BYTES } from '../../../model/task/versions.ts'
+import type { StoreOp } from '../../../ports/store.ts'
+import type { RetryingStore, SharedStore } from '../retrying-store.ts'
+import { ALL_STARTS, startKey } from './past-run.ts'
+
+const H = 0x68
+const V = 0x76
+export const SEEN_KEY = Uint8Array.of(H, 0x73)
+/** Changes that are kept of one day. Of a mesh whose nodes come and go all the time the rest is not known. */
+const CHANGES_A_DAY = 200
+const DAY_MS = 86_400_000
+/** How exactly it is known until when this store was there, ms. */
+const SEEN_MS = 60_000
+/** In memory, as they may not be written yet. */
+const RECENT_MAX = 50
+const PAGE = 100
+const NODES_MAX = 255
+
+interface OwnersThen {
+  readonly at: number
+  readonly nodes: readonly string[]
+  /** By range: the place of its owner among the nodes, from 1; 0: it had none. Base64. */
+  readonly owners: string
+  /** What happened between that instant and `at` was not seen here. */
+  readonly unseenFrom?: number | undefined
+}
+
+export class PastOwners {
+  readonly #store: Pick<RetryingStore, 'cursor' | 'clear'>
+  readonly #now: () => number
+  /** Oldest first. */
+  #recent: OwnersThen[] = []
+  #unwritten: StoreOp[] = []
+  #seenAt = Number.NEGATIVE_INFINITY
+  #unseenFrom: number | undefined
+  #latest = ''
+  #day = 0
+  #ofDay = 0
+  #renewedAt: number
+
+  constructor(store: Pick<RetryingStore, 'cursor' | 'clear'>, now: () => number) {
+    this.#store = store
+    this.#now = now
+    this.#renewedAt = now()
+  }
+
+  /** `seen`: the value of SEEN_KEY, of the start before. */
+  open(seen: Uint8Array | undefined): void {
+    if (seen !== undefined)
+      this.#unseenFrom = openJson(seen, 'the timestamp of the ownership history', Number)
+  }
+
+  /** The view has changed: `ownerOf` tells the node that owns a range by it. */
+  note(ranges: number, ownerOf: (range: number) => string | undefined): void {
+    const nodes: string[] = []
+    const owners = new Uint8Array(ranges)
+    for (let range = 0; range < ranges; range++) {
+      const node = ownerOf(range)
+      if (node === undefined) continue
+      if (!nodes.includes(node) && nodes.length < NODES_MAX) nodes.push(node)
+      owners[range] = nodes.indexOf(node) + 1
+    }
+    const text = Buffer.from(owners).toString('base64')
+    const hash = hashText(`${nodes.join()} ${text}`)
+    if (hash === this.#latest) return
+    this.#latest = hash
+    this.#add({ at: this.#now(), nodes, owners: text })
+  }
+
+  #add(then: OwnersThen): void {
+    const day = Math.floor(then.at / DAY_MS)
+    if (day !== this.#day) [this.#day, this.#ofDay] = [day, 0]
+    if (++this.#ofDay > CHANGES_A_DAY) {
+      this.#unseenFrom ??= then.at
+      return
+    }
+    const entry = this.#unseenFrom === undefined ? then : { ...then, unseenFrom: this.#unseenFrom }
+    this.#unseenFrom = undefined
+    this.#recent = [...this.#recent.slice(1 - RECENT_MAX), entry]
+    this.#unwritten.push({ type: 'put', key: keyOf(then.at), value: sealJson(entry) })
+  }
+
+  /** For a batch that is written anyway. */
+  takeOps(): readonly StoreOp[] {
+    const now = this.#now()
+    const ops = this.#unwritten
+    this.#unwritten = []
+    if (this.#recent.length === 0 || (ops.length === 0 && Math.abs(now - this.#seenAt) < SEEN_MS)) return ops
+    this.#seenAt = now
+    return [...ops, { type: 'put', key: SEEN_KEY, value: sealJson(now) }]
+  }
+
+  /** The node that owned the range at an instant that is past; undefined: nobody here knows. */
+  async ownerAt(range: number, at: number): Promise<string | undefined> {
+    let after: OwnersThen | undefined
+    for (const then of this.#recent.toReversed()) {
+      if (then.at <= at) return ownerOf(then, after, range, at)
+      after = then
+    }
+    const cursor = this.#store.cursor({ gte: keyOf(after?.at ?? this.#now()), lt: Uint8Array.of(H, V + 1) })
+    try {
+      for (;;) {
+        const page = await cursor.next(PAGE)
+        if (page.length === 0) return undefined
+        for (const [, value] of page) {
+          const then = openJson(value, 'the ownership history', read => read as OwnersThen)
+          if (then.at <= at) return ownerOf(then, after, range, at)
+          after = then
+        }
+      }
+    } finally {
+      await cursor.close()
+    }
+  }
+
+  /** Lets go of what is older. To be called now and then. */
+  async forget(before: number): Promise<void> {
+    const now = this.#now()
+    if (now - this.#renewedAt < DAY_MS) return
+    this.#renewedAt = now
+    const latest = this.#recent.at(-1)
+    // Owners that have not changed for so long must not be forgotten.
+    if (latest !== undefined && latest.at < now - DAY_MS) this.#add({ ...latest, at: now })
+    await this.#store.clear({ gte: keyOf(before), lt: Uint8Array.of(H, V + 1) })
+  }
+}
+
+function ownerOf(
+  then: OwnersThen,
+  after: OwnersThen | undefined,
+  range: number,
+  at: number,
+): string | undefined {
+  if (after?.unseenFrom !== undefined && at > after.unseenFrom) return undefined
+  return then.nodes[(Buffer.from(then.owners, 'base64')[range] ?? 0) - 1]
+}
+
+/** Newest first. */
+function keyOf(at: number): Uint8Array {
+  const key = new Uint8Array(10)
+  key.set([H, V])
+  putF64(key, 2, -at)
+  return key
+}
+
+// --- Which node each start was of, as far as this store has heard: past runs name the start that wrote their end.
+
+export class StartNodes {
+  readonly #store: Pick<SharedStore, 'cursor'>
+  readonly #nodes = new Map<string, string>()
+  #unwritten: StoreOp[] = []
+  actors: Actors | undefined
+  /** The beginning of the start id of this start. */
+  own: Uint8Array = new Uint8Array(START_PREFIX_BYTES)
+
+  constructor(store: Pick<SharedStore, 'cursor'>) {
+    this.#store = store
+  }
+
+  /** The name of this node. */
+  node = ''
+
+  async open(own: Uint8Array, node: string): Promise<void> {
+    this.node = node
+    this.own = own.slice(0, START_PREFIX_BYTES)
+    const cursor = this.#store.cursor(ALL_STARTS)
+    try {
+      for (;;) {
+        const page = await cursor.next(1000)
+        if (page.length === 0) break
+        for (const [key, value] of page)
+          this.#nodes.set(hexOf(key.subarray(2)), Buffer.from(value).toString())
+      }
+    } finally {
+      await cursor.close()
+    }
+    this.learn(own, node)
+  }
+
+  learn(start: Uint8Array, node: string): void {
+    const name = hexOf(start.subarray(0, START_PREFIX_BYTES))
+    if (this.#nodes.get(name) === node) return
+    this.#nodes.set(name, node)
+    this.#unwritten.push({ type: 'put', key: startKey(start), value: Buffer.from(node) })
+  }
+
+  takeOps(): StoreOp[] {
+    const ops = this.#unwritten
+    this.#unwritten = []
+    return ops
+  }
+
+  /** The start that an actor belongs to; without one it is this start. */
+  of(actor: number): Uint8Array {
+    if (actor < 0 || this.actors === undefined) return this.own
+    return this.actors.startIdOf(actor).subarray(0, START_PREFIX_BYTES)
+  }
+
+  /** Undefined: it is not known here. */
+  nodeOf(start: Uint8Array): string | undefined {
+    return this.#nodes.get(hexOf(start.subarray(0, START_PREFIX_BYTES)))
+  }
+
+  /** All that are known: start in hex, and node. */
+  get all(): ReadonlyMap<string, string> {
+    return this.#nodes
+  }
+}

@@ -1,0 +1,264 @@
+/**
+ * Reads past runs, newest first: those of all tasks a page at a time, or those of one task. Each class of them lies in the order of the
+ * ends, and so do those in memory: a page is a merge, and holds no more than itself.
+ */
+
+import { CarillonError } from '../../../errors.ts'
+import { CorruptBytes, hexOf, readable } from '../../../lib/bytes.ts'
+import type { RunState } from '../../../model/task/states.ts'
+import type { StoreCursor } from '../../../ports/store.ts'
+import type { RetryingStore } from '../retrying-store.ts'
+import { decodeNotes, joinedNotes, type RunNotes } from './attempt-notes.ts'
+import {
+  decodePast,
+  type FreshRun,
+  isFailure,
+  isFailureClass,
+  notesKey,
+  notesOf,
+  PAST_KEY_HEAD,
+  type PastPlace,
+  type PastRun,
+  pastClassEnd,
+  pastKey,
+  pastOfTask,
+  pastOlderThan,
+  placeFrom,
+  placeKey,
+  placeOfPast,
+  placeOfTaskKey,
+} from './past-run.ts'
+import type { PastRuns } from './past-runs.ts'
+
+export interface PastQuery {
+  /** Ended at or after this, and before that. */
+  readonly since: number
+  readonly until: number
+  readonly state: RunState | undefined
+  /** Undefined: all. */
+  readonly ranges: ReadonlySet<number> | undefined
+  /** The place of the page before, as bytes. */
+  readonly after: Uint8Array | undefined
+  readonly limit: number
+  readonly fits: (run: PastRun) => boolean
+}
+
+export interface PastPage {
+  readonly runs: readonly PastRun[]
+  /** Where the next page begins; undefined: this was the last. */
+  readonly after: Uint8Array | undefined
+}
+
+interface Entry {
+  readonly kind: number
+  readonly place: Uint8Array
+  readonly value: Uint8Array
+}
+
+/** Runs that are looked at for one page: beyond it the page is short, or empty. */
+const LOOKED_MAX = 20_000
+const CHUNK = 200
+/** Of results, errors and the like in one page. */
+const PAGE_BYTES = 4 * 1024 * 1024
+
+export class PastReader {
+  readonly #past: PastRuns
+  readonly #store: RetryingStore
+  #sorted: { readonly version: number; readonly entries: readonly FreshRun[] } | undefined
+
+  constructor(past: PastRuns, store: RetryingStore) {
+    this.#past = past
+    this.#store = store
+  }
+
+  async page(query: PastQuery): Promise<PastPage> {
+    const { since, until, state, ranges, limit, fits } = query
+    const runs: PastRun[] = []
+    const sources = this.#sources(query)
+    let last: Uint8Array | undefined
+    let bytes = 0
+    try {
+      for (let looked = 0; ; ) {
+        const next = await nextOf(sources)
+        if (next === undefined) return { runs, after: undefined }
+        // The same run may be in memory and on the disk, or have come from another store as well.
+        if (last !== undefined && Buffer.compare(last, next.place) === 0) continue
+        last = next.place
+        const { endedAt, range } = placeFrom(next.place)
+        if (endedAt < since) return { runs, after: undefined }
+        if (endedAt < until && ranges?.has(range) !== false) {
+          const run = this.#decode(next, range)
+          if (run !== undefined && (state === undefined || run.ended.run.state === state) && fits(run)) {
+            runs.push(run)
+            bytes += next.value.length
+          }
+        }
+        if (runs.length >= limit || ++looked >= LOOKED_MAX || bytes >= PAGE_BYTES)
+          return { runs, after: next.place }
+      }
+    } finally {
+      for (const source of sources) await source.close()
+    }
+  }
+
+  #sources({ state, after, until }: PastQuery): Source[] {
+    const isOfClass = (kind: number): boolean =>
+      state === undefined || isFailureClass(kind) === isFailure(state)
+    const fresh = this.#fresh.filter(
+      ({ kind, place }) => isOfClass(kind) && (after === undefined || Buffer.compare(place, after) > 0),
+    )
+    const sources = [new Source(fresh, undefined)]
+    for (const kind of this.#past.classes.keys()) {
+      if (!isOfClass(kind)) continue
+      const gte =
+        after === undefined ? pastOlderThan(kind, until).gte : Uint8Array.of(...pastKey(kind, after), 0)
+      sources.push(new Source([], this.#store.cursor({ gte, lt: pastClassEnd(kind) })))
+    }
+    return sources
+  }
+
+  get #fresh(): readonly FreshRun[] {
+    const { fresh, version } = this.#past
+    if (this.#sorted?.version !== version)
+      this.#sorted = { version, entries: fresh.toSorted((a, b) => Buffer.compare(a.place, b.place)) }
+    return this.#sorted?.entries ?? []
+  }
+
+  /** Past runs of one task, newest first; `instant`: only the ends of that run. */
+  async ofTask(range: number, id: string, limit: number, instant?: number): Promise<PastRun[]> {
+    const isMeant = (place: PastPlace): boolean => instant === undefined || place.instant === instant
+    const found = new Map<string, PastRun | undefined>()
+    for (const entry of this.#fresh) {
+      const known = placeFrom(entry.place)
+      if (known.id === id && known.range === range && isMeant(known))
+        found.set(hexOf(entry.place), this.#decode(entry, range))
+    }
+    const keys: Uint8Array[] = []
+    const cursor = this.#store.cursor(pastOfTask(range, id))
+    try {
+      while (keys.length < limit) {
+        const page = await cursor.next(instant === undefined ? Math.min(CHUNK, limit - keys.length) : CHUNK)
+        if (page.length === 0) break
+        for (const [key, kind] of page) {
+          const place = placeOfTaskKey(key)
+          if (isMeant(place))
+            keys.push(pastKey(((kind[0] as number) << 8) | (kind[1] as number), placeKey(place)))
+        }
+      }
+    } finally {
+      await cursor.close()
+    }
+    const values = keys.length === 0 ? [] : await this.#store.getMany(keys)
+    for (const [i, value] of values.entries()) {
+      if (value === undefined) continue
+      const entry = entryOf(keys[i] as Uint8Array, value)
+      found.set(hexOf(entry.place), this.#decode(entry, range))
+    }
+    const runs = [...found].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, run]) => run)
+    return runs.filter(run => run !== undefined).slice(0, limit)
+  }
+
+  /** The notes of these runs by those who wrote their ends. */
+  async notesOf(runs: readonly PastRun[]): Promise<Array<RunNotes | undefined>> {
+    if (runs.length === 0) return []
+    const places = runs.map(({ ended }) => placeOfPast(ended))
+    const values = await this.#store.getMany(
+      places.map((place, i) => notesKey(place, (runs[i] as PastRun).start)),
+    )
+    return values.map((value, i) => {
+      const isOwn = hexOf((runs[i] as PastRun).start) === hexOf(this.#past.startNodes.own)
+      const fresh = isOwn ? this.#past.freshNotes(places[i] as PastPlace) : undefined
+      return fresh ?? (value && readable(() => decodeNotes(value)))
+    })
+  }
+
+  /** All notes of one run, of every node that had an attempt of it. */
+  async allNotesOf(place: Omit<PastPlace, 'endedAt'>): Promise<RunNotes | undefined> {
+    const fresh = this.#past.freshNotes(place)
+    const own = hexOf(notesKey(place, this.#past.startNodes.own))
+    const notes: RunNotes[] = fresh === undefined ? [] : [fresh]
+    const cursor = this.#store.cursor(notesOf(place))
+    try {
+      for (const [key, value] of await cursor.next(CHUNK)) {
+        const read =
+          fresh !== undefined && hexOf(key) === own ? undefined : readable(() => decodeNotes(value))
+        if (read !== undefined) notes.push(read)
+      }
+    } finally {
+      await cursor.close()
+    }
+    return joinedNotes(notes)
+  }
+
+  #decode({ kind, value }: Entry, range: number): PastRun | undefined {
+    try {
+      return { ...decodePast(value, range), kind, value }
+    } catch (cause) {
+      if (!(cause instanceof CorruptBytes)) throw cause
+      throw new CarillonError('STORE_CORRUPT', `A run history entry is corrupt: ${cause.message}.`, {
+        cause,
+      })
+    }
+  }
+}
+
+function entryOf(key: Uint8Array, value: Uint8Array): Entry {
+  return { kind: ((key[2] as number) << 8) | (key[3] as number), place: key.subarray(PAST_KEY_HEAD), value }
+}
+
+/** Entries in the order of their places: some in memory, then those of a cursor. */
+class Source {
+  #entries: readonly Entry[]
+  #at = 0
+  readonly #cursor: StoreCursor | undefined
+
+  constructor(entries: readonly Entry[], cursor: StoreCursor | undefined) {
+    this.#entries = entries
+    this.#cursor = cursor
+  }
+
+  /** Undefined: there is no more. */
+  async peek(): Promise<Entry | undefined> {
+    if (this.#at >= this.#entries.length && this.#cursor !== undefined) {
+      const page = await this.#cursor.next(CHUNK)
+      this.#entries = page.map(([key, value]) => entryOf(key, value))
+      this.#at = 0
+    }
+    return this.#entries[this.#at]
+  }
+
+  get hasHead(): boolean {
+    return this.#at < this.#entries.length
+  }
+
+  get head(): Entry | undefined {
+    return this.#entries[this.#at]
+  }
+
+  advance(): void {
+    this.#at++
+  }
+
+  async close(): Promise<void> {
+    await this.#cursor?.close()
+  }
+}
+
+async function nextOf(sources: Source[]): Promise<Entry | undefined> {
+  let first: Source | undefined
+  let least: Entry | undefined
+  for (let i = 0; i < sources.length; i++) {
+    const source = sources[i] as Source
+    // Mostly it is at hand: a promise for each of 100,000 runs would take longer than all the rest.
+    const entry = source.hasHead ? source.head : await source.peek()
+    if (entry === undefined) {
+      await source.close()
+      sources.splice(i--, 1)
+    } else if (least === undefined || Buffer.compare(entry.place, least.place) < 0) {
+      first = source
+      least = entry
+    }
+  }
+  first?.advance()
+  return least
+}

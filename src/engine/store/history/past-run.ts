@@ -1,0 +1,291 @@
+/**
+ * A past run: a run that has ended, as the store keeps it for days, in the order of its end (past-runs.ts). Its task may have gone
+ * long since, so it comes with what the task was, without the payload.
+ *
+ * All lie under `h`, which no other part of the store reads:
+ *   h r <class> <end> <range> <instant> <id>   the run; newest first, so that a page is read from front to back
+ *   h t <range> <id> 0 <end> <instant>         its class, to find the runs of one task, newest first
+ *   h n <instant> <range> <id> 0 <start>       notes of its attempts by one start of a node (attempt-notes.ts)
+ *   h c <hour> <range>                         counts of all that ended in that hour, by handler (run-counts.ts)
+ *   h b <start>                                the node of that start
+ *   h l <range> <id>                           the last success of a recurring task (last-successes.ts)
+ *   h v, h s                                   who owned the ranges (past-owners.ts)
+ *   h w                                        copied ranges whose past runs have yet to come (past-copies.ts)
+ *   h m                                        how large all is, and how far the journal is counted
+ *
+ * Value of a run: u8 format, 4 bytes start (the beginning of the start id that wrote the end), lenBytes of an ended run (ended-run.ts),
+ * which has a checksum of its own.
+ */
+
+import { ByteReader, ByteWriter, CorruptBytes, getF64, putF64 } from '../../../lib/bytes.ts'
+import { Run } from '../../../model/task/record.ts'
+import type { RunState } from '../../../model/task/states.ts'
+import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
+import { decodeEnded, type EndedRun, writeEndedRun } from './ended-run.ts'
+
+const H = 0x68
+const R = 0x72
+const T = 0x74
+const N = 0x6e
+const C = 0x63
+const B = 0x62
+const M = 0x6d
+
+const FORMAT = 1
+const ENTRY_BYTES_MAX = 1024 * 1024
+/** A larger result of a completed run is not kept for long, bytes. */
+const PAST_RESULT_BYTES_MAX = 4096
+
+/** The place of a past run in the order of all: newest first, then by range, instant and task. */
+export interface PastPlace {
+  readonly endedAt: number
+  readonly range: number
+  readonly instant: number
+  readonly id: string
+}
+
+export interface PastRun {
+  readonly ended: EndedRun
+  /** The beginning of the start id of the node that wrote the end: names that node, and its notes of the run. */
+  readonly start: Uint8Array
+  /** As it is stored. */
+  readonly kind: number
+  readonly value: Uint8Array
+}
+
+/** Runs that count as failures: they are kept longest. */
+export function isFailure(state: RunState): boolean {
+  return state === 'failed' || state === 'unknown' || state === 'missed'
+}
+
+const HOUR_MS = 3_600_000
+const FAILURE = 0x8000
+const HOURS_MAX = 0x7fff
+
+/** How long a run is kept, in whole hours, and whether it is a failure: runs of one class are deleted together. */
+export function classOf(keepMs: number, failure: boolean): number {
+  const hours = Math.min(HOURS_MAX, Math.max(1, Math.ceil(keepMs / HOUR_MS)))
+  return failure ? FAILURE | hours : hours
+}
+
+export function keepMsOf(kind: number): number {
+  return (kind & HOURS_MAX) * HOUR_MS
+}
+
+export function isFailureClass(kind: number): boolean {
+  return (kind & FAILURE) !== 0
+}
+
+export function encodePast({ ended, start }: Pick<PastRun, 'ended' | 'start'>): Uint8Array {
+  writeEndedRun(inner, ended, false)
+  outer.reset()
+  outer.u8(FORMAT)
+  outer.bytes(start)
+  outer.lenBytes(inner.view())
+  return outer.take()
+}
+
+const [inner, outer] = [new ByteWriter(), new ByteWriter()]
+
+/** Throws CorruptBytes. */
+export function decodePast(bytes: Uint8Array, range: number): Pick<PastRun, 'ended' | 'start'> {
+  const reader = new ByteReader(bytes)
+  const format = reader.u8()
+  if (format !== FORMAT)
+    throw new CorruptBytes(`unsupported run history format ${format} (expected ${FORMAT})`)
+  const start = reader.bytes(START_PREFIX_BYTES)
+  return { start, ended: decodeEnded(reader.lenBytes(ENTRY_BYTES_MAX), range) }
+}
+
+/** A copy of the run as it is now: the original may be retried. A large result is left out. */
+export function pastCopy(run: Run): Run {
+  const copy = new Run(run.instant, run.manual)
+  copy.state = run.state
+  copy.attempt = run.attempt
+  copy.retryRound = run.retryRound
+  copy.earlierAttempts = run.earlierAttempts
+  copy.returned = run.returned
+  copy.startedAt = run.startedAt
+  copy.endedAt = run.endedAt
+  copy.fence = run.fence
+  copy.actor = run.actor
+  copy.n = run.n
+  const isLarge = run.state === 'completed' && run.body.length > PAST_RESULT_BYTES_MAX
+  if (!isLarge) copy.body = run.body
+  return copy
+}
+
+export function placeOfPast({ range, taskId, run }: EndedRun): PastPlace {
+  return { endedAt: run.endedAt, range, instant: run.instant, id: taskId }
+}
+
+/** A run that the index does not have yet. */
+export interface FreshRun {
+  readonly kind: number
+  readonly place: Uint8Array
+  readonly value: Uint8Array
+  readonly runsMax: number | undefined
+}
+
+// --- keys
+
+/** The order of places, as bytes: the part of a run's key behind its class. */
+export function placeKey({ endedAt, range, instant, id }: PastPlace): Uint8Array {
+  const key = new Uint8Array(18 + id.length)
+  putF64(key, 0, -endedAt)
+  key[8] = range >> 8
+  key[9] = range & 255
+  putF64(key, 10, instant)
+  putAscii(key, 18, id)
+  return key
+}
+
+/** Throws CorruptBytes. */
+export function placeFrom(bytes: Uint8Array, at = 0): PastPlace {
+  if (bytes.length < at + 19) throw new CorruptBytes('truncated run history cursor')
+  const endedAt = 0 - getF64(bytes, at)
+  const range = ((bytes[at + 8] as number) << 8) | (bytes[at + 9] as number)
+  return { endedAt, range, instant: getF64(bytes, at + 10), id: ascii(bytes, at + 18) }
+}
+
+export const PAST_KEY_HEAD = 4
+
+export function pastKey(kind: number, place: Uint8Array): Uint8Array {
+  const key = new Uint8Array(PAST_KEY_HEAD + place.length)
+  key.set([H, R, kind >> 8, kind & 255])
+  key.set(place, PAST_KEY_HEAD)
+  return key
+}
+
+/** The runs of a class, from an end (epoch ms) to older ones. */
+export function pastOlderThan(
+  kind: number,
+  at = Number.POSITIVE_INFINITY,
+): { gte: Uint8Array; lt: Uint8Array } {
+  const gte = new Uint8Array(PAST_KEY_HEAD + 8)
+  gte.set([H, R, kind >> 8, kind & 255])
+  putF64(gte, PAST_KEY_HEAD, -at)
+  return { gte, lt: pastClassEnd(kind) }
+}
+
+export function pastClassEnd(kind: number): Uint8Array {
+  return kind === 0xffff ? Uint8Array.of(H, R + 1) : Uint8Array.of(H, R, (kind + 1) >> 8, (kind + 1) & 255)
+}
+
+export function pastTaskKey({ endedAt, range, instant, id }: PastPlace): Uint8Array {
+  const key = new Uint8Array(21 + id.length)
+  const at = putTask(key, range, id)
+  putF64(key, at, -endedAt)
+  putF64(key, at + 8, instant)
+  return key
+}
+
+/** The runs of one task. */
+export function pastOfTask(range: number, id: string): { gte: Uint8Array; lt: Uint8Array } {
+  const gte = new Uint8Array(5 + id.length)
+  putTask(gte, range, id)
+  const lt = gte.slice()
+  lt[lt.length - 1] = 1
+  return { gte, lt }
+}
+
+/** The place that a key of pastTaskKey names. Throws CorruptBytes. */
+export function placeOfTaskKey(key: Uint8Array): PastPlace {
+  const end = key.length - 17
+  if (end < 5 || key[end] !== 0) throw new CorruptBytes('malformed run history key')
+  const range = ((key[2] as number) << 8) | (key[3] as number)
+  return {
+    endedAt: 0 - getF64(key, end + 1),
+    range,
+    instant: getF64(key, end + 9),
+    id: ascii(key.subarray(0, end), 4),
+  }
+}
+
+export function notesKey(place: Omit<PastPlace, 'endedAt'>, start: Uint8Array): Uint8Array {
+  const key = notesHead(place, START_PREFIX_BYTES)
+  key.set(start.subarray(0, START_PREFIX_BYTES), key.length - START_PREFIX_BYTES)
+  return key
+}
+
+/** The common beginning of the keys of one run's notes, followed by `more` free bytes. */
+function notesHead({ range, instant, id }: Omit<PastPlace, 'endedAt'>, more: number): Uint8Array {
+  const key = new Uint8Array(13 + id.length + more)
+  key[0] = H
+  key[1] = N
+  putF64(key, 2, instant)
+  key[10] = range >> 8
+  key[11] = range & 255
+  putAscii(key, 12, id)
+  return key
+}
+
+export function isNotesKey(key: Uint8Array): boolean {
+  return key[0] === H && key[1] === N && key.length > 13 + START_PREFIX_BYTES
+}
+
+/** All notes of one run. */
+export function notesOf(place: Omit<PastPlace, 'endedAt'>): { gte: Uint8Array; lt: Uint8Array } {
+  const gte = notesHead(place, 0)
+  const lt = gte.slice()
+  lt[lt.length - 1] = 1
+  return { gte, lt }
+}
+
+/** Notes of runs that were due before an instant. */
+export function notesBefore(instant: number): { gte: Uint8Array; lt: Uint8Array } {
+  const lt = new Uint8Array(10)
+  lt.set([H, N])
+  putF64(lt, 2, instant)
+  return { gte: Uint8Array.of(H, N), lt }
+}
+
+/** The hour in which a run ended, since 1970. */
+export function hourOf(at: number): number {
+  return Math.floor(at / HOUR_MS)
+}
+
+export function countsKey(hour: number, range: number): Uint8Array {
+  const key = new Uint8Array(12)
+  key.set([H, C])
+  putF64(key, 2, hour)
+  key[10] = range >> 8
+  key[11] = range & 255
+  return key
+}
+
+/** Counts from one hour up to, not including, another. */
+export function countsBetween(from: number, to: number): { gte: Uint8Array; lt: Uint8Array } {
+  return { gte: countsKey(from, 0).subarray(0, 10), lt: countsKey(to, 0).subarray(0, 10) }
+}
+
+/** Throws CorruptBytes. */
+export function countsPlace(key: Uint8Array): { hour: number; range: number } {
+  return { hour: getF64(key, 2), range: ((key[10] as number) << 8) | (key[11] as number) }
+}
+
+/** The nodes of all starts. */
+export const ALL_STARTS = { gte: Uint8Array.of(H, B), lt: Uint8Array.of(H, B + 1) }
+
+export function startKey(start: Uint8Array): Uint8Array {
+  return Uint8Array.of(H, B, ...start.subarray(0, START_PREFIX_BYTES))
+}
+
+export const PAST_META_KEY = Uint8Array.of(H, M)
+export const LACKING_KEY = Uint8Array.of(H, 0x77)
+
+function putTask(key: Uint8Array, range: number, id: string): number {
+  key.set([H, T, range >> 8, range & 255])
+  putAscii(key, 4, id)
+  return 5 + id.length
+}
+
+function putAscii(key: Uint8Array, at: number, text: string): void {
+  for (let i = 0; i < text.length; i++) key[at + i] = text.charCodeAt(i)
+}
+
+function ascii(bytes: Uint8Array, from: number): string {
+  let text = ''
+  for (let i = from; i < bytes.length; i++) text += String.fromCharCode(bytes[i] as number)
+  return text
+}

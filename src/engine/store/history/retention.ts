@@ -1,0 +1,309 @@
+/**
+ * How long past runs are kept, and how many. Each is in a class by its lifetime, failures apart from others. What is too old goes, and
+ * where all are too much the oldest of the fullest class, failures last. Of a busy handler only so many successes are kept at all.
+ */
+
+import { RecentMap } from '../../../lib/fast-maps.ts'
+import type { Policy } from '../../../model/task/policy.ts'
+import type { Run } from '../../../model/task/record.ts'
+import { START_PREFIX_BYTES } from '../../../model/task/versions.ts'
+import type { Clock } from '../../../ports/clock.ts'
+import type { StoreOp } from '../../../ports/store.ts'
+import { taskKey } from '../keys.ts'
+import type { RetryingStore } from '../retrying-store.ts'
+import type { LastSuccesses } from './last-successes.ts'
+import type { PastRunsOptions } from './options.ts'
+import type { PastOwners } from './past-owners.ts'
+import {
+  classOf,
+  decodePast,
+  type FreshRun,
+  isFailure,
+  isFailureClass,
+  keepMsOf,
+  notesBefore,
+  notesKey,
+  PAST_KEY_HEAD,
+  type PastPlace,
+  pastKey,
+  pastOfTask,
+  pastOlderThan,
+  pastTaskKey,
+  placeFrom,
+  placeKey,
+  placeOfTaskKey,
+} from './past-run.ts'
+import type { RunCounts } from './run-counts.ts'
+
+const HOUR_MS = 3_600_000
+const MINUTE_MS = 60_000
+const SWEEP_MS = 60_000
+const SWEEP_RUNS = 1000
+const HANDLERS_MAX = 10_000
+/** Of what is kept of a handler's successes, for each of its tenants besides. */
+const TENANT_SHARE = 1 / 20
+/** More lifetimes than these are rounded up, as each is read by itself. */
+const CLASSES_MAX = 24
+
+interface Allowance {
+  hour: number
+  ofHour: number
+  minute: number
+  ofMinute: number
+}
+
+interface RetentionParts {
+  readonly clock: Clock
+  readonly store: RetryingStore
+  readonly counts: RunCounts
+  readonly owners: PastOwners
+  readonly successes: LastSuccesses
+  /** Keeps of the runs that are not written yet only these, and returns them. */
+  readonly keepFresh: (isYoung: (run: FreshRun) => boolean) => readonly FreshRun[]
+  /** The operation that writes the sizes of the classes. */
+  readonly metaOp: () => StoreOp
+}
+
+export class Retention {
+  readonly #options: PastRunsOptions
+  readonly #parts: RetentionParts
+  readonly #clock: Clock
+  readonly #store: RetryingStore
+  /** By class: bytes on the disk. */
+  readonly classes = new Map<number, number>()
+  readonly #allowances = new RecentMap<string, Allowance>()
+  /** False: the store is of an earlier version, which had last successes among its past runs only. */
+  hasSuccesses = true
+  #sweptAt = Number.NEGATIVE_INFINITY
+  #sweeping = false
+  #stopped = false
+
+  constructor(options: PastRunsOptions, parts: RetentionParts) {
+    this.#options = options
+    this.#parts = parts
+    this.#clock = parts.clock
+    this.#store = parts.store
+  }
+
+  /** The class in which an ended run is kept; undefined: it is only counted. */
+  classOf(
+    name: string,
+    policy: Policy | undefined,
+    run: Run,
+    tenant: string | undefined,
+  ): number | undefined {
+    const { failedMs, othersMs } = this.#options
+    const failure = isFailure(run.state)
+    // It had failed, which is kept as long: without its later end it would seem to stand.
+    const isAgain = run.retryRound > 0
+    const keep = policy?.keep
+    const keepMs = keep?.ageMs ?? (failure || isAgain ? failedMs : othersMs)
+    if (keep?.runs === 0 || keepMs === 0) return undefined
+    const isOneOfMany = !failure && !isAgain && keep === undefined
+    if (isOneOfMany && !this.#allows(name, run.endedAt) && !this.#allowsTenant(name, run.endedAt, tenant))
+      return undefined
+    if (run.endedAt < this.#clock.now() - keepMs) return undefined
+    const kind = classOf(keepMs, failure)
+    if (this.classes.has(kind) || this.classes.size < CLASSES_MAX) return kind
+    return classOf(2 ** Math.ceil(Math.log2(keepMs / HOUR_MS)) * HOUR_MS, failure)
+  }
+
+  /** A tenant with many runs takes no room from the others. */
+  #allowsTenant(name: string, at: number, tenant: string | undefined): boolean {
+    return tenant !== undefined && this.#allows(`${name}\0${tenant}`, at, TENANT_SHARE)
+  }
+
+  #allows(name: string, at: number, share = 1): boolean {
+    const hourMax = this.#options.hourMax * share
+    const minuteMax = this.#options.minuteMax * share
+    let allowance = this.#allowances.get(name)
+    if (allowance === undefined) {
+      if (this.#allowances.size >= HANDLERS_MAX) this.#allowances.clear()
+      allowance = { hour: 0, ofHour: 0, minute: 0, ofMinute: 0 }
+      this.#allowances.set(name, allowance)
+    }
+    const minute = Math.floor(at / MINUTE_MS)
+    if (minute !== allowance.minute) {
+      allowance.minute = minute
+      allowance.ofMinute = 0
+      const hour = Math.floor(at / HOUR_MS)
+      if (hour !== allowance.hour) {
+        allowance.hour = hour
+        allowance.ofHour = 0
+      }
+    }
+    if (allowance.ofHour < hourMax) {
+      allowance.ofHour++
+      return true
+    }
+    return allowance.ofMinute++ < minuteMax
+  }
+
+  /** A run was written. */
+  added(kind: number, place: Uint8Array, value: Uint8Array): void {
+    this.#resize(kind, sizeOf(place, value))
+  }
+
+  #resize(kind: number, bytes: number): void {
+    this.classes.set(kind, Math.max(0, (this.classes.get(kind) ?? 0) + bytes))
+  }
+
+  /** Deletes what is old, or too much. To be called each second. */
+  sweep(now: number): void {
+    if (this.#sweeping || this.#stopped || (now >= this.#sweptAt && now - this.#sweptAt < SWEEP_MS)) return
+    this.#sweeping = true
+    this.#sweep(now)
+      .then(isDone => {
+        if (isDone) this.#sweptAt = now
+      })
+      // What is not deleted now is the next time.
+      .catch(() => undefined)
+      .finally(() => {
+        this.#sweeping = false
+      })
+  }
+
+  /** A store of an earlier version has the successes of its tasks among its past runs only, and they are about to go. */
+  async #findSuccesses(): Promise<void> {
+    for (const kind of [...this.classes.keys()].filter(each => !isFailureClass(each))) {
+      const cursor = this.#store.cursor(pastOlderThan(kind))
+      try {
+        for (;;) {
+          const page = await cursor.next(SWEEP_RUNS)
+          if (page.length === 0 || this.#stopped) break
+          const runs = page.map(
+            ([key, value]) => decodePast(value, placeFrom(key, PAST_KEY_HEAD).range).ended,
+          )
+          const found = runs.filter(
+            ({ run, task }) => run.state === 'completed' && task?.definition.recurring === true,
+          )
+          const tasks = await this.#store.getMany(found.map(({ range, taskId }) => taskKey(range, taskId)))
+          for (const [i, { range, taskId: id, life, run }] of found.entries())
+            if (tasks[i] !== undefined) this.#parts.successes.add({ range, id, life }, run)
+        }
+      } finally {
+        await cursor.close()
+      }
+    }
+    if (this.#stopped) return
+    const { successes } = this.#parts
+    await successes.load()
+    const { ops, stored } = successes.takeOps()
+    await this.#store.write(ops, true)
+    stored()
+    this.hasSuccesses = true
+  }
+
+  async #sweep(now: number): Promise<boolean> {
+    if (!this.hasSuccesses) await this.#findSuccesses()
+    const isYoung = ({ kind, place }: FreshRun): boolean => placeFrom(place).endedAt >= now - keepMsOf(kind)
+    const freshKinds = new Set(this.#parts.keepFresh(isYoung).map(({ kind }) => kind))
+    let isDone = true
+    for (const kind of this.classes.keys())
+      if (!(await this.#deleteOldest(kind, now - keepMsOf(kind)))) isDone = false
+    const total = [...this.classes.values()].reduce((sum, bytes) => sum + bytes, 0)
+    if (total > this.#options.bytesMax) {
+      const [fullest] = [...this.classes]
+        .filter(([, bytes]) => bytes > 0)
+        .sort(([a, ofA], [b, ofB]) => Number(isFailureClass(a)) - Number(isFailureClass(b)) || ofB - ofA)
+      if (fullest !== undefined) await this.#deleteSome(fullest[0], total - this.#options.bytesMax)
+      isDone = false
+    }
+    const { failedMs } = this.#options
+    await this.#store.clear(this.#parts.counts.forget(now - failedMs))
+    const longest = Math.max(failedMs, ...[...this.classes.keys(), ...freshKinds].map(keepMsOf))
+    await this.#store.clear(notesBefore(now - 2 * longest))
+    await this.#parts.owners.forget(now - longest)
+    return isDone
+  }
+
+  /** False: there may be more. */
+  async #deleteOldest(kind: number, before: number): Promise<boolean> {
+    const cursor = this.#store.cursor(pastOlderThan(kind, before))
+    try {
+      const page = await cursor.next(SWEEP_RUNS)
+      if (page.length > 0) await this.#delete(kind, page)
+      else if (this.classes.get(kind) === 0) this.classes.delete(kind)
+      return page.length === 0
+    } finally {
+      await cursor.close()
+    }
+  }
+
+  /** Deletes the oldest of a class, so many bytes at least, or what is there. */
+  async #deleteSome(kind: number, bytes: number): Promise<void> {
+    const cursor = this.#store.store.cursor({ ...pastOlderThan(kind), reverse: true })
+    try {
+      for (let left = bytes; left > 0 && !this.#stopped; ) {
+        const page = await cursor.next(SWEEP_RUNS)
+        // The size was estimated too high.
+        if (page.length === 0) return void this.classes.set(kind, 0)
+        left -= await this.#delete(kind, page)
+      }
+    } finally {
+      await cursor.close()
+    }
+  }
+
+  async #delete(
+    kind: number,
+    page: ReadonlyArray<readonly [key: Uint8Array, value: Uint8Array]>,
+  ): Promise<number> {
+    const ops: StoreOp[] = []
+    let bytes = 0
+    for (const [key, value] of page) {
+      const place = placeFrom(key, PAST_KEY_HEAD)
+      ops.push({ type: 'del', key }, { type: 'del', key: pastTaskKey(place) })
+      ops.push({ type: 'del', key: notesKey(place, value.subarray(1, 1 + START_PREFIX_BYTES)) })
+      bytes += sizeOf(key.subarray(PAST_KEY_HEAD), value)
+    }
+    this.#resize(kind, -bytes)
+    await this.#store.write([...ops, this.#parts.metaOp()], false)
+    return bytes
+  }
+
+  /** Tasks that say how many of their runs are kept. */
+  limitTasks(runs: readonly FreshRun[]): void {
+    const tasks = new Map<string, { readonly place: PastPlace; readonly runsMax: number }>()
+    for (const { place, runsMax } of runs) {
+      if (runsMax === undefined) continue
+      const known = placeFrom(place)
+      tasks.set(known.id, { place: known, runsMax })
+    }
+    if (tasks.size === 0 || this.#stopped) return
+    const limit = async (): Promise<void> => {
+      for (const { place, runsMax } of tasks.values()) await this.#limitTask(place, runsMax)
+    }
+    // What is too much now is deleted after the task's next run.
+    limit().catch(() => undefined)
+  }
+
+  async #limitTask({ range, id }: PastPlace, runsMax: number): Promise<void> {
+    const cursor = this.#store.cursor(pastOfTask(range, id))
+    try {
+      for (let seen = 0; !this.#stopped; ) {
+        const page = await cursor.next(SWEEP_RUNS)
+        if (page.length === 0) return
+        const over = page.slice(Math.max(0, runsMax - seen))
+        seen += page.length
+        for (const [key, kind] of over) {
+          const number = ((kind[0] as number) << 8) | (kind[1] as number)
+          const run = pastKey(number, placeKey(placeOfTaskKey(key)))
+          const [value] = await this.#store.getMany([run])
+          if (value !== undefined) await this.#delete(number, [[run, value]])
+        }
+      }
+    } finally {
+      await cursor.close()
+    }
+  }
+
+  stop(): void {
+    this.#stopped = true
+  }
+}
+
+/** With both keys. */
+function sizeOf(place: Uint8Array, value: Uint8Array): number {
+  return value.length + 2 * place.length + 16
+}

@@ -1,0 +1,140 @@
+/**
+ * A journal blob: one commit as one value under `j/<seq>`, written and synced whole. Its header names the writer (the actor:
+ * store, boot and start id), its number, its length and its checksum, so that torn, flipped and missing blobs are noticed.
+ *
+ * Layout: u32 magic, u8 version, u32 length of the whole, u32 crc32 of everything that follows, f64 seq, 16 bytes store, u32
+ * boot, 8 bytes start id, then entries: u8 kind, u16 range, varuint n, u32 length, body.
+ */
+
+import { ByteReader, type ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
+import { crc32 } from '../../lib/checksum.ts'
+import { START_ID_BYTES } from '../../model/task/versions.ts'
+
+const MAGIC = 0x6e_6c_72_63 // 'crln', little endian
+const VERSION = 1
+const CRC_FROM = 13
+const BLOB_HEADER_BYTES = CRC_FROM + 8 + 16 + 4 + 8
+const NO_HEADER = new Uint8Array(BLOB_HEADER_BYTES)
+
+/**
+ * Kinds of entries. `change` is one of this boot, `remoteChange` one of another actor, whose start id comes first. The strict
+ * ones and the roster only have their numbers, and are not written yet. The others are of a mesh: a copied record; a range's
+ * state; that the state, all records, or one record (id, f64 life) are deleted; requestIds of a copy; and a batch of changes of
+ * another actor from `n` on, each after its length.
+ */
+export const ENTRY = {
+  change: 1,
+  remoteChange: 2,
+  strictEntry: 3,
+  strictPromise: 4,
+  strictAccepted: 5,
+  strictDecided: 6,
+  roster: 7,
+  record: 8,
+  state: 9,
+  stateDeleted: 10,
+  recordsDeleted: 11,
+  dropped: 12,
+  extras: 13,
+  remoteBatch: 14,
+} as const
+
+export const STORE_ID_BYTES = 16
+
+/** The writer: one start of one store. New at each start, so that a dot that a crash has lost is never used again. */
+export interface Actor {
+  /** Its number in this store's table of actors. */
+  readonly index: number
+  readonly store: Uint8Array
+  readonly boot: number
+  readonly startId: Uint8Array
+}
+
+/** Leaves room for the header, which sealBlob fills in after the entries. */
+export function beginBlob(out: ByteWriter): void {
+  out.reset()
+  out.bytes(NO_HEADER)
+}
+
+/** Opens an entry; returns the position of its length, for endEntry. */
+export function beginEntry(out: ByteWriter, kind: number, range: number, n: number): number {
+  out.u8(kind)
+  out.u8(range & 255)
+  out.u8(range >> 8)
+  out.varuint(n)
+  const at = out.position
+  out.u32le(0)
+  return at
+}
+
+export function endEntry(out: ByteWriter, at: number): void {
+  out.patchU32(at, out.position - at - 4)
+}
+
+/** Fills in the header. The returned view is the blob until the writer is reset. */
+export function sealBlob(out: ByteWriter, seq: number, actor: Actor): Uint8Array {
+  const blob = out.view()
+  const header = new DataView(blob.buffer, blob.byteOffset, BLOB_HEADER_BYTES)
+  header.setUint32(0, MAGIC, true)
+  header.setUint8(4, VERSION)
+  header.setUint32(5, blob.length, true)
+  header.setFloat64(CRC_FROM, seq, true)
+  blob.set(actor.store, CRC_FROM + 8)
+  header.setUint32(CRC_FROM + 24, actor.boot, true)
+  blob.set(actor.startId, CRC_FROM + 28)
+  header.setUint32(9, crc32(blob.subarray(CRC_FROM)), true)
+  return blob
+}
+
+export interface Blob {
+  readonly seq: number
+  readonly store: Uint8Array
+  readonly boot: number
+  readonly startId: Uint8Array
+  /** The entries in order; throws CorruptBytes at one that is not whole. */
+  entries(): Generator<BlobEntry>
+}
+
+export interface BlobEntry {
+  readonly kind: number
+  readonly range: number
+  readonly n: number
+  /** Positioned at the body, and ends with it. */
+  readonly body: ByteReader
+}
+
+/** Reads a blob's header and checks its checksum; throws CorruptBytes. */
+export function openBlob(bytes: Uint8Array): Blob {
+  const reader = new ByteReader(bytes)
+  if (bytes.length < BLOB_HEADER_BYTES) throw new CorruptBytes(`truncated blob of ${bytes.length} bytes`)
+  const magic = reader.u32le()
+  if (magic !== MAGIC) throw new CorruptBytes(`not a journal blob: magic ${magic.toString(16)}`)
+  const version = reader.u8()
+  if (version !== VERSION) throw new CorruptBytes(`unsupported blob version ${version}, expected ${VERSION}`)
+  const length = reader.u32le()
+  if (length !== bytes.length) throw new CorruptBytes(`blob has ${bytes.length} bytes, expected ${length}`)
+  const sum = reader.u32le()
+  const actual = crc32(bytes.subarray(CRC_FROM))
+  if (sum !== actual)
+    throw new CorruptBytes(`blob has checksum ${actual.toString(16)}, expected ${sum.toString(16)}`)
+  const seq = reader.f64()
+  const store = reader.bytes(STORE_ID_BYTES)
+  const boot = reader.u32le()
+  const startId = reader.bytes(START_ID_BYTES)
+  return { seq, store, boot, startId, entries: () => entriesOf(bytes) }
+}
+
+function* entriesOf(bytes: Uint8Array): Generator<BlobEntry> {
+  const reader = new ByteReader(bytes, BLOB_HEADER_BYTES)
+  while (reader.remaining > 0) {
+    const kind = reader.u8()
+    const range = reader.u8() | (reader.u8() << 8)
+    const n = reader.varuint()
+    const length = reader.u32le()
+    if (length > reader.remaining)
+      throw new CorruptBytes(`entry of ${length} bytes, ${reader.remaining} left`)
+    const start = reader.position
+    yield { kind, range, n, body: new ByteReader(bytes, start, start + length) }
+    reader.position = start + length
+  }
+}

@@ -1,0 +1,347 @@
+/**
+ * The records in memory:
+ *
+ *   live        a task in its id's own range, found by id
+ *   outbox      live, in another range: a follow-up that waits in the range of its run
+ *   ended       in a mesh: a record that stays until all stores have its end
+ *   tombstones  dropped, while the index still has it: until the next spill deletes it there
+ *
+ * Without a mesh there are only live records and tombstones, and ranges are not tracked.
+ */
+
+import { invariant } from '../../errors.ts'
+import { ChurnMap, LazyIndex, RecentMap } from '../../lib/fast-maps.ts'
+import { rangeOf } from '../../lib/hash.ts'
+import { hasEnded } from '../../model/task/merge.ts'
+import { type EndedEntry, NEVER, NOT_YET, type Run, type TaskRecord } from '../../model/task/record.ts'
+import { isStaged } from '../../model/task/staged.ts'
+
+/** The records of one range. */
+interface RangeRecords<R extends Run> {
+  /** The outbox included. */
+  readonly live: SlotList<TaskRecord<R>>
+  readonly outbox: Map<string, TaskRecord<R>>
+  /** Live records of the strict commit protocol (model/task/staged.ts). */
+  readonly staged: Set<TaskRecord<R>>
+  readonly ended: EndedList<R>
+  /** Live records with ended runs, or earlier versions, that may be dropped when all stores have them. */
+  readonly toPrune: Set<TaskRecord<R>>
+}
+
+class Ended<R extends Run> implements EndedEntry<R> {
+  readonly record: TaskRecord<R>
+  readonly endAt: number
+  readonly bytes: number
+  readonly isRead: boolean
+  slot = -1
+
+  constructor(record: TaskRecord<R>, isRead: boolean) {
+    const { start, end } = record.definition
+    this.record = record
+    this.endAt = endOf(record)
+    this.bytes = RECORD_BYTES + end - start
+    for (const run of record.runs) this.bytes += RUN_BYTES + run.body.length
+    this.isRead = isRead
+  }
+}
+
+interface MemtableOptions {
+  readonly ranges: number
+  readonly replicated: boolean
+  /** How long an ended record is kept for stores that lack its end, ms. */
+  readonly endedKeepMs: number
+}
+
+export class Memtable<R extends Run> {
+  readonly options: MemtableOptions
+  readonly live = new ChurnMap<string, TaskRecord<R>>()
+  readonly tombstones = new Map<string, TaskRecord<R>>()
+  readonly #ranges = new RecentMap<number, RangeRecords<R>>()
+  /** In the order in which they ended here. */
+  readonly #ended = new SlotList<EndedEntry<R>>()
+  #outboxCount = 0
+  /** A mesh asks for the range of one id several times in a row. That of no text is 0. */
+  #hashedId = ''
+  #hashedRange = 0
+  endedBytes = 0
+
+  constructor(options: MemtableOptions) {
+    this.options = options
+  }
+
+  get size(): number {
+    return this.live.size + this.#outboxCount
+  }
+
+  get replicated(): boolean {
+    return this.options.replicated
+  }
+
+  /** `known`: the range, or -1. */
+  rangeOf(id: string, known = -1): number {
+    if (known >= 0) {
+      this.#hashedId = id
+      this.#hashedRange = known
+    } else if (id !== this.#hashedId) {
+      this.#hashedId = id
+      this.#hashedRange = rangeOf(id, this.options.ranges)
+    }
+    return this.#hashedRange
+  }
+
+  isOutbox(range: number, id: string): boolean {
+    return this.options.replicated && this.rangeOf(id) !== range
+  }
+
+  keyOf(record: TaskRecord<R>): string {
+    return record.outbox ? outboxKey(record.range, record.id) : record.id
+  }
+
+  range(range: number): RangeRecords<R> | undefined {
+    return this.#ranges.get(range)
+  }
+
+  ranges(): Iterable<readonly [number, RangeRecords<R>]> {
+    return this.#ranges
+  }
+
+  /** The ended record of an id, in the id's own range. */
+  endedOf(id: string): TaskRecord<R> | undefined {
+    return this.#ended.size === 0 ? undefined : this.#ranges.get(this.rangeOf(id))?.ended.find(id)
+  }
+
+  /** The live or ended record of a range. */
+  find(range: number, id: string): TaskRecord<R> | undefined {
+    if (!this.options.replicated) return this.live.get(id)
+    const records = this.#ranges.get(range)
+    if (records === undefined) return undefined
+    return (this.isOutbox(range, id) ? records.outbox.get(id) : this.live.get(id)) ?? records.ended.find(id)
+  }
+
+  tombstoneOf(range: number, id: string): TaskRecord<R> | undefined {
+    return this.tombstones.get(this.isOutbox(range, id) ? outboxKey(range, id) : id)
+  }
+
+  /** True if this very record is in memory, live or ended. */
+  has(record: TaskRecord<R>): boolean {
+    if (!this.options.replicated) return !record.gone
+    const records = this.#ranges.get(record.range)
+    return records !== undefined && (records.live.has(record) || records.ended.has(record))
+  }
+
+  /** Puts a record where its state says; no other of its id is in its range. `isRead`: the index has it as it is. */
+  put(record: TaskRecord<R>, isRead = false): void {
+    if (!this.options.replicated) {
+      this.live.set(record.id, record)
+      return
+    }
+    if (record.slot < 0) record.outbox = this.rangeOf(record.id) !== record.range
+    const records = this.#records(record.range)
+    if (hasEnded(record)) {
+      this.#takeOut(records, record)
+      record.gone = true
+      records.ended.add(record)
+      this.#noteEnded(record, isRead)
+      return
+    }
+    if (record.gone) this.#takeOut(records, record)
+    record.gone = false
+    if (!records.live.has(record)) records.live.add(record)
+    if (isRead) this.prunes(record)
+    if (isStaged(record.definition)) records.staged.add(record)
+    if (record.outbox) {
+      if (records.outbox.get(record.id) === undefined) this.#outboxCount++
+      records.outbox.set(record.id, record)
+    } else this.live.set(record.id, record)
+  }
+
+  /** Removes a record from the live and ended ones. */
+  remove(record: TaskRecord<R>): void {
+    if (!this.options.replicated) {
+      if (this.live.get(record.id) === record) this.live.delete(record.id)
+      return
+    }
+    const records = this.#ranges.get(record.range)
+    if (records === undefined) return
+    this.#takeOut(records, record)
+    if (records.live.size === 0 && records.ended.size === 0) this.#ranges.delete(record.range)
+  }
+
+  /** Notes a record of which something may be pruned when all stores have it. */
+  prunes(record: TaskRecord<R>): void {
+    if (!record.gone && record.isPrunable) this.#records(record.range).toPrune.add(record)
+  }
+
+  /** True if the record must not leave memory. */
+  holds(record: TaskRecord<R>): boolean {
+    if (!this.options.replicated) return false
+    if (record.gone) return record.endedEntry?.isRead !== true
+    return record.outbox || isStaged(record.definition)
+  }
+
+  /** The instant of the record's entry in the due index. */
+  dueOf(record: TaskRecord<R>): number {
+    if (!this.options.replicated) return record.dueAt
+    if (hasEnded(record)) return endOf(record) + this.options.endedKeepMs
+    return record.outbox ? 0 : record.dueAt
+  }
+
+  /** Ended records, those that ended here first. */
+  ended(): Iterable<EndedEntry<R>> {
+    return this.#ended.values()
+  }
+
+  #records(range: number): RangeRecords<R> {
+    let records = this.#ranges.get(range)
+    if (records === undefined) {
+      records = {
+        live: new SlotList(),
+        outbox: new Map(),
+        staged: new Set(),
+        ended: new EndedList(),
+        toPrune: new Set(),
+      }
+      this.#ranges.set(range, records)
+    }
+    return records
+  }
+
+  /** `gone` says whether the record is among the ended or the live ones. */
+  #takeOut(records: RangeRecords<R>, record: TaskRecord<R>): void {
+    if (!(record.gone ? records.ended : records.live).delete(record)) return
+    const { id } = record
+    if (record.gone) {
+      const entry = record.endedEntry as EndedEntry<R>
+      record.endedEntry = undefined
+      this.endedBytes -= entry.bytes
+      this.#ended.delete(entry)
+      return
+    }
+    if (records.toPrune.size > 0) records.toPrune.delete(record)
+    if (records.staged.size > 0) records.staged.delete(record)
+    if (record.outbox) {
+      records.outbox.delete(id)
+      this.#outboxCount--
+    } else this.live.delete(id)
+  }
+
+  #noteEnded(record: TaskRecord<R>, isRead: boolean): void {
+    const entry = new Ended(record, isRead)
+    record.endedEntry = entry
+    this.#ended.add(entry)
+    this.endedBytes += entry.bytes
+  }
+}
+
+/** Items in the order in which they came. Each knows its slot, so that it comes and goes without a look-up. */
+class SlotList<T extends { slot: number }> {
+  #slots: Array<T | undefined> = []
+  size = 0
+
+  has(item: T): boolean {
+    return item.slot >= 0 && this.#slots[item.slot] === item
+  }
+
+  add(item: T): void {
+    item.slot = this.#slots.push(item) - 1
+    this.size++
+  }
+
+  delete(item: T): boolean {
+    if (!this.has(item)) return false
+    this.#slots[item.slot] = undefined
+    item.slot = -1
+    this.size--
+    if (this.#slots.length > EMPTY_SLOTS_MAX + 2 * this.size) {
+      const items = this.values()
+      for (let slot = 0; slot < items.length; slot++) (items[slot] as T).slot = slot
+      this.#slots = items
+    }
+    return true
+  }
+
+  /** As they are now. */
+  values(): T[] {
+    return this.#slots.filter(item => item !== undefined)
+  }
+}
+
+/** The ended records of a range: most go unasked for. */
+class EndedList<R extends Run> extends SlotList<TaskRecord<R>> {
+  readonly #index = new LazyIndex(() => this.values())
+
+  find(id: string): TaskRecord<R> | undefined {
+    return this.size === 0 ? undefined : this.#index.get(id)
+  }
+
+  override add(record: TaskRecord<R>): void {
+    super.add(record)
+    this.#index.added(record)
+  }
+
+  override delete(record: TaskRecord<R>): boolean {
+    if (!super.delete(record)) return false
+    if (this.size > 0) this.#index.deleted(record)
+    else this.#index.emptied()
+    return true
+  }
+}
+
+/** Beyond as many as are taken. */
+const EMPTY_SLOTS_MAX = 256
+
+/** About the size of a record, and of a run, besides their bytes. */
+const RECORD_BYTES = 400
+const RUN_BYTES = 200
+
+/** No id has a character below the blank. */
+function outboxKey(range: number, id: string): string {
+  return `${range}\u0001${id}`
+}
+
+/** When a record ended, by its own fields: the same on every store. */
+function endOf(record: TaskRecord): number {
+  // A stamp is in microseconds.
+  const stamp = Math.max(record.hlc, record.cancelVersion?.hlc ?? NOT_YET) / 1000
+  let at = Math.max(record.life, Math.floor(stamp))
+  for (const run of record.runs) if (run.endedAt > at) at = run.endedAt
+  return Math.min(at, NEVER)
+}
+
+// --- Records whose latest state is only in the journal, by the oldest segment with a change of theirs: the spill of that segment has
+// to write them. A doubly linked list through the records, so that a task that ends young leaves it in O(1) and without garbage.
+
+export class UnspilledRecords<R extends Run> {
+  readonly #heads = new Map<number, TaskRecord<R>>()
+
+  /** Notes that the record has a change in this segment, unless an older one or the same is noted. */
+  add(record: TaskRecord<R>, segment: number): void {
+    if (record.segment !== 0 && record.segment <= segment) return
+    this.remove(record)
+    const head = this.#heads.get(segment)
+    record.segment = segment
+    record.unspilledNext = head
+    if (head !== undefined) head.unspilledPrev = record
+    this.#heads.set(segment, record)
+  }
+
+  remove(record: TaskRecord<R>): void {
+    if (record.segment === 0) return
+    const { unspilledPrev, unspilledNext } = record
+    if (unspilledPrev !== undefined) unspilledPrev.unspilledNext = unspilledNext
+    else if (unspilledNext !== undefined) this.#heads.set(record.segment, unspilledNext)
+    else this.#heads.delete(record.segment)
+    if (unspilledNext !== undefined) unspilledNext.unspilledPrev = unspilledPrev
+    record.segment = 0
+    record.unspilledPrev = undefined
+    record.unspilledNext = undefined
+  }
+
+  /** The records of the oldest segment. */
+  listOf(segment: number): TaskRecord<R>[] {
+    for (const other of this.#heads.keys()) invariant(other >= segment, 'segments are spilled oldest first')
+    const records: TaskRecord<R>[] = []
+    for (let at = this.#heads.get(segment); at !== undefined; at = at.unspilledNext) records.push(at)
+    return records
+  }
+}

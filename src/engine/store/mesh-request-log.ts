@@ -1,0 +1,544 @@
+/**
+ * Requests of a mesh, by requestId. Each has the dot of its change, since a repeated request is answered when enough stores have
+ * confirmed that change. They are learned from own changes, other stores' changes and copied records; those of
+ * dropped tasks come with copies.
+ *
+ * The rules of remembering and refusing are those of request-log.ts, and what a store remembered before it joined a mesh is asked
+ * after its own. On disk there is a value for each dropped segment, deleted when its newest request is older than the window.
+ */
+
+import { ByteReader, ByteWriter, CorruptBytes, readCount, readHex, writeHex } from '../../lib/bytes.ts'
+import { openJson, sealJson } from '../../lib/checksum.ts'
+import { RecentMap } from '../../lib/fast-maps.ts'
+import { CALLER_BYTES } from '../../model/task/definition.ts'
+import { type Actors, START_ID_BYTES } from '../../model/task/versions.ts'
+import type { StoreOp } from '../../ports/store.ts'
+import { EXTRAS_BYTES_MAX } from '../../protocols/replication/messages.ts'
+import { REQUESTS_KEY, requestsKey } from './keys.ts'
+import {
+  CALLER_WINDOWS,
+  CALLERS_MAX,
+  type KnownRequest,
+  type RequestDot,
+  RequestLog,
+  type Requests,
+  tooOld,
+} from './request-log.ts'
+
+interface RememberedRequest {
+  readonly caller: string
+  readonly n: number
+  readonly at: number
+  answer: string | undefined
+  dot: RequestDot | undefined
+  /** Another actor's execution of the request. It counts if the first change is lost. */
+  repeated?: KnownRequest | undefined
+}
+
+interface MeshClientSession {
+  readonly name: string
+  mark: number
+  forgotten: number
+  seenAt: number
+  /** Requests that only created a task, without an answer of their own. */
+  readonly spans: RequestSpans
+  /** The others, in order of arrival. */
+  readonly entries: Map<number, RememberedRequest>
+}
+
+/** An entry on disk: n, at, answer, [range, actor, n]. */
+type Stored = [n: number, at: number, answer: string | null, dot: [number, number, number] | null]
+type StoredSpan = [from: number, to: number, at: number, range: number, actor: number, dotN: number]
+type StoredCaller = [
+  name: string,
+  mark: number,
+  forgotten: number,
+  seenAt: number,
+  entries: Stored[],
+  /** Missing in earlier versions. */
+  spans?: StoredSpan[],
+]
+
+const ANSWER_BYTES_MAX = 4096
+/** Longer spans can't come from a copy. */
+const SPAN_MAX = 1_000_000
+/** Format 2 has one request in each entry. */
+const EXTRAS_FORMAT = 3
+/** Bytes of one entry of a copy besides its answer. */
+const EXTRA_BYTES_MIN = CALLER_BYTES + START_ID_BYTES + 11
+/** A copy has the marks of so many callers: those seen last. */
+const MARKS_MAX = 10_000
+const MARK_BYTES_MIN = CALLER_BYTES + 1
+const REQUESTS_BYTES_MAX = EXTRAS_BYTES_MAX - MARKS_MAX * (CALLER_BYTES + 10) - 2 * ANSWER_BYTES_MAX
+
+export class MeshRequests implements Requests {
+  readonly #windowMs: number
+  readonly #callers = new RecentMap<string, MeshClientSession>()
+  /** Learned since the last value was written. */
+  #unstored: RememberedRequest[] = []
+  #unstoredSpans: Array<{ readonly caller: MeshClientSession; readonly span: RequestSpan }> = []
+  #touched = new Set<MeshClientSession>()
+  /** Values on disk, oldest first. */
+  #values: Array<{ readonly seq: number; readonly newestAt: number }> = []
+  /** From the time before the store joined a mesh. */
+  #alone: { readonly log: RequestLog; readonly until: number } | undefined
+  #sweptAt = Number.NEGATIVE_INFINITY
+  /** Requests whose strict changes are proposed. They are known to `find`, and are neither stored nor copied. */
+  proposed: { request(caller: string, n: number): KnownRequest | undefined } | undefined
+
+  isLost: (dot: RequestDot) => boolean = () => false
+
+  constructor(windowMs: number) {
+    this.#windowMs = windowMs
+  }
+
+  raiseMark(caller: string, mark: number, now: number): void {
+    const known = this.#caller(caller, now)
+    if (mark <= known.mark) return
+    known.mark = mark
+    this.#touched.add(known)
+    known.spans.dropBelow(mark)
+    // Numbers are nearly in order: the few that are skipped here expire by age.
+    for (const n of known.entries.keys()) {
+      if (n >= mark) break
+      known.entries.delete(n)
+    }
+  }
+
+  find(caller: string, n: number, madeAt: number, now: number): KnownRequest | undefined {
+    const entry = this.proposed?.request(caller, n) ?? this.#surviving(caller, n)
+    if (entry !== undefined) return entry
+    const known = this.#callers.get(caller)
+    const isForgotten = known !== undefined && (n < known.mark || n <= known.forgotten)
+    if (isForgotten || madeAt < now - this.#windowMs) throw tooOld(caller, n, this.#windowMs)
+    if (this.#alone !== undefined) this.#alone.log.find(caller, n, madeAt, now)
+    return undefined
+  }
+
+  /** The execution of the request whose change is not lost. */
+  #surviving(caller: string, n: number): KnownRequest | undefined {
+    const first = this.peek(caller, n)
+    if (first?.dot === undefined || !this.isLost(first.dot)) return first
+    const known = this.#callers.get(caller)
+    const entry = entryOf(known, n)
+    if (known === undefined || entry?.repeated === undefined) return undefined
+    entry.answer = entry.repeated.answer ?? entry.answer
+    entry.dot = entry.repeated.dot
+    entry.repeated = undefined
+    this.#unstored.push(entry)
+    this.#touched.add(known)
+    return entry
+  }
+
+  peek(caller: string, n: number): KnownRequest | undefined {
+    const known = this.#callers.get(caller)
+    return entryOf(known, n) ?? plainOf(known, n) ?? this.#alone?.log.peek(caller, n)
+  }
+
+  add(caller: string, from: number, to: number, now: number, answer?: string): void {
+    const known = this.#caller(caller, now)
+    for (let n = from; n <= to; n++) {
+      const span = answer === undefined ? known.spans.find(n) : undefined
+      if (span === undefined) this.learn(caller, n, now, answer, undefined)
+      else n = span.to
+    }
+  }
+
+  /** Adds a request, unless it is known: its first change counts. */
+  learn(
+    caller: string,
+    n: number,
+    at: number,
+    answer: string | undefined,
+    dot: RequestDot | undefined,
+  ): void {
+    const known = this.#caller(caller, at)
+    let before = entryOf(known, n)
+    if (before === undefined) {
+      const span = known.spans.find(n)
+      if (answer === undefined && (span === undefined ? dot !== undefined : !isRepetition(span, dot))) {
+        if (span === undefined) this.#learnPlain(known, n, at, dot as RequestDot)
+        return
+      }
+      if (span !== undefined) {
+        before = { caller, n, at: span.at, answer: undefined, dot: dotOf(span, n) }
+        known.entries.set(n, before)
+      }
+    }
+    if (before?.dot !== undefined && isRepetition(before.dot, dot)) before.repeated = { answer, dot }
+    if (before !== undefined && (before.answer !== undefined || answer === undefined)) {
+      if (before.dot !== undefined || dot === undefined) return
+    }
+    if (before !== undefined) {
+      before.answer ??= answer
+      before.dot ??= dot
+      this.#unstored.push(before)
+    } else {
+      const entry = { caller, n, at, answer, dot }
+      known.entries.set(n, entry)
+      this.#unstored.push(entry)
+    }
+    this.#touched.add(known)
+  }
+
+  #learnPlain(caller: MeshClientSession, n: number, at: number, dot: RequestDot): void {
+    const span = caller.spans.add(n, at, dot)
+    if (span === undefined) return
+    this.#unstoredSpans.push({ caller, span })
+    this.#touched.add(caller)
+  }
+
+  sweep(now: number): void {
+    if (now - this.#sweptAt < this.#windowMs / 4 && now >= this.#sweptAt) return
+    this.#sweptAt = now
+    const before = now - this.#windowMs
+    const isCrowded = this.#callers.size > CALLERS_MAX
+    for (const [name, caller] of this.#callers) {
+      for (const [n, { at }] of caller.entries) {
+        if (at >= before) break
+        caller.entries.delete(n)
+        if (n > caller.forgotten) caller.forgotten = n
+      }
+      caller.forgotten = Math.max(
+        caller.forgotten,
+        caller.spans.drop(({ at }) => at < before),
+      )
+      if (
+        caller.entries.size === 0 &&
+        caller.spans.isEmpty &&
+        (isCrowded || caller.seenAt < now - CALLER_WINDOWS * this.#windowMs)
+      )
+        this.#callers.delete(name)
+    }
+  }
+
+  // --- the disk
+
+  /** Reads the values at the start; seq 0 is that of a store without a mesh. Throws STORE_CORRUPT. */
+  readValue(seq: number, bytes: Uint8Array, now: number): void {
+    if (seq === 0) {
+      const log = new RequestLog(this.#windowMs)
+      log.decode(bytes)
+      this.#alone = { log, until: now + this.#windowMs }
+      return
+    }
+    const callers = openJson(bytes, "the store's list of requests", value => {
+      if (!Array.isArray(value) || !value.every(isStoredCaller))
+        throw new TypeError('expected a list of callers')
+      return value
+    })
+    let newestAt = 0
+    for (const [name, mark, forgotten, seenAt, entries, spans = []] of callers) {
+      const caller = this.#caller(name, seenAt)
+      caller.mark = Math.max(caller.mark, mark)
+      caller.forgotten = Math.max(caller.forgotten, forgotten)
+      newestAt = Math.max(newestAt, seenAt)
+      for (const [n, at, answer, dot] of entries) {
+        newestAt = Math.max(newestAt, at)
+        const [range, actor, dotN] = dot ?? NO_DOT
+        const entry = { caller: name, n, at, answer: answer ?? undefined }
+        caller.entries.set(n, { ...entry, dot: dot === null ? undefined : { range, actor, n: dotN } })
+      }
+      for (const [from, to, at, range, actor, dotN] of spans) {
+        newestAt = Math.max(newestAt, at)
+        if (caller.spans.find(from) === undefined)
+          caller.spans.adopt({ from, to, at, range, actor, dotN, isClosed: true })
+      }
+    }
+    this.#values.push({ seq, newestAt })
+    // Everything read is on disk already.
+    this.#unstored = []
+    this.#unstoredSpans = []
+    this.#touched.clear()
+  }
+
+  /** For the last batch of a segment that ends with this blob: new requests, and the deletion of old values. */
+  takeOps(seq: number, now: number): StoreOp[] {
+    const ops: StoreOp[] = []
+    const byCaller = new Map<
+      MeshClientSession,
+      { readonly entries: Stored[]; readonly spans: StoredSpan[] }
+    >()
+    for (const caller of this.#touched) byCaller.set(caller, { entries: [], spans: [] })
+    for (const entry of this.#unstored) {
+      const caller = this.#callers.get(entry.caller)
+      if (caller?.entries.get(entry.n) !== entry) continue
+      const { range, actor, n } = entry.dot ?? { range: 0, actor: 0, n: 0 }
+      const dot: Stored[3] = entry.dot === undefined ? null : [range, actor, n]
+      byCaller.get(caller)?.entries.push([entry.n, entry.at, entry.answer ?? null, dot])
+    }
+    for (const { caller, span } of this.#unstoredSpans) {
+      if (span.isClosed) continue
+      span.isClosed = true
+      const { from, to, at, range, actor, dotN } = span
+      byCaller.get(caller)?.spans.push([from, to, at, range, actor, dotN])
+    }
+    this.#unstored = []
+    this.#unstoredSpans = []
+    this.#touched.clear()
+    if (byCaller.size > 0) {
+      const stored = [...byCaller].map(
+        ([{ name, mark, forgotten, seenAt }, { entries, spans }]): StoredCaller =>
+          // biome-ignore format: one value
+          [name, mark, forgotten, seenAt, entries, spans],
+      )
+      ops.push({ type: 'put', key: requestsKey(seq), value: sealJson(stored) })
+      this.#values.push({ seq, newestAt: now })
+    }
+    // A caller is remembered longer than its requests: a newer value says how far they were forgotten, if it came again since.
+    const before = now - CALLER_WINDOWS * this.#windowMs
+    for (const { seq: old, newestAt } of this.#values)
+      if (newestAt < before) ops.push({ type: 'del', key: requestsKey(old) })
+    this.#values = this.#values.filter(({ newestAt }) => newestAt >= before)
+    if (this.#alone !== undefined && this.#alone.until < now) {
+      this.#alone = undefined
+      ops.push({ type: 'del', key: REQUESTS_KEY })
+    }
+    return ops
+  }
+
+  // --- copies
+
+  /** The requests that a copy of a range brings, the newest first if there are too many. */
+  encodeExtras(range: number, actors: Actors): Uint8Array {
+    const requests: Extra[] = []
+    for (const { name, entries, spans } of this.#callers.values()) {
+      for (const { n, at, answer, dot } of entries.values())
+        if (dot?.range === range) requests.push({ caller: name, n, count: 1, at, answer, dot })
+      for (const span of spans) {
+        const { from: n, to, at } = span
+        if (span.range === range)
+          requests.push({ caller: name, n, count: to - n + 1, at, answer: undefined, dot: dotOf(span, n) })
+      }
+    }
+    requests.sort((a, b) => b.at - a.at)
+    const out = new ByteWriter()
+    let count = 0
+    for (const { caller, n, count: length, at, answer, dot } of requests) {
+      if (out.position > REQUESTS_BYTES_MAX) break
+      writeHex(out, caller, CALLER_BYTES)
+      out.varuint(n)
+      out.varuint(length)
+      out.f64(at)
+      actors.write(out, dot.actor)
+      out.varuint(dot.n)
+      out.u8(answer === undefined ? 0 : 1)
+      if (answer !== undefined) out.utf8(answer)
+      count++
+    }
+    const head = new ByteWriter()
+    head.u8(EXTRAS_FORMAT)
+    // Answered requests are not remembered one by one: the caller's mark refuses late repetitions.
+    const marked = [...this.#callers.values()].filter(({ mark }) => mark > 0)
+    const marks = marked.sort((a, b) => b.seenAt - a.seenAt).slice(0, MARKS_MAX)
+    head.varuint(marks.length)
+    for (const { name, mark } of marks) {
+      writeHex(head, name, CALLER_BYTES)
+      head.varuint(mark)
+    }
+    head.varuint(count)
+    head.bytes(out.view())
+    return head.take()
+  }
+
+  #caller(name: string, now: number): MeshClientSession {
+    let known = this.#callers.get(name)
+    if (known === undefined) {
+      known = { name, mark: 0, forgotten: -1, seenAt: now, spans: new RequestSpans(), entries: new Map() }
+      this.#callers.set(name, known)
+    }
+    if (now > known.seenAt) known.seenAt = now
+    return known
+  }
+}
+
+const NO_DOT: [number, number, number] = [0, 0, 0]
+
+function isRepetition(first: Pick<RequestDot, 'range' | 'actor'>, dot: RequestDot | undefined): boolean {
+  return dot !== undefined && dot.actor !== first.actor && dot.range === first.range
+}
+
+/** Most callers have none. */
+function entryOf(caller: MeshClientSession | undefined, n: number): RememberedRequest | undefined {
+  return caller === undefined || caller.entries.size === 0 ? undefined : caller.entries.get(n)
+}
+
+function plainOf(caller: MeshClientSession | undefined, n: number): KnownRequest | undefined {
+  const span = caller?.spans.find(n)
+  return span && { answer: undefined, dot: dotOf(span, n) }
+}
+
+function dotOf({ from, range, actor, dotN }: RequestSpan, n: number): RequestDot {
+  return { range, actor, n: dotN + n - from }
+}
+
+function isStoredCaller(value: unknown): value is StoredCaller {
+  if (!Array.isArray(value) || value.length < 5 || value.length > 6) return false
+  const [name, mark, forgotten, seenAt, entries, spans = []] = value as unknown[]
+  if (!Array.isArray(spans) || !spans.every(isStoredSpan)) return false
+  if (typeof name !== 'string' || !areNumbers([mark, forgotten, seenAt]) || !Array.isArray(entries))
+    return false
+  return entries.every((entry: unknown) => {
+    if (!Array.isArray(entry) || entry.length !== 4) return false
+    const [n, at, answer, dot] = entry as unknown[]
+    if (!areNumbers([n, at]) || (answer !== null && typeof answer !== 'string')) return false
+    return dot === null || (Array.isArray(dot) && dot.length === 3 && areNumbers(dot))
+  })
+}
+
+function isStoredSpan(value: unknown): boolean {
+  return Array.isArray(value) && value.length === 6 && areNumbers(value)
+}
+
+function areNumbers(values: readonly unknown[]): boolean {
+  return values.every(value => typeof value === 'number')
+}
+
+/** Requests that come with a copy: `count` from `n` on; their changes are consecutive from `dot` on. */
+interface Extra {
+  readonly caller: string
+  readonly n: number
+  readonly count: number
+  readonly at: number
+  readonly answer: string | undefined
+  readonly dot: RequestDot
+}
+
+/** The requests that a copy of a range brings. */
+export interface Extras {
+  readonly requests: readonly Extra[]
+  /** By caller: all its requests below this number have been answered. */
+  readonly marks: ReadonlyMap<string, number>
+}
+
+/** Throws CorruptBytes. */
+export function decodeExtras(range: number, bytes: Uint8Array, actors: Actors): Extras {
+  if (bytes.length > EXTRAS_BYTES_MAX) throw new CorruptBytes(`requests of ${bytes.length} bytes`)
+  const reader = new ByteReader(bytes)
+  const format = reader.u8()
+  if (format !== EXTRAS_FORMAT && format !== EXTRAS_FORMAT - 1)
+    throw new CorruptBytes(`requests of format ${format}, known is ${EXTRAS_FORMAT}`)
+  const marks = new Map<string, number>()
+  for (let left = readCount(reader, EXTRAS_BYTES_MAX, MARK_BYTES_MIN); left > 0; left--)
+    marks.set(readHex(reader, CALLER_BYTES), reader.varuint())
+  const count = readCount(reader, EXTRAS_BYTES_MAX, EXTRA_BYTES_MIN)
+  const requests: Extra[] = []
+  for (let i = 0; i < count; i++) {
+    const caller = readHex(reader, CALLER_BYTES)
+    const n = reader.varuint()
+    const length = format < EXTRAS_FORMAT ? 1 : reader.varuint()
+    if (length === 0 || length > SPAN_MAX) throw new CorruptBytes(`${length} requests at once`)
+    const at = reader.f64()
+    if (!Number.isFinite(at)) throw new CorruptBytes('a request without its instant')
+    const dot = { range, actor: actors.learning.read(reader), n: reader.varuint() }
+    if (dot.n === 0) throw new CorruptBytes('a dot without a number')
+    const hasAnswer = reader.u8()
+    if (hasAnswer > 1) throw new CorruptBytes(`unknown flags ${hasAnswer}`)
+    const answer = hasAnswer === 0 ? undefined : reader.utf8(ANSWER_BYTES_MAX)
+    requests.push({ caller, n, count: length, at, dot, answer })
+  }
+  if (reader.remaining > 0) throw new CorruptBytes(`${reader.remaining} bytes follow requests`)
+  return { requests, marks }
+}
+
+/** Remembers the requests that came with a copy. */
+export function learnExtras(requests: Requests, { requests: known, marks }: Extras, now: number): void {
+  for (const { caller, n, count, at, answer, dot } of known)
+    for (let i = 0; i < count; i++)
+      requests.learn(caller, n + i, Math.min(at, now), answer, { ...dot, n: dot.n + i })
+  for (const [caller, mark] of marks) requests.raiseMark(caller, mark, now)
+}
+
+// --- Requests of one caller that each created a task, without another answer: most requests are of this kind, and are remembered for
+// a minute. Those that came together have consecutive numbers, and so have their changes: such a span is remembered as one.
+
+interface RequestSpan {
+  readonly from: number
+  to: number
+  /** When the last of them was made, epoch ms. */
+  at: number
+  readonly range: number
+  readonly actor: number
+  /** The n of the change that `from` made. */
+  readonly dotN: number
+  /** The span is on disk, or forgotten: it may not grow. */
+  isClosed: boolean
+}
+
+class RequestSpans {
+  /** Sorted by number. */
+  #spans: RequestSpan[] = []
+
+  get isEmpty(): boolean {
+    return this.#spans.length === 0
+  }
+
+  [Symbol.iterator](): IterableIterator<RequestSpan> {
+    return this.#spans.values()
+  }
+
+  find(n: number): RequestSpan | undefined {
+    const span = this.#spans[this.#before(n)]
+    return span !== undefined && n <= span.to ? span : undefined
+  }
+
+  /** Adds a request that is in no span. Returns the span if it is a new one. */
+  add(n: number, at: number, { range, actor, n: dotN }: RequestDot): RequestSpan | undefined {
+    const i = this.#before(n)
+    const last = this.#spans[i]
+    const isNext =
+      last !== undefined && !last.isClosed && last.to === n - 1 && last.dotN + n - last.from === dotN
+    if (isNext && last.range === range && last.actor === actor) {
+      last.to = n
+      last.at = Math.max(last.at, at)
+      return undefined
+    }
+    const span = { from: n, to: n, at, range, actor, dotN, isClosed: false }
+    this.#spans.splice(i + 1, 0, span)
+    return span
+  }
+
+  /** Adds a span that was read from disk. */
+  adopt(span: RequestSpan): void {
+    this.#spans.splice(this.#before(span.from) + 1, 0, span)
+  }
+
+  /** Forgets spans for which `isOver` is true. Returns the greatest number in them, or -1. */
+  drop(isOver: (span: RequestSpan) => boolean): number {
+    let highest = -1
+    const left = this.#spans.filter(span => {
+      if (!isOver(span)) return true
+      span.isClosed = true
+      highest = Math.max(highest, span.to)
+      return false
+    })
+    if (left.length < this.#spans.length) this.#spans = left
+    return highest
+  }
+
+  /** Forgets the first spans, up to this number. */
+  dropBelow(mark: number): void {
+    let count = 0
+    for (const span of this.#spans) {
+      if (span.to >= mark) break
+      span.isClosed = true
+      count++
+    }
+    if (count > 0) this.#spans.splice(0, count)
+  }
+
+  /** The index of the last span that begins at `n` or before, or -1. */
+  #before(n: number): number {
+    const spans = this.#spans
+    let from = 0
+    let to = spans.length
+    // Numbers are nearly in order.
+    if (to > 0 && (spans[to - 1] as RequestSpan).from <= n) return to - 1
+    while (from < to) {
+      const middle = (from + to) >> 1
+      if ((spans[middle] as RequestSpan).from <= n) from = middle + 1
+      else to = middle
+    }
+    return from - 1
+  }
+}

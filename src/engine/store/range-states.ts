@@ -1,0 +1,210 @@
+/**
+ * The states of a mesh's ranges, kept besides their records: the version vector, the lists, readiness. On disk they are under c/<range>,
+ * as of the last dropped segment; from there replay follows the journal. Version vectors are immutable, so unchanged ones are recognised
+ * by identity, and not written again.
+ */
+
+import { CarillonError } from '../../errors.ts'
+import { CorruptBytes } from '../../lib/bytes.ts'
+import { openBytes, sealBytes } from '../../lib/checksum.ts'
+import type { Actors, Dot } from '../../model/task/versions.ts'
+import type { Store, StoreOp } from '../../ports/store.ts'
+import { FormerLists } from '../../protocols/replication/former-lists.ts'
+import type { RangeState } from '../../protocols/replication/replica-host.ts'
+import { decodeState, encodeState } from '../../protocols/replication/state-codec.ts'
+import { VersionVector } from '../../protocols/replication/version-vector.ts'
+import { allStates, CONTEXT_KEY, META_KEY, rangeOfKey, stateKey } from './keys.ts'
+import { type IndexVector as AloneVector, encodeMeta, type Meta } from './meta.ts'
+
+/** The changes of the states since the previous segment. */
+export interface StateChanges {
+  readonly changed: ReadonlyArray<readonly [range: number, state: RangeState]>
+  readonly deleted: readonly number[]
+}
+
+/** In one gap. */
+const HOLES_MAX = 1000
+
+/** The states as replay of a journal updates them. */
+export class RangeStates {
+  readonly all: Map<number, RangeState>
+  /** By range: unreadable changes that no saved state has as holes yet. */
+  readonly #unreadable = new Map<number, Dot[]>()
+
+  constructor(states: ReadonlyMap<number, RangeState> = new Map()) {
+    this.all = new Map(states)
+  }
+
+  /**
+   * Takes a saved state of the journal. `hasGap`: something before it is lost, so its version vector may cover changes that are missing
+   * here; only what was replayed counts (trace 66).
+   */
+  saved(range: number, state: RangeState, hasGap: boolean): void {
+    const known = this.all.get(range)?.vector ?? VersionVector.EMPTY
+    const dots = this.#unreadable.get(range)
+    let vector = hasGap ? state.vector.within(known) : state.vector
+    if (dots !== undefined) {
+      const isHole = (dot: Dot): boolean =>
+        vector.holes.some(({ actor, n }) => actor === dot.actor && n === dot.n)
+      this.#unreadable.set(
+        range,
+        dots.filter(dot => !isHole(dot)),
+      )
+      for (const { actor, n } of dots) vector = vector.withHoleAt(actor, n)
+    }
+    this.all.set(range, vector === state.vector ? state : { ...state, vector })
+  }
+
+  deleted(range: number): void {
+    this.all.delete(range)
+    this.#unreadable.delete(range)
+  }
+
+  /** As `change`, for an unreadable change: a saved state may have covered it until it was read. */
+  unreadable(range: number, actor: number, n: number, fillsGaps: boolean): void {
+    this.change(range, actor, n, fillsGaps)
+    const state = this.all.get(range)
+    if (state === undefined) return
+    this.all.set(range, { ...state, vector: state.vector.withHoleAt(actor, n) })
+    this.#unreadable.set(range, [...(this.#unreadable.get(range) ?? []), { actor, n }])
+  }
+
+  /** Adds a change. `fillsGaps`: missing predecessors become holes; else they throw CorruptBytes. */
+  change(range: number, actor: number, n: number, fillsGaps = false): void {
+    const state = this.all.get(range)
+    if (state === undefined || state.vector.of(actor) >= n) return
+    let { vector } = state
+    // A copy brought the missing changes after a gap, and other stores have them and this one.
+    if (fillsGaps && n - vector.of(actor) > HOLES_MAX) return
+    for (let missing = vector.of(actor) + 1; missing < n; missing++) {
+      if (!fillsGaps)
+        throw new CorruptBytes(`change ${n} of an actor follows ${missing - 1} in range ${range}`)
+      vector = vector.withHole(actor, missing)
+    }
+    this.all.set(range, { ...state, vector: vector.advance(actor, n) })
+  }
+
+  dropped(range: number, life: number): void {
+    const state = this.all.get(range)
+    if (state !== undefined) this.all.set(range, { ...state, vector: state.vector.withLife(life) })
+  }
+
+  covers(range: number, actor: number, n: number): boolean {
+    return this.all.get(range)?.vector.covers(actor, n) === true
+  }
+}
+
+/** Finds the changes between segments. */
+export class StateSnapshots {
+  readonly #read: () => Iterable<readonly [number, RangeState]>
+  #last: ReadonlyMap<number, RangeState>
+
+  constructor(last: ReadonlyMap<number, RangeState>, read: () => Iterable<readonly [number, RangeState]>) {
+    this.#last = last
+    this.#read = read
+  }
+
+  take(): StateChanges {
+    const now = new Map(this.#read())
+    const changes = changesOf(this.#last, now)
+    this.#last = now
+    return changes
+  }
+}
+
+export function changesOf(
+  before: ReadonlyMap<number, RangeState>,
+  now: ReadonlyMap<number, RangeState>,
+): StateChanges {
+  const changed = [...now].filter(([range, state]) => !isSame(before.get(range), state))
+  return { changed, deleted: [...before.keys()].filter(range => !now.has(range)) }
+}
+
+function isSame(a: RangeState | undefined, b: RangeState): boolean {
+  if (a === b) return true
+  if (a === undefined || a.vector !== b.vector || a.lists !== b.lists) return false
+  return a.list === b.list && a.quorum === b.quorum && a.ready === b.ready
+}
+
+/** True if the state is that of a range without one. */
+export function isEmptyState({ vector, lists, list, ready }: RangeState): boolean {
+  return (
+    vector.isEmpty &&
+    vector.life === Number.NEGATIVE_INFINITY &&
+    lists.all.length === 0 &&
+    list.length === 0 &&
+    !ready
+  )
+}
+
+export function stateOps({ changed, deleted }: StateChanges, actors: Actors): StoreOp[] {
+  const ops: StoreOp[] = deleted.map(range => ({ type: 'del', key: stateKey(range) }))
+  for (const [range, state] of changed)
+    ops.push({ type: 'put', key: stateKey(range), value: sealBytes(encodeState(state, actors)) })
+  return ops
+}
+
+/** Reads the states on disk. Throws STORE_CORRUPT; with `repair` it leaves out unreadable ones. */
+export async function readStates(
+  store: Store,
+  actors: Actors,
+  repair: boolean,
+): Promise<Map<number, RangeState>> {
+  const states = new Map<number, RangeState>()
+  const cursor = store.cursor(allStates())
+  try {
+    for (;;) {
+      const page = await cursor.next(1000)
+      if (page.length === 0) return states
+      for (const [key, value] of page) {
+        try {
+          states.set(rangeOfKey(key), decodeState(openBytes(value), actors))
+        } catch (cause) {
+          if (!(cause instanceof CorruptBytes)) throw cause
+          if (repair) continue
+          throw new CarillonError(
+            'STORE_CORRUPT',
+            `The stored replication state is corrupt: ${cause.message}.`,
+            {
+              cause,
+            },
+          )
+        }
+      }
+    }
+  } finally {
+    await cursor.close()
+  }
+}
+
+/**
+ * Converts a store without a mesh: the index's version vector becomes the state of each range, without a list. Every range gets a state,
+ * so that changes in the journal count too.
+ */
+export async function takeOver(
+  store: Store,
+  vector: AloneVector,
+  meta: Meta,
+  actors: Actors,
+): Promise<Map<number, RangeState>> {
+  const states = new Map<number, RangeState>()
+  for (let range = 0; range < meta.ranges; range++) {
+    const dots = [...vector]
+      .map(([actor, ns]) => ({ actor, n: ns[range] as number }))
+      .filter(({ n }) => n > 0)
+    states.set(range, newState(VersionVector.from(dots)))
+  }
+  await store.write(
+    [
+      { type: 'del', key: CONTEXT_KEY },
+      { type: 'put', key: META_KEY, value: encodeMeta({ ...meta, mesh: true }) },
+      ...stateOps({ changed: [...states], deleted: [] }, actors),
+    ],
+    { sync: true },
+  )
+  return states
+}
+
+function newState(vector: VersionVector): RangeState {
+  return { vector, lists: FormerLists.NONE, list: [], quorum: 0, ready: false }
+}

@@ -1,0 +1,221 @@
+/**
+ * Replay of a store of a mesh. Its journal has changes of many actors, copied records, and deletions; an ended record is dropped
+ * by an entry of its own, once all stores had its end. An own end without times is its drop as well: no other store knew the task,
+ * as the range was unshared, or the store had no mesh yet. Entries are applied in order to an index that may be newer: what a record
+ * includes already is skipped.
+ *
+ * Only this boot's own changes are certain to have a base: other stores may change a task that was dropped here early.
+ */
+
+import { ByteReader, CorruptBytes, readable } from '../../lib/bytes.ts'
+import { type Change, readChange, timeOf } from '../../model/task/change.ts'
+import type { Run, TaskRecord } from '../../model/task/record.ts'
+import { displaces } from '../../model/task/strict-precedence.ts'
+import { START_ID_BYTES } from '../../model/task/versions.ts'
+import { changesOf } from '../../protocols/replication/change-batch.ts'
+import type { RangeState } from '../../protocols/replication/replica-host.ts'
+import { decodeState } from '../../protocols/replication/state-codec.ts'
+import { type Fold, learnRequests } from './fold.ts'
+import { ADOPTED_SEGMENT } from './journal.ts'
+import { type Blob, type BlobEntry, ENTRY } from './journal-blob.ts'
+import { decodeExtras, type Extras, learnExtras } from './mesh-request-log.ts'
+import type { RangeStates } from './range-states.ts'
+import { decodeCopy } from './record-codec.ts'
+import { Bases, type BlobReader, type ReplayInput, type Written } from './replay.ts'
+import { keepOf } from './replay-alone.ts'
+import { clearRange } from './spill.ts'
+
+type ReplayStep<R extends Run> = { readonly range: number } & (
+  | {
+      readonly kind: 'change'
+      readonly change: Change
+      readonly actor: number
+      readonly n: number
+      readonly isOwn: boolean
+    }
+  | { readonly kind: 'unreadable'; readonly actor: number; readonly n: number }
+  | { readonly kind: 'record'; readonly record: TaskRecord<R> }
+  | { readonly kind: 'state'; readonly state: RangeState }
+  | { readonly kind: 'state deleted' }
+  | { readonly kind: 'records deleted' }
+  | { readonly kind: 'dropped'; readonly id: string; readonly life: number }
+  | { readonly kind: 'extras'; readonly extras: Extras }
+)
+
+export class MeshReader<R extends Run> implements BlobReader {
+  readonly #input: ReplayInput<R>
+  readonly #fold: Fold<R>
+  readonly #bases: Bases<R>
+  readonly states: RangeStates
+  /** By the numbers of blobs that are applied next. */
+  #read = new Map<number, ReadonlyArray<ReplayStep<R>>>()
+  readonly baseless = new Set<string>()
+  changedAt = 0
+
+  constructor(input: ReplayInput<R>, parts: { fold: Fold<R>; states: RangeStates }) {
+    this.#input = input
+    this.#fold = parts.fold
+    this.states = parts.states
+    this.#bases = new Bases(input)
+  }
+
+  async ahead(written: readonly Written[]): Promise<void> {
+    this.#read = new Map(
+      written.flatMap(({ blob, actor }) => {
+        const steps = readable(() => this.#stepsOf(blob, actor))
+        return steps === undefined ? [] : [[blob.seq, steps] as const]
+      }),
+    )
+    const all = [...this.#read.values()].flat()
+    const deletion = all.findIndex(({ kind }) => kind === 'records deleted')
+    await this.#bases.load((deletion < 0 ? all : all.slice(0, deletion)).flatMap(placeOf))
+  }
+
+  #stepsOf(blob: Blob, actor: number): ReadonlyArray<ReplayStep<R>> {
+    return [...blob.entries()].flatMap(entry => this.#stepOf(entry, actor))
+  }
+
+  async apply(blob: Blob, actor: number, hasGap: boolean): Promise<number> {
+    const steps = this.#read.get(blob.seq) ?? this.#stepsOf(blob, actor)
+    let from = 0
+    while (from < steps.length) {
+      // Deletions count from their place in the blob on: later records are read after them.
+      const at = steps.findIndex((step, i) => i >= from && step.kind === 'records deleted')
+      const end = at < 0 ? steps.length : at
+      const part = steps.slice(from, end)
+      await this.#bases.load(part.flatMap(placeOf))
+      for (const step of part) this.#step(step, hasGap)
+      if (at >= 0) await this.#deleteRecords((steps[at] as ReplayStep<R>).range)
+      from = end + 1
+    }
+    return steps.length
+  }
+
+  #stepOf({ kind, range, n, body }: BlobEntry, actor: number): ReplayStep<R> | ReplayStep<R>[] {
+    const { meta, startIds } = this.#input.identity
+    if (range >= meta.ranges) throw new CorruptBytes(`range ${range}`)
+    switch (kind) {
+      case ENTRY.change: {
+        const change = readChange(body, startIds.learning)
+        const step = { kind: 'change', range, change, actor, n, isOwn: true } as const
+        if (!change.dropped || change.times !== undefined) return step
+        return [step, { kind: 'dropped', range, id: change.id, life: change.life }]
+      }
+      case ENTRY.remoteChange: {
+        const other = startIds.learn(body.bytes(START_ID_BYTES).slice())
+        const change = readChange(body, startIds.learning)
+        return { kind: 'change', range, change, actor: other, n, isOwn: false }
+      }
+      case ENTRY.remoteBatch: {
+        const other = startIds.learn(body.bytes(START_ID_BYTES).slice())
+        const batch = { actor: other, n, count: 0, after: [], bytes: rest(body) }
+        return [...changesOf(batch)].map(({ n, bytes }) => {
+          // It was journaled unread.
+          const change = readable(() => readChange(new ByteReader(bytes), startIds.learning))
+          if (change === undefined) return { kind: 'unreadable', range, actor: other, n }
+          return { kind: 'change', range, change, actor: other, n, isOwn: false }
+        })
+      }
+      case ENTRY.record:
+        return { kind: 'record', range, record: decodeCopy(rest(body), range, this.#input.makeRun, startIds) }
+      case ENTRY.state:
+        return { kind: 'state', range, state: decodeState(rest(body), startIds) }
+      case ENTRY.stateDeleted:
+        return { kind: 'state deleted', range }
+      case ENTRY.recordsDeleted:
+        return { kind: 'records deleted', range }
+      case ENTRY.dropped:
+        return { kind: 'dropped', range, id: body.ascii(), life: body.f64() }
+      case ENTRY.extras:
+        return { kind: 'extras', range, extras: decodeExtras(range, rest(body), startIds) }
+      default:
+        throw new CorruptBytes(`entry of kind ${kind}, which this version doesn't know`)
+    }
+  }
+
+  get #mayHaveHoles(): boolean {
+    return this.#input.repair || this.#input.goesOnBehindGaps
+  }
+
+  #step(step: ReplayStep<R>, hasGap: boolean): void {
+    const { memory, requests } = this.#input
+    const { range } = step
+    switch (step.kind) {
+      case 'change':
+        return this.#change(range, step)
+      case 'unreadable':
+        return this.states.unreadable(range, step.actor, step.n, this.#mayHaveHoles)
+      case 'record':
+        this.#fold.record(step.record, this.states.all.get(range)?.vector)
+        this.baseless.delete(keyOf(range, step.record.id))
+        return
+      case 'state':
+        this.states.saved(range, step.state, hasGap)
+        return
+      case 'state deleted':
+        this.states.deleted(range)
+        return
+      case 'dropped': {
+        this.states.dropped(range, step.life)
+        this.baseless.delete(keyOf(range, step.id))
+        const record = memory.find(range, step.id)
+        // The index may be ahead and have a later record; a greater life then comes earlier in the journal.
+        if (record !== undefined && record.life <= step.life) this.#fold.drop(record, ADOPTED_SEGMENT)
+        return
+      }
+      case 'extras':
+        learnExtras(requests, step.extras, this.#input.now)
+    }
+  }
+
+  #change(range: number, { change, actor, n, isOwn }: ReplayStep<R> & { kind: 'change' }): void {
+    const { memory, history, now } = this.#input
+    this.changedAt = Math.max(this.changedAt, timeOf(change))
+    const key = keyOf(range, change.id)
+    const isCovered = this.states.covers(range, actor, n)
+    this.states.change(range, actor, n, this.#mayHaveHoles)
+    let base = memory.find(range, change.id)
+    if (base?.includes(actor, n)) {
+      this.#learnOnly(change, { range, actor, n })
+      if (!base.outbox) keepOf(history, base, change, actor)
+      return
+    }
+    if (isOwn && base !== undefined && change.definition === undefined && change.life > base.life) {
+      // The index has the previous life: the journal no longer has this one's start, since its end follows.
+      this.#fold.drop(base, ADOPTED_SEGMENT)
+      base = undefined
+    }
+    if (isCovered && (base === undefined || displaces(change, base)))
+      return this.#learnOnly(change, { range, actor, n })
+    const { record } = this.#fold.change(range, actor, n, change, now)
+    if (record?.outbox === false) this.#fold.reinstate(range, change)
+    if (record !== undefined || change.dropped) this.baseless.delete(key)
+    else if (base === undefined && isOwn) this.baseless.add(key)
+  }
+
+  #learnOnly(change: Change, dot: { range: number; actor: number; n: number }): void {
+    const isOutbox = this.#input.memory.isOutbox(dot.range, change.id)
+    learnRequests(this.#input.requests, change, dot, isOutbox, this.#input.now)
+  }
+
+  async #deleteRecords(range: number): Promise<void> {
+    this.#fold.deleteRange(range)
+    for (const key of this.baseless) if (key.startsWith(`${range} `)) this.baseless.delete(key)
+    await clearRange(this.#input.store, range)
+  }
+}
+
+function keyOf(range: number, id: string): string {
+  return `${range} ${id}`
+}
+
+function placeOf<R extends Run>(step: ReplayStep<R>): Array<{ range: number; id: string }> {
+  const { range } = step
+  if (step.kind === 'change') return [{ range, id: step.change.id }]
+  if (step.kind === 'record') return [{ range, id: step.record.id }]
+  return step.kind === 'dropped' ? [{ range, id: step.id }] : []
+}
+
+function rest(body: ByteReader): Uint8Array {
+  return body.bytes(body.remaining)
+}

@@ -1,0 +1,303 @@
+/**
+ * Replay: makes the live records from the index and the blobs of earlier boots.
+ *
+ * Blobs are applied in order, from the one where the journal begins by the meta. They must follow each other without a gap. A
+ * broken last blob is a torn write that no caller was told of: it is deleted. A broken blob before the last, or one with a right
+ * checksum that can't be read, stops the start (STORE_CORRUPT); a repair sets it aside and goes on without it, as a new store.
+ *
+ * Missing blobs do so on a disk that syncs each. Where a server may have lost them, or a power cut, nobody can bring them back: the start goes on with
+ * what is there, and tells from when until when changes are missing.
+ *
+ * replay-alone.ts and replay-mesh.ts apply the entries. If the record of an own change is missing, its task ended later: either
+ * the index covers the change, or the end follows in this journal. Otherwise data is missing, and the start fails (traces
+ * 11 and 23).
+ */
+
+import { CarillonError } from '../../errors.ts'
+import { CorruptBytes, readable } from '../../lib/bytes.ts'
+import type { Lack } from '../../model/task/lost-changes.ts'
+import type { Run, TaskRecord } from '../../model/task/record.ts'
+import type { Store } from '../../ports/store.ts'
+import type { History } from './history/ended-runs.ts'
+import { NewestIds } from './index-bounds.ts'
+import { type Blob, openBlob } from './journal-blob.ts'
+import { allOf, journalKey, META_KEY, numberOf, setAsideKey, taskKey } from './keys.ts'
+import type { Memtable } from './memtable.ts'
+import { actorName, type Identity, journalFromIn } from './meta.ts'
+import { decodeSnapshot } from './record-codec.ts'
+import type { Requests } from './request-log.ts'
+
+export interface ReplayInput<R extends Run> {
+  readonly store: Store
+  readonly identity: Identity
+  readonly memory: Memtable<R>
+  readonly requests: Requests
+  readonly history: History
+  readonly makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
+  /** Set broken blobs aside and go on. */
+  readonly repair: boolean
+  /** Some blobs are missing, and are no reason to stop. */
+  readonly goesOnBehindGaps: boolean
+  readonly isInDatabase: boolean
+  /** Epoch ms. */
+  readonly now: number
+}
+
+export interface Replayed {
+  readonly firstSeq: number
+  readonly nextSeq: number
+  readonly bytes: number
+  readonly changes: number
+  /** Numbers of the blobs that were deleted or set aside. */
+  readonly cut: readonly number[]
+  readonly lack: Lack | undefined
+}
+
+/** A blob, and who wrote it. */
+export interface Written {
+  readonly blob: Blob
+  readonly actor: number
+}
+
+/** Applies blobs. */
+export interface BlobReader {
+  /** Reads what these will need from the index, all at once: they are applied next. */
+  ahead(written: readonly Written[]): Promise<void>
+  /**
+   * Decodes the whole blob before applying any of it; throws CorruptBytes. Returns the number of entries. `hasGap`: a repair goes
+   * on without an earlier blob.
+   */
+  apply(blob: Blob, actor: number, hasGap: boolean): Promise<number>
+  /** Tasks with a change that had no base, and without a later end or new life. */
+  readonly baseless: ReadonlySet<string>
+  /** When the latest change so far was made, epoch ms; 0: there was none. */
+  readonly changedAt: number
+}
+
+/** Whether blobs are missing in the journal. */
+export async function hasGap(store: Store): Promise<boolean> {
+  const meta = await store.get(META_KEY)
+  if (meta === undefined) return false
+  let next = journalFromIn(meta)
+  const cursor = store.cursor({ ...allOf('j'), gte: journalKey(next), values: false })
+  try {
+    for (;;) {
+      const page = await cursor.next(1000)
+      if (page.length === 0) return false
+      for (const [key] of page) if (numberOf(key) !== next++) return true
+    }
+  } finally {
+    await cursor.close()
+  }
+}
+
+export async function replay<R extends Run>(input: ReplayInput<R>, reader: BlobReader): Promise<Replayed> {
+  return new Replay(input, reader).run()
+}
+
+/** With so many records to look up it is cheaper to ask a database first which of them it can't have: most tasks of a journal are new. */
+const BOUNDED_FROM = 500
+
+/** Loads the records that blobs change from the index. */
+export class Bases<R extends Run> {
+  readonly #input: ReplayInput<R>
+  /** Keys that the index does not have. */
+  readonly #absent = new Set<string>()
+  /** The index gets no record during a replay. */
+  #newest: NewestIds | undefined
+
+  constructor(input: ReplayInput<R>) {
+    this.#input = input
+  }
+
+  /** Brings these records into memory, as far as the index has them. */
+  async load(places: ReadonlyArray<{ readonly range: number; readonly id: string }>): Promise<void> {
+    const { store, memory, identity, isInDatabase } = this.#input
+    if (isInDatabase && this.#newest === undefined && places.length >= BOUNDED_FROM) {
+      this.#newest = new NewestIds()
+      await this.#newest.readExactly(store, identity.meta.ranges)
+    }
+    const wanted = new Map<string, { readonly range: number; readonly id: string }>()
+    for (const { range, id } of places) {
+      if (this.#newest?.isAbove(range, id) === true) continue
+      // Also tasks created in this journal: a spill may have been interrupted after it wrote their records.
+      if (memory.find(range, id) !== undefined || memory.tombstoneOf(range, id) !== undefined) continue
+      const key = `${range} ${id}`
+      if (!this.#absent.has(key)) wanted.set(key, { range, id })
+    }
+    if (wanted.size === 0) return
+    const values = await store.getMany([...wanted.values()].map(({ range, id }) => taskKey(range, id)))
+    for (const [i, [key, { range, id }]] of [...wanted].entries()) {
+      const value = values[i]
+      const record = value === undefined ? undefined : this.#decode(id, range, value)
+      if (record === undefined) this.#absent.add(key)
+      else memory.put(record, true)
+    }
+  }
+
+  /** A broken record of the index is no fault of the blob that changes it, and must not look like one. */
+  #decode(id: string, range: number, value: Uint8Array): TaskRecord<R> | undefined {
+    const { makeRun, memory, repair, isInDatabase } = this.#input
+    try {
+      const record = decodeSnapshot<R>(value, range, makeRun)
+      record.outbox = memory.isOutbox(range, id)
+      record.indexedDue = memory.dueOf(record)
+      return record
+    } catch (cause) {
+      if (!(cause instanceof CorruptBytes)) throw cause
+      if (repair) return undefined
+      throw new CarillonError(
+        'STORE_CORRUPT',
+        `The stored data of task "${id}" is corrupt (${cause.message}). ${adviceFor(isInDatabase)}`,
+        { cause },
+      )
+    }
+  }
+}
+
+class Replay<R extends Run> {
+  readonly #input: ReplayInput<R>
+  readonly #reader: BlobReader
+  readonly #cut: number[] = []
+  #bytes = 0
+  #changes = 0
+  #lack: Lack | undefined
+
+  constructor(input: ReplayInput<R>, reader: BlobReader) {
+    this.#input = input
+    this.#reader = reader
+  }
+
+  async run(): Promise<Replayed> {
+    const { store, identity, isInDatabase } = this.#input
+    // A database ends its pages by their bytes, and takes a while for each.
+    const pageMax = isInDatabase ? 1000 : 8
+    const firstSeq = identity.meta.journalFrom
+    let seq = firstSeq
+    let broken: { seq: number; cause: unknown; isTorn: boolean } | undefined
+    const cursor = store.cursor({ ...allOf('j'), gte: journalKey(firstSeq) })
+    try {
+      for (;;) {
+        const page = await cursor.next(pageMax)
+        if (page.length === 0) break
+        await this.#reader.ahead(
+          page.flatMap(([key, bytes]) => readable(() => this.#open(numberOf(key), bytes)) ?? []),
+        )
+        for (const [key, bytes] of page) {
+          if (broken !== undefined)
+            await this.#setAside(broken.seq, broken.cause, 'and later writes follow it')
+          broken = undefined
+          const at = numberOf(key)
+          const since = at === seq ? undefined : this.#missing(seq, at)
+          try {
+            await this.#apply(at, bytes)
+            if (since !== undefined)
+              this.#lack = { from: this.#lack?.from ?? since, until: this.#reader.changedAt }
+          } catch (error) {
+            if (!(error instanceof CorruptBytes)) throw error
+            broken = { seq: at, cause: error, isTorn: !isWhole(bytes) }
+          }
+          seq = at + 1
+        }
+      }
+    } finally {
+      await cursor.close()
+    }
+    if (broken?.isTorn === true) {
+      await this.#cutTail(broken.seq)
+      // The next blob takes its number: a gap would look like a lost blob.
+      seq = broken.seq
+    } else if (broken !== undefined)
+      await this.#setAside(broken.seq, broken.cause, 'although its checksum is valid')
+    this.#checkBaseless()
+    this.#input.history.past?.replaying(undefined)
+    await store.clear({ gte: allOf('j').gte, lt: journalKey(firstSeq) })
+    return {
+      firstSeq,
+      nextSeq: seq,
+      bytes: this.#bytes,
+      changes: this.#changes,
+      cut: this.#cut,
+      lack: this.#lack,
+    }
+  }
+
+  #open(seq: number, bytes: Uint8Array): Written {
+    const blob = openBlob(bytes)
+    if (blob.seq !== seq) throw new CorruptBytes(`blob ${seq} has the sequence number ${blob.seq}`)
+    const actor = this.#input.identity.actors.get(actorName(blob))
+    if (actor === undefined) throw new CorruptBytes(`blob ${seq} was written by an unknown actor`)
+    return { blob, actor }
+  }
+
+  async #apply(seq: number, bytes: Uint8Array): Promise<void> {
+    const { blob, actor } = this.#open(seq, bytes)
+    this.#input.history.past?.replaying(seq)
+    this.#changes += await this.#reader.apply(blob, actor, this.#cut.length > 0)
+    this.#bytes += bytes.length
+  }
+
+  /** The last blob is torn: no caller was told of it, and it is deleted. */
+  async #cutTail(seq: number): Promise<void> {
+    this.#cut.push(seq)
+    await this.#input.store.write([{ type: 'del', key: journalKey(seq) }], { sync: true })
+  }
+
+  async #setAside(seq: number, cause: unknown, whyNotTorn: string): Promise<void> {
+    const { store, repair, isInDatabase } = this.#input
+    if (!repair) {
+      const why = cause instanceof Error ? cause.message : String(cause)
+      throw new CarillonError(
+        'STORE_CORRUPT',
+        `Write ${seq} in the write-ahead log is corrupt (${why}), ${whyNotTorn}. ${adviceFor(isInDatabase)}`,
+        { cause },
+      )
+    }
+    const bytes = await store.get(journalKey(seq))
+    this.#cut.push(seq)
+    if (bytes !== undefined) {
+      await store.write([{ type: 'put', key: setAsideKey(seq), value: bytes }], { sync: true })
+    }
+  }
+
+  /** Returns when the latest change before them was made. */
+  #missing(expected: number, found: number): number {
+    const { repair, goesOnBehindGaps, isInDatabase } = this.#input
+    if (!repair && !goesOnBehindGaps) {
+      throw new CarillonError(
+        'STORE_CORRUPT',
+        `Writes ${expected} to ${found - 1} in the write-ahead log are missing. ${adviceFor(isInDatabase)}`,
+      )
+    }
+    for (let seq = expected; seq < found; seq++) this.#cut.push(seq)
+    return this.#reader.changedAt
+  }
+
+  #checkBaseless(): void {
+    const { baseless } = this.#reader
+    const { repair, goesOnBehindGaps, isInDatabase } = this.#input
+    if (baseless.size === 0 || repair || goesOnBehindGaps) return
+    const [id] = baseless
+    throw new CarillonError(
+      'STORE_CORRUPT',
+      `The write-ahead log has changes for ${baseless.size} tasks that are missing from storage, such as "${id}". ${adviceFor(isInDatabase)}`,
+    )
+  }
+}
+
+/** True if the bytes are those that were written, readable or not. */
+function isWhole(bytes: Uint8Array): boolean {
+  try {
+    openBlob(bytes)
+    return true
+  } catch {
+    return false
+  }
+}
+
+function adviceFor(isInDatabase: boolean): string {
+  const what = isInDatabase
+    ? 'the schema carillon, or the keys that begin with {carillon:, from a database backup'
+    : 'the data directory from a backup'
+  return `Restore ${what}, or start once with \`repair: true\` to continue without the corrupt data.`
+}

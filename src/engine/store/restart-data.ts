@@ -1,0 +1,133 @@
+/**
+ * Data besides records that a store reads at its start, and writes with the last batch of each segment: without a mesh, the
+ * index's version vector and the list of requests; in a mesh, the ranges' states and the requests of that segment.
+ */
+
+import type { Run } from '../../model/task/record.ts'
+import type { Actors } from '../../model/task/versions.ts'
+import type { Store, StoreOp } from '../../ports/store.ts'
+import type { RangeState } from '../../protocols/replication/replica-host.ts'
+import { Fold } from './fold.ts'
+import { ADOPTED_SEGMENT, type JournalSegment } from './journal.ts'
+import { allOf, CONTEXT_KEY, numberOf, REQUESTS_KEY } from './keys.ts'
+import type { UnspilledRecords } from './memtable.ts'
+import type { MeshRequests } from './mesh-request-log.ts'
+import { decodeVector, encodeVector, type IndexVector } from './meta.ts'
+import {
+  changesOf,
+  isEmptyState,
+  RangeStates,
+  readStates,
+  type StateChanges,
+  StateSnapshots,
+  stateOps,
+  takeOver,
+} from './range-states.ts'
+import { type Replayed, type ReplayInput, replay } from './replay.ts'
+import { AloneReader } from './replay-alone.ts'
+import { MeshReader } from './replay-mesh.ts'
+import type { RequestLog } from './request-log.ts'
+
+export interface RestartData {
+  replay<R extends Run>(input: ReplayInput<R>, unspilled: UnspilledRecords<R>): Promise<Replayed>
+  /** In a mesh: the ranges' states at the end of the journal. */
+  readonly states: ReadonlyMap<number, RangeState>
+  /** Their changes in the journal of earlier boots. */
+  readonly adoptedStates: StateChanges | undefined
+  /** Returns a function to call when a segment is closed; undefined: there is nothing to keep. */
+  snapshots(read: () => Iterable<readonly [number, RangeState]>): (() => StateChanges) | undefined
+  /** For the last batch of a segment. */
+  segmentOps(segment: JournalSegment, now: number): StoreOp[]
+}
+
+export class AloneStart implements RestartData {
+  readonly states: ReadonlyMap<number, RangeState> = new Map()
+  readonly adoptedStates = undefined
+  readonly #requests: RequestLog
+  #vector: IndexVector = new Map()
+  #actor = -1
+
+  constructor(requests: RequestLog) {
+    this.#requests = requests
+  }
+
+  async replay<R extends Run>(input: ReplayInput<R>): Promise<Replayed> {
+    const { store, identity } = input
+    this.#actor = identity.actor.index
+    this.#vector = decodeVector(await store.get(CONTEXT_KEY), identity.meta.ranges)
+    const requests = await store.get(REQUESTS_KEY)
+    if (requests !== undefined) this.#requests.decode(requests)
+    const reader = new AloneReader(input, this.#vector)
+    const replayed = await replay(input, reader)
+    for (const [actor, seen] of reader.seen) this.#vector.set(actor, seen)
+    return replayed
+  }
+
+  snapshots(): undefined {
+    return undefined
+  }
+
+  segmentOps(segment: JournalSegment, now: number): StoreOp[] {
+    if (segment.number !== ADOPTED_SEGMENT) this.#vector.set(this.#actor, segment.vector)
+    this.#requests.sweep(now)
+    return [
+      { type: 'put', key: CONTEXT_KEY, value: encodeVector(this.#vector) },
+      { type: 'put', key: REQUESTS_KEY, value: this.#requests.encode() },
+    ]
+  }
+}
+
+export class MeshStart implements RestartData {
+  states: ReadonlyMap<number, RangeState> = new Map()
+  adoptedStates: StateChanges | undefined
+  readonly #requests: MeshRequests
+  #actors!: Actors
+
+  constructor(requests: MeshRequests) {
+    this.#requests = requests
+  }
+
+  async replay<R extends Run>(input: ReplayInput<R>, unspilled: UnspilledRecords<R>): Promise<Replayed> {
+    const { store, identity, repair, memory, history, makeRun } = input
+    const actors = identity.startIds
+    this.#actors = actors
+    await this.#readRequests(store, input.now)
+    let stored = await readStates(store, actors, repair)
+    if (identity.meta.mesh !== true) {
+      const vector = decodeVector(await store.get(CONTEXT_KEY), identity.meta.ranges)
+      stored = await takeOver(store, vector, identity.meta, actors)
+    }
+    const states = new RangeStates(stored)
+    const fold = new Fold<R>({ memory, unspilled, history, requests: this.#requests, actors, makeRun })
+    const reader = new MeshReader(input, { fold, states })
+    const replayed = await replay(input, reader)
+    this.adoptedStates = changesOf(stored, states.all)
+    this.states = new Map([...states.all].filter(([, state]) => !isEmptyState(state)))
+    return replayed
+  }
+
+  snapshots(read: () => Iterable<readonly [number, RangeState]>): () => StateChanges {
+    const snapshots = new StateSnapshots(this.states, read)
+    return () => snapshots.take()
+  }
+
+  segmentOps(segment: JournalSegment, now: number): StoreOp[] {
+    this.#requests.sweep(now)
+    const states = segment.states === undefined ? [] : stateOps(segment.states, this.#actors)
+    return [...states, ...this.#requests.takeOps(segment.lastSeq, now)]
+  }
+
+  async #readRequests(store: Store, now: number): Promise<void> {
+    const cursor = store.cursor(allOf('q'))
+    try {
+      for (;;) {
+        const page = await cursor.next(100)
+        if (page.length === 0) return
+        for (const [key, value] of page)
+          this.#requests.readValue(key.length === REQUESTS_KEY.length ? 0 : numberOf(key), value, now)
+      }
+    } finally {
+      await cursor.close()
+    }
+  }
+}

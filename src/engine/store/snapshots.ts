@@ -1,0 +1,174 @@
+/**
+ * Point-in-time snapshots of a store's task records, for backups.
+ *
+ * The state of a store is its index overlaid with the records in memory. A snapshot encodes the records in memory in one turn. The index
+ * is copied on write: only spills change it, and a spill first saves the values that it is about to replace. Writers therefore never wait
+ * for a reader, and pay nothing while no snapshot is open.
+ */
+
+import { CarillonError } from '../../errors.ts'
+import { ByteWriter, readable } from '../../lib/bytes.ts'
+import { hasEnded } from '../../model/task/merge.ts'
+import type { Run, TaskRecord } from '../../model/task/record.ts'
+import type { KeyRange, StoreOp } from '../../ports/store.ts'
+import { readEntries } from './index-reader.ts'
+import { allOf, allOfRange, rangeOfKey, taskIdOf, taskKey } from './keys.ts'
+import type { Memtable } from './memtable.ts'
+import { decodeSnapshot, encodeSnapshot } from './record-codec.ts'
+import type { RetryingStore } from './retrying-store.ts'
+import type { RangeClearing, Spiller } from './spill.ts'
+
+interface SnapshotParts<R extends Run> {
+  readonly index: RetryingStore
+  readonly memory: Memtable<R>
+  readonly clearing: RangeClearing
+  readonly spiller: () => Spiller<R>
+  readonly makeRun: (record: TaskRecord<R>, instant: number, manual: boolean) => R
+}
+
+/** Encoded records by id, which take precedence over the index. Null: the record did not exist. */
+type Overlay = Map<string, Uint8Array | null>
+
+/** A snapshot is abandoned once it has saved this much from spills, bytes. */
+const SAVED_BYTES_MAX = 512 * 1024 * 1024
+/** Approximate memory of an overlay entry without its value, bytes. */
+const ENTRY_BYTES = 150
+const TASK_PREFIX = allOf('t').gte[0]
+
+/** The open snapshots of a store. The spiller writes to the index through this class. */
+export class Snapshots<R extends Run> {
+  readonly #parts: SnapshotParts<R>
+  readonly #open = new Set<Snapshot<R>>()
+
+  constructor(parts: SnapshotParts<R>) {
+    this.#parts = parts
+  }
+
+  /** Must be called between turns, when no group of changes is partly written. */
+  take(ranges: readonly number[]): Snapshot<R> {
+    const snapshot: Snapshot<R> = new Snapshot(this.#parts, ranges, () => this.#open.delete(snapshot))
+    this.#open.add(snapshot)
+    return snapshot
+  }
+
+  write(ops: readonly StoreOp[], sync: boolean): Promise<void> {
+    const { index } = this.#parts
+    if (this.#open.size === 0) return index.write(ops, sync)
+    const keys = ops.map(({ key }) => key).filter(key => key[0] === TASK_PREFIX)
+    return Promise.all([...this.#open].map(each => each.preserve(keys))).then(() => index.write(ops, sync))
+  }
+
+  clear(keys: KeyRange): Promise<void> {
+    if (keys.gte[0] === TASK_PREFIX)
+      for (const snapshot of this.#open) snapshot.rangeDeleted(rangeOfKey(keys.gte))
+    return this.#parts.index.clear(keys)
+  }
+}
+
+export class Snapshot<R extends Run> {
+  readonly #parts: SnapshotParts<R>
+  readonly #closed: () => void
+  readonly #overlays = new Map<number, Overlay>()
+  /** A batch that was already in flight only writes state from before the snapshot. Reads wait for that batch. */
+  readonly #batchWritten: Promise<void>
+  #savedBytes = 0
+  #whyUnreadable = 'that part has already been read'
+
+  constructor(parts: SnapshotParts<R>, ranges: readonly number[], closed: () => void) {
+    this.#parts = parts
+    this.#closed = closed
+    const { memory, clearing } = parts
+    const spiller = parts.spiller()
+    if (ranges.some(range => clearing.has(range))) throw snapshotLost('tasks are moving to another node')
+    this.#batchWritten = spiller.batchWritten()
+    for (const range of ranges) this.#overlays.set(range, new Map())
+    for (const { range, id } of memory.tombstones.values()) this.#overlays.get(range)?.set(id, null)
+    const out = new ByteWriter(4096)
+    const save = (record: TaskRecord<R>): void =>
+      void this.#overlays.get(record.range)?.set(record.id, record.gone ? null : encodeSnapshot(out, record))
+    for (const { record } of memory.ended()) save(record)
+    for (const [, { outbox }] of memory.ranges()) for (const record of outbox.values()) save(record)
+    for (const record of memory.live.values()) {
+      const isIndexed = record.segment === 0 && !Number.isNaN(record.indexedDue) && !spiller.isWriting(record)
+      // The start of a run is journaled lazily, so the index may lack it.
+      if (!isIndexed || record.runs.length > 0) save(record)
+    }
+  }
+
+  /** The live records of a range, including its outbox, in the order of their ids. `after` is exclusive. */
+  async *records(range: number, after: string, readAhead: number): AsyncGenerator<TaskRecord<R>> {
+    await this.#batchWritten
+    const { lt } = allOfRange('t', range)
+    for (let from: string | undefined = after; from !== undefined; ) {
+      const read = await readEntries(this.#parts.index, taskKey(range, `${from}\0`), lt, readAhead)
+      const page: Overlay = new Map(read.entries.map(([key, value]) => [taskIdOf(key), value]))
+      const end: string | undefined = read.isLast ? undefined : [...page.keys()].at(-1)
+      // The overlay is consulted after the read, so it covers every write that the read may have seen.
+      for (const [id, value] of this.#overlayOf(range))
+        if (id > from && (end === undefined || id <= end)) page.set(id, value)
+      for (const id of [...page.keys()].sort()) {
+        const record = this.#decode(range, id, page.get(id))
+        if (record !== undefined) yield record
+      }
+      from = end
+    }
+  }
+
+  async get(range: number, id: string): Promise<TaskRecord<R> | undefined> {
+    await this.#batchWritten
+    const [indexed] = await this.#parts.index.getMany([taskKey(range, id)])
+    const overlay = this.#overlayOf(range)
+    return this.#decode(range, id, overlay.has(id) ? overlay.get(id) : indexed)
+  }
+
+  /** Frees the ranges that the reader has finished. */
+  releaseBelow(range: number): void {
+    for (const each of this.#overlays.keys()) if (each < range) this.#overlays.delete(each)
+  }
+
+  close(why = 'it was closed'): void {
+    this.#whyUnreadable = why
+    this.#overlays.clear()
+    this.#closed()
+  }
+
+  /** Saves the current values of index keys that are about to change. */
+  async preserve(keys: readonly Uint8Array[]): Promise<void> {
+    const unsaved = keys.filter(key => this.#overlays.get(rangeOfKey(key))?.has(taskIdOf(key)) === false)
+    if (unsaved.length === 0) return
+    const values = await this.#parts.index.getMany(unsaved)
+    for (const [i, key] of unsaved.entries()) {
+      this.#overlays.get(rangeOfKey(key))?.set(taskIdOf(key), values[i] ?? null)
+      this.#savedBytes += ENTRY_BYTES + (values[i]?.length ?? 0)
+    }
+    if (this.#savedBytes > SAVED_BYTES_MAX) this.close('too many tasks changed while it was being read')
+  }
+
+  rangeDeleted(range: number): void {
+    if (this.#overlays.has(range)) this.close('some tasks moved to other nodes')
+  }
+
+  #overlayOf(range: number): Overlay {
+    const overlay = this.#overlays.get(range)
+    if (overlay === undefined) throw snapshotLost(this.#whyUnreadable)
+    return overlay
+  }
+
+  #decode(range: number, id: string, value: Uint8Array | null | undefined): TaskRecord<R> | undefined {
+    if (value === null || value === undefined) return undefined
+    const { memory, makeRun } = this.#parts
+    const record = readable(() => decodeSnapshot(value, range, makeRun))
+    if (record === undefined)
+      throw new CarillonError('STORE_CORRUPT', `The stored data of task "${id}" is corrupt.`)
+    record.outbox = memory.isOutbox(range, id)
+    return memory.replicated && hasEnded(record) ? undefined : record
+  }
+}
+
+/** The code tells callers that a new backup can succeed. */
+export function snapshotLost(why: string): CarillonError {
+  return new CarillonError(
+    'NOT_OWNER',
+    `The snapshot for the backup is unavailable: ${why}. Run the backup again.`,
+  )
+}

@@ -1,0 +1,324 @@
+/**
+ * Spill: moves the live records of the oldest journal segment to the index, then drops the segment. In this order:
+ * oldest first; a record's t/ key, its d/ key and the removal of the old d/ key are one batch; the last batch has the version vector and
+ * is synced; only then the blobs are deleted. A record is written after all its changes so far are synced, so the index is never
+ * ahead of the journal.
+ *
+ * A segment is written in chunks, so that commits (which acknowledge callers) go in between. Only the last batch is synced, and all before it
+ * with it, by the contract of the port. A crash between chunks leaves an index that is newer than its version vector: replay skips the changes that a
+ * record includes.
+ */
+
+import { type CarillonError, isPassing, storeFailed } from '../../errors.ts'
+import { ByteWriter } from '../../lib/bytes.ts'
+import { NEVER, type Run, type TaskRecord } from '../../model/task/record.ts'
+import type { KeyRange, StoreOp } from '../../ports/store.ts'
+import type { History } from './history/ended-runs.ts'
+import type { NewestIds, NextDue } from './index-bounds.ts'
+import type { Journal, JournalSegment } from './journal.ts'
+import { allOfRange, dueKey, journalKey, META_KEY, taskKey } from './keys.ts'
+import type { Memtable, UnspilledRecords } from './memtable.ts'
+import { encodeMeta, type Meta } from './meta.ts'
+import { encodeSnapshot } from './record-codec.ts'
+import type { RetryingStore } from './retrying-store.ts'
+
+const CHUNK_RECORDS = 500
+const CHUNK_BYTES = 1024 * 1024
+/** The records of so many latest chunks are known. Fewer: a slow read of the index is repeated. */
+const CHUNKS_KNOWN = 8
+
+interface SpillParts<R extends Run> {
+  readonly store: Pick<RetryingStore, 'write' | 'clear'>
+  readonly journal: Journal
+  readonly unspilled: UnspilledRecords<R>
+  readonly memory: Memtable<R>
+  readonly history: History
+  readonly meta: Meta
+  readonly clearing: RangeClearing
+  readonly newest: NewestIds
+  readonly nextDue: NextDue
+  /** True if all changes of this segment and older ones are in their records; else they are applied, and `done` follows. */
+  isSegmentApplied(segment: number): boolean
+  /** Writes the numbers of actors that a batch may name, and the disk does not have yet. */
+  actorOps(): StoreOp[]
+  /** Operations for the version vectors and requests in the index when the segment is dropped. */
+  segmentOps(segment: JournalSegment): StoreOp[]
+  /** The index has the record as it was when it was encoded. */
+  spilled(record: TaskRecord<R>): void
+  failed(error: CarillonError): void
+  /** A segment is done: the next may begin, and callers that waited may go on. */
+  done(): void
+}
+
+export class Spiller<R extends Run> {
+  readonly #parts: SpillParts<R>
+  readonly #out = new ByteWriter(4096)
+  #running: Promise<void> | undefined
+  #stopped = false
+  #writing: Set<TaskRecord<R>> = new Set()
+  /** The chunk or the last batch that is being written. */
+  #batch: Promise<unknown> | undefined
+  /** The latest batches, as far as they were chunks; the last of them is batch number `count`. */
+  #chunks: Array<readonly TaskRecord<R>[]> = []
+  /** The number of batches so far: readers of the index compare it. */
+  count = 0
+
+  constructor(parts: SpillParts<R>) {
+    this.#parts = parts
+  }
+
+  get busy(): boolean {
+    return this.#running !== undefined
+  }
+
+  /** True while a chunk with this record is being written. */
+  isWriting(record: TaskRecord<R>): boolean {
+    return this.#writing.has(record)
+  }
+
+  /** False if the index has these records as it had them when `count` was that number. */
+  mayHaveChanged(count: number, places: ReadonlyArray<{ readonly id: string }>): boolean {
+    const since = this.count - count
+    if (since === 0) return false
+    if (since > this.#chunks.length) return true
+    const ids = new Set(places.map(({ id }) => id))
+    return this.#chunks.slice(-since).some(chunk => chunk.some(({ id }) => ids.has(id)))
+  }
+
+  /** Resolves once the index has all that was about to be written at the call: readers need not wait for a whole segment. */
+  async batchWritten(): Promise<void> {
+    await this.#batch?.catch(() => undefined)
+  }
+
+  /** Starts if a closed segment may be spilled and no spill is under way. */
+  start(): void {
+    const { clearing } = this.#parts
+    if (this.#running !== undefined || this.#stopped) return
+    if (!clearing.isDue && this.#nextSegment() === undefined) return
+    this.#running = this.#run()
+      .catch((error: unknown) => {
+        if (this.#stopped && isPassing(error)) return
+        this.#parts.failed(storeFailed('Cannot write tasks from memory to storage', error))
+      })
+      .finally(() => {
+        this.#running = undefined
+        this.#batch = undefined
+        this.#parts.done()
+      })
+  }
+
+  #nextSegment(): JournalSegment | undefined {
+    const { journal, isSegmentApplied } = this.#parts
+    const segment = journal.oldestRested
+    return segment !== undefined && isSegmentApplied(segment.number) ? segment : undefined
+  }
+
+  /** Resolves when no spill is under way; the next one starts only at the end of a turn. */
+  async idle(): Promise<void> {
+    while (this.#running !== undefined) await this.#running
+  }
+
+  /** Begins no further chunk. */
+  stop(): void {
+    this.#stopped = true
+  }
+
+  /** One segment at a time, so that callers waiting for idle() get a turn. */
+  async #run(): Promise<void> {
+    const { unspilled } = this.#parts
+    await this.#clear()
+    const segment = this.#nextSegment()
+    if (segment === undefined || this.#stopped) return
+    await this.#drained()
+    const records = unspilled.listOf(segment.number)
+    for (let at = 0; at < records.length && !this.#stopped; ) at = await this.#write(this.#chunk(records, at))
+    // Ranges deleted meanwhile are cleared before this segment's last batch.
+    await this.#clear()
+    if (this.#stopped) return
+    await this.#write(this.#finish(segment))
+  }
+
+  #write<T>(batch: Promise<T>): Promise<T> {
+    this.#batch = batch
+    return batch
+  }
+
+  /** `chunk`: its records; undefined: it may have changed any. */
+  #written(chunk?: readonly TaskRecord<R>[]): void {
+    this.count++
+    this.#chunks = chunk === undefined ? [] : [...this.#chunks.slice(1 - CHUNKS_KNOWN), chunk]
+  }
+
+  /** Clears deleted ranges before any later record is written. */
+  async #clear(): Promise<void> {
+    const { clearing, store } = this.#parts
+    while (clearing.isDue && !this.#stopped) {
+      const ranges = clearing.pending
+      await this.#writePastRuns()
+      await clearing.carryOut(ranges, store, () => this.#written())
+    }
+  }
+
+  /** A replay makes a past run of its end and its record: so it is written before that record is cleared. Syncs the journal as well. */
+  async #writePastRuns(): Promise<void> {
+    const { store, journal, history } = this.#parts
+    const { past } = history
+    if (past === undefined) return this.#drained()
+    await past.load()
+    const { ops, stored } = past.takeOps(journal.appendedSeq)
+    await this.#drained()
+    await store.write(ops, true)
+    stored()
+  }
+
+  /** On a full disk callers fail after a while; a spill waits on. */
+  async #drained(): Promise<void> {
+    for (;;) {
+      try {
+        return await this.#parts.journal.drain()
+      } catch (error) {
+        if (this.#stopped || !isPassing(error)) throw error
+      }
+    }
+  }
+
+  /** Writes a chunk of the records, and returns where the next begins. */
+  async #chunk(records: readonly TaskRecord<R>[], from: number): Promise<number> {
+    const { store, unspilled, memory, actorOps, spilled } = this.#parts
+    const ops: StoreOp[] = []
+    const chunk: TaskRecord<R>[] = []
+    let bytes = 0
+    let at = from
+    for (; at < records.length && chunk.length < CHUNK_RECORDS && bytes < CHUNK_BYTES; at++) {
+      const record = records[at] as TaskRecord<R>
+      if (!memory.has(record)) continue
+      unspilled.remove(record)
+      bytes += this.#put(record, ops)
+      chunk.push(record)
+    }
+    if (chunk.length === 0) return at
+    this.#writing = new Set(chunk)
+    await this.#drained()
+    await store.write([...actorOps(), ...ops], false)
+    this.#written(chunk)
+    this.#writing = new Set()
+    for (const record of chunk) if (!record.gone) spilled(record)
+    return at
+  }
+
+  /** Adds the operations that bring the index's copy of a record up to date. Returns their size, roughly. */
+  #put(record: TaskRecord<R>, ops: StoreOp[]): number {
+    const { range, id } = record
+    this.#parts.newest.note(range, id)
+    const indexedDue = this.#indexedDueOf(record)
+    const value = encodeSnapshot(this.#out, record)
+    const due = this.#parts.memory.dueOf(record)
+    ops.push({ type: 'put', key: taskKey(range, id), value })
+    if (due !== indexedDue) {
+      if (Number.isFinite(indexedDue)) ops.push({ type: 'del', key: dueKey(range, indexedDue, id) })
+      if (due !== NEVER) {
+        this.#parts.nextDue.note(range, due)
+        ops.push({ type: 'put', key: dueKey(range, due, id), value: NO_VALUE })
+      }
+    }
+    record.indexedDue = due
+    return value.length + 64
+  }
+
+  /** In a mesh a record may come back after it was dropped in this same segment: it takes over the tombstone's keys. */
+  #indexedDueOf(record: TaskRecord<R>): number {
+    const { memory } = this.#parts
+    if (!memory.replicated) return record.indexedDue
+    const key = memory.keyOf(record)
+    const tombstone = memory.tombstones.get(key)
+    if (tombstone === undefined) return record.indexedDue
+    memory.tombstones.delete(key)
+    return tombstone.indexedDue
+  }
+
+  /** The last batch: ended tasks, their kept runs, the version vector, and where the journal now begins. */
+  async #finish(segment: JournalSegment): Promise<void> {
+    const { store, journal, memory, history, meta } = this.#parts
+    const { tombstones } = memory
+    const ops: StoreOp[] = []
+    const ended: TaskRecord<R>[] = []
+    await history.past?.load()
+    for (const record of tombstones.values()) {
+      if (record.segment > segment.number) continue
+      ended.push(record)
+      ops.push({ type: 'del', key: taskKey(record.range, record.id) })
+      if (Number.isFinite(record.indexedDue)) {
+        ops.push({ type: 'del', key: dueKey(record.range, record.indexedDue, record.id) })
+      }
+      // The index no longer has the record: a new one of this id writes both keys anew.
+      record.indexedDue = Number.NaN
+    }
+    const kept = history.takeOps(this.#out)
+    const past = history.past?.takeOps(journal.appendedSeq)
+    ops.push(...kept.ops, ...(past?.ops ?? []))
+    const journalFrom = segment.lastSeq + 1
+    ops.push(...this.#parts.segmentOps(segment))
+    ops.push({ type: 'put', key: META_KEY, value: encodeMeta({ ...meta, journalFrom }) })
+    await this.#drained()
+    await store.write([...this.#parts.actorOps(), ...ops], true)
+    this.#written()
+    kept.stored()
+    past?.stored()
+    for (const record of ended) {
+      const key = memory.keyOf(record)
+      if (tombstones.get(key) === record) tombstones.delete(key)
+    }
+    journal.dropOldest()
+    await store.clear({ gte: journalKey(segment.firstSeq), lt: journalKey(journalFrom) })
+  }
+}
+
+const NO_VALUE = new Uint8Array(0)
+
+// --- Ranges whose records were deleted: from then on the index does not count for them. It is cleared once the journal entry of the
+// deletion is synced, and before any later record is written to it. After a crash it is cleared again: all later records of the
+// range are in the journal behind that entry, as segments are spilled in order.
+
+const LETTERS = ['t', 'd', 'e', 'r'] as const
+
+interface Clearable {
+  clear(range: KeyRange): Promise<void>
+}
+
+export class RangeClearing {
+  /** How often each was deleted. */
+  readonly #pending = new Map<number, number>()
+
+  get isDue(): boolean {
+    return this.#pending.size > 0
+  }
+
+  /** True while the index does not count for the range. */
+  has(range: number): boolean {
+    return this.#pending.has(range)
+  }
+
+  add(range: number): void {
+    this.#pending.set(range, (this.#pending.get(range) ?? 0) + 1)
+  }
+
+  /** As they are now. */
+  get pending(): ReadonlyMap<number, number> {
+    return new Map(this.#pending)
+  }
+
+  /** Clears ranges that were pending before the journal was synced; calls `changed` after each. */
+  async carryOut(ranges: ReadonlyMap<number, number>, store: Clearable, changed: () => void): Promise<void> {
+    for (const [range, times] of ranges) {
+      await clearRange(store, range)
+      // The range may have come back meanwhile, and been deleted once more.
+      if (this.#pending.get(range) === times) this.#pending.delete(range)
+      changed()
+    }
+  }
+}
+
+/** Deletes everything of the range from the index. */
+export async function clearRange(store: Clearable, range: number): Promise<void> {
+  for (const letter of LETTERS) await store.clear(allOfRange(letter, range))
+}

@@ -1,0 +1,58 @@
+/** Writes and finds the staged records of the strict commit protocol (model/task/staged.ts). */
+
+import { type Run, TaskRecord } from '../../model/task/record.ts'
+import {
+  type StagedItem,
+  type StagedKind,
+  stagedDefinitions,
+  stagedItems,
+  stagedPrefix,
+} from '../../model/task/staged.ts'
+import type { TaskStore } from './task-store.ts'
+
+/** Records that one read of the index returns. Most ranges have no staged record. */
+const PAGE = 16
+
+/** Writes an item, and returns its parts. `now`: epoch ms. */
+export function stage<R extends Run>(
+  store: TaskStore<R>,
+  range: number,
+  { kind, key, bytes }: { readonly kind: StagedKind; readonly key: string; readonly bytes: Uint8Array },
+  now: number,
+): TaskRecord<R>[] {
+  const prefix = stagedPrefix(range, store.identity.meta.ranges, kind)
+  const actor = store.actorOf(store.subjectIn(range, false))
+  // All items of one writer share a request id, so they do not fill the request log.
+  const caller = store.actors.startIdOf(actor)
+  const input = { prefix, kind, key, bytes, now: Math.floor(now), caller, n: range }
+  return stagedDefinitions(input).map(definition => {
+    const record = new TaskRecord<R>(definition.id, range, 1, true, definition)
+    record.hlc = definition.madeAt * 1000
+    record.actor = actor
+    store.created(record)
+    return record
+  })
+}
+
+export function unstage<R extends Run>(store: TaskStore<R>, parts: readonly TaskRecord<R>[]): void {
+  for (const part of parts) if (!store.working(part).gone) store.updated(part, { dropped: true })
+}
+
+/** The items of a range that are in memory, including those whose removal is only proposed. */
+export function staged<R extends Run>(
+  store: TaskStore<R>,
+  range: number,
+  kind: StagedKind,
+): StagedItem<TaskRecord<R>>[] {
+  return stagedItems(store.stagedIn(range), kind)
+}
+
+/** Loads the range's staged records from the index. They stay in memory afterwards. */
+export async function loadStaged<R extends Run>(store: TaskStore<R>, range: number): Promise<void> {
+  const prefix = stagedPrefix(range, store.identity.meta.ranges)
+  for (let [after, limit] = [prefix, PAGE]; after.startsWith(prefix); limit *= 2) {
+    const { heads, isLast } = await store.mesh.pageOf(range, after, limit)
+    if (isLast) return
+    after = heads.at(-1)?.id ?? ''
+  }
+}

@@ -1,0 +1,79 @@
+/** `carillon/fastify`: a Fastify plugin that starts a node. This module does not import Fastify. */
+
+import '../../check-node.ts'
+import { createNode } from '../../api/create-node.ts'
+import type { CreateNodeOptions } from '../../api/options.ts'
+import type { DashboardHandler, DashboardOptions, Handlers } from '../../api/types.ts'
+
+/** Options for the Fastify plugin: `dashboard`, and all options of `createNode()` except `signals`. */
+export interface CarillonPluginOptions extends Omit<CreateNodeOptions<Handlers>, 'signals'> {
+  /**
+   * Serves the dashboard and the HTTP API under `path`, which defaults to `'/jobs'`. Without this option, the
+   * plugin adds no routes.
+   */
+  // biome-ignore lint/suspicious/noExplicitAny: the request has what the app's own plugins have added
+  readonly dashboard?: DashboardOptions<any> | undefined
+  /** @deprecated Use `dashboard`, which takes precedence if both are set. */
+  // biome-ignore lint/suspicious/noExplicitAny: same type as `dashboard`
+  readonly page?: DashboardOptions<any> | undefined
+}
+
+interface Instance {
+  /** Without a level it writes nothing. */
+  readonly log: { readonly level?: string; warn(line: string): void }
+  readonly prefix: string
+  decorate(name: string, value: unknown): void
+  addHook(name: 'preClose' | 'onClose', hook: () => Promise<void>): void
+  register(plugin: (scope: Instance) => Promise<void>): void
+  removeAllContentTypeParsers(): void
+  addContentTypeParser(type: string, parse: () => Promise<undefined>): void
+  all(path: string, handler: DashboardHandler<object>): void
+}
+
+/**
+ * A Fastify plugin that starts a node and exposes it as `fastify.carillon`. Warnings go to Fastify's logger
+ * if logging is enabled. `fastify.close()` closes the dashboard, finishes the requests in flight and then
+ * closes the node.
+ * @example
+ * ```ts
+ * await app.register(carillon, {
+ *   dataDir: './data',
+ *   handlers,
+ *   dashboard: { authorize: request => request.user?.isAdmin && 'admin' },
+ * })
+ * await app.carillon.schedule({ name: 'remind', after: '10m' })
+ * ```
+ */
+export async function carillon(instance: object, options: CarillonPluginOptions): Promise<void> {
+  const fastify = instance as Instance
+  const { page, dashboard = page, ...rest } = options
+  const log = fastify.log.level === undefined ? undefined : (line: string) => fastify.log.warn(line)
+  const node = await createNode({ log, ...rest })
+  try {
+    fastify.decorate('carillon', node)
+    fastify.addHook('preClose', async () => node.closeDashboard())
+    fastify.addHook('onClose', () => node.close())
+    if (dashboard === undefined) return
+    const path = (dashboard.path ?? '/jobs').replace(/\/$/, '')
+    const handler = node.dashboard<object>({ ...dashboard, path: fastify.prefix.replace(/\/$/, '') + path })
+    // A scope of its own: the API reads bodies itself, with its own limits, and refuses numbers that JSON.parse would round.
+    fastify.register(async scope => {
+      scope.removeAllContentTypeParsers()
+      scope.addContentTypeParser('*', async () => undefined)
+      scope.all(path || '/', handler)
+      scope.all(`${path}/*`, handler)
+    })
+  } catch (error) {
+    await node.close({ graceMs: 0 })
+    throw error
+  }
+}
+
+// As fastify-plugin marks one: what it adds is there for the whole app.
+Object.assign(carillon, {
+  [Symbol.for('skip-override')]: true,
+  [Symbol.for('plugin-meta')]: { name: 'carillon' },
+})
+
+/** The Fastify plugin. */
+export default carillon

@@ -1,0 +1,105 @@
+/** `carillon/nest`: a global NestJS module that provides a node. This module does not import NestJS. */
+
+import '../../check-node.ts'
+import { createNode } from '../../api/create-node.ts'
+import type { CreateNodeOptions } from '../../api/options.ts'
+import type { Handlers, Node, NoHandlers } from '../../api/types.ts'
+
+/**
+ * The options of `createNode()`, except `signals`. Call `app.enableShutdownHooks()` to close the node on
+ * SIGTERM.
+ */
+export type CarillonModuleOptions = Omit<CreateNodeOptions<Handlers>, 'signals'>
+
+// biome-ignore-start lint/suspicious/noExplicitAny: modules, tokens and providers have Nest's types, which are not named here
+/** Options for {@link CarillonModule.forRootAsync}. */
+export interface CarillonModuleAsyncOptions {
+  /** The modules that export the providers in `inject`. */
+  readonly imports?: any[]
+  /** The providers to pass to `useFactory`. */
+  readonly inject?: any[]
+  /** Builds the node's options from the injected providers. */
+  readonly useFactory: (...injected: any[]) => CarillonModuleOptions | Promise<CarillonModuleOptions>
+}
+
+/** The NestJS dynamic module that `forRoot()` and `forRootAsync()` return. */
+export interface CarillonDynamicModule {
+  /** The module class. */
+  module: typeof CarillonModule
+  /** The module is global, so any provider can inject the node. */
+  global: true
+  /** The modules that were passed to `forRootAsync()`. */
+  imports: any[]
+  /** The providers for the node and its shutdown hooks. */
+  providers: any[]
+  /** The exported {@link Carillon} injection token. */
+  exports: any[]
+}
+// biome-ignore-end lint/suspicious/noExplicitAny: see above
+
+/**
+ * The node's type and injection token in NestJS.
+ * @example
+ * ```ts
+ * class Reminders {
+ *   constructor(private readonly node: Carillon) {}
+ *
+ *   onModuleInit() {
+ *     this.node.handle('remind', run => sendEmail(run.payload))
+ *   }
+ * }
+ * ```
+ */
+export interface Carillon<H = NoHandlers> extends Node<H> {}
+// biome-ignore lint/suspicious/noUnsafeDeclarationMerging: nothing is made of this class; Nest finds a provider by the class of a parameter
+// biome-ignore lint/correctness/noUnusedVariables: it has to have the parameter of the interface
+export abstract class Carillon<H = NoHandlers> {}
+
+/**
+ * A global NestJS module that starts a node. The node closes in `onApplicationShutdown`, after the HTTP
+ * server has stopped.
+ */
+// biome-ignore lint/complexity/noStaticOnlyClass: a module of Nest is a class
+export class CarillonModule {
+  /**
+   * Creates the module with fixed options. Add the result to the `imports` of your root module.
+   * @example
+   * ```ts
+   * CarillonModule.forRoot({ dataDir: './data' })
+   * ```
+   */
+  static forRoot(options: CarillonModuleOptions = {}): CarillonDynamicModule {
+    return CarillonModule.forRootAsync({ useFactory: () => options })
+  }
+
+  /**
+   * Creates the module with options from other providers, such as a `ConfigService`.
+   * @example
+   * ```ts
+   * CarillonModule.forRootAsync({
+   *   imports: [ConfigModule],
+   *   inject: [ConfigService],
+   *   useFactory: config => ({ store: config.get('DATABASE_URL') }),
+   * })
+   * ```
+   */
+  static forRootAsync(options: CarillonModuleAsyncOptions): CarillonDynamicModule {
+    const { imports = [], inject = [], useFactory } = options
+    const start = async (...injected: unknown[]) => createNode(await useFactory(...injected))
+    // Nest closes its server between these two: requests under way can still schedule.
+    const hooksOf = (node: Node) => ({
+      beforeApplicationShutdown: () => node.closeDashboard(),
+      onApplicationShutdown: () => node.close(),
+    })
+    return {
+      module: CarillonModule,
+      global: true,
+      imports,
+      providers: [
+        { provide: Carillon, inject, useFactory: start },
+        { provide: 'CarillonShutdown', inject: [Carillon], useFactory: hooksOf },
+      ],
+      exports: [Carillon],
+    }
+  }
+}

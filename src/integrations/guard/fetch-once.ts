@@ -1,0 +1,179 @@
+/**
+ * Requests that the far side carries out once: each attempt of a run sends the same bytes under the same Idempotency-Key, as the IETF's
+ * draft of that name and many APIs of payments have it.
+ *
+ * Within an attempt a request is repeated while nothing is known of it (no answer), while an earlier one of that key is under way (409), and
+ * when the far side asks for it (429 or 503, Retry-After). Any other answer is an answer: whether to try the run again is up to its handler.
+ */
+
+import { REAL_TIME } from '../../adapters/system/real-time.ts'
+import { backoffMs, sleep } from '../../lib/try-again.ts'
+import { hashText } from '../../model/task/derived-ids.ts'
+import { invalid } from '../../model/task/options/invalid-input.ts'
+import type { Duration } from '../../model/task/options/options.ts'
+import { parseDuration } from '../../model/task/schedule/duration.ts'
+import { fenceOf, type KeyedRun, keyOf } from './fence.ts'
+
+/** Options for {@link fetchOnce}, in addition to the standard `fetch` options. */
+export interface FetchOnceOptions extends RequestInit {
+  /** A name that is added to the idempotency key. Required if a run sends several different requests. */
+  readonly name?: string | undefined
+  /**
+   * Whether the server supports the `Idempotency-Key` header. If `false`, a request is retried only if the
+   * server certainly did not process it, or if the method is idempotent, such as PUT.
+   * @default true
+   */
+  readonly keyed?: boolean | undefined
+  /**
+   * How long to wait for the response headers of each request.
+   * @default '30s'
+   */
+  readonly timeout?: Duration | undefined
+  /**
+   * How long to keep retrying a failed request, measured from the first request. Pass 0 to disable retries.
+   * @default '1m'
+   */
+  readonly repeatFor?: Duration | undefined
+  /**
+   * A custom `fetch` implementation.
+   * @default globalThis.fetch
+   */
+  readonly fetch?: typeof globalThis.fetch | undefined
+}
+
+/**
+ * The first argument of `fetchOnce()`: the `run` that a handler receives, or the context that a `run.step()`
+ * callback receives.
+ */
+interface SendingRun extends KeyedRun {
+  /** Aborts the HTTP request, for example when the run is cancelled or times out. */
+  readonly signal: AbortSignal
+  /** The run's fencing token, if any, which is sent in the `Fencing-Token` header. */
+  readonly fence?: string | undefined
+}
+
+/** Of a request without effects, or whose repetition has none. */
+const REPEATABLE = new Set(['GET', 'HEAD', 'OPTIONS', 'PUT', 'DELETE'])
+/** The request was not carried out: too early, too many, or not now. */
+const REFUSED = new Set([425, 429, 503])
+/** A proxy has lost the request, or its answer. */
+const UNCERTAIN = new Set([408, 502, 504])
+/** An earlier request of the key is under way; without keys it is an answer. */
+const UNDER_WAY = 409
+/** No connection was made. */
+const UNSENT = /^(?:ECONNREFUSED|ENOTFOUND|EAI_AGAIN|EHOSTUNREACH|ENETUNREACH|UND_ERR_CONNECT_TIMEOUT)$/
+const PAUSES = { firstMs: 200, mostMs: 10_000 }
+
+/** The requests of each attempt by their keys, to find two that share one. */
+const sent = new WeakMap<object, Map<string, string>>()
+
+/**
+ * Calls `fetch` with the run's idempotency key in the `Idempotency-Key` header, so that the server can
+ * deduplicate retries. If the run has a fencing token, the token is sent as `Fencing-Token`. Headers that you
+ * set yourself take precedence, and `run.signal` aborts the request.
+ *
+ * The request is retried after network errors, timeouts and the statuses 408, 409, 425, 429, 502, 503 and
+ * 504. Retries honour `Retry-After`. When `repeatFor` has passed, the last response is returned or the last
+ * network error is thrown.
+ * @example
+ * ```ts
+ * const response = await fetchOnce(run, 'https://bank.example/charges', {
+ *   method: 'POST',
+ *   body: JSON.stringify(run.payload),
+ * })
+ * if (!response.ok) throw new Error(`The charge failed with HTTP ${response.status}.`)
+ * ```
+ */
+export async function fetchOnce(
+  run: SendingRun,
+  url: string | URL,
+  options: FetchOnceOptions = {},
+): Promise<Response> {
+  const { name, keyed = true, timeout = '30s', repeatFor = '1m', fetch = globalThis.fetch, ...init } = options
+  const timeoutMs = parseDuration(timeout, 'timeout')
+  const until = Date.now() + parseDuration(repeatFor, 'repeatFor')
+  const signal = init.signal ? AbortSignal.any([run.signal, init.signal]) : run.signal
+  signal.throwIfAborted()
+  const request = await sameEachTime(run, keyOf(run.idempotencyKey, name), new Request(url, init))
+  const isRepeatable = keyed || REPEATABLE.has(request.method)
+  for (let tries = 1; ; tries++) {
+    const { response, error } = await attempt(fetch, String(url), { ...init, ...request }, signal, timeoutMs)
+    signal.throwIfAborted()
+    const isPassing =
+      response === undefined
+        ? isRepeatable || isUnsent(error)
+        : REFUSED.has(response.status) ||
+          (isRepeatable && UNCERTAIN.has(response.status)) ||
+          (keyed && response.status === UNDER_WAY)
+    const pauseMs = Math.max(backoffMs(PAUSES, tries - 1, Math.random()), askedPauseMs(response))
+    if (!isPassing || Date.now() + pauseMs >= until) {
+      if (response === undefined) throw error
+      return response
+    }
+    await response?.body?.cancel()
+    await sleep(REAL_TIME, pauseMs, signal)
+    signal.throwIfAborted()
+  }
+}
+
+/** Forms have another boundary each time that they are written, and streams can be read once. */
+async function sameEachTime(
+  run: SendingRun,
+  key: string,
+  request: Request,
+): Promise<{
+  readonly method: string
+  readonly headers: Headers
+  readonly body: Uint8Array<ArrayBuffer> | null
+}> {
+  const { method, headers } = request
+  const body = request.body === null ? null : new Uint8Array(await request.arrayBuffer())
+  if (!headers.has('idempotency-key')) headers.set('idempotency-key', key)
+  if (run.fence !== undefined && !headers.has('fencing-token')) headers.set('fencing-token', fenceOf(run))
+  const known = sent.get(run) ?? new Map<string, string>()
+  sent.set(run, known)
+  const what = hashText(`${method} ${request.url} ${Buffer.from(body ?? []).toString('base64')}`)
+  const given = headers.get('idempotency-key') as string
+  if ((known.get(given) ?? what) !== what)
+    throw invalid(
+      'name',
+      undefined,
+      'a distinct name for each request of a run, because a different request already used this idempotency key',
+    )
+  known.set(given, what)
+  return { method, headers, body }
+}
+
+/** The time limit ends with the headers: what reads a long answer takes its time. */
+async function attempt(
+  fetch: typeof globalThis.fetch,
+  url: string,
+  init: RequestInit,
+  signal: AbortSignal,
+  timeoutMs: number,
+): Promise<{ readonly response?: Response; readonly error?: unknown }> {
+  const late = new AbortController()
+  const timer = setTimeout(
+    () => late.abort(new DOMException(`The server did not respond within ${timeoutMs} ms.`, 'TimeoutError')),
+    timeoutMs,
+  )
+  try {
+    return { response: await fetch(url, { ...init, signal: AbortSignal.any([signal, late.signal]) }) }
+  } catch (error) {
+    return { error }
+  } finally {
+    clearTimeout(timer)
+  }
+}
+
+/** Retry-After: seconds, or a date. */
+function askedPauseMs(response: Response | undefined): number {
+  const text = response?.headers.get('retry-after')?.trim() ?? ''
+  const ms = /^\d+$/.test(text) ? Number(text) * 1000 : Date.parse(text) - Date.now()
+  return Number.isNaN(ms) ? 0 : Math.max(0, ms)
+}
+
+function isUnsent(error: unknown): boolean {
+  const cause = error instanceof Error ? (error.cause as { code?: unknown } | undefined) : undefined
+  return UNSENT.test(String(cause?.code))
+}

@@ -1,0 +1,182 @@
+/**
+ * once() and latest(): one row of the user's own transaction decides whether its work is to be done. The row and the work are committed
+ * together or not at all, and the row is locked until then. So of two attempts at the same time one waits for the other's end.
+ *
+ * Each statement gives exactly one row, whatever it finds: a driver or a library that gives none is an error, never a "no" that
+ * would drop the work.
+ */
+
+import type { CarillonError } from '../../errors.ts'
+import { invalid } from '../../model/task/options/invalid-input.ts'
+import {
+  isMySql,
+  isSync,
+  promised,
+  rowsIn,
+  run,
+  type SyncDatabase,
+  statement,
+  type Transaction,
+} from '../outbox/sql.ts'
+import { type FencedRun, fenceOf, type KeyedRun, keyOf } from './fence.ts'
+
+type Statement = ReturnType<typeof statement>
+
+interface Question {
+  /** For PostgreSQL and SQLite. */
+  readonly upsert: Statement
+  /** MySQL has no `returning`. */
+  readonly mySql: readonly [upsert: Statement, read: Statement]
+  /** Takes the upsert back, should it turn out to be committed alone. */
+  readonly undo?: Statement
+  readonly isYes: (answer: unknown) => boolean
+}
+
+/**
+ * Records the run in your open SQLite transaction, so that the run's changes are committed only once. Call
+ * `guardTables()` at startup to create the required table.
+ * @param name - Distinguishes several transactions within one run.
+ * @returns `true` if you should do the work, or `false` if an attempt of this run has already committed it.
+ * @example
+ * ```ts
+ * sqlite.exec('begin immediate')
+ * if (once(sqlite, run)) sqlite.exec('update stock set count = count - 1')
+ * sqlite.exec('commit')
+ * ```
+ */
+export function once(transaction: SyncDatabase, run: KeyedRun, name?: string): boolean
+/**
+ * Records the run in your open transaction, so that the run's changes are committed only once. A concurrent
+ * attempt waits until your transaction ends. Call `guardTables()` at startup to create the required table.
+ * @param name - Distinguishes several transactions within one run.
+ * @returns `true` if you should do the work, or `false` if an attempt of this run has already committed it.
+ * @example
+ * ```ts
+ * if (await once(tx, run)) await tx.query('update stock set count = count - 1')
+ * ```
+ */
+export function once(transaction: Transaction, run: KeyedRun, name?: string): Promise<boolean>
+export function once(
+  transaction: Transaction,
+  { idempotencyKey }: KeyedRun,
+  name?: string,
+): boolean | Promise<boolean> {
+  const id = keyOf(idempotencyKey, name)
+  const now = new Date().toISOString()
+  return ask(transaction, {
+    upsert: statement`insert into carillon_once (id, seen_at) values (${id}, ${now}) on conflict (id) do update set tries = carillon_once.tries + 1, seen_at = excluded.seen_at returning tries`,
+    mySql: [
+      statement`insert into carillon_once (id, seen_at) values (${id}, ${now}) on duplicate key update tries = tries + 1, seen_at = ${now}`,
+      statement`select tries from carillon_once where id = ${id} for update`,
+    ],
+    undo: statement`update carillon_once set tries = tries - 1 where id = ${id}`,
+    isYes: tries => Number(tries) === 1,
+  })
+}
+
+/**
+ * Checks the run's fencing token in your open SQLite transaction, so that an old attempt cannot overwrite a
+ * newer attempt's data. Requires an at-most-once or exactly-once task, and the tables of `guardTables()`.
+ * @param name - Distinguishes several resources that one task writes.
+ * @returns `true` if you may write, or `false` if a newer attempt of the task has already committed.
+ * @example
+ * ```ts
+ * sqlite.exec('begin immediate')
+ * if (latest(sqlite, run)) sqlite.exec('update prices set amount = 7')
+ * sqlite.exec('commit')
+ * ```
+ */
+export function latest(transaction: SyncDatabase, run: FencedRun, name?: string): boolean
+/**
+ * Checks the run's fencing token in your open transaction, so that an old attempt cannot overwrite a newer
+ * attempt's data. Requires an at-most-once or exactly-once task, and the tables of `guardTables()`.
+ * @param name - Distinguishes several resources that one task writes.
+ * @returns `true` if you may write, or `false` if a newer attempt of the task has already committed.
+ * @example
+ * ```ts
+ * if (await latest(tx, run)) await tx.query('update prices set amount = $1', [run.payload.amount])
+ * ```
+ */
+export function latest(transaction: Transaction, run: FencedRun, name?: string): Promise<boolean>
+export function latest(transaction: Transaction, run: FencedRun, name?: string): boolean | Promise<boolean> {
+  const id = keyOf(run.taskId, name)
+  const fence = fenceOf(run)
+  const now = new Date().toISOString()
+  return ask(transaction, {
+    upsert: statement`insert into carillon_fences (id, fence, seen_at) values (${id}, ${fence}, ${now}) on conflict (id) do update set fence = case when carillon_fences.fence > excluded.fence then carillon_fences.fence else excluded.fence end, seen_at = excluded.seen_at returning fence`,
+    mySql: [
+      statement`insert into carillon_fences (id, fence, seen_at) values (${id}, ${fence}, ${now}) on duplicate key update fence = case when fence > ${fence} then fence else ${fence} end, seen_at = ${now}`,
+      // The lock makes it the row as it is, not as it was when the transaction began.
+      statement`select fence from carillon_fences where id = ${id} for update`,
+    ],
+    isYes: greatest => greatest === fence,
+  })
+}
+
+function ask(transaction: Transaction, { upsert, mySql, undo, isYes }: Question): boolean | Promise<boolean> {
+  const db = typeof transaction === 'function' ? transaction : promised(transaction)
+  refuseOutside(db)
+  if (isSync(db)) {
+    const [strings, ...values] = upsert
+    return isYes(valueIn(db.prepare(strings.join('?')).all(...values)))
+  }
+  return (async () => {
+    if (!(await speaksMySql(db))) return isYes(valueIn(await run(db, ...upsert)))
+    const [write, read] = mySql
+    if (isCommitted(await run(db, ...write))) {
+      if (undo !== undefined) await run(db, ...undo)
+      throw outside(db)
+    }
+    return isYes(valueIn(await run(db, ...read)))
+  })()
+}
+
+function valueIn(answer: unknown): unknown {
+  const rows = rowsIn(answer)
+  if (rows?.length === 1) return Object.values(rows[0] as object)[0]
+  throw invalid(
+    'transaction',
+    answer,
+    "a function that returns the result rows, like Prisma's $queryRaw (not $executeRaw)",
+  )
+}
+
+/** A function does not say whose statements it runs; only MySQL and MariaDB read what stands in such a comment. */
+async function speaksMySql(db: Exclude<Transaction, SyncDatabase>): Promise<boolean> {
+  if (typeof db !== 'function') return isMySql(db)
+  return Number(valueIn(await run(db, ...statement`select 1 /*! + 1 */ as n`))) === 2
+}
+
+/** mysql2 says with each write whether a transaction is open (1), or statements commit by themselves (2). */
+function isCommitted(answer: unknown): boolean {
+  const status = rowsIn(answer)?.[0]?.serverStatus
+  return typeof status === 'number' && (status & 3) === 2
+}
+
+/** Outside of a transaction the row would stay though the work is never done. Not every driver can tell. */
+function refuseOutside(db: Transaction): void {
+  const { isTransaction, inTransaction, totalCount, getConnection, getTransactionStatus } = (db ?? {}) as {
+    readonly isTransaction?: unknown
+    readonly inTransaction?: unknown
+    readonly totalCount?: unknown
+    readonly getConnection?: unknown
+    getTransactionStatus?(): unknown
+  }
+  const isOutside =
+    isTransaction === false ||
+    inTransaction === false ||
+    totalCount !== undefined ||
+    getConnection !== undefined ||
+    getTransactionStatus?.call(db) === 'I'
+  if (isOutside) throw outside(db)
+}
+
+function outside(db: Transaction): CarillonError {
+  // Not its settings, which may have a password.
+  const kind = db.constructor.name
+  return invalid(
+    'transaction',
+    kind,
+    'a connection with an open transaction. Await BEGIN first, and do not pass a pool',
+  )
+}

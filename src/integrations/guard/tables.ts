@@ -1,0 +1,236 @@
+/**
+ * The tables of once() and latest(): made, completed, and kept small.
+ *
+ * What is there is looked at first, so a role that may not create tables can use those of a migration. Old rows go by their ids, a few at
+ * a time: MySQL would otherwise lock each row that it looks at, and whoever has one open would be waited for.
+ */
+
+import type { Client, Node } from '../../api/types.ts'
+import { printable } from '../../lib/text.ts'
+import { invalid } from '../../model/task/options/invalid-input.ts'
+import type { Duration } from '../../model/task/options/options.ts'
+import { parseDuration } from '../../model/task/schedule/duration.ts'
+import {
+  hearErrors,
+  isMySql,
+  isSync,
+  isWithinTransaction,
+  type Pool,
+  promised,
+  type Row,
+  retryAtStart,
+  rowsOf,
+  type SyncDatabase,
+  textFor,
+} from '../outbox/sql.ts'
+import { KEY_LENGTH_MAX } from './fence.ts'
+
+/** Options for {@link guardTables}. */
+export interface GuardTablesOptions {
+  /**
+   * How long to retain the database rows that `once()` and `latest()` use to detect duplicate and stale
+   * writes, measured from a row's last use. A run that is retried after its row was deleted repeats its work.
+   * @default '30 days'
+   */
+  readonly keep?: Duration | undefined
+  /**
+   * Receives warnings, for example when expired rows cannot be deleted. An ongoing problem is logged once.
+   * @default Writes to stderr.
+   */
+  readonly log?: ((line: string) => void) | undefined
+}
+
+/** A handle to the hourly deletion of expired idempotency keys, which {@link guardTables} starts. */
+export interface GuardTables {
+  /**
+   * Stops the hourly deletion of expired rows from the tables that `guardTables()` created. A deletion in
+   * progress finishes its current batch. The clean-up also stops when the node closes.
+   * @example
+   * ```ts
+   * const tables = await guardTables(node, pool)
+   * await tables.close()
+   * ```
+   */
+  close(): Promise<void>
+}
+
+const SWEEP_MS = 3_600_000
+const ROWS_MAX = 1000
+
+/** Columns that a later version adds have to have a default: earlier ones go on writing. */
+const COLUMNS = {
+  carillon_once: ['id', 'seen_at', 'tries'],
+  carillon_fences: ['id', 'seen_at', 'fence'],
+} as const satisfies Record<string, readonly Column[]>
+type Column = 'id' | 'seen_at' | 'tries' | 'fence'
+type Table = keyof typeof COLUMNS
+const TABLES = Object.keys(COLUMNS) as Table[]
+
+/**
+ * Creates the tables `carillon_once` and `carillon_fences`, if they do not exist. `once()` and `latest()` use
+ * these tables to prevent duplicate and stale database writes. This function also deletes expired rows every
+ * hour until the node closes.
+ * @param db - A `pg`, `mysql2` or `mariadb` pool, or a SQLite database.
+ * @example
+ * ```ts
+ * await guardTables(node, pool, { keep: '90d' })
+ * ```
+ */
+export async function guardTables(
+  node: Pick<Node | Client, 'closed'>,
+  db: Pool | SyncDatabase,
+  options: GuardTablesOptions = {},
+): Promise<GuardTables> {
+  const { keep = '30 days', log = line => process.stderr.write(`carillon: ${line}\n`) } = options
+  const keepMs = parseDuration(keep, 'keep')
+  if (keepMs < 1) throw invalid('keep', keep, 'a duration above 0')
+  const database = new Database(db)
+  hearErrors(db)
+  await retryAtStart(
+    async () => {
+      for (const table of TABLES) await complete(database, table)
+    },
+    why => log(`guardTables() is waiting for the database: ${printable(why)}`),
+  )
+  const sweeper = new Sweeper(database, keepMs, log)
+  node.closed.then(
+    () => sweeper.close(),
+    () => sweeper.close(),
+  )
+  return sweeper
+}
+
+/** Several processes may do it at once: only what is missing in the end is an error. */
+async function complete(db: Database, table: Table): Promise<void> {
+  const missing = await db.missing(table)
+  if (missing.length === 0) return
+  try {
+    if (missing.length === COLUMNS[table].length) {
+      await db.write([`create table ${table} (${missing.map(name => db.columnOf(name)).join(', ')})`])
+      await db.write([`create index ${table}_seen_at on ${table} (seen_at)`])
+    } else {
+      // What is there already counts as new.
+      const now = (name: string): string =>
+        name === 'seen_at' ? ` default '${new Date().toISOString()}'` : ''
+      for (const name of missing)
+        await db.write([`alter table ${table} add column ${db.columnOf(name)}${now(name)}`])
+    }
+  } catch (error) {
+    if ((await db.missing(table)).length > 0) throw error
+  }
+}
+
+class Sweeper implements GuardTables {
+  readonly #db: Database
+  readonly #keepMs: number
+  readonly #log: (line: string) => void
+  #isClosed = false
+  #told = ''
+  #timer: NodeJS.Timeout | undefined
+  #sweeping: Promise<void>
+
+  constructor(db: Database, keepMs: number, log: (line: string) => void) {
+    this.#db = db
+    this.#keepMs = keepMs
+    this.#log = log
+    this.#sweeping = this.#sweep()
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true
+    clearTimeout(this.#timer)
+    await this.#sweeping
+  }
+
+  async #sweep(): Promise<void> {
+    try {
+      for (const table of TABLES) await this.#sweepTable(table)
+      this.#told = ''
+    } catch (error) {
+      const why = error instanceof Error ? error.message : String(error)
+      if (!this.#isClosed && why !== this.#told)
+        this.#log(`guardTables() could not delete expired rows: ${printable(why)}`)
+      this.#told = why
+    }
+    if (this.#isClosed) return
+    this.#timer = setTimeout(() => {
+      this.#sweeping = this.#sweep()
+    }, SWEEP_MS)
+    this.#timer.unref()
+  }
+
+  async #sweepTable(table: Table): Promise<void> {
+    const before = new Date(Date.now() - this.#keepMs).toISOString()
+    while (!this.#isClosed && !this.#db.isBusy) {
+      const old = await this.#db.select(
+        [`select id from ${table} where seen_at < `, ` limit ${ROWS_MAX}`],
+        [before],
+      )
+      if (old.length === 0) return
+      const ids = old.map(({ id }) => String(id))
+      await this.#db.write(
+        [`delete from ${table} where seen_at < `, ' and id in (', ...ids.slice(1).map(() => ', '), ')'],
+        [before, ...ids],
+      )
+      if (old.length < ROWS_MAX) return
+    }
+  }
+}
+
+/** Statements outside of any transaction, and what is of each kind of database its own. */
+class Database {
+  readonly #db: Pool | SyncDatabase
+  readonly #kind: 'sqlite' | 'mysql' | 'postgres'
+
+  constructor(given: Pool | SyncDatabase) {
+    const db = promised(given)
+    const { getConnection, totalCount } = (db ?? {}) as { getConnection?: unknown; totalCount?: unknown }
+    if (!isSync(db) && typeof getConnection !== 'function' && typeof totalCount !== 'number')
+      throw invalid('db', typeof db, 'a pool of pg, mysql2 or mariadb, or a SQLite database')
+    this.#db = db
+    this.#kind = isSync(db) ? 'sqlite' : isMySql(db) ? 'mysql' : 'postgres'
+  }
+
+  /** A user's transaction is open on the same connection: what is done there might be rolled back. */
+  get isBusy(): boolean {
+    return isSync(this.#db) && isWithinTransaction(this.#db)
+  }
+
+  async select(strings: readonly string[], values: readonly string[] = []): Promise<readonly Row[]> {
+    if (isSync(this.#db)) return this.#db.prepare(strings.join('?')).all(...values) as Row[]
+    return await rowsOf(this.#ask(strings, values))
+  }
+
+  async write(strings: readonly string[], values: readonly string[] = []): Promise<void> {
+    if (isSync(this.#db)) this.#db.prepare(strings.join('?')).run(...values)
+    else await this.#ask(strings, values)
+  }
+
+  #ask(strings: readonly string[], values: readonly string[]): unknown {
+    const pool = this.#db as unknown as { query(text: string, values: unknown[]): unknown }
+    return pool.query(textFor(pool, strings), [...values])
+  }
+
+  /** Ids and fences are compared byte by byte, whatever the database does with other texts. */
+  columnOf(name: (typeof COLUMNS)[Table][number]): string {
+    const text = {
+      postgres: `varchar(${KEY_LENGTH_MAX}) collate "C"`,
+      mysql: `varchar(${KEY_LENGTH_MAX}) character set ascii collate ascii_bin`,
+      sqlite: 'text',
+    }[this.#kind]
+    if (name === 'id') return `id ${text} not null primary key`
+    if (name === 'fence') return `fence ${text} not null`
+    if (name === 'tries') return 'tries integer not null default 1'
+    return 'seen_at varchar(24) not null'
+  }
+
+  async missing(table: Table): Promise<Column[]> {
+    const columns = {
+      postgres: `select column_name as name from information_schema.columns where table_name = '${table}' and table_schema = any(current_schemas(false))`,
+      mysql: `select column_name as name from information_schema.columns where table_name = '${table}' and table_schema = database()`,
+      sqlite: `select name from pragma_table_info('${table}')`,
+    }[this.#kind]
+    const there = new Set((await this.select([columns])).map(({ name }) => name))
+    return COLUMNS[table].filter(name => !there.has(name))
+  }
+}

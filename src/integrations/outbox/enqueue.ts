@@ -1,0 +1,114 @@
+/** A task, or a list of them, becomes a row of the user's transaction. */
+
+import { randomBytes } from 'node:crypto'
+import { idOfKey } from '../../model/task/derived-ids.ts'
+import type { CommandOptions, TaskOptions } from '../../model/task/options/options.ts'
+import { invalid } from '../../model/task/options/schema.ts'
+import { defineTask, type TaskDefaults } from '../../model/task/options/validate.ts'
+import { asciiOf, isSync, promised, run, statement, type Transaction } from './sql.ts'
+
+/** A task that `enqueue()` wrote to the outbox table. */
+export interface EnqueuedTask {
+  /**
+   * The task's id. `node.task(id)` finds the task only after your transaction has committed and
+   * `relayOutbox()` has scheduled the task.
+   */
+  readonly id: string
+}
+
+/**
+ * The task that you pass to `enqueue()`. The options are those of `schedule()`, except `id`. Use `key` to
+ * prevent duplicates.
+ */
+type Options = Omit<TaskOptions, 'id'> | Omit<CommandOptions, 'id'>
+
+const DEFAULTS: TaskDefaults = {
+  policy: {},
+  policyText: '{}',
+  mintId: () => '',
+  idOfKey,
+  now: () => Date.now(),
+}
+const TASKS_MAX = 1000
+/** Of a row, as JSON: MySQL takes statements of 16 MiB by default. */
+const CHARACTERS_MAX = 8_000_000
+
+/**
+ * Writes a task to the `carillon_outbox` table in your transaction. If the transaction commits,
+ * `relayOutbox()` schedules the task. If the transaction rolls back, the task is never scheduled.
+ *
+ * The task takes the same options as in `node.schedule()`, except `id`. An `after` delay counts from this
+ * call.
+ * @throws `INVALID` if the task is invalid. With SQLite, the error is thrown synchronously.
+ * @example
+ * ```ts
+ * await tx.query('insert into orders (id) values ($1)', [17])
+ * await enqueue(tx, { name: 'confirm', payload: { order: 17 } })
+ * await tx.query('commit')
+ * ```
+ */
+export function enqueue(transaction: Transaction, task: Options): Promise<EnqueuedTask>
+/**
+ * Writes up to 1,000 tasks to the outbox table in your transaction. The tasks are scheduled only if the
+ * transaction commits.
+ * @example
+ * ```ts
+ * await enqueue(tx, [{ name: 'confirm' }, { name: 'remind', after: '3d' }])
+ * ```
+ */
+export function enqueue(transaction: Transaction, tasks: readonly Options[]): Promise<EnqueuedTask[]>
+export function enqueue(
+  transaction: Transaction,
+  tasks: Options | readonly Options[],
+): Promise<EnqueuedTask | EnqueuedTask[]> {
+  if (isSync(transaction)) return enqueueNow(transaction, tasks)
+  return new Promise(resolve => resolve(enqueueNow(transaction, tasks)))
+}
+
+/** Throws what is refused. */
+function enqueueNow(
+  transaction: Transaction,
+  tasks: Options | readonly Options[],
+): Promise<EnqueuedTask | EnqueuedTask[]> {
+  const isList = Array.isArray(tasks)
+  const list = (isList ? tasks : [tasks]) as readonly TaskOptions[]
+  if (list.length > TASKS_MAX) throw invalid('tasks', list.length, `at most ${TASKS_MAX} tasks per call`)
+  if (list.length === 0) return Promise.resolve([])
+  const row = rowId()
+  const ids: EnqueuedTask[] = []
+  const kept = list.map((options, i) => {
+    const at = isList ? `[${i}]` : ''
+    if (options?.id !== undefined)
+      throw invalid(
+        isList ? `${at}.id` : 'id',
+        options.id,
+        'this option to be omitted, because the outbox derives the id from the key. Use key to deduplicate the task',
+      )
+    const { after: _, ...rest } = { ...options, key: options?.key ?? `outbox ${row} ${i}` }
+    const { id, schedule, payload } = defineTask(
+      typeof options === 'object' && options !== null ? { ...options, key: rest.key } : options,
+      DEFAULTS,
+      at,
+    )
+    ids.push({ id })
+    const instant = schedule.kind === 'at' ? { at: schedule.at } : {}
+    return { ...rest, ...instant, payload: payload === undefined ? undefined : JSON.parse(payload) }
+  })
+  const text = JSON.stringify(kept)
+  if (text.length > CHARACTERS_MAX)
+    throw invalid('tasks', text.length, `at most ${CHARACTERS_MAX} characters of JSON in a call`)
+  const plain = asciiOf(text)
+  const written = insert(transaction, row, plain.length > CHARACTERS_MAX ? text : plain)
+  const answer = isList ? ids : (ids[0] as EnqueuedTask)
+  return Promise.resolve(written).then(() => answer)
+}
+
+function insert(transaction: Transaction, row: string, tasks: string): unknown {
+  const db = typeof transaction === 'function' ? transaction : promised(transaction)
+  return run(db, ...statement`insert into carillon_outbox (id, tasks) values (${row}, ${tasks})`)
+}
+
+/** In the order of time, so that what was committed first is relayed first. */
+function rowId(): string {
+  return `${Date.now().toString(36).padStart(9, '0')}-${randomBytes(12).toString('hex')}`
+}

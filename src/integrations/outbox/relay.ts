@@ -1,0 +1,365 @@
+/**
+ * The relay: committed rows of the outbox become tasks of the mesh, and go.
+ *
+ * In a server's database the rows are locked until their tasks are acknowledged. If the relay dies, its connection ends, and with it
+ * the locks: another relay takes the rows at its next look. It may schedule what is there already; the key of each task says so.
+ *
+ * Any number of nodes may relay: each passes over rows that another has locked.
+ */
+
+import { REAL_TIME } from '../../adapters/system/real-time.ts'
+import type { Node } from '../../api/types.ts'
+import { isCarillonError } from '../../errors.ts'
+import { printable } from '../../lib/text.ts'
+import { backoffMs, sleep } from '../../lib/try-again.ts'
+import type { TaskOptions } from '../../model/task/options/options.ts'
+import { invalid } from '../../model/task/options/schema.ts'
+import {
+  asciiOf,
+  hearErrors,
+  isMySql,
+  isPool,
+  isSync,
+  isWithinTransaction,
+  type Pool,
+  promised,
+  type Row,
+  retryAtStart,
+  rowsOf,
+  type SyncDatabase,
+  textFor,
+} from './sql.ts'
+
+/** Options for {@link relayOutbox}. */
+export interface RelayOptions {
+  /**
+   * How often to poll the outbox table, in milliseconds. A longer interval sends fewer queries but delays
+   * tasks.
+   * @default 50
+   */
+  readonly pollMs?: number | undefined
+  /**
+   * Receives warnings, for example when the database is unreachable. An ongoing problem is logged once.
+   * @default Writes to stderr.
+   */
+  readonly log?: ((line: string) => void) | undefined
+}
+
+/** A running outbox relay, returned by {@link relayOutbox}. */
+export interface OutboxRelay {
+  /**
+   * Stops the relay after the current batch of rows. The relay also stops when its node closes. If you
+   * started the relay with the result of `createHttpClient()` instead of a node, you must call this method
+   * yourself.
+   * @example
+   * ```ts
+   * const relay = await relayOutbox(node, pool)
+   * await relay.close()
+   * ```
+   */
+  close(): Promise<void>
+}
+
+interface Connection {
+  query(text: string, values?: unknown[]): unknown
+  release(error?: unknown): unknown
+  on?(event: 'error', listener: () => void): unknown
+  off?(event: 'error', listener: () => void): unknown
+}
+
+/** Refusals that no later try changes. */
+const FINAL = new Set(['INVALID', 'CONFLICT', 'UNSUPPORTED'])
+const ROWS_MAX = 200
+const PAUSE_MS_MAX = 5000
+/** Fails without the table, and needs no other right than the relay itself. */
+const LOOK = 'select id, tasks, refused from carillon_outbox where 1 = 0'
+const SELECT = `select id, tasks from carillon_outbox where refused is null order by id limit ${ROWS_MAX}`
+
+/**
+ * The object through which the outbox relay schedules tasks: the result of `createNode()`, `createClient()`
+ * or `createHttpClient()`.
+ */
+interface Scheduling extends Partial<Pick<Node, 'closed'>> {
+  /** `relayOutbox()` calls this method with the tasks that it has read from the outbox table. */
+  schedule(tasks: readonly TaskOptions[]): Promise<unknown>
+}
+
+/**
+ * Starts a relay, which schedules the tasks that `enqueue()` wrote and then deletes their rows. Creates the
+ * `carillon_outbox` table if it does not exist. Several processes can relay from the same table.
+ *
+ * A row that can never be scheduled stays in the table, with the reason in the `refused` column. Set that
+ * column to null to retry the row.
+ * @param db - A `pg`, `mysql2` or `mariadb` pool, or a dedicated SQLite connection.
+ * @example
+ * ```ts
+ * await relayOutbox(node, pool, { pollMs: 200 })
+ * ```
+ */
+export async function relayOutbox(
+  node: Scheduling,
+  db: Pool | SyncDatabase,
+  options: RelayOptions = {},
+): Promise<OutboxRelay> {
+  if (typeof (node as Scheduling | undefined)?.schedule !== 'function')
+    throw invalid('node', node, 'the result of createNode(), createClient() or createHttpClient()')
+  const { pollMs = 50, log = line => process.stderr.write(`carillon: ${line}\n`) } = options
+  if (!Number.isFinite(pollMs) || pollMs < 1) throw invalid('pollMs', pollMs, 'at least 1 millisecond')
+  const rows = isSync(db) ? new FileRows(db) : new ServerRows(db)
+  hearErrors(db)
+  await retryAtStart(
+    () => rows.prepare(),
+    why => log(`The outbox relay failed and will retry: ${printable(why)}`),
+  )
+  const relay = new Relay(rows, tasks => node.schedule(tasks), { pollMs, log })
+  node.closed?.then(
+    () => relay.close(),
+    () => relay.close(),
+  )
+  return relay
+}
+
+interface RelaySettings {
+  readonly pollMs: number
+  readonly log: (line: string) => void
+}
+
+interface Rows {
+  /** Makes the table, if it is not there. */
+  prepare(): Promise<void>
+  /** Hands over the first rows; those whose ids it returns go, those with a reason stay, and are passed over from then on. */
+  take(relay: (rows: readonly Row[]) => Promise<Outcome>): Promise<number>
+}
+
+interface Outcome {
+  readonly done: readonly string[]
+  readonly refused: ReadonlyMap<string, string>
+}
+
+class Relay implements OutboxRelay {
+  readonly #rows: Rows
+  readonly #schedule: (tasks: readonly TaskOptions[]) => Promise<unknown>
+  readonly #options: RelaySettings
+  #isClosed = false
+  #failures = 0
+  /** Why it waits: each reason is told once. */
+  readonly #told = new Set<string>()
+  #timer: NodeJS.Timeout | undefined
+  #looking: Promise<void>
+
+  constructor(
+    rows: Rows,
+    schedule: (tasks: readonly TaskOptions[]) => Promise<unknown>,
+    options: RelaySettings,
+  ) {
+    this.#rows = rows
+    this.#schedule = schedule
+    this.#options = options
+    this.#looking = this.#look()
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true
+    clearTimeout(this.#timer)
+    await this.#looking
+  }
+
+  async #look(): Promise<void> {
+    const { pollMs } = this.#options
+    let count = 0
+    try {
+      do {
+        count = await this.#rows.take(rows => this.#relay(rows))
+        this.#failures = 0
+        if (this.#told.size > 0) this.#options.log('The outbox relay has recovered.')
+        this.#told.clear()
+      } while (count >= ROWS_MAX && !this.#isClosed)
+    } catch (error) {
+      this.#failures++
+      const why = error instanceof Error ? error.message : String(error)
+      if (!this.#isClosed && !this.#told.has(why))
+        this.#options.log(`The outbox relay failed and will retry: ${printable(why)}`)
+      this.#told.add(why)
+    }
+    if (this.#isClosed) return
+    const pauseMs =
+      this.#failures === 0 ? pollMs : backoffMs({ firstMs: pollMs, mostMs: PAUSE_MS_MAX }, this.#failures)
+    this.#timer = setTimeout(() => {
+      this.#looking = this.#look()
+    }, pauseMs)
+    this.#timer.unref()
+  }
+
+  async #relay(rows: readonly Row[]): Promise<Outcome> {
+    const refused = new Map<string, string>()
+    const tasks: TaskOptions[] = []
+    const owners: string[] = []
+    for (const row of rows) {
+      const id = String(row.id)
+      for (const task of tasksOf(row, why => refused.set(id, why))) {
+        tasks.push(task)
+        owners.push(id)
+      }
+    }
+    for (const { i, error } of await this.#refusals(tasks)) {
+      if (!FINAL.has((error as { code?: string }).code ?? '')) throw error
+      refused.set(owners[i] as string, (error as Error).message)
+    }
+    for (const [id, why] of refused)
+      this.#options.log(`Outbox row ${id} cannot be scheduled: ${printable(why)}`)
+    return { done: rows.map(row => String(row.id)).filter(id => !refused.has(id)), refused }
+  }
+
+  /** Of all at once; and one by one if the list itself is refused, as one of them is. */
+  async #refusals(
+    tasks: readonly TaskOptions[],
+  ): Promise<Array<{ readonly i: number; readonly error: unknown }>> {
+    if (tasks.length === 0) return []
+    try {
+      await this.#schedule(tasks)
+      return []
+    } catch (error) {
+      const results = (error as { results?: readonly unknown[] }).results
+      if (results !== undefined)
+        return results.flatMap((result, i) => (isCarillonError(result) ? [{ i, error: result }] : []))
+      if (tasks.length === 1 || !isCarillonError(error, 'INVALID')) return [{ i: 0, error }]
+      const each = await Promise.all(tasks.map(task => this.#refusals([task])))
+      return each.flatMap((found, i) => found.map(({ error }) => ({ i, error })))
+    }
+  }
+}
+
+function tasksOf({ tasks }: Row, refuse: (why: string) => void): TaskOptions[] {
+  try {
+    const list: unknown = typeof tasks === 'string' ? JSON.parse(tasks) : tasks
+    if (Array.isArray(list)) return list as TaskOptions[]
+    refuse('The tasks column is not a JSON array.')
+  } catch (error) {
+    refuse(error instanceof Error ? error.message : String(error))
+  }
+  return []
+}
+
+/** PostgreSQL, MySQL, MariaDB. */
+class ServerRows implements Rows {
+  readonly #pool: Pool
+
+  constructor(pool: Pool) {
+    if (!isPool(pool))
+      throw invalid(
+        'db',
+        pool,
+        'a pool of pg, mysql2 or mariadb, or a SQLite database. The relay opens its own transactions, so it cannot share a single connection',
+      )
+    this.#pool = pool
+  }
+
+  prepare(): Promise<void> {
+    return this.#with(async connection => {
+      const look = async (): Promise<void> => void (await connection.query(LOOK))
+      try {
+        await look()
+      } catch (missing) {
+        if (!isMissing(missing)) throw missing
+        const [text, letters] = isMySql(connection) ? ['longtext', ' character set utf8mb4'] : ['text', '']
+        try {
+          await connection.query(
+            `create table carillon_outbox (id varchar(64) primary key, tasks ${text} not null, refused ${text})${letters}`,
+          )
+        } catch (error) {
+          // Another relay may have been faster.
+          await look().catch(() => {
+            throw error
+          })
+        }
+      }
+    })
+  }
+
+  take(relay: (rows: readonly Row[]) => Promise<Outcome>): Promise<number> {
+    return this.#with(async connection => {
+      // Else MySQL locks the gaps as well, and whoever inserts waits.
+      if (isMySql(connection)) await connection.query('set transaction isolation level read committed')
+      await connection.query('begin')
+      try {
+        const rows = await rowsOf(connection.query(`${SELECT} for update skip locked`))
+        if (rows.length > 0) await this.#settle(connection, await relay(rows))
+        await connection.query('commit')
+        return rows.length
+      } catch (error) {
+        await Promise.resolve(connection.query('rollback')).catch(() => undefined)
+        throw error
+      }
+    })
+  }
+
+  async #settle(connection: Connection, { done, refused }: Outcome): Promise<void> {
+    const run = (parts: readonly string[], values: readonly string[]): unknown =>
+      connection.query(textFor(connection, parts), [...values])
+    if (done.length > 0)
+      await run(['delete from carillon_outbox where id in (', ...done.slice(1).map(() => ', '), ')'], done)
+    for (const [id, why] of refused)
+      await run(['update carillon_outbox set refused = ', ' where id = ', ''], [asciiOf(why), id])
+  }
+
+  async #with<T>(use: (connection: Connection) => Promise<T>): Promise<T> {
+    const pool = promised(this.#pool)
+    const connection = (await ('getConnection' in pool ? pool.getConnection() : pool.connect())) as Connection
+    let failure: unknown
+    // pg tells of a lost connection by an event as well, which would end the process.
+    connection.on?.('error', ignore)
+    try {
+      return await use(connection)
+    } catch (error) {
+      failure = error
+      throw error
+    } finally {
+      connection.off?.('error', ignore)
+      // A connection that is lost goes; a refusal of the node is no reason to drop it.
+      await connection.release(isCarillonError(failure) || isMySql(connection) ? undefined : failure)
+    }
+  }
+}
+
+function ignore(): void {}
+
+/** There is no such table, as PostgreSQL and MySQL say it. */
+function isMissing(error: unknown): boolean {
+  const { code, sqlState } = error as { code?: unknown; sqlState?: unknown }
+  return code === '42P01' || String(sqlState).endsWith('42S02')
+}
+
+/** SQLite: one file, whose writers wait for each other, so nothing is locked while tasks are scheduled. */
+class FileRows implements Rows {
+  readonly #db: SyncDatabase
+
+  constructor(db: SyncDatabase) {
+    this.#db = db
+  }
+
+  async prepare(): Promise<void> {
+    this.#db
+      .prepare(
+        'create table if not exists carillon_outbox (id text primary key, tasks text not null, refused text)',
+      )
+      .run()
+  }
+
+  async take(relay: (rows: readonly Row[]) => Promise<Outcome>): Promise<number> {
+    // The same connection would see rows that are not committed.
+    if (isWithinTransaction(this.#db)) return 0
+    const rows = this.#db.prepare(SELECT).all() as Row[]
+    if (rows.length === 0) return 0
+    const { done, refused } = await relay(rows)
+    await this.#outside()
+    for (const id of done) this.#db.prepare('delete from carillon_outbox where id = ?').run(id)
+    for (const [id, why] of refused)
+      this.#db.prepare('update carillon_outbox set refused = ? where id = ?').run(why, id)
+    return rows.length
+  }
+
+  /** A transaction that is rolled back would bring the rows again. */
+  async #outside(): Promise<void> {
+    while (isWithinTransaction(this.#db)) await sleep(REAL_TIME, 1)
+  }
+}

@@ -1,0 +1,146 @@
+/**
+ * How drivers run a statement: the common ones by their shape, and everything else by a function. No driver is imported.
+ *
+ * | | told by |
+ * |---|---|
+ * | `node:sqlite`, `better-sqlite3`, `bun:sqlite` | `prepare`; synchronous |
+ * | `mysql2`, `mariadb` | `query` and `execute` |
+ * | `pg` | `query` |
+ * | a function | the tag of a template literal, as Prisma, Drizzle, postgres.js and Kysely have it |
+ */
+
+import { REAL_TIME } from '../../adapters/system/real-time.ts'
+import { tryAgain } from '../../lib/try-again.ts'
+import { invalid } from '../../model/task/options/invalid-input.ts'
+
+/**
+ * A tagged template function that executes SQL with the values as parameters. Use it to connect an ORM or a
+ * query builder. If you pass the function to `once()` or `latest()` from `carillon/guard`, it must return the
+ * query's result rows.
+ * @example
+ * ```ts
+ * const sql: SqlTag = (parts, ...values) => prismaTransaction.$queryRaw(parts, ...values)
+ * ```
+ */
+export type SqlTag = (strings: TemplateStringsArray, ...values: string[]) => unknown
+
+/** A synchronous SQLite connection from `node:sqlite`, `better-sqlite3` or `bun:sqlite`. */
+export interface SyncDatabase {
+  /** Prepares a SQL statement. */
+  prepare(text: string): { run(...values: string[]): unknown; all(...values: string[]): unknown }
+}
+
+/** A `pg`, `mysql2` or `mariadb` connection. */
+interface Connection {
+  /** Executes a SQL statement with parameters. */
+  query(text: string, values?: unknown[]): unknown
+}
+
+/**
+ * A database connection with an open transaction, or a {@link SqlTag} that executes SQL in that transaction.
+ * Do not pass a pool, because a pool executes statements outside your transaction.
+ */
+export type Transaction = SqlTag | SyncDatabase | Connection
+
+/** A connection pool from `pg`, `mysql2` or `mariadb`. */
+export type Pool =
+  | { connect(): Promise<unknown>; readonly totalCount: number }
+  | { getConnection(...args: never[]): unknown }
+
+export function isPool(db: unknown): db is Pool {
+  const { getConnection, totalCount } = (db ?? {}) as { getConnection?: unknown; totalCount?: unknown }
+  return typeof getConnection === 'function' || typeof totalCount === 'number'
+}
+
+export type Row = Readonly<Record<string, unknown>>
+
+/** Runs a statement with `?` for each value; what a synchronous driver throws is thrown at once. */
+export function run(db: Transaction, strings: TemplateStringsArray, ...values: string[]): unknown {
+  if (typeof db === 'function') return db(strings, ...values)
+  if (isSync(db)) return db.prepare(strings.join('?')).run(...values)
+  if (typeof (db as Connection | null)?.query !== 'function')
+    throw invalid(
+      'transaction',
+      db,
+      'a connection of pg, mysql2 or SQLite, or a function that runs a statement',
+    )
+  return rowsOf((db as Connection).query(textFor(db, strings), values))
+}
+
+/** PostgreSQL numbers its parameters. */
+export function textFor(db: object, strings: readonly string[]): string {
+  if (isMySql(db)) return strings.join('?')
+  return strings.reduce((text, part, i) => (i === 0 ? part : `${text}$${i}${part}`), '')
+}
+
+/** The parts and the values of a statement, for `run`. */
+export function statement(
+  strings: TemplateStringsArray,
+  ...values: string[]
+): [strings: TemplateStringsArray, ...values: string[]] {
+  return [strings, ...values]
+}
+
+export function isSync(db: unknown): db is SyncDatabase {
+  return typeof (db as SyncDatabase | null | undefined)?.prepare === 'function' && !isMySql(db)
+}
+
+export function isMySql(db: unknown): boolean {
+  return typeof (db as { execute?: unknown } | null | undefined)?.execute === 'function'
+}
+
+/** `mysql2` answers without a promise unless it was asked for one. */
+export function promised<T>(db: T): T {
+  const promise = (db as { promise?: unknown } | null | undefined)?.promise
+  return typeof promise === 'function' ? (promise.call(db) as T) : db
+}
+
+/** True only if a database in a file says so; others can't be asked without a statement. */
+export function isWithinTransaction(db: SyncDatabase): boolean {
+  const { isTransaction, inTransaction } = db as { isTransaction?: unknown; inTransaction?: unknown }
+  return isTransaction === true || inTransaction === true
+}
+
+/** By the first of its SQLSTATE: no waiting changes a login, a database, a right or a statement. */
+const SETTINGS = /^(?:28|3D|3F|42|0A)/
+/** Of MySQL: a user has too many connections, which it calls a right. */
+const TOO_MANY = new Set([1203, 1226])
+const RETRY_MS_MAX = 5000
+const PAUSE_MS = 100
+
+/** The same again for a while, at a start: a database may be starting as well, or be full. `tell` learns once why it waits. */
+export function retryAtStart<T>(work: () => Promise<T>, tell: (why: string) => void): Promise<T> {
+  return tryAgain(REAL_TIME, work, {
+    ...{ pauseMs: PAUSE_MS, forMs: RETRY_MS_MAX },
+    mayPass: error => !isSetting(error),
+    waits: ({ message }) => tell(message),
+  })
+}
+
+function isSetting(error: unknown): boolean {
+  const { sqlState, code, errno } = (error ?? {}) as { sqlState?: unknown; code?: unknown; errno?: unknown }
+  return SETTINGS.test(String(sqlState ?? code)) && !TOO_MANY.has(Number(errno))
+}
+
+/** The pool of `pg` tells of a connection that ends while nobody uses it, and ends the process if nobody hears that. */
+export function hearErrors(db: unknown): void {
+  const { on, listenerCount } = db as { on?: unknown; listenerCount?: unknown }
+  if (typeof on !== 'function' || typeof listenerCount !== 'function') return
+  if (listenerCount.call(db, 'error') === 0) on.call(db, 'error', () => undefined)
+}
+
+/** JSON, or words for people, that a table takes whatever letters it knows. */
+export function asciiOf(text: string): string {
+  return text.replace(/[^\0-\x7f]/g, unit => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)
+}
+
+export async function rowsOf(result: unknown): Promise<readonly Row[]> {
+  return rowsIn(await result) ?? []
+}
+
+/** pg: { rows }; mysql2: [rows, fields]; mariadb: rows. Undefined: the answer has no rows, not even none. */
+export function rowsIn(answer: unknown): readonly Row[] | undefined {
+  const rows = (answer as { rows?: unknown } | null | undefined)?.rows ?? answer
+  const list = Array.isArray(rows) && Array.isArray(rows[0]) ? rows[0] : rows
+  return Array.isArray(list) ? (list as Row[]) : undefined
+}

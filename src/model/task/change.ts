@@ -1,0 +1,465 @@
+/**
+ * Changes: the only way in which a record changes, and the content of the journal. A change is a partial record: a
+ * definition with its version, a new value of another register (pause, cancel), the times, some runs, the end of the task.
+ * The same changes give the same record in any order (those of one actor in the order of their dots; task/merge).
+ *
+ * Layout: u8 flags, then by flag
+ *   DEFINITION: f64 life, u8 first, varuint rev, f64 hlc, lenBytes definition     (the id is inside)
+ *   else:       ascii id, f64 life
+ *   VERSION:    varuint rev, f64 hlc, with FOREIGN 8 bytes start id of its actor; otherwise it is this change's actor
+ *   REGISTER:   u8 what (0 resumed, 1 paused, 2 cancelled), varuint rev, f64 hlc    (the actor is this change's)
+ *   TIMES:      f64 next, varuint fired, f64 lastAt, f64 closed
+ *   RUNS:       varuint count, runs
+ *   REQUEST:    8 bytes caller, varuint n, utf8 answer         (requestId of a call other than schedule)
+ *   DROPPED:    the task has ended, and its record goes
+ * Times, runs and DROPPED are of one version of the definition: that of the change's definition, or VERSION, or the first of
+ * the life. The first is left out, since most tasks have no other; it is the first one of this change's actor, or, if the
+ * library generated the id, the only possible one.
+ *
+ * A run: u8 state and bits, f64 instant, varuint attempt, varuint fence, f64 startedAt, f64 endedAt or retryAt,
+ * lenBytes body, [DRIVEN: varuint retry round, varuint attempts before it], [RETURNED: varuint], [EARLIER: varuint rev,
+ * f64 hlc, 8 bytes start id: it is of another version than the rest; or a 0, of some first one]. With the state STEPPED the state
+ * follows as another u8, and at the end come the steps that are new in this change (steps.ts). With NEWS as that, only instant and steps
+ * follow: the state of the run is said by the actor that has it.
+ *
+ * FOLLOW_UPS is reserved for the mesh, where follow-ups may belong to another range; on one node they are changes of their
+ * own in the same blob, and so atomic with the completion.
+ */
+
+import { invariant } from '../../errors.ts'
+import { type ByteReader, type ByteWriter, CorruptBytes, hexOf } from '../../lib/bytes.ts'
+import {
+  CALLER_BYTES,
+  DEFINITION_BYTES_MAX,
+  Definition,
+  type DefinitionRequest,
+  definitionIdOf,
+  readDefinitionHead,
+  readDefinitionRequest,
+} from './definition.ts'
+import { Run, type TaskRecord } from './record.ts'
+import { isRunEnd, RUN_STATES, type RunState } from './states.ts'
+import { readSteps } from './steps.ts'
+import { type ActorCodec, readHlc, readVersion, type Version, WRITER, writeVersion } from './versions.ts'
+
+const DEFINITION = 1
+const REGISTER = 2
+const TIMES = 4
+const RUNS = 8
+const REQUEST = 16
+const DROPPED = 32
+const VERSION = 64
+const FOREIGN = 128
+
+const REGISTERS = ['resumed', 'paused', 'cancelled'] as const
+type Register = (typeof REGISTERS)[number]
+
+const STATE = 15
+/** In place of a state: the run has steps. */
+const STEPPED = 15
+/** In place of the state behind that: only steps are said. */
+const NEWS = 255
+const DRIVEN = 16
+const RETURNED = 32
+const EARLIER = 64
+const MANUAL = 128
+const RUNS_MAX = 1_000_000
+const NO_RUNS: readonly never[] = []
+const BODY_BYTES_MAX = 512 * 1024
+const ANSWER_BYTES_MAX = 4096
+
+/** The requestId of a call, and its answer. */
+export interface RequestMark {
+  readonly caller: string
+  readonly n: number
+  readonly answer: string
+}
+
+/** The content of a change that has no definition. */
+export interface Update<R extends Run = Run> {
+  readonly register?: 'paused' | 'cancelled'
+  readonly times?: boolean
+  readonly runs?: readonly R[]
+  /** Only the new steps of these are said: another actor may have the run. */
+  readonly news?: readonly R[]
+  readonly request?: RequestMark | undefined
+  readonly dropped?: boolean
+}
+
+/** The actor of a change, and the encoding of other actors. */
+export interface ChangeWriter {
+  readonly actor: number
+  readonly actors: ActorCodec
+}
+
+/** The change that creates or replaces a task: the definition in the user's bytes, with its version. */
+export function writeCreated(out: ByteWriter, record: TaskRecord): void {
+  const times = record.definition.recurring || record.rev > 1
+  out.u8(times ? DEFINITION | TIMES : DEFINITION)
+  out.f64(record.life)
+  out.u8(record.firstLife ? 1 : 0)
+  out.varuint(record.rev)
+  out.f64(record.hlc)
+  const { source, start, end } = record.definition
+  out.varuint(end - start)
+  out.slice(source, start, end)
+  if (times) writeTimes(out, record)
+}
+
+/** A change with the parts of the record that `update` names. */
+export function writeUpdate<R extends Run>(
+  out: ByteWriter,
+  record: TaskRecord<R>,
+  update: Update<R>,
+  writer: ChangeWriter,
+): void {
+  const { request, register, news = NO_RUNS } = update
+  const runs = update.runs ?? (news.length > 0 ? NO_RUNS : undefined)
+  const isVersioned = update.times === true || runs !== undefined || update.dropped === true
+  out.u8(
+    (isVersioned ? versionFlags(record, writer) : 0) |
+      (register === undefined ? 0 : REGISTER) |
+      (update.times === true ? TIMES : 0) |
+      (runs === undefined ? 0 : RUNS) |
+      (request === undefined ? 0 : REQUEST) |
+      (update.dropped === true ? DROPPED : 0),
+  )
+  out.ascii(record.id)
+  out.f64(record.life)
+  if (isVersioned) writeItsVersion(out, record, writer)
+  if (register !== undefined) writeRegister(out, record, register)
+  if (update.times === true) writeTimes(out, record)
+  if (runs !== undefined) {
+    out.varuint(runs.length + news.length)
+    for (const run of runs) writeNews(out, run, writer.actors)
+    for (const run of news) writeSteps(out, run)
+  }
+  if (request !== undefined) {
+    for (let i = 0; i < CALLER_BYTES * 2; i += 2) out.u8(Number.parseInt(request.caller.slice(i, i + 2), 16))
+    out.varuint(request.n)
+    out.utf8(request.answer)
+  }
+}
+
+/** The end of a one-shot at its first run, the most frequent change: the same bytes as from writeUpdate. */
+export function writeEnded(out: ByteWriter, record: TaskRecord, run: Run, writer: ChangeWriter): void {
+  out.u8(RUNS | DROPPED | versionFlags(record, writer))
+  out.ascii(record.id)
+  out.f64(record.life)
+  writeItsVersion(out, record, writer)
+  out.varuint(1)
+  writeNews(out, run, writer.actors)
+}
+
+/** The state of a run with its new steps. */
+function writeNews(out: ByteWriter, run: Run, actors: ActorCodec): void {
+  writeRunState(out, run, actors, false)
+  run.steps?.said()
+}
+
+function writeSteps(out: ByteWriter, { instant, manual, steps }: Run): void {
+  invariant(steps !== undefined, 'a run with news has steps')
+  out.u8(STEPPED | (manual ? MANUAL : 0))
+  out.u8(NEWS)
+  out.f64(instant)
+  steps.write(out, false)
+  steps.said()
+}
+
+/** A first version is left out if it is the only possible one. */
+function versionFlags(record: TaskRecord, writer: ChangeWriter): number {
+  const isOwn = record.actor === writer.actor
+  if (record.rev === 1 && (isOwn || record.definition.isGenerated)) return 0
+  return isOwn ? VERSION : VERSION | FOREIGN
+}
+
+function writeItsVersion(out: ByteWriter, record: TaskRecord, writer: ChangeWriter): void {
+  invariant(record.timesVersion === undefined, 'nobody acts on a task whose definition has yet to come')
+  const flags = versionFlags(record, writer)
+  if (flags === 0) return
+  out.varuint(record.rev)
+  out.f64(record.hlc)
+  if ((flags & FOREIGN) !== 0) writer.actors.write(out, record.actor)
+}
+
+function writeRegister(out: ByteWriter, record: TaskRecord, register: 'paused' | 'cancelled'): void {
+  const version = register === 'paused' ? record.pausedVersion : record.cancelVersion
+  invariant(version !== undefined, 'what is written was set before')
+  const what: Register = register === 'paused' && !record.paused ? 'resumed' : register
+  out.u8(REGISTERS.indexOf(what))
+  out.varuint(version.rev)
+  out.f64(version.hlc)
+}
+
+/** A decoded change. The actor WRITER is that of the change itself. */
+export interface Change {
+  readonly id: string
+  readonly life: number
+  readonly firstLife: boolean
+  readonly definition: Definition | undefined
+  /** The version of the definition, or of the times, the runs and the end; undefined: the first of the life. */
+  readonly version: Version | undefined
+  readonly register: { readonly what: Register; readonly rev: number; readonly hlc: number } | undefined
+  readonly times: Times | undefined
+  /** The version of a run is undefined if it is the change's. */
+  readonly runs: readonly Run[]
+  /** Runs of which it says only new steps. */
+  readonly news: readonly Run[]
+  readonly request: RequestMark | undefined
+  readonly dropped: boolean
+}
+
+export interface Times {
+  readonly next: number
+  readonly fired: number
+  readonly lastAt: number
+  readonly closed: number
+}
+
+/** Reads a change from all remaining bytes. Throws CorruptBytes. `known`: the definition that the task had when the change was written. */
+export function readChange(reader: ByteReader, actors: ActorCodec, known?: Definition): Change {
+  const flags = reader.u8()
+  let definition: Definition | undefined
+  let version: Version | undefined
+  let id: string
+  let life: number
+  let firstLife = false
+  if ((flags & DEFINITION) !== 0) {
+    if ((flags & (VERSION | FOREIGN)) !== 0) throw new CorruptBytes('a definition with two versions')
+    life = reader.f64()
+    firstLife = reader.u8() === 1
+    version = { rev: reader.varuint(), hlc: readHlc(reader), actor: WRITER }
+    const length = reader.varuint()
+    if (known !== undefined) reader.skip(length)
+    definition = known ?? readDefinition(reader, length)
+    id = definition.id
+  } else {
+    id = known === undefined ? reader.ascii() : reader.asciiLike(known.id)
+    life = reader.f64()
+  }
+  if ((flags & VERSION) !== 0) {
+    const rev = reader.varuint()
+    const hlc = readHlc(reader)
+    version = { rev, hlc, actor: (flags & FOREIGN) === 0 ? WRITER : actors.read(reader) }
+  } else if ((flags & FOREIGN) !== 0) throw new CorruptBytes(`unknown flags ${flags} of a change`)
+  const register = (flags & REGISTER) === 0 ? undefined : readRegister(reader)
+  const times = (flags & TIMES) === 0 ? undefined : readTimes(reader)
+  const news: Run[] = []
+  const all = (flags & RUNS) === 0 ? [] : readRuns(reader, plainRun, actors, undefined, news)
+  const runs = news.length === 0 ? all : without(all, new Set(news))
+  let request: RequestMark | undefined
+  if ((flags & REQUEST) !== 0) {
+    const caller = hexOf(reader.bytes(CALLER_BYTES))
+    request = { caller, n: reader.varuint(), answer: reader.utf8(ANSWER_BYTES_MAX) }
+  }
+  if (reader.remaining > 0) throw new CorruptBytes(`${reader.remaining} bytes follow a change`)
+  const dropped = (flags & DROPPED) !== 0
+  return {
+    id,
+    life,
+    firstLife,
+    definition,
+    version,
+    register,
+    times,
+    runs,
+    news,
+    request,
+    dropped,
+  }
+}
+
+function without(runs: readonly Run[], others: ReadonlySet<Run>): Run[] {
+  return runs.filter(run => !others.has(run))
+}
+
+const plainRun: MakeRun<Run> = (instant, manual) => new Run(instant, manual)
+
+/** When it was made, as far as it says so, epoch ms; else 0. */
+export function timeOf({ version, register, runs }: Change): number {
+  const clocks = [version?.hlc ?? 0, register?.hlc ?? 0].map(hlc => Math.floor(hlc / 1000))
+  return Math.max(0, ...clocks, ...runs.map(({ startedAt, endedAt }) => Math.max(startedAt, endedAt)))
+}
+
+/** True if the change has a definition. */
+export function definesTask(bytes: Uint8Array): boolean {
+  return ((bytes[0] ?? 0) & DEFINITION) !== 0
+}
+
+/** The task id of a change; throws CorruptBytes. */
+export function changeIdOf(reader: ByteReader): string {
+  if ((reader.u8() & DEFINITION) === 0) return reader.ascii()
+  reader.f64()
+  reader.u8()
+  reader.varuint()
+  reader.f64()
+  reader.varuint()
+  return definitionIdOf(reader)
+}
+
+/**
+ * The role of a change in the life of a one-shot with a generated id. `other`: a change of any other task, or one that a
+ * user asked for.
+ */
+type ChangeKind = 'made' | 'started' | 'ended' | 'other'
+
+/** By the first byte of a change. */
+export function mayEndTask(flags: number): boolean {
+  return (flags & DROPPED) !== 0
+}
+
+/** The task id of a change, and its role; the rest is not read. Throws CorruptBytes. */
+export function readHead(
+  reader: ByteReader,
+  likelyId = '',
+): { readonly id: string; readonly kind: ChangeKind } {
+  const flags = reader.u8()
+  if ((flags & DEFINITION) === 0) {
+    const isPlain = (flags & (REGISTER | REQUEST | VERSION | FOREIGN)) === 0
+    const kind = isPlain ? ((flags & DROPPED) === 0 ? 'started' : 'ended') : 'other'
+    return { id: reader.asciiLike(likelyId), kind }
+  }
+  reader.skip(8)
+  const [firstLife, rev] = [reader.u8(), reader.varuint()]
+  reader.skip(8)
+  reader.varuint()
+  const { id, isPlain } = readDefinitionHead(reader)
+  return { id, kind: flags === DEFINITION && firstLife === 1 && rev === 1 && isPlain ? 'made' : 'other' }
+}
+
+/** The life and the request of a change that creates a task. Throws CorruptBytes. */
+export function readMade(reader: ByteReader): { readonly life: number; readonly request: DefinitionRequest } {
+  reader.skip(1)
+  const life = reader.f64()
+  reader.skip(1)
+  reader.varuint()
+  reader.skip(8)
+  reader.varuint()
+  return { life, request: readDefinitionRequest(reader) }
+}
+
+/** Reads a definition of `length` bytes. */
+export function readDefinition(reader: ByteReader, length: number): Definition {
+  if (length > DEFINITION_BYTES_MAX || length > reader.remaining)
+    throw new CorruptBytes(`definition of ${length} bytes`)
+  return new Definition(reader, reader.position + length)
+}
+
+function readRegister(reader: ByteReader): NonNullable<Change['register']> {
+  const code = reader.u8()
+  const what = REGISTERS[code]
+  if (what === undefined) throw new CorruptBytes(`unknown register ${code}`)
+  return { what, rev: reader.varuint(), hlc: readHlc(reader) }
+}
+
+export function writeTimes(out: ByteWriter, record: TaskRecord): void {
+  out.f64(record.next)
+  out.varuint(record.fired)
+  out.f64(record.lastAt)
+  out.f64(record.closed)
+}
+
+export function readTimes(reader: ByteReader): Times {
+  const times = { next: reader.f64(), fired: reader.varuint(), lastAt: reader.f64(), closed: reader.f64() }
+  if (Number.isNaN(times.next) || Number.isNaN(times.lastAt) || Number.isNaN(times.closed)) {
+    throw new CorruptBytes('a timestamp is not a number')
+  }
+  return times
+}
+
+/** Without `actors` the run's version is left out. `isWhole`: with all its steps. */
+export function writeRunState(out: ByteWriter, run: Run, actors?: ActorCodec, isWhole = true): void {
+  const version = actors === undefined ? undefined : run.version
+  const { steps } = run
+  const state = RUN_STATES.indexOf(run.state)
+  out.u8(
+    (steps === undefined ? state : STEPPED) |
+      (run.manual ? MANUAL : 0) |
+      (run.retryRound > 0 ? DRIVEN : 0) |
+      (run.returned > 0 ? RETURNED : 0) |
+      (version === undefined ? 0 : EARLIER),
+  )
+  if (steps !== undefined) out.u8(state)
+  out.f64(run.instant)
+  out.varuint(run.attempt)
+  out.varuint(run.fence)
+  out.f64(run.startedAt)
+  out.f64(run.state === 'retrying' || run.state === 'waiting' ? run.retryAt : run.endedAt)
+  out.lenBytes(run.body)
+  if (run.retryRound > 0) {
+    out.varuint(run.retryRound)
+    out.varuint(run.earlierAttempts)
+  }
+  if (run.returned > 0) out.varuint(run.returned)
+  if (version !== undefined) writeVersion(out, version, actors as ActorCodec)
+  if (steps !== undefined) steps.write(out, isWhole)
+}
+
+type MakeRun<R extends Run> = (instant: number, manual: boolean) => R
+
+function readRunState<R extends Run>(
+  reader: ByteReader,
+  make: MakeRun<R>,
+  actors: ActorCodec | undefined,
+  news: R[] | undefined,
+): R {
+  const bits = reader.u8()
+  const hasSteps = (bits & STATE) === STEPPED
+  const code = hasSteps ? reader.u8() : bits & STATE
+  if (code === NEWS && news !== undefined) {
+    const run = make(instantIn(reader), (bits & MANUAL) !== 0)
+    run.steps = readSteps(reader)
+    news.push(run)
+    return run
+  }
+  const state: RunState | undefined = RUN_STATES[code]
+  if (state === undefined) throw new CorruptBytes(`unknown state ${code} of a run`)
+  const run = make(instantIn(reader), (bits & MANUAL) !== 0)
+  run.state = state
+  run.attempt = reader.varuint()
+  run.fence = reader.varuint()
+  run.startedAt = reader.f64()
+  const at = reader.f64()
+  if (state === 'retrying' || state === 'waiting') run.retryAt = at
+  else if (isRunEnd(state)) run.endedAt = at
+  run.body = reader.lenBytes(BODY_BYTES_MAX)
+  if ((bits & DRIVEN) !== 0) {
+    run.retryRound = reader.varuint()
+    run.earlierAttempts = reader.varuint()
+  }
+  if ((bits & RETURNED) !== 0) run.returned = reader.varuint()
+  if ((bits & EARLIER) !== 0) {
+    if (actors === undefined) throw new CorruptBytes('unexpected version field')
+    run.version = readVersion(reader, actors)
+  }
+  if (hasSteps) run.steps = readSteps(reader)
+  return run
+}
+
+function instantIn(reader: ByteReader): number {
+  const instant = reader.f64()
+  if (!Number.isFinite(instant)) throw new CorruptBytes(`invalid timestamp ${instant}`)
+  return instant
+}
+
+/**
+ * `actors`: decodes the versions of runs. `after` reads further fields behind each run. `news` gets those that have steps only, which
+ * are corrupt without it.
+ */
+export function readRuns<R extends Run>(
+  reader: ByteReader,
+  make: MakeRun<R>,
+  actors?: ActorCodec,
+  after?: (run: R) => void,
+  news?: R[],
+): R[] {
+  const count = reader.varuint()
+  if (count > RUNS_MAX) throw new CorruptBytes(`too many runs (${count})`)
+  const runs: R[] = []
+  for (let i = 0; i < count; i++) {
+    const run = readRunState(reader, make, actors, news)
+    after?.(run)
+    runs.push(run)
+  }
+  return runs
+}

@@ -1,0 +1,209 @@
+/**
+ * Splits the lines of a crontab: variables, the words of the time, the command and its input. After entry.c, env.c and
+ * do_command.c of Vixie cron, character by character where it matters (`\%`). Every function is linear in the length of the
+ * line.
+ */
+
+import { hash32 } from '../../../lib/hash.ts'
+import { CRON_MACROS, PATTERN_LENGTH_MAX, withShortNames } from '../schedule/cron.ts'
+
+export const MACROS: ReadonlyMap<string, string> = new Map([...CRON_MACROS, ['@every_minute', '* * * * *']])
+
+/** At most `max` lines, without their ends (LF or CRLF, or CR if there is no other) and without a byte order mark. */
+export function linesOf(file: string, max: number): string[] {
+  const text = file.includes('\n') ? file : file.replaceAll('\r', '\n')
+  const lines: string[] = []
+  for (let at = text.startsWith('\ufeff') ? 1 : 0; at < text.length && lines.length < max; ) {
+    const newline = text.indexOf('\n', at)
+    const end = newline < 0 ? text.length : newline
+    lines.push(text.slice(at, text[end - 1] === '\r' && end > at ? end - 1 : end))
+    at = end + 1
+  }
+  return lines
+}
+
+export function isBlankOrComment(line: string): boolean {
+  const text = afterBlanks(line)
+  return text.trim() === '' || text.startsWith('#')
+}
+
+/** Without leading spaces and tabs, the only characters that separate words in a crontab. */
+export function afterBlanks(line: string): string {
+  let at = 0
+  while (isBlank(line.charCodeAt(at))) at++
+  return line.slice(at)
+}
+
+/** The first `count` words, or fewer, and the rest of the line. */
+export function words(line: string, count: number): { taken: string[]; rest: string } {
+  const taken: string[] = []
+  let at = 0
+  while (isBlank(line.charCodeAt(at))) at++
+  while (taken.length < count && at < line.length) {
+    const start = at
+    while (at < line.length && !isBlank(line.charCodeAt(at))) at++
+    taken.push(line.slice(start, at))
+    while (isBlank(line.charCodeAt(at))) at++
+  }
+  return { taken, rest: line.slice(at) }
+}
+
+function isBlank(code: number): boolean {
+  return code === 32 || code === 9
+}
+
+/** `name = value`, either in quotes. Blanks around an unquoted value are not part of it. */
+const VARIABLE = /^[ \t]*(?:"([^"=]*)"|'([^'=]*)'|([^\s"'=][^\s=]*))[ \t]*=/
+
+/** Undefined if the line sets no variable; a text with the reason if it sets one wrongly. */
+export function variableOf(line: string): { name: string; value: string } | string | undefined {
+  const match = VARIABLE.exec(line)
+  if (match === null) return undefined
+  const name = match[1] ?? match[2] ?? match[3] ?? ''
+  if (name.length > 255 || !/^[A-Za-z_][\w.-]*$/.test(name)) {
+    return "sets a variable with an invalid name. Use only letters, digits and '_.-'"
+  }
+  const text = afterBlanks(line.slice(match[0].length))
+  const quote = text[0]
+  if (quote !== '"' && quote !== "'") return { name, value: text.trimEnd() }
+  const end = text.indexOf(quote, 1)
+  if (end < 0) return `sets ${name} to a value with no closing quote`
+  if (text.slice(end + 1).trim() !== '')
+    return `has text after the closing quote of ${name}. Put comments on a separate line`
+  return { name, value: text.slice(1, end) }
+}
+
+export interface CronCommand {
+  readonly command: string
+  readonly stdin?: string
+  /** Letters of BSD's `-n`, `-q` and `-s` before the command. */
+  readonly flags: string
+}
+
+/** `rest`: the line without its time and user. */
+export function commandParts(rest: string): CronCommand {
+  const flags = /^(?:-[nqs]{1,3}[ \t]+){1,3}/.exec(rest)?.[0] ?? ''
+  const text = rest.slice(flags.length)
+  let command = ''
+  let start = 0
+  for (let at = 0; at < text.length; at++) {
+    const char = text[at]
+    if (char === '%') {
+      return { command: command + text.slice(start, at), stdin: inputOf(text.slice(at + 1)), flags }
+    }
+    if (char !== '\\') continue
+    if (text[at + 1] === '%') {
+      command += text.slice(start, at)
+      start = at + 1
+    }
+    at++ // a backslash escapes only the next character: `\\%` is an escaped backslash and the end
+  }
+  return { command: command + text.slice(start), flags }
+}
+
+/** For the input, cron checks only the character before a `%`, which ends the line. */
+function inputOf(text: string): string {
+  const input = text.replace(/\\?%/g, found => (found === '%' ? '\n' : '%'))
+  return input === '' || input.endsWith('\n') ? input : `${input}\n`
+}
+
+/** The command without trailing blanks, which sh ignores. A blank after a backslash belongs to a word. */
+export function withoutEnd(command: string): string {
+  let end = command.length
+  while (isBlank(command.charCodeAt(end - 1))) end--
+  let slashes = 0
+  while (command[end - 1 - slashes] === '\\') slashes++
+  return command.slice(0, slashes % 2 === 1 ? end + 1 : end)
+}
+
+interface FieldRange {
+  readonly low: number
+  readonly high: number
+  /** Three letters each. */
+  readonly names: string
+  readonly units: string
+  /** The value after which the field begins again. */
+  readonly round: string
+}
+
+const RANGES: readonly FieldRange[] = [
+  { low: 0, high: 59, names: '', units: 'minutes', round: 'hour' },
+  { low: 0, high: 23, names: '', units: 'hours', round: 'day' },
+  { low: 1, high: 31, names: '', units: 'days', round: 'month' },
+  { low: 1, high: 12, names: 'janfebmaraprmayjunjulaugsepoctnovdec', units: 'months', round: 'year' },
+  { low: 0, high: 6, names: 'sunmontuewedthufrisat', units: 'days', round: 'week' },
+]
+
+export interface FoundPattern {
+  readonly pattern: string
+  /** Differences between the text and its effect. */
+  readonly remarks: readonly string[]
+}
+
+/**
+ * The five fields as a pattern for model/task/schedule/cron.ts: lower case, short names, no leading zeros, a value picked from each `a~b`, and
+ * no step wider than its field. cron accepts such steps, and uses the first value only.
+ */
+export function patternOf(
+  fields: readonly string[],
+  seed: string,
+): FoundPattern | { readonly refused: string } {
+  const remarks: string[] = []
+  const done = picksOf(fields, seed)
+  if (!Array.isArray(done)) return done
+  const narrow = done.map((field, i) => {
+    const { low, high, units, round } = RANGES[i] as FieldRange
+    return field.replace(/\/(\d+)(?=,|$)/g, (step, digits: string) => {
+      const size = high - low + 1
+      if (Number(digits) <= size) return step
+      remarks.push(
+        `has a step of ${digits.slice(0, 20)} ${units}. As in cron, steps restart every ${round}, so only the first value matches. Use 'every' for a longer interval`,
+      )
+      return `/${size}`
+    })
+  })
+  return { pattern: withShortNames(narrow.join(' ')), remarks }
+}
+
+function picksOf(fields: readonly string[], seed: string): string[] | { readonly refused: string } {
+  const done: string[] = []
+  for (const [i, field] of fields.entries()) {
+    const text = field.toLowerCase().replace(/(?<!\d)0+(?=\d)/g, '')
+    // model/task/schedule/cron.ts refuses a pattern that is too long: each pick would read the whole line.
+    if (!text.includes('~') || text.length > PATTERN_LENGTH_MAX) {
+      done.push(text)
+      continue
+    }
+    const items = text
+      .split(',')
+      .map((item, j) => (item.includes('~') ? picked(item, RANGES[i], hash32(seed, i * 1024 + j)) : item))
+    if (items.includes(undefined)) {
+      return {
+        refused: `has the invalid random range '${field.slice(0, 40)}'. Use a~b or a~b/step, where a is not greater than b`,
+      }
+    }
+    done.push(items.join(','))
+  }
+  return done
+}
+
+/** One value of `a~b`; for `a~b/step` the range from one of its first `step` values. Either end may be missing. */
+function picked(item: string, range: FieldRange | undefined, hash: number): string | undefined {
+  const parts = /^([a-z]{3}|\d{1,2})?~([a-z]{3}|\d{1,2})?(?:\/(\d{1,3}))?$/.exec(item)
+  if (parts === null || range === undefined) return undefined
+  const low = numberOf(parts[1], range, range.low)
+  const high = numberOf(parts[2], range, range.high)
+  if (low === undefined || high === undefined || low > high) return undefined
+  if (parts[3] === undefined) return String(low + (hash % (high - low + 1)))
+  const step = Number(parts[3])
+  if (step < 1) return undefined
+  return `${low + (hash % Math.min(step, high - low + 1))}-${high}/${step}`
+}
+
+function numberOf(text: string | undefined, range: FieldRange, absent: number): number | undefined {
+  if (text === undefined) return absent
+  const at = range.names.indexOf(text)
+  const value = /^\d/.test(text) ? Number(text) : at >= 0 && at % 3 === 0 ? at / 3 + range.low : -1
+  const high = range.high === 6 ? 7 : range.high
+  return value >= range.low && value <= high ? value : undefined
+}

@@ -1,0 +1,467 @@
+/**
+ * Crontab files in the form that cron daemons read, turned into entries that can be scheduled. Pure, and total: each line
+ * that can't be used is reported with its number and the reason, and no text makes it throw. The grammar is crontab(5) of
+ * Vixie cron with the additions of Debian, cronie, FreeBSD and OpenBSD; the time fields are those of model/task/schedule/cron.ts, which allows a
+ * little more (`L`, `5#2`, `a/step`). Decisions:
+ *
+ * - `form: 'auto'` decides once for the whole file, see user-column.ts.
+ * - A step wider than its field means the first value, as in cron, with a remark: users expect `*` with `/90` to fire every
+ *   90 minutes.
+ * - A day field that begins with `*` counts as a star also when it has a step, as in Vixie cron: model/task/schedule/cron.ts does that.
+ * - `6~15` picks a value by a hash of the line: the same at each import and on each machine, while cron picks at random each
+ *   time it loads the file. `0~59/10` is every ten minutes from such an offset (OpenBSD).
+ * - `@60` and `@every_second` (FreeBSD) are seconds from the completion of one run to the start of the next.
+ * - `CRON_TZ` is the zone of the schedules after it; if it is unknown those are refused, rather than fired at a wrong time.
+ *   `TZ` is for the command only, as in cron.
+ * - Nothing after the command is a comment, `\%` is a percent sign, and any other `%` ends the command: the rest is its
+ *   input, with a line break for each further `%`.
+ */
+
+import { isCarillonError } from '../../../errors.ts'
+import { wrongByte } from '../../../lib/text.ts'
+import { hashText } from '../derived-ids.ts'
+import { invalid, unknownName } from '../options/invalid-input.ts'
+import { parseCron } from '../schedule/cron.ts'
+import { asQuartzMeansIt } from '../schedule/foreign/cron-fields.ts'
+import { inCrontab } from '../schedule/foreign/translate.ts'
+import { checkZone } from '../schedule/zone.ts'
+import {
+  afterBlanks,
+  type CronCommand,
+  commandParts,
+  type FoundPattern,
+  isBlankOrComment,
+  linesOf,
+  MACROS,
+  patternOf,
+  variableOf,
+  withoutEnd,
+  words,
+} from './lines.ts'
+import { type CrontabForm, formOf, isTimeField, USER } from './user-column.ts'
+
+/** A longer line is refused, characters. The daemons stop at about 1,000. */
+export const CRONTAB_LINE_LENGTH_MAX = 64 * 1024
+/** Further lines are not read. */
+export const CRONTAB_LINES_MAX = 100_000
+/** Each entry has a copy of the variables above it, so their number is limited: the memory would grow with its square. */
+const VARIABLES_MAX = 100
+const ZONES_MAX = 200
+/** The most list items in all different patterns of one file. Reading one takes some 20 us, so this is about two seconds. */
+const ITEMS_MAX = 100_000
+const SHOWN_LENGTH_MAX = 200
+const EVERY_SECONDS_MAX = 10 * 366 * 86_400
+const RANDOM_DELAY_MINUTES_MAX = 24 * 60
+
+/** The schedule of a crontab entry. */
+type CrontabSchedule =
+  | { readonly kind: 'cron'; readonly pattern: string; readonly tz: string }
+  /**
+   * An interval such as `@60` (60 seconds), measured from the end of the previous run. The first run is due
+   * one interval after you import the crontab.
+   */
+  | { readonly kind: 'every'; readonly everyMs: number; readonly from: 'completion' }
+  /** `@reboot`: the command runs once when the node starts. */
+  | { readonly kind: 'reboot' }
+
+/** A job parsed from one line of a crontab. */
+export interface CrontabEntry {
+  /** The line number, starting at 1. */
+  readonly line: number
+  /** The text of the line. */
+  readonly text: string
+  /**
+   * A task id derived from the schedule, user and command. Line numbers and variables do not affect the id, and
+   * identical lines get numbered ids. Editing a line changes its id, so cancel the tasks whose ids are no longer
+   * in the file.
+   */
+  readonly id: string
+  /** When the command runs. */
+  readonly schedule: CrontabSchedule
+  /** The shell command. */
+  readonly command: string
+  /** The standard input of the command: the text after the first unescaped `%`. */
+  readonly stdin?: string
+  /** The user name, in system crontabs only. FreeBSD's `user:group/class` is returned unchanged. */
+  readonly user?: string
+  /** The environment variables set above this line. As in cron, their values are not expanded. */
+  readonly env: Readonly<Record<string, string>>
+  /** The shell that runs the command. */
+  readonly shell: string
+  /**
+   * Whether the job may start while its previous run is still running. The value is `skip` (do not start) if
+   * the line uses OpenBSD's `-s` flag or an interval such as `@60` (every 60 seconds).
+   */
+  readonly overlap: 'allow' | 'skip'
+  /**
+   * The upper limit of the random start delay that the crontab's `RANDOM_DELAY` variable sets, in
+   * milliseconds, or 0 for no delay.
+   */
+  readonly jitterMs: number
+}
+
+/** A crontab line that was rejected, or that behaves differently than in cron. */
+interface CrontabRemark {
+  /** The line number, starting at 1. */
+  readonly line: number
+  /** The first 200 characters of the line. */
+  readonly text: string
+  /** A description of the problem. */
+  readonly reason: string
+}
+
+/**
+ * The result of {@link parseCrontab}. Every line except blank lines and comments appears in `entries`, `variables`
+ * or `refused`.
+ */
+export interface Crontab {
+  /** The crontab format that was requested or detected. */
+  readonly form: CrontabForm
+  /** The jobs in the file. */
+  readonly entries: readonly CrontabEntry[]
+  /** The rejected lines, each with the reason. */
+  readonly refused: readonly CrontabRemark[]
+  /** The variable assignments in the file. */
+  readonly variables: readonly { readonly line: number; readonly name: string; readonly value: string }[]
+  /** Lines that were accepted but may not behave as intended. */
+  readonly warnings: readonly CrontabRemark[]
+}
+
+/** Options for {@link parseCrontab}. */
+export interface CrontabOptions {
+  /**
+   * The crontab format. With `user`, the command follows the five time fields. With `system`, a user name precedes
+   * the command, as in /etc/crontab and /etc/cron.d. `auto` detects the format.
+   */
+  readonly form: CrontabForm | 'auto'
+  /**
+   * The IANA time zone of entries before the first `CRON_TZ` line. To use the machine's zone as cron does, pass
+   * `Intl.DateTimeFormat().resolvedOptions().timeZone`.
+   * @default 'UTC'
+   */
+  readonly tz?: string | undefined
+}
+
+/**
+ * Parses the text of a crontab. Invalid lines are returned in `refused`. Throws `INVALID` only if `text` is not a
+ * string or an option is invalid.
+ * @example
+ * const { entries, refused } = parseCrontab('0 3 * * * backup.sh', { form: 'user' })
+ */
+export function parseCrontab(text: string, options: CrontabOptions): Crontab {
+  if (typeof text !== 'string') throw invalid('text', text, 'the text of a crontab')
+  const asked = options?.form
+  if (asked !== 'auto' && asked !== 'user' && asked !== 'system')
+    throw invalid('form', asked, "'auto', 'user' (a command after the time) or 'system' (a user before it)")
+  const wrong = Object.keys(options).find(name => name !== 'form' && name !== 'tz')
+  if (wrong !== undefined) throw unknownName(wrong, wrong, ['form', 'tz'])
+  const tz = options.tz ?? 'UTC'
+  checkZone(tz)
+  const lines = linesOf(text, CRONTAB_LINES_MAX + 1)
+  const rest = lines.splice(CRONTAB_LINES_MAX)
+  const { form, doubt } = asked === 'auto' ? formOf(lines) : { form: asked }
+  const reader = new CrontabReader(form, tz)
+  if (doubt !== undefined) reader.doubt(doubt.at + 1, lines[doubt.at] ?? '', doubt.word)
+  lines.forEach((line, i) => {
+    reader.read(i + 1, line)
+  })
+  if (rest[0] !== undefined) {
+    reader.refuse(
+      CRONTAB_LINES_MAX + 1,
+      rest[0],
+      `exceeds the limit of ${CRONTAB_LINES_MAX} lines. This line and all later lines are ignored`,
+    )
+  }
+  const { entries, refused, variables, warnings } = reader
+  return { form, entries, refused, variables, warnings }
+}
+
+/** The reason why a line is refused; thrown and caught within this file. */
+class RefusedLine extends Error {}
+
+class CrontabReader {
+  readonly #form: CrontabForm
+  readonly entries: CrontabEntry[] = []
+  readonly refused: CrontabRemark[] = []
+  readonly variables: { line: number; name: string; value: string }[] = []
+  readonly warnings: CrontabRemark[] = []
+  readonly #defaultTz: string
+  /** Undefined after an invalid CRON_TZ, whose line is `#badTzLine`. */
+  #tz: string | undefined
+  #badTzLine = 0
+  #jitterMs = 0
+  readonly #env = new Map<string, string>()
+  /** The same object for all entries until a variable changes. */
+  #envView: Readonly<Record<string, string>> = Object.freeze({})
+  readonly #seenIds = new Map<string, number>()
+  /** The result for each pattern and zone of this file: undefined, or the reason why it was refused. */
+  readonly #patterns = new Map<string, string | undefined>()
+  readonly #zones = new Map<string, string | undefined>()
+  #items = 0
+
+  constructor(form: CrontabForm, tz: string) {
+    this.#form = form
+    this.#defaultTz = tz
+    this.#tz = tz
+  }
+
+  read(line: number, text: string): void {
+    try {
+      if (text.length > CRONTAB_LINE_LENGTH_MAX) {
+        throw new RefusedLine(`has ${text.length} characters, but the maximum is ${CRONTAB_LINE_LENGTH_MAX}`)
+      }
+      if (isBlankOrComment(text)) return
+      if (text.includes('\0')) throw new RefusedLine('has a NUL character')
+      const byte = wrongByte(text)
+      if (byte !== undefined)
+        throw new RefusedLine(`is not valid UTF-8 (byte ${byte}). Save the file as UTF-8`)
+      const variable = variableOf(text)
+      if (typeof variable === 'string') throw new RefusedLine(variable)
+      const isZoned = variable?.name === 'TZ' || variable?.name === 'CRON_TZ'
+      if (isZoned && words(variable.value, 6).taken.length === 6)
+        throw new RefusedLine(
+          'has a time zone before its schedule. Put CRON_TZ on a separate line above the entry',
+        )
+      if (variable === undefined) this.#job(line, text)
+      else this.#variable(line, text, variable.name, variable.value)
+    } catch (error) {
+      if (!(error instanceof RefusedLine)) throw error
+      this.refuse(line, text, error.message)
+    }
+  }
+
+  refuse(line: number, text: string, reason: string): void {
+    this.refused.push({ line, text: text.slice(0, SHOWN_LENGTH_MAX), reason })
+  }
+
+  /** The form was guessed from this line. */
+  doubt(line: number, text: string, word: string): void {
+    const [taken, other, form] =
+      this.#form === 'user' ? ['a command', 'a user name', 'system'] : ['a user name', 'a command', 'user']
+    const reason = `starts with '${shown(word)}', which is read as ${taken}. If it is ${other}, set form: '${form}' (--form ${form})`
+    this.#warn(line, text, reason)
+  }
+
+  #warn(line: number, text: string, reason: string): void {
+    this.warnings.push({ line, text: text.slice(0, SHOWN_LENGTH_MAX), reason })
+  }
+
+  #variable(line: number, text: string, name: string, value: string): void {
+    if (!this.#env.has(name) && this.#env.size >= VARIABLES_MAX) {
+      throw new RefusedLine(`exceeds the limit of ${VARIABLES_MAX} variables`)
+    }
+    if (name === 'CRON_TZ') this.#setZone(line, value)
+    if (name === 'RANDOM_DELAY') this.#setDelay(line, text, value)
+    if (name === 'MAILTO' && value !== '')
+      this.#warn(line, text, 'only sets an environment variable for the command: no mail is sent')
+    if (name === 'CRON_WITHIN' && value !== '')
+      this.#warn(line, text, 'only sets an environment variable for the command: a late run still starts')
+    if (name === 'TZ')
+      this.#warn(
+        line,
+        text,
+        'applies only to the command, as in cron. Use CRON_TZ to set the time zone of the schedule',
+      )
+    if (/^(?:PATH|HOME|SHELL)$/.test(name) && value.includes('$')) {
+      this.#warn(line, text, 'is used literally, because cron does not expand variables')
+    }
+    this.variables.push({ line, name, value })
+    if (name === 'LOGNAME' || name === 'USER') {
+      this.#warn(
+        line,
+        text,
+        'is ignored. As in cron, this variable always names the user that runs the command',
+      )
+      return
+    }
+    this.#env.set(name, value)
+    this.#envView = Object.freeze(Object.fromEntries(this.#env))
+  }
+
+  #setZone(line: number, value: string): void {
+    // In POSIX the name of a zone file may begin with a colon.
+    const tz = value === '' ? this.#defaultTz : value.replace(/^:/, '')
+    if (!this.#zones.has(tz) && this.#zones.size < ZONES_MAX)
+      this.#zones.set(
+        tz,
+        whyRefused(() => checkZone(tz)),
+      )
+    const known = this.#zones.has(tz)
+    const why = known
+      ? this.#zones.get(tz)
+      : `CRON_TZ: at most ${ZONES_MAX} different zones are allowed in a file`
+    this.#tz = why === undefined ? tz : undefined
+    this.#badTzLine = line
+    if (why !== undefined) throw new RefusedLine(why)
+  }
+
+  #setDelay(line: number, text: string, value: string): void {
+    const isWhole = /^\d{1,4}$/.test(value) && Number(value) <= RANDOM_DELAY_MINUTES_MAX
+    if (!isWhole)
+      this.#warn(line, text, `is ignored, because the delay must be 0 to ${RANDOM_DELAY_MINUTES_MAX} minutes`)
+    this.#jitterMs = isWhole ? Number(value) * 60_000 : 0
+  }
+
+  #job(line: number, text: string): void {
+    // Cronie's leading '-' keeps a run out of the syslog, which Carillon does not write.
+    const bare = afterBlanks(text).replace(/^-/, '')
+    const { fields, rest: command } = timeFields(bare)
+    this.#checkTime(fields, command)
+    const { user, rest } = this.#user(command)
+    const parts = commandParts(rest)
+    this.#checkCommand(line, text, parts)
+    const schedule = this.#schedule(fields, line, text, withoutEnd(bare))
+    this.entries.push({
+      line,
+      text,
+      id: this.#id([...fields, user ?? '', rest].join('\0')),
+      schedule,
+      command: parts.command,
+      ...(parts.stdin === undefined ? {} : { stdin: parts.stdin }),
+      ...(user === undefined ? {} : { user }),
+      env: this.#envView,
+      shell: this.#env.get('SHELL') || '/bin/sh',
+      overlap: parts.flags.includes('s') || schedule.kind === 'every' ? 'skip' : 'allow',
+      jitterMs: this.#jitterMs,
+    })
+  }
+
+  /** Refuses further fields after the time, as other schedulers have them. */
+  #checkTime(fields: readonly string[], command: string): void {
+    const [first = '', second = ''] = words(command, 2).taken
+    if (!isTimeField(first)) return
+    const more = isTimeField(second) ? [first, second] : [first]
+    throw new RefusedLine(
+      `has '${shown(first)}' after the five time fields, but a crontab has no field for seconds, years or a delay${insteadOf([...fields, ...more])}`,
+    )
+  }
+
+  #user(text: string): { user?: string; rest: string } {
+    const {
+      taken: [first = ''],
+      rest,
+    } = words(text, 1)
+    if (first === '') throw new RefusedLine('has no command after the time')
+    if (this.#form === 'user') return { rest: text }
+    if (!USER.test(first))
+      throw new RefusedLine(`has '${shown(first)}' where a system crontab needs a user name`)
+    if (rest === '') throw new RefusedLine(`has no command after the user '${first}'`)
+    return { user: first, rest }
+  }
+
+  #checkCommand(line: number, text: string, { command, flags }: CronCommand): void {
+    if (command.trim() === '') throw new RefusedLine('has no command')
+    if (/[nq]/.test(flags))
+      this.#warn(
+        line,
+        text,
+        'has the flag -n or -q, which is ignored: every run is recorded, and no mail is sent',
+      )
+    if (this.#form === 'user' && command.startsWith('root ')) {
+      this.#warn(
+        line,
+        text,
+        "has a command that starts with 'root'. If this is a system crontab, use --form system",
+      )
+    }
+  }
+
+  #schedule(fields: readonly string[], line: number, text: string, seed: string): CrontabSchedule {
+    const [first = ''] = fields
+    const macro = first.toLowerCase()
+    if (macro === '@reboot') return { kind: 'reboot' }
+    const seconds = macro === '@every_second' ? '1' : /^@(\d+)$/.exec(macro)?.[1]
+    if (seconds !== undefined) return everySeconds(seconds)
+    const found = macro.startsWith('@') ? macroOf(macro) : patternOf(fields, seed)
+    if (found === undefined) {
+      const interval = macro === '@every' ? words(text, 2).taken : []
+      throw new RefusedLine(
+        `has the unknown time '${shown(first)}': use @reboot, @60 (seconds) or one of ${[...MACROS.keys()].join(' ')}${insteadOf(interval)}`,
+      )
+    }
+    if ('refused' in found) throw new RefusedLine(found.refused)
+    const { pattern, remarks } = found
+    this.#checkPattern(pattern, fields)
+    if (this.#tz === undefined)
+      throw new RefusedLine(`has no time zone, because CRON_TZ on line ${this.#badTzLine} is invalid`)
+    for (const remark of remarks) this.#warn(line, text, remark)
+    return { kind: 'cron', pattern, tz: this.#tz }
+  }
+
+  #checkPattern(pattern: string, fields: readonly string[]): void {
+    if (!this.#patterns.has(pattern)) {
+      // A pattern that is too long is refused without being read.
+      this.#items += Math.min(pattern.split(',').length + 4, 256)
+      if (this.#items > ITEMS_MAX)
+        throw new RefusedLine('exceeds the limit on distinct cron patterns in one file. Split the file')
+      this.#patterns.set(
+        pattern,
+        whyRefused(() => parseCron(pattern)),
+      )
+    }
+    const why = this.#patterns.get(pattern)
+    if (why !== undefined)
+      throw new RefusedLine(
+        why.includes(', so write ') ? why : `${why.replace(/\.$/, '')}${insteadOf(fields)}`,
+      )
+  }
+
+  /** Equal lines are separate tasks: the second gets `-2`. */
+  #id(text: string): string {
+    const id = `cron-${hashText(text).slice(0, 20)}`
+    const count = (this.#seenIds.get(id) ?? 0) + 1
+    this.#seenIds.set(id, count)
+    return count === 1 ? id : `${id}-${count}`
+  }
+}
+
+/** What a crontab has for the time of another scheduler, to follow a reason. */
+function insteadOf(fields: readonly string[]): string {
+  const text = fields.join(' ')
+  const ours = inCrontab(text)
+  if (ours === undefined) return ''
+  const ofQuartz = asQuartzMeansIt(text)
+  return `; write ${ours}${ofQuartz === undefined ? '' : `, or ${ofQuartz} if this is a Quartz pattern, where Sunday is 1`}`
+}
+
+function macroOf(macro: string): FoundPattern | undefined {
+  const pattern = MACROS.get(macro)
+  return pattern === undefined ? undefined : { pattern, remarks: [] }
+}
+
+/** `@daily` is one field, everything else five. */
+function timeFields(text: string): { fields: readonly string[]; rest: string } {
+  const { taken, rest } = words(text, text.startsWith('@') ? 1 : 5)
+  if (!text.startsWith('@') && taken.length < 5) {
+    throw new RefusedLine(`has ${taken.length} of the 5 time fields, and no command`)
+  }
+  if (taken.some(field => /[^\x20-\x7e]/.test(field))) {
+    throw new RefusedLine('has an invalid character in its time fields, such as a pasted no-break space')
+  }
+  return { fields: taken, rest }
+}
+
+function everySeconds(digits: string): CrontabSchedule {
+  const seconds = Number(digits)
+  if (seconds < 1 || seconds > EVERY_SECONDS_MAX) {
+    throw new RefusedLine(
+      `has the interval @${shown(digits)}, which must be 1 to ${EVERY_SECONDS_MAX} seconds`,
+    )
+  }
+  return { kind: 'every', everyMs: seconds * 1000, from: 'completion' }
+}
+
+/** The message if `check` throws INVALID; undefined if it accepts. */
+function whyRefused(check: () => unknown): string | undefined {
+  try {
+    check()
+    return undefined
+  } catch (error) {
+    if (isCarillonError(error, 'INVALID')) return error.message
+    throw error
+  }
+}
+
+function shown(text: string): string {
+  return text.length > 40 ? `${text.slice(0, 40)}...` : text
+}

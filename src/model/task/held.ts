@@ -1,0 +1,45 @@
+/** Held runs, and retries from a step on, in words: the log, `status`, `doctor`, the page and alerts say the same. Free of Node, for the page. */
+
+import { CarillonError } from '../../errors.ts'
+import type { HeldRuns } from './views.ts'
+
+export function heldTitle({ name, count, text }: HeldRuns): string {
+  return count === 1
+    ? `1 run of ${name} is blocked ${text}`
+    : `${count} runs of ${name} are blocked, the first ${text}`
+}
+
+export function heldAdvice(run: string): string {
+  return `deploy a handler that matches the stored steps (restore the missing step, or mark the change with \`was\` or \`added\`), or run \`carillon retry ${run} --ignore-step-changes\``
+}
+
+/** Those of all nodes, by handler. */
+export function joinedHeld(all: readonly HeldRuns[]): HeldRuns[] {
+  const byName = new Map<string, HeldRuns>()
+  for (const each of all.toSorted((a, b) => a.since - b.since)) {
+    const first = byName.get(each.name)
+    byName.set(each.name, first === undefined ? each : { ...first, count: first.count + each.count })
+  }
+  return [...byName.values()]
+}
+
+/** Of a retry from that step on. `names`: those that the run has kept. */
+export function notKept(run: string, name: string, names: readonly string[]): CarillonError {
+  const known =
+    names.length === 0
+      ? 'The run has no steps'
+      : `Its latest steps are ${names
+          .slice(-10)
+          .map(each => `'${each}'`)
+          .join(', ')}`
+  return new CarillonError('NOT_FOUND', `Run ${run} has no stored step '${name}'. ${known}.`, {
+    field: 'from',
+  })
+}
+
+export function wereUndone(run: string): CarillonError {
+  return new CarillonError(
+    'CONFLICT',
+    `Cannot retry run ${run} from a step, because its steps were compensated (undone). Retry the whole run.`,
+  )
+}

@@ -1,0 +1,103 @@
+/**
+ * Both sides of a partition may create the same at-least-once task, for example when a call is retried. The merge keeps only the greater
+ * generation, the winner. This file decides what the winner inherits from the loser, and encodes that as notices.
+ *
+ * The rule is the outcome without a partition. Scheduling a live task again keeps its pause, its skips, its triggered runs and its messages. Scheduling a
+ * cancelled task again creates a new task, unless the call repeats the original request.
+ */
+
+import { utf8Of } from '../../lib/bytes.ts'
+import { DEFINITION_BYTES_MAX, type Definition } from './definition.ts'
+import { hasEnded } from './merge.ts'
+import { type Inheritance, writeInheritance, writeNotice } from './notices.ts'
+import { isStrict } from './policy.ts'
+import type { Run, TaskRecord } from './record.ts'
+import { isInPieces } from './steps/pieces.ts'
+
+/** The revision of a loser whose definition is unknown. Its record borrows the winner's definition. */
+export const PARTIAL_REV = 0
+
+/** The winner was created without knowledge of the loser. */
+export function areConcurrent(loser: TaskRecord, winner: TaskRecord): boolean {
+  if (winner.outbox || isStrict(winner.definition.policy) || hasEnded(winner)) return false
+  // If both follow an earlier generation, only the request shows that the winner is no successor of the loser.
+  return winner.firstLife || (!loser.firstLife && !hasEnded(loser) && isSameRequest(loser, winner))
+}
+
+export function inheritanceNotices(loser: TaskRecord, winner: TaskRecord, now: number): Uint8Array[] {
+  return [
+    ...inheritedFrom(loser, winner).map(each => writeInheritance(winner.id, winner.life, each, now)),
+    ...loser.runs.flatMap(run => childResults(run, winner, now)),
+  ].filter(({ length }) => length <= DEFINITION_BYTES_MAX)
+}
+
+function inheritedFrom(loser: TaskRecord, winner: TaskRecord): Inheritance[] {
+  const { cancelVersion, pausedVersion, paused } = loser
+  if (loser.cancelled && cancelVersion !== undefined)
+    return isSameRequest(loser, winner) || winner.hlc < cancelVersion.hlc ? [{ kind: 'cancel' }] : []
+  if (hasEnded(loser)) return []
+  const inherited = [
+    ...triggersOf(loser),
+    ...loser.runs.flatMap(run => messagesOf(run, repeatsRun(loser, winner, run))),
+  ]
+  if (pausedVersion !== undefined) inherited.push({ kind: 'pause', paused, hlc: pausedVersion.hlc })
+  const { schedule } = loser.definition
+  if (loser.rev !== PARTIAL_REV && schedule.kind !== 'at' && schedule.skips !== undefined)
+    inherited.push({ kind: 'skips', skips: schedule.skips })
+  return inherited
+}
+
+/** The winner repeats the request of a cancelled loser within the deduplication window, so it cannot be a deliberate successor. */
+export function revivesCancelled(loser: TaskRecord, winner: TaskRecord, requestWindowMs: number): boolean {
+  return loser.cancelled && isSameRequest(loser, winner) && winner.life - loser.life < requestWindowMs
+}
+
+function isSameRequest({ definition: a, rev }: TaskRecord, { definition: b }: TaskRecord): boolean {
+  return rev !== PARTIAL_REV && shareRequest(a, b)
+}
+
+export function shareRequest(a: Definition, b: Definition): boolean {
+  return a.requestNumber === b.requestNumber && a.caller === b.caller
+}
+
+/** The winner is a one-shot task that executes this run of the loser again. */
+function repeatsRun(loser: TaskRecord, winner: TaskRecord, { instant }: Run): boolean {
+  const { at, recurring, ifAbsent } = winner.definition
+  return !recurring && (at === instant || ifAbsent || isSameRequest(loser, winner))
+}
+
+/** The merge aborts the loser's triggered runs, and the winner's schedule does not repeat them. */
+function triggersOf(loser: TaskRecord): Inheritance[] {
+  return loser.runs
+    .filter(run => run.manual && loser.isOpen(run))
+    .map(({ instant }) => ({ kind: 'trigger', instant }))
+}
+
+/**
+ * A repeated run starts without steps and with its first payload, so it also needs the messages that were consumed. Of the messages before
+ * a restart, only small ones still have a body (steps/receipts.ts).
+ */
+function messagesOf({ steps, endedAt }: Run, isRepeated: boolean): Inheritance[] {
+  if (steps === undefined || endedAt > 0) return []
+  return [...steps.came()]
+    .filter(each => each.kind === 'message' && !isInPieces(each))
+    .filter(({ state, tries, body }) => state === 'open' || (isRepeated && (tries === 0 || body.length > 0)))
+    .sort((a, b) => a.order - b.order)
+    .map(({ key, body }) => ({ kind: 'message', key, json: utf8Of(body) }))
+}
+
+/** Runs with the same id have the same children, and each child reports its end only once. */
+function childResults({ steps, instant, endedAt }: Run, winner: TaskRecord, now: number): Uint8Array[] {
+  if (steps?.generation !== 0 || endedAt > 0 || !winner.firstLife) return []
+  if (winner.definition.at !== instant && winner.findRun(instant) === undefined) return []
+  const { id: task, life } = winner
+  return [...steps.came()]
+    .filter(each => each.kind === 'child' && !isInPieces(each))
+    .map(({ key, state, body }) =>
+      writeNotice('child', task, `${task} ${life} ${instant} ${key}`, now, {
+        parent: { task, life, instant, child: key },
+        ok: state === 'done',
+        body: body.length === 0 ? undefined : utf8Of(body),
+      }),
+    )
+}

@@ -1,0 +1,173 @@
+/**
+ * The parts of JSON Schemas for users' input, and the check by such a schema. Each property's description says what is allowed, and is
+ * shown in errors: field, value, allowed. The schemas themselves stand beside their types: options.ts, api/options.ts.
+ */
+
+import { CarillonError } from '../../../errors.ts'
+import {
+  compile,
+  type ObjectSchema,
+  type OptionalSchema,
+  type Properties,
+  type Schema,
+  Type,
+} from '../../../lib/json-schema.ts'
+import { NAME_PATTERN } from '../ids.ts'
+import { LABEL_PATTERN, LABEL_TEXT, TENANT_LENGTH_MAX, TENANT_PATTERN, TENANT_TEXT } from '../policy-text.ts'
+import { RUN_ENDS, TASK_STATES } from '../states.ts'
+import { invalid, unknownNames } from './invalid-input.ts'
+
+export { invalid, shown, unknownName } from './invalid-input.ts'
+
+export const NAME_TEXT = "1 to 200 letters, digits or _ . : - characters (but not '.' or '..')"
+
+export const oneOf = (values: readonly string[]): Schema =>
+  Type.Enum(values, `one of ${values.map(value => `'${value}'`).join(', ')}`)
+export const integer = (minimum: number, maximum: number): Schema =>
+  Type.Integer({ minimum, maximum, description: `a whole number from ${minimum} to ${maximum}` })
+export const text = (maxLength: number, description: string): Schema =>
+  Type.String({ minLength: 1, maxLength, description })
+
+/** An object of options, of which each may be left out. */
+export function object<P extends Properties>(
+  properties: P,
+  description = `an object { ${Object.keys(properties).join(', ')} }`,
+): ObjectSchema<Record<keyof P, OptionalSchema>> {
+  const optional = Object.entries(properties).map(([key, schema]) => [key, Type.Optional(schema)])
+  return Type.Closed(Object.fromEntries(optional) as Record<keyof P, OptionalSchema>, description)
+}
+
+export const FLAG = Type.Boolean('true or false')
+export const DURATION = Type.Union(
+  [Type.String(), Type.Number()],
+  "a duration: '500ms', '10m', '1h30m', ISO 8601 like 'PT10M', or milliseconds",
+)
+export const INSTANT = Type.Union(
+  [Type.String(), Type.Number(), Type.Instance<Date>()],
+  "a timestamp: a Date, epoch milliseconds, or ISO 8601 like '2030-01-31T09:00:00Z' (set tz if the string has no UTC offset)",
+)
+export const NAME = Type.String({ pattern: NAME_PATTERN.source, description: NAME_TEXT })
+export const LABEL = Type.String({ pattern: LABEL_PATTERN.source, description: LABEL_TEXT })
+export const TENANT = Type.String({
+  minLength: 1,
+  maxLength: TENANT_LENGTH_MAX,
+  pattern: TENANT_PATTERN.source,
+  description: TENANT_TEXT,
+})
+export const TAG = text(100, 'a tag of 1 to 100 characters')
+export const KEY = text(512, 'a string of 1 to 512 characters')
+
+export const checkFilterShape = checkerOf(
+  object({ state: oneOf(TASK_STATES), name: NAME, tag: TAG, tenant: TENANT, key: KEY, whole: FLAG }),
+)
+
+export const checkRunsFilterShape = checkerOf(
+  object({
+    ...{ since: INSTANT, until: INSTANT, state: oneOf(RUN_ENDS), name: NAME, tag: TAG },
+    task: text(256, 'a task id or part of a task id'),
+    key: KEY,
+    node: Type.String({
+      minLength: 4,
+      maxLength: 200,
+      description: 'at least 4 characters of a node id or store id',
+    }),
+    retried: FLAG,
+    limit: integer(1, 1_000_000_000),
+    cursor: text(600, 'the cursor returned with the previous page'),
+  }),
+)
+
+/** Suggests the right option for an unknown one, by its path and value. */
+export type Advice = (path: string, value: unknown) => string | undefined
+
+/** Throws INVALID, with field, value and what is allowed. `at` is put before the field: '[3]', 'task'. */
+export function checkerOf(schema: Schema, advice?: Advice): (value: unknown, at?: string) => void {
+  const checker = compile(schema)
+  return (value, at = '') => {
+    if (checker.check(value)) return
+    const complaints = checker.complaints(value)
+    const extra = complaints.find(({ unknown }) => unknown !== undefined)
+    const chosen = extra ?? complaints.reduce((a, b) => (b.path.length > a.path.length ? b : a))
+    const path = chosen.path.split('/').slice(1)
+    const part = valueAt(value, path)
+    if (extra?.unknown !== undefined)
+      throw unknownNames(
+        extra.unknown.map(name => {
+          const ours = advice?.([...path, name].join('.'), (part as Record<string, unknown>)[name])
+          return { name, field: fieldOf(at, [...path, name]), ours }
+        }),
+        propertiesOf(schemaAt(schema, path)),
+      )
+    const { maxItems } = schemaAt(schema, path) ?? {}
+    const seen = Array.isArray(part) ? part.slice(0, maxItems) : part
+    throw refusalOf(fieldOf(at, path), seen, descriptionAt(schema, path))
+  }
+}
+
+/** Messages are logged, so a secret is shown by its length only. */
+function refusalOf(field: string, value: unknown, allowed: string): CarillonError {
+  const isSecret = /(?:^|[._])(?:secret(?:\[\d\])?|token|http\.key)$/i.test(field)
+  if (!isSecret || value === undefined || value === null || typeof value === 'boolean')
+    return invalid(field, value, allowed)
+  const kind = Array.isArray(value) ? 'an array' : `of type ${typeof value}`
+  const what = typeof value === 'string' ? `a string of ${value.length} characters` : kind
+  return new CarillonError('INVALID', `${field} is ${what} (value hidden). Expected ${allowed}.`, {
+    field,
+  })
+}
+
+/** The names that an object may have there; for a union, those of all its objects. */
+function propertiesOf({ properties, anyOf }: AnySchema = {}): string[] {
+  return properties === undefined ? (anyOf ?? []).flatMap(propertiesOf) : Object.keys(properties)
+}
+
+function fieldOf(at: string, path: readonly string[]): string {
+  let field = at
+  for (const part of path) field += /^\d+$/.test(part) ? `[${part}]` : field === '' ? part : `.${part}`
+  return field === '' ? 'the argument' : field
+}
+
+function valueAt(value: unknown, path: readonly string[]): unknown {
+  return path.reduce<unknown>((at, part) => (at as Record<string, unknown> | undefined)?.[part], value)
+}
+
+/** The description of the innermost schema on the path that has one. */
+function descriptionAt(schema: Schema, path: readonly string[]): string {
+  for (let depth = path.length; depth >= 0; depth--) {
+    const { description } = schemaAt(schema, path.slice(0, depth)) ?? {}
+    if (description !== undefined) return description
+  }
+  return 'a different value'
+}
+
+/** The keywords that messages and flags are made of. */
+export interface AnySchema {
+  readonly type?: string
+  readonly description?: string
+  readonly enum?: readonly string[]
+  readonly minimum?: number
+  readonly maximum?: number
+  readonly maxItems?: number
+  readonly properties?: Record<string, AnySchema>
+  readonly items?: AnySchema
+  readonly anyOf?: readonly AnySchema[]
+}
+
+export function schemaAt(schema: Schema | AnySchema, path: readonly string[]): AnySchema | undefined {
+  const [part, ...rest] = path
+  if (part === undefined) return schema as AnySchema
+  const { properties, items, anyOf } = schema as AnySchema
+  const next = properties?.[part] ?? items
+  if (next !== undefined) return schemaAt(next, rest)
+  return anyOf?.map(each => schemaAt(each, path)).find(each => each !== undefined)
+}
+
+export const BACKFILL_SCHEMA = object({
+  since: INSTANT,
+  until: INSTANT,
+  concurrency: integer(1, 1000),
+  key: Type.String({ pattern: '^[\\w-]{1,20}$', description: 'up to 20 letters, digits, _ and -' }),
+  dryRun: FLAG,
+})
+
+export const checkBackfillShape = checkerOf(BACKFILL_SCHEMA)

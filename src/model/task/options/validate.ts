@@ -1,0 +1,544 @@
+/**
+ * Turns users' options into an exact definition: absolute instants, whole milliseconds, and a policy with only the
+ * differences from the default. Every error names the field, the value and what is allowed.
+ *
+ * The most frequent tasks, `{ name, payload }` with `after` or `at`, take a short path without the schema, also with the policy that the
+ * task of that name before had; anything unclear takes the long one.
+ */
+
+import { CarillonError } from '../../../errors.ts'
+import type { DefinitionInput } from '../definition.ts'
+import { inOrderKey, isAt, keyedIdAt, NAME_PATTERN, placeOf } from '../ids.ts'
+import { jsonText, PAYLOAD_BYTES_MAX } from '../json-value.ts'
+import { KEY_TTL_MS } from '../pending.ts'
+import { DEFAULT_POLICY, type Policy, policyText } from '../policy.ts'
+import { withTenant } from '../policy-text.ts'
+import { withAutoJitter } from '../schedule/auto-jitter.ts'
+import { keptCalendars } from '../schedule/calendars/names.ts'
+import { withShortNames } from '../schedule/cron.ts'
+import { checkCron, parseInterval } from '../schedule/cron-advice.ts'
+import { INSTANT_MAX, type InstantContext, readInstant } from '../schedule/instant.ts'
+import { checkZoneOfEvery, isPast, recurrenceOf } from '../schedule/recurrence.ts'
+import { keptRrule } from '../schedule/rrule/rule-set.ts'
+import { keptDst, type Recurring, type Schedule } from '../schedule/schedule.ts'
+import { checkZone } from '../schedule/zone.ts'
+import { storedWhen } from '../when.ts'
+import {
+  type CommandOptions,
+  checkTaskShape,
+  type Duration,
+  durationOr,
+  type Instant,
+  type KeptOption,
+  lengthUpTo,
+  POLICY_OPTIONS,
+  RECURRING_OPTIONS,
+  type TaskOptions,
+} from './options.ts'
+import { invalid, NAME_TEXT } from './schema.ts'
+
+/** A node's defaults for fields that the user left out. */
+export interface TaskDefaults {
+  /** The policy of the profile. */
+  readonly policy: Partial<Policy>
+  /** The policy text of a task without options of its own. */
+  readonly policyText: string
+  /** `isSingle`: the task is scheduled by itself. `place`: the id has to be there (model/task/ids.ts). */
+  readonly mintId: (isSingle: boolean, place?: number) => string
+  /** The id of a task with a key (model/task/derived-ids.ts). */
+  readonly idOfKey: (name: string, key: string) => string
+  readonly now: () => number
+}
+
+const EVERY_MS_MIN = 100
+/** A definition's policy can be 8 KiB; only tags make it long. */
+const POLICY_BYTES_MAX = 8000
+/** A smaller number may be in seconds, a greater one in microseconds: the long path decides. */
+const QUICK_INSTANT_MIN = 1e11
+const QUICK_INSTANT_MAX = 1e14
+
+/** Throws INVALID. `at` names the argument in an error: '', or '[3]' in a list. */
+export function defineTask(
+  options: TaskOptions | CommandOptions,
+  defaults: TaskDefaults,
+  at = '',
+): DefinitionInput {
+  try {
+    return quickly(options, defaults, at) ?? carefully(options, defaults, at)
+  } catch (error) {
+    if (error instanceof CarillonError) throw error
+    // A getter, a proxy or a toJSON of the user's threw.
+    const field = at === '' ? 'the task' : at
+    const why = error instanceof Error ? error.message : 'a non-Error value was thrown'
+    throw new CarillonError('INVALID', `${field} cannot be read: ${why}`, { field, cause: error })
+  }
+}
+
+const QUICK_FIELDS = new Set(['name', 'payload', 'after', 'at'])
+const QUICK_POLICY = ['guarantee', 'priority', 'precision', 'timeout', 'startWithin', 'label'] as const
+const QUICK_POLICY_FIELDS = new Set<string>(QUICK_POLICY)
+
+/** Options that the long path has taken, and what it made of them under these defaults. */
+interface KnownPolicy extends Pick<TaskOptions, (typeof QUICK_POLICY)[number]> {
+  readonly defaultText: string
+  readonly text: string
+}
+
+/** Valid names, each with its latest policy. */
+const knownNames = new Map<string, KnownPolicy | null>()
+const KNOWN_NAMES_MAX = 10_000
+
+function isSamePolicy(task: TaskOptions, known: KnownPolicy): boolean {
+  return (
+    task.guarantee === known.guarantee &&
+    task.priority === known.priority &&
+    task.precision === known.precision &&
+    task.timeout === known.timeout &&
+    task.startWithin === known.startWithin &&
+    task.label === known.label
+  )
+}
+
+/** To be called with a valid task. All values of QUICK_POLICY are texts or numbers, which nobody changes afterwards. */
+function remember(name: string, task: TaskOptions, defaults: TaskDefaults, text: string): void {
+  if (knownNames.size >= KNOWN_NAMES_MAX && !knownNames.has(name)) return
+  for (const field in task) {
+    if (QUICK_FIELDS.has(field) || QUICK_POLICY_FIELDS.has(field)) continue
+    if (!knownNames.has(name)) knownNames.set(name, null)
+    return
+  }
+  const { guarantee, priority, precision, timeout, startWithin, label } = task
+  const defaultText = defaults.policyText
+  knownNames.set(name, { guarantee, priority, precision, timeout, startWithin, label, defaultText, text })
+}
+
+/** The short path; undefined if the task is not one of the most frequent ones, or not certainly valid. */
+function quickly(
+  options: TaskOptions | CommandOptions,
+  defaults: TaskDefaults,
+  at: string,
+): DefinitionInput | undefined {
+  if (typeof options !== 'object' || options === null) return undefined
+  let hasPolicy = false
+  for (const field in options) {
+    if (QUICK_FIELDS.has(field)) continue
+    if (!QUICK_POLICY_FIELDS.has(field)) return undefined
+    hasPolicy = true
+  }
+  const { name, payload, after, at: given } = options as TaskOptions
+  const known = knownNames.get(name)
+  if (known === undefined) return undefined
+  let { policyText } = defaults
+  if (hasPolicy) {
+    // The long path takes no inherited options.
+    if (Object.getPrototypeOf(options) !== Object.prototype) return undefined
+    if (known?.defaultText !== policyText || !isSamePolicy(options as TaskOptions, known)) return undefined
+    policyText = known.text
+  }
+  const madeAt = defaults.now()
+  let instant = madeAt
+  if (after !== undefined) {
+    if (given !== undefined || typeof after !== 'number' || !Number.isSafeInteger(after) || after < 0)
+      return undefined
+    instant = madeAt + after
+  } else if (given !== undefined) {
+    if (typeof given !== 'number' || !Number.isSafeInteger(given)) return undefined
+    if (given < QUICK_INSTANT_MIN || given > QUICK_INSTANT_MAX) return undefined
+    instant = given
+  }
+  if (instant > INSTANT_MAX) return undefined
+  return {
+    id: defaults.mintId(at === ''),
+    isGenerated: true,
+    ifAbsent: false,
+    keyTtlMs: 0,
+    name,
+    madeAt,
+    schedule: { kind: 'at', at: instant },
+    policyText,
+    payload: payload === undefined ? undefined : payloadText(payload, at === '' ? '' : `${at}.`),
+  }
+}
+
+function carefully(
+  options: TaskOptions | CommandOptions,
+  defaults: TaskDefaults,
+  at: string,
+): DefinitionInput {
+  if (typeof options === 'string' || typeof options === 'function')
+    throw invalid(at === '' ? 'the task' : at, options, exampleFor(options))
+  checkIdShape(options, at)
+  const prefix = at === '' ? '' : `${at}.`
+  const waiting = options?.when === undefined ? undefined : whenOf(options, prefix)
+  checkTaskShape(options, at)
+  const { command, ...rest } = options as TaskOptions & { command?: string }
+  const task: TaskOptions =
+    command === undefined ? rest : { ...rest, name: rest.name ?? 'command', payload: { command } }
+  if (command !== undefined && (rest.payload !== undefined || (rest.name ?? 'command') !== 'command')) {
+    throw invalid(`${prefix}command`, command, 'either a command or a handler name and payload, but not both')
+  }
+  if (task.name === undefined) throw invalid(`${prefix}name`, undefined, 'the name of a handler')
+  const madeAt = defaults.now()
+  const { id, key } = task
+  if (id !== undefined && key !== undefined) {
+    throw invalid(
+      `${prefix}key`,
+      key,
+      'either an id or a key, but not both, because the id is derived from the key',
+    )
+  }
+  // An exported task has the id that its key made, in place of the key.
+  const isKeyed = key !== undefined || (task.keyTtl !== undefined && KEY_ID.test(id ?? ''))
+  if (task.keyTtl !== undefined && !isKeyed)
+    throw invalid(`${prefix}keyTtl`, task.keyTtl, '`key` to be set as well')
+  const pace = paceOf(task, prefix)
+  const written =
+    pace.debounce === undefined
+      ? (waiting ?? scheduleOf(task, madeAt, prefix))
+      : ({ kind: 'at', at: madeAt + pace.debounce.waitMs } as const)
+  const schedule = task.jitter === 'auto' ? withAutoJitter(written, madeAt, `${prefix}jitter`) : written
+  const policy = policyText({ ...policyOf(task, defaults.policy, schedule, prefix), ...pace })
+  if (policy.length > POLICY_BYTES_MAX / 3 && bytesOf(policy) > POLICY_BYTES_MAX) {
+    throw invalid(
+      `${prefix}tags`,
+      task.tags,
+      `tags with a total JSON size of at most ${POLICY_BYTES_MAX} bytes`,
+    )
+  }
+  if (command === undefined) remember(task.name, task, defaults, policy)
+  const place = task.inOrder === true ? placeInOrder(task, prefix) : undefined
+  const taskId =
+    key !== undefined
+      ? place === undefined
+        ? defaults.idOfKey(task.name, key)
+        : keyedIdAt(place, defaults.idOfKey(task.name, inOrderKey(key, task.tenant)))
+      : (id ?? defaults.mintId(at === '', place))
+  const isOwnId = id !== undefined || key !== undefined
+  if (schedule.kind !== 'at') checkFires(schedule, { id: taskId, isOwnId, madeAt }, prefix)
+  const isJoined = pace.debounce !== undefined || pace.throttleMs !== undefined
+  const keyTtlMs = !isKeyed ? 0 : durationOr(task.keyTtl, `${prefix}keyTtl`, KEY_TTL_MS)
+  return {
+    id: taskId,
+    isGenerated: !isOwnId,
+    ifAbsent: isKeyed && !isJoined,
+    // When it ran last has to be known for as long.
+    keyTtlMs: isJoined ? (pace.throttleMs ?? 0) : isKeyed ? Math.max(1, keyTtlMs) : 0,
+    name: task.name,
+    madeAt,
+    schedule,
+    policyText: task.tenant === undefined ? policy : withTenant(policy, task.tenant),
+    payload: task.payload === undefined ? undefined : payloadText(task.payload, prefix),
+  }
+}
+
+const NOT_WITH_WHEN = [
+  ...(['after', 'at', 'every', 'cron', 'rrule', 'from', 'anchor', 'tz', 'dst', 'start', 'end'] as const),
+  ...(['jitter', 'first', 'except', 'only', 'otherwise'] as const),
+  ...(['misfire', 'debounce', 'throttle', 'inOrder'] as const),
+]
+
+const INSTEAD_OF_WHEN: Readonly<Partial<Record<keyof TaskOptions, string>>> = {
+  first: '. Call trigger(id) to run the task now',
+  except: '. Set the calendar on a dependency instead',
+  only: '. Set the calendar on a dependency instead',
+}
+
+function whenOf(task: TaskOptions | CommandOptions, prefix: string): Schedule {
+  const schedule = storedWhen(task.when, task.id, `${prefix}when`)
+  const other = NOT_WITH_WHEN.find(field => task[field] !== undefined)
+  if (other !== undefined)
+    throw invalid(
+      `${prefix}${other}`,
+      task[other],
+      `this option to be omitted, because a task with \`when\` runs as soon as its dependencies complete${INSTEAD_OF_WHEN[other] ?? ''}`,
+    )
+  return task.max === undefined ? schedule : { ...schedule, max: task.max }
+}
+
+/** Where the tasks lie that run one after the other. */
+function placeInOrder({ name, tenant, id, ...rest }: TaskOptions, prefix: string): number {
+  const refused = (allowed: string): CarillonError => invalid(`${prefix}inOrder`, true, allowed)
+  if (tenant === undefined) throw refused('`tenant` to be set as well, because tasks are ordered per tenant')
+  const other = (['every', 'cron', 'rrule', 'debounce', 'throttle'] as const).find(
+    field => rest[field] !== undefined,
+  )
+  if (other !== undefined)
+    throw refused(`either inOrder or ${other}, but not both, because an ordered task runs only once`)
+  const place = placeOf(name, tenant)
+  // An exported task has the id that was made for it.
+  if (id !== undefined && !isAt(place, id))
+    throw invalid(
+      `${prefix}id`,
+      id,
+      'this option to be omitted, because inOrder generates the id. Use `key` to deduplicate ordered tasks',
+    )
+  return place
+}
+
+const paceLength = lengthUpTo(366 * 86_400_000, 'a duration from 1 ms to 366 days')
+
+/** How calls about the same task are joined. */
+function paceOf(task: TaskOptions, prefix: string): Pick<Policy, 'debounce' | 'throttleMs'> {
+  const { debounce, throttle, key, id } = task
+  if (debounce === undefined && throttle === undefined) return {}
+  const field = debounce === undefined ? 'throttle' : 'debounce'
+  const refused = (allowed: string): CarillonError => invalid(`${prefix}${field}`, task[field], allowed)
+  if (debounce !== undefined && throttle !== undefined)
+    throw refused('either debounce or throttle, but not both')
+  if (key === undefined && id === undefined)
+    throw refused(
+      '`key` or `id` to be set as well, to identify which schedule() calls are merged into one run',
+    )
+  const other = (['after', 'at', 'every', 'cron', 'rrule', 'keyTtl'] as const).find(
+    name => task[name] !== undefined,
+  )
+  if (other !== undefined)
+    throw refused(
+      `this option to be omitted when \`${other}\` is set, because both options determine when the task runs`,
+    )
+  const length = (value: Duration, name: string): number => paceLength(value, `${prefix}${name}`)
+  if (throttle !== undefined) return { throttleMs: length(throttle, 'throttle') }
+  if (typeof debounce !== 'object') return { debounce: { waitMs: length(debounce as string, 'debounce') } }
+  const { wait, max } = debounce
+  if (wait === undefined) throw invalid(`${prefix}debounce.wait`, wait, 'a duration')
+  const waitMs = length(wait, 'debounce.wait')
+  return { debounce: max === undefined ? { waitMs } : { waitMs, maxMs: length(max, 'debounce.max') } }
+}
+
+/** Advice for arguments as in other libraries: a name, data and options, or a pattern and a function. */
+function exampleFor(given: unknown): string {
+  const isName = typeof given === 'string' && NAME_PATTERN.test(given)
+  const name = isName ? given : 'the name of a handler'
+  const when =
+    typeof given === 'string' && /^\S+( +\S+){4,5}$/.test(given) ? `cron: '${given}'` : "after: '10m'"
+  return `one object of task options, like { name: '${name}', payload: {}, ${when} }`
+}
+
+/** Ids of other systems have slashes, blanks and letters of all kinds; these are allowed in a key. */
+function checkIdShape(options: unknown, at: string): void {
+  const { id, key } = (options ?? {}) as { id?: unknown; key?: unknown }
+  if (typeof id !== 'string' || key !== undefined || NAME_PATTERN.test(id) || id.length > 512 || id === '')
+    return
+  throw invalid(
+    at === '' ? 'id' : `${at}.id`,
+    id,
+    `${NAME_TEXT}. To identify a task by an arbitrary string, use \`key\` instead of \`id\``,
+  )
+}
+
+const KEY_ID = /^key-[0-9a-f]{40}$/
+
+const KINDS = ['after', 'at', 'every', 'cron', 'rrule'] as const
+const RECURRING = Object.entries<KeptOption>(RECURRING_OPTIONS)
+const POLICY = Object.entries<KeptOption>(POLICY_OPTIONS)
+
+function scheduleOf(task: TaskOptions, madeAt: number, prefix: string): Schedule {
+  const given = KINDS.filter(kind => task[kind] !== undefined)
+  if (given.length > 1)
+    throw invalid(
+      `${prefix}${given[1]}`,
+      task[given[1] as 'at'],
+      `only one of ${KINDS.join(', ')}, but \`${given[0]}\` is also set`,
+    )
+  const [kind] = given
+  const recurring = kind === 'every' || kind === 'cron' || kind === 'rrule'
+  for (const [, { option: field }] of RECURRING) {
+    if (task[field] !== undefined && !recurring)
+      throw invalid(
+        `${prefix}${field}`,
+        task[field],
+        'this option to be used only with `every`, `cron` or `rrule`',
+      )
+  }
+  for (const field of ['from', 'anchor'] as const) {
+    if (task[field] !== undefined && kind !== 'every')
+      throw invalid(`${prefix}${field}`, task[field], 'this option to be used only with `every`')
+  }
+  if (task.dst !== undefined && kind !== 'cron' && kind !== 'rrule')
+    throw invalid(`${prefix}dst`, task.dst, 'this option to be used only with `cron` or `rrule`')
+  if (task.tz !== undefined) zone(task.tz, `${prefix}tz`)
+  if (kind === undefined) return { kind: 'at', at: madeAt }
+  if (kind === 'after') {
+    const at = madeAt + durationOr(task.after, `${prefix}after`, 0)
+    if (at > INSTANT_MAX)
+      throw invalid(`${prefix}after`, task.after, 'a duration that ends before the year 275760')
+    return { kind: 'at', at }
+  }
+  if (kind === 'at')
+    return { kind: 'at', at: readInstant(task.at as Instant, `${prefix}at`, { tz: task.tz, now: madeAt }) }
+  if (kind === 'cron') {
+    const pattern = task.cron as string
+    checkCron(pattern, `${prefix}cron`, task.tz !== undefined)
+    const tz = task.tz ?? 'UTC'
+    return {
+      kind: 'cron',
+      pattern: withShortNames(pattern),
+      tz,
+      dst: keptDst(pattern, tz, task.dst),
+      ...recurringOf(task, { tz: task.tz, now: madeAt }, prefix),
+    }
+  }
+  if (kind === 'rrule') {
+    const hasStart = task.start !== undefined
+    const kept = keptRrule(task.rrule as string, { tz: task.tz, hasStart }, `${prefix}rrule`)
+    const { gap = 'auto', overlap = 'auto' } = task.dst ?? {}
+    return { ...kept, dst: { gap, overlap }, ...recurringOf(task, { tz: kept.tz, now: madeAt }, prefix) }
+  }
+  const everyMs = parseInterval(task.every as string | number, `${prefix}every`, task.tz !== undefined)
+  if (everyMs < EVERY_MS_MIN) throw invalid(`${prefix}every`, task.every, `${EVERY_MS_MIN} ms or more`)
+  // Calendars are read in it.
+  const tz = (task.except ?? task.only) === undefined ? undefined : task.tz
+  if (task.from !== 'completion' && tz === undefined) checkZoneOfEvery(task, everyMs, madeAt, `${prefix}tz`)
+  const context = { tz: task.tz, now: madeAt, phaseOfMs: everyMs }
+  const limits = recurringOf(task, context, prefix)
+  const anchor =
+    task.anchor === undefined ? (limits.start ?? 0) : readInstant(task.anchor, `${prefix}anchor`, context)
+  return {
+    kind: 'every',
+    everyMs,
+    from: task.from ?? 'phase',
+    anchor,
+    ...limits,
+    ...(tz !== undefined && { tz }),
+  }
+}
+
+function recurringOf(task: TaskOptions, context: InstantContext, prefix: string): Recurring {
+  const recurring = keepInto<Recurring>({}, RECURRING, task, prefix, context)
+  const { start, end } = recurring
+  if (start !== undefined && end !== undefined && end < start)
+    throw invalid(`${prefix}end`, task.end, 'a time that is not before `start`')
+  const hasCalendars = (task.except ?? task.only ?? task.otherwise) !== undefined
+  return hasCalendars ? { ...recurring, ...keptCalendars(task, prefix) } : recurring
+}
+
+/** Adds the options of a table (options.ts) that the task has, as they are kept. */
+function keepInto<Stored extends object>(
+  stored: Stored,
+  table: ReadonlyArray<readonly [string, KeptOption]>,
+  task: TaskOptions,
+  prefix: string,
+  context: InstantContext = {},
+): Stored {
+  for (const [field, { option, keep }] of table) {
+    const value = task[option]
+    const kept =
+      value === undefined || keep === undefined ? value : keep(value, `${prefix}${option}`, context)
+    if (kept !== undefined) (stored as Record<string, unknown>)[field] = kept
+  }
+  return stored
+}
+
+/**
+ * Refuses a schedule that would never fire. One whose `end` is past is accepted if its id can be used again: a program keeps
+ * scheduling it at each start, together with others.
+ */
+function checkFires(
+  schedule: Exclude<Schedule, { kind: 'at' }>,
+  { id, isOwnId, madeAt }: { readonly id: string; readonly isOwnId: boolean; readonly madeAt: number },
+  prefix: string,
+): void {
+  const recurrence = recurrenceOf(schedule, id)
+  if (recurrence.next(madeAt) !== undefined) return
+  if (isOwnId && isPast(recurrence, schedule, madeAt)) return
+  if (schedule.kind === 'cron' && schedule.isRrule) {
+    const why = isPast(recurrence, schedule, madeAt)
+      ? 'all its occurrences are in the past'
+      : 'no date matches all parts of the rule'
+    throw invalid(
+      `${prefix}rrule`,
+      schedule.pattern,
+      `a rule with an occurrence between \`start\` and \`end\`, but ${why}`,
+    )
+  }
+  const field = schedule.kind === 'cron' ? 'cron' : 'every'
+  const value = schedule.kind === 'cron' ? schedule.pattern : schedule.everyMs
+  throw invalid(
+    `${prefix}${field}`,
+    value,
+    'a schedule with at least one occurrence. Check `start`, `end` and `dst`',
+  )
+}
+
+function policyOf(
+  task: TaskOptions,
+  profile: Partial<Policy>,
+  schedule: Schedule,
+  prefix: string,
+): Partial<Policy> {
+  const guarantee = task.guarantee ?? profile.guarantee ?? DEFAULT_POLICY.guarantee
+  if (guarantee === 'at-most-once' && task.retry !== undefined && task.retry !== false) {
+    throw invalid(
+      `${prefix}retry`,
+      task.retry,
+      'this option to be false or omitted, because an at-most-once task is never retried',
+    )
+  }
+  const policy = keepInto({ ...profile, guarantee }, POLICY, task, prefix)
+  if (schedule.kind === 'at' && task.overlap !== undefined)
+    throw invalid(
+      `${prefix}overlap`,
+      task.overlap,
+      'this option to be used only with `every`, `cron` or `rrule`',
+    )
+  return policy
+}
+
+/** An instant outside of a task; `field` names it in errors. */
+export function instantOf(value: Instant, tz: string | undefined, field: string): number {
+  return readInstant(value, field, { tz })
+}
+
+function zone(tz: string, field: string): void {
+  inField(field, () => checkZone(tz))
+}
+
+/** Errors of a parser get the user's name for the field. */
+function inField(field: string, parse: () => unknown): void {
+  try {
+    parse()
+  } catch (error) {
+    if (!(error instanceof CarillonError) || error.field === field) throw error
+    throw new CarillonError(error.code, `${field}: ${error.message}`, { field, cause: error })
+  }
+}
+
+/** The payload's JSON; values that JSON would silently drop or change are refused. */
+function payloadText(payload: unknown, prefix: string): string {
+  const json = jsonText(payload, PAYLOAD_BYTES_MAX)
+  if (!('text' in json)) {
+    const field = `${prefix}payload${json.path}`
+    const message = `${field} cannot be stored, because it is ${json.found}. Expected a JSON value.`
+    throw new CarillonError('INVALID', message, { field })
+  }
+  const { text } = json
+  if (text.length <= PAYLOAD_BYTES_MAX / 3) return text
+  const bytes = bytesOf(text)
+  if (bytes > PAYLOAD_BYTES_MAX) {
+    const field = `${prefix}payload`
+    const message = `${field} is ${bytes} bytes as JSON, but the maximum is ${PAYLOAD_BYTES_MAX}. Store large data elsewhere and pass a reference to it.`
+    throw new CarillonError('INVALID', message, { field })
+  }
+  return text
+}
+
+/** In UTF-8. The page of the nodes checks tasks as well, and has no Buffer. */
+function bytesOf(text: string): number {
+  return new TextEncoder().encode(text).length
+}
+
+/** Checks the id of a task or run that a user passes to a call. */
+export function checkId(id: unknown): string {
+  if (typeof id === 'string' && (NAME_PATTERN.test(id) || RUN_ID.test(id))) return id
+  const isTask = typeof (id as { id?: unknown } | null | undefined)?.id === 'string'
+  throw invalid('id', id, `a task id or run id${isTask ? '. Pass task.id instead of the task object' : ''}`)
+}
+
+/** Ids that begin with `~` are of hidden tasks (model/wire/settings.ts). */
+const RUN_ID = /^(?!~)[A-Za-z0-9_.:~@/>-]{1,255}$/
+
+/** A handler's name. */
+export function checkName(name: unknown, field: string): string {
+  if (typeof name === 'string' && NAME_PATTERN.test(name)) return name
+  throw invalid(field, name, NAME_TEXT)
+}

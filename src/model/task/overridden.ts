@@ -1,0 +1,70 @@
+/**
+ * Definitions, skips and cancels of one generation share a version order, so a merge keeps only one of two concurrent changes.
+ * Without a partition, a skip never revives a cancelled task, and a new definition keeps the skips. This file finds the cancels and
+ * skips that a merge has overridden, and encodes them as notices. Tested by: test/engine/mesh/concurrent-changes.test.ts.
+ */
+
+import type { Change } from './change.ts'
+import type { Definition } from './definition.ts'
+import { shareRequest } from './inheritance.ts'
+import { hasEnded } from './merge.ts'
+import { writeInheritance } from './notices.ts'
+import type { TaskRecord } from './record.ts'
+import type { Skip } from './schedule/schedule.ts'
+
+/** The changes that compete in a merge. */
+export interface Conflict {
+  readonly hasCancel: boolean
+  /** Definitions that were written without knowledge of each other. */
+  readonly definitions: readonly Definition[]
+}
+
+/** To be called before the change is applied. */
+export function conflictWithChange(record: TaskRecord, change: Change): Conflict | undefined {
+  const { life, definition, version, register } = change
+  if (life !== record.life) return undefined
+  if (register?.what === 'cancelled') return conflictOf(register.rev <= record.rev, [])
+  if (definition === undefined || version === undefined) return undefined
+  const isConcurrent = version.rev > 1 && version.rev <= record.rev
+  return conflictOf(record.cancelled, isConcurrent ? [record.definition, definition] : [])
+}
+
+/** To be called before the two copies are merged. */
+export function conflictWithCopy(a: TaskRecord, b: TaskRecord): Conflict | undefined {
+  if (a.life !== b.life) return undefined
+  const isConcurrent = !a.includes(b.actor, b.definedN) && !b.includes(a.actor, a.definedN)
+  return conflictOf(a.cancelled !== b.cancelled, isConcurrent ? [a.definition, b.definition] : [])
+}
+
+function conflictOf(hasCancel: boolean, definitions: readonly Definition[]): Conflict | undefined {
+  return hasCancel || definitions.length > 0 ? { hasCancel, definitions } : undefined
+}
+
+/** The notices that restore the changes that the merged record has lost. */
+export function overriddenNotices(record: TaskRecord, conflict: Conflict, now: number): Uint8Array[] {
+  const { id, life, definition, cancelVersion, hlc } = record
+  if (record.outbox || hasEnded(record)) return []
+  if (conflict.hasCancel && cancelVersion !== undefined && wasScheduledBefore(record, cancelVersion.hlc))
+    return [writeInheritance(id, life, { kind: 'cancel', hlc: cancelVersion.hlc, against: hlc }, now)]
+  const skips = conflict.definitions.flatMap(loser => {
+    // A winner that only has fewer skips has taken them back.
+    const isUndo = shareRequest(loser, definition) && missingSkips(definition, loser).length === 0
+    return isUndo ? [] : missingSkips(loser, definition)
+  })
+  return skips.length === 0 ? [] : [writeInheritance(id, life, { kind: 'skips', skips, against: hlc }, now)]
+}
+
+/** A skip keeps the time of the `schedule` call. A call after a cancel creates the task again, so that cancel stays overridden. */
+export function wasScheduledBefore({ definition }: TaskRecord, hlc: number): boolean {
+  return definition.madeAt < hlc / 1000
+}
+
+/** The skips of `source` that `target` lacks. */
+function missingSkips(source: Definition, target: Definition): Skip[] {
+  const known = skipsOf(target)
+  return skipsOf(source).filter(({ from, to }) => !known.some(each => each.from <= from && to <= each.to))
+}
+
+function skipsOf({ schedule }: Definition): readonly Skip[] {
+  return schedule.kind === 'at' ? [] : (schedule.skips ?? [])
+}

@@ -1,0 +1,270 @@
+/**
+ * A calendar: named stretches of time that tasks keep out of, or within. Calendars are a shared setting (model/wire/settings.ts), stored as texts
+ * that people can read; read.ts makes these of what people write.
+ *
+ * Days and hours are what a clock on the wall reads: in the calendar's zone, else in that of each task. So a holiday has 23 hours on a DST
+ * night, and one file of dates serves tasks in several zones.
+ */
+
+import { CarillonError } from '../../../../errors.ts'
+import { DAY_MS, localToInstant, type ZoneRules, zoneOf } from '../zone.ts'
+
+/** A set of dates and weekly hours that tasks refer to with `except` or `only`. */
+export interface Calendar {
+  /**
+   * The IANA time zone of the calendar's dates and hours.
+   * @default the time zone of each task that uses the calendar
+   */
+  readonly tz?: string | undefined
+  /**
+   * The calendar's dates, earliest first. Each entry is a day (`2030-12-25`), an inclusive range of days
+   * (`2030-12-24..2031-01-01`) or a time range (`2030-12-24T12:00..2030-12-24T18:00`), optionally followed by a title. Times in
+   * UTC end with `Z`.
+   */
+  readonly dates: readonly string[]
+  /** The hours that repeat every week, such as `mon-fri 09:00-17:00`, or whole days such as `sat-sun`. */
+  readonly hours: readonly string[]
+}
+
+/** A stored calendar, as returned by `calendars.list()`. */
+export interface CalendarView extends Calendar {
+  /** The calendar's name. Pass it as a task's `except` or `only` option to apply the calendar. */
+  readonly name: string
+  /** When the calendar's last date ends, in epoch milliseconds. `null` if the calendar has only weekly hours. */
+  readonly endsAt: number | null
+}
+
+/** By their names. */
+export type CalendarsByName = ReadonlyMap<string, Calendar>
+
+/** A calendar that ends so soon is told of, ms. */
+const ENDING_MS = 60 * DAY_MS
+export const WEEKDAYS = ['mon', 'tue', 'wed', 'thu', 'fri', 'sat', 'sun']
+const WEEK_MS = 7 * DAY_MS
+/** 1970 began on a Thursday. */
+const FIRST_MONDAY = 4 * DAY_MS
+
+export function calendarView(name: string, calendar: Calendar): CalendarView {
+  const ends = calendar.dates.map(spanOf).map(({ to, isUtc }) => ({ to, tz: isUtc ? 'UTC' : calendar.tz }))
+  const last = ends.sort((a, b) => a.to - b.to).at(-1)
+  return { name, ...calendar, endsAt: last === undefined ? null : localToInstant(last.to, last.tz ?? 'UTC') }
+}
+
+/** For people; undefined: it does not end soon. */
+export function endingText({ name, tz = 'UTC', endsAt }: CalendarView, now: number): string | undefined {
+  if (endsAt === null || endsAt - now > ENDING_MS) return undefined
+  const day = new Date(endsAt - 1 + zoneOf(tz).segmentAt(endsAt - 1).offset).toISOString().slice(0, 10)
+  return `The calendar "${name}" ${endsAt > now ? 'ends' : 'ended'} on ${day}, its last date. Load more dates with \`carillon calendar set ${name} --file FILE\`.`
+}
+
+export function isIcs(text: string): boolean {
+  return /^\ufeff?[ \t]*BEGIN:V(?:CALENDAR|EVENT)/im.test(text)
+}
+
+export function byName(calendars: readonly CalendarView[]): CalendarsByName {
+  return new Map(calendars.map(calendar => [calendar.name, calendar]))
+}
+
+/** Times from `from` up to `to`, without that. */
+interface Span {
+  readonly from: number
+  readonly to: number
+  readonly isDays: boolean
+}
+
+interface DateSpan extends Span {
+  /** Else it has local times. */
+  readonly isUtc: boolean
+  readonly title: string
+}
+
+const MOMENT = String.raw`(\d{4}-\d\d-\d\d)(T\d\d:\d\d(?::\d\d)?)?(Z?)`
+const DATES = new RegExp(String.raw`^${MOMENT}(?:\.\.${MOMENT})?(?: (.*))?$`)
+const HOURS = /^([a-z]{3})(?:-([a-z]{3}))?(?: (\d\d):(\d\d)-(\d\d):(\d\d))?$/
+
+/** Of a stored date. Throws STORE_FORMAT. */
+export function spanOf(text: string): DateSpan {
+  const span = parseSpan(text)
+  if (span === undefined) throw unreadable(text)
+  return span
+}
+
+export function parseSpan(text: string): DateSpan | undefined {
+  const [, day, time, utc, lastDay = day, lastTime, , title = ''] = DATES.exec(text) ?? []
+  const from = Date.parse(`${day}${time ?? 'T00:00'}Z`)
+  const to = Date.parse(`${lastDay}${lastTime ?? 'T00:00'}Z`) + (lastTime === undefined ? DAY_MS : 0)
+  if (!(from < to)) return undefined
+  return { from, to, isDays: time === undefined && lastTime === undefined, isUtc: utc === 'Z', title }
+}
+
+/** Of stored hours, from the beginning of a Monday. Those over the end of a week are there twice. */
+function weekSpansOf(text: string): Span[] {
+  const [, first = '', last = first, ...clock] = HOURS.exec(text) ?? []
+  const [from, to] = [WEEKDAYS.indexOf(first), WEEKDAYS.indexOf(last)]
+  if (from < 0 || to < from) throw unreadable(text)
+  const [begin = 0, end = 0] = [0, 2].map(
+    at => (Number(clock[at] ?? 0) * 60 + Number(clock[at + 1] ?? 0)) * 60_000,
+  )
+  const spans: Span[] = []
+  for (let day = from; day <= to; day++)
+    for (const midnight of [day * DAY_MS, day * DAY_MS - WEEK_MS])
+      spans.push({
+        from: midnight + begin,
+        to: midnight + end + (end <= begin ? DAY_MS : 0),
+        isDays: clock[0] === undefined,
+      })
+  return spans
+}
+
+function unreadable(text: string): CarillonError {
+  return new CarillonError(
+    'STORE_FORMAT',
+    `A calendar contains the entry '${text}', which this version of Carillon cannot read. Upgrade this node, or set the calendar again.`,
+  )
+}
+
+// --- Covers: for each instant whether it is in a set, and for how long around it that holds at least. So a search goes from edge to edge.
+
+export interface Stretch {
+  readonly isIn: boolean
+  readonly from: number
+  /** The first instant that it says nothing of. */
+  readonly to: number
+}
+
+export type Cover = (at: number) => Stretch
+
+export function union(covers: readonly Cover[]): Cover {
+  return at => {
+    let [from, to] = [Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY]
+    for (const cover of covers) {
+      const stretch = cover(at)
+      if (stretch.isIn) return stretch
+      from = Math.max(from, stretch.from)
+      to = Math.min(to, stretch.to)
+    }
+    return { isIn: false, from, to }
+  }
+}
+
+export function outside(cover: Cover): Cover {
+  return at => {
+    const { isIn, from, to } = cover(at)
+    return { isIn: !isIn, from, to }
+  }
+}
+
+export function intersection(covers: readonly Cover[]): Cover {
+  return outside(union(covers.map(outside)))
+}
+
+export function delayed(cover: Cover, delayMs: number): Cover {
+  return delayMs === 0
+    ? cover
+    : at => shifted(cover, at, -delayMs, Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY)
+}
+
+function ofSpans(spans: readonly Span[]): Cover {
+  // Beginnings and ends in turn.
+  const edges: number[] = []
+  for (const { from, to } of spans.toSorted((a, b) => a.from - b.from)) {
+    const end = edges.at(-1) ?? Number.NEGATIVE_INFINITY
+    if (from > end) edges.push(from, to)
+    else if (to > end) edges[edges.length - 1] = to
+  }
+  return at => {
+    let low = 0
+    for (let high = edges.length; low < high; ) {
+      const middle = (low + high) >>> 1
+      if ((edges[middle] as number) <= at) low = middle + 1
+      else high = middle
+    }
+    return {
+      isIn: low % 2 === 1,
+      from: edges[low - 1] ?? Number.NEGATIVE_INFINITY,
+      to: edges[low] ?? Number.POSITIVE_INFINITY,
+    }
+  }
+}
+
+/** What `cover` says of times that are `by` later, as far as that is so: from `from` to `to`. */
+function shifted(cover: Cover, at: number, by: number, from: number, to: number): Stretch {
+  const stretch = cover(at + by)
+  return { isIn: stretch.isIn, from: Math.max(stretch.from - by, from), to: Math.min(stretch.to - by, to) }
+}
+
+function weekly(spans: readonly Span[]): Cover[] {
+  const cover = ofSpans(spans)
+  const ofWeek: Cover = local => {
+    const monday = FIRST_MONDAY + Math.floor((local - FIRST_MONDAY) / WEEK_MS) * WEEK_MS
+    return shifted(cover, local, -monday, monday, monday + WEEK_MS)
+  }
+  return spans.length === 0 ? [] : [ofWeek]
+}
+
+/** A calendar that was read. */
+export class CalendarTimes {
+  readonly tz: string | undefined
+  /** It has whole days only. */
+  readonly isDays: boolean
+  readonly #dates: readonly DateSpan[]
+  readonly #days: Cover
+  readonly #hours: Cover
+  readonly #local: Cover
+  readonly #utc: Cover
+
+  constructor({ tz, dates, hours }: Calendar) {
+    this.tz = tz
+    this.#dates = dates.map(spanOf)
+    const week = hours.flatMap(weekSpansOf)
+    const local = this.#dates.filter(({ isUtc }) => !isUtc)
+    const isDays = (span: Span): boolean => span.isDays
+    this.isDays = week.every(isDays) && this.#dates.every(isDays)
+    this.#days = union([ofSpans(local.filter(isDays)), ...weekly(week.filter(isDays))])
+    const isHours = (span: Span): boolean => !span.isDays
+    this.#hours = union([ofSpans(local.filter(isHours)), ...weekly(week.filter(isHours))])
+    this.#local = union([ofSpans(local), ...weekly(week)])
+    this.#utc = ofSpans(this.#dates.filter(({ isUtc }) => isUtc))
+  }
+
+  /** Its whole days. */
+  days(zone: ZoneRules): Cover {
+    return inZone(this.#days, zone)
+  }
+
+  /** The entries that have a time of day. */
+  hours(zone: ZoneRules): Cover {
+    return union([inZone(this.#hours, zone), this.#utc])
+  }
+
+  all(zone: ZoneRules): Cover {
+    return union([inZone(this.#local, zone), this.#utc])
+  }
+
+  /** Of a date that has the instant; '' if there is none. */
+  titleAt(at: number, zone: ZoneRules): string {
+    const local = at + zone.segmentAt(at).offset
+    const has = ({ from, to, isUtc }: DateSpan): boolean =>
+      (isUtc ? at : local) >= from && (isUtc ? at : local) < to
+    return this.#dates.find(has)?.title ?? ''
+  }
+}
+
+function inZone(cover: Cover, zone: ZoneRules): Cover {
+  return at => {
+    const { start, end, offset } = zone.segmentAt(at)
+    return shifted(cover, at, offset, start, end)
+  }
+}
+
+const read = new WeakMap<Calendar, CalendarTimes>()
+
+/** The same calendar gives the same object. Throws STORE_FORMAT. */
+export function timesOf(calendar: Calendar): CalendarTimes {
+  let times = read.get(calendar)
+  if (times === undefined) {
+    times = new CalendarTimes(calendar)
+    read.set(calendar, times)
+  }
+  return times
+}

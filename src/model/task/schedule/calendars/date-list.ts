@@ -1,0 +1,275 @@
+/**
+ * Reads a list of dates from a spreadsheet or an editor, with headings, further columns, and dates in a country's own order.
+ * A line that is ambiguous, or that names more days than it spells out, is rejected.
+ */
+
+import { CarillonError } from '../../../../errors.ts'
+import { invalid } from '../../options/schema.ts'
+import { civilFromDays, DAY_MS, daysFromCivil } from '../zone.ts'
+import { type DatedEvent, LIKE_TIMES, storedEventOf, titleOf } from './event.ts'
+import { rowsOf, titleReaderOf } from './list-layout.ts'
+import { CATEGORIES_MAX, type EventLabel, type Selection } from './selection.ts'
+
+const LINE_LENGTH_MAX = 1000
+/** Lines with a date, before `include` and `exclude` are applied. */
+const ENTRIES_MAX = 100_000
+
+export const WEEKDAY_NAMES = 'monday tuesday wednesday thursday friday saturday sunday'.split(' ')
+const MONTHS = 'january february march april may june july august september october november december'.split(
+  ' ',
+)
+const MONTH = `(?:${MONTHS.map(name => `${name.slice(0, 3)}(?:${name.slice(3)})?`).join('|')}|sept)`
+const NTH = String.raw`\d{1,2}(?:st|nd|rd|th)?`
+const DATE = [
+  String.raw`\d{4}[-/.]\d{1,2}[-/.]\d{1,2}`,
+  String.raw`\d{1,2}[-/.]\d{1,2}[-/.](?:\d{4}|\d\d)`,
+  String.raw`${NTH}\.?[- ]?${MONTH}[-.,]? ?(?:\d{4}|\d\d(?! ${MONTH}))`,
+  String.raw`${MONTH}\.? ${NTH},? \d{4}`,
+  String.raw`(?:19|20|21)\d{6}`,
+].join('|')
+const TIME = String.raw`\d{1,2}:\d\d(?::\d\d(?:\.0+)?)?(?: ?[ap]m)?Z?`
+const UNTIL = String.raw` ?(?:\.\.\.?|[-/\u2013\u2014]|--|to|until) ?`
+/** A day, or a moment; and up to which other one, also in the next column. */
+const ENTRY = new RegExp(
+  String.raw`(?<![\p{L}\d])(${DATE})(?:[T ](${TIME}))?(?:${UNTIL}(${TIME})|(?:${UNTIL}|(" ?)?[,;\t] ?"?)(${DATE})(?:[T ](${TIME}))?)?(?![\p{L}\d:+]|-\d)`,
+  'iu',
+)
+const ANY_DATE = new RegExp(String.raw`(?<![\p{L}\d])(?:${DATE})(?!\d)`, 'giu')
+/** It may be meant as one. */
+const LIKE_DATE = new RegExp(
+  String.raw`\d[-/.]\d|\d{5}|\d\.? ?${MONTH}\b|\b${MONTH}\.? \d{1,2}\b|\b\d{1,2}\p{L}{0,2}\.?[ -](?:de |of )?\p{L}{3,}\.?,?[ -](?:de )?\d{4}|\d ?[月월] ?\d|\d\. \d{1,2}\.|\d \d{1,2} \d`,
+  'iu',
+)
+
+// A second day that borrows its month or year from the date beside it: "25 & 26 December 2030".
+const JOINER = String.raw`(?:[&+/~\u2013\u2014-]|\.\.+|\b(?:and|or|to|until|till|through|thru|und|bis|et|au|al|en|tot|och|og|[aeiy])\b|\bu\.)`
+const WEEKDAY = String.raw`(?:\b(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*\.?,? )?`
+const DAY_AND_MONTH = String.raw`(?:\d{1,2}[./-]\d{1,2}\.?|${NTH}\.? ?${MONTH}\.?|${MONTH}\.? ${NTH})`
+const JOINED_BEFORE = new RegExp(
+  String.raw`(?<![\p{L}\d:])(?:${DAY_AND_MONTH}|${NTH}\.?),? ?${JOINER} ?${WEEKDAY}$`,
+  'iu',
+)
+const LISTED_BEFORE = new RegExp(
+  String.raw`(?<![\p{L}\d:])(?:(${DAY_AND_MONTH})|(${NTH})\.?)(?:, ?| |(?<=\.))${WEEKDAY}$`,
+  'iu',
+)
+const DAY_AFTER = new RegExp(
+  String.raw`^(?:,? ?(${JOINER}) ?|, )${WEEKDAY}(${DAY_AND_MONTH}|${NTH})(?![\p{L}\d:])`,
+  'iu',
+)
+const TIME_AFTER = new RegExp(
+  String.raw`^[ ,;\t|"(]+(?:(?:from|after|until|ab|bis) )?(${TIME}|\d{1,2} ?[ap]m\b)`,
+  'i',
+)
+const IGNORED_LINE = /^(?:#|```|\/\/|[\s,;"|]*$)/
+/** A title that may be meant as another day: "2030-12-25 & 26". */
+const LIKE_SECOND_DAY = new RegExp(String.raw`^${JOINER} ?${WEEKDAY}(?:\d|${MONTH}\.? \d)`, 'i')
+const DATE_HINT = 'Use a format like 2030-12-25, 2030-12-24..2031-01-01 or 2030-12-24T12:00..18:00'
+
+type Order = 'day first' | 'month first' | undefined
+
+export function datesOf(
+  given: string | readonly string[],
+  selection: Selection,
+): Array<DatedEvent & EventLabel> {
+  const isFile = typeof given === 'string'
+  const lines = (isFile ? rowsOf(given, hasDate) : given).map(line =>
+    line
+      .slice(0, LINE_LENGTH_MAX)
+      // Invisible characters and terminal colour codes.
+      .replace(/[\ufeff\u200b]|\p{Cc}\[[\d;]*m/gu, '')
+      .replace(/[^\S\t]+/g, ' ')
+      .replace(/[\u2010\u2011\u2212]/g, '-')
+      .trim(),
+  )
+  const dated = lines.filter(line => hasDate(line) && !(isFile && IGNORED_LINE.test(line)))
+  const order = orderOf(dated)
+  if (dated.length > ENTRIES_MAX)
+    throw invalid('dates', `${dated.length} lines`, `at most ${ENTRIES_MAX} lines with a date`)
+  // In such a list, the number before a date is a row number or another column.
+  const isNumbered =
+    dated.length > 1 && dated.every(line => /\d\W*$/.test(line.slice(0, line.search(ANY_DATE))))
+  const events: Array<DatedEvent & EventLabel> = []
+  let readTitle: ReturnType<typeof titleReaderOf>
+  for (const [i, line] of lines.entries()) {
+    if (isFile && IGNORED_LINE.test(line)) continue
+    const stored = isFile ? undefined : storedEventOf(given[i]!)
+    if (stored !== undefined) {
+      if (LIKE_SECOND_DAY.test(stored.title))
+        selection.warnings.push(
+          `dates[${i}] is '${given[i]}': '${stored.title}' is read as a title. If it means another day, add that day as a separate date.`,
+        )
+      events.push({ ...stored, categories: [], line: i + 1 })
+      continue
+    }
+    // A title, and the names of the columns.
+    if (isFile && events.length === 0 && !LIKE_DATE.test(line) && !hasDate(line)) {
+      selection.record({ title: line, line: i + 1, categories: [] }, 'heading')
+      readTitle = titleReaderOf(line) ?? readTitle
+      continue
+    }
+    try {
+      // An item of an array has no columns: what follows a stored date is its title, whatever that holds.
+      const [, times = line, title] = (isFile ? null : /^(\d{4}-[\d:TZ.-]*[\dZ]) (.+)$/.exec(line)) ?? []
+      const entry =
+        title === undefined || LIKE_TIMES.test(title) || LIKE_SECOND_DAY.test(title)
+          ? entryOf(line, order, isNumbered)
+          : { ...entryOf(times, order, isNumbered), title }
+      const cells = [entry.title, ...entry.categories]
+      const named = readTitle?.(line)
+      const at = named === undefined ? 0 : Math.max(0, cells.indexOf(named))
+      events.push({ ...entry, title: cells[at]!, categories: cells.toSpliced(at, 1), line: i + 1 })
+    } catch (error) {
+      if (!(error instanceof RangeError)) throw error
+      const place = isFile ? (lines.length === 1 ? 'dates' : `line ${i + 1} of dates`) : `dates[${i}]`
+      throw new CarillonError('INVALID', `${place} is '${titleOf(line)}'. ${error.message}.`, {
+        field: 'dates',
+      })
+    }
+  }
+  if (events.length === 0 && lines.some(line => line !== ''))
+    throw invalid('dates', given, `at least one date. ${DATE_HINT}`)
+  return events
+}
+
+function hasDate(line: string): boolean {
+  return line.search(ANY_DATE) >= 0
+}
+
+/** Of dates like 03/04/2030, as far as others of the list show it. */
+function orderOf(lines: readonly string[]): Order {
+  const pairs = lines.flatMap(line => [...line.matchAll(/(?<![\d./-])(\d{1,2})([-/.])(\d{1,2})\2\d{2}/g)])
+  const isDayFirst = pairs.some(([, first, mark]) => Number(first) > 12 || mark === '.')
+  const isMonthFirst = pairs.some(([, , , second]) => Number(second) > 12)
+  return isDayFirst === isMonthFirst ? undefined : isDayFirst ? 'day first' : 'month first'
+}
+
+/** Throws a RangeError that says why it is none. */
+function entryOf(
+  line: string,
+  order: Order,
+  isNumbered: boolean,
+): DatedEvent & Pick<EventLabel, 'categories'> {
+  const found = ENTRY.exec(line)
+  if (found === null && /(?:^|[,;\t])"?[3-6]\d{4}(?:$|[,;\t"])/.test(line))
+    throw new RangeError(
+      "The entry has no date, but may have a spreadsheet's day number. Format the column as a date, like 2030-12-25",
+    )
+  if (found === null) throw new RangeError(`The entry has no date in a supported format. ${DATE_HINT}`)
+  const [whole, day = '', time, sameDayTime, , lastDay, lastTime = sameDayTime] = found
+  const [before, after] = [line.slice(0, found.index), line.slice(found.index + whole.length)]
+  const rest = `${before}\t${after}`
+  // Two dates beside each other may be two holidays, or all days between them.
+  if (rest.search(ANY_DATE) >= 0 || (lastDay !== undefined && /[,;\t]/.test(whole.replace(ANY_DATE, ''))))
+    throw new RangeError(
+      'The entry has several dates. Write each date on its own line, or a range like 2030-12-24..2031-01-01',
+    )
+  if (
+    /\d\.? ?(?:[-\u2013]|\.\.|to) ?$/.test(before) ||
+    /^(?:\.\.| ?(?:[-\u2013]|to|until) ?\d+(?![\d.]* ?\p{L}))/u.test(after)
+  )
+    throw new RangeError(`One end of the range is not a full date. ${DATE_HINT}`)
+  const [title = '', ...categories] = textCellsOf(before, after).slice(0, CATEGORIES_MAX)
+  const [first, last] = [dayOf(day, order), dayOf(lastDay ?? day, order)]
+  if (hasDayBefore(before, first, isNumbered) || hasDayAfter(after, last))
+    throw new RangeError(
+      'A second day needs a full date, so a form such as "2030-12-25 & 26" is not supported. Write each date on its own line, or a range like 2030-12-25..2030-12-26',
+    )
+  const [, laterTime] = TIME_AFTER.exec(after) ?? []
+  if (laterTime !== undefined && timeOf(laterTime) !== 0)
+    throw new RangeError(
+      'The time is separate from its date. Write 2030-12-24T12:00..18:00, or remove the time for a whole day',
+    )
+  // Spreadsheets write a day as its midnight.
+  const isDays = lastTime === undefined && (time === undefined || timeOf(time) === 0)
+  if (!isDays && lastTime === undefined) throw new RangeError(`A start time needs an end time. ${DATE_HINT}`)
+  const from = first + timeOf(time ?? '0:00')
+  const end = last + timeOf(lastTime ?? '24:00')
+  const to = end <= from && sameDayTime !== undefined ? end + DAY_MS : end
+  if (to <= from) throw new RangeError('The range ends before it begins')
+  if (to >= daysFromCivil(10_000, 1, 1) * DAY_MS) throw new RangeError('The range ends after the year 9999')
+  const zones = new Set([time, lastTime].map(each => /z$/i.test(each ?? '')))
+  if (!isDays && zones.size > 1)
+    throw new RangeError('Only one of the times is in UTC. Write a Z after both times, or after neither')
+  return { from, to, kind: isDays ? 'days' : zones.has(true) ? 'utc' : 'local', title, categories }
+}
+
+/** The cells around the date that contain text other than a weekday. */
+function textCellsOf(before: string, after: string): string[] {
+  const isQuoted = before.endsWith('"') && after.startsWith('"')
+  const rest = isQuoted ? `${before.slice(0, -1)}\t${after.slice(1)}` : `${before}\t${after}`
+  return (rest.match(/ ?"(?:[^"\t]|"")*"(?= ?(?:[,;\t|]|$))|[^,;\t|]+/g) ?? [])
+    .map(cell => cell.replace(/^[\s"':\u2013\u2014-]+|(?<![\s"'])[\s"']+$/g, '').replaceAll('""', '"'))
+    .filter(
+      cell =>
+        /\p{L}/u.test(cell) &&
+        !WEEKDAY_NAMES.some(name => [name, name.slice(0, 3)].includes(cell.toLowerCase())),
+    )
+}
+
+/** Whether the text before a date ends with another day. `date` is a local midnight. */
+function hasDayBefore(text: string, date: number, isNumbered: boolean): boolean {
+  const joined = JOINED_BEFORE.exec(text)?.[0]
+  const [, withMonth, bare] = LISTED_BEFORE.exec(text) ?? []
+  // "July 4th - 2030-07-04" is a title.
+  if (joined !== undefined)
+    return !(/[a-z]{3}/i.test(joined) && /[\u2013\u2014-] ?$/.test(joined) && namesDay(joined, date, [0]))
+  const listed = withMonth ?? (isNumbered ? undefined : bare)
+  return listed !== undefined && !namesDay(listed, date, [0]) && namesDay(listed, date, [-1, -2, -3])
+}
+
+function hasDayAfter(text: string, date: number): boolean {
+  const [, joiner, day] = DAY_AFTER.exec(text) ?? []
+  if (day === undefined) return false
+  if (joiner !== undefined && !/[\u2013\u2014-]/.test(joiner)) return true
+  // A dash or a comma may also begin a title: "2nd Christmas Day", "July 4th (observed)".
+  if (namesDay(day, date, [0]) || /observed/i.test(text)) return false
+  if (joiner === undefined) return namesDay(day, date, [1])
+  return /[./-]|[a-z]{3}/i.test(day) || Number(day) > civilFromDays(date / DAY_MS).day
+}
+
+/** Whether a number in `text` is the day of the month at one of these distances, in days, from `date`. */
+function namesDay(text: string, date: number, distances: readonly number[]): boolean {
+  const numbers = (text.match(/\d+/g) ?? []).map(Number)
+  return distances.some(days => numbers.includes(civilFromDays(date / DAY_MS + days).day))
+}
+
+/** Its midnight, as a local time. */
+function dayOf(text: string, order: Order): number {
+  const name = /[a-z]{3}/i.exec(text.replace(/(?<=\d)(?:st|nd|rd|th)/i, ' '))?.[0].toLowerCase()
+  const digits = /^\d{8}$/.test(text)
+    ? [text.slice(0, 4), text.slice(4, 6), text.slice(6)]
+    : (text.match(/\d+/g) ?? [])
+  const [a = 0, b = 0, c = 0] = digits.map(Number)
+  const isYearFirst = digits[0]?.length === 4
+  if (!isYearFirst && digits.at(-1)?.length !== 4)
+    throw new RangeError(`The year has two digits instead of four. ${DATE_HINT}`)
+  if (name === undefined && !isYearFirst && order === undefined && a !== b && a <= 12 && b <= 12)
+    throw new RangeError(
+      `The date may be ${a} ${MONTHS[b - 1] ?? b} or ${b} ${MONTHS[a - 1] ?? a}. Write the year first, like 2030-12-25`,
+    )
+  const isMonthFirst = order === undefined ? b > 12 : order === 'month first'
+  const [year, month, day] =
+    name !== undefined
+      ? [b, MONTHS.findIndex(each => each.startsWith(name)) + 1, a]
+      : isYearFirst
+        ? [a, b, c]
+        : isMonthFirst
+          ? [c, a, b]
+          : [c, b, a]
+  const days = daysFromCivil(year, month, day)
+  const date = civilFromDays(days)
+  if (year < 1900 || date.month !== month || date.day !== day) throw new RangeError('That day does not exist')
+  return days * DAY_MS
+}
+
+/** From midnight, ms; 24:00 is the end of a day. */
+export function timeOf(text: string): number {
+  const [, hour = '', minute = '0', second = '0', half] =
+    /^(\d+)(?:[:.h](\d\d)?)?(?::(\d\d))?[.0]* ?([ap]m)?/i.exec(text) ?? []
+  const hours = half === undefined ? Number(hour) : (Number(hour) % 12) + (/pm/i.test(half) ? 12 : 0)
+  const ms = ((hours * 60 + Number(minute)) * 60 + Number(second)) * 1000
+  if (ms > DAY_MS || Number(minute) > 59 || Number(second) > 59 || (half !== undefined && Number(hour) > 12))
+    throw new RangeError(`${text} is not a valid time of day`)
+  return ms
+}

@@ -1,0 +1,142 @@
+/** Parses the lines, components and values of an iCalendar file (RFC 5545), in time that is linear in the size of the file. */
+
+import { CarillonError, isCarillonError } from '../../../../errors.ts'
+import { parseStamp, type Stamp } from '../rrule/rule.ts'
+
+/** Real files nest three components. Every END searches the open components. */
+const DEPTH_MAX = 50
+
+export interface Property {
+  readonly parameters: string
+  readonly value: string
+  readonly line: number
+}
+
+export interface Component {
+  readonly name: string
+  readonly line: number
+  readonly properties: Map<string, Property[]>
+  readonly parts: Component[]
+}
+
+export function wrong(line: number, why: string, cause?: unknown): CarillonError {
+  return new CarillonError('INVALID', `line ${line} of ics ${why}`, { field: 'ics', cause })
+}
+
+/** All calendars, events and zones in the text. */
+export function componentsOf(text: string): Component[] {
+  const found: Component[] = []
+  const open: Component[] = []
+  for (const { line, content } of linesOf(text)) {
+    const [, written = '', parameters = '', value = ''] =
+      /^([\w-]+) *((?:;(?:"[^"]*"|[^":])*)?):(.*)$/s.exec(content) ?? []
+    const name = written.toUpperCase()
+    const inner = open.at(-1)
+    if (name === 'BEGIN') {
+      const component: Component = {
+        name: value.trim().toUpperCase(),
+        line,
+        properties: new Map(),
+        parts: [],
+      }
+      if (inner?.name === 'VEVENT' && component.name === 'VEVENT')
+        throw wrong(inner.line, 'begins an event that has no END.')
+      if (open.length >= DEPTH_MAX)
+        throw wrong(line, `is nested in ${DEPTH_MAX} components. Their END lines are missing.`)
+      inner?.parts.push(component)
+      open.push(component)
+      if (['VCALENDAR', 'VEVENT', 'VTIMEZONE'].includes(component.name)) found.push(component)
+    } else if (name === 'END' && /^VEVENT/i.test(value) && !open.some(each => each.name === 'VEVENT'))
+      throw wrong(line, 'ends an event that has no BEGIN.')
+    else if (name === 'END') open.length = Math.max(0, endedAt(open, value.trim().toUpperCase()))
+    // Some services write every property, also those that an event lacks.
+    else if (name !== '' && value.trim() === '') continue
+    else if (name !== '') {
+      if (inner?.properties.has(name) === false) inner.properties.set(name, [])
+      inner?.properties.get(name)?.push({ parameters, value: value.trim(), line })
+    } else if (inner?.name === 'VEVENT' && /^(?:DTSTART|DTEND|DURATION|RRULE|RDATE|EXDATE)\b/i.test(content))
+      throw wrong(line, `cannot be parsed: '${content.slice(0, 60)}'.`)
+  }
+  if (found.length === 0 && !/BEGIN:VCALENDAR/i.test(text))
+    throw new CarillonError(
+      'INVALID',
+      'ics is not in iCalendar format, which begins with BEGIN:VCALENDAR. Pass the content of the file, not its name.',
+      { field: 'ics' },
+    )
+  if (open.length > 0)
+    throw wrong(
+      open.at(-1)!.line,
+      `begins a ${open.at(-1)!.name.slice(0, 40)} that has no END. The file is cut off.`,
+    )
+  return found
+}
+
+/** How many stay open; an END without its BEGIN ends nothing. */
+function endedAt(open: readonly Component[], name: string): number {
+  const at = open.findLastIndex(each => each.name === name)
+  return at < 0 ? open.length : at
+}
+
+/** A line that begins with a blank goes on with the one before, unless the whole file is indented, as one in a program's text is. */
+function linesOf(text: string): Array<{ readonly line: number; content: string }> {
+  const all = text.replaceAll('\ufeff', '').split(/\r{0,3}\n|\r/)
+  const indent = /^[ \t]*/.exec(all.findLast(each => /^\s*END:/i.test(each)) ?? '')?.[0] ?? ''
+  const lines: Array<{ readonly line: number; content: string }> = []
+  for (const [i, each] of all.entries()) {
+    const content = each.startsWith(indent) ? each.slice(indent.length) : each
+    const before = lines.at(-1)
+    if (content.trim() === '') continue
+    if (before !== undefined && /^[ \t]/.test(content) && !/^\s+(?:BEGIN|END):[A-Z]+\s*$/.test(content))
+      before.content += content.slice(1)
+    else lines.push({ line: i + 1, content: content.trimStart() })
+  }
+  return lines
+}
+
+export function all({ properties }: Component, name: string): readonly Property[] {
+  return properties.get(name) ?? []
+}
+
+export function first(component: Component, name: string): Property | undefined {
+  return all(component, name)[0]
+}
+
+/** `rest`: the end of a period, or its length. */
+export function stampsOf(
+  property: Property,
+  name: string,
+): Array<Stamp & { readonly rest?: string | undefined }> {
+  const [, quoted, plain] = /; *TZID *= *(?:"([^"]*)"|([^;]*))/i.exec(property.parameters) ?? []
+  const tz = (quoted ?? plain)?.trim().slice(0, 200)
+  const isDate = /VALUE=DATE(?!-)/i.test(property.parameters)
+  const values = property.value.split(',').flatMap(each => each.trim() || [])
+  return values.map(value => {
+    const [text = '', rest] = value.split('/')
+    return {
+      ...checked(property, () => parseStamp(isDate ? text.replace(/T000000Z?$|Z$/, '') : text, tz, name)),
+      rest,
+    }
+  })
+}
+
+export function checked<T>({ line }: Property, read: () => T): T {
+  try {
+    return read()
+  } catch (error) {
+    throw isCarillonError(error) ? wrong(line, error.message, error) : error
+  }
+}
+
+export function durationOf(text: string): { days: number; ms: number } | undefined {
+  const parts =
+    /^\+?P(?!$)(?:(\d{1,5})W)?(?:(\d{1,6})D)?(?:T(?:(\d{1,6})H)?(?:(\d{1,6})M)?(?:(\d{1,8})S)?)?$/i.exec(text)
+  if (parts === null) return undefined
+  const [weeks = 0, days = 0, hours = 0, minutes = 0, seconds = 0] = parts
+    .slice(1)
+    .map(each => Number(each ?? 0))
+  return { days: weeks * 7 + days, ms: ((hours * 60 + minutes) * 60 + seconds) * 1000 }
+}
+
+export function unescaped(text: string): string {
+  return text.replace(/\\(.)/g, (_, letter: string) => (/n/i.test(letter) ? ' ' : letter))
+}

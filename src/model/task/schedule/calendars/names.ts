@@ -1,0 +1,77 @@
+/** How a task names calendars: its options, and whether the calendars are there. */
+
+import { CarillonError } from '../../../../errors.ts'
+import { nearest } from '../../../../lib/nearest.ts'
+import { invalid } from '../../options/invalid-input.ts'
+import { calendarsOf, type Recurring, type RecurringSchedule } from '../schedule.ts'
+import type { CalendarsByName } from './calendar.ts'
+
+interface GivenCalendars {
+  readonly except?: string | readonly string[] | undefined
+  readonly only?: string | undefined
+  readonly otherwise?: Recurring['otherwise'] | 'skip'
+  readonly from?: string | undefined
+}
+
+/** All names fit into a definition. */
+export const EXCEPT_MAX = 5
+export const CALENDAR_NAME = /^[A-Za-z0-9][\w.:-]{0,63}$/
+export const CALENDAR_NAME_TEXT =
+  'a calendar name of 1 to 64 letters, digits, underscores, dots, colons or hyphens'
+
+/** The options of a task that are about calendars, as they are stored. `prefix`: of their names in errors. Throws INVALID. */
+export function keptCalendars(
+  { except, only, otherwise, from }: GivenCalendars,
+  prefix: string,
+): Pick<Recurring, 'except' | 'only' | 'otherwise'> {
+  const isName = (name: unknown): boolean => typeof name === 'string' && CALENDAR_NAME.test(name)
+  const names = [...new Set([except === undefined ? [] : except].flat())].sort()
+  if (!names.every(isName) || names.length > EXCEPT_MAX)
+    throw invalid(
+      `${prefix}except`,
+      except,
+      `${CALENDAR_NAME_TEXT}, or an array of up to ${EXCEPT_MAX} names`,
+    )
+  if (only !== undefined && (!isName(only) || names.includes(only)))
+    throw invalid(
+      `${prefix}only`,
+      only,
+      isName(only) ? 'a calendar that is not also listed in except' : CALENDAR_NAME_TEXT,
+    )
+  const wrong = (allowed: string): CarillonError => invalid(`${prefix}otherwise`, otherwise, allowed)
+  if (![undefined, 'skip', 'next', 'previous'].includes(otherwise))
+    throw wrong("'skip', 'next' or 'previous'")
+  if (otherwise !== undefined && except === undefined && only === undefined)
+    throw wrong('this option to be used only with a calendar in `except` or `only`')
+  if (otherwise === 'previous' && from === 'completion')
+    throw wrong("'next' or 'skip'. With from: 'completion', a run cannot be moved earlier")
+  const isMoved = otherwise !== undefined && otherwise !== 'skip' && (names.length > 0 || only !== undefined)
+  return {
+    ...(names.length > 0 && { except: names }),
+    ...(only !== undefined && { only }),
+    ...(isMoved && { otherwise }),
+  }
+}
+
+/** The first calendar of the schedule that is not among these. */
+export function missingCalendar(schedule: RecurringSchedule, calendars: CalendarsByName): string | undefined {
+  return calendarsOf(schedule).find(name => !calendars.has(name))
+}
+
+/** Throws INVALID for a calendar that is not among these. */
+export function checkCalendars(schedule: RecurringSchedule, calendars: CalendarsByName): void {
+  const name = missingCalendar(schedule, calendars)
+  if (name === undefined) return
+  const names = [...calendars.keys()].sort()
+  const near = nearest(name, names)
+  const known =
+    names.length === 0 ? 'No calendars exist yet' : `Existing calendars: ${names.slice(0, 20).join(', ')}`
+  const field = name === schedule.only ? 'only' : 'except'
+  const hint =
+    near === undefined
+      ? `${known}. Create the calendar with \`carillon calendar set ${name}\` or calendars.set().`
+      : `Did you mean "${near}"?`
+  throw new CarillonError('INVALID', `${field} is "${name}", but no calendar has that name. ${hint}`, {
+    field,
+  })
+}

@@ -1,0 +1,147 @@
+/** Converts the options of `calendars.set` into the stored form of a calendar (calendar.ts). */
+
+import { CarillonError } from '../../../../errors.ts'
+import { checkerOf, invalid } from '../../options/schema.ts'
+import { checkZone, DAY_MS } from '../zone.ts'
+import { type Calendar, isIcs, spanOf, WEEKDAYS } from './calendar.ts'
+import { datesOf, timeOf, WEEKDAY_NAMES } from './date-list.ts'
+import { keptTitle, timesText, titleOf } from './event.ts'
+import { eventsOf } from './ics.ts'
+import { CALENDAR_OPTIONS, type CalendarOptions } from './options.ts'
+import type { CalendarResult } from './report.ts'
+import { Selection } from './selection.ts'
+
+/** All calendars share 256 KiB. */
+const DATES_MAX = 2000
+const HOURS_MAX = 100
+
+const check = checkerOf(CALENDAR_OPTIONS, name =>
+  /^(file|path|url)$/i.test(name)
+    ? 'read the file yourself, and pass its content as ics or dates'
+    : undefined,
+)
+
+export type ReadCalendar = Calendar & Pick<CalendarResult, 'report'>
+
+/** Throws INVALID. `now` says which years of an iCalendar file count. */
+export function readCalendar(options: CalendarOptions, now: number): ReadCalendar {
+  if (typeof options !== 'object' || options === null || Array.isArray(options))
+    throw invalid('calendar', options, 'an object { dates, hours, ics, tz, include, exclude }')
+  check(options)
+  const { dates = [], hours = [], ics, tz } = options
+  if (tz !== undefined) checkZone(tz)
+  if (typeof dates === 'string' && isIcs(dates))
+    throw invalid('dates', dates, 'a list of dates. Pass the content of an iCalendar file as ics instead')
+  const selection = new Selection()
+  const listed = datesOf(dates, selection)
+  // Dates beside an iCalendar file are the user's own additions, so the filters apply to the file only.
+  const chosen = selection.choose(listed, ics === undefined ? options : {})
+  if (listed.length > 0 && chosen.length === 0) throw selection.emptyError('dates')
+  for (const event of chosen) selection.record(event, 'taken')
+  const events = [...chosen, ...(ics === undefined ? [] : eventsOf(ics, now, options, selection))]
+  // Of the same times the first title counts.
+  const written = new Map(events.reverse().map(event => [timesText(event), keptTitle(event.title)]))
+  const calendar = {
+    ...(tz !== undefined && { tz }),
+    dates: [...written].map(([times, title]) => `${times} ${title}`.trim()).sort(),
+    hours: [...new Set([hours].flat().flatMap(hoursOf))],
+  }
+  if (calendar.dates.length + calendar.hours.length === 0)
+    throw new CarillonError(
+      'INVALID',
+      "The calendar is empty. Add a date like '2030-12-25', or hours like 'mon-fri 09:00-17:00'.",
+      { field: 'calendar' },
+    )
+  if (calendar.dates.length > DATES_MAX)
+    throw invalid('dates', `${calendar.dates.length} dates`, `at most ${DATES_MAX}`)
+  if (calendar.hours.length > HOURS_MAX)
+    throw invalid('hours', `${calendar.hours.length} time ranges`, `at most ${HOURS_MAX}`)
+  // What is stored can be read.
+  for (const date of calendar.dates) spanOf(date)
+  const hasReport =
+    typeof dates === 'string' ||
+    chosen.length < listed.length ||
+    selection.warnings.length > 0 ||
+    (ics ?? options.include ?? options.exclude) !== undefined
+  return hasReport ? { ...calendar, report: selection.report() } : calendar
+}
+
+// --- Hours.
+
+const GROUPS: Readonly<Record<string, string>> = {
+  daily: 'mon-sun',
+  weekdays: 'mon-fri',
+  weekend: 'sat-sun',
+  weekends: 'sat-sun',
+}
+const CLOCK = String.raw`\d{1,2}(?:[:.]\d\d|h(?:\d\d)?)?(?: ?[ap]m)?`
+const CLOCKS = new RegExp(`^(${CLOCK})-(${CLOCK})$`)
+
+/** 'Mon-Fri 9-12, 13-17; Sat 9am-1pm' as it is stored. Days without hours are whole; hours without days are those of each day. */
+function hoursOf(given: string): string[] {
+  const text = given
+    .slice(0, 10_000)
+    .toLowerCase()
+    .replace(/[^\S\n]+/g, ' ')
+    .replace(/ ?(?:\.\.|[-\u2013\u2014]|\bto\b) ?/g, '-')
+    .replace(/ (?=[ap]m\b)/g, '')
+    .replace(/(?<=[a-z])[.:](?= |$)/gm, '')
+  try {
+    return text.split(/[;\n]/).flatMap(part => {
+      const groups: Array<{ readonly days: Set<number>; readonly clocks: string[] }> = []
+      for (const word of part.split(/[, ]/).filter(each => each !== '' && each !== 'and')) {
+        const isClock = /^\d/.test(word)
+        if (groups.length === 0 || (!isClock && groups.at(-1)!.clocks.length > 0))
+          groups.push({ days: new Set(isClock ? WEEKDAYS.keys() : []), clocks: [] })
+        if (isClock) groups.at(-1)!.clocks.push(clocksOf(word))
+        else for (const day of weekdaysOf(word)) groups.at(-1)!.days.add(day)
+      }
+      return groups.flatMap(({ days, clocks }) =>
+        rangesOf(days).flatMap(range =>
+          clocks.length === 0 ? range : clocks.map(each => `${range}${each}`),
+        ),
+      )
+    })
+  } catch (error) {
+    if (!(error instanceof RangeError)) throw error
+    throw invalid('hours', given, `days and hours like 'mon-fri 09:00-17:00'. ${error.message}`)
+  }
+}
+
+function weekdaysOf(word: string): number[] {
+  const ends = (Object.hasOwn(GROUPS, word) ? GROUPS[word]! : word).split('-')
+  const [from = -1, to = from] = ends.map(end =>
+    end.length < 2 ? -1 : WEEKDAY_NAMES.findIndex(name => name.startsWith(end) || `${name}s` === end),
+  )
+  if (from < 0 || to < 0 || ends.length > 2)
+    throw new RangeError(`'${titleOf(word)}' is not a day of the week`)
+  return Array.from({ length: ((to - from + 7) % 7) + 1 }, (_, i) => (from + i) % 7)
+}
+
+/** ' 09:00-17:00'; '' for the whole day. */
+function clocksOf(word: string): string {
+  const [, first, last] = CLOCKS.exec(word) ?? []
+  if (first === undefined || last === undefined)
+    throw new RangeError(`'${titleOf(word)}' is not a time range`)
+  const [from, to] = [timeOf(first), timeOf(last)]
+  if (from === 0 && to === DAY_MS) return ''
+  if (from === to || from === DAY_MS) throw new RangeError(`'${word}' is an empty time range`)
+  // Nobody who writes 9-5 means twenty hours, nor the night with 1-5pm.
+  const isBare = (end: string): boolean => /^(?:[1-9]|1[0-2])(?:[:.]\d\d)?$/.test(end)
+  if (
+    isBare(first) &&
+    ((isBare(last) && last.length < 5 && to < from) || (last.endsWith('pm') && to - from > DAY_MS / 2))
+  )
+    throw new RangeError(`'${word}' may be before or after noon. Use the 24-hour clock`)
+  const clock = (ms: number): string => (ms === DAY_MS ? '24:00' : new Date(ms).toISOString().slice(11, 16))
+  return ` ${clock(from)}-${clock(to)}`
+}
+
+function rangesOf(days: ReadonlySet<number>): string[] {
+  return WEEKDAYS.flatMap((name, from) => {
+    if (!days.has(from) || days.has(from - 1)) return []
+    let to = from
+    while (days.has(to + 1)) to++
+    return to === from ? name : `${name}-${WEEKDAYS[to]}`
+  })
+}

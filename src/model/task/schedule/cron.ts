@@ -1,0 +1,401 @@
+/**
+ * Cron patterns: parses the text once, and finds the next local time that matches. Time zones and DST are handled in
+ * recurrence.ts: a local time is a number of ms, as if the clock were UTC.
+ *
+ * The grammar:
+ *
+ * - Five fields (minute hour day-of-month month day-of-week), or six with the second first. No year field.
+ * - An item is `*`, `a`, `a-b`, any of these with `/step`; `a/step` means from a to the end of the field. Items may overlap.
+ *   Names of months and weekdays may replace any number, in any case, in full (`Monday`) or cut to three letters and more
+ *   (`mon`, `tues`).
+ * - A range does not wrap: `22-2` is refused (write `22-23,0-2`). Sunday is 0 or 7, and `sat-sun` is understood.
+ * - A step wider than its field is refused: `*` with `/90` in the minutes would mean once an hour.
+ * - `L` in the days of the month is the last day; `5L` in the days of the week is the last Friday, `5#2` the second.
+ * - As in Quartz, `L-3` is the third day before the last, and `W` behind a day (`15W`, `LW`, `L-3W`) the nearest of Monday to Friday
+ *   within its month.
+ * - `?` is `*`, in the two day fields only. Refused: `H` (use `jitter`), and a lone `L` weekday. What other schedulers mean by
+ *   them is said in foreign/.
+ * - If neither day field begins with `*` a day needs to match only one of them, otherwise both (crontab(5) of Vixie cron: so
+ *   `*` with `/2` as days of the month and Monday means a Monday on an odd day).
+ * - `@yearly @annually @monthly @weekly @daily @midnight @hourly`; not `@reboot`, since a task does not belong to one start.
+ */
+
+import { CarillonError, invariant } from '../../../errors.ts'
+import { civilFromDays, daysFromCivil, weekdayOf } from './zone.ts'
+
+/** A longer pattern would list all 60 seconds and 60 minutes, and is better written with a step. */
+export const PATTERN_LENGTH_MAX = 256
+const PATTERN_CACHE_MAX = 2048
+/** The calendar repeats every combination of date and weekday within 40 years (29 February on a Monday, across the year 2100). */
+const SEARCH_MONTHS_MAX = 41 * 12
+const DAY_S = 86_400
+
+export const CRON_MACROS: ReadonlyMap<string, string> = new Map([
+  ['@yearly', '0 0 1 1 *'],
+  ['@annually', '0 0 1 1 *'],
+  ['@monthly', '0 0 1 * *'],
+  ['@weekly', '0 0 * * 0'],
+  ['@daily', '0 0 * * *'],
+  ['@midnight', '0 0 * * *'],
+  ['@hourly', '0 * * * *'],
+])
+
+const MONTH_NAMES =
+  'january february march april may june july august september october november december'.split(' ')
+const WEEKDAY_NAMES = 'sunday monday tuesday wednesday thursday friday saturday'.split(' ')
+const LONG_NAMES = [...MONTH_NAMES, ...WEEKDAY_NAMES]
+const MONTHS = MONTH_NAMES.map(name => name.slice(0, 3))
+const WEEKDAYS = WEEKDAY_NAMES.map(name => name.slice(0, 3))
+
+interface Field {
+  readonly name: 'second' | 'minute' | 'hour' | 'day of month' | 'month' | 'day of week'
+  /** Where its values go. */
+  readonly set: 'seconds' | 'minutes' | 'hours' | 'days' | 'months' | 'weekdays'
+  readonly min: number
+  readonly max: number
+  /** The number of different values. */
+  readonly size: number
+  readonly names: readonly string[]
+  readonly allowed: string
+}
+
+const FIELDS: readonly Field[] = [
+  { name: 'second', set: 'seconds', min: 0, max: 59, size: 60, names: [], allowed: '0-59' },
+  { name: 'minute', set: 'minutes', min: 0, max: 59, size: 60, names: [], allowed: '0-59' },
+  { name: 'hour', set: 'hours', min: 0, max: 23, size: 24, names: [], allowed: '0-23' },
+  {
+    name: 'day of month',
+    set: 'days',
+    min: 1,
+    max: 31,
+    size: 31,
+    names: [],
+    allowed: '1-31, L, L-3, 15W, LW',
+  },
+  { name: 'month', set: 'months', min: 1, max: 12, size: 12, names: MONTHS, allowed: '1-12, jan-dec' },
+  {
+    name: 'day of week',
+    set: 'weekdays',
+    min: 0,
+    max: 7,
+    size: 7,
+    names: WEEKDAYS,
+    allowed: '0-7, sun-sat, 5L, 5#2',
+  },
+]
+
+/** The allowed values of a pattern, by field. */
+interface PatternSets {
+  readonly seconds: Set<number>
+  readonly minutes: Set<number>
+  readonly hours: Set<number>
+  readonly days: Set<number>
+  readonly months: Set<number>
+  readonly weekdays: Set<number>
+  readonly lastWeekdays: Set<number>
+  /** weekday * 10 + n. */
+  readonly nthWeekdays: Set<number>
+  /** Days before the last of the month; 0: the last. */
+  readonly beforeLast: Set<number>
+  /** Days whose nearest working day counts; from 0 down those before the last. */
+  readonly workdays: Set<number>
+}
+
+const patterns = new Map<string, CronPattern>()
+
+/**
+ * Parses a pattern; the same text gives the same object. Refuses, with the pattern in the message, invalid patterns and
+ * those that never fire.
+ */
+export function parseCron(pattern: string): CronPattern {
+  const known = patterns.get(pattern)
+  if (known !== undefined) return known
+  const made = read(pattern)
+  if (patterns.size >= PATTERN_CACHE_MAX) patterns.clear()
+  patterns.set(pattern, made)
+  return made
+}
+
+/** A parsed pattern. */
+export class CronPattern {
+  readonly text: string
+  /**
+   * The minute or the hour field begins with `*`: for cron the task then has an interval, not a time of the clock. See
+   * schedule.ts.
+   */
+  readonly byElapsedTime: boolean
+  /** The hour field begins with `*`: that decides the meaning of a stored `auto` on a DST night. */
+  readonly everyHour: boolean
+  readonly #sets: PatternSets
+  readonly #eitherDay: boolean
+  readonly #nextSecond: Int8Array
+  readonly #nextMinute: Int8Array
+  readonly #nextHour: Int8Array
+  /** The last month that was computed: its first day since 1970, its length, and a bit for each day that matches. */
+  #monthStart = 0
+  #monthLength = 0
+  #monthDays = 0
+
+  constructor(text: string, fields: readonly string[], sets: PatternSets) {
+    this.text = text
+    this.everyHour = isStar(fields[2])
+    this.byElapsedTime = this.everyHour || isStar(fields[1])
+    this.#sets = sets
+    this.#eitherDay = !isStar(fields[3]) && !isStar(fields[5])
+    this.#nextSecond = nextTable(sets.seconds, 60)
+    this.#nextMinute = nextTable(sets.minutes, 60)
+    this.#nextHour = nextTable(sets.hours, 24)
+  }
+
+  /** The first local time at or after `local` that matches. There always is one, at most 40 years away. */
+  nextLocal(local: number): number {
+    const from = Math.ceil(local / 1000)
+    const today = Math.floor(from / DAY_S)
+    const time = this.#matchesDay(today) ? this.#nextTime(from - today * DAY_S) : -1
+    if (time >= 0) return (today * DAY_S + time) * 1000
+    const day = this.#nextDay(today + 1)
+    invariant(day !== undefined, `the cron pattern ${this.text} fires within 40 years`)
+    return (day * DAY_S + this.#nextTime(0)) * 1000
+  }
+
+  /** False if no day of the calendar matches: 41 years from 2001 have each date on each weekday. */
+  get everFires(): boolean {
+    const first = daysFromCivil(2001, 1, 1)
+    return this.#nextDay(first) !== undefined
+  }
+
+  #matchesDay(day: number): boolean {
+    if (day < this.#monthStart || day >= this.#monthStart + this.#monthLength) {
+      const { year, month } = civilFromDays(day)
+      this.#enter(year, month)
+    }
+    return ((this.#monthDays >>> (day - this.#monthStart)) & 1) === 1
+  }
+
+  /** The seconds of the day of the first matching time at or after `from`, or -1. */
+  #nextTime(from: number): number {
+    const firstSecond = this.#nextSecond[0] ?? 0
+    const firstMinute = this.#nextMinute[0] ?? 0
+    let hour = Math.floor(from / 3600)
+    let minute = Math.floor(from / 60) % 60
+    if (this.#nextHour[hour] === hour) {
+      if (this.#nextMinute[minute] === minute) {
+        const second = this.#nextSecond[from % 60] ?? -1
+        if (second >= 0) return hour * 3600 + minute * 60 + second
+      }
+      minute = this.#nextMinute[this.#nextMinute[minute] === minute ? minute + 1 : minute] ?? -1
+      if (minute >= 0) return hour * 3600 + minute * 60 + firstSecond
+    }
+    hour = this.#nextHour[this.#nextHour[hour] === hour ? hour + 1 : hour] ?? -1
+    return hour < 0 ? -1 : hour * 3600 + firstMinute * 60 + firstSecond
+  }
+
+  /** The first day at or after `from` that matches, by months: a month that is not in the pattern costs nothing. */
+  #nextDay(from: number): number | undefined {
+    let { year, month, day } = civilFromDays(from)
+    for (let step = 0; step <= SEARCH_MONTHS_MAX; step++) {
+      if (this.#sets.months.has(month)) {
+        this.#enter(year, month)
+        const rest = this.#monthDays >>> (day - 1)
+        if (rest !== 0) return this.#monthStart + day - 1 + (31 - Math.clz32(rest & -rest))
+      }
+      day = 1
+      month = month === 12 ? 1 : month + 1
+      if (month === 1) year++
+    }
+    return undefined
+  }
+
+  #enter(year: number, month: number): void {
+    const start = daysFromCivil(year, month, 1)
+    const length = daysFromCivil(year, month + 1, 1) - start
+    let bits = 0
+    for (let day = 1; day <= length; day++) {
+      if (this.#sets.months.has(month) && this.#fits(day, length, weekdayOf(start + day - 1)))
+        bits |= 1 << (day - 1)
+    }
+    this.#monthStart = start
+    this.#monthLength = length
+    this.#monthDays = bits
+  }
+
+  #fits(day: number, length: number, weekday: number): boolean {
+    const sets = this.#sets
+    const byDay =
+      sets.days.has(day) ||
+      sets.beforeLast.has(length - day) ||
+      (sets.workdays.size > 0 && isNearestWorkday(sets.workdays, day, length, weekday))
+    const byWeekday =
+      sets.weekdays.has(weekday) ||
+      (day + 7 > length && sets.lastWeekdays.has(weekday)) ||
+      sets.nthWeekdays.has(weekday * 10 + Math.ceil(day / 7))
+    return this.#eitherDay ? byDay || byWeekday : byDay && byWeekday
+  }
+}
+
+/** A Saturday goes to its Friday and a Sunday to its Monday, unless that is in another month. */
+function isNearestWorkday(
+  wanted: ReadonlySet<number>,
+  day: number,
+  length: number,
+  weekday: number,
+): boolean {
+  const has = (each: number): boolean =>
+    each >= 1 && each <= length && (wanted.has(each) || wanted.has(each - length))
+  if (weekday === 1) return has(day) || has(day - 1) || (day === 3 && has(1))
+  if (weekday === 5) return has(day) || has(day + 1) || (day === length - 2 && has(length))
+  return weekday !== 0 && weekday !== 6 && has(day)
+}
+
+function read(pattern: string): CronPattern {
+  if (typeof pattern !== 'string') throw refused(String(pattern), 'is not a string', FORM)
+  if (pattern.length > PATTERN_LENGTH_MAX) {
+    throw refused(pattern, `has ${pattern.length} characters`, `The limit is ${PATTERN_LENGTH_MAX}`)
+  }
+  const fields = fieldsOf(pattern)
+  const sets = emptySets()
+  for (const [i, field] of FIELDS.entries())
+    for (const item of (fields[i] ?? '').split(',')) addItem(sets, pattern, field, item)
+  const made = new CronPattern(pattern, fields, sets)
+  if (!made.everFires) throw refused(pattern, 'never fires', 'None of the selected months has that day')
+  return made
+}
+
+/** The six fields of the pattern, with macros replaced and the second added, in lower case except for L. */
+function fieldsOf(pattern: string): string[] {
+  const text = pattern.trim()
+  if (text.startsWith('@')) {
+    const macro = CRON_MACROS.get(text.toLowerCase())
+    if (macro !== undefined) return ['0', ...macro.split(' ')]
+    const why =
+      text.toLowerCase() === '@reboot'
+        ? 'is not supported, because tasks are stored across restarts and are not tied to a process start'
+        : 'is not a known macro'
+    throw refused(pattern, why, `Use one of ${[...CRON_MACROS.keys()].join(' ')}`)
+  }
+  const fields = text.toLowerCase().split(/\s+/)
+  if (text === '') throw refused(pattern, 'is empty', FORM)
+  if (fields.length !== 5 && fields.length !== 6) {
+    throw refused(pattern, `has ${fields.length} field${fields.length === 1 ? '' : 's'}`, FORM)
+  }
+  return fields.length === 5 ? ['0', ...fields] : fields
+}
+
+const FORM = 'Expected 5 fields (minute hour day-of-month month day-of-week), or 6 with seconds first'
+
+/**
+ * The pattern with names of months and weekdays cut to three letters, and nothing else changed: the stored form, which every
+ * version can read.
+ */
+export function withShortNames(pattern: string): string {
+  return pattern.replace(/[a-z]{4,}/gi, word => {
+    const name = LONG_NAMES.find(full => full.startsWith(word.toLowerCase()))
+    if (name !== undefined) return word.slice(0, 3)
+    // 'fridayL' is the last Friday.
+    const isLast =
+      /l$/i.test(word) && WEEKDAY_NAMES.some(full => full.startsWith(word.slice(0, -1).toLowerCase()))
+    return isLast ? `${word.slice(0, 3)}L` : word
+  })
+}
+
+/** Checks an item against the grammar above, and adds its values. */
+function addItem(sets: PatternSets, pattern: string, field: Field, item: string): void {
+  const values = sets[field.set]
+  const isWeekday = field.set === 'weekdays'
+  const why = (hint: string) => refused(pattern, `has the ${field.name} '${item}'`, hint)
+  const special = field.set === 'days' ? /^(?:l(?:-(\d{1,2}))?(w?)|(\d{1,2})w)$/.exec(item) : null
+  if (special !== null) {
+    const [, before = '0', isWorkday, day] = special
+    if (Number(before) > 30) throw why('The largest offset from the last day is L-30')
+    if (day !== undefined && numberOf(field, day) === undefined) throw why(hintFor(field, item))
+    if (isWorkday === '') sets.beforeLast.add(Number(before))
+    else sets.workdays.add(Number(day ?? 0) - Number(before))
+    return
+  }
+  const text = item === '?' && (isWeekday || field.set === 'days') ? '*' : item
+  const parts = /^(?:(\*)|([a-z]{3}|\d{1,2})(?:-([a-z]{3}|\d{1,2}))?)(?:\/(\d{1,3})|(l)|#(\d))?$/.exec(
+    withShortNames(text).toLowerCase(),
+  )
+  if (parts === null) throw why(hintFor(field, item))
+  const [, star, low, high, step, last, nth] = parts
+  const from = star === undefined ? numberOf(field, low) : field.min
+  let to = star === undefined ? numberOf(field, high) : undefined
+  if (from === undefined || (high !== undefined && to === undefined)) throw why(hintFor(field, item))
+  if (last !== undefined || nth !== undefined) {
+    const fits = isWeekday && star === undefined && high === undefined
+    if (!fits || (nth !== undefined && (nth < '1' || nth > '5'))) throw why(hintFor(field, item))
+    if (last === undefined) sets.nthWeekdays.add((from % 7) * 10 + Number(nth))
+    else sets.lastWeekdays.add(from % 7)
+    return
+  }
+  if (high === 'sun' && from !== 0) to = 7
+  if (to !== undefined && from > to) {
+    const items = rangeItems(from, to, Number(step ?? 1), field.min, field.min + field.size - 1)
+    throw why(`A range cannot wrap around, so write '${items}'`)
+  }
+  if (step !== undefined && (Number(step) < 1 || Number(step) > field.size)) {
+    throw why(`The step must be 1-${field.size}`)
+  }
+  // From `a` on; not to 7, which would be a second Sunday.
+  if (step !== undefined && star === undefined) to ??= Math.max(from, field.min + field.size - 1)
+  const end = star === undefined ? (to ?? from) : field.max
+  // 7 is a Sunday, too.
+  for (let value = from; value <= end; value += Number(step ?? 1)) values.add(isWeekday ? value % 7 : value)
+}
+
+/** A range that may go over the end of its field, as other schedulers take it: `22-2` is `22-23,0-2`. */
+export function rangeItems(from: number, to: number, step: number, low: number, high: number): string {
+  const part = (a: number, b: number): string => (a === b ? `${a}` : `${a}-${b}`)
+  if (from <= to) return step === 1 ? part(from, to) : `${from}-${to}/${step}`
+  if (step === 1) return `${part(from, high)},${part(low, to)}`
+  const values: number[] = []
+  for (let at = from; at <= to + high - low + 1; at += step) values.push(at > high ? at - high + low - 1 : at)
+  return values.join(',')
+}
+
+/** The number of a value or name, or undefined if the field has no such value. */
+function numberOf(field: Field, text: string | undefined): number | undefined {
+  if (text === undefined) return undefined
+  const name = field.names.indexOf(text)
+  const value = name >= 0 ? name + (field.names === MONTHS ? 1 : 0) : Number(text)
+  return value >= field.min && value <= field.max ? value : undefined
+}
+
+function hintFor(field: Field, item: string): string {
+  if (item === '') return 'An item of the list is empty'
+  if (item === 'l') return 'For Saturdays, write 6. For the last Friday of a month, write 5L'
+  if (/^l|w$/.test(item) && field.set !== 'days') return 'L-3 and W are valid only in the day-of-month field'
+  if (item.startsWith('h')) return "H is not supported. Spread tasks with 'jitter'"
+  return `Expected ${field.allowed}, *, a list a,b, a range a-b or a step /n`
+}
+
+function emptySets(): PatternSets {
+  return {
+    seconds: new Set(),
+    minutes: new Set(),
+    hours: new Set(),
+    days: new Set(),
+    months: new Set(),
+    weekdays: new Set(),
+    lastWeekdays: new Set(),
+    nthWeekdays: new Set(),
+    beforeLast: new Set(),
+    workdays: new Set(),
+  }
+}
+
+function isStar(field: string | undefined): boolean {
+  return field?.startsWith('*') === true || field?.startsWith('?') === true
+}
+
+/** For each i the first value >= i, or -1; one entry more than there are values. */
+function nextTable(values: ReadonlySet<number>, size: number): Int8Array {
+  const table = new Int8Array(size + 1).fill(-1)
+  for (let i = size - 1; i >= 0; i--) table[i] = values.has(i) ? i : (table[i + 1] ?? -1)
+  return table
+}
+
+function refused(pattern: string, why: string, hint: string): CarillonError {
+  const shown = pattern.length > 80 ? `${pattern.slice(0, 77)}...` : pattern
+  return new CarillonError('INVALID', `cron '${shown}' ${why}. ${hint}.`, { field: 'cron' })
+}

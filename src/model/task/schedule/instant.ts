@@ -1,0 +1,302 @@
+/**
+ * Instants in the notations of people and programs, if their meaning is clear: a Date, epoch milliseconds, ISO 8601 with the
+ * variants of `date`, Python, PostgreSQL and git ('2030-01-31 09:00:00+00'), and the English dates of mail, HTTP, git and
+ * JavaScript ('Thu, 31 Jan 2030 09:00:00 +0000'). A number in another unit, such as the seconds of `date +%s`, would mean a
+ * day in 1970 or far in the future, and is refused with the correct one.
+ */
+
+import { CarillonError, isCarillonError } from '../../../errors.ts'
+import { invalid } from '../options/invalid-input.ts'
+import { type Duration, parseDuration } from './duration.ts'
+import {
+  civilFromDays,
+  DAY_MS,
+  daysFromCivil,
+  instantOfLocal,
+  isZone,
+  localFields,
+  weekdayOf,
+  zoneOf,
+} from './zone.ts'
+
+/** A point in time: a `Date`, epoch milliseconds, or an ISO 8601 string. A string without a UTC offset requires the `tz` option. */
+export type Instant = Date | number | string
+
+/** Year 275760, the end of Date. */
+export const INSTANT_MAX = 8_640_000_000_000_000
+const ALLOWED = "a Date, epoch milliseconds, or ISO 8601 like '2030-01-31T09:00:00Z'"
+
+/** Numbers in these ranges are instants from 1973 to 2286 in another unit of `ms` milliseconds. */
+const OTHER_UNITS = [
+  { name: 'seconds', from: 1e8, to: 1e10, ms: 1000 },
+  // 8.64e15 ms, the last possible instant, is used for 'never'.
+  { name: 'microseconds', from: 1e15, to: 8.6e15, ms: 1e-3 },
+  { name: 'nanoseconds', from: 1e18, to: 1e19, ms: 1e-6 },
+] as const
+
+const SECONDS_OF_2008 = 1_209_600_000
+const HOUR_MS = 3_600_000
+
+export interface InstantContext {
+  /** The zone of a text without an offset. */
+  readonly tz?: string | undefined
+  /** The current time, if it may be that of a simulation near 1970: a small number is then accepted. */
+  readonly now?: number | undefined
+  /**
+   * The instant may be the phase of an interval of this length, ms: a smaller number is accepted, like 378000000 (a Monday
+   * at nine) of a week.
+   */
+  readonly phaseOfMs?: number | undefined
+}
+
+/** Rounded to whole epoch milliseconds. Throws INVALID. */
+export function readInstant(value: Instant, field: string, context: InstantContext = {}): number {
+  if (typeof value === 'string') return fromText(value, field, context.tz)
+  const at = typeof value === 'number' ? value : value instanceof Date ? value.getTime() : Number.NaN
+  const unit = otherUnit(at, context)
+  if (unit !== undefined) throw wrongUnit(value, at, unit, field)
+  if (!Number.isFinite(at) || Math.abs(at) > INSTANT_MAX) throw refused(value, field)
+  return Math.round(at)
+}
+
+/** Reads the inclusive end of a period. A date without a time means the last millisecond of that day. Throws INVALID. */
+export function readLastInstant(value: Instant, field: string, context: InstantContext = {}): number {
+  const at = readInstant(value, field, context)
+  return isDateOnly(value) ? endOfDay(at, context.tz ?? 'UTC') : at
+}
+
+export function isDateOnly(value: Instant): boolean {
+  return typeof value === 'string' && /^\d{4}-\d\d-\d\d$/.test(value.trim())
+}
+
+/** The last millisecond of the local day that contains `at`. In some zones, 23:59 occurs twice when daylight saving time ends. */
+export function endOfDay(at: number, tz: string): number {
+  const { year, month, day } = localFields(tz, at)
+  return instantOfLocal(tz, year, month, day + 1) - 1
+}
+
+/** True for a text without an offset, which is a local time. */
+export function isLocalTime(text: string): boolean {
+  const read = text.length > TEXT_LENGTH_MAX ? undefined : fieldsOf(text.trim())
+  return read !== undefined && read.offsetMs === undefined && read.zone === undefined
+}
+
+function otherUnit(
+  at: number,
+  { now, phaseOfMs = 0 }: InstantContext,
+): (typeof OTHER_UNITS)[number] | undefined {
+  if (now !== undefined && now < OTHER_UNITS[0].to) return undefined
+  // A phase of more than a fortnight could also be a recent instant in seconds; it is accepted if it is a whole hour, which
+  // such an instant rarely is.
+  if (at < phaseOfMs && (at < SECONDS_OF_2008 || at % HOUR_MS === 0)) return undefined
+  return OTHER_UNITS.find(({ from, to }) => at >= from && at < to)
+}
+
+function wrongUnit(
+  value: Instant,
+  at: number,
+  { name, ms }: (typeof OTHER_UNITS)[number],
+  field: string,
+): CarillonError {
+  const right = Math.round(at * ms)
+  const [shown, write] =
+    typeof value === 'number' ? [String(at), `${right}`] : [`new Date(${at})`, `new Date(${right})`]
+  return new CarillonError(
+    'INVALID',
+    `${field} is ${shown}, which looks like Unix ${name}. Write it in milliseconds: ${write} (${new Date(right).toISOString()}).`,
+    { field },
+  )
+}
+
+/** Why a date that is written as one is none, for people; undefined: something else is wrong. */
+export function noSuchDay(text: string): string | undefined {
+  const [, year, month, day] = /^(\d{4})-?(\d{2})-?(\d{2})(?!\d)/.exec(text.trim())?.map(Number) ?? []
+  if (year === undefined || month === undefined || day === undefined) return undefined
+  if (month < 1 || month > 12) return `there is no month ${month}`
+  const last = new Date(Date.UTC(year, month, 0)).getUTCDate()
+  if (day >= 1 && day <= last) return undefined
+  return `there is no such day (${text.trim().slice(0, 4)}-${String(month).padStart(2, '0')} has ${last} days)`
+}
+
+function refused(value: unknown, field: string): CarillonError {
+  const why = typeof value === 'string' ? noSuchDay(value) : undefined
+  if (why !== undefined) return invalid(field, value, `${ALLOWED}, but ${why}`)
+  const object = (typeof value === 'object' && value !== null ? value : {}) as Record<string, unknown>
+  const way = ['toDate', 'toJSDate'].find(name => typeof object[name] === 'function')
+  if (way !== undefined) return invalid(field, value, `a Date. Convert the value with .${way}()`)
+  if (typeof object.epochMilliseconds === 'number')
+    return invalid(field, value, "epoch milliseconds. Pass the value's .epochMilliseconds")
+  return invalid(field, value, ALLOWED)
+}
+
+function fromText(value: string, field: string, tz: string | undefined): number {
+  if (value.length > TEXT_LENGTH_MAX) throw refused(value, field)
+  const text = value.trim()
+  const number = /^\d{9,}$/.test(text) ? Number(text) : undefined
+  if (number !== undefined) {
+    const right = Math.round(number * (otherUnit(number, {})?.ms ?? 1))
+    throw invalid(field, value, `a number instead of a string of digits: ${right} (${isoOf(right)})`)
+  }
+  const read = fieldsOf(text)
+  if (read === undefined) throw refused(value, field)
+  const { year, month, day, hour, minute, second, ms, offsetMs, zone } = read
+  if (zone !== undefined && !isZone(zone))
+    throw invalid(field, value, `${ALLOWED}. ${zone} is not an IANA time zone`)
+  const local = daysFromCivil(year, month, day) * DAY_MS + ((hour * 60 + minute) * 60 + second) * 1000 + ms
+  if (offsetMs !== undefined) {
+    const at = local - offsetMs
+    if (zone !== undefined && zoneOf(zone).segmentAt(at).offset !== offsetMs)
+      throw invalid(field, value, `the UTC offset that ${zone} has at that time`)
+    return at
+  }
+  const place = zone ?? tz
+  // Hour 24 is accepted only with an offset, which shows that a program wrote it.
+  if (hour === 24) throw refused(value, field)
+  if (place === undefined)
+    throw invalid(
+      field,
+      value,
+      "a time with a UTC offset, like '2030-01-31T09:00:00Z'. A date or a local time needs tz, such as tz: 'UTC'",
+    )
+  return instantOfLocal(place, year, month, day, hour, minute, second, ms)
+}
+
+function isoOf(at: number): string {
+  return at <= INSTANT_MAX ? new Date(at).toISOString() : 'far beyond the year 9999'
+}
+
+interface Fields {
+  readonly year: number
+  readonly month: number
+  readonly day: number
+  readonly hour: number
+  readonly minute: number
+  readonly second: number
+  readonly ms: number
+  readonly offsetMs?: number | undefined
+  readonly zone?: string | undefined
+}
+
+const TEXT_LENGTH_MAX = 128
+const TIME = '(\\d{2}):(\\d{2})(?::(\\d{2})(?:[.,](\\d+))?)?'
+const OFFSET = '(Z|UTC|GMT|[+-]\\d{2}(?::?\\d{2}(?::?\\d{2})?)?)'
+/** Go adds the zone's name after an offset, Temporal and Java add it in brackets. */
+const ISO = new RegExp(
+  `^(\\d{4})-(\\d{2})-(\\d{2})(?:(?:T| +)${TIME}(?: *${OFFSET}(?: [A-Z]{3,5})?)?(?:\\[([A-Za-z][\\w+/-]*)\\])?)?$`,
+  'i',
+)
+/** Without separators, as in calendars and cloud services. */
+const BASIC = /^(\d{4})(\d{2})(\d{2})T(\d{2})(\d{2})(\d{2})(?=\D|$)/i
+
+/** Undefined for a text that is no date, or a day that does not exist. */
+function fieldsOf(text: string): Fields | undefined {
+  const iso = ISO.exec(text.replace(BASIC, '$1-$2-$3T$4:$5:$6'))
+  if (iso === null) return englishFields(text)
+  const [, year, month, day, hour, minute, second, fraction, offset, zone] = iso
+  return checked({
+    ...{ year: Number(year), month: Number(month), day: Number(day) },
+    ...timeOf(hour, minute, second, fraction),
+    offsetMs: offset === undefined ? undefined : offsetOf(offset),
+    zone,
+  })
+}
+
+function timeOf(
+  hour = '0',
+  minute = '0',
+  second = '0',
+  fraction = '',
+): Pick<Fields, 'hour' | 'minute' | 'second' | 'ms'> {
+  const ms = Number(fraction.slice(0, 3).padEnd(3, '0'))
+  return { hour: Number(hour), minute: Number(minute), second: Number(second), ms }
+}
+
+/** NaN for an offset that no zone has. */
+function offsetOf(text: string): number {
+  const digits = text.replace(/\D/g, '')
+  if (digits === '') return 0
+  const [hours, minutes, seconds] = [0, 2, 4].map(at => Number(digits.slice(at, at + 2))) as [
+    number,
+    number,
+    number,
+  ]
+  if (hours > 23 || minutes > 59 || seconds > 59) return Number.NaN
+  const size = ((hours * 60 + minutes) * 60 + seconds) * 1000
+  return text.startsWith('-') ? -size || 0 : size
+}
+
+function checked(fields: Fields): Fields | undefined {
+  const { year, month, day, hour, minute, second, ms, offsetMs } = fields
+  const date = civilFromDays(daysFromCivil(year, month, day))
+  const isEnd = hour === 24 && minute + second + ms === 0
+  const isThere = date.day === day && date.month === month && date.year === year
+  if (!isThere || !(hour <= 23 || isEnd) || minute > 59 || second > 59 || Number.isNaN(offsetMs))
+    return undefined
+  return fields
+}
+
+const MONTHS = ['jan', 'feb', 'mar', 'apr', 'may', 'jun', 'jul', 'aug', 'sep', 'oct', 'nov', 'dec']
+const DAYS = ['sun', 'mon', 'tue', 'wed', 'thu', 'fri', 'sat']
+const WORD_TIME = new RegExp(`^${TIME}$`)
+const WORD_OFFSET = /^(?:Z|UTC|GMT|(?:UTC|GMT)?[+-]\d{4})$/i
+
+/**
+ * 'Thu, 31 Jan 2030 09:00:00 GMT', 'Thu Jan 31 09:00:00 2030 +0000', 'Thu Jan 31 09:00:00 UTC 2030', and a JavaScript Date
+ * as text. Each word is recognized by itself, so their order does not matter.
+ */
+function englishFields(text: string): Fields | undefined {
+  const words = text.replace(/ *\([^()]*\)$/, '').split(/,? +/)
+  const take = (fits: (word: string) => boolean): string | undefined => {
+    const at = words.findIndex(fits)
+    return at < 0 ? undefined : words.splice(at, 1)[0]
+  }
+  const weekday = take(word => DAYS.includes(word.toLowerCase()))
+  const month = take(word => MONTHS.includes(word.toLowerCase()))
+  const year = take(word => /^\d{4}$/.test(word))
+  const day = take(word => /^\d{1,2}$/.test(word))
+  const time = take(word => WORD_TIME.test(word))
+  const offset = take(word => WORD_OFFSET.test(word))
+  if (
+    words.length > 0 ||
+    month === undefined ||
+    year === undefined ||
+    day === undefined ||
+    time === undefined
+  )
+    return undefined
+  const date = { year: Number(year), month: MONTHS.indexOf(month.toLowerCase()) + 1, day: Number(day) }
+  const isOtherDay =
+    weekday !== undefined &&
+    weekdayOf(daysFromCivil(date.year, date.month, date.day)) !== DAYS.indexOf(weekday.toLowerCase())
+  if (isOtherDay) return undefined
+  return checked({
+    ...date,
+    ...timeOf(...(WORD_TIME.exec(time) ?? []).slice(1)),
+    offsetMs: offset === undefined ? undefined : offsetOf(offset.replace(/^(?:UTC|GMT)(?=[+-])/i, '')),
+  })
+}
+
+// --- Instants of questions about the past: those of tasks, or how long ago.
+
+/** Epoch ms. `'24h'` is that long before now. Throws INVALID. */
+export function readPastInstant(
+  value: Instant | Duration,
+  field: string,
+  context: InstantContext & { readonly now: number },
+): number {
+  if (typeof value !== 'string') return readInstant(value, field, context)
+  const text = value.trim()
+  // URLs and shells have no numbers.
+  if (/^\d{12,}$/.test(text)) return readInstant(Number(text), field, context)
+  if (/^(\d{4}-|[A-Za-z]{3},? )/.test(text)) return readInstant(text, field, context)
+  try {
+    return context.now - parseDuration(text, field)
+  } catch (error) {
+    if (!isCarillonError(error, 'INVALID')) throw error
+    throw invalid(
+      field,
+      value,
+      "a timestamp like '2030-01-31T09:00:00Z', or a duration before now, like '24h'",
+    )
+  }
+}

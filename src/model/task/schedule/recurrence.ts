@@ -1,0 +1,483 @@
+/**
+ * Recurrence: the next instant of a schedule. It is a function of the occurrence before, never of the clock, so every node
+ * gets the same result, and a late run moves nothing.
+ *
+ * A cron pattern, and a rule of iCalendar alike, is stepped in local time, segment by segment of its zone (a span of one offset): within one, local order is
+ * the order of instants. A DST night matters at the border of two segments. In an overlap both have the same local times,
+ * and the policy removes one of them. In a gap neither has them; `shift` reads them with the offset before the gap, which
+ * moves them later by its length, among the times of the next segment, and the search takes the earliest. So the sequence is
+ * sorted by instant, without duplicates.
+ *
+ * Hazard: the rules are those of this Node's tzdata; see zone.ts.
+ */
+
+import { invariant } from '../../../errors.ts'
+import { optionHint } from '../options/hints.ts'
+import { invalid, unknownName, unknownNames } from '../options/invalid-input.ts'
+import type { Instant, TaskOptions } from '../options/options.ts'
+import { byName, type CalendarsByName, type CalendarView } from './calendars/calendar.ts'
+import { Exceptions } from './calendars/exceptions.ts'
+import { keptCalendars, missingCalendar } from './calendars/names.ts'
+import { parseCron } from './cron.ts'
+import { checkCron, parseInterval } from './cron-advice.ts'
+import { type InstantContext, isDateOnly, isLocalTime, readInstant, readLastInstant } from './instant.ts'
+import { keptRrule, RuleSet, ruleSetOf } from './rrule/rule-set.ts'
+import {
+  type CronSchedule,
+  calendarsOf,
+  type DstPolicy,
+  type EverySchedule,
+  keptDst,
+  type Recurrence,
+  type Recurring,
+  type RecurringSchedule,
+} from './schedule.ts'
+import {
+  checkZone,
+  DAY_MS,
+  INSTANT_MAX,
+  INSTANT_MIN,
+  OFFSET_MAX_MS,
+  type ZoneRules,
+  type Zones,
+  zoneOf,
+} from './zone.ts'
+
+/** The end of the search: only a pattern whose every time is skipped (each falls into a gap) needs more than 40 years. */
+const SEARCH_MS_MAX = 60 * 366 * DAY_MS
+const COUNT_MAX = 10_000
+/** The most occurrences between `start` and `from` that are counted against `max`. */
+const COUNTED_MAX = 1_000_000
+
+export type { Recurrence }
+
+type NamedCalendars = Pick<TaskOptions, 'except' | 'only' | 'otherwise'>
+
+/** A cron schedule to preview with `occurrences()`. */
+export interface CronOccurrences extends NamedCalendars {
+  /** A cron pattern with five fields, or six with seconds first, such as `'0 9 * * 1-5'`. */
+  readonly cron: string
+  /**
+   * The IANA time zone in which the schedule is evaluated.
+   * @default 'UTC'
+   */
+  readonly tz?: string | undefined
+  /**
+   * How the schedule handles daylight saving transitions.
+   * @default { gap: 'auto', overlap: 'auto' }
+   */
+  readonly dst?: Partial<DstPolicy> | undefined
+  /** When the schedule begins. Earlier run times are omitted. */
+  readonly start?: Instant | undefined
+  /** When the schedule ends. Later run times are omitted. A date without a time includes that whole day. */
+  readonly end?: Instant | undefined
+  /**
+   * The maximum number of occurrences, counted from the schedule's `start` time. If the schedule has no
+   * `start`, counting begins at the `from` time that you pass to `occurrences()`.
+   */
+  readonly max?: number | undefined
+}
+
+/** An iCalendar recurrence rule to preview with `occurrences()`. */
+export interface RruleOccurrences extends Omit<CronOccurrences, 'cron'> {
+  /** A recurrence rule (RFC 5545), such as `'FREQ=MONTHLY;BYDAY=-1FR;BYHOUR=9'`. */
+  readonly rrule: string
+}
+
+/** An interval schedule to preview with `occurrences()`. */
+export interface EveryOccurrences extends NamedCalendars {
+  /** The interval, in milliseconds or as a string such as `'15m'`. */
+  readonly every: number | string
+  /** The IANA time zone for calendars, and for an `anchor`, `start` or `end` without a UTC offset. */
+  readonly tz?: string | undefined
+  /**
+   * The reference time for `every`. Runs are scheduled at this time plus multiples of the interval.
+   * @default `start`, or else the Unix epoch
+   */
+  readonly anchor?: Instant | undefined
+  /** When the schedule begins. Earlier run times are omitted. */
+  readonly start?: Instant | undefined
+  /** When the schedule ends. Later run times are omitted. A date without a time includes that whole day. */
+  readonly end?: Instant | undefined
+  /**
+   * The maximum number of occurrences, counted from the schedule's `start` time. If the schedule has no
+   * `start`, counting begins at the `from` time that you pass to `occurrences()`.
+   */
+  readonly max?: number | undefined
+}
+
+/** A recurring schedule to preview with `occurrences()`. */
+export type OccurrenceSpec = CronOccurrences | RruleOccurrences | EveryOccurrences
+
+/** The recurrence of a schedule, without its calendars and skips; cheap, since patterns and zones are parsed once. `taskId` decides the jitter. */
+export function recurrenceOf(schedule: RecurringSchedule, taskId: string, zones: Zones = zoneOf): Recurrence {
+  const base = schedule.kind === 'every' ? everySteps(schedule) : localSteps(schedule, zones)
+  // An interval after a completion has no phase: `after` is no occurrence then, and has no jitter.
+  const afterCompletion = schedule.kind === 'every' && schedule.from === 'completion'
+  const jitter = stableJitter(taskId, schedule.jitterMs ?? 0)
+  const before = afterCompletion ? 0 : jitter
+  const { start = INSTANT_MIN, end = INSTANT_MAX } = schedule
+  return {
+    delayMs: before,
+    next(after) {
+      invariant(!Number.isNaN(after), 'an occurrence is asked for after an instant')
+      const found = afterCompletion ? Math.max(base(after), start) : base(Math.max(after - before, start - 1))
+      return found <= end ? found + jitter : undefined
+    },
+  }
+}
+
+/** The same with them. Throws INVALID for a calendar that is missing. */
+export function recurrenceWith(
+  schedule: RecurringSchedule,
+  taskId: string,
+  calendars: CalendarsByName,
+): Recurrence {
+  const own = recurrenceOf(schedule, taskId)
+  if (schedule.skips === undefined && calendarsOf(schedule).length === 0) return own
+  return new Exceptions(schedule, own, calendars).recurrence()
+}
+
+/** The same for a look ahead: without instants while a calendar is missing. */
+export function foreseenRecurrence(
+  schedule: RecurringSchedule,
+  taskId: string,
+  calendars: CalendarsByName,
+): Recurrence {
+  return missingCalendar(schedule, calendars) === undefined
+    ? recurrenceWith(schedule, taskId, calendars)
+    : { next: () => undefined }
+}
+
+/** The schedule had instants, but none after `after`, as its `end` is past, or that of its rule. */
+export function isPast(recurrence: Recurrence, schedule: RecurringSchedule, after: number): boolean {
+  return (
+    (schedule.end !== undefined || 'isRrule' in schedule) &&
+    recurrence.next(after) === undefined &&
+    recurrence.next(INSTANT_MIN) !== undefined
+  )
+}
+
+/**
+ * Returns the next `count` occurrences of a schedule after `from` (exclusive), in epoch milliseconds. The list is shorter if
+ * the schedule ends. The function needs no node. If the schedule uses calendars, pass the result of `node.calendars.list()` as
+ * `calendars`.
+ * @example
+ * const times = occurrences({ cron: '0 9 * * 1-5', tz: 'Europe/Paris' }, { from: Date.now(), count: 5 })
+ */
+export function occurrences(
+  schedule: OccurrenceSpec,
+  options: {
+    readonly from: Instant
+    readonly count: number
+    readonly calendars?: readonly CalendarView[] | undefined
+  },
+): number[] {
+  if (typeof options !== 'object' || options === null)
+    throw invalid('options', options, 'an object { from, count }')
+  const wrong = Object.keys(options).find(name => !['from', 'count', 'calendars'].includes(name))
+  if (wrong !== undefined) throw unknownName(wrong, wrong, ['from', 'count', 'calendars'])
+  const { count, calendars } = options
+  if (!Number.isInteger(count) || count < 1 || count > COUNT_MAX) {
+    throw invalid('count', count, `an integer from 1 to ${COUNT_MAX}`)
+  }
+  // An instant between two milliseconds is after the first of them.
+  const from = typeof options.from === 'number' ? Math.floor(options.from) : instantOf(options.from, 'from')
+  instantOf(from, 'from')
+  const written = scheduleOf(schedule, from)
+  if (!Array.isArray(calendars ?? []) || (calendars === undefined && calendarsOf(written).length > 0))
+    throw invalid(
+      'calendars',
+      calendars,
+      'the calendars that the schedule uses, as returned by node.calendars.list()',
+    )
+  const recurrence = recurrenceWith(written, '', byName(calendars ?? []))
+  const left = (written.max ?? count) - firedBefore(written, recurrence, from)
+  const list: number[] = []
+  let last: number | undefined = from
+  while (list.length < Math.min(count, left)) {
+    last = recurrence.next(last)
+    if (last === undefined) break
+    list.push(last)
+  }
+  return list
+}
+
+/**
+ * A delay in [0, jitterMs) that depends on the id only, so that a task keeps its delay from run to run, and tasks with one
+ * pattern are spread: FNV-1a, mixed as in MurmurHash3, since FNV alone gives similar ids similar values.
+ */
+export function stableJitter(taskId: string, jitterMs: number): number {
+  if (jitterMs <= 0) return 0
+  let hash = 0x811c9dc5
+  for (let i = 0; i < taskId.length; i++) hash = Math.imul(hash ^ taskId.charCodeAt(i), 0x01000193)
+  hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b)
+  hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35)
+  return Math.floor((((hash ^ (hash >>> 16)) >>> 0) / 2 ** 32) * jitterMs)
+}
+
+/** Returns the first instant after the given one; Infinity for none. */
+type Steps = (after: number) => number
+
+function everySteps({ everyMs, from, anchor }: EverySchedule): Steps {
+  invariant(everyMs >= 1, 'an interval is at least 1 ms')
+  if (from === 'completion') return after => after + everyMs
+  return after => anchor + (Math.floor((after - anchor) / everyMs) + 1) * everyMs
+}
+
+/** The local times of a schedule. */
+interface LocalPattern {
+  readonly everyHour: boolean
+  /** The first at or after `local`; Infinity for none. */
+  nextLocal(local: number): number
+}
+
+export function localPatternOf(schedule: CronSchedule): LocalPattern {
+  return schedule.isRrule
+    ? ruleSetOf(schedule.pattern, schedule.tz, schedule.start)
+    : parseCron(schedule.pattern)
+}
+
+function localSteps(schedule: CronSchedule, zones: Zones): Steps {
+  const { tz, dst } = schedule
+  const pattern = localPatternOf(schedule)
+  const zone = zones(tz)
+  const shift = dst.gap === 'auto' ? !pattern.everyHour : dst.gap === 'shift'
+  const overlap = dst.overlap !== 'auto' ? dst.overlap : pattern.everyHour ? 'both' : 'first'
+  const steps: Steps = after => nextInstant(pattern, zone, shift, overlap, after)
+  return pattern instanceof RuleSet ? after => pattern.next(after, steps) : steps
+}
+
+function nextInstant(
+  pattern: LocalPattern,
+  zone: ZoneRules,
+  shift: boolean,
+  overlap: 'first' | 'second' | 'both',
+  after: number,
+): number {
+  let at = Math.max(Math.floor(after) + 1, INSTANT_MIN)
+  const last = Math.min(at + SEARCH_MS_MAX, INSTANT_MAX)
+  while (at <= last) {
+    const { start, end, offset, offsetBefore, offsetAfter } = zone.segmentAt(at)
+    let low = at + offset
+    let high = end + offset
+    if (overlap === 'first') low = Math.max(low, start + offsetBefore)
+    if (overlap === 'second') high = Math.min(high, end + offsetAfter)
+    const local = pattern.nextLocal(low)
+    let found = local < high ? local - offset : Number.POSITIVE_INFINITY
+    // The gap before this segment has the local times from start + offsetBefore to start + offset.
+    if (shift && at + offsetBefore < start + offset) {
+      const missing = pattern.nextLocal(at + offsetBefore)
+      if (missing < start + offset) found = Math.min(found, missing - offsetBefore)
+    }
+    if (found < end) {
+      invariant(found >= at, 'an occurrence is after the one before')
+      return found
+    }
+    // No time matches before this one, whatever the offsets between are, so many segments are skipped at once.
+    at = Math.max(end, pattern.nextLocal(end - OFFSET_MAX_MS) - OFFSET_MAX_MS)
+  }
+  return Number.POSITIVE_INFINITY
+}
+
+/** The number of occurrences from `start` to `from` that count against `max`. */
+function firedBefore(schedule: RecurringSchedule, recurrence: Recurrence, from: number): number {
+  const { start, max } = schedule
+  if (start === undefined || max === undefined || from < start) return 0
+  if (schedule.kind === 'every' && calendarsOf(schedule).length === 0) {
+    const first = recurrence.next(start - 1) ?? Number.POSITIVE_INFINITY
+    return first > from ? 0 : Math.min(max, Math.floor((from - first) / schedule.everyMs) + 1)
+  }
+  let count = 0
+  for (
+    let at = recurrence.next(start - 1);
+    at !== undefined && at <= from && count < max;
+    at = recurrence.next(at)
+  ) {
+    if (++count > COUNTED_MAX) {
+      throw invalid(
+        'max',
+        max,
+        `a smaller number, or a 'from' closer to 'start'. At most ${COUNTED_MAX} earlier occurrences can be counted`,
+      )
+    }
+  }
+  return count
+}
+
+/** A preview's schedule as it would be stored. Throws INVALID. */
+export function scheduleOf(spec: OccurrenceSpec, from: number): RecurringSchedule {
+  if (typeof spec !== 'object' || spec === null)
+    throw invalid('schedule', spec, 'an object with cron, rrule or every')
+  checkNames(spec)
+  const { cron, rrule, every, tz, dst, start, end, max, anchor } = spec as Partial<
+    CronOccurrences & RruleOccurrences & EveryOccurrences
+  >
+  if (max !== undefined && !(Number.isInteger(max) && max >= 1))
+    throw invalid('max', max, 'an integer of at least 1')
+  if (tz !== undefined) checkZone(tz)
+  const calendars = keptCalendars(spec, '')
+  const bounds = (context: InstantContext): Recurring => ({
+    ...(start === undefined ? {} : { start: instantOf(start, 'start', context) }),
+    ...(end === undefined ? {} : { end: instantOf(end, 'end', { tz: context.tz }, readLastInstant) }),
+    ...(max === undefined ? {} : { max }),
+    ...calendars,
+  })
+  if (rrule !== undefined) {
+    if ((cron ?? every) !== undefined) throw invalid('rrule', rrule, 'only one of cron, rrule and every')
+    const kept = keptRrule(rrule, { tz, hasStart: start !== undefined }, 'rrule')
+    return { ...kept, dst: dstOf(dst ?? {}), ...bounds({ tz: kept.tz }) }
+  }
+  if (cron !== undefined) {
+    if (every !== undefined) throw invalid('every', every, 'only one of cron and every')
+    checkCron(cron, 'cron', tz !== undefined)
+    const zone = tz ?? 'UTC'
+    const kept = keptDst(cron, zone, dstOf(dst ?? {}))
+    return { kind: 'cron', pattern: cron, tz: zone, dst: kept, ...bounds({ tz }) }
+  }
+  if ('when' in spec && spec.when !== undefined)
+    throw invalid(
+      'when',
+      spec.when,
+      'this option to be omitted. A task that waits for other tasks has no scheduled times to preview',
+    )
+  if (every === undefined)
+    throw invalid(
+      'every',
+      undefined,
+      'a duration, unless cron or rrule is set. Only recurring schedules can be previewed',
+    )
+  const everyMs = parseInterval(every, 'every', tz !== undefined)
+  if (!(everyMs >= 1)) throw invalid('every', every, 'at least 1 ms')
+  const isZoned = tz !== undefined && (calendars.except ?? calendars.only) !== undefined
+  if (!isZoned) checkZoneOfEvery({ tz, start, end, anchor }, everyMs, from, 'tz')
+  const context = { tz, phaseOfMs: everyMs }
+  const limits = bounds(context)
+  const phase = anchor === undefined ? (limits.start ?? 0) : instantOf(anchor, 'anchor', context)
+  return { kind: 'every', everyMs, from: 'phase', anchor: phase, ...limits, ...(isZoned && { tz }) }
+}
+
+function dstOf(dst: Partial<DstPolicy>): DstPolicy {
+  if (typeof dst !== 'object' || dst === null) throw invalid('dst', dst, 'an object { gap, overlap }')
+  const wrong = Object.keys(dst).find(name => name !== 'gap' && name !== 'overlap')
+  if (wrong !== undefined) throw unknownName(`dst.${wrong}`, wrong, ['gap', 'overlap'])
+  const { gap = 'auto', overlap = 'auto' } = dst
+  if (!['auto', 'skip', 'shift'].includes(gap)) throw invalid('dst.gap', gap, "'auto', 'skip' or 'shift'")
+  if (!['auto', 'first', 'second', 'both'].includes(overlap)) {
+    throw invalid('dst.overlap', overlap, "'auto', 'first', 'second' or 'both'")
+  }
+  return { gap, overlap }
+}
+
+function instantOf(value: Instant, field: string, context: InstantContext = {}, read = readInstant): number {
+  const instant = read(value, field, context)
+  // West of Greenwich, 9999-12-31 ends after the last instant.
+  if (instant >= INSTANT_MIN && (instant <= INSTANT_MAX || isDateOnly(value)))
+    return Math.min(instant, INSTANT_MAX)
+  throw invalid(field, value, 'a time in the years 1 to 9999')
+}
+
+const SCHEDULE_NAMES = [
+  'cron',
+  'rrule',
+  'every',
+  'tz',
+  'dst',
+  'start',
+  'end',
+  'max',
+  'anchor',
+  'except',
+  'only',
+  'otherwise',
+]
+/** Names of other libraries. The fields of a task are accepted too, as they do not affect its instants. */
+const OTHER_NAMES: Readonly<
+  Record<Exclude<keyof TaskOptions, keyof (CronOccurrences & RruleOccurrences & EveryOccurrences)>, true>
+> = {
+  id: true,
+  name: true,
+  payload: true,
+  after: true,
+  at: true,
+  when: true,
+  from: true,
+  jitter: true,
+  first: true,
+  guarantee: true,
+  precision: true,
+  priority: true,
+  label: true,
+  startWithin: true,
+  tenant: true,
+  inOrder: true,
+  retry: true,
+  timeout: true,
+  misfire: true,
+  overlap: true,
+  tags: true,
+  key: true,
+  keyTtl: true,
+  keep: true,
+  debounce: true,
+  throttle: true,
+}
+
+function checkNames(spec: object): void {
+  const unknown = Object.entries(spec).filter(
+    ([name]) => !SCHEDULE_NAMES.includes(name) && !Object.hasOwn(OTHER_NAMES, name) && name !== 'command',
+  )
+  if (unknown.length === 0) return
+  throw unknownNames(
+    unknown.map(([name, value]) => ({ name, field: name, ours: optionHint(name, value) })),
+    SCHEDULE_NAMES,
+  )
+}
+
+// --- A zone beside an interval. An interval does not follow local time: `every: '1d'` begins at midnight UTC, and keeps its
+// length on a DST night. A user who names a zone wants the local time there, and is told how to write that.
+
+const HOUR_MS = 3_600_000
+const HALF_YEAR_MS = 182 * DAY_MS
+
+interface ZonedInterval {
+  readonly tz?: string | undefined
+  readonly start?: Instant | undefined
+  readonly end?: Instant | undefined
+  readonly anchor?: Instant | undefined
+}
+
+/**
+ * Throws INVALID for a zone that has no effect but was probably meant to have one. It has an effect on `start`, `end` or
+ * `anchor`, and none is expected if the interval divides the zone's offsets, as an hour does in Paris.
+ */
+export function checkZoneOfEvery(
+  { tz, start, end, anchor }: ZonedInterval,
+  everyMs: number,
+  now: number,
+  field: string,
+): void {
+  if (tz === undefined) return
+  if ([start, end, anchor].some(each => typeof each === 'string' && isLocalTime(each))) return
+  const offsets = [now, now + HALF_YEAR_MS].map(at => zoneOf(tz).segmentAt(at).offset)
+  if (offsets.every(offset => offset % everyMs === 0)) return
+  const pattern = patternFor(everyMs)
+  const way =
+    pattern === undefined
+      ? 'Omit tz, or set anchor to the local time of the first occurrence'
+      : `To follow local time, replace every with cron: '${pattern}'`
+  throw invalid(
+    field,
+    tz,
+    `this option to be omitted, because \`every\` measures elapsed time, not local time. ${way}`,
+  )
+}
+
+/** Undefined: no pattern has that length. */
+function patternFor(everyMs: number): string | undefined {
+  const hours = everyMs / HOUR_MS
+  if (hours === 24) return '0 0 * * *'
+  // Without an anchor weeks begin on Thursdays, as 1970 did.
+  if (hours === 7 * 24) return '0 0 * * 4'
+  return Number.isInteger(hours) && 24 % hours === 0 ? `0 */${hours} * * *` : undefined
+}

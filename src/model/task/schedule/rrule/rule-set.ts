@@ -1,0 +1,186 @@
+/**
+ * The option `rrule`: a recurrence rule, alone or with the lines DTSTART, RDATE and EXDATE around it, as calendars write them.
+ *
+ * A rule counts its INTERVAL from DTSTART, and takes from it what it leaves open. Without one that is the task's `start`, else the
+ * midnight at which 1970 began in its zone: never now, which would be another schedule at each deploy. DTSTART is an instant only if it
+ * fits the rule.
+ */
+
+import { CarillonError, isCarillonError } from '../../../../errors.ts'
+import type { CronSchedule } from '../schedule.ts'
+import { DAY_MS, localToInstant, zoneOf } from '../zone.ts'
+import { parseRule, parseStamp, type Rule, refusal, type Stamp } from './rule.ts'
+import { propertiesIn } from './rule-text.ts'
+import { RuleStepper, SLOT_S } from './stepper.ts'
+
+/** It has to fit into a definition, beside calendars and skips. */
+export const RRULE_LENGTH_MAX = 4000
+const CACHE_MAX = 2048
+const NONE = Number.POSITIVE_INFINITY
+const EXAMPLE = "Write a rule like 'FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9'."
+
+interface Lines {
+  /** As it is stored: a line for each property. */
+  readonly text: string
+  readonly rule: Rule | undefined
+  readonly start: Stamp | undefined
+  readonly added: readonly Stamp[]
+  readonly excluded: readonly Stamp[]
+}
+
+/** A rule as it is stored, with its zone. `tz`, `hasStart`: of the task. Throws INVALID, with `field` as the rule's name. */
+export function keptRrule(
+  given: string,
+  { tz, hasStart }: { readonly tz: string | undefined; readonly hasStart: boolean },
+  field: string,
+): Omit<CronSchedule, 'dst'> {
+  try {
+    const { text, rule, start } = readLines(given)
+    const own = start?.tz === 'UTC' ? undefined : start?.tz
+    if (own !== undefined && tz !== undefined && own !== tz)
+      throw refusal(`has a DTSTART in ${own}, but tz is ${tz}`, 'Remove one of the two time zones.')
+    if (rule !== undefined && start === undefined && !hasStart) checkWithoutStart(rule)
+    return { kind: 'cron', pattern: text, isRrule: true, tz: tz ?? own ?? 'UTC' }
+  } catch (cause) {
+    if (!isCarillonError(cause)) throw cause
+    const shown = String(given).replace(/\s+/g, ' ')
+    const message = `${field} '${shown.length > 80 ? `${shown.slice(0, 77)}...` : shown}' ${cause.message}`
+    throw new CarillonError('INVALID', message, { field, cause })
+  }
+}
+
+/** Nobody means the instants of 1970, nor its first weekday. */
+function checkWithoutStart({ FREQ, COUNT, BYDAY, BYWEEKNO, BYMONTHDAY, BYYEARDAY }: Rule): void {
+  if (COUNT !== undefined)
+    throw refusal(
+      'has a COUNT but no start',
+      `Add a DTSTART or the start option, or replace COUNT with max: ${COUNT}.`,
+    )
+  if ((FREQ === 'WEEKLY' || BYWEEKNO !== undefined) && (BYDAY ?? BYMONTHDAY ?? BYYEARDAY) === undefined)
+    throw refusal('names no day of the week', 'Add a day like BYDAY=MO, a DTSTART or the start option.')
+}
+
+function readLines(given: string): Lines {
+  if (typeof given !== 'string' || given.trim() === '') throw refusal('is empty', EXAMPLE)
+  if (given.length > RRULE_LENGTH_MAX)
+    throw refusal(
+      `has ${given.length} characters`,
+      `The limit is ${RRULE_LENGTH_MAX}. Move the dates into a calendar.`,
+    )
+  if (/^[\d*@]/.test(given.trim()) && !given.includes('='))
+    throw refusal('is not a recurrence rule', `Cron patterns belong in the cron option. ${EXAMPLE}`)
+  const texts: string[] = []
+  const rules: Rule[] = []
+  const stamps = { DTSTART: [] as Stamp[], RDATE: [] as Stamp[], EXDATE: [] as Stamp[] }
+  for (const line of propertiesIn(given)) {
+    const [, written = 'RRULE', parameters = '', value = line] =
+      /^([A-Z-]+)((?:;[^:]*)?):(.*)$/i.exec(line) ?? []
+    const name = written.toUpperCase()
+    if (name === 'RRULE') {
+      if (!value.includes('='))
+        throw refusal(`has '${value.slice(0, 40)}', which is not a recurrence rule`, EXAMPLE)
+      rules.push(parseRule(value))
+      texts.push(value.toUpperCase())
+      continue
+    }
+    if (!Object.hasOwn(stamps, name))
+      throw refusal(
+        `has the unsupported property ${name.slice(0, 40)}`,
+        'Expected DTSTART, RRULE, RDATE or EXDATE.',
+      )
+    const tz = /;TZID=([^;]*)/i.exec(parameters)?.[1]
+    // Of a period its beginning counts.
+    const values = value.split(',').map(each => each.replace(/\/.*/, '').toUpperCase())
+    stamps[name as keyof typeof stamps].push(...values.map(each => parseStamp(each, tz, name)))
+    texts.push(`${name}${tz === undefined ? '' : `;TZID=${tz}`}:${values.join(',')}`)
+  }
+  if (rules.length > 1)
+    throw refusal(
+      'has several rules',
+      'Create one task per rule. Within a rule, separate the parts with semicolons.',
+    )
+  if (stamps.DTSTART.length > 1) throw refusal('has DTSTART twice', 'Keep only one of them.')
+  if (rules.length + stamps.RDATE.length === 0) throw refusal('has neither a rule nor an RDATE', EXAMPLE)
+  const lines =
+    texts.length === 1 ? texts : texts.map(each => (each.includes('FREQ=') ? `RRULE:${each}` : each))
+  const text = lines.join('\n')
+  if (text.length > RRULE_LENGTH_MAX) throw refusal('is too long', 'Move the dates into a calendar.')
+  return { text, rule: rules[0], start: stamps.DTSTART[0], added: stamps.RDATE, excluded: stamps.EXDATE }
+}
+
+/** Only a rule that fires at least once an hour keeps its pace when a missing hour is skipped and a repeated hour runs twice. */
+function isEveryHour({ FREQ, INTERVAL, BYHOUR, BYMINUTE }: Rule): boolean {
+  const stepSeconds = (SLOT_S[FREQ] ?? NONE) * INTERVAL
+  return BYHOUR === undefined ? stepSeconds <= 3600 : stepSeconds < 3600 && BYMINUTE === undefined
+}
+
+const sets = new Map<string, RuleSet>()
+
+/** Of a stored rule; the same gives the same object. `start`: that of its task, epoch ms. */
+export function ruleSetOf(text: string, tz: string, start: number | undefined): RuleSet {
+  const key = `${tz} ${start} ${text}`
+  let set = sets.get(key)
+  if (set === undefined) {
+    set = new RuleSet(readLines(text), tz, start)
+    if (sets.size >= CACHE_MAX) sets.clear()
+    sets.set(key, set)
+  }
+  return set
+}
+
+export class RuleSet {
+  /** It comes each hour, or more often, whatever the clock says: that decides the meaning of `auto` on a DST night. */
+  readonly everyHour: boolean
+  /** The instants between which the rule itself lies. */
+  readonly #from: number
+  readonly #until: number = NONE
+  readonly #stepper: RuleStepper | undefined
+  readonly #added: readonly number[]
+  /** Local times, local days and instants. */
+  readonly #excluded = { times: new Set<number>(), days: new Set<number>(), instants: new Set<number>() }
+
+  constructor({ rule, start, added, excluded }: Lines, tz: string, taskStart: number | undefined) {
+    const instantOf = (stamp: Stamp): number => localToInstant(stamp.local, stamp.tz ?? tz)
+    const localOf = (at: number): number => at + zoneOf(tz).segmentAt(at).offset
+    const isHere = (stamp: Stamp): boolean => (stamp.tz ?? tz) === tz
+    const given = start === undefined ? undefined : isHere(start) ? start.local : localOf(instantOf(start))
+    const first = given ?? (taskStart === undefined ? 0 : localOf(taskStart))
+    this.#from = first - DAY_MS
+    const UNTIL = rule?.UNTIL
+    this.everyHour = rule !== undefined && isEveryHour(rule)
+    this.#stepper = rule && new RuleStepper(rule, first)
+    if (UNTIL !== undefined)
+      this.#until = UNTIL.isDate ? localToInstant(UNTIL.local + DAY_MS, tz) - 1 : instantOf(UNTIL)
+    for (const stamp of excluded) {
+      if (stamp.isDate) this.#excluded.days.add(stamp.local / DAY_MS)
+      else this.#excluded.instants.add(instantOf(stamp))
+      if (!stamp.isDate && isHere(stamp)) this.#excluded.times.add(stamp.local)
+    }
+    // A day that is added has the rule's time of day.
+    const example = this.#stepper?.nextLocal(first) ?? NONE
+    const time = (((example === NONE ? first : example) % DAY_MS) + DAY_MS) % DAY_MS
+    const { days, instants } = this.#excluded
+    this.#added = added
+      .map(stamp => instantOf(stamp.isDate ? { ...stamp, local: stamp.local + time } : stamp))
+      .filter(at => !instants.has(at) && !days.has(Math.floor(localOf(at) / DAY_MS)))
+      .sort((a, b) => a - b)
+  }
+
+  /** The first local time at or after `local` that the rule has, and no EXDATE takes away; Infinity: none. */
+  nextLocal(local: number): number {
+    const { times, days } = this.#excluded
+    let found = local - DAY_MS > this.#until ? NONE : (this.#stepper?.nextLocal(local) ?? NONE)
+    for (;;) {
+      const day = Math.floor(found / DAY_MS)
+      if (!days.has(day) && !times.has(found)) return found
+      found = this.#stepper?.nextLocal(days.has(day) ? (day + 1) * DAY_MS : found + 1) ?? NONE
+    }
+  }
+
+  /** The first instant after `after`. `ofRule`: the same of the local times, in their zone. */
+  next(after: number, ofRule: (after: number) => number): number {
+    let found = ofRule(Math.max(after, this.#from))
+    while (this.#excluded.instants.has(found)) found = ofRule(found)
+    return Math.min(found > this.#until ? NONE : found, this.#added.find(at => at > after) ?? NONE)
+  }
+}

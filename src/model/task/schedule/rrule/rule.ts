@@ -1,0 +1,149 @@
+/** The values of iCalendar (RFC 5545) that say when: a recurrence rule (3.3.10), and a date with or without a time (3.3.4, 3.3.5). */
+
+import { CarillonError } from '../../../../errors.ts'
+import { nearest } from '../../../../lib/nearest.ts'
+import { civilFromDays, DAY_MS, daysFromCivil } from '../zone.ts'
+
+const FREQUENCIES = ['SECONDLY', 'MINUTELY', 'HOURLY', 'DAILY', 'WEEKLY', 'MONTHLY', 'YEARLY'] as const
+export type Frequency = (typeof FREQUENCIES)[number]
+
+export interface Stamp {
+  /** What the clock reads, as a number (zone.ts). */
+  readonly local: number
+  readonly isDate: boolean
+  /** 'UTC' with a Z; undefined: it is read where it is used. */
+  readonly tz: string | undefined
+}
+
+/** The lists of numbers, with their limits. Negative ones count from the end, and there is no 0 among those. */
+const LISTS = {
+  BYSECOND: [0, 59],
+  BYMINUTE: [0, 59],
+  BYHOUR: [0, 23],
+  BYMONTHDAY: [-31, 31],
+  BYYEARDAY: [-366, 366],
+  BYWEEKNO: [-53, 53],
+  BYMONTH: [1, 12],
+  BYSETPOS: [-366, 366],
+} as const
+type ListName = keyof typeof LISTS
+
+/** Its lists are sorted. */
+export interface Rule extends Readonly<Partial<Record<ListName, readonly number[]>>> {
+  readonly FREQ: Frequency
+  readonly INTERVAL: number
+  readonly COUNT?: number
+  readonly UNTIL?: Stamp
+  /** The first day of a week; 0 is Sunday. */
+  readonly WKST: number
+  /** `nth` 0: each of them. */
+  readonly BYDAY?: ReadonlyArray<{ readonly weekday: number; readonly nth: number }>
+}
+
+const WEEKDAYS = ['SU', 'MO', 'TU', 'WE', 'TH', 'FR', 'SA']
+export const PART_NAMES = ['FREQ', 'INTERVAL', 'COUNT', 'UNTIL', 'WKST', 'BYDAY', ...Object.keys(LISTS)]
+/** The instants of a COUNT are walked through once, to find the last. */
+const COUNT_MAX = 10_000
+const INTERVAL_MAX = 1_000_000
+
+/** Throws INVALID, with a message that follows the name of the text: 'has no FREQ: …'. */
+export function parseRule(text: string): Rule {
+  const parts = new Map<string, unknown>()
+  for (const part of text.toUpperCase().split(';')) {
+    if (part === '') continue
+    const [, name = part, value = ''] = /^([^=]*)=(.*)$/.exec(part) ?? []
+    if (parts.has(name)) throw refusal(`has ${name} twice`, 'Write the values as one comma-separated list.')
+    parts.set(name, partOf(name, value))
+  }
+  if (!parts.has('FREQ'))
+    throw refusal('has no FREQ', `Begin the rule with one of FREQ=${FREQUENCIES.join(', ')}.`)
+  const rule = { INTERVAL: 1, WKST: 1, ...Object.fromEntries(parts) } as Rule
+  checkTogether(rule)
+  return rule
+}
+
+function partOf(name: string, value: string): unknown {
+  const wrong = (hint: string): CarillonError => refusal(`has ${name}=${value.slice(0, 40)}`, hint)
+  const whole = (text: string, least: number, most: number, more = ''): number => {
+    const number = /^[+-]?\d+$/.test(text) ? Number(text) : Number.NaN
+    if (number >= least && number <= most && (least >= 0 || number !== 0)) return number
+    const ends = least < 0 ? `1 to ${most}, or -1 to ${least} from the end` : `${least} to ${most}`
+    throw wrong(`Expected ${ends}${more}.`)
+  }
+  const weekday = (text: string): number => {
+    if (WEEKDAYS.includes(text)) return WEEKDAYS.indexOf(text)
+    throw wrong(
+      'Expected a comma-separated list of MO, TU, WE, TH, FR, SA and SU. 2MO is the second Monday, and -1FR is the last Friday.',
+    )
+  }
+  switch (name) {
+    case 'FREQ':
+      if (FREQUENCIES.includes(value as Frequency)) return value
+      throw wrong(`Expected one of ${FREQUENCIES.join(', ')}. Add INTERVAL=2 for every second period.`)
+    case 'INTERVAL':
+      return whole(value, 1, INTERVAL_MAX)
+    case 'COUNT':
+      return whole(value, 1, COUNT_MAX, '. For more occurrences, use UNTIL')
+    case 'UNTIL':
+      return parseStamp(value, undefined, name)
+    case 'WKST':
+      return weekday(value)
+    case 'BYDAY':
+      return value.split(',').map(item => {
+        const [, nth, day = ''] = /^([+-]?\d+)?(.*)$/.exec(item) ?? []
+        return { weekday: weekday(day), nth: nth === undefined ? 0 : whole(nth, -53, 53) }
+      })
+  }
+  if (!Object.hasOwn(LISTS, name)) {
+    const near = nearest(name.slice(0, 40), PART_NAMES)
+    const hint = near === undefined ? `Valid parts: ${PART_NAMES.join(', ')}.` : `Did you mean ${near}?`
+    throw refusal(`has the unknown part '${name.slice(0, 40)}'`, hint)
+  }
+  const [least, most] = LISTS[name as ListName]
+  return [...new Set(value.split(',').map(item => whole(item, least, most)))].sort((a, b) => a - b)
+}
+
+/** What the standard forbids has no meaning that all would agree on. */
+function checkTogether(rule: Rule): void {
+  const { FREQ, BYDAY = [] } = rule
+  const isLong = FREQ === 'MONTHLY' || FREQ === 'YEARLY'
+  if (rule.COUNT !== undefined && rule.UNTIL !== undefined)
+    throw refusal('has COUNT and UNTIL', 'Keep only one of them.')
+  if (BYDAY.some(({ nth }) => nth !== 0) && (!isLong || rule.BYWEEKNO !== undefined))
+    throw refusal(
+      'has a numbered weekday in BYDAY',
+      'Numbered weekdays require FREQ=MONTHLY or YEARLY, without BYWEEKNO.',
+    )
+  if (rule.BYWEEKNO !== undefined && FREQ !== 'YEARLY')
+    throw refusal('has BYWEEKNO', 'BYWEEKNO requires FREQ=YEARLY.')
+  if (rule.BYMONTHDAY !== undefined && FREQ === 'WEEKLY')
+    throw refusal('has BYMONTHDAY', 'BYMONTHDAY cannot be combined with FREQ=WEEKLY. Use FREQ=MONTHLY.')
+  if (rule.BYYEARDAY !== undefined && ['DAILY', 'WEEKLY', 'MONTHLY'].includes(FREQ))
+    throw refusal('has BYYEARDAY', `BYYEARDAY cannot be combined with FREQ=${FREQ}. Use FREQ=YEARLY.`)
+}
+
+/** People write the dashes and colons that the standard leaves out. */
+const STAMP = /^(\d{4})-?(\d\d)-?(\d\d)(?:T(\d\d):?(\d\d)(?::?(\d\d))?(Z)?)?$/i
+
+/** `tz`: the TZID beside it. `name`: of its property. Throws as `parseRule` does. */
+export function parseStamp(text: string, tz: string | undefined, name: string): Stamp {
+  const parts = STAMP.exec(text) ?? []
+  const [year = 0, month = 0, day = 0, hour = 0, minute = 0, second = 0] = parts
+    .slice(1, 7)
+    .map(each => Number(each ?? 0))
+  const days = daysFromCivil(year, month, day)
+  const date = civilFromDays(days)
+  // Second 60 is a leap second.
+  if (year < 1 || date.month !== month || date.day !== day || hour > 23 || minute > 59 || second > 60)
+    throw refusal(
+      `has ${name} '${text.slice(0, 40)}'`,
+      'Expected a valid date like 20300131 or 20300131T090000.',
+    )
+  const isDate = parts[4] === undefined
+  const local = days * DAY_MS + ((hour * 60 + minute) * 60 + second) * 1000
+  return { local, isDate, tz: isDate ? undefined : parts[7] === undefined ? tz : 'UTC' }
+}
+
+export function refusal(why: string, hint: string): CarillonError {
+  return new CarillonError('INVALID', `${why}. ${hint}`)
+}

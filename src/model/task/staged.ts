@@ -1,0 +1,137 @@
+/**
+ * Staged records: hidden tasks that carry data of the strict commit protocol. They are stored and replicated like any task, so the protocol
+ * needs no storage or replication format of its own. No worker receives them. An older node keeps them as tasks of an unknown handler.
+ *
+ *   intent     a batch of proposed strict changes (engine/mesh/ranges/proposals.ts)
+ *   report     a step or an outcome of an attempt whose node has lost the epoch (engine/runs/strict/attempt-handover.ts)
+ *   follow-up  a strict task that an at-least-once run has scheduled in its own range (engine/runs/strict/inbox.ts)
+ *   receipt    proof that a strict follow-up from another range was created (engine/runs/strict/receipts.ts)
+ *
+ * An item that is larger than one payload is split into parts. The id of a part is `<anchor>/><kind>.<key>.<part>.<parts>`.
+ */
+
+import { ByteReader, ByteWriter } from '../../lib/bytes.ts'
+import { NOTICE_MARK, rangeOf } from '../../lib/hash.ts'
+import { Definition, writeDefinition } from './definition.ts'
+import type { TaskRecord } from './record.ts'
+
+export type StagedKind = 'intent' | 'report' | 'follow-up' | 'receipt'
+
+/** The parts of one item that a replica has. */
+export interface StagedItem<T extends Pick<TaskRecord, 'definition'>> {
+  readonly key: string
+  /** In the order of their bytes. */
+  readonly parts: readonly T[]
+  readonly isComplete: boolean
+}
+
+/** Handler names of users contain no slash. */
+const NAME = 'strict/needs-a-newer-carillon'
+const RECEIPT_NAME = 'receipt/needs-a-newer-carillon'
+const ID_HEAD = '~strict-protocol'
+const PART_BYTES_MAX = 256 * 1024
+/** A staged record becomes due after this time, ms. The due loader then finds it, even in a range without other strict work. */
+const DUE_AFTER_MS = 120_000
+
+const anchors = new Map<string, string>()
+
+/** True for intents, reports and follow-ups. These stay in memory until they are dropped. */
+export function isStaged({ name }: Pick<Definition, 'name'>): boolean {
+  return name === NAME
+}
+
+export function isStagedId(id: string): boolean {
+  return id.startsWith(ID_HEAD)
+}
+
+export function isReceipt({ name }: Pick<Definition, 'name'>): boolean {
+  return name === RECEIPT_NAME
+}
+
+/** The common prefix of a range's receipts, or of its other staged records. Every id with this prefix hashes to the range. */
+export function stagedPrefix(range: number, ranges: number, kind?: StagedKind): string {
+  const key = `${kind === 'receipt' ? '~strict-receipts' : ID_HEAD}-range-${range}-of-${ranges}`
+  let anchor = anchors.get(key)
+  for (let n = 0; anchor === undefined; n++) {
+    if (rangeOf(`${key}-${n}`, ranges) !== range) continue
+    anchor = `${key}-${n}${NOTICE_MARK}`
+    anchors.set(key, anchor)
+  }
+  return anchor
+}
+
+/** `key` contains no dot. */
+export function stagedId(prefix: string, kind: StagedKind, key: string, part = 0, parts = 1): string {
+  return `${prefix}${kind}.${key}.${part}.${parts}`
+}
+
+interface StagedInput {
+  readonly prefix: string
+  readonly kind: StagedKind
+  readonly key: string
+  readonly bytes: Uint8Array
+  /** Epoch ms. */
+  readonly now: number
+  /** The request id that every definition must have. */
+  readonly caller: Uint8Array
+  readonly n: number
+}
+
+/** One definition for each part of the item. */
+export function stagedDefinitions({ prefix, kind, key, bytes, now, caller, n }: StagedInput): Definition[] {
+  const parts = Math.max(1, Math.ceil(bytes.length / PART_BYTES_MAX))
+  const definitions: Definition[] = []
+  for (let part = 0; part < parts; part++) {
+    const payload = bytes.subarray(part * PART_BYTES_MAX, (part + 1) * PART_BYTES_MAX)
+    const input = {
+      id: stagedId(prefix, kind, key, part, parts),
+      name: kind === 'receipt' ? RECEIPT_NAME : NAME,
+      isGenerated: false,
+      ifAbsent: true,
+      keyTtlMs: 0,
+      madeAt: now,
+      schedule: { kind: 'at', at: now + DUE_AFTER_MS },
+      policyText: '',
+      // The payload extends to the end of a definition, so the binary data can follow an empty string.
+      payload: '',
+    } as const
+    scratch.reset()
+    writeDefinition(scratch, input, caller, n)
+    scratch.bytes(payload)
+    const written = scratch.take()
+    definitions.push(new Definition(new ByteReader(written), written.length))
+  }
+  return definitions
+}
+
+const scratch = new ByteWriter()
+
+/** Groups the records of one kind into items, sorted by key. */
+export function stagedItems<T extends Pick<TaskRecord, 'definition'>>(
+  records: Iterable<T>,
+  kind: StagedKind,
+): StagedItem<T>[] {
+  const byKey = new Map<string, { count: number; found: Array<{ part: number; record: T }> }>()
+  for (const record of records) {
+    const { id } = record.definition
+    const [itsKind, key = '', part, count] = id.slice(id.indexOf(NOTICE_MARK) + NOTICE_MARK.length).split('.')
+    if (itsKind !== kind) continue
+    const item = byKey.get(key) ?? { count: Number(count), found: [] }
+    item.found.push({ part: Number(part), record })
+    byKey.set(key, item)
+  }
+  return Array.from(byKey, ([key, { count, found }]) => ({
+    key,
+    parts: found.sort((a, b) => a.part - b.part).map(({ record }) => record),
+    isComplete: found.length === count,
+  })).sort((a, b) => (a.key < b.key ? -1 : 1))
+}
+
+export function stagedBytes({ parts }: StagedItem<Pick<TaskRecord, 'definition'>>): Uint8Array {
+  return new Uint8Array(Buffer.concat(parts.map(({ definition }) => definition.payload)))
+}
+
+/** A number as part of a key. Keys sort in the order of their numbers. */
+export function keyPart(value: number): string {
+  return String(value).padStart(16, '0')
+}

@@ -1,0 +1,110 @@
+/**
+ * The glossary, and the table of state transitions.
+ *
+ * - task: what a user schedules: id, handler name, payload, schedule, policy.
+ * - occurrence: one scheduled instant of a task (or one trigger by hand).
+ * - run: the execution of one occurrence; its id is its idempotency key.
+ * - attempt: one try of a run.
+ *
+ * A task is `scheduled` while an instant or the start of an attempt lies ahead, `running` while a run of it runs and no instant lies
+ * ahead, `waiting` if all its open runs wait in a step, `paused` while its user holds it; it ends as `completed`, `cancelled`, `missed` or `dead` (its last run failed for good, or its end is
+ * not known). A dead task is kept, and its run can be started again.
+ */
+
+import { CarillonError, invariant } from '../../errors.ts'
+
+export const TASK_STATES = [
+  'scheduled',
+  'running',
+  'waiting',
+  'paused',
+  'completed',
+  'cancelled',
+  'missed',
+  'dead',
+] as const
+/**
+ * The state of a task.
+ *
+ * - `scheduled`: the task has an upcoming occurrence, a queued run or a pending retry.
+ * - `running`: a run is executing, and the task has no upcoming occurrence.
+ * - `waiting`: the handler is sleeping, or waiting for a message or child tasks.
+ * - `paused`: the task was paused with `pause()`.
+ * - `completed`, `cancelled`, `missed`: the task has finished.
+ * - `dead`: the last run failed permanently or has an unknown outcome (a dead letter).
+ */
+export type TaskState = (typeof TASK_STATES)[number]
+/** Nothing more of it runs: it is only kept, for its key or its failure. */
+export const TASK_ENDS: readonly TaskState[] = ['completed', 'cancelled', 'missed', 'dead']
+
+/** All values of {@link RunState}. */
+export const RUN_STATES = [
+  'queued',
+  'running',
+  'retrying',
+  'completed',
+  'failed',
+  'cancelled',
+  'missed',
+  'skipped',
+  'unknown',
+  'waiting',
+] as const
+/**
+ * The state of a run. An unfinished run is `queued` for a worker, `running`, `retrying` after a failed attempt, or
+ * `waiting` in a workflow step. See {@link RunEnd} for the final states.
+ */
+export type RunState = (typeof RUN_STATES)[number]
+export const RUN_ENDS = ['completed', 'failed', 'cancelled', 'missed', 'skipped', 'unknown'] as const
+/**
+ * The final state of a run.
+ *
+ * - `completed`: the handler succeeded.
+ * - `failed`: the run failed and will not be retried automatically.
+ * - `cancelled`: the run was cancelled or replaced.
+ * - `missed`: the run could not start in time.
+ * - `skipped`: the run was dropped, for example by the overlap policy or a calendar.
+ * - `unknown`: an at-most-once run started, but its outcome was lost.
+ */
+export type RunEnd = (typeof RUN_ENDS)[number]
+/** Failures in a row of a recurring task that are counted. */
+export const FAILURES_MAX = 20
+
+/** The states that may follow each state of a run. A user may start `failed` and `unknown` runs again. */
+const RUN_NEXT: Readonly<Record<RunState, readonly RunState[]>> = {
+  queued: ['running', 'cancelled', 'missed', 'skipped'],
+  running: ['queued', 'retrying', 'waiting', 'completed', 'failed', 'cancelled', 'unknown'],
+  waiting: ['queued', 'retrying', 'failed', 'cancelled', 'skipped'],
+  retrying: ['queued', 'cancelled', 'skipped', 'failed'],
+  completed: [],
+  failed: ['queued'],
+  cancelled: [],
+  missed: [],
+  skipped: [],
+  unknown: ['queued'],
+}
+
+export function isRunEnd(state: RunState): state is RunEnd {
+  return state !== 'queued' && state !== 'running' && state !== 'retrying' && state !== 'waiting'
+}
+
+function canFollow(from: RunState, to: RunState): boolean {
+  return RUN_NEXT[from].includes(to)
+}
+
+/** Checks a transition by the engine itself: an illegal one is a bug. */
+export function checkMove(from: RunState, to: RunState): void {
+  // The text is made only when it is needed.
+  if (!canFollow(from, to)) invariant(false, `a run may not go from ${from} to ${to}`)
+}
+
+/** Checks a transition that a user asked for: an illegal one is an error that says so. */
+export function checkRequestedMove(runId: string, from: RunState, to: RunState): void {
+  if (!canFollow(from, to)) {
+    const allowed = RUN_STATES.filter(state => canFollow(state, to)).join(', ')
+    throw new CarillonError(
+      'CONFLICT',
+      `Run ${runId} cannot become ${to}, because it is ${from}. The run must be in one of these states: ${allowed}.`,
+    )
+  }
+}

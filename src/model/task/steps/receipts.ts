@@ -1,0 +1,66 @@
+/**
+ * Receipts link a wait to the message that it consumed. Both entries store the receipt, a hash of the message's key, in their
+ * otherwise unused field `ms`. Entries of earlier releases have no receipt.
+ *
+ * Attempts on two sides of a partition may pair waits and messages differently, and the merge keeps one result per wait. Two rules then
+ * restore one consumption per message. Both are derived from the merged entries, so all replicas agree without another write.
+ *
+ * - A consumed message whose receipt no wait holds is pending again.
+ * - Of several waits with the same receipt the first one counts. The others wait again.
+ *
+ * Both sides may also restart the run, and the merge keeps one restart's payload. Each restart therefore lists the receipts that led to its
+ * payload. A message that is missing from the surviving list is pending again, if its body was small enough to be retained.
+ */
+
+import { hash64 } from '../../../lib/hash.ts'
+import type { StepEntry } from './entries.ts'
+
+/** A positive integer of about 48 bits. */
+export function receiptOf({ key }: StepEntry): number {
+  const { hi, lo } = hash64(key)
+  return (hi & 0xffff) * 2 ** 32 + lo + 1
+}
+
+/** A consumed message keeps a body of this size through restarts, bytes. A run remembers about 256 such messages. */
+export const RETAINED_BYTES_MAX = 512
+
+/** The key of the note that lists the receipts behind the restart with this `begin` entry. */
+export function consumedNote({ body }: StepEntry): string {
+  const { hi, lo } = hash64(body)
+  return `/consumed ${hi}.${lo}`
+}
+
+export function hasReceipt({ kind, state, ms }: StepEntry): boolean {
+  return ms > 0 && state === 'done' && (kind === 'wait' || kind === 'message')
+}
+
+/** The completed waits of a run, by receipt. */
+export class Receipts {
+  readonly #waits = new Map<number, readonly StepEntry[]>()
+
+  add(wait: StepEntry): void {
+    this.#waits.set(wait.ms, [...this.#holders(wait), wait])
+  }
+
+  remove(wait: StepEntry): void {
+    this.#waits.set(
+      wait.ms,
+      this.#holders(wait).filter(({ key }) => key !== wait.key),
+    )
+  }
+
+  isConsumed(message: StepEntry): boolean {
+    return this.#holders(message).length > 0
+  }
+
+  /** An earlier wait has consumed the same message. */
+  isDuplicate(wait: StepEntry): boolean {
+    return this.#holders(wait).some(
+      ({ order, key }) => order < wait.order || (order === wait.order && key < wait.key),
+    )
+  }
+
+  #holders({ ms }: StepEntry): readonly StepEntry[] {
+    return this.#waits.get(ms) ?? []
+  }
+}

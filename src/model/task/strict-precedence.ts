@@ -1,0 +1,41 @@
+/**
+ * One side of a partition can create an at-least-once task while only the other side knows a strict task of the same id. The greater
+ * generation usually wins a merge, but an uncommitted creation must not erase a committed task.
+ *
+ * Changes arrive in causal order, and an id changes its guarantee only after its task has finished. An at-least-once generation that
+ * meets an unfinished strict one is therefore concurrent with it, and is discarded. Tested by: test/engine/mesh/strict-precedence.test.ts.
+ */
+
+import type { Change } from './change.ts'
+import type { Definition } from './definition.ts'
+import { hasEnded } from './merge.ts'
+import { isStrict } from './policy.ts'
+import { NEVER, type TaskRecord } from './record.ts'
+
+interface Generation {
+  readonly life: number
+  readonly firstLife: boolean
+  readonly definition: Definition | undefined
+}
+
+/** True if `record` is strict, and `other` is a greater at-least-once generation that cannot have followed this state of `record`. */
+export function takesPrecedence(record: TaskRecord, other: Generation): boolean {
+  if (!isStrictBelow(record, other) || hasEnded(record)) return false
+  // A finished record is retained for its key or for a retry. Its successor knows of it, so that is not a first generation.
+  return other.firstLife || record.nextAt !== NEVER || record.hasOpenRun
+}
+
+/** True if the change creates a strict task, and `record` is a greater at-least-once generation. */
+export function displaces(change: Change, record: TaskRecord): boolean {
+  return isStrictBelow(change, record) && change.version?.rev === 1
+}
+
+/** Rounds up to an odd generation for a strict task, and to an even one otherwise. Equal generations would merge into one record. */
+export function distinctGeneration(life: number, { policy }: Definition): number {
+  return (life % 2 === 1) === isStrict(policy) ? life : life + 1
+}
+
+function isStrictBelow({ life, definition }: Generation, other: Generation): boolean {
+  if (life >= other.life || definition === undefined || other.definition === undefined) return false
+  return isStrict(definition.policy) && !isStrict(other.definition.policy)
+}

@@ -1,0 +1,71 @@
+/** The messages of a backup (engine/requests/backup-cut.ts) and of a restore. */
+
+import type { ChildNotice } from '../task/notices.ts'
+import type { TaskView } from '../task/views.ts'
+import type { CopiedRuns } from './history.ts'
+
+/** A consistent cut: one snapshot on each node that owns ranges. */
+export interface BackupCut {
+  readonly id: string
+  readonly snapshots: readonly NodeSnapshot[]
+}
+
+export interface NodeSnapshot {
+  readonly node: string
+  readonly ranges: readonly number[]
+  /** When the snapshot was taken, in epoch ms by the node's clock. */
+  readonly at: number
+  /** Handlers of follow-ups that were sent but not acknowledged. They are in the snapshot, and may already have run. */
+  readonly inDoubt: readonly string[]
+}
+
+export const BACKUP_STEPS = ['hold', 'snapshot', 'release', 'discard'] as const
+export type BackupStep = (typeof BACKUP_STEPS)[number]
+
+export interface BackupRead {
+  readonly node: string
+  /** The cursor of the previous page. */
+  readonly after?: string | undefined
+  /** Reads only this result chunk, which a task of the latest page refers to. */
+  readonly piece?: string | undefined
+}
+
+export interface BackupPage {
+  readonly tasks: readonly BackupTask[]
+  readonly notices: ReadonlyArray<{ readonly to: string; readonly notice: Notice }>
+  /** `life`: the generation of the waiting task for which the completion was recorded. */
+  readonly completions: ReadonlyArray<Completion & { readonly to: string; readonly life: number }>
+  /** Last runs of recurring tasks that the run history has only counted, or has expired. */
+  readonly lastRuns: CopiedRuns['runs']
+  readonly after: string | null
+}
+
+export interface BackupTask {
+  readonly view: TaskView
+  /** The task is a follow-up or child that was still in an outbox. */
+  readonly isUndelivered?: true
+  /** The task is a child that restarts a failed child, so it must be restored after that child. */
+  readonly isRestart?: true
+  /** For a task with `when`: completions recorded for generations below this one do not count. */
+  readonly lifeMin?: number
+}
+
+/** Messages that a task had been sent, and had not consumed, at the time of a backup. */
+export interface Inbox {
+  readonly notices?: readonly Notice[]
+  /** `createdAt` and `lastAt` are the task's values in the backup. */
+  readonly when?: {
+    readonly createdAt: number
+    readonly lastAt: number | null
+    readonly completions: readonly Completion[]
+  }
+}
+
+export type Notice =
+  | { readonly kind: 'cancel' }
+  | { readonly kind: 'child' | 'sweep'; readonly at: number; readonly content: ChildNotice }
+
+export interface Completion {
+  readonly from: string
+  readonly at: number
+}

@@ -1,0 +1,191 @@
+/**
+ * The disk of a group, under the letter `g` of the store (engine/store/keys.ts):
+ *
+ *   gs           the store that wrote all this, the generation of the group, term and vote
+ *   gb           the state as of an entry, which stands for all entries up to it
+ *   ge<index>    an entry behind it
+ *
+ * Each value is sealed. Entries, term and vote are synced before anybody hears of them; a new base only has to come before what is
+ * written after it.
+ */
+
+import { CarillonError } from '../../errors.ts'
+import { ByteReader } from '../../lib/bytes.ts'
+import { openBytes, openJson, sealBytes, sealJson } from '../../lib/checksum.ts'
+import { encode, hex, type Layout, lenBytes, struct, type ValueOf, varuint } from '../../lib/layout.ts'
+import type { Store, StoreOp } from '../../ports/store.ts'
+import { ENTRY, type Entry, LOG_BASE, type LogBase } from './raft/messages.ts'
+import type { HardState, RaftOutput } from './raft/raft.ts'
+
+export const GENERATION_BYTES = 8
+/** A group that lost most of its voters is begun anew from one of them: the greater generation wins. Its id is random, as two may be begun at once. */
+export const GENERATION = struct({ number: varuint, id: hex(GENERATION_BYTES) })
+export type Generation = ValueOf<typeof GENERATION>
+
+export const FIRST_GENERATION: Generation = { number: 0, id: '0000000000000000' }
+
+export function compareGenerations(a: Generation, b: Generation): number {
+  if (a.number !== b.number) return a.number - b.number
+  return a.id === b.id ? 0 : a.id > b.id ? 1 : -1
+}
+
+interface KeptGroup {
+  readonly generation: Generation
+  readonly hard: HardState
+  readonly base: LogBase | undefined
+  /** As of the base. */
+  readonly state: Uint8Array | undefined
+  readonly entries: readonly Entry[]
+}
+
+const G = 0x67
+const STATE_KEY = Uint8Array.of(G, 0x73)
+const BASE_KEY = Uint8Array.of(G, 0x62)
+const E = 0x65
+const ENTRIES = { gte: Uint8Array.of(G, E), lt: Uint8Array.of(G, E + 1) }
+const PAGE = 500
+const BASE = struct({ base: LOG_BASE, state: lenBytes(Number.MAX_SAFE_INTEGER) })
+
+export class GroupDisk {
+  readonly #store: Pick<Store, 'getMany' | 'cursor' | 'write'>
+  readonly #self: string
+  #generation = FIRST_GENERATION
+  /** The entries that are there lie behind the one, up to the other. */
+  #base = 0
+  #last = 0
+
+  constructor(store: Pick<Store, 'getMany' | 'cursor' | 'write'>, self: string) {
+    this.#store = store
+    this.#self = self
+  }
+
+  /** Undefined: this store has taken no part. What it wrote under another id is not its own. */
+  async load(): Promise<KeptGroup | undefined> {
+    const [state, base] = await this.#store.getMany([STATE_KEY, BASE_KEY])
+    if (state === undefined) return undefined
+    const { self, generation, term, vote } = openJson(state, 'the Raft vote', known => {
+      return known as { self: string; generation: Generation; term: number; vote: string | null }
+    })
+    const kept = base === undefined ? undefined : opened(base, 'the Raft snapshot', BASE)
+    const entries: Entry[] = []
+    let next = (kept?.base.index ?? 0) + 1
+    const keys: Uint8Array[] = []
+    const cursor = this.#store.cursor(ENTRIES)
+    try {
+      for (let page = await cursor.next(PAGE); page.length > 0; page = await cursor.next(PAGE)) {
+        for (const [key, value] of page) {
+          keys.push(key)
+          const index = indexOf(key)
+          if (index < next) continue
+          if (index > next) throw lostEntry(next)
+          entries.push(opened(value, `Raft log entry ${index}`, ENTRY))
+          next++
+        }
+      }
+    } finally {
+      await cursor.close()
+    }
+    if (self !== this.#self) {
+      await this.#store.write(
+        [STATE_KEY, BASE_KEY, ...keys].map(key => ({ type: 'del', key })),
+        { sync: true },
+      )
+      return undefined
+    }
+    this.#generation = generation
+    this.#base = kept?.base.index ?? 0
+    this.#last = next - 1
+    return {
+      generation,
+      hard: { term, vote: vote ?? undefined },
+      base: kept?.base,
+      state: kept?.state,
+      entries,
+    }
+  }
+
+  /** Writes what a turn of the group has brought, synced. */
+  write(generation: Generation, hard: HardState, { from, entries }: RaftOutput): Promise<void> {
+    const ops: StoreOp[] = [this.#hardOp(generation, hard)]
+    // Else a crash before the state of the new generation comes would make that of the former one a part of it.
+    if (compareGenerations(generation, this.#generation) !== 0) {
+      ops.push({ type: 'del', key: BASE_KEY }, ...this.#deletions(this.#last))
+      this.#generation = generation
+      this.#base = 0
+      this.#last = 0
+    }
+    const last = from + entries.length - 1
+    if (entries.length > 0) {
+      for (const [i, entry] of entries.entries())
+        ops.push({ type: 'put', key: entryKey(from + i), value: sealBytes(encode(ENTRY, entry)) })
+      for (let index = last + 1; index <= this.#last; index++) ops.push({ type: 'del', key: entryKey(index) })
+      this.#last = last
+    }
+    return this.#store.write(ops, { sync: true })
+  }
+
+  /** The state stands for all entries up to the base. */
+  async compact(base: LogBase, state: Uint8Array): Promise<void> {
+    const ops: StoreOp[] = [baseOp(base, state), ...this.#deletions(base.index)]
+    this.#base = base.index
+    await this.#store.write(ops, { sync: false })
+  }
+
+  /** Replaces the log with a snapshot. With `keepsLater`, the entries after its base remain. */
+  async replace(
+    generation: Generation,
+    hard: HardState,
+    base: LogBase,
+    state: Uint8Array,
+    keepsLater = false,
+  ): Promise<void> {
+    const ops = [
+      this.#hardOp(generation, hard),
+      baseOp(base, state),
+      ...this.#deletions(keepsLater ? base.index : this.#last),
+    ]
+    this.#generation = generation
+    this.#base = base.index
+    if (!keepsLater) this.#last = base.index
+    await this.#store.write(ops, { sync: true })
+  }
+
+  #deletions(upTo: number): StoreOp[] {
+    const indexes = Array.from({ length: Math.max(0, upTo - this.#base) }, (_, i) => this.#base + 1 + i)
+    return indexes.map(index => ({ type: 'del', key: entryKey(index) }))
+  }
+
+  #hardOp(generation: Generation, { term, vote }: HardState): StoreOp {
+    const value = sealJson({ self: this.#self, generation, term, vote: vote ?? null })
+    return { type: 'put', key: STATE_KEY, value }
+  }
+}
+
+function baseOp(base: LogBase, state: Uint8Array): StoreOp {
+  return { type: 'put', key: BASE_KEY, value: sealBytes(encode(BASE, { base, state })) }
+}
+
+function opened<T>(sealed: Uint8Array, what: string, layout: Layout<T>): T {
+  try {
+    return layout.read(new ByteReader(openBytes(sealed)))
+  } catch (cause) {
+    const why = cause instanceof Error ? cause.message : String(cause)
+    throw new CarillonError('STORE_CORRUPT', `Cannot read ${what}: ${why}`, { cause })
+  }
+}
+
+function lostEntry(index: number): CarillonError {
+  return new CarillonError('STORE_CORRUPT', `The Raft log has a gap: entry ${index} is missing.`)
+}
+
+function entryKey(index: number): Uint8Array {
+  const key = new Uint8Array(10)
+  key[0] = G
+  key[1] = E
+  new DataView(key.buffer).setBigUint64(2, BigInt(index))
+  return key
+}
+
+function indexOf(key: Uint8Array): number {
+  return Number(new DataView(key.buffer, key.byteOffset).getBigUint64(2))
+}

@@ -1,0 +1,109 @@
+/** The log of a group. */
+
+import { invariant } from '../../../errors.ts'
+import type { Entry, LogBase, Voters } from './messages.ts'
+
+/** At one store: entries behind a base, which stands for all that was dropped. */
+export class RaftLog {
+  #base: LogBase
+  #entries: Entry[]
+  #changedAt: number
+
+  constructor(base: LogBase, entries: readonly Entry[] = []) {
+    this.#base = base
+    this.#entries = [...entries]
+    this.#changedAt = this.#lastChange()
+  }
+
+  get base(): LogBase {
+    return this.#base
+  }
+
+  get entries(): readonly Entry[] {
+    return this.#entries
+  }
+
+  /** Index of the last entry. */
+  get last(): number {
+    return this.#base.index + this.#entries.length
+  }
+
+  get lastTerm(): number {
+    return this.#entries.at(-1)?.term ?? this.#base.term
+  }
+
+  /** Undefined: the entry was dropped, or is not there. */
+  termAt(index: number): number | undefined {
+    if (index === this.#base.index) return this.#base.term
+    return this.#entries[index - this.#base.index - 1]?.term
+  }
+
+  /** At most `max` entries from the index on. */
+  from(index: number, max = Number.POSITIVE_INFINITY): readonly Entry[] {
+    const at = index - this.#base.index - 1
+    invariant(at >= 0, 'dropped entries are not read')
+    return this.#entries.slice(at, at + max)
+  }
+
+  push(entry: Entry): number {
+    this.#entries.push(entry)
+    if (entry.kind === 'voters') this.#changedAt = this.last
+    return this.last
+  }
+
+  /** Drops the entry at the index, and all behind it. */
+  cut(index: number): void {
+    invariant(index > this.#base.index, 'what the base stands for is committed')
+    this.#entries.length = index - this.#base.index - 1
+    if (index <= this.#changedAt) this.#changedAt = this.#lastChange()
+  }
+
+  /** The base stands for all up to the index. */
+  drop(index: number): void {
+    if (index <= this.#base.index) return
+    const term = this.termAt(index)
+    invariant(term !== undefined, 'only entries that are there are dropped')
+    const voters = this.votersAt(index)
+    this.#entries = this.#entries.slice(index - this.#base.index)
+    this.#base = { index, term, voters }
+    this.#changedAt = Math.max(this.#changedAt, index)
+  }
+
+  /** Begins anew behind a snapshot; entries behind it stay if they follow from it. */
+  restore(base: LogBase): void {
+    const isKnown = base.index >= this.#base.index && this.termAt(base.index) === base.term
+    this.#entries = isKnown ? this.#entries.slice(base.index - this.#base.index) : []
+    this.#base = base
+    this.#changedAt = this.#lastChange()
+  }
+
+  /** The voters as of the index: a change counts once it is in the log. */
+  votersAt(index: number): Voters {
+    for (let i = Math.min(index, this.#changedAt) - this.#base.index - 1; i >= 0; i--) {
+      const entry = this.#entries[i] as Entry
+      if (entry.kind === 'voters') return entry.to
+    }
+    return this.#base.voters
+  }
+
+  get voters(): Voters {
+    return this.votersAt(this.last)
+  }
+
+  /** Index of the last change of voters; that of the base if there is none behind it. */
+  get changedAt(): number {
+    return this.#changedAt
+  }
+
+  #lastChange(): number {
+    const at = this.#entries.findLastIndex(({ kind }) => kind === 'voters')
+    return this.#base.index + at + 1
+  }
+
+  /** The last index up to the given one whose term is at most `term`: where two logs may agree at best. */
+  agreesAt(index: number, term: number): number {
+    let at = Math.min(index, this.last)
+    while (at > this.#base.index && (this.termAt(at) as number) > term) at--
+    return at
+  }
+}

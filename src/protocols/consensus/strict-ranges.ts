@@ -1,0 +1,351 @@
+/**
+ * Strict ranges: acquires the epochs (epochs.ts) of the ranges that this node owns, and asks Raft to commit proposals under them.
+ *
+ * A node may change the strict tasks of a range while it owns the range, holds its epoch, and has applied everything that earlier epochs
+ * committed. That period is a tenure. Outside of a tenure strict tasks wait, and calls about them are rejected so that they are retried.
+ *
+ * Invariant: an epoch has at most one tenure. A node that ends a tenure acquires a new epoch, which decides the fate of its open proposals.
+ */
+
+import { CarillonError } from '../../errors.ts'
+import { EarliestTimer } from '../../lib/earliest-timer.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { EpochService } from './epoch-client.ts'
+import type { EpochAnswer, EpochStep, Marks } from './epochs.ts'
+
+export interface Tenures {
+  /** Starts a tenure if everything up to the marks is applied. Otherwise returns false, and is called again after each turn. */
+  begin(range: number, epoch: number, marks: Marks): boolean
+  end(range: number): void
+  /** A proposal has waited too long for its commit, so no new work should start. */
+  isStalled(range: number): boolean
+}
+
+interface StrictRangesParts {
+  readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
+  /** The start id of this node, which holds its epochs. */
+  readonly holder: string
+  readonly service: Pick<EpochService, 'ask' | 'group'>
+  readonly tenures: Tenures
+  /** The number of ranges in the mesh. */
+  readonly rangeCount: number
+  readonly owns: (range: number) => boolean
+  /** The unreachable voters, if the others are no majority. Otherwise empty. */
+  readonly missed: () => readonly string[]
+  /** This node sees every member of the mesh as live. */
+  readonly seesAll: () => boolean
+  /** A node that is no voter learns of new voters only by asking. */
+  readonly askForVoters: () => void
+  readonly requestTurnEnd: () => void
+}
+
+interface StrictRange {
+  /** `lacking`: the epoch is acquired, but a committed change is not applied here yet. */
+  state: 'none' | 'asked' | 'lacking' | 'held'
+  /** The latest epoch that this node knows of. */
+  epoch: number
+  /** The `acquire` step whose answer counts. */
+  asked: EpochStep | undefined
+  needs: Marks
+  /** This node has held `epoch`, and has owned the range since. */
+  wasHolder: boolean
+  /** When another node last took the epoch from this one, monotonic ms. */
+  lostAt: number
+  /** The epoch is not acquired before this time, monotonic ms. */
+  againAt: number
+}
+
+interface CommitRequest {
+  readonly range: number
+  readonly epoch: number
+  readonly marks: Marks
+  readonly committed: () => void
+}
+
+interface EpochCheck {
+  readonly range: number
+  readonly until: number
+  readonly done: (isHeld: boolean) => void
+}
+
+/** Commit entries in flight at the same time. More: shorter waits, more Raft entries. */
+const IN_FLIGHT_MAX = 2
+/**
+ * The delay before a node takes back an epoch that it has lost, ms. It keeps two owners from taking the epoch from each other in a loop. It
+ * also gives a node that was partitioned time to learn which members are live, so that it does not declare their attempts lost.
+ */
+const AGAIN_MS = 2000
+/** A second loss of an epoch within this time shows that two nodes compete for it, ms. */
+const CONTESTED_MS = 10_000
+/** How long Raft has to confirm an epoch, ms. An election fits into this time. */
+const CHECK_MS = 3000
+const LONG_AGO = Number.NEGATIVE_INFINITY
+
+export class StrictRanges {
+  readonly #parts: StrictRangesParts
+  readonly #ranges = new Map<number, StrictRange>()
+  readonly #wanted = new Set<number>()
+  readonly #lacking = new Set<number>()
+  #commits: CommitRequest[] = []
+  #inFlight = 0
+  /** In the order of their deadlines. */
+  readonly #checks = new Set<EpochCheck>()
+  #isChecking = false
+  readonly #earliestTimer: EarliestTimer
+  /** This node knows that the mesh has strict tasks. */
+  isInUse = false
+  #hasResigned = false
+  #isStopped = false
+
+  constructor(parts: StrictRangesParts) {
+    this.#parts = parts
+    this.#earliestTimer = new EarliestTimer(parts.clock, () => this.#tick())
+  }
+
+  /** Whether strict work may start in the range. If this node owns the range and lacks the epoch, it starts to acquire it. */
+  isHeld(range: number): boolean {
+    if (this.#ranges.get(range)?.state === 'held') return !this.#parts.tenures.isStalled(range)
+    this.#want(range)
+    return false
+  }
+
+  get waitsForVoters(): boolean {
+    return this.#wanted.size > 0 && this.#parts.missed().length > 0
+  }
+
+  /** A commit entry is in flight, and Raft can still answer it. */
+  get isCommitting(): boolean {
+    return this.#inFlight > 0 && this.#parts.missed().length === 0
+  }
+
+  /** Some node has held this epoch. If it is later than this node's own, the tenure is over. */
+  noticeEpoch(range: number, epoch: number): void {
+    const known = this.#ranges.get(range)
+    if (known?.state === 'held' && epoch > known.epoch) this.#lost(range, epoch)
+  }
+
+  refusal(range: number): CarillonError | undefined {
+    if (this.isHeld(range)) return undefined
+    return new CarillonError(
+      'NOT_OWNER',
+      `At-most-once and exactly-once tasks are unavailable: ${this.#why(range)}. Retry later.`,
+    )
+  }
+
+  #why(range: number): string {
+    const state = this.#ranges.get(range)?.state
+    const missed = this.#parts.missed()
+    if (missed.length > 0)
+      return `they need a majority of the nodes that coordinate them, and ${missed.join(', ')} cannot be reached`
+    if (state === 'lacking')
+      return 'the task has moved to a node that has not yet received all committed changes'
+    if (state === 'held') return 'too few nodes have confirmed an earlier change'
+    return 'the nodes have not yet agreed on which node is responsible for the task'
+  }
+
+  /** This node has become the owner of these ranges. */
+  acquired(ranges: readonly number[]): void {
+    if (this.isInUse || this.#parts.service.group.isUsed) for (const range of ranges) this.#want(range)
+  }
+
+  /** This node no longer owns the range. */
+  released(range: number): void {
+    const known = this.#ranges.get(range)
+    if (known === undefined) return
+    this.#end(range)
+    this.#wanted.delete(range)
+    known.wasHolder = false
+  }
+
+  /** Ends the tenure, and acquires the next epoch. */
+  renew(range: number): void {
+    this.#end(range)
+    this.#want(range)
+  }
+
+  /** Without a majority of the voters nothing can commit, and another node may hold the epochs by now. */
+  viewChanged(): void {
+    if (this.#ranges.size === 0 || this.#parts.missed().length === 0) return
+    for (const [range, { state }] of this.#ranges) if (state === 'held') this.renew(range)
+  }
+
+  /** The node is closing: it ends all tenures and starts no new one. */
+  resign(): void {
+    this.#hasResigned = true
+    for (const range of this.#ranges.keys()) this.released(range)
+  }
+
+  /** Asks Raft to raise the marks. If the epoch is lost, the tenure ends and `committed` is not called. */
+  commit(request: CommitRequest): void {
+    this.#commits.push(request)
+    this.#parts.requestTurnEnd()
+  }
+
+  /** Asks the voters whether this node still holds the epoch. The answer is also false if they do not reply in time. */
+  look(range: number, done: (isHeld: boolean) => void): void {
+    if (!this.isHeld(range)) return done(false)
+    const check = { range, until: this.#parts.clock.monotonic() + CHECK_MS, done }
+    this.#checks.add(check)
+    this.#earliestTimer.by(check.until)
+    this.#parts.requestTurnEnd()
+  }
+
+  /** The end of a turn. */
+  flush(): void {
+    if (this.#isStopped) return
+    this.#beginTenures()
+    this.#acquire()
+    this.#sendCommits()
+    this.#sendChecks()
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.#earliestTimer.stop()
+  }
+
+  /** Otherwise the first call in each range would be rejected and repeated. */
+  #wantAll(): void {
+    for (let range = 0; range < this.#parts.rangeCount; range++) this.#want(range)
+  }
+
+  #want(range: number): void {
+    if (this.#hasResigned || !this.#parts.owns(range)) return
+    let known = this.#ranges.get(range)
+    if (known === undefined) {
+      const times = { lostAt: LONG_AGO, againAt: LONG_AGO }
+      known = { state: 'none', epoch: 0, asked: undefined, needs: new Map(), wasHolder: false, ...times }
+      this.#ranges.set(range, known)
+    }
+    if (known.state !== 'none' || this.#wanted.has(range)) return
+    this.#wanted.add(range)
+    this.#parts.requestTurnEnd()
+  }
+
+  #end(range: number): void {
+    const known = this.#ranges.get(range) as StrictRange
+    const wasHeld = known.state === 'held'
+    known.state = 'none'
+    known.asked = undefined
+    this.#lacking.delete(range)
+    if (wasHeld) this.#parts.tenures.end(range)
+  }
+
+  #holds(range: number, epoch: number): boolean {
+    const known = this.#ranges.get(range)
+    return known?.state === 'held' && known.epoch === epoch
+  }
+
+  #beginTenures(): void {
+    for (const range of this.#lacking) {
+      const known = this.#ranges.get(range) as StrictRange
+      if (!this.#parts.tenures.begin(range, known.epoch, known.needs)) continue
+      this.#lacking.delete(range)
+      known.state = 'held'
+      known.wasHolder = true
+    }
+  }
+
+  /** A node that sees no majority of the voters sends nothing. Its request would arrive after the partition, based on an outdated view. */
+  #acquire(): void {
+    if (this.#wanted.size === 0) return
+    if (this.waitsForVoters) return this.#parts.askForVoters()
+    const { clock, holder, service } = this.#parts
+    const now = clock.monotonic()
+    const steps: EpochStep[] = []
+    for (const range of this.#wanted) {
+      const known = this.#ranges.get(range) as StrictRange
+      if (known.againAt > now) {
+        this.#earliestTimer.by(known.againAt)
+        continue
+      }
+      this.#wanted.delete(range)
+      known.state = 'asked'
+      known.asked = { kind: 'acquire', range, after: known.epoch, holder }
+      steps.push(known.asked)
+    }
+    if (steps.length === 0) return
+    service.ask(steps, answers => {
+      if (!this.isInUse) this.#wantAll()
+      this.isInUse = true
+      for (const [i, answer] of answers.entries()) this.#acquired(steps[i] as EpochStep, answer)
+      this.#parts.requestTurnEnd()
+    })
+  }
+
+  #acquired(step: EpochStep, { ok, epoch, marks }: EpochAnswer): void {
+    const known = this.#ranges.get(step.range) as StrictRange
+    if (known.asked !== step) return
+    if (!ok) return this.#lost(step.range, epoch)
+    known.epoch = epoch
+    known.state = 'lacking'
+    known.needs = marks
+    this.#lacking.add(step.range)
+  }
+
+  /** One Raft entry commits the waiting proposals of all ranges. */
+  #sendCommits(): void {
+    if (this.#inFlight >= IN_FLIGHT_MAX || this.#commits.length === 0) return
+    const requests = this.#commits.filter(({ range, epoch }) => this.#holds(range, epoch))
+    this.#commits = []
+    // Marks are cumulative, so the last request of a range includes the earlier ones.
+    const latest = [...new Map(requests.map(request => [request.range, request])).values()]
+    if (latest.length === 0) return
+    this.#inFlight++
+    const steps = latest.map(
+      ({ range, epoch, marks }): EpochStep => ({ kind: 'commit', range, epoch, marks }),
+    )
+    this.#parts.service.ask(steps, answers => {
+      this.#inFlight--
+      for (const [i, answer] of answers.entries()) {
+        const { range, epoch, committed } = latest[i] as CommitRequest
+        if (answer.ok) committed()
+        else if (this.#holds(range, epoch)) this.#lost(range, answer.epoch)
+      }
+      this.#parts.requestTurnEnd()
+    })
+  }
+
+  /** Only one query is in flight, because queries would pile up during a partition. */
+  #sendChecks(): void {
+    if (this.#isChecking || this.#checks.size === 0) return
+    const checks = [...this.#checks]
+    const epochs = new Map(checks.map(({ range }) => [range, (this.#ranges.get(range) as StrictRange).epoch]))
+    this.#isChecking = true
+    const steps = Array.from(epochs, ([range, epoch]): EpochStep => ({ kind: 'look', range, epoch }))
+    this.#parts.service.ask(steps, answers => {
+      this.#isChecking = false
+      const holds = (range: number): boolean => this.#holds(range, epochs.get(range) as number)
+      for (const { ok, range, epoch } of answers) if (!ok && holds(range)) this.#lost(range, epoch)
+      for (const check of checks) if (this.#checks.delete(check)) check.done(holds(check.range))
+      this.#parts.requestTurnEnd()
+    })
+  }
+
+  /** The range is at another epoch than this node assumed. */
+  #lost(range: number, epoch: number): void {
+    const { clock, seesAll } = this.#parts
+    const known = this.#ranges.get(range) as StrictRange
+    if (known.wasHolder) {
+      const now = clock.monotonic()
+      if (!seesAll() || now - known.lostAt < CONTESTED_MS) known.againAt = now + AGAIN_MS
+      known.lostAt = now
+      known.wasHolder = false
+    }
+    known.epoch = epoch
+    this.renew(range)
+  }
+
+  #tick(): void {
+    const now = this.#parts.clock.monotonic()
+    for (const check of this.#checks) {
+      if (check.until > now) {
+        this.#earliestTimer.by(check.until)
+        break
+      }
+      this.#checks.delete(check)
+      check.done(false)
+    }
+    this.#parts.requestTurnEnd()
+  }
+}

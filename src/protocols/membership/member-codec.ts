@@ -1,0 +1,64 @@
+/** Members on the wire: the full record (some hundred bytes) and single news (twenty to fifty bytes). */
+
+import {
+  ascii,
+  checked,
+  encode,
+  hex,
+  type Layout,
+  list,
+  oneOf,
+  struct,
+  u8,
+  union,
+  upTo,
+  type ValueOf,
+} from '../../lib/layout.ts'
+import { MEMBER_STATES, type MemberRecord, type StoreId } from './view.ts'
+
+const NODE_LENGTH_MAX = 128
+export const ZONE_LENGTH_MAX = 64
+export const ADDRESS_LENGTH_MAX = 200
+export const ADDRESSES_MAX = 4
+export const WEIGHT_MAX = 1000
+/** For boots, incarnations and ballots: far above any real one, and low enough for exact sums. */
+export const COUNTER_MAX = 2 ** 40
+
+export const store = hex<StoreId>(16)
+export const startId = hex(8)
+export const counter = upTo(COUNTER_MAX)
+export const addresses = list(text(ADDRESS_LENGTH_MAX), ADDRESSES_MAX, u8)
+const state = oneOf(MEMBER_STATES)
+
+export const record: Layout<MemberRecord> = struct({
+  store,
+  node: checked(text(NODE_LENGTH_MAX), node => node !== '', 'a member without a node id'),
+  zone: text(ZONE_LENGTH_MAX),
+  weight: upTo(WEIGHT_MAX),
+  addresses,
+  boot: counter,
+  startId,
+  incarnation: counter,
+  state,
+})
+
+export const NEWS = union('kind', {
+  record: { record },
+  /** A new state of a boot whose record the receiver has; without effect if it has not. */
+  state: { store, boot: counter, incarnation: counter, state },
+  suspect: { store, boot: counter, incarnation: counter, voter: store },
+  /** The voter saw a reset and a refused redial. */
+  crash: { store, boot: counter, voter: store },
+  removed: { store },
+})
+
+/** One piece of news, as pings, acks and news frames carry it. */
+export type News = ValueOf<typeof NEWS>
+
+export function encodeNews(news: News): Uint8Array {
+  return encode(NEWS, news)
+}
+
+function text(lengthMax: number): Layout<string> {
+  return checked(ascii, ({ length }) => length <= lengthMax, `a text longer than ${lengthMax}`)
+}

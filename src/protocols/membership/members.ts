@@ -1,0 +1,451 @@
+/**
+ * Members: all that is known of the stores of the mesh, and the only place where it changes: roster, suspicions, crash
+ * votes, memories of starts, news to spread, and their copy on disk. Synchronous; its effects go through its actions.
+ *
+ * Invariants
+ * - M1 Each change is a join (a record, a removal mark), so the order of messages does not matter.
+ * - M2 This node's own statements (its start, an admission, a removal) are on its disk before they are spread. News from
+ *   others may be spread before it is on this disk.
+ * - M3 Only this node raises its own incarnation, above that of the suspicion. News of a later boot of this store, or of
+ *   another start of this boot, means that this disk went back in time.
+ */
+
+import { invariant } from '../../errors.ts'
+import type { Random } from '../../ports/random.ts'
+import { CrashEvidence } from './crash-evidence.ts'
+import { Detector, type DetectorActions } from './detector.ts'
+import { GossipQueue } from './gossip-queue.ts'
+import { COUNTER_MAX, encodeNews, type News } from './member-codec.ts'
+import { NEWS_MAX } from './messages.ts'
+import type { MembershipOptions, MembershipSelf } from './options.ts'
+import type { KeptMember, MembershipDisk } from './persistence.ts'
+import { checkRollback, type StartClaim, type StoreMemory, withSequence } from './rollback-check.ts'
+import { Roster } from './roster.ts'
+import { crashWitnessesWanted, goneAfter, type Timings, transmissionsMax } from './timings.ts'
+import type { MemberRecord, StoreId } from './view.ts'
+
+interface MembersActions
+  extends Pick<DetectorActions, 'helpers' | 'ping' | 'pingThrough' | 'nack' | 'ackIndirectly'> {
+  /** Monotonic. */
+  now(): number
+  /** The view may have changed. */
+  changed(): void
+  /** There is news to spread. */
+  newsCame(): void
+  suspected(store: StoreId): void
+  refuted(store: StoreId): void
+  rolledBack(line: string): void
+  /** This store was removed, by its own leave or by a forget. */
+  removed(): void
+  /** Sends this node's crash vote to some members at once, ahead of the queued news. */
+  urgent(news: Uint8Array): void
+}
+
+interface MembersDeps {
+  readonly random: Random
+  readonly disk: MembershipDisk
+  readonly self: MembershipSelf
+  readonly options: MembershipOptions
+  readonly timings: Timings
+  readonly now: number
+  readonly probeRestMs?: () => number
+}
+
+export class Members {
+  readonly roster: Roster
+  readonly detector: Detector
+  readonly crash: CrashEvidence
+  readonly #deps: MembersDeps
+  readonly #actions: MembersActions
+  readonly #news: GossipQueue
+  readonly #memories = new Map<StoreId, StoreMemory>()
+  /** Records and memories that changed since they were written, and that nothing waits for. */
+  readonly #dirty = new Set<StoreId>()
+  /** Since when a member is known to be away. */
+  readonly #awaySince = new Map<StoreId, number>()
+  #own: MemberRecord
+  #changedAt: number
+
+  constructor(deps: MembersDeps, own: MemberRecord, actions: MembersActions) {
+    const { options, timings, self, now } = deps
+    this.#deps = deps
+    this.#actions = actions
+    this.#own = own
+    this.#changedAt = now
+    this.roster = new Roster(options.limits)
+    this.crash = new CrashEvidence(self.store, timings.crashVoteMs)
+    this.#news = new GossipQueue(options.limits.newsMax, () => actions.newsCame())
+    this.detector = new Detector(
+      deps,
+      {
+        self: self.store,
+        timings,
+        indirectProbesMax: options.limits.indirectProbesMax,
+        restMs: deps.probeRestMs,
+      },
+      {
+        ...actions,
+        record: store => this.roster.get(store),
+        liveCount: () => this.roster.liveCount,
+        confirmed: record => this.#onVoted(record),
+        failed: record => this.#end(record),
+        cleared: store => {
+          this.#news.delete(suspectKey(store, self.store))
+          actions.refuted(store)
+        },
+      },
+      now,
+    )
+  }
+
+  /** This store's record, also before it is in the roster. */
+  get own(): MemberRecord {
+    return this.#own
+  }
+
+  /** When the view last changed. */
+  get changedAt(): number {
+    return this.#changedAt
+  }
+
+  get newsWaiting(): boolean {
+    return this.#news.size > 0
+  }
+
+  /** Takes over what was on disk; none of it is news. */
+  load(members: ReadonlyMap<StoreId, KeptMember>, now: number): void {
+    for (const [store, { record, memory, removed }] of members) {
+      if (removed) this.roster.remove(store)
+      if (memory !== undefined) this.#memories.set(store, memory)
+      if (record === undefined || removed) continue
+      // This node's former store has stopped. Its last boot may be unknown to the members, who would take it for a restart.
+      const isFormer = record.node === this.#own.node && store !== this.#own.store
+      const loaded: MemberRecord = isFormer && record.state === 'live' ? { ...record, state: 'away' } : record
+      this.roster.merge(loaded)
+      this.detector.changed(loaded)
+      if (loaded.state === 'away') this.#awaySince.set(store, now)
+    }
+  }
+
+  /** Enters this store into the roster; its record is on disk before it is spread. */
+  enter(): void {
+    this.roster.merge(this.#own)
+    const merged = this.roster.get(this.#own.store)
+    invariant(merged !== undefined, 'there is room for ourselves in the roster')
+    this.#save(merged.store)
+    this.#queueNews(merged, true)
+    this.#viewChanged()
+  }
+
+  /** Takes this store out of all preference lists before it leaves. As it says so itself, no member has to detect it. */
+  withdraw(): void {
+    if (this.isWithdrawn) return
+    this.#own = { ...this.#own, state: 'gone' }
+    this.roster.merge(this.#own)
+    this.#queueNews(this.#own, false)
+    this.#viewChanged()
+  }
+
+  get isWithdrawn(): boolean {
+    return this.#own.state === 'gone'
+  }
+
+  /** Merges a record. True if it changed anything. */
+  merge(record: MemberRecord): boolean {
+    if (record.store === this.#deps.self.store) return this.#onOwn(record)
+    const merged = this.roster.merge(record)
+    if (merged === false) return false
+    const after = this.roster.get(record.store) as MemberRecord
+    const { before } = merged
+    this.detector.changed(after)
+    if (before !== undefined && after.boot > before.boot) this.crash.forget(after.store)
+    if (after.state !== 'away') this.#awaySince.delete(after.store)
+    else if (before?.state !== 'away') this.#awaySince.set(after.store, this.#actions.now())
+    this.#news.delete(crashKey(after.store, this.#deps.self.store))
+    if (before === undefined || after.boot > before.boot) {
+      this.#save(after.store)
+      this.#deps.disk.commit(() => this.#queueNews(after, true))
+    } else {
+      this.#dirty.add(after.store)
+      this.#queueNews(after, false)
+    }
+    this.#viewChanged()
+    return true
+  }
+
+  /** Removes a store for good; `then` is called when the mark is on disk. True if it was not removed before. */
+  remove(store: StoreId, then?: () => void): boolean {
+    if (!this.roster.remove(store)) {
+      if (then !== undefined) this.#deps.disk.commit(then)
+      return false
+    }
+    this.detector.removed(store)
+    this.crash.forget(store)
+    this.#memories.delete(store)
+    this.#awaySince.delete(store)
+    this.#dirty.delete(store)
+    this.#news.delete(recordKey(store))
+    this.#deps.disk.putMember(store, { record: undefined, memory: undefined, removed: true })
+    this.#deps.disk.commit(() => {
+      this.#news.put(recordKey(store), encodeNews({ kind: 'removed', store }))
+      then?.()
+    })
+    this.#viewChanged()
+    if (store === this.#deps.self.store) this.#actions.removed()
+    return true
+  }
+
+  hear(news: readonly News[], now: number): void {
+    for (const item of news) this.#receiveOne(item, now)
+  }
+
+  /** A frame came directly from this store. */
+  heard(store: StoreId, now: number): void {
+    this.detector.markAlive(store, now)
+    this.crash.heard(store)
+  }
+
+  /** Checks a claimed start against all that is known of its store; a string says why it is refused. */
+  judge(store: StoreId, claim: StartClaim): string | undefined {
+    const record = this.roster.get(store)
+    if (record !== undefined && claim.boot < record.boot)
+      return `this node's data is an outdated copy: it records ${claim.boot} startups, but the mesh has seen ${record.boot}`
+    if (record !== undefined && claim.boot === record.boot && claim.startId !== record.startId) {
+      return "a node was already started from another copy of this node's data"
+    }
+    const verdict = checkRollback(this.#memories.get(store), claim)
+    if (!verdict.ok) return verdict.why
+    // Only members are remembered: a stranger costs no memory.
+    if (record !== undefined && verdict.changed) this.#remember(store, verdict.memory)
+    return undefined
+  }
+
+  /** A journal sequence from a frame of the store's current start. */
+  sequence(store: StoreId, boot: number, journalSeq: number): void {
+    const memory = this.#memories.get(store)
+    if (memory === undefined) return
+    const after = withSequence(memory, boot, journalSeq)
+    if (after === memory) return
+    this.#memories.set(store, after)
+    this.#dirty.add(store)
+  }
+
+  /** The connection with a member was reset. */
+  reset(store: StoreId, now: number): void {
+    const record = this.roster.get(store)
+    if (record?.state === 'live') this.crash.reset(store, record.boot, now)
+  }
+
+  /** A dial was refused. A member at that address that is connected all the same has another address. */
+  dialRefused(address: string, isConnected: (node: string) => boolean, now: number): void {
+    for (const { store, node, state, addresses } of this.roster.records) {
+      const isThere = state === 'live' && addresses.includes(address) && store !== this.#deps.self.store
+      if (isThere && !isConnected(node)) this.refused(store, now)
+    }
+  }
+
+  /** A dial of a member that is not connected was refused. */
+  refused(store: StoreId, now: number): void {
+    const record = this.roster.get(store)
+    if (record === undefined || record.state !== 'live') return
+    if (this.crash.refused(store, record.boot, now)) this.#witness(record, now)
+  }
+
+  /** The store's node has another store now: the process of this one is certainly gone. */
+  replaced(record: MemberRecord): void {
+    this.#end(record)
+  }
+
+  /** News for a frame to `target`. News against the target comes first, so that it can refute it. */
+  take(target: StoreId | undefined, bytes: number): Uint8Array[] {
+    const first: Uint8Array[] = []
+    const record = target === undefined ? undefined : this.roster.get(target)
+    if (record !== undefined) {
+      const { store, boot, incarnation, state } = record
+      if (state !== 'live') first.push(encodeNews({ kind: 'state', store, boot, incarnation, state }))
+      else if (this.detector.isSuspect(store)) {
+        first.push(encodeNews({ kind: 'suspect', store, boot, incarnation, voter: this.#deps.self.store }))
+      }
+    }
+    const limit = transmissionsMax(this.#deps.timings, this.roster.liveCount)
+    return [...first, ...this.#news.take(bytes, NEWS_MAX - first.length, limit)]
+  }
+
+  /** News that this node stops, so that no member has to detect it. */
+  awayNews(): Uint8Array {
+    const { store, boot, incarnation } = this.#own
+    return encodeNews({ kind: 'state', store, boot, incarnation, state: 'away' })
+  }
+
+  /** Infrequent work: members that were away for `goneAfterMs` are gone, and expired votes are dropped. */
+  slowBeat(now: number, goneAfterMs: number): void {
+    this.crash.prune(now)
+    for (const [store, since] of this.#awaySince) {
+      const record = this.roster.get(store)
+      if (record === undefined) continue
+      const waitMs = goneAfter(goneAfterMs, this.#isSucceeded(record))
+      if (now - since >= waitMs) this.merge({ ...record, state: 'gone' })
+    }
+  }
+
+  /** The store's node is live with another store: this store does not come back. */
+  #isSucceeded({ store, node }: MemberRecord): boolean {
+    for (const other of this.roster.at(node))
+      if (other !== store && this.roster.get(other)?.state === 'live') return true
+    return false
+  }
+
+  flush(): void {
+    for (const store of this.#dirty) this.#save(store)
+    this.#deps.disk.flush()
+  }
+
+  #receiveOne(news: News, now: number): void {
+    if (news.kind === 'record') {
+      this.merge(news.record)
+      return
+    }
+    const { kind, store } = news
+    if (kind === 'removed') {
+      this.remove(store)
+      return
+    }
+    if (store === this.#deps.self.store) {
+      if (kind === 'crash') return
+      if (kind === 'suspect') this.#refute(news.boot, news.incarnation)
+      else this.#onOwn({ ...this.#own, ...news, store })
+      return
+    }
+    const record = this.roster.get(store)
+    if (record === undefined || record.boot !== news.boot) return
+    if (kind === 'state') {
+      this.merge({ ...record, incarnation: news.incarnation, state: news.state })
+    } else if (kind === 'suspect') {
+      const known = this.detector.isSuspect(store)
+      if (!this.detector.suspected(store, news.boot, news.incarnation, news.voter, now)) return
+      if (!known) this.#actions.suspected(store)
+      this.#news.put(suspectKey(store, news.voter), encodeNews(news))
+    } else if (record.state === 'live') {
+      if (this.crash.vote(store, news.boot, news.voter, now)) this.#witness(record, now)
+      else this.#countWitnesses(record, now)
+    }
+  }
+
+  /** This node is a witness of a crash: other members must know at once, as one witness is not enough. */
+  #witness(record: MemberRecord, now: number): void {
+    const { store, boot } = record
+    const voter = this.#deps.self.store
+    const news = encodeNews({ kind: 'crash', store, boot, voter })
+    this.#actions.urgent(news)
+    this.#news.put(crashKey(store, voter), news)
+    // This crash may leave no further witness for those that this node saw before.
+    for (const seen of this.crash.seen(now)) {
+      const each = this.roster.get(seen)
+      if (each?.state === 'live') this.#countWitnesses(each, now)
+    }
+  }
+
+  #countWitnesses(record: MemberRecord, now: number): void {
+    const { store, boot } = record
+    const dead = this.crash
+      .seen(now)
+      .filter(each => each !== store && this.roster.get(each)?.state === 'live')
+    const wanted = crashWitnessesWanted(this.roster.liveCount - dead.length)
+    if (this.crash.witnesses(store, boot, now) >= wanted) this.#end(record)
+  }
+
+  /** The member is away, as far as we can tell. */
+  #end(record: MemberRecord): void {
+    const now = this.roster.get(record.store)
+    if (now === undefined || now.state !== 'live') return
+    if (now.boot !== record.boot || now.incarnation !== record.incarnation) return
+    this.crash.forget(record.store)
+    this.merge({ ...now, state: 'away' })
+  }
+
+  #onVoted(record: MemberRecord): void {
+    const { store, boot, incarnation } = record
+    const voter = this.#deps.self.store
+    this.#actions.suspected(store)
+    this.#news.put(suspectKey(store, voter), encodeNews({ kind: 'suspect', store, boot, incarnation, voter }))
+  }
+
+  /** News about this store. */
+  #onOwn(record: MemberRecord): boolean {
+    const own = this.#own
+    if (record.boot < own.boot) return false
+    if (record.boot > own.boot) {
+      this.#actions.rolledBack(
+        `this node's data is an outdated copy: it records ${own.boot} startups, but the mesh has seen ${record.boot}`,
+      )
+      return false
+    }
+    if (record.startId !== own.startId) {
+      this.#actions.rolledBack("a node was already started from another copy of this node's data")
+      return false
+    }
+    if (record.state === 'live' && record.incarnation <= own.incarnation) return false
+    return this.#refute(record.boot, record.incarnation)
+  }
+
+  #refute(boot: number, incarnation: number): boolean {
+    if (boot !== this.#own.boot || incarnation >= COUNTER_MAX || this.isWithdrawn) return false
+    if (incarnation < this.#own.incarnation) {
+      // That member lacks the refutation: news is sent a limited number of times, and each may have been lost.
+      if (this.roster.has(this.#own.store)) this.#queueNews(this.#own, false)
+      return false
+    }
+    this.#own = { ...this.#own, incarnation: incarnation + 1, state: 'live' }
+    this.detector.refuted()
+    if (!this.roster.has(this.#own.store)) return false
+    this.roster.merge(this.#own)
+    this.#queueNews(this.#own, false)
+    this.#actions.refuted(this.#own.store)
+    return true
+  }
+
+  #queueNews(record: MemberRecord, whole: boolean): void {
+    const { store, boot, incarnation, state } = record
+    const news: News = whole ? { kind: 'record', record } : { kind: 'state', store, boot, incarnation, state }
+    this.#news.put(recordKey(store), encodeNews(news))
+  }
+
+  #remember(store: StoreId, memory: StoreMemory): void {
+    const before = this.#memories.get(store)
+    this.#memories.set(store, memory)
+    if (before?.boot === memory.boot) {
+      this.#dirty.add(store)
+      return
+    }
+    this.#save(store)
+    this.#deps.disk.commit()
+  }
+
+  /** To be followed by a commit or a flush. */
+  #save(store: StoreId): void {
+    this.#dirty.delete(store)
+    if (this.roster.isRemoved(store)) return
+    this.#deps.disk.putMember(store, {
+      record: this.roster.get(store),
+      memory: this.#memories.get(store),
+      removed: false,
+    })
+  }
+
+  #viewChanged(): void {
+    this.#changedAt = this.#actions.now()
+    this.#actions.changed()
+  }
+}
+
+function recordKey(store: StoreId): string {
+  return `r${store}`
+}
+
+function suspectKey(store: StoreId, voter: StoreId): string {
+  return `s${store}${voter}`
+}
+
+function crashKey(store: StoreId, voter: StoreId): string {
+  return `c${store}${voter}`
+}

@@ -1,0 +1,173 @@
+/**
+ * Peers: the connected nodes with their stores, and the addresses to dial. Of two nodes the one with the lower id dials. The
+ * other one dials if there has been no connection for a while, or to find out whether a
+ * reset was a crash. `join` addresses are always dialled, so that the sides of a partition find each other again.
+ */
+
+import type { Network } from '../../ports/network.ts'
+import type { MemberHello } from './messages.ts'
+import type { MemberRecord, StoreId } from './view.ts'
+
+/** How long an address of another mesh is not dialled. */
+const FOREIGN_MS = 600_000
+/** Most such addresses, and most nodes with the time they were lost; those beyond are dialled sooner. */
+const KEPT_MAX = 4096
+
+export interface ConnectedPeer {
+  readonly node: string
+  readonly address: string | undefined
+  readonly since: number
+  /** The peer's last hello; undefined before it has come. */
+  hello: MemberHello | undefined
+  /** The peer's mesh, as of that hello. */
+  meshId: string | undefined
+  /** The peer has this node's hello. */
+  confirmed: boolean
+  nextHelloAt: number
+  nextStateAt: number
+  nextJoinAt: number
+}
+
+export class Peers {
+  readonly #network: Pick<Network, 'self' | 'connect' | 'forget'>
+  readonly #byNode = new Map<string, ConnectedPeer>()
+  readonly #byStore = new Map<StoreId, ConnectedPeer>()
+  /** Peers with whom the exchange of hellos may be incomplete; `unmet` removes those with whom it is complete. */
+  readonly #unmet = new Set<ConnectedPeer>()
+  readonly #dialled = new Set<string>()
+  /** Addresses of another mesh, and until when they are not dialled. They expire, as addresses move. */
+  readonly #foreign = new Map<string, number>()
+  readonly #lostAt = new Map<string, number>()
+
+  constructor(network: Pick<Network, 'self' | 'connect' | 'forget'>) {
+    this.#network = network
+  }
+
+  get(node: string): ConnectedPeer | undefined {
+    return this.#byNode.get(node)
+  }
+
+  of(store: StoreId): ConnectedPeer | undefined {
+    return this.#byStore.get(store)
+  }
+
+  get all(): IterableIterator<ConnectedPeer> {
+    return this.#byNode.values()
+  }
+
+  /** Peers with whom the exchange of hellos is incomplete: mostly none, so a beat does not look at each peer. */
+  get unmet(): Iterable<ConnectedPeer> {
+    for (const peer of this.#unmet) if (peer.confirmed && peer.hello !== undefined) this.#unmet.delete(peer)
+    return this.#unmet
+  }
+
+  get hasUnmet(): boolean {
+    for (const _ of this.unmet) return true
+    return false
+  }
+
+  get hasAny(): boolean {
+    return this.#byNode.size > 0
+  }
+
+  connected(node: string, address: string | undefined, now: number): ConnectedPeer {
+    this.disconnected(node, now)
+    const peer: ConnectedPeer = {
+      node,
+      address,
+      since: now,
+      hello: undefined,
+      meshId: undefined,
+      confirmed: false,
+      nextHelloAt: now,
+      nextStateAt: now,
+      nextJoinAt: now,
+    }
+    this.#byNode.set(node, peer)
+    this.#unmet.add(peer)
+    this.#lostAt.delete(node)
+    return peer
+  }
+
+  /** Returns the peer's store, if it has said hello. */
+  disconnected(node: string, now: number): StoreId | undefined {
+    const peer = this.#byNode.get(node)
+    if (peer === undefined) return undefined
+    this.#byNode.delete(node)
+    this.#unmet.delete(peer)
+    // Clients come and go under new ids, never say hello, and are not dialled.
+    if (peer.hello !== undefined && this.#lostAt.size < KEPT_MAX) this.#lostAt.set(node, now)
+    const store = peer.hello?.record.store
+    if (store !== undefined && this.#byStore.get(store) === peer) this.#byStore.delete(store)
+    return store
+  }
+
+  introduced(peer: ConnectedPeer, hello: MemberHello, meshId: string | undefined): void {
+    const before = peer.hello?.record.store
+    if (before !== undefined && this.#byStore.get(before) === peer) this.#byStore.delete(before)
+    peer.hello = hello
+    peer.meshId = meshId
+    this.#byStore.set(hello.record.store, peer)
+  }
+
+  /** The address belongs to another mesh: it is not dialled for a while. */
+  foreign(address: string, now: number): void {
+    if (this.#foreign.size < KEPT_MAX) this.#foreign.set(address, now + FOREIGN_MS)
+  }
+
+  /** The number of peers that said hello and are no members. It is bounded by `strangersMax`. */
+  strangers(isMember: (store: StoreId) => boolean): number {
+    let count = 0
+    for (const { hello } of this.#byNode.values())
+      if (hello !== undefined && !isMember(hello.record.store)) count++
+    return count
+  }
+
+  /** Dials exactly the wanted addresses, and forgets all others. */
+  dial(wanted: DialWish, now: number): void {
+    const addresses = new Set<string>()
+    for (const seed of wanted.seeds) addresses.add(seed)
+    for (const member of wanted.members) {
+      if (!this.#wants(member, wanted, now)) continue
+      for (const address of member.addresses) addresses.add(address)
+    }
+    for (const own of wanted.own) addresses.delete(own)
+    for (const [foreign, until] of this.#foreign) {
+      if (now < until) addresses.delete(foreign)
+      else this.#foreign.delete(foreign)
+    }
+    for (const address of this.#dialled) {
+      if (addresses.has(address)) continue
+      this.#dialled.delete(address)
+      this.#network.forget(address)
+    }
+    for (const address of addresses) {
+      if (this.#dialled.has(address)) continue
+      this.#dialled.add(address)
+      this.#network.connect(address)
+    }
+  }
+
+  #wants(member: MemberRecord, wanted: DialWish, now: number): boolean {
+    const { node, store } = member
+    if (node === this.#network.self) return false
+    if (this.#network.self < node) return true
+    if (this.#byNode.has(node)) return false
+    if (wanted.crashWaits(store)) return true
+    let lostAt = this.#lostAt.get(node)
+    if (lostAt === undefined) {
+      lostAt = now
+      this.#lostAt.set(node, now)
+    }
+    return now - lostAt >= wanted.fallbackMs
+  }
+}
+
+export interface DialWish {
+  readonly seeds: readonly string[]
+  readonly own: readonly string[]
+  readonly members: Iterable<MemberRecord>
+  readonly fallbackMs: number
+  /** True if a refused dial of this store would be a crash vote. */
+  crashWaits(store: StoreId): boolean
+}

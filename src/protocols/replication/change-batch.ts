@@ -1,0 +1,125 @@
+/**
+ * A batch: consecutive changes of one actor in one piece. The changes of one turn are mostly one batch, and remain one in the
+ * log, on the wire, and in the journals and memories of other stores, each of which handles the batch as a whole. Its bytes are
+ * the changes, each after its length (varuint).
+ */
+
+import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
+import type { Dot } from '../../model/task/versions.ts'
+
+/** `n` is that of the first change. */
+export interface ChangeBatch extends Dot {
+  readonly count: number
+  /**
+   * Other actors' changes that the writer had applied since its change n - 1. Further changes of the batch have no such causes.
+   */
+  readonly after: readonly Dot[]
+  readonly bytes: Uint8Array
+  /** For own changes: a peer gets the next batch in the same message. */
+  readonly goesOn?: boolean
+}
+
+/** Enough for a definition with the steps of the largest run (model/task/steps/entries.ts). Released versions take 1 MiB. */
+export const CHANGE_BYTES_MAX = 48 * 1024 * 1024
+/** A longer batch of own changes is continued in another: batches are sent, confirmed and dropped whole. */
+const OWN_BYTES_MAX = 48 * 1024
+/** Batches of own changes share buffers of this size. Larger: longer batches, more memory while one of them is kept. */
+const SHARED_BYTES = 64 * 1024
+const LENGTH_BYTES_MAX = 4
+/** The longest batch is one long change. */
+export const BATCH_BYTES_MAX = Math.max(CHANGE_BYTES_MAX, OWN_BYTES_MAX) + LENGTH_BYTES_MAX
+
+export function lastOf({ n, count }: ChangeBatch): number {
+  return n + count - 1
+}
+
+/** Throws CorruptBytes if the bytes are not so many changes; all later readers rely on that. */
+export function checkBatch({ count, bytes }: ChangeBatch): void {
+  const reader = new ByteReader(bytes)
+  let changes = 0
+  for (; reader.remaining > 0; changes++) {
+    const length = reader.varuint()
+    if (length > CHANGE_BYTES_MAX) throw new CorruptBytes(`a change of ${length} bytes`)
+    reader.skip(length)
+  }
+  if (changes !== count || count === 0) throw new CorruptBytes(`${count} changes that are ${changes}`)
+}
+
+/** The changes in order, as views. */
+export function* changesOf({
+  actor,
+  n,
+  bytes,
+}: Pick<ChangeBatch, 'actor' | 'n' | 'bytes'>): Generator<Dot & { readonly bytes: Uint8Array }> {
+  const reader = new ByteReader(bytes)
+  for (let at = n; reader.remaining > 0; at++)
+    yield { actor, n: at, bytes: reader.lenBytes(CHANGE_BYTES_MAX) }
+}
+
+/** A batch of one change; `bytes` are copied. */
+export function batchOf({ actor, n }: Dot, after: readonly Dot[], bytes: Uint8Array): ChangeBatch {
+  return new BatchWriter(bytes.length + LENGTH_BYTES_MAX).write(undefined, { actor, n }, after, bytes)
+}
+
+/** A batch that may still grow. */
+export class OpenBatch implements ChangeBatch {
+  readonly actor: number
+  readonly n: number
+  readonly after: readonly Dot[]
+  count = 1
+  goesOn = false
+  readonly buffer: Uint8Array
+  readonly start: number
+  end: number
+  #view: Uint8Array | undefined
+
+  constructor({ actor, n }: Dot, after: readonly Dot[], buffer: Uint8Array, start: number, end: number) {
+    this.actor = actor
+    this.n = n
+    this.after = after
+    this.buffer = buffer
+    this.start = start
+    this.end = end
+  }
+
+  get bytes(): Uint8Array {
+    if (this.#view?.length !== this.end - this.start) this.#view = this.buffer.subarray(this.start, this.end)
+    return this.#view as Uint8Array
+  }
+}
+
+/** Writes own changes into batches, as long as they follow each other. */
+export class BatchWriter {
+  readonly #sharedBytes: number
+  #buffer = new Uint8Array(0)
+  #position = 0
+
+  constructor(sharedBytes = SHARED_BYTES) {
+    this.#sharedBytes = sharedBytes
+  }
+
+  /** Adds the change to `open` if it follows there. Returns the batch that has it. */
+  write(open: OpenBatch | undefined, dot: Dot, after: readonly Dot[], bytes: Uint8Array): OpenBatch {
+    const room = this.#buffer.length - this.#position
+    if (bytes.length + LENGTH_BYTES_MAX > room) {
+      this.#buffer = new Uint8Array(Math.max(this.#sharedBytes, bytes.length + LENGTH_BYTES_MAX))
+      this.#position = 0
+    }
+    const buffer = this.#buffer
+    const start = this.#position
+    let at = start
+    let length = bytes.length
+    for (; length > 127; length >>>= 7) buffer[at++] = (length & 127) | 128
+    buffer[at++] = length
+    buffer.set(bytes, at)
+    const end = at + bytes.length
+    this.#position = end
+    const isNext =
+      open !== undefined && open.buffer === buffer && open.end === start && end - open.start <= OWN_BYTES_MAX
+    if (!isNext || after.length > 0 || open.actor !== dot.actor || open.n + open.count !== dot.n)
+      return new OpenBatch(dot, after, buffer, start, end)
+    open.end = end
+    open.count++
+    return open
+  }
+}

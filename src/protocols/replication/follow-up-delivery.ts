@@ -1,0 +1,112 @@
+/**
+ * Follow-ups of another range (docs/internals/replication.md, rule 11). They are records of the range of the run that created them, journaled before its
+ * completion, so every store that has the completion has them too. That range's owner delivers each to the owner of its own range,
+ * with "create if absent", until it is acknowledged there, and then ends its record. It does so when the completion has its
+ * copies, and repeats it; a new owner finds the records, and goes on. Ids are `runId/k`, so a follow-up that is delivered twice is
+ * created once.
+ *
+ * Invariant: no follow-up is delivered before the completion has its copies. If that were lost, the run would start again, and
+ * might end otherwise.
+ */
+
+import { hasCopies } from './acknowledgements.ts'
+import type { DeliverFollowUp, FollowUpDelivered } from './messages.ts'
+import type { Replica } from './range/replica.ts'
+import type { FollowUp, ReplicaHost } from './replica-host.ts'
+import type { VersionVector } from './version-vector.ts'
+
+const HOPS_MAX = 2
+
+export class FollowUpDelivery {
+  readonly #host: ReplicaHost
+  readonly #self: string
+  readonly #retryMs: number
+  readonly #replicaOf: (range: number) => Replica | undefined
+  #sentAt = Number.NEGATIVE_INFINITY
+  #hasAny = true
+  /** By id: the range's version vector when a tick first found the follow-up; it covers the run's completion. */
+  #found: ReadonlyMap<string, VersionVector> = new Map()
+  #hold: { readonly except: ReadonlySet<string>; readonly held: Map<string, FollowUp> } | undefined
+
+  constructor(
+    host: ReplicaHost,
+    self: string,
+    retryMs: number,
+    replicaOf: (range: number) => Replica | undefined,
+  ) {
+    this.#host = host
+    this.#self = self
+    this.#retryMs = retryMs
+    this.#replicaOf = replicaOf
+  }
+
+  tick(replicas: Iterable<Replica>, now: number): void {
+    if (now - this.#sentAt < this.#retryMs) return
+    this.#sentAt = now
+    const found = new Map<string, VersionVector>()
+    for (const replica of replicas) {
+      if (!replica.isOpen || !replica.holds) continue
+      for (const followUp of this.#host.followUps.outbox(replica.range)) {
+        const since = this.#found.get(followUp.id) ?? replica.applied
+        found.set(followUp.id, since)
+        if (hasCopies(replica, since)) this.send(followUp, replica)
+      }
+    }
+    this.#found = found
+    this.#hasAny = found.size > 0
+  }
+
+  /** When a follow-up may have to be delivered again. New ones are delivered at once, and found at any later tick. */
+  get nextAt(): number {
+    return this.#hasAny ? this.#sentAt + this.#retryMs : Number.POSITIVE_INFINITY
+  }
+
+  /** Sends only the follow-ups with these ids until the returned function is called (engine/requests/backup-cut.ts). */
+  hold(except: ReadonlySet<string>): () => void {
+    const held = new Map<string, FollowUp>()
+    this.#hold = { except, held }
+    return () => {
+      this.#hold = undefined
+      for (const followUp of held.values()) {
+        const source = this.#replicaOf(followUp.source)
+        if (source?.isOpen === true) this.send(followUp, source)
+      }
+    }
+  }
+
+  send(followUp: FollowUp, source: Replica): void {
+    const { range, id } = followUp
+    if (this.#hold?.except.has(id) === false) return void this.#hold.held.set(id, followUp)
+    const to = this.#ownerOf(range, source)
+    if (to === this.#self)
+      this.#host.followUps.deliverFollowUp(followUp, () =>
+        this.#host.followUps.followUpDelivered(followUp.source, id),
+      )
+    else if (to !== undefined) {
+      this.#host.transport.send(to, { type: 'relay', ...followUp, origin: this.#self, hops: HOPS_MAX })
+    }
+  }
+
+  #ownerOf(range: number, source: Replica): string | undefined {
+    const replica = this.#replicaOf(range)
+    if (replica !== undefined) return replica.owner()
+    const view = source.parts.view()
+    return view.list(range).find(store => view.isLive(store))
+  }
+
+  receive(message: DeliverFollowUp | FollowUpDelivered): void {
+    const { range, source, id } = message
+    if (message.type === 'relayed') return this.#host.followUps.followUpDelivered(source, id)
+    const replica = this.#replicaOf(range)
+    const { origin, hops } = message
+    if (replica?.isOpen === true) {
+      return this.#host.followUps.deliverFollowUp(message, () =>
+        this.#host.transport.send(origin, { type: 'relayed', range, source, id }),
+      )
+    }
+    // A store outside of the list does not know which of its stores are ready; one in the list does.
+    const to = replica?.owner()
+    if (to !== undefined && to !== this.#self && hops > 0)
+      this.#host.transport.send(to, { ...message, hops: hops - 1 })
+  }
+}

@@ -1,0 +1,148 @@
+/**
+ * Frames of the planes `replication` and `bulk`: messages of many ranges to one peer. Layout: u8 'C', u8 'R', u8 version, u8
+ * kind, 16 bytes mesh id; then messages, each with its u32 length. A message longer than a frame is sent in parts: u32 length of
+ * the message, u32 offset of the part, the part. Parts arrive in order, as frames do; a part that does not follow the previous
+ * one throws CorruptBytes, and the connection has to be closed.
+ */
+
+import { ByteReader, ByteWriter, CorruptBytes, hexOf } from '../../lib/bytes.ts'
+import { BATCH_BYTES_MAX } from './change-batch.ts'
+import { EXTRAS_BYTES_MAX, type ReplicationMessage, readMessage, writeMessage } from './messages.ts'
+import type { ActorNames } from './state-codec.ts'
+
+const MAGIC_C = 0x43
+const MAGIC_R = 0x52
+const VERSION = 4
+const WHOLE = 0
+const PART = 1
+const MESH_BYTES = 16
+const FRAME_HEADER_BYTES = 4 + MESH_BYTES
+/** Longest message: the longest batch or list of requests, and room for the other fields. */
+const MESSAGE_BYTES_MAX = BATCH_BYTES_MAX + EXTRAS_BYTES_MAX
+
+/** Messages of the plane for large data. */
+export function isBulk({ type }: ReplicationMessage): boolean {
+  return type === 'append' || type === 'copy-chunk'
+}
+
+/** Collects the messages of a turn to one peer and plane in as few frames as possible. */
+export class FrameWriter {
+  readonly #mesh: Uint8Array
+  readonly #names: ActorNames
+  readonly #bytesMax: number
+  readonly #message = new ByteWriter(4096)
+  readonly #frame = new ByteWriter(4096)
+  #frames: Uint8Array[] = []
+
+  constructor(mesh: string, names: ActorNames, bytesMax: number) {
+    this.#mesh = Buffer.from(mesh, 'hex')
+    this.#names = names
+    this.#bytesMax = bytesMax
+  }
+
+  add(message: ReplicationMessage): void {
+    this.#message.reset()
+    writeMessage(this.#message, message, this.#names)
+    const bytes = this.#message.view()
+    if (FRAME_HEADER_BYTES + 4 + bytes.length > this.#bytesMax) return this.#addParts(bytes)
+    const frame = this.#frame
+    if (frame.position + 4 + bytes.length > this.#bytesMax) this.#end()
+    if (frame.position === 0) this.#begin(WHOLE)
+    frame.u32le(bytes.length)
+    frame.bytes(bytes)
+  }
+
+  take(): Uint8Array[] {
+    this.#end()
+    const frames = this.#frames
+    this.#frames = []
+    return frames
+  }
+
+  #addParts(bytes: Uint8Array): void {
+    if (bytes.length > MESSAGE_BYTES_MAX) throw new RangeError(`a message of ${bytes.length} bytes`)
+    this.#end()
+    const room = this.#bytesMax - FRAME_HEADER_BYTES - 8
+    for (let at = 0; at < bytes.length; at += room) {
+      this.#begin(PART)
+      this.#frame.u32le(bytes.length)
+      this.#frame.u32le(at)
+      this.#frame.slice(bytes, at, Math.min(at + room, bytes.length))
+      this.#end()
+    }
+  }
+
+  #begin(kind: number): void {
+    const frame = this.#frame
+    frame.u8(MAGIC_C)
+    frame.u8(MAGIC_R)
+    frame.u8(VERSION)
+    frame.u8(kind)
+    frame.bytes(this.#mesh)
+  }
+
+  #end(): void {
+    if (this.#frame.position > 0) this.#frames.push(this.#frame.take())
+    this.#frame.reset()
+  }
+}
+
+/** Decodes the frames of one peer and plane. */
+export class FrameReader {
+  readonly #mesh: Buffer
+  readonly #names: ActorNames
+  #parts: Uint8Array[] = []
+  #partsBytes = 0
+  #partsTotal = 0
+
+  constructor(mesh: string, names: ActorNames) {
+    this.#mesh = Buffer.from(mesh, 'hex')
+    this.#names = names
+  }
+
+  /** Throws CorruptBytes; then no message of the frame counts. */
+  read(frame: Uint8Array): ReplicationMessage[] {
+    const reader = new ByteReader(frame)
+    if (reader.u8() !== MAGIC_C || reader.u8() !== MAGIC_R) throw new CorruptBytes('not a replication frame')
+    const version = reader.u8()
+    if (version !== VERSION) throw new CorruptBytes(`frame version ${version}, known is ${VERSION}`)
+    const kind = reader.u8()
+    const mesh = reader.bytes(MESH_BYTES)
+    if (!this.#mesh.equals(mesh)) throw new CorruptBytes(`a frame of mesh ${hexOf(mesh)}`)
+    if (kind === PART) return this.#readPart(reader)
+    if (kind !== WHOLE) throw new CorruptBytes(`unknown kind ${kind} of a frame`)
+    if (this.#partsTotal > 0) throw new CorruptBytes('a frame in the midst of a message')
+    const messages: ReplicationMessage[] = []
+    while (reader.remaining > 0) {
+      const length = reader.u32le()
+      if (length > reader.remaining)
+        throw new CorruptBytes(`message of ${length} bytes, ${reader.remaining} left`)
+      const end = reader.position + length
+      messages.push(readMessage(new ByteReader(frame, reader.position, end), this.#names))
+      reader.position = end
+    }
+    return messages
+  }
+
+  #readPart(reader: ByteReader): ReplicationMessage[] {
+    const [total, at] = [reader.u32le(), reader.u32le()]
+    const isNext = at === this.#partsBytes && (at === 0 || total === this.#partsTotal)
+    const { remaining } = reader
+    if (!isNext || total > MESSAGE_BYTES_MAX || remaining === 0 || at + remaining > total)
+      throw new CorruptBytes(`part of ${remaining} bytes at ${at} of ${total}`)
+    this.#parts.push(reader.bytes(remaining).slice())
+    this.#partsBytes += remaining
+    this.#partsTotal = total
+    if (this.#partsBytes < total) return []
+    const bytes = new Uint8Array(total)
+    let offset = 0
+    for (const part of this.#parts) {
+      bytes.set(part, offset)
+      offset += part.length
+    }
+    this.#parts = []
+    this.#partsBytes = 0
+    this.#partsTotal = 0
+    return [readMessage(new ByteReader(bytes), this.#names)]
+  }
+}

@@ -1,0 +1,238 @@
+/** The copies of one range under way: at most one comes in, and one goes out to each store that asks. */
+
+import type { Dot } from '../../../model/task/versions.ts'
+import type { CopyChunk, CopyEnd, CopyOffer, CopyWant, Tree } from '../messages.ts'
+import { slotAfter } from './digests.ts'
+import { type ChunkTarget, CopyReceiver, CopySender, differing, treeOf } from './range-copy.ts'
+import type { Replica } from './replica.ts'
+
+export class ActiveCopies {
+  readonly #replica: Replica
+  readonly #out = new Map<string, CopySender>()
+  #in: CopyReceiver | undefined
+  /** When the records' hashes are compared next. */
+  #treeAt = Number.NaN
+  #readsTree = false
+  /** When an early comparison is considered; NaN: there is no reason for one. */
+  #doubtAt = Number.NaN
+  /** The hash of the version vector at which a comparison last found a difference. */
+  #differedAt: Tree['at'] | undefined
+
+  constructor(replica: Replica) {
+    this.#replica = replica
+  }
+
+  /** The copy that comes in. */
+  get incoming(): CopyReceiver | undefined {
+    return this.#in
+  }
+
+  /** A copy of the whole range, not a repair, comes in. */
+  get isComing(): boolean {
+    return this.#in?.isRepair === false
+  }
+
+  get underWay(): number {
+    return (this.#in === undefined ? 0 : 1) + this.#out.size
+  }
+
+  get isBusy(): boolean {
+    return this.#in !== undefined || this.#out.size > 0 || this.#readsTree
+  }
+
+  /**
+   * The incoming copy includes this change, or the end of its task, so the change is not applied beside it. A record made by the
+   * change would stay, and later changes of it would be covered by the version vector that is joined at the end.
+   */
+  brings({ actor, n }: Dot): boolean {
+    const copy = this.#in
+    return copy !== undefined && copy.buckets.length === 0 && copy.vector?.covers(actor, n) === true
+  }
+
+  /** The copy has not ended: its chunks are still applied. */
+  isCurrent(copy: CopyReceiver): boolean {
+    return this.#in === copy
+  }
+
+  receive(from: string, message: CopyOffer | CopyWant | CopyEnd, now: number): void {
+    switch (message.type) {
+      case 'copy-offer':
+        if (this.#in === undefined) this.begin(from, [], now)
+        break
+      case 'copy-want':
+        this.#want(from, message, now)
+        break
+      case 'copy-end':
+        if (this.#in?.from === from && this.#in.copy === message.copy) this.#in = undefined
+        break
+    }
+  }
+
+  begin(from: string, buckets: readonly number[], now: number): void {
+    const { parts, range } = this.#replica
+    this.#in = new CopyReceiver(parts.nextNumber(), range, from, buckets, now)
+    this.#ask(now)
+  }
+
+  #ask(now: number): void {
+    const copy = this.#in
+    if (copy === undefined) return
+    copy.askedAt = now
+    this.#replica.parts.host.transport.send(copy.from, copy.want)
+  }
+
+  #want(from: string, message: CopyWant, now: number): void {
+    const { parts, range, applied, holds } = this.#replica
+    const { host, options } = parts
+    let sender = this.#out.get(from)
+    if (sender?.copy !== message.copy && message.chunk === 0 && holds) {
+      sender = new CopySender(message, applied, now)
+      this.#out.set(from, sender)
+    }
+    const end: CopyEnd = { type: 'copy-end', range, copy: message.copy }
+    if (sender?.copy !== message.copy) return host.transport.send(from, end)
+    let isLate = false
+    sender.chunk(message.chunk, host.records, options.copy, now, chunk => {
+      // Before the chunk is sent, the range may be deleted. And the chunk may include a change that is not synced yet: a crash
+      // would undo it.
+      const give = (): void => {
+        if (this.#out.get(from) === sender) host.transport.send(from, chunk ?? end)
+      }
+      if (this.#isSynced) return give()
+      this.#replica.afterSync.push(give)
+      parts.touch(this.#replica)
+      if (isLate) parts.endTurn()
+    })
+    isLate = true
+  }
+
+  get #isSynced(): boolean {
+    const { synced, applied } = this.#replica
+    return this.#in === undefined && synced.contains(applied)
+  }
+
+  /** Applies the chunk if it is the expected one; calls back once it is applied or refused. */
+  chunk(from: string, message: CopyChunk, now: number, done: () => void): void {
+    const copy = this.#in
+    const replica = this.#replica
+    const { host } = replica.parts
+    if (copy === undefined || !copy.accepts(from, message)) return done()
+    copy.heardAt = now
+    copy.syncing = true
+    copy.vector = message.vector
+    const taker: ChunkTarget = {
+      store: host.records,
+      applied: () => replica.applied,
+      isOver: () => !this.isCurrent(copy),
+      adopted: ({ dots }) => {
+        replica.orphans.adopted(dots)
+        replica.hasRecords = true
+        replica.parts.touch(replica)
+      },
+    }
+    copy.take(message, taker, outcome => {
+      if (outcome === 'bad' && this.isCurrent(copy)) this.#in = undefined
+      if (outcome === 'taken') {
+        replica.settle(host.clock.monotonic())
+        replica.afterSync.push(() => this.#synced(copy, message))
+        replica.parts.touch(replica)
+      }
+      done()
+    })
+  }
+
+  /** The chunk is synced: asks for the next, or joins the version vector after the last. */
+  #synced(copy: CopyReceiver, message: CopyChunk): void {
+    if (!this.isCurrent(copy)) return
+    const now = this.#replica.parts.host.clock.monotonic()
+    copy.heardAt = now
+    copy.syncing = false
+    copy.chunk++
+    if (message.upTo !== undefined) return this.#ask(now)
+    this.#in = undefined
+    // A repair copies some buckets only: its version vector does not cover the others.
+    if (copy.buckets.length > 0) return
+    this.#replica.joined(message.vector, now)
+    this.#replica.outgoing.sendTail(copy.from, 'tell', 0)
+  }
+
+  tree(from: string, message: Tree, now: number): void {
+    const { synced, parts } = this.#replica
+    if (synced.hash(actor => parts.host.records.nameOf(actor)) !== message.at) return
+    this.#readTree(mine => {
+      const buckets = differing(mine, message.buckets)
+      if (buckets.length === 0) return
+      this.begin(from, buckets, now)
+      // A repair only fetches records. The sender may be the store that lacks one, so it receives this store's sums once.
+      if (this.#differedAt !== message.at) this.#doubtAt = now + parts.options.doubtMs
+      this.#differedAt = message.at
+    })
+  }
+
+  /** Sums the records at the present version vector; gives up if that changes while they are read. */
+  #readTree(done: (sums: readonly number[]) => void): void {
+    const replica = this.#replica
+    const { applied, parts, range } = replica
+    if (applied !== replica.synced || this.#in !== undefined || this.#readsTree) return
+    this.#readsTree = true
+    const isStill = (): boolean => replica.applied === applied && this.#in === undefined
+    treeOf(range, parts.host.records, isStill, sums => {
+      this.#readsTree = false
+      if (sums !== undefined) done(sums)
+    })
+  }
+
+  tick(now: number): void {
+    const { parts } = this.#replica
+    const { retryMs, patienceMs } = parts.options.copy
+    const copy = this.#in
+    if (copy !== undefined) {
+      if (now - copy.heardAt >= patienceMs) this.#in = undefined
+      else if (!copy.syncing && now - copy.askedAt >= retryMs) this.#ask(now)
+    }
+    for (const [store, sender] of this.#out) if (now - sender.usedAt >= patienceMs) this.#out.delete(store)
+    this.#tickTree(now)
+  }
+
+  /** When `tick` has something to do, if nothing else happens. */
+  get nextAt(): number {
+    const { retryMs, patienceMs } = this.#replica.parts.options.copy
+    let next = Number.isNaN(this.#treeAt) ? Number.NEGATIVE_INFINITY : this.#treeAt
+    if (this.#doubtAt < next) next = this.#doubtAt
+    for (const { usedAt } of this.#out.values()) next = Math.min(next, usedAt + patienceMs)
+    const copy = this.#in
+    if (copy === undefined) return next
+    return Math.min(next, copy.heardAt + patienceMs, copy.syncing ? next : copy.askedAt + retryMs)
+  }
+
+  #tickTree(now: number): void {
+    const { parts, range, role, applied, synced } = this.#replica
+    const { host, options } = parts
+    if (role !== 'owner' && role !== 'replica') return
+    if (Number.isNaN(this.#treeAt)) this.#treeAt = slotAfter(now, options.treeMs, range)
+    if (host.records.takeRecreated(range)) this.#doubtAt = now + options.doubtMs
+    if (now >= this.#doubtAt) {
+      // A task may exist at one store and have ended at another under equal version vectors. A comparison needs all stores at one
+      // version vector.
+      const isInStep = this.#replica.others.every(store => this.#replica.digestExchange.isInSync(store))
+      this.#doubtAt = isInStep ? Number.NaN : now + options.doubtMs
+      if (isInStep) this.#treeAt = now
+    }
+    if (now < this.#treeAt || applied !== synced) return
+    this.#treeAt = slotAfter(now, options.treeMs, range)
+    const at = synced.hash(actor => host.records.nameOf(actor))
+    this.#readTree(buckets => {
+      for (const store of this.#replica.others)
+        host.transport.send(store, { type: 'tree', range, at, buckets })
+    })
+  }
+
+  /** The range is deleted: ends its copies in both directions. */
+  end(): void {
+    const { parts, range } = this.#replica
+    for (const [store, { copy }] of this.#out)
+      parts.host.transport.send(store, { type: 'copy-end', range, copy })
+    this.#out.clear()
+    this.#in = undefined
+  }
+}

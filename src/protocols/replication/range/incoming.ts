@@ -1,0 +1,223 @@
+/** Incoming messages of one range: changes, tails and digests. */
+
+import { readable } from '../../../lib/bytes.ts'
+import type { Dot } from '../../../model/task/versions.ts'
+import { batchOf, type ChangeBatch, changesOf, lastOf } from '../change-batch.ts'
+import type { FormerLists } from '../former-lists.ts'
+import type { Append, Digest, Tail } from '../messages.ts'
+import type { InboxHandler, Received } from './inbox.ts'
+import type { Parts, Replica } from './replica.ts'
+
+const NO_DOTS: readonly Dot[] = []
+
+export class IncomingMessages implements InboxHandler {
+  readonly #replica: Replica
+  readonly #parts: Parts
+
+  constructor(replica: Replica) {
+    this.#replica = replica
+    this.#parts = replica.parts
+  }
+
+  handle({ from, message }: Received, done: () => void): void {
+    const replica = this.#replica
+    const now = this.#parts.host.clock.monotonic()
+    const taken = (): void => {
+      replica.received()
+      done()
+    }
+    // A redundant digest makes no turn: idle ranges get nothing else.
+    if (message.type === 'digest' && replica.digestExchange.isRedundant(from, message)) return done()
+    if (message.type === 'copy-chunk') return replica.activeCopies.chunk(from, message, now, taken)
+    if (message.type === 'tail') this.#tail(from, message, now)
+    else if (message.type === 'digest') this.#digest(from, message, now)
+    else if (message.type === 'tree') replica.activeCopies.tree(from, message, now)
+    else if (message.type === 'activate')
+      replica.handover.granted({ from, number: message.number, vector: message.vector })
+    taken()
+  }
+
+  endTurn(): void {
+    this.#parts.endTurn()
+  }
+
+  /**
+   * Reads the records of all changes that are not applied yet, and applies them; also of changes that do not follow yet, as a
+   * copy may be joined meanwhile. Deferred changes need no records.
+   */
+  handleAppends(appends: readonly Received<Append>[], done: () => void): void {
+    const { range, generation } = this.#replica
+    const ids = new Set<string>()
+    const { defers } = this.#replica.remoteChanges
+    if (!defers)
+      for (const { message } of appends) for (const batch of message.batches) this.#addIds(batch, ids)
+    const take = (): void => {
+      if (generation !== this.#replica.generation) return
+      for (const { from, message } of appends) this.#append(from, message, defers)
+      this.#replica.received()
+      done()
+    }
+    if (defers || ids.size === 0) take()
+    else this.#parts.host.records.load(range, [...ids], take)
+  }
+
+  #addIds(batch: ChangeBatch, ids: Set<string>): void {
+    const has = this.#replica.applied.of(batch.actor)
+    if (has >= lastOf(batch)) return
+    for (const { n, bytes } of changesOf(batch)) {
+      if (n <= has) continue
+      const id = readable(() => this.#parts.host.records.idOf(bytes))
+      // An unreadable change becomes a hole when it is applied.
+      if (id !== undefined) ids.add(id)
+    }
+  }
+
+  #append(from: string, { batches }: Append, defers: boolean): void {
+    const now = this.#parts.host.clock.monotonic()
+    this.#replica.peer(from).appendedAt = now
+    let [isNews, gap] = [false, false]
+    const take = (batch: ChangeBatch): void => {
+      if (this.#replica.applied.of(batch.actor) >= lastOf(batch)) isNews = true
+      else if (this.#follows(batch)) {
+        this.#replica.remoteChanges.apply(batch, defers)
+        isNews = true
+      } else gap = true
+    }
+    for (const batch of batches) {
+      if (!this.#isDivided(batch)) take(batch)
+      else {
+        for (const { actor, n, bytes } of changesOf(batch)) {
+          const dot = { actor, n }
+          const after = n === batch.n ? batch.after : NO_DOTS
+          if (!this.#replica.activeCopies.brings(dot)) take(batchOf(dot, after, bytes))
+        }
+      }
+    }
+    if (this.#replica.role === 'none') this.#replica.settle(now)
+    if (isNews) this.#replica.outgoing.confirmAfterSync(from)
+    if (gap && now - this.#replica.peer(from).askedAt >= this.#parts.options.askMs) {
+      this.#replica.peer(from).askedAt = now
+      this.#replica.outgoing.sendTail(from, 'tell', 0)
+    }
+  }
+
+  /** The batch is applied in part, or an incoming copy may include some of it. */
+  #isDivided(batch: ChangeBatch): boolean {
+    const has = this.#replica.applied.of(batch.actor)
+    return (has >= batch.n && has < lastOf(batch)) || this.#replica.activeCopies.isComing
+  }
+
+  /** The batch is the next of its actor, and its causes are applied. */
+  #follows({ actor, n, after }: ChangeBatch): boolean {
+    return this.#replica.applied.of(actor) === n - 1 && this.#replica.applied.coversAll(after)
+  }
+
+  #tail(from: string, message: Tail, now: number): void {
+    const { number, viewId, vector, ready, active, durable } = message
+    const isSameView = viewId === this.#parts.view().id
+    const peer = this.#replica.peer(from)
+    peer.durable = durable
+    peer.reports(vector, now)
+    if (!isSameView) this.#parts.host.exchangeViews(from)
+    this.#noteState(from, ready, active, now)
+    if (message.kind === 'ask' && number > 0) this.#endStandIn(from, now)
+    this.#joinLists(message.lists, now)
+    // A store with another view may have a list that is not known here.
+    if (message.knowsAllLists && isSameView) this.#replica.knowsAllLists = true
+    if (message.kind === 'tell') this.#replica.activation.askUnlessReleased(from)
+    if (message.kind === 'answer')
+      this.#replica.round?.addAnswer(from, number, { viewId, vector, ready, active, durable })
+    if (this.#replica.role === 'none') this.#replica.settle(now)
+    // A store outside of the list is sent no changes: it would have to delete them again.
+    const isListed = this.#replica.list.includes(from)
+    if (isListed) this.#replica.outgoing.sendChanges(from, now)
+    if (message.kind === 'ask')
+      this.#replica.afterSync.push(() => this.#replica.outgoing.answer(from, number))
+    else if (message.kind === 'tell' && !this.#replica.applied.contains(vector))
+      this.#replica.outgoing.askBack(from, now)
+  }
+
+  #joinLists(others: FormerLists, now: number): void {
+    const before = this.#replica.lists
+    const lists = before.join(others)
+    if (lists === before) return
+    this.#replica.lists = lists
+    if (this.#replica.list.includes(this.#parts.self) || this.#replica.holds) this.#replica.save()
+    // Stores that were asked before did not know of this list. A retired list is no reason to ask.
+    if (this.#replica.role === 'owner' && lists.open.some(list => !before.all.includes(list)))
+      this.#replica.round = this.#replica.activation.newRound(now)
+  }
+
+  #digest(from: string, digest: Digest, now: number): void {
+    this.#noteState(from, digest.ready, digest.active, now)
+    const peer = this.#replica.peer(from)
+    const differedBefore = peer.differs
+    peer.differs = !this.#replica.digestExchange.receive(from, digest)
+    if (!peer.differs || this.#waitsForOwner(from, differedBefore, now)) return
+    // While changes are under way a different version vector is normal. But changes that only the peer has may never be sent, such as
+    // the end of a run at a former owner (trace 77).
+    const { appendedAt, resendAt, reported: said } = peer
+    const hasMore = said !== undefined && !this.#replica.applied.contains(said)
+    if ((now >= resendAt || hasMore) && now - appendedAt >= this.#parts.options.digestMs)
+      this.#replica.outgoing.askBack(from, now)
+  }
+
+  /** Two replicas mostly differ by changes that are on their way from the owner: an exchange would send these a second time. */
+  #waitsForOwner(from: string, differedBefore: boolean, now: number): boolean {
+    const { role, ready, lists } = this.#replica
+    // While a former list is open the owner does not say what all have: only their tails let the replicas trim their logs.
+    if (role !== 'replica' || !ready || lists.open.length > 0) return false
+    const owner = this.#replica.owner()
+    if (owner === undefined || owner === from) return false
+    return !differedBefore || now - this.#replica.peer(owner).appendedAt < this.#parts.options.digestMs
+  }
+
+  #noteState(from: string, ready: boolean, active: boolean, now: number): void {
+    const peer = this.#replica.peer(from)
+    if (active) this.#replica.activation.sawOtherOwner()
+    else this.#noteRelease(from)
+    peer.active = active
+    if (active && from === this.#replica.owner()) this.#replica.overdueCheck.reset()
+    const yields =
+      active &&
+      this.#replica.standIn &&
+      this.#replica.list.indexOf(from) < this.#replica.list.indexOf(this.#parts.self)
+    if (yields) this.#replica.standIn = false
+    if (peer.ready === ready && !yields) return
+    peer.ready = ready
+    this.#replica.settle(now)
+  }
+
+  /** Notes when a peer that owned the range, or may have when this store began to activate, says that it does not. */
+  #noteRelease(from: string): void {
+    const peer = this.#replica.peer(from)
+    const mayHaveActed = peer.active ?? this.#replica.role === 'activating'
+    if (mayHaveActed) peer.noteRelease(this.#parts.awakeMs())
+  }
+
+  /** The owner by the view is live, and asks before it activates: this store stops standing in for it. */
+  #endStandIn(from: string, now: number): void {
+    if (!this.#replica.standIn || from !== this.#replica.ownerByView()) return
+    this.#replica.standIn = false
+    this.#replica.settle(now)
+  }
+
+  disown(from: string): void {
+    const viewId = this.#parts.view().id
+    this.#parts.host.transport.send(from, { type: 'disown', range: this.#replica.range, viewId })
+  }
+
+  disowned(from: string, viewId: string, now: number): void {
+    const { self, host, options } = this.#parts
+    const mine = this.#parts.view().id
+    // A store disowns a range long after it has released it, unless the message is late.
+    if (this.#replica.role === 'activating') this.#noteRelease(from)
+    this.#replica.peer(from).active = false
+    if (from !== this.#replica.owner() || this.#replica.role !== 'replica') return
+    if (viewId !== mine) host.exchangeViews(from)
+    if (!this.#replica.overdueCheck.disowned(mine, now, options.overdueMs)) return
+    if (!this.#parts.view().isLive(self)) return
+    this.#replica.standIn = true
+    this.#replica.settle(now)
+  }
+}

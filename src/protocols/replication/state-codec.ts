@@ -1,0 +1,168 @@
+/**
+ * Version vectors, former lists and range states as bytes, on the wire and on disk. Actors are named by their start ids, which every
+ * store knows alike; a reader learns unknown ones. Dots and vectors come with each batch of changes, so they are written by hand.
+ */
+
+import {
+  type ByteReader,
+  type ByteWriter,
+  CorruptBytes,
+  hexOf,
+  readCount,
+  toLatin1,
+} from '../../lib/bytes.ts'
+import {
+  bool,
+  checked,
+  constant,
+  decode,
+  encode,
+  f64,
+  hex,
+  type Layout,
+  list,
+  mapped,
+  struct,
+  upTo,
+  type ValueOf,
+} from '../../lib/layout.ts'
+import { type ActorCodec, type Dot, START_ID_BYTES } from '../../model/task/versions.ts'
+import { FormerLists } from './former-lists.ts'
+import { VersionVector } from './version-vector.ts'
+
+export interface ActorNames {
+  /** By start id; an unknown one gets a number. */
+  readonly learning: ActorCodec
+}
+
+const STORE_BYTES = 16
+const NO_DOTS: readonly Dot[] = []
+const DOTS_MAX = 20_000
+const LISTS_MAX = 1000
+const MEMBERS_MAX = 1000
+const QUORUM_MAX = 1000
+const STATE_FORMAT = 1
+
+export function writeDots(out: ByteWriter, dots: readonly Dot[], names: ActorNames): void {
+  out.varuint(dots.length)
+  for (const { actor, n } of dots) writeDot(out, actor, n, names)
+}
+
+export function writeDot(out: ByteWriter, actor: number, n: number, names: ActorNames): void {
+  names.learning.write(out, actor)
+  out.varuint(n)
+}
+
+export function readDots(reader: ByteReader, names: ActorNames): readonly Dot[] {
+  const count = readCount(reader, DOTS_MAX, START_ID_BYTES + 1)
+  if (count === 0) return NO_DOTS
+  const dots: Dot[] = []
+  for (let i = 0; i < count; i++) dots.push(readDot(reader, names))
+  return dots
+}
+
+export function readDot(reader: ByteReader, names: ActorNames): Dot {
+  const actor = names.learning.read(reader)
+  const n = reader.varuint()
+  if (n === 0) throw new CorruptBytes('a dot without a number')
+  return { actor, n }
+}
+
+function writeVector(out: ByteWriter, vector: VersionVector, names: ActorNames): void {
+  const { actors, ns } = vector
+  out.varuint(actors.length)
+  for (let i = 0; i < actors.length; i++) writeDot(out, actors[i] as number, ns[i] as number, names)
+  writeDots(out, vector.holes, names)
+  out.f64(vector.life)
+}
+
+function readVector(reader: ByteReader, names: ActorNames): VersionVector {
+  const dots = readDots(reader, names)
+  if (new Set(dots.map(({ actor }) => actor)).size < dots.length)
+    throw new CorruptBytes('an actor comes twice')
+  const holes = readDots(reader, names)
+  const life = reader.f64()
+  if (Number.isNaN(life)) throw new CorruptBytes('a life that is not a number')
+  const vector = VersionVector.from(dots, holes, life)
+  for (const { actor, n } of holes) if (vector.of(actor) < n) throw new CorruptBytes('a hole beyond its log')
+  return vector
+}
+
+/** Every tail brings the same few lists: each becomes one array, so that former-lists.ts finds its key again. */
+const READ = new Map<string, readonly string[]>()
+const READ_MAX = 2000
+
+function readStores(reader: ByteReader): readonly string[] {
+  const count = readCount(reader, MEMBERS_MAX, STORE_BYTES)
+  const bytes = reader.bytes(count * STORE_BYTES)
+  const key = toLatin1(bytes)
+  const known = READ.get(key)
+  if (known !== undefined) return known
+  const stores = Array.from({ length: count }, (_, i) =>
+    hexOf(bytes.subarray(i * STORE_BYTES, (i + 1) * STORE_BYTES)),
+  )
+  if (new Set(stores).size < count) throw new CorruptBytes('a store is in a list twice')
+  if (READ.size === READ_MAX) READ.clear()
+  READ.set(key, stores)
+  return stores
+}
+
+export const store = hex(STORE_BYTES)
+const stores: Layout<readonly string[]> = { write: list(store, MEMBERS_MAX).write, read: readStores }
+/** 0: a store that is not admitted, which acknowledges nothing. */
+const quorum = mapped(
+  upTo(QUORUM_MAX),
+  n => (n === 0 ? Number.POSITIVE_INFINITY : n),
+  n => (n === Number.POSITIVE_INFINITY ? 0 : n),
+)
+const formerList = checked(
+  struct({ members: stores, quorum, formerAt: f64, retiredAt: f64 }),
+  ({ formerAt, retiredAt }) => Number.isFinite(formerAt) && !Number.isNaN(retiredAt),
+  'a list without its time',
+)
+export const lists = mapped(
+  list(formerList, LISTS_MAX),
+  all => FormerLists.from(all),
+  ({ all }) => all,
+)
+
+/** A layout that names actors, made once for each table of them. */
+export function naming<T>(
+  make: (vector: Layout<VersionVector>, names: ActorNames) => Layout<T>,
+): (names: ActorNames) => Layout<T> {
+  const made = new WeakMap<ActorNames, Layout<T>>()
+  return names => {
+    const known = made.get(names)
+    if (known !== undefined) return known
+    const layout = make(
+      { write: (out, vector) => writeVector(out, vector, names), read: reader => readVector(reader, names) },
+      names,
+    )
+    made.set(names, layout)
+    return layout
+  }
+}
+
+const stateOf = naming(vector =>
+  struct(constant('state format', STATE_FORMAT), {
+    /** The store has joined a copy since it came into the list, or was there at the founding. */
+    ready: bool,
+    vector,
+    lists,
+    /** The list and its W when this was written: it becomes a former list if the view at a start has another. */
+    list: stores,
+    quorum,
+  }),
+)
+/** The data of a range besides its records. */
+export type RangeState = ValueOf<ReturnType<typeof stateOf>>
+
+/** A range's state as an entry of the journal and in the index. */
+export function encodeState(state: RangeState, names: ActorNames): Uint8Array {
+  return encode(stateOf(names), state)
+}
+
+/** Throws CorruptBytes. */
+export function decodeState(bytes: Uint8Array, names: ActorNames): RangeState {
+  return decode(stateOf(names), bytes)
+}

@@ -1,0 +1,88 @@
+import { afterEach, beforeEach, expect, test, vi } from 'vitest'
+import { LEASE_OPTIONS, takeSlot } from '../../../../src/adapters/stores/databases/slot-search.ts'
+import type {
+  DatabaseSlots,
+  HeldSlot,
+  Renewal,
+  Taker,
+} from '../../../../src/adapters/stores/databases/slots.ts'
+
+/** Slots whose other holders live, and renew their leases. */
+class PlayedSlots {
+  readonly name = 'the database'
+  readonly tokens = new Map<number, string>()
+  readonly engines = new Set<string>()
+  readonly asked: string[] = []
+  /** Who takes the next free slot just before this node. */
+  faster: string | undefined
+  #renewed = 0
+
+  async held(): Promise<HeldSlot[]> {
+    return [...this.tokens]
+      .sort(([a], [b]) => a - b)
+      .map(([slot, token]) => {
+        const isStandIn = this.engines.has(token) ? true : undefined
+        const holder = { pid: 1, host: 'other', machine: 'other', start: undefined, since: 'then', isStandIn }
+        const until = String(++this.#renewed)
+        return { slot, token, epoch: '1', until, silentMs: 0, isOver: false, holder, addresses: ['a'] }
+      })
+  }
+
+  async take(slot: number, { token }: Taker): Promise<string | undefined> {
+    const taker = this.faster ?? token
+    this.faster = undefined
+    if (this.tokens.has(slot)) return undefined
+    this.tokens.set(slot, taker)
+    return taker === token ? '2' : undefined
+  }
+
+  async askFor({ token }: HeldSlot): Promise<void> {
+    this.asked.push(token)
+  }
+
+  async isFounded(): Promise<boolean> {
+    return true
+  }
+
+  async renew(): Promise<Renewal> {
+    return { mark: '', slots: undefined }
+  }
+
+  async release(): Promise<void> {}
+}
+
+beforeEach(() => {
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })
+})
+
+afterEach(() => {
+  vi.useRealTimers()
+})
+
+test('a slot that another failover engine was faster to take is asked for again', async () => {
+  const slots = new PlayedSlots()
+  slots.tokens.set(1, 'first').set(2, 'b')
+  slots.engines.add('first').add('second')
+  const taken = takeSlot(slots as unknown as DatabaseSlots, { ...LEASE_OPTIONS, slots: 1000, asMesh: true })
+  await vi.advanceTimersByTimeAsync(6000)
+  slots.faster = 'second'
+  slots.tokens.delete(1)
+  await vi.advanceTimersByTimeAsync(2000)
+  expect([slots.asked, slots.tokens.get(1)]).toEqual([['first', 'second'], 'second'])
+  slots.tokens.delete(1)
+  await vi.advanceTimersByTimeAsync(200)
+  const lease = await taken
+  expect(lease.slot).toBe(1)
+  await lease.release()
+})
+
+test('places are all taken only when each has a holder that lives', async () => {
+  const slots = new PlayedSlots()
+  slots.tokens.set(1, 'a').set(2, 'b')
+  const options = { ...LEASE_OPTIONS, slots: 2, asMesh: true }
+  const refused = expect(takeSlot(slots as unknown as DatabaseSlots, options)).rejects.toThrow(
+    'All 2 slots in the database are taken',
+  )
+  await vi.advanceTimersByTimeAsync(6000)
+  await refused
+})

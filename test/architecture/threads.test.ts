@@ -1,0 +1,63 @@
+/** What a thread loads it keeps for its life: some libraries are dear, and only one of the two threads needs them. */
+
+import { readFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { expect, test } from 'vitest'
+
+const SRC = join(import.meta.dirname, '../../src')
+
+/** All that a file loads at once: ours by path within src, others by name; without what is imported when it is asked for. */
+function loadedBy(entry: string): Set<string> {
+  const seen = new Set<string>()
+  const waiting = [entry]
+  for (let path = waiting.pop(); path !== undefined; path = waiting.pop()) {
+    if (seen.has(path)) continue
+    seen.add(path)
+    if (!path.endsWith('.ts')) continue
+    const text = readFileSync(join(SRC, path), 'utf8')
+    for (const [, kind = '', from = ''] of text.matchAll(
+      /^(?:import|export)\s(type\s)?(?:[^'";]*?from\s)?'([^']+)'/gm,
+    )) {
+      if (kind === '') waiting.push(from.startsWith('.') ? join(dirname(path), from) : from)
+    }
+  }
+  return seen
+}
+
+test('the engine’s thread does without what checks the users’ words', () => {
+  const loaded = loadedBy('adapters/threads/engine-thread.ts')
+  expect(loaded).toContain('engine/engine.ts')
+  expect(loaded).toContain('model/task/schedule/cron.ts')
+  expect([...loaded].filter(each => /json-schema|typebox|hono|commander|libp2p$/.test(each))).toEqual([])
+})
+
+test('the engine’s thread of a node that is alone does without what several nodes need', () => {
+  const loaded = [...loadedBy('adapters/threads/engine-thread.ts')]
+  const meshOnly = [
+    'engine/mesh/mesh.ts',
+    'engine/mesh/ranges/ranges.ts',
+    'protocols/membership/membership.ts',
+    'protocols/consensus/raft/raft.ts',
+    'protocols/consensus/raft/log.ts',
+    'protocols/consensus/raft/messages.ts',
+    'protocols/replication/replication.ts',
+  ]
+  expect([...loadedBy('engine/mesh/mesh.ts')]).toEqual(expect.arrayContaining(meshOnly))
+  expect(loaded.filter(each => meshOnly.includes(each))).toEqual([])
+})
+
+test('the user’s thread does without the engine, its store and its network', () => {
+  const loaded = loadedBy('index.ts')
+  expect(loaded).toContain('model/task/options/schema.ts')
+  expect([...loaded].filter(each => /^engine\/engine\.ts$|^level$|libp2p|hono|commander/.test(each))).toEqual(
+    [],
+  )
+})
+
+test('neither thread imports what loads fetch and WebSocket with it', () => {
+  for (const entry of ['index.ts', 'adapters/threads/engine-thread.ts', 'adapters/monitoring/monitor.ts'])
+    expect(
+      [...loadedBy(entry)].filter(each => /^node:https?$/.test(each)),
+      entry,
+    ).toEqual([])
+})

@@ -1,0 +1,99 @@
+/** The form of a task: what it makes of texts, and what it says of nights on which clocks change. */
+
+import { expect, test } from 'vitest'
+import { checked, draftOf, emptyDraft, fieldOf, optionsOf, payloadOf } from '../../dashboard/draft.ts'
+import { idOfKey } from '../../src/model/task/derived-ids.ts'
+import { defineTask } from '../../src/model/task/options/validate.ts'
+import { DEFAULT_POLICY } from '../../src/model/task/policy.ts'
+import { nextClockChange, nightText } from '../../src/model/task/schedule/clock-changes.ts'
+import type { CronSchedule, Schedule } from '../../src/model/task/schedule/schedule.ts'
+import type { TaskView } from '../../src/model/task/views.ts'
+
+const NOW = Date.UTC(2026, 11, 20, 12)
+const DEFAULTS = { policy: {}, policyText: '', mintId: () => '', idOfKey, now: () => NOW }
+
+function viewOf(options: object): TaskView {
+  const { schedule, policyText, payload, id, name } = defineTask(options as never, DEFAULTS)
+  const policy = { ...DEFAULT_POLICY, ...JSON.parse(policyText || '{}') }
+  const view = { id, name, schedule, policy, payload: payload && JSON.parse(payload), state: 'scheduled' }
+  return view as unknown as TaskView
+}
+
+test.each([
+  { cron: '30 2 * * *', tz: 'Europe/Paris', dst: { gap: 'skip' }, max: 7, jitter: '5m' },
+  { every: '90s', anchor: '2026-01-01T00:00:07Z', overlap: 'skip', start: '2027-01-01T00:00:00Z' },
+  { every: '1h', from: 'completion', misfire: { kind: 'all', max: 3 }, keep: { runs: 5 } },
+  { at: '2027-03-01T09:00:00.250Z', retry: { max: 3, jitter: false }, timeout: '1m', payload: [1, 'a'] },
+  { at: '2027-03-01T09:00:00Z', guarantee: 'at-most-once', tags: ['a', 'b c'], priority: 5 },
+])('a form that nobody touches leaves the task as it is: %j', options => {
+  const task = viewOf({ id: 'a', name: 'work', ...options })
+  expect(viewOf(optionsOf(draftOf(task), task))).toEqual(task)
+})
+
+test('what is changed is changed, and the rest stays', () => {
+  const task = viewOf({ id: 'a', name: 'work', every: '1h', retry: { max: 3, jitter: false }, tags: ['x'] })
+  const draft = { ...draftOf(task), every: '30m', payload: '{"to":"ann"}', tags: 'x, y' }
+  const { schedule, policy, payload } = viewOf(optionsOf(draft, task))
+  expect(schedule).toMatchObject({ kind: 'every', everyMs: 1_800_000 })
+  expect(policy).toMatchObject({ retry: { max: 3, jitter: false }, tags: ['x', 'y'] })
+  expect(payload).toEqual({ to: 'ann' })
+})
+
+test('a new task takes from the node what nobody has written', () => {
+  const draft = emptyDraft({ name: 'work', cron: '0 9 * * *', tz: 'UTC' })
+  expect(optionsOf(draft)).toEqual({
+    name: 'work',
+    cron: '0 9 * * *',
+    tz: 'UTC',
+    dst: { gap: 'auto', overlap: 'auto' },
+    tags: ['by-hand'],
+  })
+})
+
+test.each([
+  [{ cron: '' }, 'cron'],
+  [{ cron: '0 25 * * *' }, 'cron'],
+  [{ tz: 'Paris' }, 'tz'],
+  [{ payload: '{to: 1}' }, 'payload'],
+  [{ when: 'every', every: '5' }, 'every'],
+  [{ when: 'at', at: '' }, 'at'],
+  [{ attempts: 'many' }, 'attempts'],
+  [{ retryBase: 'soon' }, 'retryBase'],
+  [{ start: '2027-01-02T00:00', end: '2027-01-01T00:00' }, 'end'],
+] as const)('what node.schedule() refuses is told at its field: %j', (wrong, field) => {
+  const { error } = checked(emptyDraft({ name: 'work', ...wrong }), undefined, NOW)
+  expect(error?.code).toBe('INVALID')
+  expect(error && fieldOf(error)).toBe(field)
+})
+
+test('a name is asked for at the end only', () => {
+  expect(checked(emptyDraft(), undefined, NOW).error).toBeUndefined()
+  expect(checked(emptyDraft(), undefined, NOW, true).error?.field).toBe('name')
+})
+
+function nightsOf(cron: string, dst: object = {}): (string | undefined)[] {
+  const schedule: Schedule = viewOf({ id: 'a', name: 'work', cron, tz: 'Europe/Paris', dst }).schedule
+  const spring = nextClockChange('Europe/Paris', NOW)
+  const autumn = nextClockChange('Europe/Paris', (spring?.at ?? 0) + 1)
+  return [spring, autumn].map(change => change && nightText(schedule as CronSchedule, change))
+}
+
+test('each night on which clocks change is told as it will be', () => {
+  expect(nightsOf('30 2 * * *')).toEqual([
+    '02:30 does not exist: the occurrence runs at 03:30',
+    '02:30 occurs twice: the task runs the first time',
+  ])
+  expect(nightsOf('30 2 * * *', { gap: 'skip', overlap: 'both' })).toEqual([
+    '02:30 does not exist: the occurrence is skipped',
+    '02:30 occurs twice: the task runs both times',
+  ])
+  expect(nightsOf('*/20 * * * *')).toEqual([
+    '02:00, 02:20 and 1 more do not exist: these occurrences are skipped',
+    '02:00, 02:20 and 1 more occur twice: the task runs both times',
+  ])
+  expect(nightsOf('0 9 * * *')).toEqual([undefined, undefined])
+})
+
+test('a payload with a 64-bit id is rejected instead of rounded', () => {
+  expect(() => payloadOf('{"customer":1234567890123456789}')).toThrow('would become 1234567890123456800')
+})

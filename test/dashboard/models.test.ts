@@ -1,0 +1,413 @@
+/** What the page of the nodes makes of their answers, without a browser. */
+
+import { expect, test } from 'vitest'
+import { callEach } from '../../dashboard/bulk.ts'
+import { endsText } from '../../dashboard/ends.ts'
+import { errorGroups } from '../../dashboard/error-groups.ts'
+import { linesOf, nextInstants, piecesOf } from '../../dashboard/lines.ts'
+import { failedLately, failingTasks, needsOf } from '../../dashboard/needs.ts'
+import { latenessOf, outcomeOf, type SeenRun } from '../../dashboard/outcomes.ts'
+import { periodOf } from '../../dashboard/periods.ts'
+import { hrefOf, placeOf } from '../../dashboard/place.ts'
+import { RecentRuns } from '../../dashboard/recent-runs.ts'
+import { explained, storyOf } from '../../dashboard/story.ts'
+import { TaskList } from '../../dashboard/task-list.ts'
+import { awayText, scheduleInWords } from '../../dashboard/words.ts'
+import { CarillonError } from '../../src/errors.ts'
+import { DEFAULT_POLICY } from '../../src/model/task/policy.ts'
+import { nextClockChange } from '../../src/model/task/schedule/clock-changes.ts'
+import type { Explanation, RunCount, RunView, StatusView, TaskView } from '../../src/model/task/views.ts'
+import type { MeshEvent } from '../../src/model/wire/events.ts'
+
+const MINUTE = 60_000
+const NOW = Date.UTC(2026, 9, 24, 12)
+
+function taskOf(id: string, more: Partial<TaskView> = {}): TaskView {
+  const schedule = { kind: 'every', everyMs: MINUTE, from: 'phase', anchor: NOW } as const
+  const times = { createdAt: NOW, nextAt: NOW + MINUTE, lastAt: NOW, occurrences: 1 }
+  return {
+    id,
+    name: 'work',
+    state: 'scheduled',
+    schedule,
+    policy: DEFAULT_POLICY,
+    payload: undefined,
+    open: [],
+    ...times,
+    ...more,
+  }
+}
+
+function runOf(task: string, at: number, more: Partial<RunView> = {}): RunView {
+  const times = { scheduledAt: at, startedAt: at + 5, endedAt: at + 50, retryAt: null }
+  return {
+    id: `${task}@${at}`,
+    task,
+    name: 'work',
+    state: 'completed',
+    manual: false,
+    attempt: 1,
+    ...times,
+    ...more,
+  }
+}
+
+test('a place survives its URL, whatever the id and the filters are', () => {
+  const query = { q: 'a&b=c?#/', state: 'dead' }
+  expect(placeOf(hrefOf('tasks', 'a/b~1 %@7', query))).toEqual({ view: 'tasks', id: 'a/b~1 %@7', query })
+  expect(placeOf('')).toEqual({ view: '', id: undefined, query: {} })
+  expect(placeOf('#/tasks/%E0%A4%A').id).toBe('%E0%A4%A')
+})
+
+test('a run is late beyond the precision of its task, and a retried one is not called late for its retry', () => {
+  const late = runOf('a', NOW, { startedAt: NOW + 1500 })
+  expect(outcomeOf(late)).toBe('late')
+  expect(outcomeOf(late, 'low')).toBe('ok')
+  expect(latenessOf({ ...late, attempt: 2 })).toBeUndefined()
+  expect(latenessOf({ ...late, attempt: 2, latenessMs: 3 })).toBe(3)
+})
+
+test('a run that the history and an event tell of is counted once', () => {
+  const recent = new RecentRuns(NOW - 60 * MINUTE)
+  const run = runOf('a', NOW)
+  const event = {
+    type: 'run',
+    run: run.id,
+    task: 'a',
+    name: 'work',
+    scheduledAt: NOW,
+    attempt: 1,
+    node: '',
+  } as const
+  recent.hear([{ ...event, type: 'start', at: NOW + 5 }])
+  recent.hear([{ ...event, state: 'completed', startedAt: NOW + 5, at: NOW + 50 }] as MeshEvent[])
+  recent.add([run, runOf('b', NOW, { state: 'failed' })])
+  recent.add([run])
+  expect(recent.total(NOW + MINUTE)).toMatchObject({ ended: 2, failed: 1, onTime: 1, p50: 5 })
+  expect(recent.minutes(NOW + 1000).at(-1)).toMatchObject({ at: NOW, ended: 2, failed: 1 })
+})
+
+test('a run that waits is no longer one that runs, until it goes on', () => {
+  const recent = new RecentRuns(NOW - 60 * MINUTE)
+  const { id: run, scheduledAt } = runOf('a', NOW)
+  const event = { run, task: 'a', name: 'work', scheduledAt, attempt: 1, node: '' } as const
+  const seen = () =>
+    [...recent.all()].map(({ state, startedAt, latenessMs }) => [state, startedAt, latenessMs])
+  recent.hear([{ ...event, type: 'start', at: NOW + 5 }])
+  recent.hear([{ ...event, type: 'wait', steps: ['approved'], nextAt: null, at: NOW + 50 }])
+  expect(seen()).toEqual([['waiting', NOW + 5, 5]])
+  recent.hear([{ ...event, type: 'go-on', at: NOW + 9000 }])
+  expect(seen()).toEqual([['running', NOW + 5, 5]])
+})
+
+test('a busy hour is counted in full, and kept as so many runs that each handler still has its line', () => {
+  const recent = new RecentRuns(NOW - 60 * MINUTE)
+  const events = Array.from({ length: 10_000 }, (_, i) => {
+    const at = NOW + i * 300
+    const of = {
+      run: `t-${i}`,
+      task: `t-${i}`,
+      name: i % 100 === 0 ? 'rare' : 'busy',
+      scheduledAt: at,
+      attempt: 1,
+    }
+    return { ...of, type: 'run', state: 'completed', startedAt: at, at, node: '' } as MeshEvent
+  })
+  recent.hear(events)
+  const runs = [...recent.all()]
+  expect(recent.total(NOW + 50 * MINUTE).ended).toBe(10_000)
+  expect(runs.length).toBeLessThanOrEqual(4000)
+  expect(runs.filter(({ name }) => name === 'rare')).toHaveLength(100)
+  const busy = runs.filter(({ name }) => name === 'busy').map(({ scheduledAt }) => scheduledAt - NOW)
+  expect(Math.max(...busy.map((at, i) => at - (busy[i - 1] ?? 0)))).toBeLessThan(MINUTE / 2)
+  // The history tells of the same, and of fewer.
+  recent.add(
+    events.slice(5000).map(({ at }, i) => runOf(`t-${i + 5000}`, at, { startedAt: at, endedAt: at })),
+  )
+  expect(recent.total(NOW + 50 * MINUTE).ended).toBe(10_000)
+})
+
+test('what was before the first known run is unknown, not none', () => {
+  const minutes = new RecentRuns(NOW).minutes(NOW + 2 * MINUTE)
+  expect(minutes).toHaveLength(60)
+  expect(minutes.filter(({ ended }) => ended === 0)).toHaveLength(3)
+  expect(minutes[0]?.ended).toBeNull()
+})
+
+test('what needs a look comes first, and tasks that run once share the line of their handler', () => {
+  const span = { from: NOW - 60 * MINUTE, to: NOW + 60 * MINUTE }
+  const once = { schedule: { kind: 'at', at: NOW }, nextAt: null } as const
+  const tasks = [
+    taskOf('b', { nextAt: NOW + 9 }),
+    taskOf('a'),
+    taskOf('x-1', { ...once, name: 'mail' }),
+    taskOf('x-2', { ...once, name: 'mail' }),
+  ]
+  const runs: SeenRun[] = [
+    runOf('x-1', NOW - MINUTE, { name: 'mail', state: 'failed' }),
+    runOf('x-2', NOW - MINUTE, { name: 'mail' }),
+    runOf('a', NOW - 2 * MINUTE),
+  ]
+  const lines = linesOf(tasks, runs, span)
+  expect(lines.map(({ name, worst }) => [name, worst])).toEqual([
+    ['mail', 'failed'],
+    ['b', 'next'],
+    ['a', 'ok'],
+  ])
+  const pieces = piecesOf(lines[2]!, span, 60, NOW)
+  expect(pieces.map(({ outcome, count }) => [outcome, count])).toEqual([
+    ['ok', 1],
+    ['next', 59],
+  ])
+})
+
+test('a run that has not ended goes up to now, also if it is older than what is shown', () => {
+  const span = { from: NOW - 60 * MINUTE, to: NOW + 60 * MINUTE }
+  const open = (task: string, at: number, state: 'running' | 'waiting') =>
+    runOf(task, at, { name: 'mail', state, endedAt: null })
+  const runs = [
+    open('x-1', NOW - 90 * MINUTE, 'waiting'),
+    open('x-2', NOW - 5 * MINUTE, 'waiting'),
+    open('x-3', NOW - 30 * MINUTE, 'running'),
+  ]
+  const [line] = linesOf([], runs, span)
+  expect(piecesOf(line!, span, 60, NOW)).toEqual([
+    { from: 0, to: 0.5, outcome: 'waiting', count: 2, isOpen: true },
+    { from: 0.25, to: 0.5, outcome: 'running', count: 1, isOpen: true },
+  ])
+})
+
+test('the next instants are those of the schedule, also over the night on which clocks change', () => {
+  const schedule = {
+    kind: 'cron',
+    pattern: '0 9 * * *',
+    tz: 'Europe/Paris',
+    dst: { gap: 'auto', overlap: 'auto' },
+  } as const
+  const nextAt = Date.UTC(2026, 9, 24, 7)
+  const instants = nextInstants(taskOf('a', { schedule, nextAt }), Number.POSITIVE_INFINITY, 3)
+  expect(instants).toEqual([nextAt, Date.UTC(2026, 9, 25, 8), Date.UTC(2026, 9, 26, 8)])
+  expect(nextClockChange('Europe/Paris', nextAt)).toEqual({ at: Date.UTC(2026, 9, 25, 1), byMs: -3_600_000 })
+  expect(nextClockChange('UTC', nextAt)).toBeUndefined()
+  expect(nextInstants(taskOf('a', { state: 'paused' }), NOW + 60 * MINUTE)).toEqual([])
+  expect(scheduleInWords(schedule, NOW)).toBe('At 09:00, Europe/Paris')
+})
+
+test('what needs somebody has its reason, and the tasks that can run again', () => {
+  const status = {
+    mesh: null,
+    now: NOW,
+    takesWork: true,
+    withoutWorker: [{ name: 'thumbnail', waiting: 1 }],
+  } as unknown as StatusView
+  const dead = [
+    taskOf('m-1', { name: 'mail', state: 'dead' }),
+    taskOf('m-2', { name: 'mail', state: 'dead' }),
+  ]
+  const errors = new Map([['m-1', { name: 'Error', message: '550 no such user' }]])
+  const needs = needsOf({ status, ring: null, dead, hasMoreDead: false, errors, failing: [], now: NOW })
+  expect(needs.map(({ title }) => title)).toEqual([
+    'No worker for thumbnail: 1 run waiting',
+    'mail failed permanently: 2 tasks',
+  ])
+  const hang = {
+    run: 'backup@1',
+    task: 'backup',
+    name: 'command',
+    label: 'backup',
+    recurring: true,
+    count: 1,
+  }
+  const hanging = [{ ...hang, startedAt: NOW - 600_000, usualMs: 40_000, behind: 10 }]
+  const all = { ring: null, dead, hasMoreDead: false, errors, failing: [], now: NOW }
+  const [first] = needsOf({ status: { ...status, hanging }, ...all })
+  expect(first).toMatchObject({ isBad: true, end: 'backup@1', see: { id: 'backup' } })
+  expect(first?.title).toMatch(/^backup has not run since \d\d:\d\d/)
+  expect(first?.reason).toMatch(
+    /^The current run started 10 min ago \(a run usually takes 40 s\); 10 later occurrences have been blocked/,
+  )
+  expect(needs[1]).toMatchObject({ reason: '550 no such user', dead: ['m-1', 'm-2'] })
+  expect(
+    needsOf({
+      ring: null,
+      status: { ...status, withoutWorker: [] },
+      dead: [],
+      hasMoreDead: false,
+      errors,
+      failing: [],
+      now: NOW,
+    }),
+  ).toEqual([])
+})
+
+test('a recurring task that fails needs somebody, the more often the more, and those of one handler together', () => {
+  const failed = (id: string, failures: number, more: Partial<TaskView> = {}) =>
+    taskOf(id, { lastRun: { state: 'failed', endedAt: NOW, failures }, ...more })
+  const well = taskOf('well', { lastRun: { state: 'completed', endedAt: NOW, failures: 0 } })
+  const tasks = [taskOf('new'), well, failed('a', 1), failed('b', 7, { name: 'report' })]
+  const held = failed('held', 4, { state: 'paused' })
+  expect(failingTasks([...tasks, held]).map(({ id }) => id)).toEqual(['a', 'b'])
+  const needs = (failing: readonly TaskView[]) =>
+    needsOf({
+      status: { mesh: null, now: NOW, takesWork: true, withoutWorker: [] } as unknown as StatusView,
+      ...{ ring: null, dead: [], hasMoreDead: false, failing, now: NOW },
+      errors: new Map([['b', { name: 'Error', message: 'refused' }]]),
+    }).map(({ title, isBad, reason }) => [title.replace(/ at .*/, ''), isBad, reason])
+  expect(needs(failingTasks(tasks))).toEqual([
+    ['The last run of a failed', false, 'All attempts have failed.'],
+    ['b failed 7 times in a row, most recently', true, 'refused'],
+  ])
+  expect(needs([failed('a', 1), failed('b', 20)])).toEqual([
+    ['The latest runs of 2 tasks failed (handler work)', true, 'refused'],
+  ])
+})
+
+test('each state of a run has a story', () => {
+  const error = { name: 'Error', message: 'refused' }
+  const story = (more: Partial<RunView>) => storyOf(runOf('a', NOW, more), taskOf('a'), NOW + 10_000)
+  expect(story({})).toBe('The run started on time and completed after 45ms.')
+  expect(story({ attempt: 3 })).toContain('2 earlier attempts failed')
+  expect(story({ state: 'failed', error })).toContain('the error is not retryable')
+  expect(story({ state: 'retrying', retryAt: NOW + 15_000, error })).toContain('starts in 5s')
+  const steps = [{ name: 'approved', kind: 'wait', state: 'waiting', endedAt: null }] as const
+  expect(story({ state: 'waiting', steps })).toContain('the message "approved"')
+  for (const state of ['queued', 'running', 'missed', 'skipped', 'cancelled', 'unknown'] as const)
+    expect(story({ state }).length).toBeGreaterThan(20)
+})
+
+test('a list reads pages as they are needed, and looks for a part of an id in all of them', async () => {
+  const all = Array.from({ length: 2300 }, (_, i) => taskOf(`t-${i}`))
+  let asked = 0
+  const mesh = {
+    tasks: async ({ key }: { readonly key?: string }, limit: number, after = '0') => {
+      if (key !== undefined) return { items: key === 'T-22' ? [taskOf('key-17')] : [], after: null }
+      asked++
+      const behind = Number(after) + limit
+      return { items: all.slice(Number(after), behind), after: behind < all.length ? String(behind) : null }
+    },
+  }
+  const list = new TaskList(mesh, {}, '', () => undefined)
+  await list.fill(600)
+  expect([list.rows.length, list.isWhole, asked]).toEqual([1000, false, 1])
+  const found = new TaskList(mesh, {}, 'T-22', () => undefined)
+  await found.fill(1000)
+  // One has that for its key, and comes first.
+  expect([found.rows.length, found.isWhole, found.seen]).toEqual([112, true, 2300])
+  expect(found.rows[0]?.id).toBe('key-17')
+  found.put('t-22', null)
+  expect(found.rows.some(({ id }) => id === 't-22')).toBe(false)
+})
+
+test('a short list stays in the order of what comes next while tasks go on', async () => {
+  const all = [1, 2, 3].map(n => taskOf(`t-${n}`, { nextAt: NOW + n * MINUTE }))
+  const list = new TaskList({ tasks: async () => ({ items: all, after: null }) }, {}, '', () => undefined)
+  await list.fill(10)
+  list.put('t-1', taskOf('t-1', { nextAt: NOW + 150_000 }))
+  expect(list.rows.map(({ id }) => id)).toEqual(['t-2', 't-1', 't-3'])
+})
+
+test('a line of a crontab is called by its command, and found by it', async () => {
+  const id = 'crontab:crontab:00321b06318a9001'
+  const line = taskOf(id, { name: 'command', payload: { command: 'backup --all', env: {} } })
+  const span = { from: NOW - 60 * MINUTE, to: NOW + 60 * MINUTE }
+  expect(linesOf([line], [], span)[0]).toMatchObject({ name: 'backup --all', task: id })
+  const mesh = {
+    tasks: async ({ key }: { readonly key?: string }) => ({
+      ...{ items: key === undefined ? [line, taskOf('other')] : [], after: null },
+    }),
+  }
+  const list = new TaskList(mesh, {}, 'Backup', () => undefined)
+  await list.fill(10)
+  expect(list.rows.map(({ label }) => label)).toEqual(['backup --all'])
+})
+
+test('a call for many tasks goes on after a refusal, and tells of it', async () => {
+  const call = async (id: string) => {
+    if (id === '3') throw new CarillonError('CONFLICT', 'it is paused')
+  }
+  const ids = Array.from({ length: 20 }, (_, i) => String(i))
+  expect(await callEach(ids, call)).toEqual({ done: 19, refused: 1, why: 'it is paused' })
+})
+
+test('times away have one unit where a second one says nothing', () => {
+  expect(
+    [250, 5400, 65_000, 45 * MINUTE + 9000, -3 * 3_600_000, 50 * 3_600_000].map(ms =>
+      awayText(NOW + ms, NOW),
+    ),
+  ).toEqual(['now', 'in 5s', 'in 1m 5s', 'in 45m', '3h ago', 'in 2d'])
+})
+
+test('errors that differ by numbers only are one, and the largest group is first', () => {
+  const failed = (task: string, message: string) =>
+    runOf(task, NOW, { state: 'failed', error: { name: 'Error', message } })
+  const runs = [failed('a', 'no row 17'), failed('b', 'refused'), failed('c', 'no row 18')]
+  expect(errorGroups(runs).map(group => group.runs.map(({ task }) => task))).toEqual([['a', 'c'], ['b']])
+})
+
+test('runs that failed and were retried are not told as if they still stood open', () => {
+  const ends = { completed: 90, failed: 5, cancelled: 0, missed: 0, skipped: 0, unknown: 1 }
+  const counts = [{ hour: NOW, name: 'work', ...ends }] as RunCount[]
+  const group = (key: string, count: number) => ({
+    key,
+    runs: Array.from({ length: count }, (_, i) => runOf(`${key}-${i}`, NOW)) as [RunView],
+  })
+  const told = (groups: ReturnType<typeof group>[], isWhole = true) => endsText(counts, groups, isWhole)
+  expect(told([group('a', 4), group('b', 2)])).toBe('96 runs finished. 6 failed with 2 different errors.')
+  expect(told([group('a', 2)])).toBe('96 runs finished. 2 failed, 4 more were retried.')
+  expect(told([])).toBe('96 runs finished. 6 failed and were retried.')
+  // Of more than are read it is not known how many still stand.
+  expect(told([group('a', 2)], false)).toBe('96 runs finished. 6 failed.')
+  expect(endsText([], [], true)).toBe('nothing ran.')
+})
+
+test('a run that was begun twice is told with the node that lost it, by its short name', () => {
+  const [lost, other] = ['A', 'B'].map(each => `12D3KooW${each.repeat(44)}`) as [string, string]
+  const attempt = { worker: '', latenessMs: 0 }
+  const story = explained(
+    {
+      at: NOW,
+      verdict: 'ran',
+      run: runOf('a', NOW, { attempt: 2, node: other, endedAt: NOW + 9000 }),
+      attempts: [
+        { ...attempt, attempt: 1, node: lost, startedAt: NOW, endedAt: NOW + 3000, end: 'lost' },
+        { ...attempt, attempt: 2, node: other, startedAt: NOW + 3000, endedAt: NOW + 9000, end: 'completed' },
+      ],
+      reasons: [
+        { code: 'ran-twice', text: '' },
+        {
+          code: 'taken-over',
+          text: `node ${lost} owned the task at that instant, and node ${other} took it over`,
+        },
+        { code: 'clock', text: `the clock of node ${other} is 300 ms ahead.` },
+      ],
+    } as unknown as Explanation,
+    taskOf('a'),
+    NOW + 10_000,
+  )
+  expect(story).toContain('Attempt 1 started on time on node AAAAAAAA and was lost after 3s.')
+  expect(story).toContain('Attempt 2 started immediately on node BBBBBBBB and completed after 6s.')
+  expect(story).toMatch(/The clock of node BBBBBBBB is 300 ms ahead\.$/)
+})
+
+test('last night begins in the evening before, and goes on until the morning', () => {
+  const at = (day: number, hour: number) => new Date(2026, 11, day, hour).getTime()
+  expect(periodOf('night', at(20, 9))).toEqual({ since: at(19, 18), until: at(20, 8) })
+  expect(periodOf('night', at(20, 3))).toEqual({ since: at(19, 18), until: undefined })
+  expect(periodOf('night', at(20, 22))).toEqual({ since: at(19, 18), until: at(20, 8) })
+})
+
+test('failing tasks beyond those that the page looks at are found by their runs, and read once', async () => {
+  const read: string[] = []
+  const runs = ['seen', 'far', 'far', 'gone'].map(task => ({ task }) as RunView)
+  const found = await failedLately(
+    {
+      history: async (_, limit) => ({ items: runs.slice(0, limit) }),
+      task: async id => {
+        read.push(id)
+        return id === 'far' ? taskOf(id, { lastRun: { state: 'failed', endedAt: NOW, failures: 3 } }) : null
+      },
+    },
+    [taskOf('seen')],
+  )
+  expect([read, failingTasks(found).map(({ id }) => id)]).toEqual([['far', 'gone'], ['far']])
+})

@@ -1,0 +1,188 @@
+/**
+ * `node test/dashboard/nodes.ts`: the page that nodes serve, in a real browser on a real mesh of three: signing in, what needs somebody, tasks
+ * and one of them, by mouse and keyboard; what users wrote stays text, and axe finds nothing, in the light and in the dark. Then a node
+ * with 100,000 tasks. Needs Chromium (`apt-get install chromium`).
+ */
+
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { buildPage } from '../../scripts/dashboard.ts'
+import { createNode, type Handlers, type Node, type Run } from '../../src/index.ts'
+import { Chromium, chromiumPath } from '../support/chromium.ts'
+import { freePort } from '../support/free-port.ts'
+import { click, fair, holds, looksTaken, signIn, write } from '../support/page-looks.ts'
+
+const TOKEN = 'a-token-that-only-this-test-knows'
+const HOSTILE = '<img src=x onerror="document.title=`taken`">'
+const MANY = 100_000
+/** Of rows in the document, whatever the number of tasks. */
+const ROWS_MAX = 200
+
+const handlers: Handlers = {
+  beat: () => 'ok',
+  mail: (run: Run<{ to: string }>) => {
+    run.log(`to ${run.payload.to}`)
+    throw Object.assign(new Error(`no such user: ${run.payload.to}`), { retryable: false })
+  },
+  order: async (run: Run) => await run.waitFor('approved'),
+}
+
+const scratch = mkdtempSync(join(tmpdir(), 'carillon-page-'))
+const open: Node<Handlers>[] = []
+let browser: Chromium | undefined
+try {
+  if (chromiumPath === undefined) throw new Error('Chromium is not there: install it')
+  await buildPage()
+  browser = await Chromium.open(chromiumPath)
+  await mesh(browser)
+  await manyTasks(browser)
+  // Chromium tells of the refused token, and that the task which has ended is no longer there.
+  const expected = /401 \(Unauthorized\)|404 \(Not Found\).*\/v1\/tasks\/order-9"/
+  assert.deepEqual(
+    browser.complaints.filter(each => !expected.test(each)),
+    [],
+  )
+} catch (error) {
+  console.error(`FAILED: ${error instanceof Error ? error.stack : String(error)}`)
+  process.exitCode = 1
+} finally {
+  await browser?.close()
+  await Promise.all(open.map(node => node.close({ graceMs: 0 })))
+  rmSync(scratch, { recursive: true, force: true, maxRetries: 5 })
+}
+console.log(`${looksTaken()} looks at the page of a mesh in a browser`)
+
+async function mesh(page: Chromium): Promise<void> {
+  const addresses: string[] = []
+  for (const name of ['a', 'b', 'c']) {
+    const listen = `127.0.0.1:${await freePort()}`
+    const own = { dataDir: join(scratch, name), listen, join: [...addresses], network: 'local' } as const
+    await start({ ...own, mesh: { secret: 'what only these nodes know' } })
+    addresses.push(listen)
+  }
+  const [node] = open as [Node<Handlers>]
+  await node.schedule([
+    { id: 'heartbeat', name: 'beat', every: '1s' },
+    { id: 'report.daily', name: 'beat', cron: '0 9 * * 1-5', tz: 'Europe/Paris', tags: ['finance'] },
+    { id: 'invoice-7', name: 'mail', payload: { to: HOSTILE } },
+    { id: 'order-9', name: 'order' },
+    { id: 'thumb-1', name: 'thumbnail' },
+  ])
+  const url = node.http?.url as string
+  page.origins.push(url)
+  await page.show(url)
+  await fair(page, 'signing in')
+  await signIn(page, 'wrong')
+  await holds(page, `document.querySelector('#problem').textContent.includes('is not valid')`)
+  await signIn(page, TOKEN)
+
+  // The overview says what is so, and what to do.
+  await holds(page, `document.querySelector('h1').textContent.includes('2 issues need attention')`)
+  await holds(
+    page,
+    `text('.needs').includes('No worker for thumbnail') && text('.needs').includes(${JSON.stringify(HOSTILE)})`,
+  )
+  await holds(page, `document.querySelectorAll('.nodes li').length === 3`)
+  await holds(page, `document.querySelectorAll('.chart canvas').length === 2`)
+  await fair(page, 'the overview')
+
+  // By keyboard to a task.
+  await page.press('/')
+  await holds(page, `document.activeElement.id === 'find'`)
+  for (const letter of 'invo') await page.press(letter)
+  await holds(page, `location.hash === '#/tasks?q=invo' && text('h1') === '1 matching task'`)
+  await small(page, ['id', 'state', 'handler', 'schedule'])
+  await fair(page, 'the tasks')
+  await page.evaluate(`document.querySelector('.id a').click()`)
+  await holds(page, `text('.why').includes('failed permanently') && text('pre').includes('onerror')`)
+  await fair(page, 'a task that failed')
+  assert.notEqual(await page.evaluate('document.title'), 'taken')
+
+  // A message lets a run go on, and the page sees it by itself.
+  await page.evaluate(`location.hash = '#/tasks/order-9'`)
+  await holds(page, `text('.why').includes('is waiting for the message')`)
+  await click(page, '.top .acts', 'Send a message')
+  await fair(page, 'a dialog')
+  await click(page, 'dialog', 'Send')
+  await holds(page, `text('.why').includes('completed')`)
+
+  // What failed, in two clicks.
+  await page.evaluate(`document.querySelector('nav a[href="#/runs"]').click()`)
+  await page.until(`document.querySelector('nav a[href="#/runs?when=hour"]') !== null`)
+  await page.evaluate(`document.querySelector('nav a[href="#/runs?when=hour"]').click()`)
+  await holds(page, `text('h1').includes('1 failed') && text('.errors').includes('no such user')`)
+  await write(page, 'input[type="search"]', 'INVOICE')
+  await holds(
+    page,
+    `location.hash.endsWith('task=INVOICE') && text('.past-runs tbody .id').includes('invoice-7')`,
+  )
+  await holds(page, `document.querySelectorAll('.past-runs tbody tr').length === 1`)
+  await holds(
+    page,
+    `[...document.querySelectorAll('option')].some(({ value }) => value === text('.past-runs tbody .node'))`,
+  )
+  await small(page, ['ended', 'id', 'state', 'handler', 'node', 'result', 'end'])
+  await fair(page, 'the runs')
+
+  // Several at once; filters and the token outlast a reload.
+  await page.evaluate(`location.hash = '#/tasks?name=beat'`)
+  await holds(page, `text('h1') === '2 matching tasks'`)
+  await page.evaluate(`document.querySelector('thead input').click()`)
+  await click(page, '.bulk', 'Pause')
+  await holds(page, `text('tbody').split('paused').length === 3`)
+  assert.equal((await node.task('heartbeat'))?.state, 'paused')
+  await page.show(`${url}/?again#/tasks?name=beat`)
+  await holds(page, `text('h1') === '2 matching tasks'`)
+}
+
+/** A list has all of a row on a small screen, too. */
+async function small(page: Chromium, cells: readonly string[]): Promise<void> {
+  await page.resize(390, 900)
+  for (const cell of cells)
+    await holds(page, `document.querySelector('tbody .${cell}').getBoundingClientRect().height > 10`)
+  await holds(page, `document.documentElement.scrollWidth <= 390`)
+  await page.resize(1440, 900)
+}
+
+async function manyTasks(page: Chromium): Promise<void> {
+  const node = await start({ dataDir: join(scratch, 'many') })
+  for (let from = 0; from < MANY; from += 10_000) {
+    const tasks = Array.from({ length: 10_000 }, (_, i) => ({
+      id: `t-${from + i}`,
+      name: 'beat',
+      after: '30d',
+    }))
+    await node.schedule(tasks)
+  }
+  const url = node.http?.url as string
+  page.origins.push(url)
+  await page.show(`${url}/#/tasks`)
+  await signIn(page, TOKEN)
+  await holds(page, `document.querySelectorAll('tbody tr').length > 10`)
+  await page.evaluate(`document.querySelector('thead input').click()`)
+  // All of them are read for that.
+  await page.until(`document.querySelector('.bulk b')?.textContent === '100,000 selected'`, 90)
+  const frameMs = await page.evaluate(`(async () => {
+    const from = performance.now()
+    for (let n = 1; n <= 20; n++) {
+      scrollTo(0, document.body.scrollHeight * n / 20)
+      await new Promise(requestAnimationFrame)
+    }
+    return (performance.now() - from) / 20
+  })()`)
+  await holds(page, `document.querySelectorAll('tbody tr').length < ${ROWS_MAX}`)
+  await holds(page, `document.querySelector('tbody tr:last-child').ariaRowIndex === '${MANY + 1}'`)
+  console.log(`${Math.round(Number(frameMs))} ms a frame while ${MANY} tasks are scrolled through`)
+}
+
+async function start(options: Parameters<typeof createNode<Handlers>>[0]): Promise<Node<Handlers>> {
+  const node = await createNode<Handlers>({
+    ...options,
+    http: { listen: '127.0.0.1:0', token: TOKEN },
+    handlers,
+  })
+  open.push(node)
+  return node
+}

@@ -1,0 +1,118 @@
+/**
+ * `node test/dashboard/scenes.ts`: the page of a mesh with an hour behind it, a node gone and tasks that fail, and of one that has just begun: what it
+ * says of them, and that axe finds nothing. With `--pictures` it draws those of the README and the docs anew. Needs Chromium
+ * (`apt-get install chromium`).
+ */
+
+import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { buildPage } from '../../scripts/dashboard.ts'
+import { Chromium, chromiumPath } from '../support/chromium.ts'
+import { fair, holds, looksTaken, signIn, write } from '../support/page-looks.ts'
+import { openScene, SCENE_TOKEN, type Scene } from './scene.ts'
+
+const DOCS = join(import.meta.dirname, '../../docs')
+/** A picture of a page is mostly paper: it stays small. */
+const PICTURE_BYTES_MAX = 100 * 1024
+
+let browser: Chromium | undefined
+let scene: Scene | undefined
+try {
+  if (chromiumPath === undefined) throw new Error('Chromium is not there: install it')
+  await buildPage()
+  browser = await Chromium.open(chromiumPath)
+  scene = await openScene('trouble')
+  await enter(browser, scene)
+  await trouble(browser)
+  await scene.close()
+  scene = await openScene('empty')
+  await enter(browser, scene)
+  await holds(browser, `text('h1') === 'Nothing is scheduled yet.' && text('pre').includes('node.schedule')`)
+  await fair(browser, 'an empty overview')
+  // Chromium tells that a task which has ended is no longer there, and that the tab of the first mesh still asks while that closes.
+  const expected =
+    /ERR_CONNECTION_REFUSED|503 \(Service Unavailable\)|404 \(Not Found\).*\/v1\/tasks\/invoice-7"/
+  const others = browser.complaints.filter(each => !expected.test(each))
+  assert.deepEqual(others, [])
+} catch (error) {
+  console.error(`FAILED: ${error instanceof Error ? error.stack : String(error)}`)
+  process.exitCode = 1
+} finally {
+  await browser?.close()
+  await scene?.close()
+}
+console.log(`${looksTaken()} looks at the page of meshes with and without a past`)
+process.exit()
+
+async function enter(page: Chromium, { urls }: Scene): Promise<void> {
+  page.origins.push(...urls)
+  await page.show(urls[0] as string)
+  await page.evaluate('sessionStorage.clear()')
+  await page.until(`document.querySelector('#token, .top') !== null`)
+  if ((await page.evaluate(`document.querySelector('#token') !== null`)) === true)
+    await signIn(page, SCENE_TOKEN)
+}
+
+async function trouble(page: Chromium): Promise<void> {
+  await holds(page, `text('h1').includes('5 issues need attention')`)
+  await holds(
+    page,
+    `/Node node-. is presumed lost/.test(text('.needs')) && /node-. is 800ms ahead/.test(text('.needs'))`,
+  )
+  await holds(page, `document.querySelectorAll('.around .names li').length > 7`)
+  // Each line of a chart has its name.
+  await holds(
+    page,
+    `text('.two').includes('failed') && text('[aria-labelledby=late] .legend').includes('p99')`,
+  )
+  await fair(page, 'the overview of a mesh in trouble')
+  await picture(page, 'page-overview')
+
+  // A list tells what is wrong with a task that is scheduled all the same.
+  await page.evaluate(`location.hash = '#/tasks'`)
+  await holds(
+    page,
+    `/mail.invoice.*failed \\d times/.test(text('tbody')) && /thumb-1.*no handler/.test(text('tbody'))`,
+  )
+  await fair(page, 'tasks that fail')
+
+  await page.evaluate(`location.hash = '#/tasks/search.index'`)
+  // A node died under it, and another began it again.
+  await holds(
+    page,
+    `text('.why').includes('started more than once') && document.querySelectorAll('.attempts rect').length === 2`,
+  )
+  await holds(page, `/Attempt 1 started on time on node node-. and was lost after/.test(text('.why'))`)
+  await holds(page, `text('.legend').includes('started twice') && text('.legend').includes('upcoming')`)
+  await fair(page, 'a run that was begun twice')
+  await picture(page, 'page-task')
+
+  await page.evaluate(`location.hash = '#/tasks/report.hourly?at=' + (Date.now() - 7_200_000)`)
+  await holds(page, `text('.why').startsWith(' This occurrence did not run')`)
+  await page.evaluate(`location.hash = '#/tasks/invoice-7'`)
+  await holds(page, `text('.why').includes('failed permanently')`)
+  await page.evaluate(
+    `[...document.querySelectorAll('.card button')].find(each => each.textContent.startsWith('Edit and retry')).click()`,
+  )
+  await fair(page, 'a payload that is edited')
+  await write(page, 'dialog textarea', '{ "to": "eve@example.com" }')
+  await page.evaluate(`document.querySelector('dialog form').requestSubmit()`)
+  await holds(page, `text('.why').includes('completed') && text('pre').includes('eve@example.com')`)
+}
+
+async function picture(page: Chromium, name: string): Promise<void> {
+  if (!process.argv.includes('--pictures')) return
+  await page.picture(1200)
+  // Charts are drawn anew at another width.
+  await page.evaluate('new Promise(resolve => setTimeout(resolve, 1500))')
+  const { data } = await page.ask('Page.captureScreenshot', {
+    format: 'webp',
+    quality: 82,
+    captureBeyondViewport: true,
+  })
+  const bytes = Buffer.from(String(data), 'base64')
+  assert.ok(bytes.length < PICTURE_BYTES_MAX, `${name} has ${bytes.length} bytes`)
+  writeFileSync(join(DOCS, `${name}.webp`), bytes)
+  await page.resize(1440, 900)
+}

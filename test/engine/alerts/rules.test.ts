@@ -1,0 +1,195 @@
+import { beforeEach, expect, test } from 'vitest'
+import { DEFAULT_ALERT } from '../../../src/engine/alerts/alert.ts'
+import { type Queue, toldOf, withFound, withPassed, withTold } from '../../../src/engine/alerts/queue.ts'
+import {
+  AlertRules,
+  type Incident,
+  isWell,
+  type Observed,
+  outageOf,
+} from '../../../src/engine/alerts/rules.ts'
+import { RunTotals } from '../../../src/engine/events/events.ts'
+import type { StatusView } from '../../../src/model/task/views.ts'
+
+const STARTED = 1e12
+let now: number
+let totals: RunTotals
+let rules: AlertRules
+
+beforeEach(() => {
+  now = STARTED + 3_600_000
+  totals = new RunTotals()
+  rules = new AlertRules(() => now)
+})
+
+function statusOf(fields: object = {}): StatusView {
+  return {
+    ...{ startedAt: STARTED, takesWork: true, freeBytes: 2 ** 40, withoutWorker: [], mesh: null },
+    ...{ tasks: { dead: 0 }, runs: { queued: 0, running: 0 }, latenessMs: { max: 0 } },
+    counters: { missed: 0, late: 0 },
+    ...fields,
+  } as unknown as StatusView
+}
+
+const observed = (fields?: object): Observed => ({ status: statusOf(fields), node: 'node-b', totals, now })
+
+/** What one look finds; then all of it counts as told. */
+function look(fields?: object, alert: object = {}): Incident[] {
+  const seen = observed(fields)
+  const incidents = rules.incidents({ ...DEFAULT_ALERT, ...alert }, seen)
+  rules.took(seen)
+  return incidents
+}
+
+const task = (id: string, handler: string, recurring = false) => ({ id, handler, recurring })
+
+test('recurring tasks that fail are told apart, and others by their handler', () => {
+  rules.failed(task('backup', 'command', true), 1, 'disk full')
+  rules.failed(task('report', 'command', true), 1, 'no host')
+  for (let i = 0; i < 50; i++) rules.failed(task(`order-${i}`, 'mail'), 5, 'refused')
+  expect(look().map(({ subject }) => subject)).toEqual(['backup', 'report', 'mail'])
+  expect(look()).toEqual([])
+})
+
+test('an alert for some handlers leaves those of others, and kinds that it does not name', () => {
+  rules.failed(task('1', 'mail'), 1, '')
+  rules.failed(task('2', 'report'), 1, '')
+  expect(look({ takesWork: false }, { handlers: ['mail'], on: ['failed'] })).toMatchObject([
+    { subject: 'mail' },
+  ])
+})
+
+test('runs that began late count from one look to the next, but not while a node catches up', () => {
+  totals.of('mail').lag.record(90_000)
+  expect(look()).toMatchObject([{ kind: 'late', subject: 'mail' }])
+  expect(look()).toEqual([])
+  totals.of('mail').lag.record(30_000)
+  expect(look()).toEqual([])
+  totals.of('mail').lag.record(90_000)
+  expect(look({ startedAt: now - 60_000 })).toEqual([])
+})
+
+test('a growing number of dead tasks is told when it has grown enough', () => {
+  expect(look({ tasks: { dead: 100 } })).toEqual([])
+  expect(look({ tasks: { dead: 105 } })).toEqual([])
+  expect(look({ tasks: { dead: 110 } })).toMatchObject([{ kind: 'dead' }])
+})
+
+test('a task is overdue only as long as it is seen so', () => {
+  const dueAt = now
+  rules.overdue(task('backup', 'command', true), dueAt)
+  now += 200_000
+  rules.overdue(task('backup', 'command', true), dueAt)
+  expect(look()).toEqual([])
+  now += 200_000
+  expect(look()).toMatchObject([{ kind: 'never-ran', subject: 'backup' }])
+  expect(look()).toEqual([])
+})
+
+test('without a mesh a handler that nobody has is told after a while', () => {
+  const withoutWorker = [{ name: 'mail', waiting: 2 }]
+  expect(look({ withoutWorker })).toEqual([])
+  now += 400_000
+  expect(look({ withoutWorker })).toMatchObject([{ kind: 'never-ran', subject: 'mail' }])
+})
+
+test('the node whose clock is wrong tells it, and of two only one does', () => {
+  const mesh = (...skews: Array<[node: string, skewMs: number]>) => ({
+    mesh: {
+      ranges: { belowReplicas: 0, of: 256 },
+      stores: [['node-b', 0] as const, ...skews].map(([node, skewMs]) => ({ node, skewMs, state: 'live' })),
+    },
+  })
+  expect(look(mesh(['node-a', 5000], ['node-c', 5000]))).toMatchObject([{ kind: 'clock', subject: 'node-b' }])
+  expect(look(mesh(['node-a', 5000], ['node-c', 10]))).toEqual([])
+  expect(look(mesh(['node-a', 5000]))).toEqual([])
+  expect(look(mesh(['node-c', 5000]))).toMatchObject([{ kind: 'clock' }])
+})
+
+test('little space is told as long as it lasts', () => {
+  expect(look({ freeBytes: 1000 })).toMatchObject([{ kind: 'disk' }])
+  expect(look({ freeBytes: 1000 })).toHaveLength(1)
+  expect(look({ takesWork: false })).toMatchObject([{ kind: 'disk' }])
+})
+
+test('a database that does not answer is one incident of all nodes, and no lack of space', () => {
+  const silent = {
+    takesWork: false,
+    refusal: 'New tasks are rejected until storage recovers: db:5432 is silent',
+  }
+  const cutOff = { ...observed({ ...silent, freeBytes: 2 ** 40 }), isCutOff: true }
+  expect(rules.incidents(DEFAULT_ALERT, cutOff)).toMatchObject([
+    { subject: '', text: 'the database is unreachable, so new tasks are rejected: db:5432 is silent' },
+  ])
+  const [full] = rules.incidents(DEFAULT_ALERT, { ...observed(silent), nameOf: () => 'pluto' })
+  expect(full?.text).toBe('pluto is rejecting new tasks: db:5432 is silent')
+})
+
+test('copies are missing where one node stays away, not where each is started again', () => {
+  const stores = [{ store: 'a', boot: 1, node: 'node-a', state: 'away' }]
+  const missing = (): Incident[] =>
+    look({ mesh: { ranges: { belowReplicas: 3, of: 256 }, stores } }).filter(({ kind }) => kind === 'copies')
+  for (let boot = 1; boot < 9; boot++, now += 60_000) {
+    stores[0] = { store: 'a', boot, node: 'node-a', state: 'away' }
+    expect(missing()).toEqual([])
+  }
+  now += 60_000
+  expect(missing()).toMatchObject([{ text: expect.stringContaining('been unreachable for 2 min') }])
+})
+
+test('only who can know finds that something has passed', () => {
+  const store = { state: 'live', node: 'node-a', skewMs: null as number | null }
+  const mesh = { ready: true, ranges: { belowReplicas: 0 }, stores: [store] }
+  const well = (kind: 'disk' | 'clock' | 'copies', subject: string, fields: object = { mesh }) =>
+    isWell(kind, subject, observed(fields))
+  expect([well('disk', 'node-b'), well('disk', 'node-a'), well('disk', '')]).toEqual([true, false, true])
+  expect(isWell('disk', '', { ...observed(), isCutOff: true })).toBe(false)
+  expect([well('copies', ''), well('copies', '', { mesh: { ...mesh, ready: false } })]).toEqual([true, false])
+  // After a start clocks are not compared yet.
+  expect(well('clock', 'node-b')).toBe(false)
+  store.skewMs = 3
+  expect([well('clock', 'node-b'), well('clock', 'node-a')]).toEqual([true, false])
+})
+
+test('runs that wait for their rate are neither late nor forgotten', () => {
+  const limits = [{ name: 'mail', rate: '100/m', running: 0, waiting: 9 }]
+  totals.of('mail').lag.record(90_000)
+  rules.overdue(task('1', 'mail'), now - 400_000)
+  expect(look({ limits })).toEqual([])
+  totals.of('mail').lag.record(90_000)
+  expect(look().map(({ kind }) => kind)).toEqual(['never-ran', 'late'])
+})
+
+test('an outage that several nodes told of without a store has one end', async () => {
+  const incident: Incident = { kind: 'disk', subject: '', label: 'the database', text: 'it is away' }
+  const toldAt = (at: number): Queue => toldOf(withFound({}, [incident], at, 3_600_000), at + 30_000)
+  const [first, second] = [toldAt(now), toldAt(now + 5000)]
+  const open = withTold(withTold({}, first), second)
+  expect(Object.values(open)).toMatchObject([{ sent: now + 35_000 }])
+  const over = { ...open, ...toldOf(await withPassed(open, now + 60_000, () => true), now + 72_000) }
+  expect(Object.values(over)).toMatchObject([{ isOver: true }])
+  // The second one finds the database again only now.
+  expect(withTold(over, second)).toEqual(over)
+  const next = toldAt(now + 600_000)
+  expect(Object.values(withTold(over, next))).toMatchObject([{ sent: now + 630_000 }])
+  expect(withTold(over, next).disk).not.toHaveProperty('isOver')
+})
+
+test('nodes that found others up, or were away for a moment, report no outage', () => {
+  const back = { startedAt: now - 60_000, counters: { missed: 3, late: 4 }, latenessMs: { max: 1_800_000 } }
+  const known = { ...back, upSince: now - 300_000 }
+  expect(outageOf(observed(back), [statusOf(known)])).toBe('none')
+  expect(outageOf(observed({ ...back, counters: { missed: 3, late: 0, missedMs: 5000 } }), [])).toBe('none')
+})
+
+test('an outage is one of all nodes, and is told once all is caught up', () => {
+  const back = { startedAt: now - 60_000, counters: { missed: 3, late: 4 }, latenessMs: { max: 1_800_000 } }
+  expect(outageOf(observed(back), [statusOf()])).toBe('none')
+  expect(outageOf(observed({ ...back, runs: { queued: 9 } }), [])).toBeUndefined()
+  expect(outageOf(observed({ ...back, startedAt: now - 1000 }), [])).toBeUndefined()
+  expect(outageOf(observed({ startedAt: now - 60_000 }), [])).toBe('none')
+  expect(outageOf(observed(back), [statusOf(back)])).toMatchObject({
+    kind: 'outage',
+    text: 'all 2 nodes were down: 8 runs were caught up, up to 30 min late; 6 occurrences were missed',
+  })
+})

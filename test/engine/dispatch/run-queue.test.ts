@@ -1,0 +1,126 @@
+import { expect, test } from 'vitest'
+import { LOWER_EVERY, RunQueue } from '../../../src/engine/dispatch/run-queue.ts'
+import { TestRun } from './test-bed.ts'
+
+function queued(queue: RunQueue<TestRun>, handle: number, priority = 0, isForwarded = false): TestRun {
+  const run = new TestRun(`r${handle}`, queue.name, { priority, isForwarded })
+  run.handle = handle
+  queue.push(run)
+  return run
+}
+
+function withdraw(queue: RunQueue<TestRun>, run: TestRun): void {
+  run.handle = 0
+  queue.withdraw(run)
+}
+
+test('the places of withdrawn runs stay few, however many are withdrawn while others wait', () => {
+  const queue = new RunQueue<TestRun>('a')
+  const kept = [queued(queue, 1, 5), queued(queue, 2), queued(queue, 3, -5)]
+  for (let handle = 10; handle < 10_000; handle++) {
+    withdraw(queue, queued(queue, handle, handle % 2))
+    expect(queue.waiting).toBe(3)
+    expect(queue.length).toBeLessThan(100)
+  }
+  expect([queue.shift(), queue.shift(), queue.shift(), queue.shift()]).toEqual([...kept, undefined])
+  expect(queue.length).toBe(0)
+})
+
+test('nothing is kept when the last one is withdrawn', () => {
+  const queue = new RunQueue<TestRun>('a')
+  const runs = [1, 2, 3].map(handle => queued(queue, handle))
+  for (const run of runs) withdraw(queue, run)
+  expect(queue.length).toBe(0)
+  expect(queue.shift()).toBeUndefined()
+})
+
+test('a run put back goes before the others of its priority, and after those above', () => {
+  const queue = new RunQueue<TestRun>('a')
+  for (const handle of [1, 2]) queued(queue, handle)
+  queued(queue, 3, 1)
+  const back = new TestRun('back', 'a', {})
+  back.handle = 4
+  queue.unshift(back)
+  expect([queue.shift(), queue.shift(), queue.shift()].map(run => run?.id)).toEqual(['r3', 'back', 'r1'])
+})
+
+test('forwarded runs and others go by priority, then in turns; where forwarded runs may not go they are passed over', () => {
+  const queue = new RunQueue<TestRun>('a')
+  const forwardedRuns = [1, 3, 6].map(handle => queued(queue, handle, 0, true))
+  for (const handle of [2, 4, 5]) queued(queue, handle)
+  queued(queue, 7, 1)
+  queued(queue, 8, 1, true)
+  expect(queue.ownWaiting).toBe(4)
+  const taken = [queue.shift(), queue.shiftOwn(), queue.shift(), queue.shift(), queue.shiftOwn()]
+  expect(taken.map(run => run?.id)).toEqual(['r7', 'r2', 'r8', 'r4', 'r5'])
+  withdraw(queue, forwardedRuns[1] as TestRun)
+  expect([queue.waiting, queue.ownWaiting]).toEqual([2, 0])
+  expect([queue.shift(), queue.shiftOwn(), queue.shift(), queue.shift()].map(run => run?.id)).toEqual([
+    ...['r1', undefined, 'r6', undefined],
+  ])
+  expect([queue.waiting, queue.length]).toEqual([0, 0])
+})
+
+test('with forwarded runs, the entries of withdrawn runs stay few as well', () => {
+  const queue = new RunQueue<TestRun>('a')
+  const forwarded = queued(queue, 1, 0, true)
+  const kept = [queued(queue, 2), forwarded]
+  for (let handle = 10; handle < 5000; handle++) {
+    withdraw(queue, queued(queue, handle, handle % 2, handle % 3 === 0))
+    expect(queue.length).toBeLessThan(100)
+  }
+  expect([queue.shift(), queue.shift(), queue.shift()]).toEqual([...kept, undefined])
+  expect(queue.waiting).toBe(0)
+})
+
+test('tenants take turns, and the runs of one go in their order', () => {
+  const queue = new RunQueue<TestRun>('a')
+  let handle = 0
+  const add = (tenant: string | undefined, count: number): void => {
+    for (let i = 1; i <= count; i++) {
+      const run = new TestRun(`${tenant ?? 'none'}${i}`, 'a', { tenant })
+      run.handle = ++handle
+      queue.push(run)
+    }
+  }
+  add('flood', 1000)
+  add('b', 2)
+  add(undefined, 2)
+  const next = (): string | undefined => queue.shift()?.id
+  expect(Array.from({ length: 8 }, next)).toEqual([
+    ...['flood1', 'b1', 'none1', 'flood2', 'b2', 'none2', 'flood3', 'flood4'],
+  ])
+  expect([queue.waitingOf('flood'), queue.waitingOf('b'), queue.waitingOf(undefined)]).toEqual([996, 0, 0])
+})
+
+test('a tenant that is not admitted is set aside until it may go on, and asked about once', () => {
+  const queue = new RunQueue<TestRun>('a')
+  for (const [i, tenant] of ['x', 'x', 'y', 'y'].entries()) {
+    const run = new TestRun(`${tenant}${i}`, 'a', { tenant })
+    run.handle = i + 1
+    queue.push(run)
+  }
+  const asked: string[] = []
+  const admit = (tenant: string): 'yes' | 'tenant' => {
+    asked.push(tenant)
+    return tenant === 'x' ? 'tenant' : 'yes'
+  }
+  const next = (): string | undefined => queue.shift(admit)?.id
+  expect([next(), next(), next(), next()]).toEqual(['y2', 'y3', undefined, undefined])
+  expect(asked).toEqual(['x', 'y', 'y'])
+  queue.bringBack('x')
+  expect([queue.shift()?.id, queue.shift()?.id, queue.shift()]).toEqual(['x0', 'x1', undefined])
+  expect(queue.length).toBe(0)
+})
+
+test('while urgent runs come without end, some of the others go as well', () => {
+  const queue = new RunQueue<TestRun>('a')
+  for (let handle = 1; handle <= 3; handle++) queued(queue, handle, -handle)
+  const taken: number[] = []
+  for (let handle = 10; handle < 10 + 3 * LOWER_EVERY; handle++) {
+    queued(queue, handle, 5)
+    taken.push(queue.shift()?.priority as number)
+  }
+  expect(taken.filter(priority => priority !== 5)).toEqual([-1, -2, -3])
+  expect(taken.slice(0, LOWER_EVERY - 1).every(priority => priority === 5)).toBe(true)
+})

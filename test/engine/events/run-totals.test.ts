@@ -1,0 +1,19 @@
+import { expect, test } from 'vitest'
+import { HANDLERS_MAX, OTHER, RunTotals } from '../../../src/engine/events/events.ts'
+
+test('handlers beyond the bound are counted together, and none is lost', () => {
+  const totals = new RunTotals()
+  const names = Array.from({ length: HANDLERS_MAX + 50 }, (_, i) => `handler-${i}`)
+  for (let round = 0; round < 3; round++) for (const name of names) totals.of(name).ends.completed++
+  const counts = new Map([...totals].map(each => [each.name, each.ends.completed]))
+  expect(counts.size).toBe(HANDLERS_MAX + 1)
+  expect(counts.get(OTHER)).toBe(3 * 50)
+  expect(counts.get('handler-0')).toBe(3)
+})
+
+test('a handler with the name of all others is counted with them', () => {
+  const totals = new RunTotals()
+  totals.of(OTHER).ends.completed++
+  for (let i = 0; i < HANDLERS_MAX; i++) totals.of(`handler-${i}`).ends.completed++
+  expect(totals.of(OTHER).ends.completed).toBe(2)
+})

@@ -1,0 +1,208 @@
+import { expect, test } from 'vitest'
+import { Limits, type LimitsMesh } from '../../../src/engine/limits/limits.ts'
+import { RateWindow } from '../../../src/engine/limits/rate-window.ts'
+import type { PermitsRequest } from '../../../src/model/wire/limits.ts'
+import { ManualClock } from '../dispatch/test-bed.ts'
+
+/** A node that ends its turns by itself, and starts as many runs of `work` as it may. */
+function nodeWith(mesh?: LimitsMesh) {
+  const clock = new ManualClock()
+  const limits: Limits = new Limits({
+    clock,
+    mesh: () => mesh,
+    ready: () => undefined,
+    requestTurnEnd: () => clock.defer(() => limits.flush()),
+  })
+  const start = (tenant = ''): boolean => {
+    const isAdmitted = limits.admit('work', tenant, 5) === 'yes'
+    clock.defer(() => limits.flush())
+    return isAdmitted
+  }
+  return { clock, limits, start }
+}
+
+test('a node that is alone gives itself what the limit allows, and sleeps when nothing runs', () => {
+  const { clock, limits, start } = nodeWith()
+  limits.state('work', { all: { concurrency: 2 } })
+  expect(start()).toBe(false)
+  clock.advance(1)
+  const permits = [1, 2].map(() => {
+    expect(start()).toBe(true)
+    return limits.take()
+  })
+  expect(start()).toBe(false)
+  expect(limits.waitsFor('work', undefined)).toBe(
+    'is waiting for the concurrency limit of handler "work": 2 of 2 slots are in use',
+  )
+  permits[0]?.give()
+  clock.advance(1)
+  expect(start()).toBe(true)
+  limits.take().give()
+  permits[1]?.give()
+  clock.advance(60_000)
+  expect(clock.pending).toBe(0)
+})
+
+test('a stricter limit of another process holds as soon as it is heard', () => {
+  const { clock, limits, start } = nodeWith()
+  limits.state('work', { all: { concurrency: 5 } })
+  start()
+  clock.advance(1)
+  const permits = [1, 2, 3].map(() => start() && limits.take())
+  limits.state('work', { all: { concurrency: 1 } })
+  clock.advance(500)
+  expect(start()).toBe(false)
+  for (const permit of permits.slice(1)) if (permit) permit.give()
+  clock.advance(500)
+  expect(start()).toBe(false)
+  limits.state('work', undefined)
+  expect(start()).toBe(true)
+})
+
+test('a node counts by itself where the one that should is of a version without limits', () => {
+  const said: PermitsRequest[] = []
+  const mesh: LimitsMesh = {
+    ...{ self: 'new', reunitedAt: Number.NEGATIVE_INFINITY, rangeOf: () => 0, ownerOf: () => 'old' },
+    nodes: () => ['new', 'old'].map(node => ({ node, isLive: true })),
+    say: (_, request, done) => {
+      said.push(request)
+      done(false)
+    },
+  }
+  const { clock, limits, start } = nodeWith(mesh)
+  limits.state('work', { all: { concurrency: 1 } })
+  expect(start()).toBe(false)
+  clock.advance(1000)
+  expect(said.length).toBeGreaterThan(0)
+  expect(start()).toBe(true)
+  limits.take()
+  expect(start()).toBe(false)
+})
+
+// A slow link: the keeper has granted twice before it hears that nothing is needed any more. Without an answer to the second grant it takes
+// the permit for held, for as long as a node may be silent.
+test('each permit that comes when nothing is needed any more is given back', () => {
+  const seen: number[] = []
+  const mesh: LimitsMesh = {
+    ...{ self: 'here', reunitedAt: Number.NEGATIVE_INFINITY, rangeOf: () => 0, ownerOf: () => 'keeper' },
+    nodes: () => ['here', 'keeper'].map(node => ({ node, isLive: true })),
+    say: (_, { asks }, done) => {
+      for (const ask of asks) if (ask.held === 0) seen.push(ask.seen)
+      done(true)
+    },
+  }
+  const { clock, limits } = nodeWith(mesh)
+  for (const n of [7, 8]) {
+    const grant = { handler: 'work', n, quota: 1, starts: 0, at: 0, taken: 1 }
+    limits.hear({ method: 'permits', from: 'keeper', asks: [], grants: [grant] })
+    clock.advance(1)
+  }
+  clock.advance(60_000)
+  expect(seen).toEqual([7, 8])
+  expect(clock.pending).toBe(0)
+})
+
+test('no stretch of the period has more starts than the rate, however they come', () => {
+  const rate = { max: 7, periodMs: 1000 }
+  const window = new RateWindow()
+  const starts: number[] = []
+  for (let now = 0; now < 20_000; now += 1 + ((now * 7919) % 37)) {
+    const free = rate.max - window.count(now, rate)
+    const begun = Math.min(free, 1 + (now % 3))
+    window.add(now, begun, rate)
+    for (let i = 0; i < begun; i++) starts.push(now)
+  }
+  for (const at of starts)
+    expect(starts.filter(each => each >= at && each < at + rate.periodMs).length).toBeLessThanOrEqual(
+      rate.max,
+    )
+  // And few less than that.
+  expect(starts.length).toBeGreaterThan(0.9 * 20 * rate.max)
+})
+
+test.each([
+  ['have been told to the keeper', 1000],
+  ['are not yet known to the keeper', 0],
+])('starts that %s count on while the only worker is away', (_, ms) => {
+  const { clock, limits, start } = nodeWith()
+  const limit = { all: { rate: { max: 5, periodMs: 3_600_000 } } }
+  const startAll = () => {
+    start()
+    clock.advance(1)
+    let count = 0
+    for (; count < 5 && start(); count++) limits.take().give()
+    return count
+  }
+  limits.state('work', limit)
+  expect(startAll()).toBe(5)
+  if (ms > 0) clock.advance(ms)
+  limits.state('work', undefined)
+  clock.advance(60_000)
+  limits.state('work', limit)
+  expect(startAll()).toBe(0)
+  clock.advance(3_530_000)
+  expect(startAll()).toBe(0)
+  clock.advance(11_000)
+  expect(startAll()).toBe(5)
+})
+
+/** Of a mesh of one whose keeper can be made to hear all anew. */
+function ratedNode(max: number) {
+  const mesh: LimitsMesh = {
+    ...{ self: 'here', reunitedAt: Number.NEGATIVE_INFINITY, rangeOf: () => 0, ownerOf: () => 'here' },
+    nodes: () => [{ node: 'here', isLive: true, start }],
+    say: () => undefined,
+  }
+  let start = 'first'
+  const { clock, limits } = nodeWith(mesh)
+  const limit = { all: { rate: { max, periodMs: 3_600_000 } } }
+  const admit = (waiting: number): boolean => {
+    clock.defer(() => limits.flush())
+    return limits.admit('work', '', waiting) === 'yes'
+  }
+  /** Starts up to `most` of so many waiting runs. */
+  const run = (most: number, waiting = most): number => {
+    admit(waiting)
+    clock.advance(1)
+    let count = 0
+    for (; count < most && admit(waiting); count++) limits.take().give()
+    return count
+  }
+  const restartWorker = (): void => {
+    limits.state('work', undefined)
+    clock.advance(60_000)
+    limits.state('work', limit)
+  }
+  limits.state('work', limit)
+  const hearAnew = (): void => {
+    start = 'second'
+    clock.advance(20_000)
+  }
+  return { clock, limits, run, restartWorker, hearAnew }
+}
+
+test('starts that were granted and not used are free again when the only worker is back', () => {
+  const { run, restartWorker } = ratedNode(50)
+  expect(run(1, 100)).toBe(1)
+  restartWorker()
+  expect(run(100)).toBe(49)
+})
+
+test('a node tells a keeper anew of the starts from before its worker was away', () => {
+  const { clock, run, restartWorker, hearAnew } = ratedNode(10)
+  expect(run(5)).toBe(5)
+  clock.advance(1000)
+  restartWorker()
+  expect(run(1)).toBe(1)
+  clock.advance(1000)
+  hearAnew()
+  expect(run(10)).toBe(4)
+})
+
+test('a node sleeps once the period is over of a rate that was taken away while runs waited for it', () => {
+  const { clock, limits, run } = ratedNode(2)
+  expect(run(5)).toBe(2)
+  limits.state('work', undefined)
+  clock.advance(3_700_000)
+  expect(clock.pending).toBe(0)
+})

@@ -1,0 +1,51 @@
+import { expect, test } from 'vitest'
+import { PermitKeeper } from '../../../src/engine/limits/permit-keeper.ts'
+import { PermitPool } from '../../../src/engine/limits/permit-pool.ts'
+import type { PermitAsk } from '../../../src/model/wire/limits.ts'
+
+const LEASE_MS = 2000
+
+const ask = (held: number, wants: number, at: number): PermitAsk => ({
+  ...{ handler: 'work', bound: { concurrency: 2 }, held, wants, starts: 0, back: 0, seen: 0, at },
+})
+
+test('a node that was started again has none of the permits of before, once their lease is over', () => {
+  let number = 0
+  const pool = new PermitPool({ handler: 'work' }, () => ++number)
+  pool.hear('a', ask(0, 2, 0), 0)
+  pool.balance(0)
+  pool.tell()
+  expect(pool.taken).toBe(2)
+  // It is live all the time, and says nothing: a new process wants nothing yet.
+  expect(pool.expire(LEASE_MS + 1, LEASE_MS, () => true)).toBe(false)
+  pool.ended('a')
+  expect(pool.expire(LEASE_MS, LEASE_MS, () => true)).toBe(false)
+  expect(pool.expire(LEASE_MS + 1, LEASE_MS, () => true)).toBe(true)
+  expect(pool.taken).toBe(0)
+})
+
+/** A keeper that has heard of one start of ten an hour. */
+function keeperWithStart(isAlone: boolean) {
+  const time = { now: 0 }
+  const keeper = new PermitKeeper({
+    ...{ now: () => time.now, ownedSince: () => undefined, isAlone: () => isAlone },
+    ...{ refusal: () => undefined, isLive: () => false, isUncounted: () => false },
+  })
+  const bound = { rate: { max: 10, periodMs: 3_600_000 } }
+  keeper.hear('a', { ...ask(0, 0, 0), bound, pending: 0, life: 1, recent: [[0, 1]] })
+  keeper.flush()
+  return { keeper, time }
+}
+
+test('a node that is about to own the range of a limit keeps the starts that it hears', () => {
+  const { keeper } = keeperWithStart(false)
+  expect(keeper.takeCopies()).toMatchObject([{ handler: 'work', starts: [[expect.anything(), [[0, 1]]]] }])
+})
+
+test('a keeper with nobody to tell forgets a limit once its period is over', () => {
+  const { keeper, time } = keeperWithStart(true)
+  expect(keeper.hasNews).toBe(true)
+  time.now = 2 * 3_600_000
+  keeper.sweep()
+  expect([keeper.isIdle, keeper.hasNews]).toEqual([true, false])
+})

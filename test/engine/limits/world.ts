@@ -1,0 +1,280 @@
+/**
+ * Nodes that run under one limit, over a network that delays, cuts and heals, with owners that change and nodes that die. The judge knows
+ * only which runs go on where, and when each node was last together with most of the others.
+ */
+
+import { SeededRandom } from '../../../sim/seeded-random.ts'
+import { Limits, type LimitsMesh, type Permit } from '../../../src/engine/limits/limits.ts'
+import { LEASE_MS } from '../../../src/engine/limits/permit-keeper.ts'
+import type { HandlerLimit } from '../../../src/model/task/limits.ts'
+import type { PermitsRequest } from '../../../src/model/wire/limits.ts'
+import { ManualClock } from '../dispatch/test-bed.ts'
+
+const RANGES = 4
+/** How long others take to notice that a node is gone, and own its ranges. */
+const NOTICE_MS = 4000
+
+interface Running {
+  readonly permit: Permit
+  readonly tenant: string
+  /** Its node has been cut off from most others since it began, or was then. */
+  wasCutOff: boolean
+}
+
+interface ModelNode {
+  readonly name: string
+  limits: Limits
+  waiting: Map<string, number>
+  readonly running: Set<Running>
+  isUp: boolean
+  /** The part of the network that it is in. */
+  part: number
+  /** Grows with each start: what was under way to the process before is lost. */
+  life: number
+  isFlushing: boolean
+  reunitedAt: number
+  readonly owned: Set<number>
+}
+
+export interface LimitWorldOptions {
+  readonly seed: string
+  readonly nodes: number
+  readonly limit: HandlerLimit
+  readonly tenants: readonly string[]
+  /** How long a run takes, ms. */
+  readonly runMs: readonly [number, number]
+  /** How long after it was handed out its handler begins, ms. Default: at once. */
+  readonly delayMs?: readonly [number, number]
+}
+
+export class LimitWorld {
+  readonly clock = new ManualClock()
+  readonly nodes: ModelNode[] = []
+  /** When runs began, by tenant. */
+  readonly starts: Array<{ readonly at: number; readonly tenant: string; readonly node: string }> = []
+  ended = 0
+  readonly #options: LimitWorldOptions
+  readonly #random: SeededRandom
+  /** By part of the network: the owner of each range. */
+  readonly #owners = new Map<number, Array<string | undefined>>()
+  #changes = 0
+  /** By pair of nodes: when the latest message arrives. */
+  readonly #arrivals = new Map<string, number>()
+
+  constructor(options: LimitWorldOptions) {
+    this.#options = options
+    this.#random = new SeededRandom(options.seed)
+    for (let i = 0; i < options.nodes; i++) {
+      const node: ModelNode = {
+        ...{ name: `n${i}`, waiting: new Map(), running: new Set(), isUp: true, part: 0, life: 0 },
+        ...{ limits: undefined as unknown as Limits, isFlushing: false },
+        reunitedAt: Number.NEGATIVE_INFINITY,
+        owned: new Set(),
+      }
+      node.limits = this.#limitsOf(node)
+      this.nodes.push(node)
+    }
+    this.#settle(0)
+  }
+
+  between(min: number, max: number): number {
+    return min + Math.floor(this.#random.float() * (max - min + 1))
+  }
+
+  /** So many runs are due at a node. */
+  add(node: ModelNode, tenant: string, count: number): void {
+    if (!node.isUp) return
+    node.waiting.set(tenant, (node.waiting.get(tenant) ?? 0) + count)
+    this.#requestTurnEnd(node)
+  }
+
+  cut(parts: readonly number[]): void {
+    const before = this.nodes.map(({ part }) => part)
+    for (const [i, node] of this.nodes.entries()) node.part = parts[i] ?? 0
+    for (const [i, node] of this.nodes.entries()) {
+      const isReunited = this.nodes.some(({ part }, j) => part === node.part && before[i] !== before[j])
+      if (isReunited) node.reunitedAt = this.clock.monotonic()
+    }
+    this.#changed()
+  }
+
+  crash(node: ModelNode): void {
+    node.isUp = false
+    node.life++
+    node.limits.stop()
+    node.running.clear()
+    node.owned.clear()
+    node.waiting.clear()
+    this.#changed()
+  }
+
+  restart(node: ModelNode): void {
+    if (node.isUp) return
+    node.isUp = true
+    node.limits = this.#limitsOf(node)
+    this.#changed()
+  }
+
+  /** Ranges go to other nodes though all live, as when a node joins. */
+  move(): void {
+    this.#settle(++this.#changes)
+  }
+
+  #isMost(part: number): boolean {
+    const together = this.nodes.filter(each => each.isUp && each.part === part).length
+    return 2 * together >= this.nodes.length
+  }
+
+  /**
+   * The runs that count: not those whose node was cut off from most others meanwhile, as the others could not know of them. Undefined: of
+   * all tenants.
+   */
+  counted(tenant: string | undefined): number {
+    let count = 0
+    for (const node of this.nodes) {
+      for (const run of node.running)
+        if (!run.wasCutOff && (tenant === undefined || run.tenant === tenant)) count++
+    }
+    return count
+  }
+
+  /** Runs that began at a node after it was cut off, and its lease was over. */
+  get late(): number {
+    return this.#late
+  }
+  #late = 0
+  readonly #cutAt = new Map<string, number>()
+
+  #changed(): void {
+    const change = ++this.#changes
+    const now = this.clock.monotonic()
+    for (const node of this.nodes) {
+      if (node.isUp && this.#isMost(node.part)) this.#cutAt.delete(node.name)
+      else {
+        if (!this.#cutAt.has(node.name)) this.#cutAt.set(node.name, now)
+        for (const run of node.running) run.wasCutOff = true
+      }
+    }
+    this.clock.setTimer(NOTICE_MS, () => change === this.#changes && this.#settle(change))
+  }
+
+  /** Each part agrees on its owners: those who lose a range know before others get it. */
+  #settle(change: number): void {
+    for (const part of new Set(this.nodes.map(each => each.part))) {
+      const members = this.nodes.filter(each => each.isUp && each.part === part)
+      if (members.length === 0) continue
+      const after = Array.from(
+        { length: RANGES },
+        (_, range) => members[(range + change) % members.length]?.name as string,
+      )
+      this.#owners.set(part, after)
+      for (const isLoss of [true, false])
+        for (const node of members) {
+          const ranges = Array.from({ length: RANGES }, (_, range) => range)
+          const lost = ranges.filter(range => node.owned.has(range) && after[range] !== node.name)
+          const got = ranges.filter(range => !node.owned.has(range) && after[range] === node.name)
+          if (isLoss) for (const range of lost) node.owned.delete(range)
+          else for (const range of got) node.owned.add(range)
+          node.limits.ownershipChanged(isLoss ? [] : got, new Set(isLoss ? lost : []))
+          this.#requestTurnEnd(node)
+        }
+    }
+  }
+
+  #limitsOf(node: ModelNode): Limits {
+    const life = node.life
+    const mesh: LimitsMesh = {
+      self: node.name,
+      rangeOf: text => text.length % RANGES,
+      ownerOf: range => this.#owners.get(node.part)?.[range],
+      nodes: () =>
+        this.nodes.map(({ name, isUp, part }) => ({ node: name, isLive: isUp && part === node.part })),
+      get reunitedAt() {
+        return node.reunitedAt
+      },
+      say: (to, request, done) => this.#say(node, life, to, request, done),
+    }
+    const limits = new Limits({
+      clock: this.clock,
+      mesh: () => mesh,
+      ready: () => this.#requestTurnEnd(node),
+      requestTurnEnd: () => this.#requestTurnEnd(node),
+    })
+    limits.state('work', this.#options.limit)
+    return limits
+  }
+
+  #say(
+    node: ModelNode,
+    life: number,
+    to: string,
+    request: PermitsRequest,
+    done: (isUnderstood: boolean | undefined) => void,
+  ): void {
+    const target = this.nodes.find(({ name }) => name === to) as ModelNode
+    const targetLife = target.life
+    const isThere = (): boolean =>
+      node.isUp &&
+      target.isUp &&
+      node.part === target.part &&
+      node.life === life &&
+      target.life === targetLife
+    const text = JSON.stringify(request)
+    // What one node says to another comes in its order, as over a connection.
+    const pair = `${node.name} ${to}`
+    const now = this.clock.monotonic()
+    const delayMs = Math.max(this.between(0, 30), (this.#arrivals.get(pair) ?? 0) - now)
+    this.#arrivals.set(pair, now + delayMs)
+    this.clock.setTimer(delayMs, () => {
+      const hasCome = isThere()
+      if (hasCome) target.limits.hear(JSON.parse(text) as PermitsRequest)
+      this.clock.setTimer(hasCome ? delayMs : 1000, () => {
+        if (node.isUp && node.life === life) done(hasCome && isThere() ? true : undefined)
+      })
+    })
+  }
+
+  #requestTurnEnd(node: ModelNode): void {
+    if (node.isFlushing) return
+    node.isFlushing = true
+    this.clock.defer(() => {
+      node.isFlushing = false
+      if (!node.isUp) return
+      this.#handOut(node)
+      node.limits.flush()
+    })
+  }
+
+  #handOut(node: ModelNode): void {
+    for (const [tenant, count] of node.waiting) {
+      for (let left = count; left > 0; left--) {
+        if (node.limits.admit('work', tenant, left) !== 'yes') break
+        this.#start(node, tenant, node.limits.take())
+        node.waiting.set(tenant, left - 1)
+      }
+    }
+  }
+
+  #start(node: ModelNode, tenant: string, permit: Permit): void {
+    const now = this.clock.monotonic()
+    const cutAt = this.#cutAt.get(node.name)
+    const run: Running = { permit, tenant, wasCutOff: cutAt !== undefined }
+    node.running.add(run)
+    const { life } = node
+    const [min, max] = this.#options.runMs
+    const [delayMin, delayMax] = this.#options.delayMs ?? [0, 0]
+    const begin = (): void => {
+      if (node.life !== life) return
+      this.starts.push({ at: this.clock.monotonic(), tenant, node: node.name })
+      permit.begin()
+      this.clock.setTimer(this.between(min, max), () => {
+        if (node.life !== life || !node.running.delete(run)) return
+        this.ended++
+        permit.give()
+      })
+    }
+    if (delayMax === 0) begin()
+    else this.clock.setTimer(this.between(delayMin, delayMax), begin)
+    if (cutAt !== undefined && now > cutAt + LEASE_MS + 1000) this.#late++
+  }
+}

@@ -1,0 +1,516 @@
+/** Alerts of a mesh: each incident is told once, whoever sees it, and whoever dies meanwhile. */
+
+import { afterEach, expect, test } from 'vitest'
+import { watchAlerts } from '../../../src/adapters/alerts/node-alerts.ts'
+import type { LocalNode } from '../../../src/api/local-node.ts'
+import type { Alert, AlertMessage } from '../../../src/engine/alerts/alert.ts'
+import { type AlertOptions, alertOf } from '../../../src/engine/alerts/options.ts'
+import { CarillonError } from '../../../src/errors.ts'
+import type { Store } from '../../../src/ports/store.ts'
+import { type BedNode, MeshBed } from './bed.ts'
+
+let bed: MeshBed
+const sent: Array<AlertMessage & { readonly by: number }> = []
+
+afterEach(async () => {
+  bed.switch.heal()
+  await bed.stop()
+  sent.length = 0
+})
+
+type Deliver = (node: BedNode, message: AlertMessage) => Promise<void>
+
+const noting: Deliver = async (node, message) => {
+  sent.push({ ...message, by: node.number })
+}
+
+/** What the engine's thread does for its node. */
+function watch(node: BedNode, deliver = noting): void {
+  watchAlerts(node.engine, {
+    clock: bed.clock,
+    deliver: (_: Alert, message) => deliver(node, message),
+    log: () => undefined,
+  })
+}
+
+async function founded(options: AlertOptions, deliver?: Deliver): Promise<void> {
+  await bed.found()
+  for (const node of bed.nodes) watch(node, deliver)
+  await setAlert(options)
+  await bed.advance(45_000)
+}
+
+async function setAlert(options: AlertOptions): Promise<void> {
+  const { settings } = (bed.nodes[0] as BedNode).api as unknown as LocalNode
+  await bed.done(settings.update('alerts', 'ops', () => JSON.parse(JSON.stringify(alertOf(options)))))
+}
+
+const kinds = (): string[] => sent.map(({ kind }) => kind)
+
+test('a handler that fails at every node is told of once, and again after an hour', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('bad', () => {
+    throw new Error('no')
+  })
+  await founded({ url: 'http://127.0.0.1/x', on: ['failed'] })
+  const fail = () =>
+    bed.call(node => node.schedule(Array.from({ length: 30 }, () => ({ name: 'bad', retry: false }))))
+  await fail()
+  await bed.advance(30_000)
+  expect(sent).toMatchObject([{ kind: 'failed', subject: 'bad', text: expect.stringContaining('no') }])
+  await fail()
+  await bed.advance(30_000)
+  expect(sent).toHaveLength(1)
+  await bed.advance(3_600_000)
+  await fail()
+  await bed.advance(30_000)
+  expect(sent).toHaveLength(2)
+})
+
+test('what a node was about to tell when it died is told by another', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('bad', () => {
+    throw new Error('no')
+  })
+  let first: BedNode | undefined
+  await founded({ url: 'http://127.0.0.1/x', on: ['failed'] }, async (node, message) => {
+    if (first !== undefined) return noting(node, message)
+    first = node
+    node.crash()
+    return new Promise(() => undefined)
+  })
+  await bed.call(node => node.schedule({ name: 'bad', retry: false }))
+  await bed.advance(30_000)
+  expect([first !== undefined, sent]).toEqual([true, []])
+  await bed.advance(600_000)
+  expect(sent).toMatchObject([{ kind: 'failed', subject: 'bad', text: expect.stringContaining('no') }])
+})
+
+test('what a node sees and may not tell is told by one that may', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('bad', () => {
+    throw new Error('no')
+  })
+  const refused: number[] = []
+  await founded({ command: 'page-ops', on: ['failed'] }, async (node, message) => {
+    // Whichever is first is the one that may not, and so is the owner.
+    if (node.number !== 0 && refused.some(each => each !== node.number)) return noting(node, message)
+    refused.push(node.number)
+    throw Object.assign(new Error('not allowed on this node'), { retryable: false })
+  })
+  const id = Array.from({ length: 100 }, (_, i) => `t${i}`).find(id => bed.ownerOf(id).number === 0)
+  const fail = (): Promise<unknown> => bed.call(node => node.schedule({ id, name: 'bad', retry: false }))
+  await fail()
+  await bed.advance(60_000)
+  expect(sent).toMatchObject([{ kind: 'failed', subject: 'bad' }])
+  expect(refused).not.toContain(sent[0]?.by)
+  await bed.advance(3_600_000)
+  expect(sent).toHaveLength(1)
+  await fail()
+  await bed.advance(60_000)
+  expect(sent).toHaveLength(2)
+})
+
+test('a task that its owner does not begin is told of by a node that keeps a copy', async () => {
+  bed = new MeshBed(3, { routed: true })
+  await bed.found()
+  for (const node of bed.nodes) if (node !== bed.ownerOf('backup')) watch(node)
+  await setAlert({ url: 'http://127.0.0.1/x', on: ['never-ran'] })
+  await bed.advance(45_000)
+  await bed.call(node =>
+    node.schedule({ id: 'backup', name: 'nobody', every: '1d', start: bed.clock.now() + 1000 }),
+  )
+  await bed.advance(120_000)
+  expect(sent).toEqual([])
+  await bed.advance(300_000)
+  expect(sent).toMatchObject([{ kind: 'never-ran', subject: 'backup' }])
+})
+
+test('after an outage of all nodes one report says what was missed and caught up', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('work')
+  await founded({ url: 'http://127.0.0.1/x' })
+  const due = { at: bed.clock.now() + 600_000 }
+  await bed.call(node => node.schedule(Array.from({ length: 20 }, () => ({ name: 'work', ...due }))))
+  for (const node of bed.nodes) node.crash()
+  await bed.clock.advanceBy(3_600_000)
+  for (const node of bed.nodes) await bed.restart(node)
+  for (const node of bed.nodes) watch(node)
+  await bed.advance(300_000)
+  expect(kinds()).toEqual(['outage'])
+  expect(sent[0]?.text).toMatch(/all 3 nodes were down: 20 runs were caught up, up to \d+ min late/)
+})
+
+test('a node that is cut off from all others tells what it sees itself, and once', async () => {
+  bed = new MeshBed(3, { routed: true })
+  await founded({ url: 'http://127.0.0.1/x', on: ['copies'] })
+  const [one, ...others] = bed.nodes as [BedNode, ...BedNode[]]
+  bed.switch.partition(
+    [one.host],
+    others.map(({ host }) => host),
+  )
+  await bed.advance(900_000)
+  expect(sent.filter(({ by }) => by !== one.number)).toHaveLength(1)
+  expect(sent.filter(({ by }) => by === one.number).length).toBeLessThanOrEqual(1)
+})
+
+test('what one cause brings at all nodes is one message, and so is its end', async () => {
+  bed = new MeshBed(3, { routed: true })
+  let isDown = false
+  bed.handle('sync', () => {
+    if (isDown) throw new Error('connect ECONNREFUSED')
+  })
+  await founded({ url: 'http://127.0.0.1/x' })
+  const tasks = Array.from(
+    { length: 13 },
+    (_, i) => ({ id: `sync-${i}`, name: 'sync', every: '10s', retry: false }) as const,
+  )
+  await bed.call(node => node.schedule(tasks))
+  await bed.advance(20_000)
+  isDown = true
+  await bed.advance(60_000)
+  expect(sent).toMatchObject([{ kind: 'failed' }])
+  expect(sent[0]?.incidents).toHaveLength(13)
+  expect(sent[0]?.text).toMatch(
+    /^sync-\d+, sync-\d+, sync-\d+ and 10 more failed permanently .*: connect ECONNREFUSED$/,
+  )
+  isDown = false
+  await bed.advance(120_000)
+  expect(sent.slice(1)).toMatchObject([
+    { kind: 'failed', isOver: true, text: expect.stringMatching(/^Resolved: .*succeeded again$/) },
+  ])
+  isDown = true
+  await bed.advance(360_000)
+  expect(sent.slice(2).map(({ isOver, incidents }) => [isOver, incidents?.length])).toEqual([[undefined, 13]])
+})
+
+test('what failed before an alert was set is told, unless it has succeeded since', async () => {
+  bed = new MeshBed(3, { routed: true })
+  let isDown = true
+  bed.handle('sync', run => {
+    if (isDown || run.taskId === 'once') throw new Error('refused')
+  })
+  await bed.found()
+  for (const node of bed.nodes) watch(node)
+  await bed.call(node => node.schedule({ id: 'well', name: 'sync', every: '5s', retry: false }))
+  await bed.advance(6000)
+  isDown = false
+  await bed.call(node => node.schedule({ id: 'once', name: 'sync', retry: false }))
+  await bed.advance(20_000)
+  await setAlert({ url: 'http://127.0.0.1/x' })
+  await bed.advance(60_000)
+  expect(sent).toMatchObject([
+    { kind: 'failed', subject: 'sync', text: 'sync failed permanently after 1 attempt: refused' },
+  ])
+})
+
+test('nodes that are started again one after the other are no incident', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('work')
+  await founded({ url: 'http://127.0.0.1/x' })
+  await bed.call(node => node.schedule({ id: 'often', name: 'work', every: '1s' }))
+  for (const node of bed.nodes) {
+    await node.stop()
+    await bed.advance(5000)
+    await bed.restart(node)
+    watch(node)
+    await bed.settled()
+    await bed.advance(10_000)
+  }
+  await bed.advance(300_000)
+  expect(sent).toEqual([])
+})
+
+test('a node whose disk is full says so, and when that is over', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('work')
+  await founded({ url: 'http://127.0.0.1/x' })
+  await bed.call(node => node.schedule({ id: 'often', name: 'work', every: '1s' }))
+  const [, full] = bed.nodes as [BedNode, BedNode]
+  full.fillDisk(true)
+  await bed.advance(90_000)
+  expect(sent).toMatchObject([{ kind: 'disk', subject: full.host.name }])
+  expect(sent[0]?.text).toContain('is rejecting new tasks: ')
+  full.fillDisk(false)
+  await bed.advance(120_000)
+  expect(sent.slice(1)).toMatchObject([{ kind: 'disk', isOver: true }])
+})
+
+test('where no store takes anything one node tells it for all, and that it is over', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('work')
+  await founded({ url: 'http://127.0.0.1/x' })
+  await bed.call(node => node.schedule({ id: 'often', name: 'work', every: '1s' }))
+  for (const node of bed.nodes) node.fillDisk(true)
+  await bed.advance(50_000)
+  expect(sent).toMatchObject([{ kind: 'disk' }])
+  for (const node of bed.nodes) node.fillDisk(false)
+  await bed.advance(90_000)
+  expect(sent.slice(1)).toMatchObject([{ kind: 'disk', isOver: true }])
+})
+
+const ALL = { url: 'http://127.0.0.1/x' } as const
+
+async function restartAll(): Promise<void> {
+  for (const node of bed.up) await node.stop()
+  for (const node of bed.nodes) await bed.restart(node)
+  for (const node of bed.nodes) watch(node)
+  await bed.settled()
+}
+
+/** Which messages came: of what, and whether they tell its end. */
+const told = (): string[] => sent.map(({ kind, isOver }) => (isOver === true ? `${kind} over` : kind))
+
+test('a run that hangs is told to be over once it has run, and not because all nodes were started again', async () => {
+  bed = new MeshBed(3, { routed: true })
+  let hangs = false
+  bed.handle('backup', () => (hangs ? new Promise(() => undefined) : undefined))
+  await founded({ ...ALL, on: ['never-ran'] })
+  await bed.call(node => node.schedule({ id: 'nightly', name: 'backup', every: '20s' }))
+  await bed.advance(60_000)
+  hangs = true
+  await bed.advance(180_000)
+  expect(told()).toEqual(['never-ran'])
+  await restartAll()
+  await bed.advance(50_000)
+  expect(told()).toEqual(['never-ran'])
+  hangs = false
+  await restartAll()
+  await bed.advance(120_000)
+  expect(told()).toEqual(['never-ran', 'never-ran over'])
+  await bed.advance(600_000)
+  expect(sent).toHaveLength(2)
+})
+
+test('each outage that was told is over once, also where all nodes were stopped soon after it', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('work')
+  await founded({ ...ALL, on: ['disk'] })
+  await bed.call(node => node.schedule({ id: 'often', name: 'work', every: '5s' }))
+  const outage = async (ms: number): Promise<void> => {
+    for (const node of bed.nodes) node.fillDisk(true)
+    await bed.advance(ms)
+    for (const node of bed.nodes) node.fillDisk(false)
+  }
+  await outage(15_000)
+  await bed.advance(120_000)
+  expect(told()).toEqual([])
+  for (const each of [1, 2, 3]) {
+    await outage(60_000)
+    expect(told().slice(2 * each - 2)).toEqual(['disk'])
+    await bed.advance(8000)
+    if (each > 1) await restartAll()
+    await bed.advance(100_000)
+    expect(told().slice(2 * each - 1)).toEqual(['disk over'])
+    await bed.advance(300_000)
+    expect(sent).toHaveLength(2 * each)
+  }
+})
+
+test('a database that is away, with all that nodes say, is told of by one of three, and its end also if all are started again', async () => {
+  let isAway = false
+  const unlessAway = <T>(act: () => Promise<T>): Promise<T> =>
+    isAway ? Promise.reject(new CarillonError('STORE_UNREACHABLE', 'the server does not answer')) : act()
+  const through = (store: Store): Store => ({
+    durable: true,
+    open: () => store.open(),
+    write: (ops, options) => unlessAway(() => store.write(ops, options)),
+    get: key => unlessAway(() => store.get(key)),
+    getMany: keys => unlessAway(() => store.getMany(keys)),
+    cursor: options => {
+      const cursor = store.cursor(options)
+      return { next: max => unlessAway(() => cursor.next(max)), close: () => cursor.close() }
+    },
+    clear: range => unlessAway(() => store.clear(range)),
+    reopen: () => unlessAway(async () => undefined),
+    space: () => store.space(),
+    close: () => store.close(),
+  })
+  bed = new MeshBed(3, { routed: true, replicas: 1, isAdoptable: true, through })
+  await founded(ALL)
+  isAway = true
+  const hosts = bed.nodes.map(({ host }) => host)
+  for (const [at, host] of hosts.entries()) bed.switch.partition([host], hosts.slice(at + 1))
+  await bed.advance(90_000)
+  expect(told()).toEqual(['disk'])
+  isAway = false
+  bed.switch.heal()
+  await bed.settled()
+  await bed.advance(5000)
+  await restartAll()
+  await bed.advance(90_000)
+  expect(told()).toEqual(['disk', 'disk over'])
+})
+
+test('the end is told by another node where the one that told the beginning is gone', async () => {
+  bed = new MeshBed(3, { routed: true })
+  let isDown = true
+  bed.handle('sync', () => {
+    if (isDown) throw new Error('refused')
+  })
+  await founded({ ...ALL, on: ['failed'] })
+  await bed.call(node => node.schedule({ id: 'often', name: 'sync', every: '10s', retry: false }))
+  await bed.advance(40_000)
+  expect(told()).toEqual(['failed'])
+  bed.nodes[sent[0]?.by as number]?.crash()
+  isDown = false
+  await bed.advance(120_000)
+  expect(told()).toEqual(['failed', 'failed over'])
+  expect(sent[1]?.by).not.toBe(sent[0]?.by)
+})
+
+test('what a receiver that is away can not take comes once it is back, in order, and nothing that has passed untold', async () => {
+  bed = new MeshBed(3, { routed: true })
+  let isAway = true
+  let isDown = true
+  bed.handle('sync', () => {
+    if (isDown) throw new Error('refused')
+  })
+  await founded(ALL, async (node, message) => {
+    if (isAway) throw new Error('no answer')
+    await noting(node, message)
+  })
+  await bed.call(node => node.schedule({ id: 'often', name: 'sync', every: '10s', retry: false }))
+  bed.nodes[1]?.fillDisk(true)
+  await bed.advance(200_000)
+  bed.nodes[1]?.fillDisk(false)
+  isDown = false
+  await bed.advance(200_000)
+  isAway = false
+  await bed.advance(600_000)
+  expect(told()).toEqual(['failed', 'failed over'])
+})
+
+test('a node that takes its time to close is no incident', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('long', run => new Promise(resolve => run.signal.addEventListener('abort', resolve)))
+  await founded(ALL)
+  await bed.call(node => node.schedule(Array.from({ length: 9 }, () => ({ name: 'long' }))))
+  for (const node of bed.nodes) {
+    const closed = node.api.close({ graceMs: 40_000 })
+    await bed.advance(45_000)
+    await closed
+    node.isUp = false
+    await bed.restart(node)
+    watch(node)
+    await bed.settled()
+  }
+  await bed.advance(300_000)
+  expect(sent).toEqual([])
+})
+
+test('what a node told while it began to close is not told again', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('bad', () => {
+    throw new Error('no')
+  })
+  bed.handle('long', run => new Promise(resolve => run.signal.addEventListener('abort', resolve)))
+  let first: BedNode | undefined
+  await founded({ command: 'page-ops', on: ['failed'] }, async (node, message) => {
+    if (first === undefined && node !== bed.ownerOf('~/alerts-told'))
+      throw Object.assign(new Error('not allowed on this node'), { retryable: false })
+    await noting(node, message)
+    if (first !== undefined) return
+    first = node
+    node.api.close({ graceMs: 20_000 }).catch(() => undefined)
+    await node.sleep(10)
+  })
+  await bed.call(node => node.schedule(Array.from({ length: 9 }, () => ({ name: 'long' }))))
+  await bed.call(node => node.schedule({ name: 'bad', retry: false }))
+  await bed.advance(120_000)
+  if (first !== undefined) first.isUp = false
+  await bed.advance(300_000)
+  expect(told()).toEqual(['failed'])
+})
+
+test('an end that an earlier version left ready in the store is told only if it is one', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('backup', () => {
+    throw new Error('refused')
+  })
+  await founded({ ...ALL, on: ['failed', 'never-ran'] })
+  const { settings } = (bed.nodes[0] as BedNode).api as unknown as LocalNode
+  const at = bed.clock.now() - 60_000
+  const known = { at, from: at - 60_000, last: at, label: 'nightly', tries: 1 }
+  const stored = {
+    'never-ran nightly': { ...known, isOver: true, telling: 'nightly ran again, after 1 min' },
+    'disk n1': { ...known, gathers: true, telling: 'n1 takes no new tasks' },
+    'failed old': { at },
+  }
+  await bed.done(settings.update('alerts-told', 'ops', () => stored))
+  await bed.advance(600_000)
+  expect(sent).toEqual([])
+})
+
+test('runs that wait for their rate are not late, and no sign of an outage after a restart of all nodes', async () => {
+  bed = new MeshBed(3, { routed: true })
+  await founded(ALL)
+  const serve = (): void => {
+    for (const { api } of bed.nodes) api.handle('mail', () => undefined, { limit: { rate: '1/s' } })
+  }
+  serve()
+  await bed.advance(2000)
+  await bed.call(node => node.schedule(Array.from({ length: 500 }, () => ({ name: 'mail' }))))
+  await bed.advance(180_000)
+  await restartAll()
+  serve()
+  await bed.advance(400_000)
+  expect(sent).toEqual([])
+})
+
+test('a freeze is no incident, nor is what is late for it; a handler that stays away after it is one', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('work')
+  await founded({ url: 'http://127.0.0.1/x' })
+  await bed.advance(120_000)
+  const tasks = Array.from({ length: 20 }, (_, i) => ({ id: `t${i}`, name: 'work', every: '5m' }))
+  await bed.call(node => node.schedule([...tasks, { name: 'work', after: '1m' }]))
+  await bed.call(node => node.freeze({ for: '20m' }))
+  await bed.call(node => node.schedule({ name: 'away' }))
+  await bed.advance(24 * 60_000)
+  expect([sent, bed.entered.length >= 21]).toEqual([[], true])
+  await bed.advance(2 * 60_000)
+  expect(sent).toMatchObject([{ kind: 'never-ran', subject: 'away' }])
+})
+
+test('a task that waits for one that has failed is late, unless it has a completion of that', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('work')
+  bed.handle('load', run => {
+    if (run.payload === 'bad') throw new Error('no data')
+  })
+  await founded({ url: 'http://127.0.0.1/x', on: ['late'] })
+  const load = async (id: string, payload: string): Promise<void> => {
+    await bed.call(node => node.schedule({ id, name: 'load', payload, retry: false }))
+    await bed.advance(60_000)
+  }
+  await bed.call(node => node.schedule({ id: 'report', name: 'work', when: { all: ['load', 'rates'] } }))
+  await load('load', 'good')
+  await load('load', 'bad')
+  expect(sent).toEqual([])
+  await load('rates', 'bad')
+  expect(sent).toMatchObject([
+    {
+      kind: 'late',
+      text: expect.stringContaining(
+        'report is late because its dependency rates failed permanently: no data',
+      ),
+    },
+  ])
+})
+
+test('a calendar that ends within 60 days is told of once, by an alert that was set for all kinds', async () => {
+  bed = new MeshBed(3, { routed: true })
+  await founded({ url: 'http://127.0.0.1/x', again: '1m' })
+  const { calendars } = (bed.nodes[0] as BedNode).api as unknown as LocalNode
+  const inDays = (days: number): string =>
+    new Date(bed.clock.now() + days * 86_400_000).toISOString().slice(0, 10)
+  await bed.done(calendars.keep('far', { dates: [inDays(62)], hours: [] }))
+  await bed.done(calendars.keep('france', { dates: [inDays(58)], hours: [] }))
+  const last = inDays(58)
+  await bed.advance(300_000)
+  expect(sent).toMatchObject([
+    { kind: 'calendar', subject: 'france', text: expect.stringContaining(`ends on ${last}`) },
+  ])
+  expect(sent[0]?.incidents).toHaveLength(1)
+})

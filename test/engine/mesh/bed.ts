@@ -1,0 +1,351 @@
+/**
+ * A mesh of shipped engines in virtual time, each with the shipped front door, over the simulated network and disks.
+ * A call goes from node to node until one owns the task.
+ */
+
+import type { Worker as Thread } from 'node:worker_threads'
+import { expect } from 'vitest'
+import { channelPair } from '../../../sim/channel.ts'
+import type { SimulatedHost } from '../../../sim/network/host.ts'
+import { SimulatedSwitch } from '../../../sim/network/switch.ts'
+import { SimulatedNetwork } from '../../../sim/network.ts'
+import { ProcessStore, SimulatedProcess } from '../../../sim/process.ts'
+import { SeededRandom } from '../../../sim/seeded-random.ts'
+import { SimulatedDisk, SimulatedStore } from '../../../sim/simulated-store.ts'
+import { Trace } from '../../../sim/trace.ts'
+import { VirtualClock } from '../../../sim/virtual-clock.ts'
+import { MemoryStore } from '../../../src/adapters/stores/memory-store.ts'
+import type { Run } from '../../../src/api/handlers/run.ts'
+import { LocalNode } from '../../../src/api/local-node.ts'
+import type { Handler, Node } from '../../../src/api/types.ts'
+import { DEFAULT_OPTIONS } from '../../../src/engine/config.ts'
+import { Engine } from '../../../src/engine/engine.ts'
+import { Mesh, type MeshOptions } from '../../../src/engine/mesh/mesh.ts'
+import { isCarillonError } from '../../../src/errors.ts'
+import { rangeOf } from '../../../src/lib/hash.ts'
+import type { Store } from '../../../src/ports/store.ts'
+import { settledWithin } from '../../support/settled.ts'
+
+export const BEGAN_AT = Date.UTC(2025, 0, 1)
+export const RANGES = 16
+
+/** A handler was entered. Instants are ms since BEGAN_AT. */
+export interface Entered {
+  readonly node: number
+  readonly task: string
+  readonly at: number
+  readonly scheduledAt: number
+  readonly attempt: number
+  readonly key: string
+}
+
+interface BedHandler {
+  readonly act: (run: Run, node: BedNode) => unknown
+  readonly at: readonly number[] | undefined
+}
+
+export interface MeshBedOptions {
+  /** How long ended records are kept that not all have heard of, ms. */
+  readonly endedKeepMs?: number
+  readonly seed?: string
+  readonly replicas?: number
+  /** Other nodes take over the store of one that is gone. */
+  readonly isAdoptable?: boolean
+  readonly forgetAfterMs?: number
+  readonly segmentChangesMax?: number
+  readonly history?: Partial<typeof DEFAULT_OPTIONS.store.history>
+  readonly engine?: Partial<typeof DEFAULT_OPTIONS>
+  /** A node sends calls on to whoever acts, as it does for users; else it refuses what is not its own. */
+  readonly routed?: boolean
+  /** Nodes without a disk, by their numbers. */
+  readonly inMemory?: readonly number[]
+  /** What stands between an engine and its store. */
+  readonly through?: (store: Store) => Store
+  /** What the nodes are called, by their numbers. */
+  readonly names?: readonly string[]
+}
+
+export class BedNode {
+  readonly #bed: MeshBed
+  readonly number: number
+  readonly host: SimulatedHost
+  disk: SimulatedDisk
+  #process: SimulatedProcess | undefined
+  #lives = 0
+  engine!: Engine
+  api!: Node
+  isUp = false
+
+  constructor(bed: MeshBed, number: number, host: SimulatedHost) {
+    this.#bed = bed
+    this.number = number
+    this.host = host
+    this.disk = this.#emptyDisk()
+  }
+
+  #emptyDisk(): SimulatedDisk {
+    const { clock, seed } = this.#bed
+    const random = new SeededRandom(`${seed} disk ${this.number} ${this.#lives}`)
+    return new SimulatedDisk({ clock, random }, { latencyMs: () => 0.2 })
+  }
+
+  wipe(): void {
+    expect(this.isUp).toBe(false)
+    this.disk = this.#emptyDisk()
+  }
+
+  /** Its store takes no writes for a while. */
+  fillDisk(isFull: boolean): void {
+    this.disk.full(isFull)
+  }
+
+  get store(): string {
+    return this.engine.mesh?.status().stores.find(({ node }) => node === this.host.name)?.store ?? ''
+  }
+
+  start(mesh: Partial<MeshOptions>): Promise<void> {
+    const { clock, seed, options } = this.#bed
+    this.#lives++
+    const process = new SimulatedProcess(clock, new Trace(clock, {}))
+    this.#process = process
+    const random = new SeededRandom(`${seed} node ${this.number} life ${this.#lives}`)
+    const isInMemory = this.#bed.options.inMemory?.includes(this.number) === true
+    const store = new ProcessStore(isInMemory ? new MemoryStore() : new SimulatedStore(this.disk), process)
+    const network = new SimulatedNetwork(this.host, process, { self: this.host.name })
+    const { journal } = DEFAULT_OPTIONS.store
+    const { segmentChangesMax = journal.segmentChangesMax, replicas = 3, isAdoptable } = options
+    const { endedKeepMs = DEFAULT_OPTIONS.store.endedKeepMs } = options
+    const name = options.names?.[this.number]
+    this.engine = new Engine(
+      { clock: process.clock, random, store: options.through?.(store) ?? store, network, Mesh },
+      {
+        ...options.engine,
+        name,
+        store: {
+          ...DEFAULT_OPTIONS.store,
+          history: { ...DEFAULT_OPTIONS.store.history, ...options.history },
+          ...{ endedKeepMs, ranges: RANGES, journal: { ...journal, segmentChangesMax } },
+        },
+        mesh: {
+          ...DEFAULT_OPTIONS.mesh,
+          replicas,
+          isAdoptable,
+          forgetAfterMs: options.forgetAfterMs,
+          ...mesh,
+        },
+      },
+    )
+    this.engine.stopped.catch((error: unknown) => this.#bed.failures.push(error))
+    this.isUp = true
+    return store
+      .open()
+      .then(() => this.engine.start())
+      .then(() => {
+        this.api = this.#attach(
+          process,
+          random,
+          `${name === undefined ? '' : `${name}/`}w${this.number}`,
+          this.#bed.handlersOf(this),
+        )
+      })
+  }
+
+  /** Another process with handlers, besides the one that has the API. */
+  addWorker(name: string, handlers: Record<string, Handler>): void {
+    const random = new SeededRandom(`${this.#bed.seed} worker ${name}`)
+    this.#attach(this.#process as SimulatedProcess, random, name, handlers)
+  }
+
+  #attach(
+    process: SimulatedProcess,
+    random: SeededRandom,
+    worker: string,
+    handlers: Record<string, Handler>,
+  ): Node {
+    const frames = {
+      clock: this.#bed.clock,
+      random: { float: () => 0, bytes: (n: number) => new Uint8Array(n) },
+    }
+    const [theirs, ours] = channelPair(frames, process, process)
+    this.engine.attach(theirs, { direct: this.#bed.options.routed !== true })
+    return new LocalNode(
+      {
+        channel: ours,
+        random,
+        clock: process.clock,
+        thread: { threadId: -1, once: () => undefined } as unknown as Thread,
+        died: new Promise<never>(() => undefined),
+      },
+      {
+        worker,
+        profile: 'balanced',
+        concurrency: 100,
+        handlers,
+      },
+      { isAlone: this.#bed.options.routed !== true },
+    ) as unknown as Node
+  }
+
+  sleep(ms: number): Promise<void> {
+    return new Promise(resolve => this.#process?.clock.setTimer(ms, resolve))
+  }
+
+  /** The process stands still, or goes on. */
+  pause(isPaused: boolean): void {
+    this.#process?.stop(isPaused)
+  }
+
+  crash(options: { powerCut?: boolean } = {}): void {
+    this.isUp = false
+    this.#process?.die(options.powerCut === true)
+    this.disk.crash(options)
+  }
+
+  async stop(graceMs = 0): Promise<void> {
+    await this.#bed.done(this.engine.stop(graceMs), 20_000 + graceMs)
+    this.isUp = false
+    this.#process?.die(false)
+  }
+}
+
+export class MeshBed {
+  readonly clock = new VirtualClock({ wallMs: BEGAN_AT })
+  readonly seed: string
+  readonly options: MeshBedOptions
+  readonly switch: SimulatedSwitch
+  readonly nodes: BedNode[] = []
+  readonly entered: Entered[] = []
+  readonly failures: unknown[] = []
+  readonly #handlers = new Map<string, BedHandler>()
+
+  constructor(size: number, options: MeshBedOptions = {}) {
+    this.options = options
+    this.seed = options.seed ?? 'mesh'
+    this.switch = new SimulatedSwitch(
+      { clock: this.clock, random: new SeededRandom(`${this.seed} switch`) },
+      {},
+    )
+    for (let i = 0; i < size; i++) this.add()
+  }
+
+  add(): BedNode {
+    const number = this.nodes.length
+    const node = new BedNode(this, number, this.switch.host(`n${number}`))
+    this.nodes.push(node)
+    return node
+  }
+
+  get now(): number {
+    return this.clock.now() - BEGAN_AT
+  }
+
+  /** `at`: the only nodes that have it. */
+  handle(name: string, act: BedHandler['act'] = () => undefined, at?: readonly number[]): void {
+    this.#handlers.set(name, { act, at })
+  }
+
+  handlersOf(node: BedNode): Record<string, Handler> {
+    const handlers: Record<string, Handler> = {}
+    for (const [name, { act, at }] of this.#handlers) {
+      if (at?.includes(node.number) === false) continue
+      handlers[name] = run => {
+        this.entered.push({
+          node: node.number,
+          task: run.taskId,
+          at: this.now,
+          scheduledAt: run.scheduledAt - BEGAN_AT,
+          attempt: run.attempt,
+          key: run.idempotencyKey,
+        })
+        return act(run, node)
+      }
+    }
+    return handlers
+  }
+
+  /** Founds the mesh with all nodes, and waits until each range has one that acts. */
+  async found(): Promise<void> {
+    const join = this.nodes.map(({ host }) => host.address)
+    for (const node of this.nodes) await this.done(node.start({ join, expect: this.nodes.length }), 5000)
+    await this.settled()
+  }
+
+  async restart(node: BedNode): Promise<void> {
+    await this.done(node.start({ join: this.nodes.map(({ host }) => host.address) }), 5000)
+  }
+
+  /** Each range has exactly one node that acts, sure of itself. */
+  async settled(limitMs = 60_000): Promise<void> {
+    const isSettled = (): boolean => {
+      for (let range = 0; range < RANGES; range++) if (this.actingFor(range).length !== 1) return false
+      return this.up.every(node => (node.engine.mesh?.ranges.status().unsure ?? 0) === 0)
+    }
+    await this.clock.runUntil(() => isSettled() || this.failures.length > 0, limitMs)
+    expect(this.failures).toEqual([])
+    expect(isSettled(), 'each range has one owner').toBe(true)
+  }
+
+  get up(): BedNode[] {
+    return this.nodes.filter(({ isUp }) => isUp)
+  }
+
+  actingFor(range: number): BedNode[] {
+    return this.up.filter(node => node.engine.mesh?.ranges.owners.owns(range) === true)
+  }
+
+  ownerOf(id: string): BedNode {
+    const [owner] = this.actingFor(rangeOf(id, RANGES))
+    expect(owner, `somebody acts for ${id}`).toBeDefined()
+    return owner as BedNode
+  }
+
+  /** A call at whoever takes it. */
+  async call<T>(act: (node: Node) => Promise<T>, limitMs = 20_000): Promise<T> {
+    const until = this.now + limitMs
+    for (;;) {
+      for (const { api } of this.up) {
+        try {
+          return await this.done(act(api), 10_000)
+        } catch (error) {
+          if (!isCarillonError(error, 'NOT_OWNER')) throw error
+        }
+      }
+      expect(this.now, 'somebody takes the call').toBeLessThan(until)
+      await this.advance(50)
+    }
+  }
+
+  async advance(ms: number): Promise<void> {
+    await this.clock.advanceBy(ms)
+    expect(this.failures).toEqual([])
+  }
+
+  done<T>(promise: Promise<T>, limitMs = 5000): Promise<T> {
+    return settledWithin(this.clock, promise, limitMs, () => ` (${this.failures.join()})`)
+  }
+
+  /** What the listed stores have of a range: the texts of its records, store by store. */
+  async recordsOf(range: number): Promise<Map<number, string>> {
+    const texts = new Map<number, string>()
+    for (const node of this.up) {
+      const tasks = node.engine.mesh?.ranges
+      if (tasks === undefined) continue
+      const { isListed, records } = await this.done(tasks.inspect(range))
+      if (isListed || records.size > 0) texts.set(node.number, [...records.values()].sort().join('\n'))
+    }
+    return texts
+  }
+
+  /** All stores of each list have the same. */
+  async expectConverged(replicas = this.options.replicas ?? 3): Promise<void> {
+    for (let range = 0; range < RANGES; range++) {
+      const texts = await this.recordsOf(range)
+      expect(texts.size, `copies of range ${range}`).toBe(Math.min(replicas, this.up.length))
+      expect(new Set(texts.values()).size, `range ${range} is equal on ${[...texts.keys()]}`).toBe(1)
+    }
+  }
+
+  async stop(): Promise<void> {
+    for (const node of this.up) await node.stop()
+  }
+}

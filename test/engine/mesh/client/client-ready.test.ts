@@ -1,0 +1,35 @@
+/** A client that was let in before the mesh takes work. */
+
+import { expect, test } from 'vitest'
+import { ClientBed } from '../../../support/client-bed.ts'
+
+test('its calls wait as long as their callers do, and are told what is missing', async () => {
+  const bed = new ClientBed()
+  await bed.add()
+  const waiting: Array<() => void> = []
+  let isReady = false
+  bed.onReady = ({ engine }, call) => {
+    const answer = (): void =>
+      engine.answer(call, true, { ready: isReady, missing: isReady ? null : 'two nodes', isShutOut: false })
+    bed.clock.setTimer(500, answer)
+    waiting.push(answer)
+  }
+  await bed.open()
+  const task = bed.client.schedule({ name: 'x' })
+  const ready = bed.client.ready()
+  const giveUp = new AbortController()
+  const given = expect(bed.client.cancel('a', { signal: giveUp.signal })).rejects.toMatchObject({
+    code: 'ABORTED',
+    message: expect.stringContaining('had no effect. The mesh was not ready: two nodes'),
+  })
+  await bed.advance(60_000)
+  giveUp.abort()
+  await given
+  expect(bed.carriedOut.size).toBe(0)
+  isReady = true
+  expect(await bed.done(task)).toMatchObject({ status: 'created' })
+  await bed.done(ready)
+  const asked = waiting.length
+  await bed.advance(10_000)
+  expect(waiting.length, 'once it is ready nobody asks any more').toBe(asked)
+})

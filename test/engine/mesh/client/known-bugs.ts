@@ -1,0 +1,94 @@
+/** Each leaves out a rule of runs that outlive their engine, and the judge has to notice. */
+
+import type { Mutant } from '../../../../sim/mutants/mutant.ts'
+import { patched } from '../../../../sim/mutants/patched.ts'
+import { AttemptReports } from '../../../../src/engine/dispatch/attempt-reports.ts'
+import { RollCall } from '../../../../src/engine/dispatch/roll-call.ts'
+import { ProxiedRuns } from '../../../../src/engine/mesh/client/proxied-runs.ts'
+import { Takeover } from '../../../../src/engine/runs/takeover.ts'
+import { judge } from './judge.ts'
+import { CLIENT_FAULTS, ClientWorld, type Fault, NODE_FAULTS, type Shape } from './world.ts'
+
+const nothing = () => () => undefined
+const no = () => () => false
+
+/** The mix of each is a shape, and a fault. */
+export const KNOWN_BUGS = [
+  patched(
+    'nobody-awaited',
+    'a new owner does not wait for clients',
+    RollCall.prototype,
+    'awaits',
+    no,
+    'copies kill',
+  ),
+  patched(
+    'written-starts-only',
+    'a run whose start was not written begins as if for the first time',
+    Takeover.prototype,
+    'mayHaveBegun',
+    no,
+    'copies kill',
+  ),
+  patched(
+    'seats-forgotten',
+    'a start knows nothing of the clients before it',
+    RollCall.prototype,
+    'expect',
+    nothing,
+    'lone kill',
+  ),
+  patched(
+    'permits-freed',
+    'permits of a node that has gone are granted before its runs are counted',
+    RollCall.prototype,
+    'isUncounted',
+    no,
+    'once kill',
+  ),
+  patched(
+    'reports-dropped',
+    'steps and lines from meanwhile reach no engine',
+    AttemptReports.prototype,
+    'replay',
+    nothing,
+    'copies power-cut',
+  ),
+  patched(
+    'never-given-up',
+    'a client goes on for ever with what nobody asks for',
+    ProxiedRuns.prototype,
+    'giveUp',
+    nothing,
+    'copies client-cut-off',
+  ),
+] as const
+
+/** What the judge finds in the world of a seed. */
+export async function play(
+  seed: number,
+  shape: Shape,
+  faults: readonly Fault[] = [...NODE_FAULTS, ...NODE_FAULTS, ...CLIENT_FAULTS],
+): Promise<string[]> {
+  const world = new ClientWorld(seed, shape)
+  await world.start()
+  await world.play(faults, 5)
+  if (world.entries.length < 50) return [`too little: ${world.entries.length} entries`]
+  return judge(world)
+}
+
+/** The first thing that it finds with this bug; '': nothing, in so many seeds. */
+export async function hunt(bug: Mutant, seeds: number): Promise<string> {
+  const [shape, fault] = bug.mix.split(' ') as [Shape, Fault]
+  // These patches take no ports.
+  const { undo } = bug.apply(undefined as never)
+  try {
+    for (let seed = 1; seed <= seeds; seed++) {
+      const [wrong] = await play(seed, shape, [fault])
+      if (wrong !== undefined) return wrong
+    }
+    return ''
+  } finally {
+    undo()
+  }
+}

@@ -1,0 +1,162 @@
+/** `mesh.forgetAfter`: dead stores leave the roster by themselves, and only where that loses nothing. */
+
+import { afterEach, expect, test } from 'vitest'
+import { meshSettings } from '../../../src/api/mesh-options.ts'
+import { isWhole, type Witness } from '../../../src/engine/mesh/forgetting.ts'
+import type { MemberView } from '../../../src/protocols/membership/view.ts'
+import { type BedNode, MeshBed, type MeshBedOptions } from './bed.ts'
+
+const AFTER_MS = 60_000
+/** A store is missed, gone, overdue, and looked at. */
+const ALL_MS = 180_000
+const IDS = Array.from({ length: 30 }, (_, i) => `t${i}`)
+
+let bed: MeshBed | undefined
+
+afterEach(async () => {
+  bed?.switch.heal()
+  await bed?.stop()
+  bed = undefined
+})
+
+async function found(size: number, options: MeshBedOptions = { forgetAfterMs: AFTER_MS }): Promise<MeshBed> {
+  bed = new MeshBed(size, options)
+  bed.handle('work')
+  await bed.found()
+  for (const id of IDS) await bed.call(node => node.schedule({ name: 'work', id, after: 600_000 }))
+  return bed
+}
+
+/** Another node comes in the place of each, with an empty disk and another id. */
+async function replace(mesh: MeshBed, nodes: readonly BedNode[]): Promise<void> {
+  for (const node of nodes) node.crash()
+  for (const _ of nodes) await mesh.restart(mesh.add())
+}
+
+function rosters(mesh: MeshBed): Array<number | undefined> {
+  return mesh.up.map(node => node.engine.mesh?.status().stores.length)
+}
+
+test('each node is replaced in turn: the roster has three again, not before the time, and each task runs once', async () => {
+  const mesh = await found(3)
+  for (const node of [...mesh.nodes]) {
+    await replace(mesh, [node])
+    await mesh.advance(115_000)
+    expect(rosters(mesh)).toEqual([4, 4, 4])
+    await mesh.advance(ALL_MS - 115_000)
+    expect(rosters(mesh)).toEqual([3, 3, 3])
+  }
+  await mesh.expectConverged()
+  await mesh.advance(70_000)
+  expect(mesh.entered.map(({ task }) => task).toSorted()).toEqual(IDS.toSorted())
+})
+
+test('nothing is forgotten unless that is asked for', async () => {
+  const mesh = await found(3, {})
+  await replace(mesh, mesh.nodes.slice(0, 1))
+  await mesh.advance(ALL_MS)
+  expect(rosters(mesh)).toEqual([4, 4, 4])
+})
+
+test('a dead store stays while none has come in its place', async () => {
+  const mesh = await found(3)
+  mesh.nodes[0]?.crash()
+  await mesh.advance(ALL_MS)
+  expect(rosters(mesh)).toEqual([3, 3])
+})
+
+test('a store that was back in between has all of the time again', async () => {
+  const mesh = await found(4)
+  const node = mesh.nodes[0] as BedNode
+  for (let i = 0; i < 2; i++) {
+    node.crash()
+    await mesh.advance(110_000)
+    expect(rosters(mesh)).toEqual([4, 4, 4])
+    await mesh.restart(node)
+    await mesh.advance(5000)
+  }
+})
+
+test('two of three die with a task that only they have: they stay, and one of them brings it back', async () => {
+  const mesh = await found(3)
+  const [left, ...two] = mesh.nodes as [BedNode, BedNode, BedNode]
+  mesh.switch.partition(
+    [left.host],
+    two.map(({ host }) => host),
+  )
+  await mesh.advance(20_000)
+  const made = two.map(({ api }) => api.schedule({ name: 'work', id: 'theirs', after: 200_000 }))
+  await mesh.done(Promise.any(made), 10_000)
+  for (const node of two) node.crash()
+  mesh.switch.heal()
+  for (const _ of two) await mesh.restart(mesh.add())
+  await mesh.advance(ALL_MS)
+  expect(rosters(mesh)).toEqual([5, 5, 5])
+  await mesh.restart(two[0])
+  await mesh.advance(ALL_MS)
+  expect(mesh.entered.map(({ task }) => task)).toEqual(['theirs'])
+  expect(rosters(mesh)).toEqual([4, 4, 4, 4])
+})
+
+test('the only copy of a task is not given up', async () => {
+  const mesh = await found(3, { forgetAfterMs: AFTER_MS, replicas: 1 })
+  mesh.ownerOf('t0').crash()
+  await mesh.advance(ALL_MS)
+  expect(rosters(mesh)).toEqual([3, 3])
+})
+
+test('the halves of a cut do not forget each other', async () => {
+  const mesh = await found(6)
+  const hosts = mesh.nodes.map(({ host }) => host)
+  mesh.switch.partition(hosts.slice(0, 3), hosts.slice(3))
+  await mesh.advance(ALL_MS + 30_000)
+  expect(rosters(mesh)).toEqual([6, 6, 6, 6, 6, 6])
+})
+
+test('a node that was only cut off ends when it hears that it is forgotten, and its next start joins', async () => {
+  const mesh = await found(4)
+  const [cut, ...others] = mesh.nodes as [BedNode, ...BedNode[]]
+  mesh.switch.partition(
+    [cut.host],
+    others.map(({ host }) => host),
+  )
+  await mesh.advance(ALL_MS)
+  expect(rosters(mesh)).toEqual([4, 3, 3, 3])
+  mesh.switch.heal()
+  await mesh.clock.runUntil(() => mesh.failures.length > 0, ALL_MS)
+  expect(mesh.failures.splice(0)).toMatchObject([{ code: 'REMOVED' }])
+  cut.crash()
+  await mesh.restart(cut)
+  await mesh.advance(30_000)
+  expect(rosters(mesh)).toEqual([4, 4, 4, 4])
+  expect(cut.engine.mesh?.status().ready).toBe(true)
+  await mesh.expectConverged()
+})
+
+test('each condition holds it up by itself', () => {
+  const viewOf = (...states: string[]) =>
+    ({ id: 'v', replicas: 3, ranges: 3, stores: states.map(state => ({ state })) }) as unknown as MemberView
+  const ranges = { owned: 1, unsure: 0, kept: 3, of: 3, belowReplicas: 0, belowQuorum: 0, copying: 0 }
+  const well: Witness = { view: 'v', ranges, strict: null, draining: null }
+  const view = viewOf('live', 'live', 'live', 'gone')
+  expect(isWhole(view, [well, well, well])).toBe(true)
+  expect(isWhole(view, [well, { ...well, ranges: { ...ranges, owned: 2 } }])).toBe(false)
+  expect(isWhole(viewOf('live', 'live', 'live', 'gone', 'gone', 'away'), [well, well, well])).toBe(false)
+  expect(isWhole({ ...view, replicas: 4 }, [well, well, well])).toBe(false)
+  const doubts: Array<Partial<Witness>> = [
+    { view: 'other' },
+    { draining: { step: 'copies', acting: 0, running: 0, holding: 1 } },
+    { strict: { voters: [], leader: null, missed: ['a', 'b'] } },
+    ...[{ owned: 0 }, { unsure: 1 }, { belowReplicas: 1 }, { copying: 1 }].map(each => ({
+      ranges: { ...ranges, ...each },
+    })),
+  ]
+  for (const doubt of doubts) expect(isWhole(view, [well, well, { ...well, ...doubt }])).toBe(false)
+})
+
+test('the option is a duration of a minute or more', () => {
+  const settings = (forgetAfter: string | number) =>
+    meshSettings({ listen: '127.0.0.1', mesh: { forgetAfter } })
+  expect(settings('10m')?.forgetAfterMs).toBe(600_000)
+  expect(() => settings(600)).toThrow(/mesh\.forgetAfter.*at least 1 minute/)
+})

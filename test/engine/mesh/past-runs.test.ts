@@ -1,0 +1,203 @@
+/** Past runs belong to their ranges: they are there when the node that ran them is not. */
+
+import { afterEach, expect, test } from 'vitest'
+import { listed } from '../../node/bed.ts'
+import { type BedNode, MeshBed } from './bed.ts'
+
+let bed: MeshBed
+
+afterEach(() => bed.stop())
+
+test('a node is killed, and what it ran is told by the others, with its lines; each end is counted once', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('work', run => run.log('did', run.taskId))
+  await bed.found()
+  const [first, second] = bed.nodes as [(typeof bed.nodes)[0], (typeof bed.nodes)[0]]
+  const ids = Array.from({ length: 40 }, (_, i) => `task-${i}`)
+  await bed.done(first.api.schedule(ids.map(id => ({ id, name: 'work' }))), 20_000)
+  await bed.advance(5000)
+  const before = await bed.done(listed(second.api.runs({})), 20_000)
+  expect(before.map(({ task }) => task).sort()).toEqual(ids.toSorted())
+  const ranThere = before.filter(({ node }) => node === first.host.name)
+  expect(ranThere.length).toBeGreaterThan(0)
+  first.crash()
+  await bed.advance(100)
+  expect(await bed.done(listed(second.api.runs({})), 20_000)).toEqual(before)
+  await bed.settled()
+  const [{ task } = { task: '' }] = ranThere
+  expect(await bed.done(second.api.logs(task), 20_000)).toMatchObject([{ line: `did ${task}` }])
+  const counts = await bed.done(second.api.runs({}).counts(), 20_000)
+  expect(counts.map(({ completed }) => completed)).toEqual([40])
+})
+
+test('a node joins, and knows what ran in the ranges that it takes over, and when it succeeded last', async () => {
+  bed = new MeshBed(2, { routed: true, replicas: 2, seed: 'joins' })
+  bed.handle('work')
+  await bed.found()
+  const [first] = bed.nodes as [(typeof bed.nodes)[0]]
+  const ids = Array.from({ length: 30 }, (_, i) => `task-${i}`)
+  await bed.done(first.api.schedule(ids.map(id => ({ id, name: 'work' }))), 20_000)
+  const daily = ids.map(id => ({ id: `${id}-daily`, name: 'work', every: '1d', keep: { runs: 0 } }) as const)
+  await bed.done(first.api.schedule(daily.map(task => ({ ...task, start: bed.clock.now() + 1000 }))), 20_000)
+  await bed.advance(3000)
+  const joined = bed.add()
+  await bed.restart(joined)
+  await bed.settled()
+  await bed.advance(20_000)
+  expect(bed.actingFor(0).length + joined.engine.mesh!.ranges.status().acting).toBeGreaterThan(1)
+  const runs = await bed.done(listed(joined.api.runs({})), 20_000)
+  expect(runs.map(({ task }) => task).sort()).toEqual(ids.toSorted())
+  // It has seen none of them run.
+  const taken = daily.filter(({ id }) => bed.ownerOf(id) === joined)
+  expect(taken).not.toEqual([])
+  for (const { id } of taken)
+    expect((await bed.done(joined.api.task(id)))?.lastSuccess).toEqual({
+      startedAt: expect.any(Number),
+      endedAt: expect.any(Number),
+    })
+})
+
+test('the owner of a task at a past instant is told after it has died, and after it is back', async () => {
+  bed = new MeshBed(3, { routed: true, seed: 'owners' })
+  bed.handle('work')
+  await bed.found()
+  const id = 'each-minute'
+  const { api } = bed.nodes[0] as (typeof bed.nodes)[0]
+  await bed.done(api.schedule({ id, name: 'work', every: '1m' }), 20_000)
+  await bed.advance(150_000)
+  const first = bed.ownerOf(id)
+  const alone = Math.floor(bed.clock.now() / 60_000) * 60_000
+  first.crash()
+  await bed.settled()
+  await bed.advance(120_000)
+  const second = bed.ownerOf(id)
+  const [asked] = bed.up as [(typeof bed.nodes)[0]]
+  const ownersAt = async (at: number): Promise<readonly (string | null)[]> => {
+    const { ownerThen, owner } = await bed.done(asked.api.explain(id, at), 20_000)
+    return [ownerThen, owner]
+  }
+  const names = [first, second].map(({ host }) => host.name) as [string, string]
+  expect(names[0]).not.toBe(names[1])
+  // Between two runs, too.
+  expect(await ownersAt(alone)).toEqual([names[0], names[1]])
+  expect(await ownersAt(alone - 30_000)).toEqual([names[0], names[1]])
+  const later = Math.floor(bed.clock.now() / 60_000) * 60_000
+  expect(await ownersAt(later)).toEqual([names[1], names[1]])
+  // Nobody can know who will own it.
+  expect((await ownersAt(later + 3_600_000))[0]).toBeNull()
+
+  // It has not seen the other one, whose name stands in the run.
+  await bed.restart(first)
+  await bed.settled()
+  await bed.advance(20_000)
+  expect(bed.ownerOf(id)).toBe(first)
+  expect(await ownersAt(later)).toEqual([names[1], names[0]])
+  expect(await ownersAt(alone)).toEqual([names[0], names[0]])
+})
+
+test('an attempt that was lost with its node is told with that node', async () => {
+  bed = new MeshBed(3, { routed: true, seed: 'lost' })
+  bed.handle('slow', (_, node: BedNode) => node.sleep(8000))
+  await bed.found()
+  const owner = bed.ownerOf('long')
+  await bed.call(node => node.schedule({ name: 'slow', id: 'long', after: 100 }))
+  await bed.advance(3000)
+  owner.crash()
+  await bed.settled()
+  await bed.advance(20_000)
+  const [asked] = bed.up as [BedNode]
+  const { attempts, run } = await bed.done(asked.api.explain('long'), 20_000)
+  expect(attempts.map(({ node, end }) => [node, end])).toEqual([
+    [owner.host.name, 'lost'],
+    [run?.node, 'completed'],
+  ])
+  expect(run?.node).not.toBe(owner.host.name)
+})
+
+test('the node that died in a run is named, and what runs is found wherever it does', async () => {
+  bed = new MeshBed(3, { routed: true, seed: 'lost' })
+  bed.handle('slow', (_, node) => node.sleep(30_000))
+  await bed.found()
+  const { api } = bed.nodes[0] as (typeof bed.nodes)[0]
+  const ids = Array.from({ length: 12 }, (_, i) => `slow-${i}`)
+  await bed.done(api.schedule(ids.map(id => ({ id, name: 'slow' }))), 20_000)
+  await bed.advance(3000)
+  const running = await bed.done(listed(api.tasks({ state: 'running' })), 20_000)
+  expect(running.map(({ id }) => id).sort()).toEqual(ids.toSorted())
+  const nodes = running.map(({ open }) => open[0]?.node)
+  const first = bed.nodes.find(({ host }) => host.name === nodes[0]) as (typeof bed.nodes)[0]
+  const id = running[0]?.id as string
+  first.crash()
+  await bed.settled()
+  await bed.advance(120_000)
+  const [asked] = bed.up as [(typeof bed.nodes)[0]]
+  const { attempts, reasons } = await bed.done(asked.api.explain(id), 20_000)
+  expect(attempts[0]).toMatchObject({ end: 'lost', node: first.host.name })
+  expect(reasons.find(({ code }) => code === 'attempt-lost')?.text).toContain(first.host.name.slice(-8))
+})
+
+test('what is known of a lost attempt is told also by its node, once that is back', async () => {
+  bed = new MeshBed(3, { routed: true, seed: 'back' })
+  bed.handle('slow', async (run, node: BedNode) => {
+    await node.sleep(1500)
+    run.log('goes on')
+    await node.sleep(3500)
+  })
+  await bed.found()
+  await bed.advance(20_000)
+  const owner = bed.ownerOf('long')
+  await bed.call(node => node.schedule({ name: 'slow', id: 'long', after: 100 }))
+  await bed.advance(3000)
+  owner.crash()
+  await bed.settled()
+  await bed.advance(20_000)
+  const [asked] = bed.up as [BedNode]
+  const before = await bed.done(asked.api.explain('long'), 20_000)
+  const runs = await bed.done(listed(asked.api.runs({})), 20_000)
+  expect(before.reasons.map(({ code }) => code)).toEqual([
+    'completed',
+    'attempt-lost',
+    'ran-twice',
+    'taken-over',
+  ])
+  expect(before.attempts.map(({ attempt, end }) => [attempt, end])).toEqual([
+    [1, 'lost'],
+    [2, 'completed'],
+  ])
+  expect(before.attempts[0]).toMatchObject({ node: owner.host.name, worker: `w${owner.number}` })
+  expect(before.ownerThen).toBe(owner.host.name)
+  expect(runs[0]?.worker).toBe(before.attempts[1]?.worker)
+
+  await bed.restart(owner)
+  // Each range has an owner already before it has taken its own back.
+  await bed.advance(5000)
+  await bed.settled()
+  expect(bed.ownerOf('long')).toBe(owner)
+  const told = await bed.done(asked.api.explain('long'), 20_000)
+  expect({ ...told, run: null }).toEqual({ ...before, run: null, owner: owner.host.name })
+  await bed.advance(10_000)
+  expect(await bed.done(listed(asked.api.runs({})), 20_000)).toEqual(runs)
+})
+
+test('runs that only a long-absent node has are fetched when that node returns', async () => {
+  bed = new MeshBed(4, { routed: true, replicas: 2 })
+  bed.handle('work')
+  await bed.found()
+  const ids = Array.from({ length: 60 }, (_, i) => `task-${i}`)
+  await bed.call(node => node.schedule(ids.map(id => ({ id, name: 'work' }))))
+  await bed.advance(5000)
+  const [wiped, first, , absent] = bed.nodes as [BedNode, BedNode, BedNode, BedNode]
+  await absent.stop()
+  // The tasks are copied to other nodes in this time, but their past runs are not.
+  await bed.advance(500)
+  wiped.crash()
+  wiped.wipe()
+  await bed.restart(wiped)
+  await bed.advance(150_000)
+  await bed.restart(absent)
+  await bed.settled()
+  await bed.advance(20_000)
+  absent.crash()
+  const runs = await bed.done(listed(first.api.runs({})), 20_000)
+  expect(runs.map(({ task }) => task).sort()).toEqual(ids.toSorted())
+})

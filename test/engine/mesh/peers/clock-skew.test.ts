@@ -1,0 +1,40 @@
+import { expect, test } from 'vitest'
+import { VirtualClock } from '../../../../sim/virtual-clock.ts'
+import { ClockSkews } from '../../../../src/engine/mesh/peers/clock-skew.ts'
+import type { PeerLink } from '../../../../src/engine/mesh/peers/links.ts'
+
+/** A link whose node answers after `tookMs`, by a clock that is `aheadMs` ahead. */
+function linkOf(clock: VirtualClock, node: string, tookMs: number, aheadMs: number): PeerLink {
+  const call: PeerLink['call'] = (_, { answered }) => {
+    // The answer was long on its way back: half of the time is not known to be that of the question.
+    const now = clock.now() + aheadMs
+    clock.setTimer(tookMs, () => answered(JSON.stringify({ now })))
+    return 1
+  }
+  return { node, isFull: false, call } as unknown as PeerLink
+}
+
+test('a difference that may be the way of the answer is none', async () => {
+  const clock = new VirtualClock({ wallMs: 1e12 })
+  const links = [
+    linkOf(clock, 'slow', 1400, 0),
+    linkOf(clock, 'wrong', 100, 5000),
+    linkOf(clock, 'back', 2, -900),
+  ]
+  const clockSkews = new ClockSkews(
+    {
+      clock,
+      links: () => links,
+      wasSet: () => {},
+      judged: () => {},
+      answered: () => {},
+      isMissing: () => false,
+    },
+    { skewMs: 60_000 },
+  )
+  for (const link of links) clockSkews.opened(link)
+  expect(clockSkews.of('slow')).toBeUndefined()
+  await clock.advanceBy(2000)
+  expect([clockSkews.of('slow'), clockSkews.of('wrong'), clockSkews.of('back')]).toEqual([0, 4900, -900])
+  clockSkews.stop()
+})

@@ -1,0 +1,45 @@
+import { expect, test } from 'vitest'
+import { isWrong, majoritySkew, RIGHT_MS, WRONG_MS } from '../../../../src/engine/mesh/peers/clock-skew.ts'
+
+const HOUR = 3_600_000
+
+test.each([
+  [[], 0],
+  [[HOUR], 0],
+  [[HOUR, HOUR + 3], HOUR],
+  [[-HOUR, -HOUR + 3], -HOUR + 3],
+  [[HOUR, 0], 0],
+  [[HOUR, -HOUR], 0],
+  // Two halves.
+  [[0, HOUR, HOUR], 0],
+  [[HOUR, HOUR, HOUR], HOUR],
+  [[0, HOUR, HOUR, HOUR], HOUR],
+])('clocks that are ahead by %j: most are by %i', (skews, majority) => {
+  expect(majoritySkew(skews)).toBe(majority)
+})
+
+test('of clocks that are apart some are always right, and never two that are far from each other', () => {
+  const clocks = [0, 4000, HOUR, -HOUR, 8000]
+  for (let code = 0; code < clocks.length ** 4; code++) {
+    const nodes = [0, 1, 2, 3].map(
+      i => clocks[Math.floor(code / clocks.length ** i) % clocks.length] as number,
+    )
+    const right = nodes.filter((own, i) => {
+      const others = nodes.filter((_, other) => other !== i)
+      return !isWrong(
+        others.map(other => other - own),
+        false,
+      )
+    })
+    expect(right.length).toBeGreaterThan(0)
+    const agree = Math.max(...nodes.map(own => nodes.filter(other => other === own).length))
+    if (agree > nodes.length / 2) expect(Math.max(...right) - Math.min(...right)).toBeLessThan(2 * WRONG_MS)
+  }
+})
+
+test('a clock at the bound does not go to and fro', () => {
+  const nearly = WRONG_MS - 100
+  expect(isWrong([nearly, nearly], false)).toBe(false)
+  expect(isWrong([nearly, nearly], true)).toBe(true)
+  expect(isWrong([RIGHT_MS - 1, RIGHT_MS - 1], true)).toBe(false)
+})

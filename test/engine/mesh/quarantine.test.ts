@@ -1,0 +1,92 @@
+/** Runs that wait for their turn after the death of a node: which they are, and how the judge of convergence sees them. */
+
+import { expect, test } from 'vitest'
+import { unconverged } from '../../../sim/mesh/checkers/convergence.ts'
+import type { Inspection } from '../../../sim/mesh/tasks/task-history.ts'
+import { PossibleStarts } from '../../../src/engine/runs/recovery.ts'
+import { BEGAN_AT, type BedNode, MeshBed, RANGES } from './bed.ts'
+
+/** Founds the mesh. Of so many ids those of one node are scheduled, and it loses power a second before they are due. */
+async function dueAtTheDead(bed: MeshBed, length: number): Promise<string[]> {
+  await bed.found()
+  const dead = bed.nodes[0] as BedNode
+  const ids = Array.from({ length }, (_, i) => `due-${i}`).filter(id => bed.ownerOf(id) === dead)
+  const at = BEGAN_AT + bed.now + 2000
+  for (const id of ids) await bed.done(dead.api.schedule({ name: 'work', id, at }))
+  await bed.advance(1000)
+  dead.crash({ powerCut: true })
+  return ids
+}
+
+test('stores differ only in tasks that their owner names as waiting, also before a first attempt', async () => {
+  const bed = new MeshBed(3)
+  bed.handle('work', (_, node) => node.sleep(1000))
+  const ids = await dueAtTheDead(bed, 200)
+  await bed.advance(2000)
+  await bed.settled()
+
+  const waited = new Set<string>()
+  let apart = new Map<number, string>()
+  for (let look = 0; look < 50; look++) {
+    await bed.advance(600)
+    const [before, inspections] = [apart, await inspect(bed)]
+    apart = unconverged(inspections)
+    // A change may be under way at one look.
+    expect([...apart].filter(([range, why]) => before.get(range) === why)).toEqual([])
+    for (const { waiting } of inspections) for (const id of waiting) waited.add(id)
+  }
+  expect(waited.size).toBeGreaterThan(0)
+  expect(new Set(bed.entered.map(({ task }) => task))).toEqual(new Set(ids))
+  expect((await inspect(bed)).flatMap(({ waiting }) => [...waiting])).toEqual([])
+  await bed.expectConverged()
+})
+
+async function inspect(bed: MeshBed): Promise<Inspection[]> {
+  const looks = bed.up.flatMap(({ number, engine }) =>
+    Array.from({ length: RANGES }, async (_, range) => ({
+      ...(await engine.mesh!.ranges.inspect(range)),
+      node: number,
+      range,
+    })),
+  )
+  return bed.done(Promise.all(looks))
+}
+
+test('a run may have begun at a dead node if it was due before that death was known, not while its range changed hands', () => {
+  let now = 1000
+  const starts = new PossibleStarts(
+    () => now,
+    () => [3],
+  )
+  const member = { type: 'member', node: 'n', store: 's', addresses: [] } as const
+  const mayHaveBegun = (instant: number) =>
+    starts.mayHaveBegun({
+      instant,
+      retryAt: 0,
+      returned: 0,
+      record: { range: 3, definition: { policy: {} } },
+    } as never)
+  starts.read({ ...member, state: 'live' })
+  starts.read({ ...member, state: 'away' })
+  now = 1060
+  expect(mayHaveBegun(1000)).toBe(false)
+  starts.acquired(3)
+  expect([999, 1000, 1001, 1060].map(mayHaveBegun)).toEqual([true, true, false, false])
+})
+
+test('a run that began alone, and has come to a sleep, wakes like any other', async () => {
+  const bed = new MeshBed(3)
+  const lateMs = new Map<string, number>()
+  const until = BEGAN_AT + 60_000
+  bed.handle('work', async (run, node) => {
+    await run.sleep(Math.max(1, until - BEGAN_AT - bed.now))
+    lateMs.set(run.taskId, BEGAN_AT + bed.now - until)
+    await node.sleep(2000)
+  })
+  const ids = await dueAtTheDead(bed, 20)
+  await bed.advance(90_000)
+  expect(ids.length).toBeGreaterThan(4)
+  expect([...lateMs.keys()].sort()).toEqual(ids.sort())
+  expect(Math.max(...lateMs.values())).toBeLessThan(200)
+  await bed.expectConverged()
+})

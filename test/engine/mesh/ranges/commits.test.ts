@@ -1,0 +1,142 @@
+/** A position is committed when all its changes have their copies, and its caller waits for a bounded time. */
+
+import { expect, test } from 'vitest'
+import { type CommitParts, Commits } from '../../../../src/engine/mesh/ranges/commits.ts'
+import { LogPosition } from '../../../../src/engine/runs/commit-log.ts'
+import { CarillonError } from '../../../../src/errors.ts'
+import type { Dot } from '../../../../src/model/task/versions.ts'
+import type { RequiredCopies } from '../../../../src/protocols/replication/acknowledgements.ts'
+
+interface Asked extends Dot {
+  readonly range: number
+  readonly copies: RequiredCopies
+  readonly done: (copies: number) => void
+  isGivenUp: boolean
+}
+
+function bed({
+  writesWait = undefined as CarillonError | undefined,
+  copies = 'majority' as RequiredCopies,
+} = {}) {
+  const asked: Asked[] = []
+  const at = { now: 0 }
+  const commits = new Commits({ patienceMs: 5000, firmMs: 500 }, {
+    replication: {
+      acknowledge: (range: number, dot: Dot, copies: RequiredCopies, done: Asked['done']) => {
+        const each: Asked = { ...dot, range, copies, done, isGivenUp: false }
+        asked.push(each)
+        return () => {
+          each.isGivenUp = true
+        }
+      },
+    },
+    copies: () => copies,
+    clock: { monotonic: () => at.now },
+    store: { writesWait, journal: { endLazyWait: () => undefined } },
+    waits: () => undefined,
+  } as unknown as CommitParts)
+  return { commits, asked, at }
+}
+
+function positionOf(...dots: ReadonlyArray<readonly [range: number, n: number]>): LogPosition {
+  const position = new LogPosition()
+  for (const [range, n] of dots) position.addAll(range, [{ actor: 0, n }])
+  return position
+}
+
+const TWO = positionOf([1, 4], [2, 9])
+
+test('a call is answered once, with the copies of what has least', () => {
+  const { commits, asked } = bed()
+  const told: Array<[CarillonError | undefined, number]> = []
+  commits.committed(TWO, (error, copies) => told.push([error, copies]))
+  expect(asked.map(({ range, n, copies }) => [range, n, copies])).toEqual([
+    [1, 4, 'majority'],
+    [2, 9, 'majority'],
+  ])
+  asked[0]?.done(3)
+  expect(told).toEqual([])
+  asked[1]?.done(2)
+  expect(told).toEqual([[undefined, 2]])
+  expect(commits.waiting).toBe(0)
+})
+
+test('without enough copies in time it is told that this is not known, and no more', () => {
+  const { commits, asked, at } = bed()
+  const told: Array<[string | undefined, number]> = []
+  commits.committed(TWO, (error, copies) => told.push([error?.code, copies]))
+  asked[0]?.done(2)
+  at.now = 4999
+  commits.tick()
+  expect(told).toEqual([])
+  at.now = 5000
+  commits.tick()
+  expect(told).toEqual([['NOT_DURABLE', 2]])
+  expect(asked.map(({ isGivenUp }) => isGivenUp)).toEqual([true, true])
+  asked[1]?.done(2)
+  expect(told).toHaveLength(1)
+})
+
+test.each([
+  ['STORE_FULL', 'no space left on device'],
+  ['STORE_UNREACHABLE', 'Storage error at redis://host: no answer'],
+] as const)('a caller is told why its change is not written yet: %s', (code, why) => {
+  const { commits, at } = bed({ writesWait: new CarillonError(code, why) })
+  const told: Array<CarillonError | undefined> = []
+  commits.committed(TWO, error => told.push(error))
+  at.now = 6000
+  commits.tick()
+  expect(told).toMatchObject([
+    { code, message: expect.stringMatching(`^${why}. The change is buffered in memory`) },
+  ])
+})
+
+test('firm is what all stores have in time', () => {
+  const { commits, asked, at } = bed()
+  const told: Array<[boolean, number]> = []
+  commits.confirmed(TWO, (firm, copies) => told.push([firm, copies]))
+  expect(asked.every(({ copies }) => copies === 'all')).toBe(true)
+  for (const each of asked) each.done(3)
+  commits.confirmed(TWO, (firm, copies) => told.push([firm, copies]))
+  at.now = 500
+  commits.tick()
+  expect(told).toEqual([
+    [true, 3],
+    [false, 0],
+  ])
+})
+
+test('of one actor in one range only the latest change is waited for', () => {
+  const position = positionOf([1, 4])
+  position.addAll(1, [
+    { actor: 0, n: 5 },
+    { actor: 3, n: 1 },
+  ])
+  position.addAll(1, [{ actor: 0, n: 2 }])
+  position.addAll(2, [{ actor: 0, n: 1 }])
+  expect([...position.dots]).toEqual([
+    [
+      1,
+      [
+        { actor: 0, n: 5 },
+        { actor: 3, n: 1 },
+      ],
+    ],
+    [2, [{ actor: 0, n: 1 }]],
+  ])
+})
+
+test('of two stores one that does not confirm is as good as down: the answer says that there is one copy', () => {
+  const { commits, asked, at } = bed({ copies: 'up' })
+  const told: Array<[string | undefined, number]> = []
+  commits.committed(positionOf([1, 4]), (error, copies) => told.push([error?.code, copies]))
+  at.now = 5000
+  commits.tick()
+  expect(told).toEqual([])
+  expect(asked.map(({ copies, isGivenUp }) => [copies, isGivenUp])).toEqual([
+    ['up', true],
+    ['any', false],
+  ])
+  asked[1]?.done(1)
+  expect(told).toEqual([[undefined, 1]])
+})

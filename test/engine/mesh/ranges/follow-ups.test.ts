@@ -1,0 +1,19 @@
+import { expect, test } from 'vitest'
+import { followUpsOf } from '../../../../src/engine/mesh/ranges/follow-ups.ts'
+import type { LiveRecord } from '../../../../src/engine/runs/live-run.ts'
+import { ByteReader } from '../../../../src/lib/bytes.ts'
+import { Definition } from '../../../../src/model/task/definition.ts'
+import { writeNotice } from '../../../../src/model/task/notices.ts'
+import { definitionOf, recordOf } from '../../../support/tasks.ts'
+
+test('the cancel of a child task is not relayed before the task itself', () => {
+  const bytes = writeNotice('cancel', 'run/c0.1.1', 'run/c0.1.1', 1000)
+  const notice = recordOf(new Definition(new ByteReader(bytes), bytes.length)) as LiveRecord
+  const child = recordOf(definitionOf({ id: 'run/c0.1.1' })) as LiveRecord
+  let waiting = [child, notice]
+  const store = { rangeOf: () => 5, outboxOf: () => waiting }
+  const relayed = (): string[] => followUpsOf(waiting, store, () => true).map(({ id }) => id)
+  expect(relayed()).toEqual([child.id])
+  waiting = [notice]
+  expect(relayed()).toEqual([notice.id])
+})

@@ -1,0 +1,73 @@
+/** Which starts of stores are over, as the views tell it. */
+
+import { expect, test } from 'vitest'
+import { EndedStarts, PAST_STARTS_MAX } from '../../../../src/engine/mesh/ranges/owners.ts'
+import { GoneSince } from '../../../../src/engine/mesh/ranges/ranges.ts'
+import type { MemberState, MemberView, StoreId } from '../../../../src/protocols/membership/view.ts'
+
+function view(...entries: Array<readonly [store: string, startId: string, state: MemberState]>): MemberView {
+  const stores = entries.map(([store, startId, state]) => ({
+    ...{ store: store as StoreId, node: store, boot: 1, startId, state },
+    ...{ zone: '', weight: 1, addresses: [] },
+  }))
+  return { id: '', meshId: '', ranges: 16, replicas: 3, stores }
+}
+
+test('a start is over when its store is away, started anew, or has left', () => {
+  const endedStarts = new EndedStarts('me')
+  endedStarts.update(view(['a', 'a1', 'live'], ['b', 'b1', 'live'], ['c', 'c1', 'live']))
+  expect(['a1', 'b1', 'c1', 'x'].map(id => endedStarts.isLive(id))).toEqual([true, true, true, undefined])
+  endedStarts.update(view(['a', 'a1', 'away'], ['b', 'b2', 'live']))
+  expect(['a1', 'b1', 'b2', 'c1'].map(id => endedStarts.isLive(id))).toEqual([false, false, true, false])
+  endedStarts.update(view(['a', 'a1', 'live'], ['b', 'b2', 'live']))
+  expect(endedStarts.isLive('a1')).toBe(true)
+})
+
+test('what this process began and does not know of is over', () => {
+  const endedStarts = new EndedStarts('me')
+  endedStarts.update(view(['a', 'me', 'live']))
+  expect(endedStarts.isLive('me')).toBe(false)
+})
+
+test('of the starts that are over the latest are known, and each that a member has', () => {
+  const endedStarts = new EndedStarts('me')
+  const idOf = (n: number): string => `${n}`.padStart(8, '0')
+  const count = PAST_STARTS_MAX + 10
+  for (let n = 0; n < count; n++)
+    endedStarts.update(view(['a', idOf(n), 'live'], ['b', 'b1', 'away'], ['c', 'c1', 'live']))
+  expect(['b1', 'c1', idOf(count - 1)].map(id => endedStarts.isLive(id))).toEqual([false, true, true])
+  const past = Array.from({ length: count - 1 }, (_, n) => endedStarts.isLive(idOf(n)))
+  expect(past.filter(isLive => isLive === false)).toHaveLength(PAST_STARTS_MAX)
+  expect(past.slice(0, 9)).toEqual(new Array(9).fill(undefined))
+})
+
+test('a start that comes back to the view is not over', () => {
+  const endedStarts = new EndedStarts('me')
+  for (const stores of [['a'], [], ['a']])
+    endedStarts.update(view(...stores.map(a => [a, 'a1', 'live'] as const)))
+  expect(endedStarts.isLive('a1')).toBe(true)
+})
+
+test('a store is gone since this process first saw it so, and who was removed for ever', () => {
+  const gone = new GoneSince(store => store === 'c')
+  gone.update(view(['a', 'a1', 'live'], ['b', 'b1', 'gone']), 100)
+  gone.update(view(['a', 'a1', 'gone'], ['b', 'b1', 'gone']), 200)
+  expect([gone.of('a'), gone.of('b'), gone.of('c'), gone.of('new')]).toEqual([200, 100, 0, undefined])
+  gone.update(view(['a', 'a1', 'live'], ['b', 'b1', 'gone']), 300)
+  expect(gone.of('a')).toBeUndefined()
+})
+
+test('a store whose node lives with another one is gone for ever, also while that one is away again', () => {
+  const gone = new GoneSince(() => false)
+  const of = (old: 'live' | 'gone', other: 'live' | 'away') => {
+    const { stores, ...rest } = view(['old', 'a1', old], ['other', 'a2', other])
+    return { ...rest, stores: stores.map(each => ({ ...each, node: 'n' })) }
+  }
+  gone.update(of('gone', 'away'), 100)
+  expect(gone.of('old')).toBe(100)
+  gone.update(of('gone', 'live'), 200)
+  gone.update(of('gone', 'away'), 300)
+  expect(gone.of('old')).toBe(0)
+  gone.update(of('live', 'away'), 400)
+  expect(gone.of('old')).toBeUndefined()
+})

@@ -1,0 +1,342 @@
+/** An owner of strict tasks loses its epoch to another node, and takes the next one: what it wrote meanwhile does not count for that. */
+
+import { afterEach, expect, test } from 'vitest'
+import type { Run } from '../../../src/api/handlers/run.ts'
+import { rangeOf } from '../../../src/lib/hash.ts'
+import { BEGAN_AT, type BedNode, MeshBed, type MeshBedOptions, RANGES } from './bed.ts'
+
+const RANGE = rangeOf('t', RANGES)
+/** Other ids of that range. */
+const BESIDE = Array.from({ length: 400 }, (_, i) => `t${i}`).filter(id => rangeOf(id, RANGES) === RANGE)
+const TASK = { name: 'work', id: 't', at: BEGAN_AT, guarantee: 'exactly-once' } as const
+
+let bed: MeshBed
+
+afterEach(async () => {
+  bed.switch.heal()
+  await bed.stop()
+})
+
+const hostsBut = (node: BedNode) => bed.nodes.filter(each => each !== node).map(({ host }) => host)
+
+function cutOff(node: BedNode): void {
+  bed.switch.partition([node.host], hostsBut(node))
+}
+
+function actsFor({ engine }: BedNode, id: string): boolean {
+  const task = { range: rangeOf(id, RANGES), definition: { policy: { guarantee: 'exactly-once' } } } as const
+  return engine.mesh?.ranges.owners.ownsTask(task) === true
+}
+
+async function heal(): Promise<void> {
+  bed.switch.heal()
+  await bed.settled()
+  await bed.advance(30_000)
+}
+
+/** Gives the node a worker whose attempts take so long, and return their numbers. */
+function serve(node: BedNode, ms: number): void {
+  const work = async (run: Run): Promise<number> => {
+    await node.sleep(ms)
+    return run.attempt
+  }
+  node.addWorker(`worker-${node.number}`, { work })
+}
+
+/** Attempt 1 of an exactly-once run is under way at its owner, which alone has the handler. `told`: the results in events. */
+async function begun(ms: number, options: MeshBedOptions = {}) {
+  bed = new MeshBed(3, { routed: true, ...options })
+  await bed.found()
+  const told: unknown[] = []
+  for (const { api } of bed.nodes) api.on('run', ({ run }) => void told.push(run.result))
+  const owner = bed.ownerOf('t')
+  serve(owner, ms)
+  const task = await bed.done(owner.api.schedule(TASK))
+  await bed.advance(1000)
+  return { owner, others: bed.nodes.filter(node => node !== owner), task, told }
+}
+
+test('the end that it wrote in the cut is no event', async () => {
+  const { owner, others, told } = await begun(2000)
+  for (const node of others) serve(node, 2000)
+  cutOff(owner)
+  await bed.advance(40_000)
+  await heal()
+  expect(bed.ownerOf('t')).toBe(owner)
+  expect(told).toEqual([2])
+})
+
+test('the end that it wrote in the cut is no answer to a caller who waits there', async () => {
+  const { owner, others, task } = await begun(2000)
+  for (const node of others) serve(node, 2000)
+  const result = task.result()
+  cutOff(owner)
+  await bed.advance(40_000)
+  await heal()
+  expect(await bed.done(result)).toBe(2)
+})
+
+test('an end is told late if no other node has taken the epoch', async () => {
+  const { owner, others, task, told } = await begun(2000)
+  const result = task.result()
+  for (const node of others) node.crash()
+  // It gives up its ranges as it wakes, and so takes a new epoch.
+  owner.pause(true)
+  await bed.advance(10_000)
+  owner.pause(false)
+  await bed.advance(20_000)
+  for (const node of others) await bed.restart(node)
+  await heal()
+  expect(told).toEqual([1])
+  expect(await bed.done(result)).toBe(1)
+})
+
+/** Another node takes the epoch, and nobody hears of it after that. The owner is with the third again, which is returned, and believes that it holds its own. */
+async function takenUnnoticed(owner: BedNode, id = 't'): Promise<BedNode> {
+  const others = bed.nodes.filter(node => node !== owner)
+  const acts = (node: BedNode): boolean => actsFor(node, id)
+  cutOff(owner)
+  await bed.clock.runUntil(() => others.some(acts), 15_000)
+  const second = others.find(acts) as BedNode
+  const third = others.find(node => node !== second) as BedNode
+  third.crash()
+  bed.switch.heal()
+  cutOff(second)
+  await bed.restart(third)
+  await bed.advance(15_000)
+  return third
+}
+
+test('a claim under the lost epoch enters no handler', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('work', (_, node: BedNode) => node.sleep(40_000))
+  await bed.found()
+  const owner = bed.ownerOf('t')
+  // The mark of the first claim is refused while later ones wait for their copies.
+  const at = BEGAN_AT + bed.now + 40_000
+  const tasks = BESIDE.map(
+    (id, i) => ({ name: 'work', id, at: at + 50 * i, guarantee: 'at-most-once' }) as const,
+  )
+  await bed.done(owner.api.schedule(tasks))
+  await takenUnnoticed(owner)
+  bed.switch.disturb([owner.host], hostsBut(owner), { slower: 1000 })
+  await bed.advance(30_000)
+  await heal()
+  expect(bed.entered.map(({ task }) => task).sort()).toEqual(BESIDE.toSorted())
+})
+
+test('an attempt that outlasts its epoch completes over a claim in between that never counted', async () => {
+  const { owner, others, told } = await begun(50_000)
+  for (const node of others) serve(node, 2000)
+  await takenUnnoticed(owner)
+  // By this call the owner finds out, and takes the next epoch.
+  const later = { name: 'work', id: BESIDE[0] as string, after: '1h', guarantee: 'exactly-once' } as const
+  await bed.done(owner.api.schedule(later), 20_000)
+  await bed.advance(30_000)
+  expect(told).toEqual([1])
+  await heal()
+  await bed.advance(60_000)
+  expect(told).toEqual([1])
+})
+
+/** Attempt 1 has ended under the epoch that its owner had lost. The node in between has claimed the run, and is still cut off. */
+async function endedUnnoticed() {
+  const { owner, others, task, told } = await begun(30_000)
+  for (const node of others) serve(node, 2000)
+  await takenUnnoticed(owner)
+  await bed.advance(20_000)
+  return { owner, task, told }
+}
+
+test('an end under the lost epoch that was answered wins over a claim in between', async () => {
+  const { task, told } = await endedUnnoticed()
+  expect(await bed.done(task.result(), 20_000)).toBe(1)
+  await heal()
+  await bed.advance(60_000)
+  expect(told).toEqual([1])
+  expect(await bed.done(task.result())).toBe(1)
+  expect((await bed.call(node => node.runs('t'))).map(({ result }) => result)).toEqual([1])
+  await bed.expectConverged()
+})
+
+test('an answered end of a task whose record lives on wins too, after a restart of its owner', async () => {
+  bed = new MeshBed(3, { routed: true })
+  await bed.found()
+  const given = { name: 'work', key: 'k', guarantee: 'exactly-once' } as const
+  const { id } = await bed.call(node => node.schedule(given))
+  const result = () => bed.call(async node => (await node.schedule(given)).result())
+  const owner = bed.ownerOf(id)
+  serve(owner, 30_000)
+  await bed.advance(1000)
+  for (const node of bed.nodes) if (node !== owner) serve(node, 2000)
+  await takenUnnoticed(owner, id)
+  await bed.advance(20_000)
+  owner.crash()
+  await bed.restart(owner)
+  await bed.advance(15_000)
+  const task = await bed.done(owner.api.schedule(given), 20_000)
+  expect(await bed.done(task.result(), 20_000)).toBe(1)
+  await heal()
+  await bed.advance(60_000)
+  expect(await result()).toBe(1)
+  await bed.expectConverged()
+})
+
+test('an answered end wins too where its ended record was on the disk only', async () => {
+  const { owner, others, told } = await begun(30_000, { segmentChangesMax: 4 })
+  for (const node of others) serve(node, 2000)
+  await takenUnnoticed(owner)
+  await bed.advance(20_000)
+  // More changes, so that the journal no longer has the end.
+  for (let i = 0; i < 20; i++) await bed.done(owner.api.schedule({ name: 'other', after: '1h' }), 20_000)
+  await bed.advance(15_000)
+  await owner.stop()
+  await bed.restart(owner)
+  await bed.advance(15_000)
+  // The task of before the restart can't ask any more: another one does, by that id.
+  const asking = await bed.done(owner.api.schedule({ name: 'other', after: '1h' }), 20_000)
+  const task = Object.assign(asking, { id: 't' })
+  expect(await bed.done(task.result(), 20_000)).toBe(1)
+  await heal()
+  await bed.advance(60_000)
+  expect(told).toEqual([1])
+  expect(await bed.done(task.result())).toBe(1)
+})
+
+test('an outcome that arrives between two epochs is committed in the next one', async () => {
+  const { owner, others, task, told } = await begun(70_000)
+  for (const node of others) serve(node, 2000)
+  const third = await takenUnnoticed(owner)
+  await bed.done(owner.api.schedule({ ...TASK, id: BESIDE[0] as string, name: 'other' }), 20_000)
+  // Alone it takes no epoch when it wakes.
+  third.crash()
+  owner.pause(true)
+  await bed.advance(10_000)
+  owner.pause(false)
+  await bed.advance(60_000)
+  await bed.restart(third)
+  await bed.advance(30_000)
+  expect(await bed.done(task.result(), 20_000)).toBe(1)
+  await heal()
+  await bed.advance(60_000)
+  expect(told).toEqual([1])
+})
+
+test('a cancel that was answered wins over the end that it wrote in the cut', async () => {
+  const { owner, task } = await begun(5000)
+  // So that the next holder does not claim the run.
+  await bed.done(owner.api.freeze({ for: '1h', wait: false }))
+  cutOff(owner)
+  await bed.advance(30_000)
+  const other = bed.actingFor(RANGE).find(node => node !== owner) as BedNode
+  expect(await bed.done(other.api.cancel('t'))).toBe(true)
+  await heal()
+  await expect(bed.done(task.result())).rejects.toMatchObject({ code: 'RUN_CANCELLED' })
+})
+
+test('an end that comes to the next holder, where a caller waits, wins over a claim in between', async () => {
+  const { owner, others, task, told } = await begun(60_000)
+  for (const node of others) serve(node, 2000)
+  const third = await takenUnnoticed(owner)
+  owner.engine.mesh?.ranges.stepDown(true)
+  const result = task.result()
+  await bed.advance(20_000)
+  expect(actsFor(third, 't')).toBe(true)
+  expect(await bed.done(result, 40_000)).toBe(1)
+  await heal()
+  await bed.advance(60_000)
+  expect(told).toEqual([])
+  expect(await bed.done(task.result())).toBe(1)
+})
+
+const CANCELLED = { code: 'RUN_CANCELLED' }
+
+async function newestRun(node: BedNode) {
+  const [run] = await bed.done(node.api.runs('t'))
+  return run as NonNullable<typeof run>
+}
+
+test('a cancel of a run under the lost epoch that was answered wins over a claim in between', async () => {
+  const { owner, others, task, told } = await begun(100_000)
+  for (const node of others) serve(node, 2000)
+  await takenUnnoticed(owner)
+  const { id } = await newestRun(owner)
+  expect(await bed.done(owner.api.cancel(id), 30_000)).toBe(true)
+  await heal()
+  expect(told).not.toContain(2)
+  await expect(bed.done(task.result())).rejects.toMatchObject(CANCELLED)
+  await bed.expectConverged()
+})
+
+test('a run is not made again after a cancel was told that it has ended', async () => {
+  const { owner, task, told } = await endedUnnoticed()
+  expect(await bed.done(owner.api.cancel('t'), 30_000)).toBe(false)
+  await heal()
+  expect(told).toEqual([1])
+  expect(await bed.done(task.result())).toBe(1)
+})
+
+/** The owner writes a cancel in the cut, long after another node has begun attempt 2, which takes so long. The call is repeated after the heal. */
+async function cancelledInCut(what: 'task' | 'run', ms: number) {
+  const { owner, others, task, told } = await begun(100_000)
+  for (const node of others) serve(node, ms)
+  const { id } = what === 'task' ? task : await newestRun(owner)
+  cutOff(owner)
+  await bed.advance(30_000)
+  const answer = owner.api.cancel(id)
+  await bed.advance(200)
+  await heal()
+  await bed.advance(60_000)
+  return { answer: await bed.done(answer), task, told }
+}
+
+test.each(['task', 'run'] as const)(
+  'a cancel of a %s in the cut says that it came after the completion',
+  async what => {
+    const { answer, task } = await cancelledInCut(what, 500)
+    expect(answer).toBe(false)
+    expect(await bed.done(task.result())).toBe(2)
+  },
+)
+
+test('a cancel of a run in the cut ends the attempt of the holder in between', async () => {
+  const { answer, task, told } = await cancelledInCut('run', 60_000)
+  expect(answer).toBe(true)
+  expect(told).not.toContain(2)
+  await expect(bed.done(task.result())).rejects.toMatchObject(CANCELLED)
+})
+
+test('a cancel of a run that was never claimed wins over a claim in the cut', async () => {
+  bed = new MeshBed(3, { routed: true })
+  await bed.found()
+  const owner = bed.ownerOf('t')
+  const other = bed.nodes.find(node => node !== owner) as BedNode
+  await bed.done(other.api.schedule({ name: 'work', id: 't', every: '1h', guarantee: 'exactly-once' }))
+  await bed.done(other.api.trigger('t'))
+  await bed.advance(1000)
+  cutOff(owner)
+  const entered: string[] = []
+  owner.addWorker('late', { work: (run: Run) => void entered.push(run.taskId) })
+  await bed.advance(30_000)
+  const { id } = await newestRun(other)
+  expect(await bed.done(other.api.cancel(id))).toBe(true)
+  await heal()
+  expect(entered).toEqual([])
+  expect(await newestRun(other)).toMatchObject({ id, state: 'cancelled', attempt: 0 })
+  await bed.expectConverged()
+})
+
+test('a dead task that is cancelled says so at once, and later', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('work', () => Promise.reject(new Error('no')))
+  await bed.found()
+  const { api } = bed.ownerOf('t')
+  await bed.done(api.schedule({ ...TASK, retry: { max: 1 } }))
+  await bed.advance(3000)
+  const asking = Object.assign(await bed.done(api.schedule({ name: 'other', after: '1h' })), { id: 't' })
+  await expect(bed.done(asking.result())).rejects.toMatchObject({ code: 'RUN_FAILED' })
+  expect(await bed.done(api.cancel('t'))).toBe(true)
+  await expect(bed.done(asking.result())).rejects.toMatchObject(CANCELLED)
+  await bed.advance(5000)
+  await expect(bed.done(asking.result())).rejects.toMatchObject(CANCELLED)
+})

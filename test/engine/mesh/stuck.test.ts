@@ -1,0 +1,82 @@
+/** Connections on which nothing gets on for a while: what one has is soon with all. */
+
+import { afterEach, expect, test } from 'vitest'
+import { SILENCE_MS } from '../../../sim/network/connection.ts'
+import type { Disturbance } from '../../../sim/network/link.ts'
+import { type BedNode, MeshBed } from './bed.ts'
+
+let bed: MeshBed
+
+afterEach(async () => {
+  bed.switch.heal()
+  await bed.stop()
+})
+
+/** All links are so for a while, in which tasks are made. */
+async function disturbed(disturbance: Disturbance, ms: number, gapMs?: number): Promise<void> {
+  const hosts = bed.nodes.map(({ host }) => host)
+  const end = bed.switch.disturb(hosts, hosts, disturbance)
+  await busy(ms, gapMs)
+  end()
+}
+
+let made = 0
+
+/** Tasks are made for so long; nobody waits for an answer. */
+async function busy(ms: number, gapMs = 100): Promise<void> {
+  for (const until = bed.now + ms; bed.now < until; ) {
+    for (const { api } of bed.up)
+      api.schedule({ name: 'work', id: `t${made++}`, after: 600_000 }).catch(() => undefined)
+    await bed.advance(gapMs)
+  }
+}
+
+async function found(size: number): Promise<void> {
+  bed = new MeshBed(size)
+  bed.handle('work')
+  await bed.found()
+}
+
+test('after a moment in which all was very slow the connections are made anew, and all have the same', async () => {
+  await found(3)
+  await busy(1000)
+  // What is sent now would arrive in a minute or later, and holds back all that comes behind it.
+  await disturbed({ slower: 600_000 }, 1500)
+  await bed.advance(SILENCE_MS + 10_000)
+  await bed.expectConverged()
+  expect(bed.nodes.flatMap(node => node.engine.mesh?.membership.suspects ?? [])).toEqual([])
+})
+
+test('after one way of one pair was very slow all have the same, and nobody was away', async () => {
+  await found(3)
+  const views = (): string[] => bed.nodes.map(node => node.engine.mesh?.status().view ?? '')
+  const before = views()
+  const [first, second] = bed.nodes as [BedNode, BedNode]
+  const end = bed.switch.disturb([first.host], [second.host], { slower: 600_000 })
+  await busy(1000)
+  end()
+  await busy(6000)
+  await bed.advance(SILENCE_MS)
+  await bed.expectConverged()
+  expect(views()).toEqual(before)
+})
+
+test('after links have lost a third of what was sent all have the same within ten seconds', async () => {
+  await found(3)
+  await disturbed({ loss: 0.3 }, 40_000, 500)
+  await bed.advance(10_000)
+  await bed.expectConverged()
+})
+
+test('after a cut in which connections backed off all have the same within ten seconds', async () => {
+  await found(5)
+  for (const ms of [14_000, 30_000]) {
+    const [first, second, ...others] = bed.nodes.map(({ host }) => host)
+    const end = bed.switch.partition([first, second] as never, others)
+    await busy(ms, 500)
+    end()
+    await bed.settled()
+    await bed.advance(10_000)
+    await bed.expectConverged()
+  }
+})

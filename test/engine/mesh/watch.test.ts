@@ -1,0 +1,136 @@
+/** node.watch() in a mesh: any node tells of all. */
+
+import { afterEach, expect, test } from 'vitest'
+import type { MeshEvent, WatchFilter } from '../../../src/api/types.ts'
+import { type BedNode, MeshBed } from './bed.ts'
+
+let bed: MeshBed
+
+afterEach(async () => {
+  bed.switch.heal()
+  await bed.stop()
+})
+
+function watched(node: BedNode, filter?: WatchFilter): MeshEvent[] {
+  const events: MeshEvent[] = []
+  const watch = async (): Promise<void> => {
+    for await (const event of node.api.watch(filter)) events.push(event)
+  }
+  void watch()
+  return events
+}
+
+async function meshOf(size: number): Promise<void> {
+  bed = new MeshBed(size, { routed: true })
+  bed.handle('work')
+  await bed.found()
+}
+
+const schedule = (from: number, count: number): Promise<unknown> =>
+  bed.done(
+    (bed.up[0] as BedNode).api.schedule(
+      Array.from({ length: count }, (_, i) => ({ name: 'work', id: `t${from + i}`, after: 100 })),
+    ),
+  )
+
+test('one node tells of the runs of all nodes, each once', async () => {
+  await meshOf(4)
+  const events = watched(bed.nodes[3] as BedNode, { types: ['run'] })
+  await bed.advance(1000)
+  await schedule(0, 50)
+  await bed.advance(1000)
+  const tasks = events.map(event => 'task' in event && event.task)
+  expect(new Set(tasks).size).toBe(50)
+  expect(events).toHaveLength(50)
+  expect(new Set(events.map(({ node }) => node)).size).toBe(4)
+})
+
+test('a node without a watcher anywhere makes no event, and one far away is enough', async () => {
+  await meshOf(3)
+  const watchers = () => bed.nodes.map(({ engine }) => engine.events.watcher !== undefined)
+  expect(watchers()).toEqual([false, false, false])
+  const aborts = new AbortController()
+  watched(bed.nodes[0] as BedNode, { signal: aborts.signal })
+  await bed.advance(500)
+  expect(watchers()).toEqual([true, true, true])
+  aborts.abort()
+  await bed.advance(20_000)
+  expect(watchers()).toEqual([false, false, false])
+})
+
+test('what was lost in a cut is a gap, and the rest goes on', async () => {
+  await meshOf(3)
+  const events = watched(bed.nodes[0] as BedNode, { types: ['run'] })
+  await bed.advance(1000)
+  await schedule(0, 30)
+  await bed.advance(1000)
+  expect(events).toHaveLength(30)
+  const [first, ...others] = bed.nodes.map(({ host }) => host)
+  bed.switch.partition([first as (typeof others)[0]], others)
+  await bed.advance(3000)
+  const far = bed.nodes[1] as BedNode
+  const tasks = Array.from({ length: 30 }, (_, i) => ({ name: 'work', id: `c${i}` }))
+  const calls = tasks.map(task => far.api.schedule(task).catch(() => undefined))
+  await bed.advance(20_000)
+  await Promise.all(calls)
+  bed.switch.heal()
+  await bed.settled()
+  await bed.advance(5000)
+  await schedule(100, 30)
+  await bed.advance(2000)
+  const gaps = events.filter(({ type }) => type === 'gap')
+  expect(gaps.length).toBeGreaterThan(0)
+  expect(events.filter(event => 'task' in event && /^t1\d\d$/.test(event.task))).toHaveLength(30)
+})
+
+test('runs that end while all stores are away are told once these are back', async () => {
+  await meshOf(3)
+  const events = watched(bed.nodes[0] as BedNode, { types: ['run'] })
+  await bed.advance(1000)
+  const tasks = Array.from({ length: 30 }, (_, i) => ({ name: 'work', id: `t${i}`, after: 5000 }))
+  await bed.done((bed.nodes[0] as BedNode).api.schedule(tasks))
+  for (const node of bed.nodes) node.fillDisk(true)
+  await bed.advance(40_000)
+  expect(bed.entered).toHaveLength(30)
+  expect(events).toEqual([])
+  for (const node of bed.nodes) node.fillDisk(false)
+  await bed.advance(20_000)
+  expect(events.map(event => 'task' in event && event.task).sort()).toEqual(tasks.map(({ id }) => id).sort())
+})
+
+test('the end of a strict run whose range has moved meanwhile is told, or is a gap', async () => {
+  bed = new MeshBed(3, { routed: true })
+  bed.handle('work', (_, node) => node.sleep(20_000))
+  await bed.found()
+  const first = bed.nodes[0] as BedNode
+  const events = watched(first, { types: ['run'] })
+  await bed.advance(1000)
+  const ids = Array.from({ length: 30 }, (_, i) => `t${i}`)
+  await bed.done(
+    first.api.schedule(ids.map(id => ({ name: 'work', id, guarantee: 'exactly-once' as const }))),
+  )
+  await bed.advance(1000)
+  await bed.restart(bed.add())
+  await bed.advance(30_000)
+  expect(bed.entered).toHaveLength(30)
+  const moved = bed.entered.filter(({ task, node }) => bed.ownerOf(task).number !== node)
+  expect(moved.length).toBeGreaterThan(0)
+  const counts = events.map(event => (event.type === 'gap' ? event.count : 1))
+  expect(counts.reduce((sum, count) => sum + count, 0)).toBe(30)
+})
+
+test('a setting that was changed is known everywhere at once', async () => {
+  await meshOf(4)
+  const settings = bed.nodes.map(
+    ({ api }) => (api as unknown as import('../../../src/api/local-node.ts').LocalNode).settings,
+  )
+  const heard = settings.map(() => 0)
+  for (const [i, each] of settings.entries())
+    each.watch('alerts', entries => {
+      heard[i] = entries.size
+    })
+  await bed.advance(1000)
+  await bed.done((settings[2] as (typeof settings)[0]).change('alerts', 'late', 1, null))
+  await bed.advance(50)
+  expect(heard).toEqual([1, 1, 1, 1])
+})

@@ -1,0 +1,65 @@
+/** Who owns a task may not have heard of it, or of its end: nobody is told that there is none as long as others know it. */
+
+import { afterEach, expect, test } from 'vitest'
+import type { Task } from '../../../src/api/types.ts'
+import { type BedNode, MeshBed } from './bed.ts'
+
+let bed: MeshBed
+
+afterEach(async () => {
+  bed.switch.heal()
+  await bed.stop()
+})
+
+const IDS = Array.from({ length: 24 }, (_, i) => `t${i}`)
+
+async function founded(): Promise<[BedNode, BedNode, BedNode]> {
+  bed = new MeshBed(3, { routed: true, segmentChangesMax: 8 })
+  bed.handle('work', run => run.taskId)
+  await bed.found()
+  return bed.nodes as [BedNode, BedNode, BedNode]
+}
+
+function scheduled({ api }: BedNode, after = 0): Promise<Task[]> {
+  return bed.done(api.schedule(IDS.map(id => ({ name: 'work', id, after }))) as Promise<Task[]>)
+}
+
+test('the result of what had ended before the acting node came', async () => {
+  const [first, , last] = await founded()
+  const tasks = await scheduled(first)
+  await bed.advance(5000)
+  // It comes back with nothing, and copies what is still to come.
+  last.crash()
+  last.wipe()
+  await bed.restart(last)
+  await bed.advance(20_000)
+  await bed.settled()
+  expect(tasks.some(({ id }) => bed.ownerOf(id) === last)).toBe(true)
+  expect(await bed.done(Promise.all(tasks.map(task => task.result())))).toEqual(IDS)
+  const runs = await bed.done(Promise.all(IDS.map(id => last.api.runs(id))))
+  expect(runs.map(([run]) => run?.state)).toEqual(IDS.map(() => 'completed'))
+  const cancelled = await bed.done(Promise.all(IDS.map(id => last.api.cancel(id))))
+  expect(cancelled).toEqual(IDS.map(() => false))
+  await expect(bed.done(last.api.runs('never-made'))).rejects.toMatchObject({ code: 'NOT_FOUND' })
+  await expect(bed.done(last.api.cancel('never-made'))).rejects.toMatchObject({ code: 'NOT_FOUND' })
+})
+
+test('a task that is pending, and that the node which begins to act has not heard of', async () => {
+  const [first, second, last] = await founded()
+  bed.switch.partition([last.host], [first.host, second.host])
+  await bed.advance(20_000)
+  await scheduled(first, 120_000)
+  first.crash()
+  second.crash()
+  bed.switch.heal()
+  // Alone it acts, unsure of what others may have acknowledged.
+  await bed.advance(40_000)
+  expect(last.engine.mesh?.ranges.status().unsure).toBeGreaterThan(0)
+  const cancelled = last.api.cancel('t0')
+  await bed.advance(3000)
+  await bed.restart(first)
+  await bed.restart(second)
+  expect(await bed.done(cancelled, 20_000)).toBe(true)
+  await bed.advance(120_000)
+  expect(bed.entered.map(({ task }) => task).toSorted()).toEqual(IDS.filter(id => id !== 't0').toSorted())
+})

@@ -1,0 +1,29 @@
+import { expect, test } from 'vitest'
+import { Failures, PAUSE_MS } from '../../../src/engine/requests/results.ts'
+
+test('the first of a name is told of, and those after it with the next one after a minute', () => {
+  let now = 0
+  const failures = new Failures(() => now)
+  expect(failures.add('mail')).toBe(1)
+  expect(failures.add('report')).toBe(1)
+  for (let i = 0; i < 1000; i++) expect(failures.add('mail')).toBe(0)
+  now += PAUSE_MS
+  expect(failures.add('mail')).toBe(1001)
+  expect(failures.add('mail')).toBe(0)
+  expect(failures.add('report')).toBe(1)
+})
+
+test('a clock that was set back silences none for longer than that', () => {
+  let now = 10 * PAUSE_MS
+  const failures = new Failures(() => now)
+  expect(failures.add('mail')).toBe(1)
+  now = 0
+  expect(failures.add('mail')).toBe(1)
+})
+
+test('names are forgotten beyond a thousand', () => {
+  const failures = new Failures(() => 0)
+  for (let i = 0; i < 1001; i++) expect(failures.add(`name-${i}`)).toBe(1)
+  expect(failures.add('name-0')).toBe(1)
+  expect(failures.add('name-1000')).toBe(0)
+})

@@ -1,0 +1,61 @@
+/** What others know of a task, where the owner knows nothing. */
+
+import { expect, test } from 'vitest'
+import { isOpenRemotely, remoteEnd, runsElsewhere } from '../../../src/engine/requests/merged-answers.ts'
+import type { RunView, TaskView } from '../../../src/model/task/views.ts'
+import type { KnownTask } from '../../../src/model/wire/calls.ts'
+
+const run = (scheduledAt: number, state: RunView['state'], task = 't'): RunView =>
+  ({ id: `${task}@${scheduledAt}`, task, state, scheduledAt }) as RunView
+const task = (more: Partial<TaskView>): TaskView =>
+  ({ schedule: { kind: 'at', at: 5 }, state: 'scheduled', nextAt: 5, lastAt: null, ...more }) as TaskView
+const every = { schedule: { kind: 'every' } as TaskView['schedule'] }
+const known = (...answers: Array<Partial<KnownTask>>) => ({
+  answers: answers.map(each => ({ task: null, runs: [], ...each })),
+  isWhole: true,
+})
+
+test.each([
+  ['nobody knows it', known({}, {}), undefined],
+  ['one keeps its end', known({}, { runs: [run(5, 'completed')] }), 't@5'],
+  ['one has it open still', known({}, { task: task({}) }), 'open'],
+  [
+    'one has heard of its end, another has not',
+    known({ runs: [run(5, 'completed')] }, { task: task({}) }),
+    't@5',
+  ],
+  [
+    'it runs',
+    known({ task: task({ state: 'running', nextAt: null, lastAt: 5 }), runs: [run(5, 'running')] }),
+    'open',
+  ],
+  ['it was made again since', known({ runs: [run(5, 'completed')], task: task({ nextAt: 9 }) }), 'open'],
+  ['it recurs', known({ task: task(every), runs: [run(5, 'completed')] }), 'open'],
+  ['it is dead', known({ task: task({ state: 'dead', nextAt: null }), runs: [run(5, 'failed')] }), 't@5'],
+  ['somebody has not answered', { ...known({}), isWhole: false }, 'open'],
+])('the end of a task: %s', (_, elsewhere, wanted) => {
+  const end = remoteEnd('t', elsewhere)
+  expect(typeof end === 'object' ? end.id : end).toBe(wanted)
+  expect(isOpenRemotely(elsewhere)).toBe(wanted === 'open')
+})
+
+test('the end of one run is its own', () => {
+  const elsewhere = known(
+    { runs: [run(9, 'running'), run(5, 'completed')] },
+    { task: task({ ...every, nextAt: 12 }) },
+  )
+  expect(remoteEnd('t@5', elsewhere)).toMatchObject({ id: 't@5' })
+  expect(remoteEnd('t@9', elsewhere)).toBe('open')
+  expect(remoteEnd('t@12', elsewhere)).toBe('open')
+  expect(remoteEnd('t@7', elsewhere)).toBeUndefined()
+})
+
+test('runs are told once, newest first, with their ends', () => {
+  const elsewhere = known({ runs: [run(9, 'running'), run(5, 'completed')] }, { runs: [run(9, 'failed')] })
+  expect(runsElsewhere(elsewhere)?.map(({ id, state }) => `${id} ${state}`)).toEqual([
+    't@9 failed',
+    't@5 completed',
+  ])
+  expect(runsElsewhere(known({ task: task({}) }))).toEqual([])
+  expect(runsElsewhere(known({}))).toBeUndefined()
+})

@@ -1,0 +1,145 @@
+/** Runs under which a process has died begin one after the other, so that the next death tells which of them it was. */
+
+import { beforeEach, describe, expect, test } from 'vitest'
+import { VirtualClock } from '../../../sim/virtual-clock.ts'
+import {
+  isSetAside,
+  mark,
+  quarantineMs,
+  setAside,
+  wasLost,
+  wasLostAlone,
+} from '../../../src/engine/runs/crash-marks.ts'
+import type { LiveRun } from '../../../src/engine/runs/live-run.ts'
+import { Quarantine } from '../../../src/engine/runs/quarantine.ts'
+
+describe('trials', () => {
+  let clock: VirtualClock
+  let quarantine: Quarantine
+  let told: string[]
+  /** How long it takes until others know what was written. */
+  const KEPT_MS = 2
+
+  beforeEach(() => {
+    clock = new VirtualClock()
+    told = []
+    quarantine = new Quarantine({
+      clock,
+      claim: (run, done) => void clock.setTimer(KEPT_MS, () => done(run.state !== 'cancelled')),
+      committed: (_, done) => void clock.setTimer(KEPT_MS, done),
+      cleared: run => told.push(`${nameOf(run)} cleared`),
+      requestTurnEnd: () => {},
+    })
+  })
+
+  function run(id: string, name = 'work'): LiveRun {
+    return { handle: 1, state: 'queued', name, record: { id } } as unknown as LiveRun
+  }
+
+  function nameOf(of: LiveRun): string {
+    return of.record.id
+  }
+
+  /** Handed out; and again, when it has waited, if there is a worker then. */
+  function enter(of: LiveRun, ms = 1000, isServed = (): boolean => true): LiveRun {
+    let isLater = false
+    quarantine.enter(of, ms, go => {
+      if (go === 'later') isLater = true
+      else if (go && isLater) isServed() && enter(of, ms, isServed)
+      else told.push(`${nameOf(of)} ${go ? 'begins' : 'does not'}`)
+    })
+    return of
+  }
+
+  test('let the next one begin once it is known elsewhere how the one before ended', async () => {
+    const [a] = ['a', 'b'].map(name => enter(run(name)))
+    await clock.advanceBy(100)
+    expect(told).toEqual(['a begins'])
+    quarantine.over(a as LiveRun)
+    await clock.advanceBy(KEPT_MS * 2 - 1)
+    expect(told).toEqual(['a begins'])
+    await clock.advanceBy(2)
+    expect(told).toEqual(['a begins', 'b begins'])
+  })
+
+  test('end for one that runs on, and it is like any other then', async () => {
+    const [a] = ['a', 'b'].map(name => enter(run(name)))
+    // Its thread is busy for longer than it is kept apart.
+    await clock.advanceBy(2000)
+    quarantine.entered(a as LiveRun)
+    await clock.advanceBy(999)
+    expect(told).toEqual(['a begins'])
+    await clock.advanceBy(KEPT_MS * 2 + 2)
+    expect(told).toEqual(['a begins', 'a cleared', 'b begins'])
+  })
+
+  test('wait three seconds at most for a worker that enters no handler', async () => {
+    for (const name of ['a', 'b']) enter(run(name))
+    await clock.advanceBy(3000 + 1000 + KEPT_MS * 3 + 1)
+    expect(told).toEqual(['a begins', 'a cleared', 'b begins'])
+  })
+
+  test('wait for none whose worker has no room: one of another handler begins', async () => {
+    const a = enter(run('a'))
+    enter(run('b', 'busy'), 1000, () => false)
+    for (const name of ['c', 'd']) enter(run(name))
+    quarantine.over(a)
+    await clock.advanceBy(100)
+    expect(told).toEqual(['a begins', 'c begins'])
+  })
+
+  test('pass over who was taken back, or ended, while it waited', async () => {
+    const [a, b, c] = ['a', 'b', 'c'].map(name => enter(run(name))) as [LiveRun, LiveRun, LiveRun]
+    b.handle = 0
+    ;(c as { state: string }).state = 'cancelled'
+    enter(run('d'))
+    quarantine.over(a)
+    await clock.advanceBy(100)
+    expect(told).toEqual(['a begins', 'b does not', 'c does not', 'd begins'])
+  })
+
+  test('of very many begin within about a minute', async () => {
+    for (let i = 0; i < 3000; i++) enter(run(`${i}`), 20_000)
+    await clock.advanceBy(80_000)
+    expect(told.filter(each => each.endsWith('begins'))).toHaveLength(3000)
+  })
+
+  test('begin no more once the node closes', async () => {
+    for (const name of ['a', 'b']) enter(run(name))
+    quarantine.pause()
+    enter(run('c'))
+    await clock.advanceBy(5000)
+    expect(told).toEqual(['b does not', 'c does not', 'a begins', 'a cleared'])
+  })
+})
+
+test.each([
+  [0, 250],
+  [1000, 1750],
+  [20_000, 30_250],
+  [20_001, 3000],
+  [-5, 250],
+])('a run that had run for %i ms when its process died is apart for %i ms', (ranMs, ms) => {
+  expect(quarantineMs(ranMs)).toBe(ms)
+})
+
+test('what became of a lost attempt is read from its error, and from no other', () => {
+  const run = (body: string, fence = 0): LiveRun =>
+    ({ isFenced: false, fence, body: Buffer.from(body) }) as unknown as LiveRun
+  const lost = '{"name":"AttemptLost","message":"","code":"ATTEMPT_LOST"}'
+  expect([wasLost(run(lost)), wasLostAlone(run(lost)), wasLostAlone(run(lost, 1))]).toEqual([
+    true,
+    false,
+    true,
+  ])
+  // Given back, it was not lost.
+  const alone = run(lost)
+  mark(alone, true)
+  expect([wasLost(alone), wasLostAlone(alone)]).toEqual([true, false])
+  const aside = run(lost, 1)
+  aside.body = setAside(aside, 'a@1')
+  expect([isSetAside(aside), wasLost(aside), wasLostAlone(aside)]).toEqual([true, true, false])
+  const others = ['', '"ATTEMPT_LOST"', '{"name":"BegunAlone"}', '{"code":"ATTEMPT_LOST"', '[]', 'null']
+  for (const text of others)
+    expect([text, wasLost(run(text, 1)), wasLostAlone(run(text, 1))]).toEqual([text, false, false])
+})

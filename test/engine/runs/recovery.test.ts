@@ -1,0 +1,36 @@
+/** A run that waits at a gate while another node changes it. */
+
+import { expect, test } from 'vitest'
+import { VirtualClock } from '../../../sim/virtual-clock.ts'
+import { Events } from '../../../src/engine/events/events.ts'
+import { type LiveRecord, LiveRun } from '../../../src/engine/runs/live-run.ts'
+import { Recovery, type RecoveryParts } from '../../../src/engine/runs/recovery.ts'
+import { definitionOf, recordOf } from '../../support/tasks.ts'
+
+// Two sides of a cut have made one task. One has failed at its first attempt, and tries again later. The other has the run wait at the
+// gate, as a process has died. At the heal it gets the failure, and the gate refuses what is no longer queued.
+test('the task of a run that a gate refused is taken up anew, after what the gate itself writes', async () => {
+  const clock = new VirtualClock()
+  const told: string[] = []
+  const recovery = new Recovery({
+    clock,
+    events: new Events(),
+    lifecycle: { adopt: ({ id }: LiveRecord) => told.push(`${id} is taken up`) },
+    ownership: () => ({ acts: () => true }),
+    now: () => clock.now(),
+    requestTurnEnd: () => undefined,
+  } as unknown as RecoveryParts)
+  const record = recordOf(definitionOf(), 1000) as unknown as LiveRecord
+  const run = Object.assign(new LiveRun(record, 1000, false), { precaution: 'written', state: 'retrying' })
+  recovery.enter(run, go => {
+    told.push(`go: ${go}`)
+    recovery.refused(run)
+    told.push('the gate is done')
+  })
+  await clock.advanceBy(10)
+  expect(told).toEqual(['go: false', 'the gate is done', `${record.id} is taken up`])
+  recovery.refused(run)
+  record.gone = true
+  await clock.advanceBy(10)
+  expect(told).toHaveLength(3)
+})

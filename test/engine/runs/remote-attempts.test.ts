@@ -1,0 +1,87 @@
+/** A handler at this node hears what comes for its run, while another node acts for the task. */
+
+import { beforeEach, expect, test } from 'vitest'
+import { VirtualClock } from '../../../sim/virtual-clock.ts'
+import type { LiveRun } from '../../../src/engine/runs/live-run.ts'
+import { RemoteStepUpdates } from '../../../src/engine/runs/remote-attempts.ts'
+import { STEP_ENTRY, type StepEntry } from '../../../src/model/task/steps/entries.ts'
+import { Steps } from '../../../src/model/task/steps.ts'
+import { decodeNews, encodeNews } from '../../../src/model/wire/steps.ts'
+
+let clock: VirtualClock
+let news: RemoteStepUpdates
+let run: LiveRun
+let owned: boolean
+/** What the owner has; undefined: it does not answer. */
+let far: StepEntry[] | undefined
+let asked: number[]
+let told: string[][]
+let whileAsked: () => void
+
+beforeEach(() => {
+  clock = new VirtualClock()
+  run = { place: 'sent', steps: new Steps(), record: { id: 'a', range: 3 } } as unknown as LiveRun
+  ;[owned, far, asked, told] = [false, [], [], []]
+  whileAsked = () => undefined
+  news = new RemoteStepUpdates({
+    clock,
+    running: () => (run.place === 'sent' ? [run] : []),
+    owns: () => owned,
+    runId: ({ record }) => record.id,
+    ask: async (_, known) => {
+      asked.push(known)
+      whileAsked()
+      if (far === undefined) throw new Error('nobody answers')
+      return far.length > known
+        ? Buffer.from(encodeNews({ committed: 0, entries: far })).toString('base64')
+        : null
+    },
+    tell: (_, bytes) => told.push(decodeNews(bytes).entries.map(({ key }) => key)),
+  })
+})
+
+function came(key: string): StepEntry {
+  return { ...STEP_ENTRY, kind: 'child', key, state: 'done', order: 1, at: 5 }
+}
+
+test('once each, for as long as the run is here and the task is not', async () => {
+  news.released()
+  await clock.advanceBy(3100)
+  expect([asked, told]).toEqual([[0, 0, 0], []])
+  far = [came('all/1')]
+  await clock.advanceBy(3000)
+  expect([asked, told]).toEqual([[0, 0, 0, 0, 1, 1], [['all/1']]])
+  // This node still keeps the task, and a change of the owner has brought the next.
+  run.steps?.take(came('all/2'))
+  await clock.advanceBy(1000)
+  expect(told).toEqual([['all/1'], ['all/1', 'all/2']])
+  owned = true
+  await clock.advanceBy(10_000)
+  expect([asked.length, clock.pending]).toEqual([7, 0])
+})
+
+test('also if the owner answers only later', async () => {
+  far = undefined
+  news.released()
+  await clock.advanceBy(2100)
+  far = [came('all/1')]
+  await clock.advanceBy(1000)
+  expect(told).toEqual([['all/1']])
+})
+
+test('not a run that has ended before the answer, nor one without steps until it has some', async () => {
+  const { steps } = run
+  far = [came('all/1')]
+  whileAsked = () => Object.assign(run, { place: 'idle' })
+  news.released()
+  await clock.advanceBy(5000)
+  expect([asked, told, clock.pending]).toEqual([[0], [], 0])
+  Object.assign(run, { place: 'sent', steps: undefined })
+  whileAsked = () => undefined
+  news.released()
+  await clock.advanceBy(5000)
+  expect(asked).toEqual([0])
+  Object.assign(run, { steps })
+  await clock.advanceBy(1000)
+  expect(told).toEqual([['all/1']])
+})

@@ -1,0 +1,106 @@
+import { beforeEach, expect, test } from 'vitest'
+import { VirtualClock } from '../../../sim/virtual-clock.ts'
+import { CallerReads } from '../../../src/engine/store/retrying-store.ts'
+import { CarillonError } from '../../../src/errors.ts'
+
+const AWAY = new CarillonError('STORE_UNREACHABLE', 'Storage error at redis://host: no answer')
+const FULL = new CarillonError('STORE_FULL', 'no space left')
+
+let clock: VirtualClock
+let reads: CallerReads
+let told: Array<[at: number, what: string]>
+
+beforeEach(() => {
+  clock = new VirtualClock()
+  reads = new CallerReads(clock, 5000)
+  told = []
+})
+
+function read(): PromiseWithResolvers<string> {
+  const from = clock.monotonic()
+  const reading = Promise.withResolvers<string>()
+  const note = (what: string): void => void told.push([clock.monotonic() - from, what])
+  reads.patiently(() => reading.promise).then(note, (error: CarillonError) => note(error.code))
+  return reading
+}
+
+test('a caller waits for as long as it may, whether the database went away before or after it asked', async () => {
+  read()
+  await clock.advanceBy(3000)
+  reads.storeWaits(AWAY)
+  await clock.advanceBy(1000)
+  read()
+  await clock.advanceBy(900)
+  expect(told).toEqual([])
+  await clock.advanceBy(5000)
+  expect(told).toEqual([
+    [5000, 'STORE_UNREACHABLE'],
+    [5000, 'STORE_UNREACHABLE'],
+  ])
+  expect(clock.pending).toBe(0)
+})
+
+test('says what is away, and that nothing was done', async () => {
+  reads.storeWaits(AWAY)
+  const refused = expect(reads.patiently(() => new Promise(() => undefined))).rejects.toMatchObject({
+    message: expect.stringMatching(
+      /^Storage error at redis:\/\/host: no answer\. .*has not changed anything\. Retrying is safe/,
+    ),
+    cause: AWAY,
+  })
+  await clock.advanceBy(5000)
+  await refused
+})
+
+test('what is read in time is answered, and leaves no timer behind', async () => {
+  reads.storeWaits(AWAY)
+  const [first, second] = [read(), read()]
+  await clock.advanceBy(4000)
+  reads.storeWaits(undefined)
+  first.resolve('found')
+  second.reject(new CarillonError('STORE_CORRUPT', 'broken'))
+  await clock.advanceBy(10)
+  expect(told.map(([, what]) => what)).toEqual(['found', 'STORE_CORRUPT'])
+  expect(clock.pending).toBe(0)
+})
+
+test('a database that comes back for moments only does not make a caller wait for ever', async () => {
+  read()
+  for (let i = 0; i < 10; i++) {
+    reads.storeWaits(AWAY)
+    await clock.advanceBy(990)
+    reads.storeWaits(undefined)
+    await clock.advanceBy(10)
+  }
+  expect(told.map(([, what]) => what)).toEqual(['STORE_UNREACHABLE'])
+})
+
+test('one that is back is read to the end, however long that takes', async () => {
+  const reading = read()
+  reads.storeWaits(AWAY)
+  await clock.advanceBy(1000)
+  reads.storeWaits(undefined)
+  await clock.advanceBy(20_000)
+  reading.resolve('found')
+  await clock.advanceBy(10)
+  expect(told).toEqual([[21_010, 'found']].map(([, what]) => [expect.any(Number), what]))
+})
+
+test('a call that was told is never read for, and others are once the database is back', async () => {
+  let begun = 0
+  const count = async (): Promise<number> => ++begun
+  reads.storeWaits(AWAY)
+  const refused = expect(reads.patiently(count)).rejects.toMatchObject({ code: 'STORE_UNREACHABLE' })
+  await clock.advanceBy(5000)
+  await refused
+  const answered = reads.patiently(count)
+  reads.storeWaits(undefined)
+  expect([await answered, begun]).toEqual([1, 1])
+})
+
+test('on a full disk a caller waits on', async () => {
+  reads.storeWaits(FULL)
+  read()
+  await clock.advanceBy(60_000)
+  expect(told).toEqual([])
+})

@@ -1,0 +1,32 @@
+/** States of ranges for tests of a store of a mesh. */
+
+import { FormerLists } from '../../../src/protocols/replication/former-lists.ts'
+import type { RangeState } from '../../../src/protocols/replication/replica-host.ts'
+import { VersionVector } from '../../../src/protocols/replication/version-vector.ts'
+import type { StoreBed } from './test-bed.ts'
+
+export const STORES = ['0', '1', '2'].map(digit => digit.repeat(32))
+
+export function stateOf(vector: VersionVector = VersionVector.EMPTY): RangeState {
+  return { vector, lists: FormerLists.NONE, list: STORES, quorum: 2, ready: true }
+}
+
+/** Saves a state as replication does: journaled, and its own from then on. */
+export function save(bed: StoreBed, range: number, state: RangeState = stateOf()): void {
+  bed.states.all.set(range, state)
+  bed.tasks.mesh.saveState(range, state)
+}
+
+interface Named {
+  readonly tasks: { readonly actors: { nameOf(actor: number): string } }
+}
+
+/** What is left of a state when it is compared: by names, since numbers of actors differ from boot to boot. */
+export function shownState({ tasks }: Named, { vector, list, quorum, ready }: RangeState): object {
+  const name = (actor: number): string => tasks.actors.nameOf(actor)
+  return {
+    ...{ list, quorum, ready, life: vector.life },
+    dots: [...vector.dots()].map(({ actor, n }) => `${name(actor)} ${n}`).sort(),
+    holes: vector.holes.map(({ actor, n }) => `${name(actor)} ${n}`).sort(),
+  }
+}

@@ -1,0 +1,97 @@
+/** What a long spill and a long journal make wait: over a database each takes seconds. */
+
+import { beforeEach, expect, test } from 'vitest'
+import { META_KEY } from '../../../src/engine/store/keys.ts'
+import { idHeadOf } from '../../../src/lib/id-generator.ts'
+import { Judge } from './judge.ts'
+import { OPTIONS, StoreBed } from './test-bed.ts'
+
+const SEGMENT = 3000
+
+let bed: StoreBed
+let judge: Judge
+
+beforeEach(async () => {
+  bed = new StoreBed({ isInDatabase: true, journal: { ...OPTIONS.journal, segmentChangesMax: SEGMENT } })
+  await bed.open()
+  judge = new Judge(bed, [])
+})
+
+const idOf = (n: number): string => `${idHeadOf(1e12 + n)}000_${String(n % 1000).padStart(3, '0')}abcdef`
+
+function create(from: number, count: number): void {
+  for (let n = from; n < from + count; n++) judge.create(idOf(n), undefined)
+}
+
+async function replace(n: number): Promise<void> {
+  const [record] = await bed.run(bed.tasks.load([idOf(n)]))
+  judge.create(idOf(n), record, { payload: '"replaced"' })
+}
+
+/** Counts the chunks of spills from now on, and the segments that they have ended. */
+function spilled(): { chunks: number; segments: number } {
+  const counts = { chunks: 0, segments: 0 }
+  bed.onWrite = (_, sync, ops) => {
+    if (ops.some(({ key }) => Buffer.compare(key, META_KEY) === 0)) counts.segments++
+    else if (!sync && ops.length >= 500) counts.chunks++
+  }
+  return counts
+}
+
+test('neither a call nor the due loader waits for a whole segment', async () => {
+  create(0, SEGMENT)
+  await bed.settle()
+  const counts = spilled()
+  create(SEGMENT, SEGMENT)
+  bed.tasks.flush()
+  await bed.clock.runUntil(() => counts.chunks === 1, 1000)
+  expect(bed.tasks.peek(idOf(7))).toBeUndefined()
+  const [[record]] = await bed.run(Promise.all([bed.tasks.load([idOf(7)]), bed.tasks.spillWritten()]))
+  expect([record?.id, counts.segments]).toEqual([idOf(7), 0])
+  expect(counts.chunks).toBeLessThan(3)
+})
+
+test('a read does not count if its record was changed, spilled and let go meanwhile', async () => {
+  create(0, SEGMENT)
+  await bed.settle()
+  const { store } = bed
+  const getMany = store.getMany.bind(store)
+  const answered = Promise.withResolvers<void>()
+  store.getMany = async keys => {
+    store.getMany = getMany
+    const values = await getMany(keys)
+    await answered.promise
+    return values
+  }
+  const slow = bed.tasks.load([idOf(7)])
+  const counts = spilled()
+  create(SEGMENT, SEGMENT - 1)
+  // The latest change is spilled first.
+  await replace(7)
+  bed.tasks.flush()
+  await bed.clock.runUntil(() => counts.chunks === 3, 1000)
+  expect([bed.tasks.peek(idOf(7)) === undefined, counts.segments]).toEqual([true, 0])
+  answered.resolve()
+  expect((await bed.run(slow))[0]?.rev).toBe(2)
+})
+
+test.each([0, 2])(
+  'a replay finds the records that %i chunks of a spill have left, and those of before',
+  async chunks => {
+    create(0, SEGMENT)
+    await bed.settle()
+    const counts = spilled()
+    for (const n of [0, 1500, SEGMENT - 1]) await replace(n)
+    create(SEGMENT, chunks === 0 ? 1000 : SEGMENT)
+    bed.tasks.flush()
+    await bed.drain()
+    await bed.clock.runUntil(() => counts.chunks >= chunks, 1000)
+    bed.crash({ powerCut: false })
+    await bed.open()
+    const records = await bed.run(bed.tasks.load([0, 1, 1500, SEGMENT - 1, SEGMENT, SEGMENT + 999].map(idOf)))
+    expect(records.map(record => record?.rev)).toEqual([2, 1, 2, 2, 1, 1])
+    await bed.settle()
+    // A record whose entry in the index was not found would have left its due key of before.
+    expect(await bed.dump('d')).toHaveLength((await bed.dump('t')).length)
+  },
+)

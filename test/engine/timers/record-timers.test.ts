@@ -1,0 +1,40 @@
+import { expect, test } from 'vitest'
+import { nodeClock } from '../../../sim/mesh/node-clock.ts'
+import { VirtualClock } from '../../../sim/virtual-clock.ts'
+import { GuardedClock } from '../../../src/engine/guarded-clock.ts'
+import { RecordTimers } from '../../../src/engine/timers/record-timers.ts'
+import type { Run, TaskRecord } from '../../../src/model/task/record.ts'
+
+test('a record that is armed in the turn of a wake-up, before it, leaves one timer and not two', async () => {
+  const virtual = new VirtualClock()
+  const record = { timer: -1, definition: { policy: { precision: 'normal' } } } as TaskRecord<Run>
+  let [isArmed, dues] = [false, 0]
+  const clock = new GuardedClock(virtual, {
+    // So does an owner that notices that it has stood still.
+    begins: () => {
+      if (!isArmed) timers.arm(record, virtual.now() - 10)
+      isArmed = true
+    },
+    failed: error => expect.unreachable(String(error)),
+    turned: () => undefined,
+  })
+  const host = { due: () => void dues++, slept: () => undefined, clockJumped: () => undefined }
+  const timers = new RecordTimers<Run>({ clock }, { sleepMsMax: 1000, sliceMax: 16, sliceMs: 5 }, host)
+  timers.start()
+  await virtual.advanceBy(10_000)
+  expect([dues, virtual.pending]).toEqual([1, 1])
+  timers.stop()
+  expect(virtual.pending).toBe(0)
+})
+
+test('a small step back of the clock counts before the next wake-up', () => {
+  const virtual = new VirtualClock()
+  let skewMs = 175
+  const clock = nodeClock(virtual, virtual, () => skewMs)
+  const host = { due: () => undefined, slept: () => undefined, clockJumped: () => undefined }
+  const timers = new RecordTimers<Run>({ clock }, { sleepMsMax: 1000, sliceMax: 16, sliceMs: 5 }, host)
+  timers.start()
+  skewMs = 0
+  expect(timers.now()).toBe(virtual.now())
+  timers.stop()
+})

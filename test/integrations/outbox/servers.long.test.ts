@@ -1,0 +1,185 @@
+/** The outbox in PostgreSQL and MariaDB, with their drivers and with libraries that stand on them. */
+
+import { sql } from 'drizzle-orm'
+import { drizzle } from 'drizzle-orm/node-postgres'
+import knex from 'knex'
+import mysql from 'mysql2/promise'
+import pg from 'pg'
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
+import { createNode, type Node } from '../../../src/index.ts'
+import { enqueue, type OutboxRelay, relayOutbox } from '../../../src/integrations/outbox/index.ts'
+import { hasMariaDb, MariaDbServer } from '../../support/mariadb-server.ts'
+import { hasPostgres, PostgresServer } from '../../support/postgres-server.ts'
+
+const ran: unknown[] = []
+const lines: string[] = []
+const log = (line: string): void => void lines.push(line)
+const handlers = { mail: (run: { payload: unknown }): void => void ran.push(run.payload) }
+let node: Pick<Node, 'schedule' | 'closed' | 'close'>
+
+beforeAll(async () => {
+  node = await createNode({ handlers })
+})
+
+afterAll(() => node.close())
+
+async function until(isSo: () => boolean | Promise<boolean>): Promise<void> {
+  for (let i = 0; i < 12_000 && !(await isSo()); i++) await new Promise(resolve => setTimeout(resolve, 5))
+  expect(await isSo()).toBe(true)
+}
+
+describe.runIf(hasPostgres)('PostgreSQL', () => {
+  let server: PostgresServer
+  let pool: pg.Pool
+  const relays: OutboxRelay[] = []
+  const count = async (): Promise<number> =>
+    Number((await pool.query('select count(*) from carillon_outbox')).rows[0].count)
+
+  beforeAll(async () => {
+    server = await PostgresServer.start()
+    pool = new pg.Pool({ connectionString: server.database() })
+    // Two of them, as two nodes have it.
+    for (let i = 0; i < 2; i++) relays.push(await relayOutbox(node, pool, { log }))
+  })
+
+  afterAll(async () => {
+    await Promise.all(relays.map(relay => relay.close()))
+    await pool.end()
+    await server.stop()
+  })
+
+  test('what is committed runs once, what is rolled back never', async () => {
+    ran.length = 0
+    const client = await pool.connect()
+    for (const [payload, end] of [
+      ['kept', 'commit'],
+      ['dropped', 'rollback'],
+    ]) {
+      await client.query('begin')
+      await enqueue(client, { name: 'mail', payload })
+      await client.query(end as string)
+    }
+    client.release()
+    await until(() => ran.length > 0)
+    await until(async () => (await count()) === 0)
+    expect(ran).toEqual(['kept'])
+  })
+
+  test('500 transactions at once give 500 tasks, each once', async () => {
+    ran.length = 0
+    const all = Array.from({ length: 500 }, (_, n) => n)
+    await Promise.all(all.map(async n => enqueue(pool, { name: 'mail', payload: n })))
+    await until(() => ran.length >= 500)
+    await until(async () => (await count()) === 0)
+    expect([...ran].sort((a, b) => Number(a) - Number(b))).toEqual(all)
+  })
+
+  test('Drizzle, and Knex, by a function that runs a statement', async () => {
+    ran.length = 0
+    await drizzle(pool).transaction(async tx => {
+      await enqueue((parts, ...values) => tx.execute(sql(parts, ...values)), {
+        name: 'mail',
+        payload: 'drizzle',
+      })
+    })
+    const query = knex({ client: 'pg', connection: server.url('test_1') })
+    await query.transaction(async tx => {
+      await enqueue((parts, ...values) => tx.raw(parts.join('?'), values), { name: 'mail', payload: 'knex' })
+    })
+    await query.destroy()
+    await until(() => ran.length === 2)
+    expect(ran.toSorted()).toEqual(['drizzle', 'knex'])
+  })
+
+  test('a relay that loses its connection half way leaves the row to another, and the task runs once', async () => {
+    ran.length = 0
+    await Promise.all(relays.splice(0).map(relay => relay.close()))
+    await enqueue(pool, { name: 'mail', payload: 'once' })
+    let isCut = false
+    const dying = {
+      closed: node.closed,
+      // Its tasks are scheduled, and its connection ends before it can say so.
+      schedule: async (tasks: Parameters<typeof node.schedule>[0]) => {
+        await node.schedule(tasks)
+        if (!isCut)
+          server.sql(
+            "select pg_terminate_backend(pid) from pg_stat_activity where query like '%skip locked%' and pid <> pg_backend_pid()",
+          )
+        isCut = true
+      },
+    }
+    const other = new pg.Pool({ connectionString: server.url('test_1') })
+    other.on('error', () => undefined)
+    relays.push(await relayOutbox(dying as unknown as typeof node, other, { log }))
+    await until(async () => isCut && (await count()) === 0)
+    expect(ran).toEqual(['once'])
+    expect(lines.join()).toMatch(/The outbox relay failed and will retry: /)
+    await relays.pop()?.close()
+    await other.end()
+  })
+})
+
+test.runIf(hasPostgres)('the relay uses the table of a migration without the right to make one', async () => {
+  const server = await PostgresServer.start()
+  onTestFinished(() => server.stop())
+  server.sql('revoke create on schema public from public; create role shop login')
+  server.sql('create table carillon_outbox (id varchar(64) primary key, tasks text not null, refused text)')
+  server.sql('grant select, insert, update, delete on carillon_outbox to shop')
+  const pool = new pg.Pool({ connectionString: server.url('postgres', 'shop') })
+  onTestFinished(() => pool.end())
+  ran.length = 0
+  const relay = await relayOutbox(node, pool, { log })
+  await enqueue(pool, { name: 'mail', payload: 'hello' })
+  await until(() => ran.length === 1)
+  await relay.close()
+})
+
+describe.runIf(hasMariaDb)('MariaDB', () => {
+  let server: MariaDbServer
+
+  beforeAll(async () => {
+    server = await MariaDbServer.start()
+  })
+
+  afterAll(() => server.stop())
+
+  test('what is committed runs once, what is rolled back never', async () => {
+    ran.length = 0
+    const pool = mysql.createPool({ uri: server.url })
+    const relay = await relayOutbox(node, pool, { log })
+    const connection = await pool.getConnection()
+    for (const [payload, end] of [
+      ['kept', 'commit'],
+      ['dropped', 'rollback'],
+    ] as const) {
+      await connection.beginTransaction()
+      await enqueue(connection, { name: 'mail', payload })
+      await connection[end]()
+    }
+    connection.release()
+    await enqueue(pool, { name: 'mail', payload: { text: 'x'.repeat(100_000) } })
+    await until(() => ran.length === 2)
+    expect(ran).toEqual(['kept', { text: 'x'.repeat(100_000) }])
+    await until(
+      async () => ((await pool.query('select id from carillon_outbox'))[0] as unknown[]).length === 0,
+    )
+    await relay.close()
+    await pool.end()
+  })
+
+  test('letters arrive that its tables do not know', async () => {
+    const pool = mysql.createPool({ uri: server.url })
+    onTestFinished(() => pool.end())
+    await pool.query('drop table if exists carillon_outbox')
+    const relay = await relayOutbox(node, pool, { log })
+    const sent = ['Zoë', '東京', 'done ✅']
+    for (const charset of ['utf8mb4', 'latin1']) {
+      await pool.query(`alter table carillon_outbox convert to character set ${charset}`)
+      ran.length = 0
+      for (const payload of sent) await enqueue(pool, { name: 'mail', payload })
+      await until(() => ran.length === sent.length)
+      expect([...ran].sort()).toEqual([...sent].sort())
+    }
+    await relay.close()
+  })
+})

@@ -1,0 +1,176 @@
+/** The outbox in a file, with the drivers that Node and bun have; and what enqueue refuses. */
+
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
+import { afterEach, beforeEach, expect, test } from 'vitest'
+import { createHttpClient } from '../../../src/api/http-client.ts'
+import { createNode, type Node, type Run } from '../../../src/index.ts'
+import { enqueue, relayOutbox } from '../../../src/integrations/outbox/index.ts'
+
+let folder: string
+let app: DatabaseSync
+let file: DatabaseSync
+let node: Pick<Node, 'schedule' | 'closed' | 'close' | 'runs' | 'task'>
+const ran: unknown[] = []
+const lines: string[] = []
+const log = (line: string): void => void lines.push(line)
+
+beforeEach(async () => {
+  folder = mkdtempSync(join(tmpdir(), 'carillon-outbox-'))
+  const path = join(folder, 'app.db')
+  app = new DatabaseSync(path)
+  app.exec('pragma journal_mode = wal; create table orders (id integer primary key, item text)')
+  file = new DatabaseSync(path)
+  ran.length = 0
+  lines.length = 0
+  node = await createNode({ handlers: { mail: run => void ran.push(run.payload) } })
+})
+
+afterEach(async () => {
+  await node.close()
+  app.close()
+  file.close()
+  rmSync(folder, { recursive: true })
+})
+
+const left = (): unknown[] => app.prepare('select id, refused from carillon_outbox').all()
+async function until(isSo: () => boolean): Promise<void> {
+  for (let i = 0; i < 1000 && !isSo(); i++) await new Promise(resolve => setTimeout(resolve, 5))
+  expect(isSo()).toBe(true)
+}
+
+test('a task is scheduled with its transaction, and with a rolled back one never', async () => {
+  await relayOutbox(node, file, { log })
+  app.exec("begin; insert into orders (item) values ('tea')")
+  const { id } = await enqueue(app, { name: 'mail', payload: { order: 1 } })
+  await new Promise(resolve => setTimeout(resolve, 150))
+  expect(ran).toEqual([])
+  app.exec('commit')
+  await until(() => ran.length === 1)
+  expect(ran).toEqual([{ order: 1 }])
+  await until(() => left().length === 0)
+
+  app.exec("begin; insert into orders (item) values ('milk')")
+  await enqueue(app, [{ name: 'mail', payload: { order: 2 } }, { name: 'mail' }])
+  app.exec('rollback')
+  await enqueue(app, { name: 'mail', payload: 'last' })
+  await until(() => ran.length === 2)
+  expect(ran[1]).toBe('last')
+  expect((await node.runs(id))[0]).toMatchObject({ state: 'completed' })
+  expect(lines).toEqual([])
+})
+
+test('a row that a relay has scheduled and not deleted makes no second task', async () => {
+  const relay = await relayOutbox(node, file, { log })
+  await relay.close()
+  await enqueue(app, { name: 'mail', payload: 1 })
+  const [row] = app.prepare('select * from carillon_outbox').all()
+  const again = await relayOutbox(node, file, { log })
+  await until(() => ran.length === 1 && left().length === 0)
+  const { id, tasks } = row as { id: string; tasks: string }
+  app.prepare('insert into carillon_outbox (id, tasks) values (?, ?)').run(id, tasks)
+  await until(() => left().length === 0)
+  await again.close()
+  expect(ran).toEqual([1])
+})
+
+test('`after` counts from the call, though the row is relayed later', async () => {
+  const relay = await relayOutbox(node, file, { log })
+  await relay.close()
+  const from = Date.now()
+  const { id } = await enqueue(app, { name: 'mail', after: '1h' })
+  const to = Date.now()
+  await new Promise(resolve => setTimeout(resolve, 30))
+  await relayOutbox(node, file, { log })
+  await until(() => left().length === 0)
+  const { nextAt } = (await node.task(id)) as { nextAt: number }
+  expect(nextAt).toBeGreaterThanOrEqual(from + 3_600_000)
+  expect(nextAt).toBeLessThanOrEqual(to + 3_600_000)
+})
+
+test('a row that can never be scheduled stays, with the reason, and keeps none behind it waiting', async () => {
+  const relay = await relayOutbox(node, file, { log })
+  const insert = app.prepare('insert into carillon_outbox (id, tasks) values (?, ?)')
+  insert.run('1', 'no json')
+  insert.run('2', JSON.stringify([{ name: 'mail', key: 'a', every: '1ms' }]))
+  insert.run('3', JSON.stringify([{ name: 'mail', key: 'b', payload: 'fine' }]))
+  await until(() => ran.length === 1)
+  await relay.close()
+  expect(left()).toMatchObject([
+    { id: '1', refused: expect.stringMatching(/JSON/) },
+    { id: '2', refused: expect.stringMatching(/every/) },
+  ])
+  expect(lines).toHaveLength(2)
+})
+
+test('what schedule refuses is refused before anything is written, at once', () => {
+  app.exec('create table carillon_outbox (id text, tasks text, refused text)')
+  const refused = (task: unknown): string => {
+    try {
+      enqueue(app, task as { name: string })
+      return ''
+    } catch (error) {
+      return (error as Error).message
+    }
+  }
+  expect(refused({ name: 'mail', id: 'order-17' })).toMatch(/^id .*key/)
+  expect(refused({ name: 'mail', payload: 1n })).toMatch(/payload/)
+  expect(refused({ name: 'mail', delay: 5 })).toMatch(/after/)
+  expect(refused('mail')).toMatch(/object/)
+  expect(refused([{ name: 'mail' }, { name: 'no name' }])).toMatch(/^\[1\]\.name/)
+  expect(refused(undefined)).toMatch(/task/)
+  expect(left()).toEqual([])
+})
+
+test('a transaction that is not synchronous has the refusal in the promise', async () => {
+  const client = { query: () => Promise.reject(new Error('never asked')) }
+  const tag = (): never => {
+    throw new Error('never asked')
+  }
+  for (const transaction of [client, tag]) {
+    const refused = enqueue(transaction, { name: 'no name' })
+    await expect(refused).rejects.toMatchObject({ code: 'INVALID', field: 'name' })
+  }
+  await expect(enqueue(undefined as never, { name: 'mail' })).rejects.toThrow(/transaction/)
+})
+
+test('a function that runs a statement gets the parts of a template, and its values', async () => {
+  const seen: unknown[][] = []
+  await enqueue((strings, ...values) => seen.push([strings.join('?'), strings.raw.length, ...values]), {
+    name: 'mail',
+    key: 'order-17',
+  })
+  expect(seen).toEqual([
+    [
+      'insert into carillon_outbox (id, tasks) values (?, ?)',
+      3,
+      expect.stringMatching(/^[0-9a-z]{9}-[0-9a-f]{24}$/),
+      expect.stringMatching(/^\[\{"name":"mail","key":"order-17","at":\d+\}\]$/),
+    ],
+  ])
+})
+
+test('a single connection is no place to relay from', async () => {
+  await expect(relayOutbox(node, { query: () => undefined } as never)).rejects.toThrow(/pool/)
+})
+
+test('a client over HTTP relays as well, until the relay is closed', async () => {
+  const handlers = { mail: (run: Run): void => void ran.push(run.payload) }
+  await using far = await createNode({
+    http: { listen: '127.0.0.1:0', token: 'a-secret-of-my-own' },
+    handlers,
+  })
+  const client = createHttpClient({ url: far.http?.url as string, token: 'a-secret-of-my-own' })
+  const relay = await relayOutbox(client, file, { log })
+  await enqueue(app, { name: 'mail', payload: 'over HTTP' })
+  await until(() => ran.length === 1 && left().length === 0)
+  expect([ran, lines]).toEqual([['over HTTP'], []])
+  await relay.close()
+})
+
+test('what can not schedule is refused', async () => {
+  for (const wrong of [undefined, {}, file])
+    await expect(relayOutbox(wrong as never, file)).rejects.toMatchObject({ code: 'INVALID', field: 'node' })
+})

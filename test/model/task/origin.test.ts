@@ -1,0 +1,50 @@
+import { expect, test } from 'vitest'
+import { ByteReader } from '../../../src/lib/bytes.ts'
+import { Definition, type DefinitionInput } from '../../../src/model/task/definition.ts'
+import {
+  ORIGINS,
+  originIn,
+  withOrigin,
+  withoutOrigin,
+  withTenant,
+} from '../../../src/model/task/policy-text.ts'
+import { definitionBytes, EVERY_SECOND, PLAIN } from '../../support/tasks.ts'
+
+const TRACE = `00-${'a1'.repeat(16)}-${'b2'.repeat(8)}-01`
+const POLICIES = [
+  '',
+  '{}',
+  '{"priority":7}',
+  '{"tags":["\\"origin\\":\\"cli"],"priority":7}',
+  '{"tags":["x"]}',
+]
+
+const read = (input: DefinitionInput): Definition => {
+  const bytes = definitionBytes(input, 3)
+  return new Definition(new ByteReader(bytes), bytes.length)
+}
+
+test.each(POLICIES)('an origin is put to the policy %j, and taken out again', text => {
+  for (const origin of ORIGINS) {
+    const whole = withOrigin(text, origin)
+    // An earlier version reads it as a policy with a field that it passes over.
+    expect(JSON.parse(whole)).toEqual({ ...JSON.parse(text || '{}'), origin })
+    expect([originIn(whole), withoutOrigin(whole)]).toEqual([origin, text || '{}'])
+  }
+  expect([originIn(text), withoutOrigin(text)]).toEqual([undefined, text])
+})
+
+test('a definition carries it beside a tenant and a trace, and its policy is the same object as without', () => {
+  for (const policyText of POLICIES.filter(text => text !== '{}')) {
+    const plain = { ...PLAIN, schedule: EVERY_SECOND, policyText }
+    const whole = {
+      ...plain,
+      policyText: withTenant(policyText, 'acme'),
+      origin: 'cli',
+      trace: TRACE,
+    } as const
+    expect(read(whole)).toMatchObject({ origin: 'cli', tenant: 'acme', trace: TRACE })
+    expect(read(whole).policy).toBe(read(plain).policy)
+    expect(read(plain).origin).toBeUndefined()
+  }
+})

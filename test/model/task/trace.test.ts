@@ -1,0 +1,36 @@
+import { expect, test } from 'vitest'
+import { ByteReader } from '../../../src/lib/bytes.ts'
+import { Definition, type DefinitionInput } from '../../../src/model/task/definition.ts'
+import { DEFAULT_POLICY } from '../../../src/model/task/policy.ts'
+import { traceIn, withoutTrace, withTrace } from '../../../src/model/task/policy-text.ts'
+import { definitionBytes, EVERY_SECOND, PLAIN } from '../../support/tasks.ts'
+
+const TRACE = `00-${'a1'.repeat(16)}-${'b2'.repeat(8)}-01`
+const POLICIES = ['', '{}', '{"priority":7}', '{"tags":["\\"trace\\":\\"00-"],"priority":7}']
+
+const read = (input: DefinitionInput): Definition => {
+  const bytes = definitionBytes(input, 3)
+  return new Definition(new ByteReader(bytes), bytes.length)
+}
+
+test.each(POLICIES)('a trace context is put to the policy %j, and taken out again', text => {
+  const traced = withTrace(text, TRACE)
+  // An earlier version reads it as a policy with a field that it passes over.
+  expect(JSON.parse(traced)).toEqual({ ...JSON.parse(text || '{}'), trace: TRACE })
+  expect(traceIn(traced)).toBe(TRACE)
+  expect(withoutTrace(traced)).toBe(text || '{}')
+  expect([traceIn(text), withoutTrace(text)]).toEqual([undefined, text])
+})
+
+test('a definition carries it, and its policy is the same object as without', () => {
+  for (const schedule of [PLAIN.schedule, EVERY_SECOND]) {
+    for (const policyText of POLICIES) {
+      const input = { ...PLAIN, schedule, policyText, keyTtlMs: 5 }
+      const [plain, traced] = [read(input), read({ ...input, trace: TRACE })]
+      expect([plain.trace, traced.trace]).toEqual([undefined, TRACE])
+      if (policyText !== '{}') expect(traced.policy).toBe(plain.policy)
+      expect([...traced.payload]).toEqual([...plain.payload])
+    }
+  }
+  expect(read({ ...PLAIN, trace: TRACE }).policy).toBe(DEFAULT_POLICY)
+})

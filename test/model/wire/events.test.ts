@@ -1,0 +1,66 @@
+import fc from 'fast-check'
+import { describe, expect, test } from 'vitest'
+import { CorruptBytes } from '../../../src/lib/bytes.ts'
+import {
+  batchText,
+  type MeshEvent,
+  matchesEvent,
+  readBatch,
+  topicsOf,
+} from '../../../src/model/wire/events.ts'
+import { runs } from '../../support/tasks.ts'
+
+const HEAD = { node: 'n1', start: 'ab', topic: 'runs', at: 7, first: 3 } as const
+const ABOUT = { task: 't', run: 't@1', name: 'mail', tags: ['eu'], scheduledAt: 1, attempt: 1 } as const
+const START: MeshEvent = { type: 'start', ...ABOUT, at: 5, node: 'n1' }
+
+describe('events of the mesh', () => {
+  test('come back from the text of their batch, with their node', () => {
+    const { node: _, ...event } = START
+    const batch = readBatch(batchText(HEAD, [JSON.stringify(event)]))
+    expect(batch).toEqual({ ...HEAD, events: [START] })
+  })
+
+  test('a text of another form is refused, whatever it is', () => {
+    const text = batchText(HEAD, ['{"type":"start","at":5}'])
+    const bad = fc.oneof(
+      fc.string(),
+      fc.jsonValue().map(value => JSON.stringify(value)),
+      fc
+        .tuple(fc.nat(text.length - 1), fc.string({ maxLength: 2 }))
+        .map(([at, by]) => text.slice(0, at) + by + text.slice(at + 1)),
+    )
+    fc.assert(
+      fc.property(bad, given => {
+        try {
+          const { events, first } = readBatch(given)
+          expect(first).toBeGreaterThanOrEqual(0)
+          for (const { type, at } of events)
+            expect([typeof type, Number.isFinite(at)]).toEqual(['string', true])
+        } catch (error) {
+          expect(error).toBeInstanceOf(CorruptBytes)
+        }
+      }),
+      runs(1000),
+    )
+  })
+
+  test('a filter asks for the topics that have what fits, and for no others', () => {
+    expect(topicsOf({})).toEqual(['runs', 'events', 'members'])
+    expect(topicsOf({ types: ['run'] })).toEqual(['runs'])
+    expect(topicsOf({ types: ['failing'] })).toEqual(['events'])
+    expect(topicsOf({ types: ['run', 'gap'] })).toEqual(['runs'])
+    expect(topicsOf({ name: 'mail' })).toEqual(['runs/mail', 'events'])
+    expect(topicsOf({ types: ['member'], tag: 'eu' })).toEqual([])
+  })
+
+  test('a filter lets pass what fits, and each gap', () => {
+    const member: MeshEvent = { type: 'member', member: 'n2', store: 's', state: 'away', at: 5, node: 'n1' }
+    const gap: MeshEvent = { type: 'gap', count: 3, at: 5, node: 'n1' }
+    for (const filter of [{}, { name: 'mail' }, { tag: 'eu' }, { types: ['start'] }] as const)
+      expect([matchesEvent(START, filter), matchesEvent(gap, filter)]).toEqual([true, true])
+    for (const filter of [{ name: 'other' }, { tag: 'us' }, { types: ['run'] }] as const)
+      expect(matchesEvent(START, filter)).toBe(false)
+    expect([matchesEvent(member, {}), matchesEvent(member, { name: 'mail' })]).toEqual([true, false])
+  })
+})

@@ -1,0 +1,126 @@
+import fc from 'fast-check'
+import { describe, expect, test } from 'vitest'
+import { CorruptBytes } from '../../../src/lib/bytes.ts'
+import {
+  changed,
+  entriesOf,
+  joined,
+  NO_SETTING,
+  readSetting,
+  type Setting,
+  settingText,
+  versionOf,
+} from '../../../src/model/wire/settings.ts'
+import { runs } from '../../support/tasks.ts'
+
+const YEAR = 366 * 86_400_000
+
+const step = fc.record({
+  entry: fc.constantFrom('a', 'b', '__proto__'),
+  value: fc.oneof(
+    fc.constant(null),
+    fc.integer(),
+    fc.jsonValue().filter(value => value !== null),
+  ),
+})
+
+/** The steps, one after the other, by this writer. */
+const withSteps = (from: Setting, steps: readonly { entry: string; value: unknown }[], by: string): Setting =>
+  steps.reduce((setting, each, i) => changed(setting, { ...each, version: null }, `${by}-${i}`, i), from)
+
+const branches = fc
+  .tuple(fc.array(step), fc.array(step), fc.array(step), fc.array(step))
+  .map(([common, ...rest]) => {
+    const base = withSteps(NO_SETTING, common, 'base')
+    return rest.map((steps, i) => withSteps(base, steps, `w${i}`)) as [Setting, Setting, Setting]
+  })
+
+describe('a shared setting', () => {
+  test('is the same however its branches are joined', () => {
+    fc.assert(
+      fc.property(branches, ([a, b, c]) => {
+        const text = settingText(joined(joined(a, b), c))
+        expect(settingText(joined(c, joined(b, a)))).toBe(text)
+        expect(settingText(joined(joined(a, b), joined(c, a)))).toBe(text)
+      }),
+      runs(300),
+    )
+  })
+
+  test('comes back from its text', () => {
+    fc.assert(
+      fc.property(branches, ([a]) => {
+        expect(settingText(readSetting(settingText(a)))).toBe(settingText(a))
+      }),
+      runs(100),
+    )
+  })
+
+  test('has the entries that either side of a cut has added', () => {
+    const a = changed(NO_SETTING, { entry: 'a', value: 1, version: null }, 'w1-0', 1)
+    const b = changed(NO_SETTING, { entry: 'b', value: 2, version: null }, 'w2-0', 1)
+    expect([...entriesOf(joined(a, b))]).toEqual([
+      ['a', { value: 1, version: 'w1-0' }],
+      ['b', { value: 2, version: 'w2-0' }],
+    ])
+  })
+
+  test('keeps an entry removed that the other side has changed, until it is made again', () => {
+    const base = changed(NO_SETTING, { entry: 'key', value: 1, version: null }, 'w-0', 1)
+    const removed = changed(base, { entry: 'key', value: null, version: 'w-0' }, 'w1-1', 2)
+    const edited = withSteps(
+      base,
+      [2, 3, 4].map(value => ({ entry: 'key', value })),
+      'w2',
+    )
+    const both = joined(edited, removed)
+    expect(entriesOf(both).size).toBe(0)
+    expect(versionOf(both, 'key')).toBeNull()
+    const again = changed(both, { entry: 'key', value: 5, version: null }, 'w-9', 3)
+    expect(entriesOf(joined(again, edited)).get('key')).toEqual({ value: 5, version: 'w-9' })
+  })
+
+  test('forgets what was removed a year ago', () => {
+    const removed = withSteps(
+      NO_SETTING,
+      [
+        { entry: 'old', value: 1 },
+        { entry: 'old', value: null },
+      ],
+      'w',
+    )
+    expect(changed(removed, { entry: 'new', value: 1, version: null }, 'w-2', YEAR / 2).size).toBe(2)
+    expect(changed(removed, { entry: 'new', value: 1, version: null }, 'w-2', YEAR + 2).size).toBe(1)
+  })
+
+  test('refuses any text of another form', () => {
+    const text = settingText(
+      withSteps(
+        NO_SETTING,
+        [
+          { entry: 'a', value: { b: [1] } },
+          { entry: 'b', value: null },
+        ],
+        'w',
+      ),
+    )
+    const bad = fc.oneof(
+      fc.string(),
+      fc.jsonValue().map(value => JSON.stringify(value)),
+      fc.tuple(fc.nat(text.length - 1), fc.string({ minLength: 1, maxLength: 2 })).map(([at, by]) => {
+        return text.slice(0, at) + by + text.slice(at + 1)
+      }),
+    )
+    fc.assert(
+      fc.property(bad, given => {
+        try {
+          const read = readSetting(given)
+          expect(settingText(readSetting(settingText(read)))).toBe(settingText(read))
+        } catch (error) {
+          expect(error).toBeInstanceOf(CorruptBytes)
+        }
+      }),
+      runs(1000),
+    )
+  })
+})

@@ -1,0 +1,307 @@
+import { expect, test, vi } from 'vitest'
+import { encode } from '../../../src/lib/layout.ts'
+import { type EpochAnswer, STEPS } from '../../../src/protocols/consensus/epochs.ts'
+import type { Group } from '../../../src/protocols/consensus/group.ts'
+import { FIRST_GENERATION, GroupDisk } from '../../../src/protocols/consensus/group-disk.ts'
+import { Raft, type RaftOutput } from '../../../src/protocols/consensus/raft/raft.ts'
+import { EpochWorld, idOf, marksOf, startOf } from './world.ts'
+
+/** Has an answer within the time. */
+async function asked(world: EpochWorld, id: string, steps: Parameters<EpochWorld['ask']>[1], ms = 10_000) {
+  let told: readonly EpochAnswer[] | undefined
+  world.ask(id, steps, answers => {
+    told = answers
+  })
+  await world.clock.runUntil(() => told !== undefined, ms)
+  return told
+}
+
+test.each([1, 2, 3, 5])('with %i stores each gets an epoch, and learns what was committed', async count => {
+  const world = new EpochWorld(count, count)
+  await world.start()
+  await world.clock.advanceBy(20_000)
+  const [first, last] = [idOf(0), idOf(count - 1)]
+  const mine = await asked(world, last, [{ kind: 'acquire', range: 7, after: 0, holder: startOf(last, 1) }])
+  expect(mine).toMatchObject([{ range: 7, ok: true, epoch: 1 }])
+  const marks = marksOf(startOf(last, 1), 12)
+  expect(await asked(world, last, [{ kind: 'commit', range: 7, epoch: 1, marks }])).toMatchObject([
+    { ok: true },
+  ])
+  const next = { kind: 'acquire', range: 7, holder: startOf(first, 2) } as const
+  expect(await asked(world, first, [{ ...next, after: 0 }])).toMatchObject([{ ok: false, epoch: 1 }])
+  expect(await asked(world, first, [{ ...next, after: 1 }])).toMatchObject([{ ok: true, epoch: 2, marks }])
+  expect(await asked(world, last, [{ kind: 'commit', range: 7, epoch: 1, marks }])).toMatchObject([
+    { ok: false, epoch: 2 },
+  ])
+  expect(await asked(world, last, [{ kind: 'look', range: 7, epoch: 2 }])).toMatchObject([{ ok: true }])
+})
+
+test('has a leader from the start, and costs a few messages an hour until it is needed', async () => {
+  const world = new EpochWorld(7, 3)
+  await world.start()
+  await world.clock.advanceBy(20_000)
+  expect(world.leader).toBeDefined()
+  const before = world.sent
+  await world.clock.advanceBy(3600_000)
+  expect(world.sent - before).toBeLessThanOrEqual(60 * 4)
+  const first = world.leader as string
+  const other = [0, 1, 2].map(idOf).find(id => id !== first) as string
+  const from = world.clock.monotonic()
+  await asked(world, other, [{ kind: 'acquire', range: 1, after: 0, holder: startOf(other, 1) }])
+  expect(world.clock.monotonic() - from).toBeLessThan(100)
+})
+
+test('of one founder is that of three before anybody needs it: the founder may be lost then', async () => {
+  const world = new EpochWorld(8, 1)
+  await world.start()
+  for (const id of [1, 2].map(idOf)) {
+    world.join(id)
+    const booting = world.boot(id)
+    await world.clock.advanceBy(200)
+    await booting
+  }
+  await world.clock.advanceBy(20_000)
+  world.crash(idOf(0))
+  world.gone.add(idOf(0))
+  const steps = [{ kind: 'acquire', range: 1, after: 0, holder: startOf(idOf(1), 1) }] as const
+  expect(await asked(world, idOf(1), steps)).toMatchObject([{ ok: true, epoch: 1 }])
+})
+
+test('goes on when the leader dies, at once if the view says so', async () => {
+  const world = new EpochWorld(4, 3)
+  await world.start()
+  await asked(world, idOf(0), [{ kind: 'acquire', range: 1, after: 0, holder: startOf(idOf(0), 1) }])
+  const leader = world.leader as string
+  const other = [0, 1, 2].map(idOf).find(id => id !== leader) as string
+  world.crash(leader)
+  const from = world.clock.monotonic()
+  const told = await asked(world, other, [{ kind: 'acquire', range: 1, after: 1, holder: startOf(other, 1) }])
+  expect(told).toMatchObject([{ ok: true, epoch: 2 }])
+  expect(world.clock.monotonic() - from).toBeLessThan(1000)
+})
+
+test('all stores know after a restart that strict tasks were there, before anybody leads', async () => {
+  const world = new EpochWorld(5, 3)
+  await world.start()
+  await asked(world, idOf(0), [{ kind: 'acquire', range: 1, after: 0, holder: startOf(idOf(0), 1) }])
+  await world.clock.advanceBy(5000)
+  const ids = world.up.map(({ id }) => id)
+  for (const id of ids) world.crash(id)
+  for (const from of ids) for (const to of ids) world.cuts.add(`${from}>${to}`)
+  await world.start()
+  expect(world.leader).toBeUndefined()
+  expect(world.up.map(({ service }) => service?.group.isUsed)).toEqual([true, true, true])
+})
+
+test('a store takes the place of one that is gone, and a lost majority then means another pair', async () => {
+  const world = new EpochWorld(5, 3)
+  await world.start()
+  await asked(world, idOf(0), [{ kind: 'acquire', range: 1, after: 0, holder: startOf(idOf(0), 1) }])
+  world.join(idOf(3))
+  const booting = world.boot(idOf(3))
+  await world.clock.advanceBy(200)
+  await booting
+  const lost = [0, 1, 2].map(idOf).find(id => id !== world.leader) as string
+  world.crash(lost)
+  world.gone.add(lost)
+  await world.clock.advanceBy(10_000)
+  expect(world.of(idOf(3)).service?.group.isVoter).toBe(true)
+  const second = [0, 1, 2].map(idOf).find(id => id !== world.leader && id !== lost) as string
+  world.crash(second)
+  const told = await asked(world, idOf(3), [
+    { kind: 'acquire', range: 1, after: 1, holder: startOf(idOf(3), 1) },
+  ])
+  expect(told).toMatchObject([{ ok: true, epoch: 2 }])
+})
+
+test('without a majority nobody is answered, until the group is begun anew', async () => {
+  const world = new EpochWorld(6, 3)
+  await world.start()
+  await asked(world, idOf(0), [{ kind: 'acquire', range: 1, after: 0, holder: startOf(idOf(0), 1) }])
+  world.crash(idOf(1))
+  world.crash(idOf(2))
+  const steps = [{ kind: 'acquire', range: 1, after: 1, holder: startOf(idOf(0), 1) }] as const
+  expect(await asked(world, idOf(0), steps)).toBeUndefined()
+  const renewed = world.of(idOf(0)).service?.group.renew()
+  await world.clock.advanceBy(100)
+  await renewed
+  const look = await asked(world, idOf(0), [{ kind: 'look', range: 1, epoch: 1 }])
+  const epoch = look?.[0]?.epoch as number
+  expect(epoch).toBeGreaterThan(1000)
+  // The others come back, and learn.
+  const back = Promise.all([1, 2].map(i => world.boot(idOf(i))))
+  await world.clock.advanceBy(10_000)
+  await back
+  const after = await asked(world, idOf(2), [
+    { kind: 'acquire', range: 1, after: epoch, holder: startOf(idOf(2), 9) },
+  ])
+  expect(after).toMatchObject([{ ok: true, epoch: epoch + 1 }])
+  expect(world.of(idOf(1)).service?.group.voters).toHaveLength(3)
+})
+
+test('a leader that is lost as it goes on with one other voter is missed, though two of the former three are there', async () => {
+  const world = new EpochWorld(7, 3)
+  await world.start()
+  const steps = [{ kind: 'acquire', range: 1, after: 0, holder: startOf(idOf(0), 1) }] as const
+  await asked(world, idOf(0), steps)
+  const leader = world.leader as string
+  const [kept, dropped] = [0, 1, 2].map(idOf).filter(id => id !== leader) as [string, string]
+  const groupOf = (id: string) => world.of(id).service?.group as Group
+  // The change reaches one voter, whose answer does not come back.
+  world.cuts.add(`${kept}>${leader}`).add(`${leader}>${dropped}`)
+  world.gone.add(dropped)
+  groupOf(leader).viewChanged()
+  await world.clock.advanceBy(600)
+  world.gone.delete(dropped)
+  expect(groupOf(kept).missed).toBeUndefined()
+  world.crash(leader)
+  // After a start it knows of less that is committed than the other one.
+  world.crash(kept)
+  const booting = world.boot(kept)
+  await world.clock.advanceBy(200)
+  await booting
+  groupOf(kept).learn(groupOf(dropped).known)
+  expect(await asked(world, kept, steps)).toBeUndefined()
+  groupOf(dropped).learn(groupOf(kept).known)
+  for (const id of [kept, dropped]) expect(groupOf(id).missed).toEqual({ away: [leader], left: [kept] })
+
+  const renewed = groupOf(kept).renew()
+  await world.clock.advanceBy(100)
+  await renewed
+  expect(await asked(world, kept, [{ kind: 'look', range: 1, epoch: 1 }])).toBeDefined()
+  groupOf(dropped).learn(groupOf(kept).known)
+  for (const id of [kept, dropped]) expect(groupOf(id).missed).toBeUndefined()
+})
+
+test('a change of voters that a later leader has dropped is forgotten, though its place in the log is not reached', async () => {
+  const world = new EpochWorld(8, 3)
+  await world.start()
+  await asked(world, idOf(0), [{ kind: 'look', range: 1, epoch: 0 }])
+  const group = world.of(world.leader as string).service?.group as Group
+  const { term = 0, ...known } = group.known
+  const proposedIn = (term: number) => ({ index: 100, term, voters: [idOf(0), idOf(7)] })
+  group.learn({ ...known, term, proposed: proposedIn(term - 1) })
+  expect(group.missed).toBeUndefined()
+  group.learn({ ...known, term, proposed: proposedIn(term) })
+  expect(group.missed?.away).toEqual([idOf(7)])
+})
+
+test('a store that crashes before the state of a new group has come keeps nothing of the former one', async () => {
+  const world = new EpochWorld(9, 1)
+  const { store } = world.of(idOf(0))
+  const kept = (generation: number, terms: readonly number[], from: number) => {
+    const disk = new GroupDisk(store, idOf(0))
+    const entries = terms.map(term => ({ term, kind: 'start' }) as const)
+    const hard = { term: 1, vote: undefined }
+    const id = generation.toString(16).padStart(16, '0')
+    return disk
+      .load()
+      .then(() => disk.write({ number: generation, id }, hard, { from, entries } as unknown as RaftOutput))
+      .then(() => new GroupDisk(store, idOf(0)).load())
+  }
+  const done: unknown[] = []
+  const work = (async () => {
+    await store.open()
+    done.push(await kept(0, [1, 1, 1], 1), await kept(1, [], 1))
+  })()
+  await world.clock.advanceBy(1000)
+  await work
+  expect(done).toMatchObject([{ entries: [{}, {}, {}] }, { generation: { number: 1 }, entries: [] }])
+})
+
+test('in random worlds an epoch has one holder, who knows all that was committed before', async () => {
+  let answered = 0
+  for (let seed = 1; seed <= SEEDS; seed++) {
+    const count = 1 + (seed % 5)
+    const world = new EpochWorld(seed, count)
+    const { random } = world
+    const pick = () => idOf(Math.floor(random.float() * count))
+    await world.start()
+    world.lossRate = seed % 3 === 0 ? 0.1 : 0
+    /** By store: the epoch that it holds of each range, and its changes. */
+    const held = new Map<string, number>()
+    let n = 0
+    for (let step = 0; step < 150; step++) {
+      const id = pick()
+      const node = world.of(id)
+      const what = random.float()
+      if (node.service === undefined) {
+        if (what < 0.5) world.boot(id).catch(() => undefined)
+      } else if (what < 0.05) world.crash(id)
+      else if (what < 0.1) {
+        const to = pick()
+        if (!world.cuts.delete(`${id}>${to}`)) world.cuts.add(`${id}>${to}`)
+      } else {
+        const range = Math.floor(random.float() * 3)
+        const holder = startOf(id, node.boot)
+        const key = `${holder} ${range}`
+        const epoch = held.get(key)
+        if (epoch === undefined || what < 0.2) {
+          const after = epoch ?? 0
+          world.ask(id, [{ kind: 'acquire', range, after, holder }], ([answer]) => {
+            held.set(key, answer?.epoch as number)
+          })
+        } else world.ask(id, [{ kind: 'commit', range, epoch, marks: marksOf(holder, ++n) }], () => {})
+      }
+      await world.clock.advanceBy(random.float() * 300)
+    }
+    world.cuts.clear()
+    world.lossRate = 0
+    for (const { id, service } of world.nodes.values())
+      if (service === undefined) world.boot(id).catch(() => undefined)
+    await world.clock.advanceBy(10_000)
+    for (const { id, boot } of world.up) {
+      const told = await asked(world, id, [
+        { kind: 'acquire', range: 0, after: 0, holder: startOf(id, boot) },
+      ])
+      expect(told, `seed ${seed}`).toBeDefined()
+      const after = told?.[0]?.epoch as number
+      await asked(world, id, [{ kind: 'acquire', range: 0, after, holder: startOf(id, boot) }])
+    }
+    answered += world.answered
+  }
+  expect(answered).toBeGreaterThan(SEEDS * 20)
+})
+
+const SEEDS = 40
+
+test('the log is written in order when a new leader proposes from within its own turn', async () => {
+  using write = vi.spyOn(GroupDisk.prototype, 'write')
+  const world = new EpochWorld(3, 3)
+  const { take } = Raft.prototype
+  let hasProposed = false
+  // The output in which the leader first may act has an entry. The waiting requests are proposed behind that entry.
+  using _ = vi.spyOn(Raft.prototype, 'take').mockImplementation(function (this: Raft) {
+    if (this.mayAct && !hasProposed) hasProposed = this.propose(encode(STEPS, [])) !== undefined
+    return take.call(this)
+  })
+  world.lossRate = 1
+  await world.start()
+  for (const [range, { id }] of world.up.entries())
+    world.ask(id, [{ kind: 'acquire', range, after: 0, holder: startOf(id, 1) }], () => {})
+  world.lossRate = 0
+  await world.clock.advanceBy(20_000)
+  expect(world.answered).toBe(3)
+  for (const disk of new Set(write.mock.contexts)) {
+    const outputs = write.mock.calls.filter((_, i) => write.mock.contexts[i] === disk)
+    const indexes = outputs.flatMap(([, , { from, entries }]) => entries.map((_, i) => from + i))
+    expect(indexes).toEqual(indexes.map((_, i) => i + 1))
+  }
+})
+
+test('a snapshot keeps the entries that continue it', async () => {
+  const world = new EpochWorld(9, 1)
+  const { store } = world.of(idOf(0))
+  const hard = { term: 1, vote: undefined }
+  const loading = (async () => {
+    await store.open()
+    const disk = new GroupDisk(store, idOf(0))
+    const entries = [1, 1, 1].map(term => ({ term, kind: 'start' }))
+    await disk.write(FIRST_GENERATION, hard, { from: 1, entries } as unknown as RaftOutput)
+    const base = { index: 2, term: 1, voters: { voters: [idOf(0)], learners: [] } }
+    await disk.replace(FIRST_GENERATION, hard, base, new Uint8Array(), true)
+    return new GroupDisk(store, idOf(0)).load()
+  })()
+  await world.clock.advanceBy(1000)
+  expect(await loading).toMatchObject({ base: { index: 2 }, entries: [{ term: 1 }] })
+})

@@ -1,0 +1,204 @@
+/**
+ * The founding decree under a random explorer: messages are lost, come twice and out of order, stores restart from what they had
+ * synced, several propose. At most one value is ever decided. Known bugs, put in, must be caught.
+ */
+
+import { expect, test } from 'vitest'
+import { SeededRandom } from '../../../sim/seeded-random.ts'
+import {
+  compareBallots,
+  Founding,
+  type FoundingEffect,
+  type FoundingMessage,
+  type FoundingState,
+  type FoundingValue,
+} from '../../../src/protocols/membership/founding.ts'
+import { foundingQuorum } from '../../../src/protocols/membership/timings.ts'
+import { recordOf, storeId } from '../../support/membership.ts'
+
+type Bug = 'none' | 'forgets promises' | 'forgets acceptances' | 'own value always' | 'counts wiped stores'
+
+interface Flight {
+  readonly from: number
+  readonly to: number
+  readonly message: FoundingMessage
+}
+
+class Explorer {
+  readonly random: SeededRandom
+  readonly count: number
+  readonly bug: Bug
+  readonly machines: Founding[] = []
+  readonly disks: Array<FoundingState | undefined> = []
+  ids: number[]
+  flights: Flight[] = []
+  readonly decided = new Map<string, number>()
+  proposals = 0
+
+  constructor(seed: number, count: number, bug: Bug) {
+    this.random = new SeededRandom(`${bug}/${count}/${seed}`)
+    this.count = count
+    this.bug = bug
+    this.ids = Array.from({ length: count }, (_, i) => i)
+    for (let i = 0; i < count; i++) this.restart(i)
+  }
+
+  run(steps: number): void {
+    for (let step = 0; step < steps; step++) {
+      const dice = this.random.float()
+      if (dice < 0.08) this.propose(this.below(this.count))
+      else if (dice < 0.12) this.restart(this.below(this.count))
+      else if (this.flights.length > 0) this.deliver()
+    }
+  }
+
+  propose(i: number): void {
+    this.proposals++
+    const machine = this.machines[i]!
+    const meshId = String(this.proposals).padStart(32, '0')
+    const founders = Array.from({ length: foundingQuorum(this.count) }, (_, k) => recordOf(k))
+    const value: FoundingValue = { meshId, expect: this.count, ranges: 16, replicas: 3, founders }
+    this.act(i, machine.propose(value))
+  }
+
+  deliver(): void {
+    const at = this.below(this.flights.length)
+    const flight = this.flights[at]!
+    const dice = this.random.float()
+    // Lost, delivered and gone, or delivered and still on its way a second time.
+    if (dice < 0.8) this.flights.splice(at, 1)
+    if (dice < 0.15) return
+    let { message } = flight
+    if (this.bug === 'own value always' && message.type === 'promise')
+      message = { ...message, accepted: undefined }
+    this.act(flight.to, this.machines[flight.to]!.receive(storeId(flight.from), message))
+    if (this.flights.length > 60) this.flights = this.flights.slice(-60)
+  }
+
+  /** A crash may come before the sync, or after it and before some of the sends. */
+  act(i: number, effects: readonly FoundingEffect[]): void {
+    const crash = this.random.float() < 0.06
+    const synced = !crash || this.random.float() < 0.5
+    if (effects.some(({ type }) => type === 'persist') && synced) this.disks[i] = this.kept(i)
+    if (!synced) return this.restart(i)
+    for (const effect of effects) {
+      if (crash && this.random.float() < 0.3) break
+      if (effect.type === 'decided')
+        this.decided.set(effect.value.meshId, (this.decided.get(effect.value.meshId) ?? 0) + 1)
+      if (effect.type === 'send')
+        this.flights.push({ from: i, to: this.indexOf(effect.to), message: effect.message })
+      if (effect.type === 'broadcast') {
+        for (let to = 0; to < this.count; to++)
+          if (to !== i) this.flights.push({ from: i, to, message: effect.message })
+      }
+    }
+    if (crash) this.restart(i)
+  }
+
+  kept(i: number): FoundingState {
+    const { state } = this.machines[i]!
+    if (this.bug === 'forgets promises') return { ...state, promised: state.accepted?.ballot }
+    if (this.bug === 'forgets acceptances') return { ...state, accepted: undefined }
+    return state
+  }
+
+  restart(i: number): void {
+    // A wiped store under its old name: what F2 excludes.
+    if (this.bug === 'counts wiped stores' && this.random.float() < 0.5) this.disks[i] = undefined
+    this.machines[i] = new Founding(storeId(i), this.count, this.disks[i])
+  }
+
+  indexOf(store: string): number {
+    return this.ids.findIndex(id => storeId(id) === store)
+  }
+
+  below(bound: number): number {
+    return Math.floor(this.random.float() * bound)
+  }
+}
+
+test('at most one mesh is decided under lost, repeated and reordered messages and restarts', () => {
+  let decided = 0
+  let again = 0
+  for (let seed = 0; seed < 3000; seed++) {
+    const explorer = new Explorer(seed, 2 + (seed % 4), 'none')
+    explorer.run(150)
+    expect(explorer.decided.size, `seed ${seed}`).toBeLessThanOrEqual(1)
+    decided += explorer.decided.size
+    if ([...explorer.decided.values()].some(times => times > 1)) again++
+  }
+  // The explorer makes progress: most runs decide, and many decide the same again.
+  expect(decided).toBeGreaterThan(1500)
+  expect(again).toBeGreaterThan(500)
+})
+
+for (const bug of [
+  'forgets promises',
+  'forgets acceptances',
+  'own value always',
+  'counts wiped stores',
+] as const) {
+  test(`the explorer catches a founding that ${bug}`, () => {
+    let caught = false
+    for (let seed = 0; seed < 3000 && !caught; seed++) {
+      const explorer = new Explorer(seed, 3, bug)
+      explorer.run(150)
+      caught = explorer.decided.size > 1
+    }
+    expect(caught).toBe(true)
+  })
+}
+
+test('a store that sees one fresh store too many takes no further part, also after a restart', () => {
+  const machine = new Founding(storeId(1), 2)
+  machine.receive(storeId(2), {
+    type: 'prepare',
+    ballot: { counter: 1, store: storeId(2) },
+    expect: 2,
+    seen: [],
+  })
+  expect(machine.bound).toBe(true)
+  const late: FoundingMessage = {
+    type: 'prepare',
+    ballot: { counter: 2, store: storeId(3) },
+    expect: 2,
+    seen: [],
+  }
+  expect(machine.receive(storeId(3), late)).toEqual([{ type: 'persist' }])
+  expect(machine.overfull).toBe(true)
+  const restarted = new Founding(storeId(1), 2, machine.state)
+  const again: FoundingMessage = {
+    type: 'prepare',
+    ballot: { counter: 3, store: storeId(2) },
+    expect: 2,
+    seen: [],
+  }
+  expect(restarted.receive(storeId(2), again)).toEqual([{ type: 'persist' }])
+  expect(restarted.state.promised?.counter).toBe(1)
+})
+
+test('a message passes on the fresh stores that its sender has seen', () => {
+  const machine = new Founding(storeId(1), 2)
+  const seen = [storeId(2), storeId(3)]
+  machine.receive(storeId(2), { type: 'prepare', ballot: { counter: 1, store: storeId(2) }, expect: 2, seen })
+  expect(machine.overfull).toBe(true)
+  expect(machine.bound).toBe(false)
+})
+
+test('another expect, and a ballot in another name, are not answered', () => {
+  const machine = new Founding(storeId(1), 3)
+  const ballot = { counter: 1, store: storeId(2) }
+  expect(machine.receive(storeId(2), { type: 'prepare', ballot, expect: 2, seen: [] })).toEqual([])
+  expect(machine.receive(storeId(3), { type: 'prepare', ballot, expect: 3, seen: [] })).toEqual([])
+  expect(machine.bound).toBe(false)
+})
+
+test('ballots are in one order, by counter and then by store', () => {
+  const [a, b, c] = [
+    { counter: 1, store: storeId(9) },
+    { counter: 2, store: storeId(1) },
+    { counter: 2, store: storeId(2) },
+  ] as const
+  expect([c, a, b].sort(compareBallots)).toEqual([a, b, c])
+  expect(compareBallots(a, { ...a })).toBe(0)
+})

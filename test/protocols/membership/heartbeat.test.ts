@@ -1,0 +1,59 @@
+import { describe, expect, test } from 'vitest'
+import { VirtualClock } from '../../../sim/virtual-clock.ts'
+import { Heartbeat } from '../../../src/protocols/membership/timings.ts'
+
+const BEAT_MS = 50
+
+/** Beats are recorded as [instant, delay]. */
+function started() {
+  const clock = new VirtualClock()
+  const host = { isBusy: true, nextAt: 1000 }
+  const beats: [number, number][] = []
+  const heartbeat = new Heartbeat(clock, BEAT_MS, {
+    isBusy: () => host.isBusy,
+    nextAt: () => host.nextAt,
+    beat: (now, lateMs) => beats.push([now, lateMs]),
+  })
+  heartbeat.start()
+  return { clock, host, beats, heartbeat }
+}
+
+describe('Heartbeat', () => {
+  test('beats often while something is waited for, and else when something is due', async () => {
+    const { clock, host, beats } = started()
+    await clock.advanceTo(160)
+    expect(beats.map(([at]) => at)).toEqual([51, 102, 153])
+    host.isBusy = false
+    await clock.advanceTo(1000)
+    expect(beats.map(([at]) => at)).toEqual([51, 102, 153, 204])
+    await clock.advanceTo(1001)
+    expect(beats.at(-1)).toEqual([1001, 1])
+  })
+
+  test('an answer that comes takes the beat with it that waited for it, and news bring one', async () => {
+    const { clock, host, beats, heartbeat } = started()
+    await clock.advanceTo(10)
+    host.isBusy = false
+    heartbeat.retime()
+    await clock.advanceTo(500)
+    expect(beats).toEqual([])
+    host.isBusy = true
+    heartbeat.retime()
+    // A call meanwhile does not delay the beat.
+    await clock.advanceTo(540)
+    heartbeat.retime()
+    await clock.advanceTo(551)
+    expect(beats).toEqual([[551, 1]])
+  })
+
+  test('a beat that is late already comes, and says how late it is', async () => {
+    const { clock, host, beats, heartbeat } = started()
+    // The process is stopped, and the first event after that is an answer.
+    const monotonic = clock.monotonic.bind(clock)
+    clock.monotonic = () => monotonic() + 5000
+    host.isBusy = false
+    heartbeat.retime()
+    await clock.advanceTo(60)
+    expect(beats).toEqual([[5051, 5001]])
+  })
+})
