@@ -11,6 +11,7 @@ import type { RunView, TaskView } from '../../model/task/views.ts'
 import { type CallAnswers, rangesText, type TaskFilter } from '../../model/wire/calls.ts'
 import type { RecordedEvent } from '../events/event-types.ts'
 import type { EventReader } from '../events/events.ts'
+import type { LogPosition } from '../runs/commit-log.ts'
 import { type TaskExceptions, withoutPastSkips } from '../runs/exceptions.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import { endedView, openView, taskView } from '../runs/views.ts'
@@ -233,10 +234,13 @@ export class Queries {
   }
 
   /** The end of a task or run, if it has ended; undefined if it is still to come. Throws NOT_FOUND, NO_RESULT. */
-  async result(id: string): Promise<RunView | undefined> {
+  async result(id: string, position: LogPosition): Promise<RunView | undefined> {
     const named = parseRunId(id)
     const taskId = named?.taskId ?? id
     const record = await this.#load(taskId)
+    // The caller waits until `position` is committed. A run that has left its record is already on all replicas.
+    for (const run of (record ?? this.#store.stored(this.#store.rangeOf(taskId), taskId))?.runs ?? [])
+      if (named === undefined || run.instant === named.instant) position.addEnd(run)
     if (named === undefined && record !== undefined) {
       if (record.nextAt !== Number.POSITIVE_INFINITY || record.hasOpenRun) return undefined
       const last = record.runs.at(-1)

@@ -12,7 +12,7 @@ import type { RunView } from '../../model/task/views.ts'
 import type { MeshCalls } from '../../model/wire/calls.ts'
 import type { FailureReader, TroubledTask } from '../events/events.ts'
 import { messageOf } from '../runs/attempt-log.ts'
-import { LateEvents, type LateEventsParts } from '../runs/commit-log.ts'
+import { LateEvents, type LateEventsParts, type LogPosition } from '../runs/commit-log.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
 import type { Ownership } from '../runs/ownership.ts'
@@ -112,7 +112,10 @@ export class ResultCalls {
     const waiters = [...this.#waiters.take(runId), ...this.#waiters.take(record.id)]
     if (waiters.length === 0) return
     const view = runView(record, run, runId)
-    this.#parts.store.afterSync(error => {
+    const commitLog = this.#parts.commitLog()
+    const position = commitLog.position()
+    position.addEnd(run)
+    commitLog.committed(position, error => {
       for (const { owner, call } of waiters) {
         if (error === undefined) owner.answer(call, { run: view })
         else if (error.code !== 'STORE_FAILED') owner.refuse(call, error)
@@ -155,24 +158,26 @@ export class ResultCalls {
     if (proposed !== undefined) await proposed
     // Before it is looked for: it may end while it is, and whoever asked may give up.
     if (wait) this.#waiters.add(id, { owner: asker, call })
+    const position = this.#parts.commitLog().position()
+    const findEnd = (): Promise<RunView | undefined> => this.#endOf(id, wait, position)
     try {
       const run = await this.#parts.order.after(
         [{ id: idOf(id) }],
-        () => (proposed ?? decided())?.then(() => this.#endOf(id, wait)) ?? this.#endOf(id, wait),
+        () => (proposed ?? decided())?.then(findEnd) ?? findEnd(),
       )
       this.#parts.check(id, round)
       if (!wait && run === undefined) asker.answer(call, { run: null })
       else if (run !== undefined && (!wait || this.#waiters.remove(asker, call)))
-        this.#answerEnd(asker, call, run)
+        this.#answerEnd(asker, call, run, position)
     } catch (error) {
       if (!wait || this.#waiters.remove(asker, call)) throw error
     }
   }
 
   /** Undefined: it is still to come. What is not known here may be with others. */
-  async #endOf(id: string, wait: boolean): Promise<RunView | undefined> {
+  async #endOf(id: string, wait: boolean, position: LogPosition): Promise<RunView | undefined> {
     try {
-      return await this.#parts.queries.result(id)
+      return await this.#parts.queries.result(id, position)
     } catch (error) {
       const mesh = this.#parts.mesh()
       if (mesh === undefined || !isCarillonError(error)) throw error
@@ -184,8 +189,8 @@ export class ResultCalls {
     }
   }
 
-  #answerEnd(asker: Responder, call: number, view: RunView): void {
-    this.#parts.store.afterSync(error => {
+  #answerEnd(asker: Responder, call: number, view: RunView, position: LogPosition): void {
+    this.#parts.commitLog().committed(position, error => {
       if (error === undefined) asker.answer(call, { run: view })
       else asker.refuse(call, error)
     })

@@ -8,6 +8,7 @@ import { CarillonError, isCarillonError, isPassing } from '../../errors.ts'
 import { RecentMap } from '../../lib/fast-maps.ts'
 import { isStrict } from '../../model/task/policy.ts'
 import type { Fate, Tenure } from '../../model/task/record.ts'
+import { isRunEnd } from '../../model/task/states.ts'
 import type { Dot } from '../../model/task/versions.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { Events } from '../events/events.ts'
@@ -36,6 +37,14 @@ export class LogPosition {
   add(record: LiveRecord): void {
     raise(this.#dotsOf(record.range), { actor: record.dotActor, n: record.dotN })
     if (record.tenure !== undefined) this.strict.add(record.tenure)
+  }
+
+  /** Adds the change that ended an at-least-once run. The end of a strict run is committed before it becomes visible. */
+  addEnd({ record, state, actor }: LiveRun): void {
+    if (!isRunEnd(state) || isStrict(record.definition.policy)) return
+    // After an interrupted range copy, only the latest dots of a record can still be confirmed.
+    const dot = record.dots.find(each => each.actor === actor)
+    if (dot !== undefined) this.addAll(record.range, [dot])
   }
 
   /** What was written or found is of this task. */
