@@ -39,6 +39,18 @@ export function lostError(why: string): Uint8Array {
   return bodyOf({ name: 'AttemptLost', message: bothEnds(why, WHY_BYTES_MAX), code: CODE })
 }
 
+export const DISCONNECTED = 'the worker disconnected while this attempt was running'
+
+/** The latest attempt was lost with a connection, so it is no evidence of a crash. */
+export function wasDisconnected({ body }: LiveRun): boolean {
+  return Buffer.compare(body, lostError(DISCONNECTED)) === 0
+}
+
+/** The next crash counts against the run. */
+export function isMarked({ isFenced, fence }: LiveRun): boolean {
+  return !isFenced && fence === ALONE_FENCE
+}
+
 /** It is not known how its latest attempt ended. */
 export function wasLost({ body }: LiveRun): boolean {
   return body.length > 0 && nameOf(body) !== undefined
@@ -46,7 +58,7 @@ export function wasLost({ body }: LiveRun): boolean {
 
 /** The same, and the attempt had begun alone. One that was given back has the error of its start still. */
 export function wasLostAlone(run: LiveRun): boolean {
-  if (run.isFenced || run.fence !== ALONE_FENCE || run.body.length === 0) return false
+  if (!isMarked(run) || run.body.length === 0) return false
   const name = nameOf(run.body)
   return name !== undefined && name !== ALONE
 }

@@ -53,7 +53,7 @@ import type { OwnRunsHost, RunGate } from '../dispatch/due-run.ts'
 import type { Published } from '../store/mesh-records.ts'
 import { AttemptLog, leftOutBody, messageOf } from './attempt-log.ts'
 import { oncePublished } from './commit-log.ts'
-import { LOST_MAX, lostError } from './crash-marks.ts'
+import { DISCONNECTED, isMarked, LOST_MAX, lostError } from './crash-marks.ts'
 import { TaskExceptions, wasSkipped } from './exceptions.ts'
 import { HeldOutcomes } from './held-outcomes.ts'
 import { LazyStarts } from './lazy-starts.ts'
@@ -534,12 +534,11 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
 
   lost(run: LiveRun, death?: string): void {
     if (run.record.tenure !== undefined && this.#parts.diverts(run, { kind: 'lost', death })) return
+    const wasMarked = isMarked(run)
     if (death === undefined) this.#parts.cutOff(run)
-    this.attemptLost(
-      run,
-      death ?? 'the worker disconnected while this attempt was running',
-      death !== undefined,
-    )
+    this.attemptLost(run, death ?? DISCONNECTED, death !== undefined)
+    // A stored crash mark would blame the waiting run for the next crash of this node.
+    if (wasMarked && !isMarked(run) && run.state === 'queued') this.writeRun(run)
     if (!run.record.gone) this.settle(run.record)
   }
 

@@ -20,7 +20,7 @@ import type { RecordedEvent } from '../events/event-types.ts'
 import type { EventReader, Events } from '../events/events.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { type CommitLog, CommitWait } from './commit-log.ts'
-import { mark, quarantineMs, setAside, wasLost, wasLostAlone } from './crash-marks.ts'
+import { mark, quarantineMs, setAside, wasDisconnected, wasLost, wasLostAlone } from './crash-marks.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import type { Ownership } from './ownership.ts'
@@ -182,7 +182,7 @@ export class Recovery implements RunGate<LiveRun> {
       const isUnused = run.state === 'running' && run.place === 'idle' && !record.gone
       if (isUnused) lifecycle.outcome(run, bareOutcome(0, 'unstarted'))
     }
-    const counts = run.precaution === 'alone' && !this.#cutOff.delete(run)
+    const counts = run.precaution === 'alone' && !this.#cutOff.delete(run) && !wasDisconnected(run)
     if (!counts) this.#blamedOnEntry.delete(run)
     const isSuspect = counts && !this.#blamedOnEntry.has(run)
     startAttempt(run, this.#parts.now())

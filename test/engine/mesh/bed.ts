@@ -146,14 +146,14 @@ export class BedNode {
           random,
           `${name === undefined ? '' : `${name}/`}w${this.number}`,
           this.#bed.handlersOf(this),
-        )
+        ).api
       })
   }
 
-  /** Another process with handlers, besides the one that has the API. */
-  addWorker(name: string, handlers: Record<string, Handler>): void {
+  /** Another process with handlers, besides the one that has the API. Returns a function that disconnects it. */
+  addWorker(name: string, handlers: Record<string, Handler>): () => void {
     const random = new SeededRandom(`${this.#bed.seed} worker ${name}`)
-    this.#attach(this.#process as SimulatedProcess, random, name, handlers)
+    return this.#attach(this.#process as SimulatedProcess, random, name, handlers).disconnect
   }
 
   #attach(
@@ -161,14 +161,14 @@ export class BedNode {
     random: SeededRandom,
     worker: string,
     handlers: Record<string, Handler>,
-  ): Node {
+  ): { api: Node; disconnect: () => void } {
     const frames = {
       clock: this.#bed.clock,
       random: { float: () => 0, bytes: (n: number) => new Uint8Array(n) },
     }
     const [theirs, ours] = channelPair(frames, process, process)
     this.engine.attach(theirs, { direct: this.#bed.options.routed !== true })
-    return new LocalNode(
+    const api = new LocalNode(
       {
         channel: ours,
         random,
@@ -184,6 +184,7 @@ export class BedNode {
       },
       { isAlone: this.#bed.options.routed !== true },
     ) as unknown as Node
+    return { api, disconnect: () => ours.close() }
   }
 
   sleep(ms: number): Promise<void> {

@@ -1,7 +1,7 @@
 /** Process exits that a handler cannot have caused do not fail its run as poison. */
 
-import { expect, test } from 'vitest'
-import { BEGAN_AT, MeshBed } from './bed.ts'
+import { describe, expect, test } from 'vitest'
+import { BEGAN_AT, type BedNode, MeshBed } from './bed.ts'
 
 test.each([0.2, 0.4])(
   'a run completes when its second owner crashes %f ms into committing the start',
@@ -60,4 +60,58 @@ test('a node that has lost the range still replicates the end of a quarantine', 
   second.crash()
   await bed.advance(70_000)
   expect(await bed.call(node => node.runs('a'))).toMatchObject([{ state: 'completed' }])
+})
+
+describe('a worker that disconnects', () => {
+  /** Starts a worker at the owner, and disconnects that worker once it has the run. */
+  async function disconnectDuringRun(bed: MeshBed): Promise<void> {
+    const owner = bed.ownerOf('a')
+    const disconnect = await startRun(bed, owner)
+    disconnect()
+    await bed.advance(3000)
+  }
+
+  async function startRun(bed: MeshBed, node: BedNode): Promise<() => void> {
+    let isInvoked = false
+    const disconnect = node.addWorker('worker', {
+      work: () => {
+        isInvoked = true
+        return node.sleep(60_000)
+      },
+    })
+    await bed.clock.runUntil(() => isInvoked, 10_000)
+    expect(isInvoked).toBe(true)
+    return disconnect
+  }
+
+  async function withWaitingRun(): Promise<MeshBed> {
+    const bed = new MeshBed(5, { replicas: 5 })
+    await bed.found()
+    await bed.call(node => node.schedule({ id: 'a', name: 'work' }))
+    return bed
+  }
+
+  async function expectCompletionAfterCrash(bed: MeshBed): Promise<void> {
+    bed.ownerOf('a').crash()
+    for (const { api } of bed.up) api.handle('work', () => undefined)
+    await bed.advance(20_000)
+    expect(await bed.call(node => node.runs('a'))).toMatchObject([{ state: 'completed' }])
+  }
+
+  test('clears the crash mark of its run on all replicas', async () => {
+    const bed = await withWaitingRun()
+    bed.ownerOf('a').crash()
+    await bed.advance(5000)
+    await disconnectDuringRun(bed)
+    await expectCompletionAfterCrash(bed)
+  })
+
+  test('does not count as a crash for the next owner', async () => {
+    const bed = await withWaitingRun()
+    await disconnectDuringRun(bed)
+    await bed.ownerOf('a').stop()
+    await bed.advance(1000)
+    await startRun(bed, bed.ownerOf('a'))
+    await expectCompletionAfterCrash(bed)
+  })
 })
