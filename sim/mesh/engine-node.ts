@@ -8,6 +8,7 @@ import { Engine } from '../../src/engine/engine.ts'
 import type { RecordedEvent } from '../../src/engine/events/event-types.ts'
 import { Mesh, type MeshOptions } from '../../src/engine/mesh/mesh.ts'
 import type { RangeInspection } from '../../src/engine/mesh/ranges/ranges.ts'
+import { PAST_RUNS_DEFAULTS } from '../../src/engine/store/history/options.ts'
 import { isCarillonError } from '../../src/errors.ts'
 import { fromLatin1 } from '../../src/lib/bytes.ts'
 import { rangeOf } from '../../src/lib/hash.ts'
@@ -61,6 +62,9 @@ interface NodeEvents {
 type OptionsOfLife = (isFirstStore: boolean) => Partial<MeshOptions>
 
 export const RANGES = 16
+
+/** By default the history only samples the successes of a busy handler. The checkers need every run. */
+const FULL_HISTORY = { ...PAST_RUNS_DEFAULTS, hourMax: Number.POSITIVE_INFINITY }
 /** The operator starts a rolled back node again after this, under a new store id; ms. */
 const RENEWAL_MS = 500
 /** First letters of the keys whose values may get a flipped bit: blobs of the journal, and records. */
@@ -182,7 +186,7 @@ export class EngineNode implements MeshNode, TaskNode {
         zones: tz => zoneBefore(tz, () => this.oldRule),
       },
       {
-        store: { ...DEFAULT_OPTIONS.store, ranges: RANGES, repair },
+        store: { ...DEFAULT_OPTIONS.store, ranges: RANGES, repair, past: FULL_HISTORY },
         mesh: { ...DEFAULT_OPTIONS.mesh, ...this.#options(this.#disks === 1) },
       },
     )

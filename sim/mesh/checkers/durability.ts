@@ -3,16 +3,18 @@
  * completed run; future tasks are in all stores that should have them. Runs may be late, but not missing.
  */
 
+import { rangeOf } from '../../../src/lib/hash.ts'
 import { parseRunId } from '../../../src/model/task/ids.ts'
 import { runsOf, UNDER_WAY_MS } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'
+import { RANGES } from '../engine-node.ts'
 import type { MeshHistory } from '../history.ts'
 import type { MeshStory, TaskHistory } from '../tasks/task-history.ts'
 import { isLostByHand, wentWithItsDisk } from './by-hand.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { clockCaughtUpAt } from './own-clock.ts'
 import { isPoison, unfoundedPoison } from './poison.ts'
-import { HANDED_MS, keptBy } from './repetition.ts'
+import { HANDED_MS, keptBy, ownersOf } from './repetition.ts'
 import {
   guaranteeOf,
   type Holding,
@@ -26,7 +28,7 @@ import {
   wasSetAside,
 } from './task-story.ts'
 import { MOVED_MS, SETTLE_MS } from './timeliness.ts'
-import { ranWithin, wasCut, wasTroubled } from './trouble.ts'
+import { ranWithin, wasBusy, wasCut, wasShaken, wasTroubled } from './trouble.ts'
 
 /** Tasks that are due later than this before the end need not have ended: attempts fail, and wait for the next. */
 export const TAIL_MS = 30_000
@@ -237,36 +239,32 @@ function mayNotCount(history: MeshHistory, tasks: TaskHistory, last: Attempt): b
       tasks.accepted.some(({ runId }) => runId === last.runId) ||
       (tasks.pastRuns ?? []).some(({ id }) => id === last.runId)
     )
-  // A lost end does not always lead to a repetition: other nodes know the run as cancelled, or run only the latest of
-  // several late ones.
-  if ((isOutdated(last) || wasCancelledSince(last) || mayBePassedOver(last)) && mayBeUnknown(history, last))
-    return true
+  // A run whose completion was lost is not repeated if it has ended otherwise, was withdrawn, or is too late.
+  const isListed = tasks.pastRuns?.some(({ id }) => id === last.runId) === true
+  if ((isListed || wasWithdrawn(last) || mayBePassedOver(last)) && mayBeUnknown(history, last)) return true
   return isLostByHand(history, tasks, last)
 }
 
-/** No other node need know how it ended: its node died with that, or its disk was lost. */
+/** The outcome may have been lost with a process or a disk, or delayed on its way from another node's worker to the owner. */
 function mayBeUnknown(history: MeshHistory, attempt: Attempt): boolean {
-  const { client, endedAt = 0 } = attempt
+  const { client, story, receivedAt, endedAt = 0 } = attempt
+  const owners = ownersOf(history, rangeOf(story.id, RANGES), receivedAt - HANDED_MS, receivedAt)
+  const nodes = owners.includes(client) ? [client] : [client, ...owners]
   const until = keptBy(history, endedAt)
-  const died = history.ends.some(({ node, at }) => node === client && at >= endedAt && at <= until)
-  return died || wentWithItsDisk(history, attempt)
+  const died = history.ends.some(({ node, at }) => nodes.includes(node) && at >= receivedAt && at <= until)
+  const isDelayed =
+    (nodes.length > 1 && wasShaken(history, endedAt, endedAt + HANDED_MS)) ||
+    nodes.some(node => wasBusy(history, node, endedAt, endedAt))
+  return died || isDelayed || wentWithItsDisk(history, attempt)
 }
 
-/** It started after the task had been cancelled or replaced. */
-function isOutdated({ story, version, startedAt }: Attempt): boolean {
-  return story.ops
-    .slice(version === undefined ? 0 : story.ops.indexOf(version) + 1)
-    .some(
-      ({ method, ackAt }) =>
-        (method === 'cancel' || method === 'schedule') && (ackAt ?? Infinity) < startedAt,
-    )
-}
-
-/** A cancel has found its one-shot not yet ended. */
-function wasCancelledSince({ story, version, endedAt = 0 }: Attempt): boolean {
-  if (version?.spec?.schedule.kind !== 'at') return false
-  const next = story.ops.find(({ sentAt, outcome }) => sentAt > endedAt && outcome !== 'NOT_FOUND')
-  return next?.answer?.cancelled === true
+/** A later call has cancelled, replaced or paused the definition that the attempt executed. */
+function wasWithdrawn({ story, version }: Attempt): boolean {
+  const later = story.ops.slice(version === undefined ? 0 : story.ops.indexOf(version) + 1)
+  return (
+    later.some(({ method }) => method === 'cancel' || method === 'schedule') ||
+    later.findLast(({ method }) => method === 'pause' || method === 'resume')?.method === 'pause'
+  )
 }
 
 /** No call was told of it, and of several late runs not each is started. */

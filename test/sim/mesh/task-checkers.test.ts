@@ -12,6 +12,7 @@ import { limits } from '../../../sim/mesh/checkers/limits.ts'
 import { recurrence } from '../../../sim/mesh/checkers/recurrence.ts'
 import { requests } from '../../../sim/mesh/checkers/requests.ts'
 import { timeliness } from '../../../sim/mesh/checkers/timeliness.ts'
+import { RANGES } from '../../../sim/mesh/engine-node.ts'
 import { FlowHistory } from '../../../sim/mesh/flow/flow-history.ts'
 import type { Gauge } from '../../../sim/mesh/gauges.ts'
 import { MeshHistory } from '../../../sim/mesh/history.ts'
@@ -24,6 +25,7 @@ import {
   TaskHistory,
 } from '../../../sim/mesh/tasks/task-history.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
+import { rangeOf } from '../../../src/lib/hash.ts'
 import { runIdOf } from '../../../src/model/task/ids.ts'
 import { DEFAULT_POLICY, type Policy } from '../../../src/model/task/policy.ts'
 import type { Schedule } from '../../../src/model/task/schedule/schedule.ts'
@@ -441,6 +443,32 @@ describe('durability', () => {
     expect(judged(durability)).toEqual([])
     maker.end = 'killed'
     expect(judged(durability)).toContain('a@20000/0 was started, and no run asked for it')
+  })
+
+  test('a lost completion is not repeated after its task was replaced', () => {
+    const maker = ran(oneShot('a', 1000, 20_000), 20_001)
+    const { runId } = maker
+    tasks.story(`${runId}/0`).parent = { runId, spec: spec({ kind: 'at', at: 20_010 }), attempts: [maker] }
+    ran(oneShot('a', 25_000, 26_000, { outcome: 'replaced' }), 26_001)
+    expect(judged(durability)).toHaveLength(1)
+    history.ends.push({ at: 20_012, node: 0 })
+    expect(judged(durability)).toEqual([])
+    listed(runId, 'completed')
+    expect(judged(durability)).toHaveLength(1)
+  })
+
+  test('a cancel may overtake the outcome of a forwarded run on a lossy link', () => {
+    const maker = ran(oneShot('a', 1000, 20_000), 20_001)
+    const { runId } = maker
+    tasks.story(`${runId}/0`).parent = { runId, spec: spec({ kind: 'at', at: 20_010 }), attempts: [maker] }
+    call(maker.story as MeshStory, 'cancel', 26_000, { answer: { cancelled: true } })
+    listed(runId, 'cancelled')
+    history.strikes.push({ fault: 'loss', nodes: [], others: [], from: 10_000, to: 27_000 })
+    expect(judged(durability)).toHaveLength(1)
+    history.acting.push({ at: 0, node: 1, range: rangeOf('a', RANGES), acts: true })
+    expect(judged(durability)).toEqual([])
+    history.strikes.pop()
+    expect(judged(durability)).toHaveLength(1)
   })
 
   test('a follow-up is lost with the completion of an at-most-once run, unless that has counted', () => {
