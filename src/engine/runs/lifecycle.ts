@@ -360,6 +360,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   write(run: LiveRun, out: ByteWriter, handle: number, handler: number, isTimed: boolean): void {
     const { record } = run
     run.handedBegun = run.begun
+    run.handedN = run.n
     // A new definition or a message may be proposed behind the claim. The handler must not see them yet.
     const stored = this.#stored(run)
     const { definition } = stored.record
@@ -402,7 +403,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
     for (const run of started) {
       const { record } = run
       if (run.state !== 'running' || run.journaledAttempts === run.attempt || record.gone) continue
-      if (record.isOpen(run)) this.journal(record, { times: true, runs: [run] })
+      if (record.isOpen(run) && !this.isOutranked(run)) this.journal(record, { times: true, runs: [run] })
     }
   }
 
@@ -435,6 +436,14 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
   isBegunElsewhere(run: LiveRun): boolean {
     if (run.isFenced) return run.fence !== run.handedFence
     return run.state === 'running' && run.begun > run.handedBegun && this.#parts.mayRunElsewhere(run)
+  }
+
+  /** The attempt here has lost a merge to a concurrent attempt. Other replicas would ignore its `running` state, so only its steps are written. */
+  isOutranked({ record, place, state, isFenced, actor, n, handedN }: LiveRun): boolean {
+    if (n === handedN || actor < 0 || isFenced || place !== 'sent' || state !== 'running') return false
+    const { store } = this.#parts
+    const own = store.actorOf(record)
+    return actor !== own && store.identity.startIds.compare(actor, own) > 0
   }
 
   #known(run: LiveRun, outcome: OutcomeMessage): void {
@@ -781,6 +790,7 @@ export class Lifecycle implements OwnRunsHost<LiveRun>, StepLifecycle {
 
   /** Journals the run as it is, with its new steps. */
   writeRun(run: LiveRun): void {
+    if (this.isOutranked(run)) return this.writeNews(run)
     // What is not in the journal yet needs the times, which say that its instant was reached.
     this.journal(
       run.record,

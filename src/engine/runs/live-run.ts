@@ -20,6 +20,8 @@ export class LiveRun extends Run implements DueRun {
   handedFence: number
   /** Attempts that had begun by then, with it. */
   handedBegun = 0
+  /** `n` when the attempt was handed out. A different `n` means that the state was written or merged since. */
+  handedN = 0
   /** When its attempt was handed to a worker, monotonic ms. */
   handedAt = 0
   /**
@@ -99,6 +101,7 @@ export function goOnRunning(run: LiveRun): void {
   if (run.roundAttempts === 0) run.attempt++
   else run.returned++
   run.handedBegun = run.begun
+  run.handedN = run.n
 }
 
 /** Made for a message before its instant, and not begun. */

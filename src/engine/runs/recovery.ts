@@ -30,7 +30,7 @@ export interface RecoveryParts {
   readonly clock: Clock
   readonly events: Events
   readonly store: TaskStore<LiveRun>
-  readonly lifecycle: Pick<Lifecycle, 'adopt' | 'claim' | 'outcome' | 'runId'>
+  readonly lifecycle: Pick<Lifecycle, 'adopt' | 'claim' | 'isOutranked' | 'outcome' | 'runId'>
   /** Epoch ms with a fraction. */
   readonly now: () => number
   /** A fresh version stamp. */
@@ -202,8 +202,9 @@ export class Recovery implements RunGate<LiveRun> {
     })
   }
 
-  #mayBlame({ record }: LiveRun): boolean {
-    return !record.gone && this.#owns(record) && !this.#isClosing
+  #mayBlame(run: LiveRun): boolean {
+    const { record } = run
+    return !record.gone && this.#owns(record) && !this.#isClosing && !this.#parts.lifecycle.isOutranked(run)
   }
 
   #blame(run: LiveRun): void {
@@ -233,6 +234,8 @@ export class Recovery implements RunGate<LiveRun> {
   }
 
   #clear(run: LiveRun): void {
+    // The stored crash mark then belongs to the other attempt.
+    if (this.#parts.lifecycle.isOutranked(run)) return
     this.spared(run)
     if (this.#mayWrite(run)) this.#write(run)
   }
