@@ -1,12 +1,16 @@
 /** Applies a user's change that a task inherits from a superseded generation (model/task/inheritance.ts). Applying a change twice has no further effect. */
 
 import { isCarillonError } from '../../errors.ts'
+import { carriedDefinition, shareRequest } from '../../model/task/inheritance.ts'
 import type { InheritanceNotice } from '../../model/task/notices.ts'
 import { wasScheduledBefore } from '../../model/task/overridden.ts'
+import { NEVER, TaskRecord } from '../../model/task/record.ts'
 import type { Skip } from '../../model/task/schedule/schedule.ts'
 import { nameOfKey } from '../../model/task/steps/keys.ts'
+import { distinctGeneration } from '../../model/task/strict-precedence.ts'
 import { addManualRun, isOver, setPaused } from '../../model/task/transitions.ts'
 import { awaitedOf } from '../../model/task/when.ts'
+import type { EndedRun } from '../store/history/ended-run.ts'
 import { doneUpTo } from './exceptions.ts'
 import type { LifecycleParts, StepLifecycle } from './lifecycle-parts.ts'
 import { type LiveRecord, LiveRun } from './live-run.ts'
@@ -21,10 +25,10 @@ export interface InheritanceParts extends Pick<LifecycleParts, 'store' | 'now' |
 export function inherit(
   parts: InheritanceParts,
   record: LiveRecord,
-  { parent, inheritance }: InheritanceNotice,
+  { inheritance }: InheritanceNotice,
 ): void {
   const { lifecycle, store } = parts
-  if (record.life !== parent.life || (isOver(record) && inheritance.kind !== 'trigger')) return
+  if (isOver(record) && inheritance.kind !== 'trigger') return
   switch (inheritance.kind) {
     case 'cancel':
       if (inheritance.hlc !== undefined && !wasScheduledBefore(record, inheritance.hlc)) return
@@ -44,6 +48,40 @@ export function inherit(
     case 'message':
       return addMessage(parts, record, inheritance.key, inheritance.json)
   }
+}
+
+/**
+ * Creates a finished one-off task again, without a scheduled run, so that it can inherit a triggered run. `ended`: the task's finished runs,
+ * newest first. Returns undefined if the task was cancelled, has had a successor, or has already executed the run.
+ */
+export function reopen(
+  { store, hlc }: InheritanceParts,
+  notice: InheritanceNotice,
+  ended: readonly EndedRun[],
+): LiveRecord | undefined {
+  const { parent, inheritance } = notice
+  const definition = carriedDefinition(notice)
+  if (definition === undefined || inheritance.kind !== 'trigger') return undefined
+  const [last] = ended
+  if (last === undefined || last.run.state === 'cancelled' || store.lastLifeOf(parent.task) !== last.life)
+    return undefined
+  if (
+    last.life < parent.life ||
+    (last.life > parent.life && !(last.task && shareRequest(last.task.definition, definition)))
+  )
+    return undefined
+  if (ended.some(({ run }) => run.instant === inheritance.instant)) return undefined
+  const life = distinctGeneration(last.life + 1, definition)
+  // `firstLife` keeps the id of the run.
+  const record = new TaskRecord<LiveRun>(parent.task, last.range, life, last.firstLife, definition)
+  // Only later revisions of a one-off task are stored with their next time.
+  record.rev = 2
+  record.next = NEVER
+  record.hlc = hlc()
+  record.actor = store.actorOf(record)
+  store.created(record)
+  store.forgetEnd(record)
+  return record
 }
 
 function addSkips(parts: InheritanceParts, record: LiveRecord, added: readonly Skip[]): void {

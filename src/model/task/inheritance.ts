@@ -6,10 +6,17 @@
  * cancelled task again creates a new task, unless the call repeats the original request.
  */
 
-import { utf8Of } from '../../lib/bytes.ts'
-import { DEFINITION_BYTES_MAX, type Definition } from './definition.ts'
+import { ByteReader, fromBase64, toBase64, utf8Of } from '../../lib/bytes.ts'
+import { DEFINITION_BYTES_MAX, Definition } from './definition.ts'
 import { hasEnded } from './merge.ts'
-import { type Inheritance, writeInheritance, writeNotice } from './notices.ts'
+import {
+  type Inheritance,
+  type InheritanceContext,
+  type InheritanceNotice,
+  type TaskRequest,
+  writeInheritance,
+  writeNotice,
+} from './notices.ts'
 import { isStrict } from './policy.ts'
 import type { Run, TaskRecord } from './record.ts'
 import { isInPieces } from './steps/pieces.ts'
@@ -17,18 +24,54 @@ import { isInPieces } from './steps/pieces.ts'
 /** The revision of a loser whose definition is unknown. Its record borrows the winner's definition. */
 export const PARTIAL_REV = 0
 
+/** The largest definition that fits into a notice as base64, with room for the other fields. */
+const CARRIED_BYTES_MAX = DEFINITION_BYTES_MAX * 0.7
+
 /** The winner was created without knowledge of the loser. */
 export function areConcurrent(loser: TaskRecord, winner: TaskRecord): boolean {
-  if (winner.outbox || isStrict(winner.definition.policy) || hasEnded(winner)) return false
+  if (winner.outbox || isStrict(winner.definition.policy)) return false
+  if (hasEnded(winner) && (winner.cancelled || triggersOf(loser).length === 0)) return false
   // If both follow an earlier generation, only the request shows that the winner is no successor of the loser.
   return winner.firstLife || (!loser.firstLife && !hasEnded(loser) && isSameRequest(loser, winner))
 }
 
 export function inheritanceNotices(loser: TaskRecord, winner: TaskRecord, now: number): Uint8Array[] {
   return [
-    ...inheritedFrom(loser, winner).map(each => writeInheritance(winner.id, winner.life, each, now)),
+    ...inheritedFrom(loser, winner).map(each =>
+      writeInheritance(winner.id, winner.life, each, now, contextOf(each, loser, winner)),
+    ),
     ...loser.runs.flatMap(run => childResults(run, winner, now)),
   ].filter(({ length }) => length <= DEFINITION_BYTES_MAX)
+}
+
+function contextOf({ kind }: Inheritance, loser: TaskRecord, winner: TaskRecord): InheritanceContext {
+  if (kind === 'cancel' && loser.cancelVersion !== undefined) {
+    const { caller, requestNumber } = loser.definition
+    const request = loser.rev === PARTIAL_REV ? undefined : { caller, requestNumber }
+    return { cancelled: { hlc: loser.cancelVersion.hlc, request } }
+  }
+  const { recurring, extras, source, start, end } = winner.definition
+  // A child that is created again would report a second end to its parent.
+  if (kind !== 'trigger' || recurring || extras?.parent !== undefined || end - start > CARRIED_BYTES_MAX)
+    return {}
+  return { definition: toBase64(source.subarray(start, end)) }
+}
+
+export function carriedDefinition({ definition }: InheritanceNotice): Definition | undefined {
+  if (definition === undefined) return undefined
+  const bytes = fromBase64(definition)
+  return new Definition(new ByteReader(bytes), bytes.length)
+}
+
+/** The record is the generation that the notice addresses, or has superseded that generation without a user's intent. */
+export function isHeir(record: TaskRecord, notice: InheritanceNotice, writtenAt: number): boolean {
+  const { life, firstLife, definition, hlc } = record
+  if (life === notice.parent.life) return true
+  if (isStrict(definition.policy)) return false
+  const { cancelled } = notice
+  const request = cancelled?.request ?? carriedDefinition(notice)
+  if (request !== undefined && shareRequest(request, definition)) return true
+  return firstLife && (cancelled === undefined ? life <= writtenAt : hlc < cancelled.hlc)
 }
 
 function inheritedFrom(loser: TaskRecord, winner: TaskRecord): Inheritance[] {
@@ -56,7 +99,7 @@ function isSameRequest({ definition: a, rev }: TaskRecord, { definition: b }: Ta
   return rev !== PARTIAL_REV && shareRequest(a, b)
 }
 
-export function shareRequest(a: Definition, b: Definition): boolean {
+export function shareRequest(a: TaskRequest, b: TaskRequest): boolean {
   return a.requestNumber === b.requestNumber && a.caller === b.caller
 }
 
@@ -66,10 +109,10 @@ function repeatsRun(loser: TaskRecord, winner: TaskRecord, { instant }: Run): bo
   return !recurring && (at === instant || ifAbsent || isSameRequest(loser, winner))
 }
 
-/** The merge aborts the loser's triggered runs, and the winner's schedule does not repeat them. */
+/** The merge aborts the loser's triggered runs, and the winner's schedule does not repeat them. An aborted run has no end time. */
 function triggersOf(loser: TaskRecord): Inheritance[] {
   return loser.runs
-    .filter(run => run.manual && loser.isOpen(run))
+    .filter(run => run.manual && run.endedAt === 0)
     .map(({ instant }) => ({ kind: 'trigger', instant }))
 }
 

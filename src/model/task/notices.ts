@@ -51,7 +51,17 @@ export type Inheritance =
   | { readonly kind: 'trigger'; readonly instant: number }
   | { readonly kind: 'message'; readonly key: string; readonly json: string }
 
-export interface InheritanceNotice extends ChildNotice {
+/** Lets a notice take effect although its target generation has ended or was superseded. It is not part of the notice's id. */
+export interface InheritanceContext {
+  /** For a trigger: the definition of the one-off target, in base64. */
+  readonly definition?: string
+  /** For a cancel: its hlc, and the request that created the cancelled task if that is known. */
+  readonly cancelled?: { readonly hlc: number; readonly request: TaskRequest | undefined }
+}
+
+export type TaskRequest = Pick<Definition, 'caller' | 'requestNumber'>
+
+export interface InheritanceNotice extends ChildNotice, InheritanceContext {
   readonly inheritance: Inheritance
 }
 
@@ -65,9 +75,10 @@ export function writeInheritance(
   life: number,
   inheritance: Inheritance,
   now: number,
+  context?: InheritanceContext,
 ): Uint8Array {
   const notice: InheritanceNotice = { parent: { task, life, instant: -1, child: '' }, ok: false, inheritance }
-  return writeNotice('inherit', task, JSON.stringify(notice), now, notice)
+  return writeNotice('inherit', task, JSON.stringify(notice), now, { ...notice, ...context })
 }
 
 export interface InquiryNotice extends ChildNotice {

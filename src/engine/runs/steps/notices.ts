@@ -7,6 +7,7 @@
  */
 
 import { utf8Of } from '../../../lib/bytes.ts'
+import { isHeir } from '../../../model/task/inheritance.ts'
 import {
   type ChildNotice,
   type InheritanceNotice,
@@ -19,7 +20,8 @@ import {
 } from '../../../model/task/notices.ts'
 import { isStrict } from '../../../model/task/policy.ts'
 import { isOver } from '../../../model/task/transitions.ts'
-import { type InheritanceParts, inherit } from '../inheritance.ts'
+import { ENDED_RUNS_MAX } from '../../store/fold.ts'
+import { type InheritanceParts, inherit, reopen } from '../inheritance.ts'
 import type { LifecycleParts } from '../lifecycle-parts.ts'
 import type { LiveRecord } from '../live-run.ts'
 import type { OwnedTask } from '../ownership.ts'
@@ -77,6 +79,7 @@ export class Notices {
       const again = definition.extras?.again
       if (isSweep(definition)) this.#read(record, () => this.#sweep(record))
       else if (isInquiry(definition)) this.#read(record, () => this.#answer(record))
+      else if (mayReopen(record)) this.#read(record, () => this.#trigger(record))
       else if (again !== undefined) this.#read(record, () => this.#askAgain(record, again))
       else {
         const target = this.#parts.store.peek(targetOf(id))
@@ -131,6 +134,25 @@ export class Notices {
     return () => this.#tell(record, this.#current(id, target))
   }
 
+  /** An inherited trigger also runs if its one-off task has finished. */
+  async #trigger(record: LiveRecord): Promise<() => void> {
+    const { store, together, lifecycle } = this.#parts
+    const id = targetOf(record.id)
+    const [read] = await store.loadForEngine([id])
+    const ended = read === undefined ? await store.endedRuns(id, undefined, ENDED_RUNS_MAX) : []
+    return () => {
+      const target = this.#current(id, read)
+      if (target !== undefined) return this.#tell(record, target)
+      // The task has finished during the read.
+      if (read !== undefined) return lifecycle.settle(record)
+      const subject = this.#subjectFor(record, id)
+      if (subject === undefined) return
+      together(subject, () =>
+        this.#tell(record, reopen(this.#parts, noticeIn(record) as InheritanceNotice, ended)),
+      )
+    }
+  }
+
   #tell(record: LiveRecord, target: LiveRecord | undefined): void {
     const { together, lifecycle, mayLackChanges, now } = this.#parts
     const subject = this.#subjectFor(record, targetOf(record.id))
@@ -153,7 +175,7 @@ export class Notices {
       const notice = noticeIn(record) as InheritanceNotice
       // The writer may know the surviving generation from an unfinished range copy, which causal order does not cover.
       if (target.life < notice.parent.life) return false
-      inherit(this.#parts, target, notice)
+      if (isHeir(target, notice, record.definition.madeAt)) inherit(this.#parts, target, notice)
     } else return children.ended(target, noticeIn(record))
     return true
   }
@@ -229,4 +251,8 @@ export class Notices {
 
 function noticeIn({ definition }: LiveRecord): ChildNotice {
   return JSON.parse(utf8Of(definition.payload)) as ChildNotice
+}
+
+function mayReopen(record: LiveRecord): boolean {
+  return isInheritance(record.definition) && (noticeIn(record) as InheritanceNotice).definition !== undefined
 }
