@@ -9,7 +9,7 @@ export default defineConfig({
     alias: [
       { find: /^carillon$/, replacement: own('src/index.ts') },
       { find: /^carillon\/guard$/, replacement: own('src/integrations/guard/index.ts') },
-      { find: /^carillon\/http$/, replacement: own('src/api/http-client.ts') },
+      { find: /^carillon\/http$/, replacement: own('src/http/index.ts') },
       { find: /^carillon\/outbox$/, replacement: own('src/integrations/outbox/index.ts') },
       { find: /^carillon\/testing$/, replacement: own('testing/index.ts') },
     ],

@@ -2,7 +2,7 @@
 
 import type { ComponentChildren, JSX } from 'preact'
 import { useEffect, useRef } from 'preact/hooks'
-import type { Role } from '../src/http/contract.ts'
+import type { Role } from '../src/api/contracts/access.ts'
 import { CallButton } from './parts.tsx'
 
 export function Dialog({

@@ -2,8 +2,8 @@
 
 import { type ComponentChildren, createContext, type JSX, type RefObject } from 'preact'
 import { useContext, useEffect, useRef, useState } from 'preact/hooks'
+import type { Role } from '../src/api/contracts/access.ts'
 import type { CarillonError } from '../src/errors.ts'
-import type { Role } from '../src/http/contract.ts'
 import { errorOf, isSilence, useSilence } from './mesh.ts'
 import { useMay } from './role.tsx'
 

@@ -2,7 +2,7 @@
 
 import { type ComponentChildren, createContext, type JSX } from 'preact'
 import { useContext } from 'preact/hooks'
-import { ROLES, type Role } from '../src/http/contract.ts'
+import { ROLES, type Role } from '../src/api/contracts/access.ts'
 import { useLoaded, useMesh } from './mesh.ts'
 
 /** Until the node has said it, nobody may more than look. */

@@ -24,7 +24,7 @@ const { dependencies, peerDependencies, ...about } = JSON.parse(
 const ENTRIES = [
   ...[
     'src/index',
-    'src/api/http-client',
+    'src/http/index',
     'src/integrations/guard/index',
     'src/integrations/outbox/index',
     'testing/index',
@@ -49,7 +49,7 @@ const STARTS = {
   engine: 'src/adapters/threads/engine-thread.ts',
   client: 'src/adapters/threads/client-thread.ts',
   worker: 'src/api/workers/worker-host.ts',
-  http: 'src/api/http-client.ts',
+  http: 'src/http/index.ts',
   cli: 'src/{check-node,cli/{program,machine,http-node,commands/*}}.ts',
 }
 /** Starts that have much in common which no other one needs. */

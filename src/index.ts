@@ -4,6 +4,14 @@
 
 import './check-node.ts'
 
+export type {
+  BackfillOptions,
+  Calendars,
+  FreezeOptions,
+  RetryPlan,
+  RetryRunOptions,
+  SkipOptions,
+} from './api/contracts/common-calls.ts'
 export { createClient } from './api/create-client.ts'
 export { createNode } from './api/create-node.ts'
 export type { BatchOptions } from './api/handlers/batches.ts'
@@ -22,7 +30,6 @@ export type {
 } from './api/handlers/place-options.ts'
 export type { Run } from './api/handlers/run.ts'
 export { NonRetryableError } from './api/handlers/run-errors.ts'
-export { createHttpClient, type HttpClientOptions, type HttpNode } from './api/http-client.ts'
 export type { CreateClientOptions, CreateNodeOptions, KeepRunsOptions, MeshOptions } from './api/options.ts'
 export type {
   ChildrenOptions,
@@ -74,14 +81,7 @@ export type {
   WatchFilter,
 } from './api/types.ts'
 export { CarillonError, type ErrorCode, isCarillonError } from './errors.ts'
-export type {
-  BackfillOptions,
-  Calendars,
-  FreezeOptions,
-  RetryPlan,
-  RetryRunOptions,
-  SkipOptions,
-} from './http/common-calls.ts'
+export { createHttpClient, type HttpClientOptions, type HttpNode } from './http/index.ts'
 export {
   type Crontab,
   type CrontabEntry,

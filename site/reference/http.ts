@@ -1,6 +1,6 @@
 /** The HTTP reference, from the routes and the OpenAPI document that they produce. */
 
-import { ROLES } from '../../src/http/contract.ts'
+import { ROLES } from '../../src/api/contracts/access.ts'
 import { openApiOf } from '../../src/http/openapi.ts'
 import type { Route } from '../../src/http/route.ts'
 import { ROUTES } from '../../src/http/routes.ts'

@@ -8,11 +8,18 @@
 
 import { createHash, randomBytes } from 'node:crypto'
 import { CarillonError, isCarillonError } from '../errors.ts'
-import { type AccessKeyCalls, OWNER } from '../http/access.ts'
-import { KEY_HEAD, ROLES, type Role } from '../http/contract.ts'
-import type { AccessKeyView, ApiCaller, NewAccessKey } from '../http/schemas/shared.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
 import { parseDuration } from '../model/task/schedule/duration.ts'
+import {
+  type AccessKeyCalls,
+  type AccessKeyView,
+  type ApiCaller,
+  KEY_HEAD,
+  type NewAccessKey,
+  OWNER,
+  ROLES,
+  type Role,
+} from './contracts/access.ts'
 import { type SettingEntries, type SharedSettings, SingleFlight } from './settings.ts'
 
 const SETTING = 'access-keys'

@@ -6,10 +6,9 @@
  * What is known is read anew when somebody asks, so a mesh whose pages nobody uses has no work with it.
  */
 
-import type { MemberApis } from '../http/access.ts'
-import type { MemberApi } from '../http/schemas/shared.ts'
 import type { RingView, StatusView } from '../model/task/views.ts'
 import { tokenHash } from './access-keys.ts'
+import type { MemberApi, MemberApis } from './contracts/access.ts'
 import { type SharedSettings, SingleFlight } from './settings.ts'
 import type { CallOptions } from './types.ts'
 

@@ -1,8 +1,8 @@
 /** node.dashboard(): its options, and the handler that an app mounts. The code of the API is loaded with the first request. */
 
-import type { MountedApi, MountOptions } from '../http/mounted.ts'
 import { type Fields, Type } from '../lib/json-schema.ts'
 import { checkerOf, invalid, object } from '../model/task/options/schema.ts'
+import type { MountedApi, MountOptions } from './contracts/server.ts'
 import { apiTokenIn } from './environment.ts'
 import { TOKEN } from './options.ts'
 import type { DashboardHandler, DashboardOptions } from './types.ts'

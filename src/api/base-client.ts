@@ -3,18 +3,6 @@
 import type { Worker as Thread } from 'node:worker_threads'
 import { TaskOrder } from '../engine/requests/call-order.ts'
 import { CarillonError, isCarillonError } from '../errors.ts'
-import type {
-  BackfillOptions,
-  FreezeOptions,
-  RetryPlan,
-  RetryRunOptions,
-  SkipOptions,
-} from '../http/common-calls.ts'
-import { ignoresStepChanges, isChange, MADE_KEY, type RetryChange } from '../http/contract.ts'
-import { checkedFreeze, untilStill } from '../http/freeze.ts'
-import { changedPayload, retryPlanOf, runToRetry } from '../http/retry.ts'
-import { checkedFilter } from '../http/route.ts'
-import type { ScheduledBody } from '../http/schemas/shared.ts'
 import type { DefinitionInput } from '../model/task/definition.ts'
 import { idOfKey, idsOfKey } from '../model/task/derived-ids.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
@@ -73,6 +61,19 @@ import type { WorkerChannel } from '../ports/worker-channel.ts'
 import { CalendarCalls } from './calendars.ts'
 import { checkSignal, graceOf, optionsOf } from './call-options.ts'
 import { EngineCalls } from './calls.ts'
+import type {
+  BackfillOptions,
+  FreezeOptions,
+  RetryChange,
+  RetryPlan,
+  RetryRunOptions,
+  ScheduledBody,
+  SkipOptions,
+} from './contracts/common-calls.ts'
+import { MADE_KEY } from './contracts/constants.ts'
+import { checkedFilter } from './contracts/event-filter.ts'
+import { checkedFreeze, untilStill } from './contracts/freeze.ts'
+import { changedPayload, ignoresStepChanges, isChange, retryPlanOf, runToRetry } from './contracts/retry.ts'
 import { EngineLink } from './engine-link.ts'
 import { EventFeed } from './events.ts'
 import { ChildDefinitions, defaultsOf } from './handlers/child-definitions.ts'

@@ -1,7 +1,6 @@
 /** Calendars, as users set them: shared settings of the whole mesh. The code that reads what people write is loaded when it is needed. */
 
 import { CarillonError } from '../errors.ts'
-import type { Calendars, CallOptions, TasksFilter } from '../http/common-calls.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
 import { type Calendar, type CalendarView, calendarView } from '../model/task/schedule/calendars/calendar.ts'
 import { CALENDAR_NAME, CALENDAR_NAME_TEXT } from '../model/task/schedule/calendars/names.ts'
@@ -11,6 +10,7 @@ import type { CalendarResult } from '../model/task/schedule/calendars/report.ts'
 import { calendarsOf } from '../model/task/schedule/schedule.ts'
 import { TASK_ENDS } from '../model/task/states.ts'
 import type { TaskView } from '../model/task/views.ts'
+import type { Calendars, CallOptions, TasksFilter } from './contracts/common-calls.ts'
 import type { SharedSettings } from './settings.ts'
 
 interface CalendarCallsParts {

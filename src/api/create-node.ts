@@ -14,12 +14,13 @@ import { instanceName, machineName, workerName } from '../adapters/system/proces
 import { SystemClock } from '../adapters/system/system-clock.ts'
 import { SystemRandom } from '../adapters/system/system-random.ts'
 import { startThreadPool, widenThreadPool } from '../adapters/threads/thread-pool.ts'
-import type { TlsFiles } from '../http/listener.ts'
 import { redact } from '../lib/redact.ts'
 import { invalid } from '../model/task/options/schema.ts'
+import type { TlsFiles } from './contracts/server.ts'
 import { unusedTokenWarning, withEnvironment } from './environment.ts'
 import { placeOf } from './handlers/handler-at.ts'
 import { tracingLoaded } from './handlers/tracing.ts'
+import { loadHttp } from './load-http.ts'
 import { LocalNode } from './local-node.ts'
 import { meshSettings } from './mesh-options.ts'
 import {
@@ -164,7 +165,7 @@ async function placed(node: LocalNode): Promise<void> {
   }
 }
 
-/** Opens the HTTP API, whose code is loaded only here; closes the node if that fails. */
+/** Opens the HTTP API. Closes the node if that fails. */
 async function openApi(
   node: LocalNode,
   address: Endpoint,
@@ -185,7 +186,7 @@ async function openApi(
     )
       log?.(`The HTTP API uses the token in CARILLON_TOKEN and rejects the one in ${dataDir}/TOKEN.`)
     const signIn = given === undefined && dataDir !== undefined ? 'file' : 'given'
-    const { startHttp } = await import('../http/server.ts')
+    const { startHttp } = await loadHttp()
     const server = await startHttp(node, { ...address, port, token, tls: tlsOf(http), signIn })
     const { url, localUrl } = server
     const close = async (): Promise<void> => {

@@ -4,8 +4,8 @@
  */
 
 import { CarillonError } from '../errors.ts'
-import { KEY_HEAD } from '../http/contract.ts'
 import { checkerOf } from '../model/task/options/schema.ts'
+import { KEY_HEAD } from './contracts/access.ts'
 import { TOKEN_PREFIX } from './mesh-options.ts'
 import { encryptionKeys } from './node-options.ts'
 import { type CreateNodeOptions, type MeshOptions, TOKEN } from './options.ts'

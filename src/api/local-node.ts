@@ -1,16 +1,15 @@
 /** The node as its user gets it: a BaseClient over its engine's thread, with the HTTP API if that is open. */
 
 import { CarillonError } from '../errors.ts'
-import type { MountedApi } from '../http/mounted.ts'
-import type { NodeCalls } from '../http/route.ts'
-import type { HttpServer } from '../http/server.ts'
-import { rangesText } from '../model/wire/calls.ts'
+import { type EngineEvent, rangesText } from '../model/wire/calls.ts'
 import { AccessKeys } from './access-keys.ts'
 import { AlertCalls } from './alerts.ts'
 import { HttpAddresses, type OwnApi } from './api-addresses.ts'
 import { pageHandler } from './app-page.ts'
 import { BaseClient, type BaseClientOptions, type BaseClientParts } from './base-client.ts'
+import type { HttpServer, MountedApi } from './contracts/server.ts'
 import { NODE_EVENTS } from './listeners.ts'
+import { loadHttp } from './load-http.ts'
 import type { DashboardHandler, DashboardOptions, Node, OpenApi, OpenMonitor } from './types.ts'
 import { DuplicateScheduleCheck, type Log, Warnings } from './warnings.ts'
 import { LeasedRuns } from './workers/leased-runs.ts'
@@ -86,7 +85,7 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
 
   dashboard<AppRequest>(options: DashboardOptions<AppRequest> = {}): DashboardHandler<AppRequest> {
     return pageHandler(options, this.#http?.token, async settings => {
-      const { mountApi } = await import('../http/mounted.ts')
+      const { mountApi } = await loadHttp()
       const api = mountApi(this, settings, this.#log)
       if (this.#arePagesClosed) api.close()
       this.#mounted.push(api)
@@ -146,7 +145,7 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
   }
 
   /** A caller of the HTTP API has changed something. */
-  changed(change: Parameters<NodeCalls['changed']>[0]): void {
+  changed(change: Omit<Extract<EngineEvent, { type: 'changed' }>, 'type'>): void {
     this.listeners.emit({ type: 'changed', ...change })
   }
 

@@ -3,27 +3,24 @@
  * handler stays possible, untyped. None of them names a type of a dependency.
  */
 
-import type { Alerts, CallOptions, ChangeOptions, CommonCalls, RecoverOptions } from '../http/common-calls.ts'
-import type { Role } from '../http/contract.ts'
 import type { LimitOptions } from '../model/task/limits.ts'
 import type { CommandOptions } from '../model/task/options/options.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type { DrainView } from '../model/task/views.ts'
 import type { EngineEvent } from '../model/wire/calls.ts'
+import type { Role } from './contracts/access.ts'
+import type {
+  Alerts,
+  CallOptions,
+  ChangeOptions,
+  CommonCalls,
+  RecoverOptions,
+} from './contracts/common-calls.ts'
 import type { AnyHandlerOptions, HandlerOptions } from './handlers/define-handler.ts'
 import type { GivenTask, GivenTasks, MessageFor, ResultOf } from './handlers/handler-types.ts'
 import type { ContainerOptions, HandlerAtOptions } from './handlers/place-options.ts'
 import type { Run } from './handlers/run.ts'
 
-export type {
-  Alerts,
-  CallOptions,
-  ChangeOptions,
-  RecoverOptions,
-  TasksFilter,
-  TokenOptions,
-  WatchFilter,
-} from '../http/common-calls.ts'
 export type { LimitOptions } from '../model/task/limits.ts'
 export type {
   CommandOptions,
@@ -36,6 +33,15 @@ export type {
   TaskOptions,
 } from '../model/task/options/options.ts'
 export type { EventType, MeshEvent } from '../model/wire/events.ts'
+export type {
+  Alerts,
+  CallOptions,
+  ChangeOptions,
+  RecoverOptions,
+  TasksFilter,
+  TokenOptions,
+  WatchFilter,
+} from './contracts/common-calls.ts'
 export type { Register, TaskFor } from './handlers/handler-types.ts'
 
 /**

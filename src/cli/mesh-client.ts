@@ -1,10 +1,10 @@
 /** The node of a command with `--join`: the mesh itself, through a client in this process, instead of a node's HTTP API. */
 
 import { AccessKeys } from '../api/access-keys.ts'
+import type { RetryChange } from '../api/contracts/common-calls.ts'
 import { LocalClient, openClient } from '../api/local-client.ts'
 import { TOKEN_PREFIX } from '../api/mesh-options.ts'
 import { CarillonError } from '../errors.ts'
-import type { RetryChange } from '../http/contract.ts'
 import { errorBody } from '../http/error-answers.ts'
 import * as failures from '../http/failures.ts'
 import { endWithin } from '../http/routes/runs.ts'

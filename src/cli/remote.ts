@@ -1,11 +1,11 @@
 /** RemoteNode: the node that a command talks to, over its HTTP API or through the mesh. The clients are loaded only when a node is called. */
 
 import type { ApiAccess } from '../adapters/system/api-files.ts'
+import type { CommonCalls, ScheduledBody } from '../api/contracts/common-calls.ts'
 import { isCarillonError } from '../errors.ts'
 import type { HttpClient } from '../http/client.ts'
-import type { CommonCalls } from '../http/common-calls.ts'
 import { RequestTooLarge } from '../http/foreign-answers.ts'
-import type { ErrorBody, ScheduledBody } from '../http/schemas/shared.ts'
+import type { ErrorBody } from '../http/schemas/shared.ts'
 
 export type RemoteAnswer = ScheduledBody | ErrorBody
 

@@ -1,7 +1,8 @@
 /** Checks the caller's role before a command makes several changes, so that a missing right cannot stop the command halfway. */
 
+import { hasRole, type Role } from '../api/contracts/access.ts'
 import { CarillonError, isCarillonError } from '../errors.ts'
-import { hasRole, IMPORT_ROLE, type Role } from '../http/contract.ts'
+import { IMPORT_ROLE } from '../http/contract.ts'
 import { isExported } from '../model/task/options/export.ts'
 import type { RemoteNode } from './remote.ts'
 

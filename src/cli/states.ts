@@ -1,6 +1,6 @@
 /** The states of tasks and runs by the words that people have for them: those that lists and the page show, and those of other tools. */
 
-import type { TasksFilter } from '../http/common-calls.ts'
+import type { TasksFilter } from '../api/contracts/common-calls.ts'
 import { isHiddenAsEnded } from '../model/task/pending.ts'
 import { RUN_ENDS, type RunState, TASK_STATES, type TaskState } from '../model/task/states.ts'
 import type { TaskView } from '../model/task/views.ts'

@@ -5,24 +5,17 @@
 
 import { timingSafeEqual } from 'node:crypto'
 import { bearerToken, tokenDigest } from '../adapters/system/http-server.ts'
+import {
+  type AccessKeyCalls,
+  type ApiCaller,
+  hasRole,
+  KEY_HEAD,
+  type MemberApis,
+  OWNER,
+  type Role,
+} from '../api/contracts/access.ts'
 import { CarillonError } from '../errors.ts'
-import { hasRole, KEY_HEAD, type Role, type SignInKind } from './contract.ts'
-import type { AccessKeyView, ApiCaller, MemberApi, NewAccessKey } from './schemas/shared.ts'
-
-/** Manages the access keys of the mesh. */
-export interface AccessKeyCalls {
-  /** Returns the name and role of a key, or `undefined` if the key is unknown, expired or revoked. */
-  find(key: string, options?: { readonly signal?: AbortSignal | undefined }): Promise<ApiCaller | undefined>
-  /** Lists the access keys, without their secret values. */
-  list(): Promise<readonly AccessKeyView[]>
-  /** Creates an access key. The secret `key` is returned only once. Rejects with `CONFLICT` if the name is taken. */
-  add(options: NewAccessKey): Promise<AccessKeyView & { readonly key: string }>
-  /** Revokes an access key on all nodes. Returns `false` if no key has this name. */
-  revoke(name: string): Promise<boolean>
-}
-
-/** The name of who has the token of a node. */
-export const OWNER = 'token'
+import type { SignInKind } from './contract.ts'
 
 export class Access {
   readonly #token: Buffer | undefined
@@ -74,15 +67,6 @@ export function checkRole({ name, role }: ApiCaller, needed: Role | 'anyone', re
 
 // --- The HTTP APIs of the members of a mesh, and the pages that may call them (CORS). A browser lets a page that one
 // node has served call another only if that one says so: a node says it to the pages of its mesh, and to nobody else.
-
-export interface MemberApis {
-  /** As far as they are known: those of a mesh that does not answer may be missing. */
-  list(): Promise<readonly MemberApi[]>
-  /** The page of that origin was served by a member. */
-  isPage(origin: string): Promise<boolean>
-  /** The text is the token of a member, which lets in everywhere: it could make itself an access key as well. */
-  isToken(text: string): Promise<boolean>
-}
 
 interface CrossOrigin {
   readonly headers: Readonly<Record<string, string>>

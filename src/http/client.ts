@@ -1,6 +1,28 @@
 /** A client of the HTTP API: its calls, each refusal a CarillonError. It uses nothing but what browsers have as well. */
 
 import { REAL_TIME } from '../adapters/system/real-time.ts'
+import type { AccessKeyCalls, ApiCaller, MemberApi } from '../api/contracts/access.ts'
+import type {
+  Alerts,
+  BackfillOptions,
+  Calendars,
+  CallOptions,
+  ChangeOptions,
+  CommonCalls,
+  FreezeOptions,
+  RecoverOptions,
+  RetryChange,
+  RetryPlan,
+  RetryRunOptions,
+  ScheduledBody,
+  SkipOptions,
+  TasksFilter,
+  TokenOptions,
+  WatchFilter,
+} from '../api/contracts/common-calls.ts'
+import { WAIT_MS_MAX } from '../api/contracts/constants.ts'
+import { checkedFreeze, untilStill } from '../api/contracts/freeze.ts'
+import { ignoresStepChanges, isChange, retryPlanOf, runToRetry } from '../api/contracts/retry.ts'
 import { CarillonError, PASSING_THERE } from '../errors.ts'
 import type { Static } from '../lib/json-schema.ts'
 import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
@@ -19,30 +41,11 @@ import type { BackupCut, BackupPage, BackupRead, Inbox } from '../model/wire/bac
 import type { ForgottenStore } from '../model/wire/calls.ts'
 import type { MeshEvent } from '../model/wire/events.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
-import type { AccessKeyCalls } from './access.ts'
-import type {
-  Alerts,
-  BackfillOptions,
-  Calendars,
-  CallOptions,
-  ChangeOptions,
-  CommonCalls,
-  FreezeOptions,
-  RecoverOptions,
-  RetryPlan,
-  RetryRunOptions,
-  SkipOptions,
-  TasksFilter,
-  TokenOptions,
-  WatchFilter,
-} from './common-calls.ts'
-import { isChange, type RetryChange, retryBody, TASKS_MAX, WAIT_MS_MAX } from './contract.ts'
+import { TASKS_MAX } from './contract.ts'
 import type { FailureFilter, Failures, Retried, RetryFilter } from './failures.ts'
-import { checkedFreeze, untilStill } from './freeze.ts'
-import { retryPlanOf, runToRetry } from './retry.ts'
 import type { EachCall } from './route.ts'
 import type { Api } from './routes.ts'
-import type { ApiCaller, ErrorBody, MemberApi, ScheduledBody } from './schemas/shared.ts'
+import type { ErrorBody } from './schemas/shared.ts'
 import { type HttpRequest, pause, Transport, type TransportOptions } from './transport.ts'
 
 /** The size of one request of a large bulk, characters: in UTF-8 it is at most three times as long, below the server's limit. */
@@ -503,4 +506,12 @@ function noEvent(why: string, cause?: unknown): CarillonError {
     `Cannot read an event from the stream: ${why}. Check that the URL points to a Carillon node.`,
     { cause },
   )
+}
+
+/** Returns the body of a retry request, or no body if the retry changes nothing. */
+function retryBody(change: RetryChange): { readonly body?: string } {
+  const { payload, merge, from } = change
+  // Nodes before 0.4.0 accept only the old name.
+  const body = JSON.stringify({ payload, merge, from, asItIs: ignoresStepChanges(change) })
+  return body === '{}' ? {} : { body }
 }

@@ -4,13 +4,15 @@
  * name, code and message are, where numbers and ids in the message do not count.
  */
 
+import type { CallOptions, RetryChange } from '../api/contracts/common-calls.ts'
+import { ignoresStepChanges } from '../api/contracts/retry.ts'
 import { isCarillonError } from '../errors.ts'
+import { inParallel } from '../lib/in-parallel.ts'
 import { type Fields, type ObjectOf, type Static, Type } from '../lib/json-schema.ts'
 import { hashText } from '../model/task/derived-ids.ts'
 import type { RunView, TaskView } from '../model/task/views.ts'
-import type { CallOptions } from './common-calls.ts'
-import { errorPattern, ignoresStepChanges, type RetryChange } from './contract.ts'
-import { inParallel, type NodeCalls, refusedOf } from './route.ts'
+import { errorPattern } from './contract.ts'
+import { type NodeCalls, refusedOf } from './route.ts'
 import { BY_NAME, BY_TAG, CURSOR, HANDLER, instant, REFUSED, text } from './schemas/shared.ts'
 
 type Calls = Pick<NodeCalls, 'taskPage' | 'end' | 'task' | 'runs' | 'retry'>

@@ -7,6 +7,7 @@ import { createServer as createTlsServer } from 'node:https'
 import { createSecureContext } from 'node:tls'
 import type { Endpoint } from '../adapters/network/addresses.ts'
 import { addressText, boundConnections, CONNECTION_TIMES, urlOf } from '../adapters/system/http-server.ts'
+import type { TlsFiles } from '../api/contracts/server.ts'
 import { CarillonError } from '../errors.ts'
 import { linesOfFile } from '../lib/text.ts'
 import { answerParserErrors } from './error-answers.ts'
@@ -96,12 +97,6 @@ function listen(server: Server, { host, port }: Endpoint): Promise<void> {
 // --- The certificate of the API and its key, in files that others renew: they are read again when they change. The two
 // are written one after the other, so a pair that does not fit is left alone until the next change; the one in use
 // stays.
-
-/** Paths of PEM files. `cert`: with the certificates between it and its root. */
-export interface TlsFiles {
-  readonly cert: string
-  readonly key: string
-}
 
 interface TlsTexts {
   readonly cert: Buffer

@@ -7,27 +7,13 @@
  */
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
+import { type ApiCaller, ROLES } from '../api/contracts/access.ts'
+import type { MountedApi, MountOptions } from '../api/contracts/server.ts'
 import { CarillonError } from '../errors.ts'
 import { shown } from '../model/task/options/schema.ts'
-import { ROLES } from './contract.ts'
 import { type ParsedRequest, parsedBody } from './parsed-body.ts'
 import type { NodeCalls } from './route.ts'
-import type { ApiCaller } from './schemas/shared.ts'
 import { apiOf, type Body, listenerOf } from './server.ts'
-
-export interface MountOptions {
-  readonly authorize: ((request: object) => unknown) | undefined
-  readonly token: string | undefined
-  /** Without a slash at its end. */
-  readonly path: string
-}
-
-export interface MountedApi {
-  /** Returns the answer unless it is written to `response`. */
-  answer(request: object, response: object | undefined): Promise<Response | undefined>
-  /** Ends streams and waiting requests; further ones are refused. */
-  close(): void
-}
 
 /** What Fastify has around the objects of node:http, and Hono around a Request. */
 interface Wrapped extends ParsedRequest {

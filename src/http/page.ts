@@ -6,8 +6,8 @@
 import { createHash } from 'node:crypto'
 import { readFile, stat } from 'node:fs/promises'
 import { gzip } from 'node:zlib'
+import type { MemberApi } from '../api/contracts/access.ts'
 import type { SignInKind } from './contract.ts'
-import type { MemberApi } from './schemas/shared.ts'
 
 /** The build's, also for a node that runs from the source. */
 const BUILT = new URL('../../dist/page/index.html', import.meta.url)

@@ -5,8 +5,8 @@
  * range of safe integers is rejected, unless the parser has kept the raw body.
  */
 
+import { MADE_KEY } from '../api/contracts/constants.ts'
 import { CarillonError } from '../errors.ts'
-import { MADE_KEY } from './contract.ts'
 
 export interface ParsedRequest {
   readonly body?: unknown

@@ -3,25 +3,29 @@
  * themselves are in routes/.
  */
 
+import type { AccessKeyCalls, ApiCaller, MemberApis, Role } from '../api/contracts/access.ts'
+import type {
+  Alerts,
+  CallOptions,
+  ChangeOptions,
+  CommonCalls,
+  RecoverOptions,
+  ScheduledBody,
+} from '../api/contracts/common-calls.ts'
+import type { WorkerCalls } from '../api/contracts/workers.ts'
 import { CarillonError, isCarillonError } from '../errors.ts'
+import { inParallel } from '../lib/in-parallel.ts'
 import { type ObjectOf, type Properties, type Schema, Type } from '../lib/json-schema.ts'
-import { invalid } from '../model/task/options/invalid-input.ts'
 import type { TaskOptions } from '../model/task/options/options.ts'
 import { type Advice, checkerOf } from '../model/task/options/schema.ts'
-import { checkName } from '../model/task/options/validate.ts'
 import type { Origin } from '../model/task/policy-text.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type { DrainView, RunView } from '../model/task/views.ts'
 import type { BackupCut, BackupPage, BackupRead, Inbox } from '../model/wire/backup.ts'
 import type { CallAnswers, EngineEvent, TaskFilter } from '../model/wire/calls.ts'
-import { EVENT_TYPES, type EventFilter } from '../model/wire/events.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
-import type { AccessKeyCalls, MemberApis } from './access.ts'
-import type { Alerts, CallOptions, ChangeOptions, CommonCalls, RecoverOptions } from './common-calls.ts'
-import type { Role } from './contract.ts'
 import type { EventSource } from './event-streams.ts'
-import type { ApiCaller, Refused, ScheduledBody } from './schemas/shared.ts'
-import type { WorkerCalls } from './schemas/workers.ts'
+import type { Refused } from './schemas/shared.ts'
 
 /** The calls of a node that the API makes. */
 export interface NodeCalls extends CommonCalls {
@@ -152,9 +156,6 @@ export function route<
 /** Calls that take nothing but an id. */
 export type EachCall = 'pause' | 'resume' | 'trigger' | 'retry' | 'cancel'
 
-/** Calls at a time. */
-const CALLS_AT_ONCE = 50
-
 /** Acts on each task, and returns those for which that was refused. */
 export async function refusedOf(
   ids: readonly string[],
@@ -172,11 +173,6 @@ export async function refusedOf(
     }
   })
   return refused
-}
-
-export async function inParallel<T>(list: readonly T[], act: (item: T) => Promise<void>): Promise<void> {
-  for (let at = 0; at < list.length; at += CALLS_AT_ONCE)
-    await Promise.all(list.slice(at, at + CALLS_AT_ONCE).map(act))
 }
 
 /** How long a request waits, ms. */
@@ -198,17 +194,4 @@ async function whenReady(node: NodeCalls, signal: AbortSignal): Promise<void> {
       `The request was not executed, because the mesh was not ready within ${MESH_MS / 1000} s: ${node.waitsFor ?? 'it is ready now'}. Try again.`,
     )
   }
-}
-
-/**
- * Checks what a user wants to watch. The engine's thread does without it: it would load what checks tasks. Throws
- * INVALID.
- */
-export function checkedFilter(filter: EventFilter): EventFilter {
-  const { types, name, tag } = filter
-  const areTypes = Array.isArray(types) && types.every(type => type === 'gap' || EVENT_TYPES.includes(type))
-  if (types !== undefined && !areTypes) throw invalid('types', types, `an array of ${EVENT_TYPES.join(', ')}`)
-  if (name !== undefined) checkName(name, 'name')
-  if (tag !== undefined && typeof tag !== 'string') throw invalid('tag', tag, 'a string')
-  return filter
 }

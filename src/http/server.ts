@@ -8,6 +8,8 @@ import { PassThrough, Readable, type Writable } from 'node:stream'
 import { getRequestListener, type HttpBindings, RequestError } from '@hono/node-server'
 import { type Context, Hono } from 'hono'
 import type { Endpoint } from '../adapters/network/addresses.ts'
+import type { ApiCaller } from '../api/contracts/access.ts'
+import type { HttpServer, TlsFiles } from '../api/contracts/server.ts'
 import { CarillonError, type ErrorCode, isCarillonError } from '../errors.ts'
 import { readJson } from '../lib/json.ts'
 import { textOfBytes } from '../lib/text.ts'
@@ -18,11 +20,11 @@ import { Access, checkRole, crossOriginOf, unauthorized } from './access.ts'
 import { ORIGIN_HEADER, PROGRAM, type SignInKind } from './contract.ts'
 import { errorBody, PROBLEM_TYPE, problemBody, wantsProblem } from './error-answers.ts'
 import { EventStreams, STREAM_HEADERS } from './event-streams.ts'
-import { type Listening, listenAt, type TlsFiles } from './listener.ts'
+import { type Listening, listenAt } from './listener.ts'
 import { pageAnswer } from './page.ts'
 import type { NodeCalls, Route, RouteRequest } from './route.ts'
 import { ROUTES } from './routes.ts'
-import type { ApiCaller, ErrorBody } from './schemas/shared.ts'
+import type { ErrorBody } from './schemas/shared.ts'
 
 export interface HttpOptions extends Endpoint {
   readonly token: string
@@ -30,14 +32,6 @@ export interface HttpOptions extends Endpoint {
   readonly signIn?: SignInKind | undefined
   /** Left out: plain HTTP. */
   readonly tls?: TlsFiles | undefined
-}
-
-export interface HttpServer {
-  readonly url: string
-  /** For this machine: without TLS. */
-  readonly localUrl: string
-  /** Takes no more requests, lets current ones end, and closes. Safe to call twice. */
-  close(): Promise<void>
 }
 
 /** Bytes of one body. More: larger bulks, and more memory for each of the connections. */

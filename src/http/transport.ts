@@ -6,11 +6,12 @@
  */
 
 import { REAL_TIME } from '../adapters/system/real-time.ts'
+import { MADE_KEY } from '../api/contracts/constants.ts'
 import { CarillonError, type ErrorCode, PASSING_THERE } from '../errors.ts'
 import { backoffMs, sleep } from '../lib/try-again.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
 import type { Origin } from '../model/task/policy-text.ts'
-import { MADE_KEY, ORIGIN_HEADER, type PROGRAM } from './contract.ts'
+import { ORIGIN_HEADER, type PROGRAM } from './contract.ts'
 import { foreignError } from './foreign-answers.ts'
 
 export interface TransportOptions {

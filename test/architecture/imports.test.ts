@@ -31,7 +31,8 @@ test('accepts imports from above, from the own room, and from the room beside wh
     'src/lib/backoff.ts': "import type { Clock } from '../ports/clock.ts'\nimport 'node:util'",
     'src/engine/timers/wheel.ts': "import '../../lib/backoff.ts'",
     'src/http/routes.ts': "import '../engine/timers/wheel.ts'",
-    'src/api/front.ts': "import '../http/routes.ts'\nimport './link.ts'",
+    'src/cli/main.ts': "import '../http/routes.ts'",
+    'src/api/front.ts': "import './link.ts'",
     'src/api/link.ts': "import '../errors.ts'",
     'src/index.ts': "export * from './api/front.ts'",
   })
@@ -45,6 +46,19 @@ test('rejects an import from a higher layer', () => {
   })
   expect(violations).toEqual([
     'src/engine/store/a.ts imports src/engine/b.ts: engine/store is in a lower layer than engine',
+  ])
+})
+
+test('rejects every import from api to http except the one that loads the server', () => {
+  const violations = check({
+    'src/api/load-http.ts': "import('../http/serve.ts')\nimport type { Route } from '../http/route.ts'",
+    'src/api/node.ts': "import('../http/serve.ts')",
+    'src/http/serve.ts': '',
+    'src/http/route.ts': '',
+  })
+  expect(violations).toEqual([
+    'src/api/load-http.ts imports src/http/route.ts: api is in a lower layer than http',
+    'src/api/node.ts imports src/http/serve.ts: api is in a lower layer than http',
   ])
 })
 

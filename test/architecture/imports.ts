@@ -26,16 +26,20 @@ const LAYERS: readonly (readonly Module[])[] = [
   [{ name: 'engine/mesh' }],
   [{ name: 'engine' }],
   [{ name: 'adapters' }],
+  [{ name: 'api/contracts' }],
+  [{ name: 'api' }],
   [
     { name: 'http' },
-    { name: 'api', mayImport: ['http'] },
-    { name: 'integrations/outbox', mayImport: ['api'] },
-    { name: 'integrations/guard', mayImport: ['api', 'integrations/outbox'] },
-    { name: 'integrations/frameworks', mayImport: ['api'] },
-    { name: 'cli', mayImport: ['api', 'http'] },
+    { name: 'integrations/outbox' },
+    { name: 'integrations/guard', mayImport: ['integrations/outbox'] },
+    { name: 'integrations/frameworks' },
+    { name: 'cli', mayImport: ['http'] },
   ],
   [{ name: 'index', files: ['index.ts'] }],
 ]
+
+/** The only import that may point to a higher layer. threads.test.ts checks that it stays lazy. */
+const SERVER_IMPORT = { from: 'src/api/load-http.ts', to: 'src/http/serve.ts' }
 
 interface Module {
   /** The module's folder in `src`. A file belongs to the first module in `LAYERS` that contains it. */
@@ -74,7 +78,7 @@ export function importViolations(
           violations.push(
             `${path} imports ${target}, which is ${inSrc(target) ? 'not there' : 'outside of src'}`,
           )
-        } else {
+        } else if (path !== SERVER_IMPORT.from || target !== SERVER_IMPORT.to) {
           const why = place && wrongWay(place, placeOf(target))
           if (why !== undefined) violations.push(`${path} imports ${target}: ${why}`)
         }

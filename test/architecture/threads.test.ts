@@ -54,6 +54,12 @@ test('the user’s thread does without the engine, its store and its network', (
   )
 })
 
+test('importing createNode() loads no file of the HTTP layer', () => {
+  const loaded = [...loadedBy('api/create-node.ts')]
+  expect(loaded).toContain('api/load-http.ts')
+  expect(loaded.filter(each => each.startsWith('http/'))).toEqual([])
+})
+
 test('neither thread imports what loads fetch and WebSocket with it', () => {
   for (const entry of ['index.ts', 'adapters/threads/engine-thread.ts', 'adapters/monitoring/monitor.ts'])
     expect(

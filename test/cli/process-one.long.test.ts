@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { fileURLToPath } from 'node:url'
 import { expect, onTestFinished, test } from 'vitest'
-import { createHttpClient } from '../../src/api/http-client.ts'
+import { createHttpClient } from '../../src/http/index.ts'
 import { eventually } from '../support/loopback-nodes.ts'
 
 const OWN = [

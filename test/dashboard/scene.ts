@@ -3,8 +3,9 @@
  * time. Its nodes have the HTTP API, which a test mesh by itself has not.
  */
 
+import type { HttpServer } from '../../src/api/contracts/server.ts'
 import type { NodeCalls } from '../../src/http/route.ts'
-import { type HttpServer, startHttp } from '../../src/http/server.ts'
+import { startHttp } from '../../src/http/server.ts'
 import type { Handlers, Run, TaskOptions } from '../../src/index.ts'
 import { createTestMesh, type TestMesh } from '../../testing/index.ts'
 

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { ROLES, type Role } from '../../src/http/contract.ts'
+import { ROLES, type Role } from '../../src/api/contracts/access.ts'
 import { ROUTES } from '../../src/http/routes.ts'
 import type { EngineEvent } from '../../src/model/wire/calls.ts'
 import { type Answer, ApiBed } from './bed.ts'

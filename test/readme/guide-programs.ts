@@ -17,7 +17,7 @@ import { allBlocksOf, type Block, compare } from './blocks.ts'
 export const ENTRIES: Readonly<Record<string, string>> = {
   carillon: join(ROOT, 'src/index.ts'),
   'carillon/guard': join(ROOT, 'src/integrations/guard/index.ts'),
-  'carillon/http': join(ROOT, 'src/api/http-client.ts'),
+  'carillon/http': join(ROOT, 'src/http/index.ts'),
   'carillon/outbox': join(ROOT, 'src/integrations/outbox/index.ts'),
   'carillon/shared': join(ROOT, 'src/integrations/frameworks/shared-node.ts'),
   'carillon/testing': join(ROOT, 'testing/index.ts'),

@@ -85,7 +85,7 @@ test.each([
   ['src/api/options.ts', 'CreateNodeOptions', 'interfaces/CreateNodeOptions'],
   ['src/api/options.ts', 'MeshOptions', 'interfaces/MeshOptions'],
   ['src/api/types.ts', 'Node', 'interfaces/Node'],
-  ['src/http/common-calls.ts', 'CommonCalls', 'interfaces/Node'],
+  ['src/api/contracts/common-calls.ts', 'CommonCalls', 'interfaces/Node'],
   ['src/model/task/options/options.ts', 'TaskOptions', 'interfaces/TaskOptions'],
   ['src/model/task/options/options.ts', 'RetryOptions', 'interfaces/RetryOptions'],
   ['src/api/handlers/handler-types.ts', 'Run', 'interfaces/Run'],

@@ -4,9 +4,8 @@
  */
 
 import { type CarillonError, isCarillonError } from '../../errors.ts'
-import { inParallel } from '../../http/route.ts'
-import type { ScheduledBody } from '../../http/schemas/shared.ts'
 import { ByteWriter } from '../../lib/bytes.ts'
+import { inParallel } from '../../lib/in-parallel.ts'
 import { type DefinitionInput, writeDefinition } from '../../model/task/definition.ts'
 import { callerOf } from '../../model/task/derived-ids.ts'
 import { backfilledOf, idAt, isAt, NAME_PATTERN, placeOf } from '../../model/task/ids.ts'
@@ -14,6 +13,7 @@ import type { ExportedTask } from '../../model/task/options/export.ts'
 import { checkId, defineTask, type TaskDefaults } from '../../model/task/options/validate.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import type { EngineCalls } from '../calls.ts'
+import type { ScheduledBody } from '../contracts/common-calls.ts'
 
 export interface Imported {
   readonly line: ExportedTask

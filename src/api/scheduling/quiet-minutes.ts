@@ -4,7 +4,7 @@
  * at the same moment spread their tasks, too.
  */
 
-import { inParallel } from '../../http/route.ts'
+import { inParallel } from '../../lib/in-parallel.ts'
 import type { DefinitionInput } from '../../model/task/definition.ts'
 import { delayedBy, staysPut, WINDOW_MS_MAX, windowWithin } from '../../model/task/schedule/auto-jitter.ts'
 import {

@@ -6,16 +6,6 @@
  */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
-import { WAIT_MS_MAX } from '../../http/contract.ts'
-import type {
-  EndAnswer,
-  FetchedRun,
-  FetchOptions,
-  HeldRun,
-  OverRun,
-  RunEnd,
-  WorkerCalls,
-} from '../../http/schemas/workers.ts'
 import { NAME_PATTERN } from '../../model/task/ids.ts'
 import { invalid } from '../../model/task/options/schema.ts'
 import { checkName } from '../../model/task/options/validate.ts'
@@ -26,6 +16,16 @@ import { errorText } from '../../model/wire/worker-protocol.ts'
 import type { Timer } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
+import { WAIT_MS_MAX } from '../contracts/constants.ts'
+import type {
+  EndAnswer,
+  FetchedRun,
+  FetchOptions,
+  HeldRun,
+  OverRun,
+  RunEnd,
+  WorkerCalls,
+} from '../contracts/workers.ts'
 import type { ChildDefinitions } from '../handlers/child-definitions.ts'
 import { resultText } from '../handlers/inline-executor.ts'
 import { thrownError } from '../handlers/run-errors.ts'

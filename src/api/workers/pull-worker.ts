@@ -3,10 +3,10 @@
  * as large as what it has asked for. So the engine sends a run only while somebody waits for it.
  */
 
-import type { FetchedRun } from '../../http/schemas/workers.ts'
 import type { AbortReason, OutcomeKind } from '../../model/wire/worker-protocol.ts'
 import type { Random } from '../../ports/random.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
+import type { FetchedRun } from '../contracts/workers.ts'
 import { EngineLink } from '../engine-link.ts'
 import type { ChildDefinitions } from '../handlers/child-definitions.ts'
 import type { Executor, ExecutorHost, HandlerRun } from '../handlers/run.ts'

@@ -1,6 +1,6 @@
 /** `carillon keys`: access keys to the HTTP APIs of the mesh. */
 
-import type { Role } from '../../http/contract.ts'
+import type { Role } from '../../api/contracts/access.ts'
 import { EXIT } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'

@@ -1,6 +1,6 @@
 /** The commands that change tasks: cancel, pause, resume, trigger, retry, send. */
 
-import type { TasksFilter } from '../../http/common-calls.ts'
+import type { TasksFilter } from '../../api/contracts/common-calls.ts'
 import type { RetryFilter } from '../../http/failures.ts'
 import { printable } from '../../lib/text.ts'
 import { isPendingOneShot } from '../../model/task/pending.ts'

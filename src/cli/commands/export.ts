@@ -3,7 +3,7 @@
  * before the first task that names it.
  */
 
-import type { TasksFilter } from '../../http/common-calls.ts'
+import type { TasksFilter } from '../../api/contracts/common-calls.ts'
 import { printable } from '../../lib/text.ts'
 import { frozenText } from '../../model/task/freeze.ts'
 import { type ExportedTask, exportedTask } from '../../model/task/options/export.ts'

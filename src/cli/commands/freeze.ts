@@ -1,7 +1,7 @@
 /** `carillon freeze` and `carillon thaw`. */
 
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
-import { untilStill } from '../../http/freeze.ts'
+import { untilStill } from '../../api/contracts/freeze.ts'
 import { printable } from '../../lib/text.ts'
 import { type FreezeProgress, frozenText, nodesText } from '../../model/task/freeze.ts'
 import type { StatusView } from '../../model/task/views.ts'

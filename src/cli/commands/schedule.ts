@@ -4,7 +4,7 @@
  * with a misspelt name would wait for ever unnoticed.
  */
 
-import type { ScheduledBody } from '../../http/schemas/shared.ts'
+import type { ScheduledBody } from '../../api/contracts/common-calls.ts'
 import { nearest } from '../../lib/nearest.ts'
 import { printable } from '../../lib/text.ts'
 import type { RetryOptions, TaskOptions } from '../../model/task/options/options.ts'

@@ -1,6 +1,6 @@
 /** `carillon watch`: what happens in the whole mesh, a line for each event, until a signal. */
 
-import { checkedFilter } from '../../http/route.ts'
+import { checkedFilter } from '../../api/contracts/event-filter.ts'
 import { type NodeNamer, nodeNamer, printable } from '../../lib/text.ts'
 import type { EventType, MeshEvent } from '../../model/wire/events.ts'
 import { EXIT } from '../arguments.ts'

@@ -3,8 +3,9 @@
  * end last, and only if all others were taken: a task that got another id never leaves a gap.
  */
 
-import { inParallel, refusedOf } from '../../http/route.ts'
+import { refusedOf } from '../../http/route.ts'
 import type { Refused } from '../../http/schemas/shared.ts'
+import { inParallel } from '../../lib/in-parallel.ts'
 import { printable } from '../../lib/text.ts'
 import { byName } from '../../model/task/schedule/calendars/calendar.ts'
 import { exactLength } from '../../model/task/schedule/duration.ts'

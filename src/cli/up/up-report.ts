@@ -1,6 +1,6 @@
 /** The output of `carillon up`: a line for each run, or JSON objects for programs. */
 
-import { OWNER } from '../../http/access.ts'
+import { OWNER } from '../../api/contracts/access.ts'
 import { redact, redactField } from '../../lib/redact.ts'
 import { nodeText, printable } from '../../lib/text.ts'
 import type { RunView } from '../../model/task/views.ts'

@@ -1,5 +1,6 @@
 /** The routes about exceptions to schedules: the calendars of the mesh, and skips. */
 
+import type { SkipOptions } from '../../api/contracts/common-calls.ts'
 import { type Fields, Type } from '../../lib/json-schema.ts'
 import { type Instant, TASK_SCHEMA } from '../../model/task/options/options.ts'
 import type { CalendarView } from '../../model/task/schedule/calendars/calendar.ts'
@@ -10,7 +11,6 @@ import {
   LEFT_OUT_REASONS,
 } from '../../model/task/schedule/calendars/report.ts'
 import type { Skipped } from '../../model/task/views.ts'
-import type { SkipOptions } from '../common-calls.ts'
 import { route } from '../route.ts'
 import { instant, orNull } from '../schemas/shared.ts'
 

@@ -1,5 +1,7 @@
 /** The routes that tell what ran, what runs, what happens and what failed. */
 
+import { WAIT_MS_MAX } from '../../api/contracts/constants.ts'
+import { checkedFilter } from '../../api/contracts/event-filter.ts'
 import { CarillonError } from '../../errors.ts'
 import { Type } from '../../lib/json-schema.ts'
 import { parseRunId } from '../../model/task/ids.ts'
@@ -10,9 +12,9 @@ import type { RunView } from '../../model/task/views.ts'
 import type { CallAnswers } from '../../model/wire/calls.ts'
 import { EVENT_TYPES, type EventType } from '../../model/wire/events.ts'
 import type { CopiedRuns } from '../../model/wire/history.ts'
-import { HISTORY_ROLE, WAIT_MS_MAX } from '../contract.ts'
+import { HISTORY_ROLE } from '../contract.ts'
 import * as failures from '../failures.ts'
-import { checkedFilter, type NodeCalls, route } from '../route.ts'
+import { type NodeCalls, route } from '../route.ts'
 import { after, BY_NAME, BY_TAG, CURSOR, EVENT, limit, orNull, PAGE_MAX, text } from '../schemas/shared.ts'
 import { EXPLANATION, RUN, RUN_COUNT } from '../schemas/views.ts'
 

@@ -1,5 +1,7 @@
 /** The routes that make, show and change tasks. */
 
+import type { Role } from '../../api/contracts/access.ts'
+import type { BackfillOptions, ScheduledBody } from '../../api/contracts/common-calls.ts'
 import { CarillonError } from '../../errors.ts'
 import { Type } from '../../lib/json-schema.ts'
 import { isExported } from '../../model/task/options/export.ts'
@@ -8,23 +10,11 @@ import { TASK_SCHEMA, type TaskOptions } from '../../model/task/options/options.
 import { BACKFILL_SCHEMA, invalid } from '../../model/task/options/schema.ts'
 import type { OccurrenceSpec } from '../../model/task/schedule/recurrence.ts'
 import { TASK_STATES } from '../../model/task/states.ts'
-import type { BackfillOptions } from '../common-calls.ts'
-import { IDS_MAX, IMPORT_ROLE, type Role, TASKS_MAX } from '../contract.ts'
+import { IDS_MAX, IMPORT_ROLE, TASKS_MAX } from '../contract.ts'
 import { errorBody } from '../error-answers.ts'
 import { RETRY_CHANGE } from '../failures.ts'
 import { type EachCall, refusedOf, route } from '../route.ts'
-import {
-  after,
-  BY_NAME,
-  BY_TAG,
-  CURSOR,
-  ERROR,
-  limit,
-  REFUSED,
-  SCHEDULED,
-  type ScheduledBody,
-  text,
-} from '../schemas/shared.ts'
+import { after, BY_NAME, BY_TAG, CURSOR, ERROR, limit, REFUSED, SCHEDULED, text } from '../schemas/shared.ts'
 import { BACKFILL, TASK } from '../schemas/views.ts'
 
 const SCHEDULED_ALL = Type.Object({

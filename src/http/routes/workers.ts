@@ -1,7 +1,7 @@
 /** The routes by which workers in any language fetch runs, keep them, and end them. */
 
+import { END_BODY, ENDED, FETCH_BODY, FETCHED, HEARTBEAT_BODY, OVER } from '../../api/contracts/workers.ts'
 import { route } from '../route.ts'
-import { END_BODY, ENDED, FETCH_BODY, FETCHED, HEARTBEAT_BODY, OVER } from '../schemas/workers.ts'
 
 const worker = { role: 'worker', isWork: true } as const
 

@@ -1,11 +1,15 @@
-/**
- * The JSON Schemas that several routes use, and those whose types other rooms use. What one route alone takes and answers stands in
- * that route.
- */
+/** JSON Schemas that several routes share. A schema that only one route uses is declared with that route. */
 
+import {
+  type AccessKeyView,
+  type ApiCaller,
+  type MemberApi,
+  type NewAccessKey,
+  ROLES,
+} from '../../api/contracts/access.ts'
+import type { ScheduledBody } from '../../api/contracts/common-calls.ts'
 import { type Schema, type Static, Type } from '../../lib/json-schema.ts'
 import { EVENT_TYPES } from '../../model/wire/events.ts'
-import { ROLES } from '../contract.ts'
 
 export const PAGE_MAX = 1000
 
@@ -61,8 +65,7 @@ export const SCHEDULED = Type.Object({
       'true if the task has reached its maximum number of runs or its end time, and will not run again',
     ),
   ),
-})
-export type ScheduledBody = Static<typeof SCHEDULED>
+}) satisfies Schema<ScheduledBody>
 
 /** The data of one event. What else it has depends on its type: see `MeshEvent`. */
 export const EVENT = Type.Object(
@@ -84,16 +87,14 @@ const role = Type.Enum(ROLES, `one of ${ROLES.join(', ')} (each role includes th
 export const CALLER = Type.Object({
   name: Type.String('the name of the access key, or "token" for a node\'s own token'),
   role,
-})
-export type ApiCaller = Static<typeof CALLER>
+}) satisfies Schema<ApiCaller>
 
 export const KEY = Type.Object({
   name: Type.String(),
   role,
   createdAt: instant('creation time'),
   endsAt: orNull(instant('expiry time')),
-})
-export type AccessKeyView = Static<typeof KEY>
+}) satisfies Schema<AccessKeyView>
 
 export const NEW_KEY = Type.Closed(
   {
@@ -108,8 +109,7 @@ export const NEW_KEY = Type.Closed(
     ),
   },
   'an object { name, role, ttl }',
-)
-export type NewAccessKey = Static<typeof NEW_KEY>
+) satisfies Schema<NewAccessKey>
 
 export const MEMBER = Type.Object({
   node: Type.String(),
@@ -117,5 +117,4 @@ export const MEMBER = Type.Object({
   state: STORE_STATE,
   self: Type.Boolean('true for the node that served this request'),
   urls: Type.Array(Type.String(), "URLs of the node's HTTP API, in order of preference"),
-})
-export type MemberApi = Static<typeof MEMBER>
+}) satisfies Schema<MemberApi>

@@ -8,9 +8,9 @@ import { createInterface } from 'node:readline'
 import { text } from 'node:stream/consumers'
 import { expect, onTestFinished, test } from 'vitest'
 import { createNode } from '../../../src/api/create-node.ts'
-import { createHttpClient } from '../../../src/api/http-client.ts'
 import { countKept } from '../../../src/cli/up/up.ts'
 import { CarillonError, type ErrorCode } from '../../../src/errors.ts'
+import { createHttpClient } from '../../../src/http/index.ts'
 import { eventually } from '../../support/loopback-nodes.ts'
 
 /** Lists two tasks, and then fails. */

@@ -1,7 +1,7 @@
 /** Workers that fetch their runs, as a program in any language would: by HTTP alone. */
 
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import type { EndAnswer, FetchedRun, OverRun, RunEnd } from '../../../src/http/schemas/workers.ts'
+import type { EndAnswer, FetchedRun, OverRun, RunEnd } from '../../../src/api/contracts/workers.ts'
 import type { RunView } from '../../../src/model/task/views.ts'
 import { eventually } from '../../support/loopback-nodes.ts'
 import { type Answer, ApiBed } from '../bed.ts'

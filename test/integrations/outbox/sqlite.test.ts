@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { createHttpClient } from '../../../src/api/http-client.ts'
+import { createHttpClient } from '../../../src/http/index.ts'
 import { createNode, type Node, type Run } from '../../../src/index.ts'
 import { enqueue, relayOutbox } from '../../../src/integrations/outbox/index.ts'
 

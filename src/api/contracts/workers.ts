@@ -1,7 +1,7 @@
 /** Schemas of the requests and responses of HTTP workers. */
 
 import { type Schema, type Static, Type } from '../../lib/json-schema.ts'
-import { RUNS_MAX, WAIT_MS_MAX } from '../contract.ts'
+import { RUNS_MAX, WAIT_MS_MAX } from './constants.ts'
 
 const DURATION = (text: string): Schema<string | number> =>
   Type.Union([Type.String(`a duration: ${text}`), Type.Number('a duration in milliseconds')])

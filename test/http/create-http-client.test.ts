@@ -4,11 +4,11 @@ import { createServer, request as httpRequest, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join, posix } from 'node:path'
 import { afterAll, afterEach, beforeAll, describe, expect, expectTypeOf, test } from 'vitest'
-import { createHttpClient } from '../../src/api/http-client.ts'
 import type { Task } from '../../src/api/types.ts'
+import { createHttpClient } from '../../src/http/index.ts'
 import type { RunView } from '../../src/model/task/views.ts'
 import { importsOf, ROOT } from '../architecture/source.ts'
-import { ApiBed } from '../http/bed.ts'
+import { ApiBed } from './bed.ts'
 
 interface Handlers {
   double: (run: { payload: number }) => Promise<number>
@@ -205,7 +205,7 @@ describe('createHttpClient', () => {
 })
 
 test('it needs nothing of Node', () => {
-  const waiting = ['src/api/http-client.ts']
+  const waiting = ['src/http/index.ts']
   const seen = new Set(waiting)
   for (let path = waiting.shift(); path !== undefined; path = waiting.shift()) {
     const source = readFileSync(join(ROOT, path), 'utf8')

@@ -1,17 +1,17 @@
 /** A freeze, as nodes, clients, the HTTP client and the command line have it in common: its options, and the wait until nothing runs. */
 
-import { CarillonError, PASSING_THERE } from '../errors.ts'
-import { backoffMs, sleep } from '../lib/try-again.ts'
+import { CarillonError, PASSING_THERE } from '../../errors.ts'
+import { backoffMs, sleep } from '../../lib/try-again.ts'
 import {
   FREEZE_MS_MAX,
   type FreezeProgress,
   type FreezeView,
   nodesText,
   WHY_LENGTH_MAX,
-} from '../model/task/freeze.ts'
-import { invalid } from '../model/task/options/invalid-input.ts'
-import { parseDuration } from '../model/task/schedule/duration.ts'
-import type { Clock } from '../ports/clock.ts'
+} from '../../model/task/freeze.ts'
+import { invalid } from '../../model/task/options/invalid-input.ts'
+import { parseDuration } from '../../model/task/schedule/duration.ts'
+import type { Clock } from '../../ports/clock.ts'
 import type { CommonCalls, FreezeOptions } from './common-calls.ts'
 
 /** So long a node has to confirm, ms: one that restarts is back by then. */

@@ -1,11 +1,10 @@
 /** A retry by hand, as nodes, clients and the HTTP client have it in common: with another payload, from a step on, or only as a plan. */
 
-import { CarillonError } from '../errors.ts'
-import { mergePatched } from '../lib/json.ts'
-import { notKept, wereUndone } from '../model/task/held.ts'
-import type { RunView, TaskView } from '../model/task/views.ts'
-import type { CallOptions, CommonCalls, RetryPlan } from './common-calls.ts'
-import type { RetryChange } from './contract.ts'
+import { CarillonError } from '../../errors.ts'
+import { mergePatched } from '../../lib/json.ts'
+import { notKept, wereUndone } from '../../model/task/held.ts'
+import type { RunView, TaskView } from '../../model/task/views.ts'
+import type { CallOptions, CommonCalls, PayloadChange, RetryChange, RetryPlan } from './common-calls.ts'
 
 /** The run that a retry of this id means. */
 export async function runToRetry(
@@ -51,4 +50,12 @@ export function changedPayload(task: TaskView, { payload, merge }: RetryChange):
       `Cannot retry with a new payload: task "${id}" is ${state}. The task must have failed permanently or be a workflow that is blocked by a code change.`,
     )
   return merge === undefined ? payload : mergePatched(task.payload, merge)
+}
+
+export function ignoresStepChanges({ ignoreStepChanges, asItIs }: RetryChange): boolean | undefined {
+  return ignoreStepChanges ?? asItIs
+}
+
+export function isChange({ payload, merge }: PayloadChange): boolean {
+  return payload !== undefined || merge !== undefined
 }

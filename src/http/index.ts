@@ -3,24 +3,24 @@
  * module and its imports use no Node.js APIs.
  */
 
+import type { CommonCalls, ScheduledBody } from '../api/contracts/common-calls.ts'
+import { endError } from '../api/handlers/run-errors.ts'
+import type { CallOptions, ChangeOptions, Client, NoHandlers, Task } from '../api/types.ts'
 import { CarillonError, PASSING_THERE } from '../errors.ts'
-import { HttpClient } from '../http/client.ts'
-import type { CommonCalls } from '../http/common-calls.ts'
-import { PROGRAM } from '../http/contract.ts'
-import type { ErrorBody, ScheduledBody } from '../http/schemas/shared.ts'
-import { pause } from '../http/transport.ts'
 import { jsonText } from '../model/task/json-value.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
 import type { CommandOptions, TaskOptions } from '../model/task/options/options.ts'
 import type { RunHistory, RunsFilter } from '../model/task/options/run-filter.ts'
 import type { OccurrenceSpec } from '../model/task/schedule/recurrence.ts'
 import type { RunView } from '../model/task/views.ts'
-import { endError } from './handlers/run-errors.ts'
-import type { CallOptions, ChangeOptions, Client, NoHandlers, Task } from './types.ts'
+import { HttpClient } from './client.ts'
+import { PROGRAM } from './contract.ts'
+import type { ErrorBody } from './schemas/shared.ts'
+import { pause } from './transport.ts'
 
+export type { CallOptions, ChangeOptions, Task } from '../api/types.ts'
 export { CarillonError, type ErrorCode, isCarillonError } from '../errors.ts'
 export type { RunView, StatusView, TaskView } from '../model/task/views.ts'
-export type { CallOptions, ChangeOptions, Task } from './types.ts'
 
 /** Options for {@link createHttpClient}. */
 export interface HttpClientOptions {

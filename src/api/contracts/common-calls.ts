@@ -3,14 +3,14 @@
  * extends CommonCalls, so the compiler asks all of them for a call that is added here.
  */
 
-import type { AlertOptions, AlertView } from '../engine/alerts/options.ts'
-import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
-import type { Duration, Instant } from '../model/task/options/options.ts'
-import type { RunHistory, RunsFilter } from '../model/task/options/run-filter.ts'
-import type { CalendarView } from '../model/task/schedule/calendars/calendar.ts'
-import type { CalendarOptions } from '../model/task/schedule/calendars/options.ts'
-import type { CalendarResult } from '../model/task/schedule/calendars/report.ts'
-import type { TaskState } from '../model/task/states.ts'
+import type { AlertOptions, AlertView } from '../../engine/alerts/options.ts'
+import type { FreezeProgress, FreezeView, Thawed } from '../../model/task/freeze.ts'
+import type { Duration, Instant } from '../../model/task/options/options.ts'
+import type { RunHistory, RunsFilter } from '../../model/task/options/run-filter.ts'
+import type { CalendarView } from '../../model/task/schedule/calendars/calendar.ts'
+import type { CalendarOptions } from '../../model/task/schedule/calendars/options.ts'
+import type { CalendarResult } from '../../model/task/schedule/calendars/report.ts'
+import type { TaskState } from '../../model/task/states.ts'
 import type {
   BackfillView,
   Explanation,
@@ -20,9 +20,8 @@ import type {
   Skipped,
   StatusView,
   TaskView,
-} from '../model/task/views.ts'
-import type { EventFilter, MeshEvent } from '../model/wire/events.ts'
-import type { RetryChange } from './contract.ts'
+} from '../../model/task/views.ts'
+import type { EventFilter, MeshEvent } from '../../model/wire/events.ts'
 
 /**
  * The methods that are available on the results of `createNode()`, `createClient()` and `createHttpClient()`.
@@ -409,3 +408,37 @@ export interface TasksFilter extends CallOptions {
 
 /** Selects the events that `watch()` returns. An empty filter selects all events. */
 export interface WatchFilter extends EventFilter, CallOptions {}
+
+/** Changes the payload of a one-off task when you retry it manually. */
+export interface PayloadChange {
+  /** Replaces the task's payload. Cannot be combined with `merge`. */
+  readonly payload?: unknown
+  /** Changes parts of the task's payload with a JSON merge patch (RFC 7396). */
+  readonly merge?: unknown
+}
+
+/** Options for `node.retry()` that change the payload, or select where a workflow resumes. */
+export interface RetryChange extends PayloadChange {
+  /**
+   * Restarts the workflow from this step. Pass the name of a finished step, as listed in the run's `steps`.
+   * That step and all later steps run again, with new idempotency keys.
+   */
+  readonly from?: string | undefined
+  /**
+   * Resumes a workflow run that is blocked because its handler's code has changed. Recorded steps that the
+   * new code no longer calls are ignored.
+   * @default false
+   */
+  readonly ignoreStepChanges?: boolean | undefined
+  /** @deprecated Use `ignoreStepChanges`. */
+  readonly asItIs?: boolean | undefined
+}
+
+/** The result of scheduling one task, as plain data. */
+export interface ScheduledBody {
+  readonly id: string
+  readonly name: string
+  readonly status: 'created' | 'replaced' | 'exists'
+  readonly copies: number
+  readonly ended?: boolean | undefined
+}

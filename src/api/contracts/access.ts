@@ -1,0 +1,71 @@
+/** Roles, access keys and the API addresses of mesh members. The node stores them, and the HTTP server enforces them. */
+
+/**
+ * The roles of access keys. Each role also has the permissions of the roles listed before it. A `viewer`
+ * reads. A `worker` schedules, triggers and cancels tasks. An `operator` pauses, resumes and retries tasks.
+ * An `admin` manages members, keys and alerts.
+ */
+export const ROLES = ['viewer', 'worker', 'operator', 'admin'] as const
+
+export type Role = (typeof ROLES)[number]
+
+export function hasRole(role: Role, needed: Role | 'anyone'): boolean {
+  return needed === 'anyone' || ROLES.indexOf(role) >= ROLES.indexOf(needed)
+}
+
+/** The prefix of access keys. */
+export const KEY_HEAD = 'crk_'
+
+/** The name of who has the token of a node. */
+export const OWNER = 'token'
+
+/** Manages the access keys of the mesh. */
+export interface AccessKeyCalls {
+  /** Returns the name and role of a key, or `undefined` if the key is unknown, expired or revoked. */
+  find(key: string, options?: { readonly signal?: AbortSignal | undefined }): Promise<ApiCaller | undefined>
+  /** Lists the access keys, without their secret values. */
+  list(): Promise<readonly AccessKeyView[]>
+  /** Creates an access key. The secret `key` is returned only once. Rejects with `CONFLICT` if the name is taken. */
+  add(options: NewAccessKey): Promise<AccessKeyView & { readonly key: string }>
+  /** Revokes an access key on all nodes. Returns `false` if no key has this name. */
+  revoke(name: string): Promise<boolean>
+}
+
+export interface MemberApis {
+  /** As far as they are known: those of a mesh that does not answer may be missing. */
+  list(): Promise<readonly MemberApi[]>
+  /** The page of that origin was served by a member. */
+  isPage(origin: string): Promise<boolean>
+  /** The text is the token of a member, which lets in everywhere: it could make itself an access key as well. */
+  isToken(text: string): Promise<boolean>
+}
+
+/** An authenticated caller. */
+export interface ApiCaller {
+  readonly name: string
+  readonly role: Role
+}
+
+/** An access key without its secret. Times are in epoch milliseconds. */
+export interface AccessKeyView {
+  readonly name: string
+  readonly role: Role
+  readonly createdAt: number
+  readonly endsAt: number | null
+}
+
+/** Options for creating an access key. A key without `ttl` never expires. */
+export interface NewAccessKey {
+  readonly name: string
+  readonly role: Role
+  readonly ttl?: string | number | undefined
+}
+
+/** A mesh member and the URLs of its API, in order of preference. */
+export interface MemberApi {
+  readonly node: string
+  readonly store: string
+  readonly state: 'live' | 'away' | 'gone'
+  readonly self: boolean
+  readonly urls: readonly string[]
+}
