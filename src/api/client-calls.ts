@@ -1,0 +1,289 @@
+/** The methods of nodes and clients that need no local state. Each validates its arguments and sends requests to the engine. */
+
+import { CarillonError } from '../errors.ts'
+import { idsOfKey } from '../model/task/derived-ids.ts'
+import type { FreezeProgress, FreezeView, Thawed } from '../model/task/freeze.ts'
+import { PAYLOAD_BYTES_MAX } from '../model/task/json-value.ts'
+import { checkStepName, messageText } from '../model/task/options/invalid-input.ts'
+import type { Instant } from '../model/task/options/options.ts'
+import {
+  type HistorySource,
+  PagedHistory,
+  pages,
+  type RunHistory,
+  type RunsFilter,
+} from '../model/task/options/run-filter.ts'
+import {
+  checkBackfillShape,
+  checkFilterShape,
+  checkRunsFilterShape,
+  invalid,
+} from '../model/task/options/schema.ts'
+import { checkId } from '../model/task/options/validate.ts'
+import { parseDuration } from '../model/task/schedule/duration.ts'
+import { readInstant, readPastInstant } from '../model/task/schedule/instant.ts'
+import { checkZone } from '../model/task/schedule/zone.ts'
+import type {
+  BackfillView,
+  DrainView,
+  Explanation,
+  RingView,
+  RunLog,
+  RunView,
+  Skipped,
+  StatusView,
+  TaskView,
+} from '../model/task/views.ts'
+import type { BackupCut, BackupPage, BackupRead, Inbox } from '../model/wire/backup.ts'
+import type { CallAnswers, CallFields, ForgottenStore, TaskFilter } from '../model/wire/calls.ts'
+import type { CopiedRuns } from '../model/wire/history.ts'
+import { checkSignal, optionsOf } from './call-options.ts'
+import { type CallSender, ofOlder } from './call-sender.ts'
+import type { BackfillOptions, FreezeOptions, SkipOptions } from './contracts/common-calls.ts'
+import { checkedFreeze, untilStill } from './contracts/freeze.ts'
+import type { CallOptions, ChangeOptions, RecoverOptions, TasksFilter, TokenOptions } from './types.ts'
+import type { WorkerClock } from './workers/worker.ts'
+
+type RunsOptions = CallOptions & { readonly limit?: number | undefined }
+
+const PAGE = 500
+const TOKEN_TTL_MS_MAX = 7 * 86_400_000
+const BACKFILL_OPTIONS = ['since', 'until', 'concurrency', 'key', 'dryRun'] as const
+
+export class ClientCalls {
+  readonly #sender: CallSender
+  readonly #clock: WorkerClock
+
+  constructor(sender: CallSender, clock: WorkerClock) {
+    this.#sender = sender
+    this.#clock = clock
+  }
+
+  /** The reason why the mesh takes no work now; null if it does. */
+  async missing(options?: CallOptions): Promise<string | null> {
+    return (await this.#sender.ask('ready', { waitMs: 0 }, options)).missing
+  }
+
+  /** One page of the tasks that match the filter; with `ranges` of those that the asked node owns (TasksRequest). */
+  async taskPage(
+    filter: TaskFilter,
+    { after, limit, ranges }: Omit<CallFields<'tasks'>, 'filter'>,
+    { signal }: CallOptions = {},
+  ): Promise<CallAnswers['tasks']> {
+    checkFilterShape(filter)
+    const { name, key, ...rest } = filter
+    // The key makes the id, so nothing has to be searched.
+    if (name !== undefined && key !== undefined) {
+      const found = await Promise.all(idsOfKey(name, key, rest.tenant).map(id => this.task(id, { signal })))
+      return {
+        tasks: found.filter(task => task !== null && isOfFilter(task, rest)) as TaskView[],
+        after: null,
+      }
+    }
+    return await this.#sender.ask('tasks', { filter, after, limit, ranges }, { signal })
+  }
+
+  /** The end of a task, of the next run of a recurring one, or of a run; null without `wait` if it has not ended yet. */
+  async end(id: string, { wait, signal }: CallOptions & { readonly wait: boolean }): Promise<RunView | null> {
+    return (await this.#sender.ask(wait ? 'result' : 'end', { id }, { signal })).run
+  }
+
+  async task(id: string, options?: CallOptions): Promise<TaskView | null> {
+    return (await this.#sender.ask('task', { id }, options)).task
+  }
+
+  async result(id: string, options?: CallOptions): Promise<RunView> {
+    return (await this.#sender.ask('result', { id }, options)).run
+  }
+
+  async *tasks(filter: TasksFilter = {}): AsyncGenerator<TaskView> {
+    if (typeof filter !== 'object' || filter === null)
+      throw invalid('filter', filter, 'an object { state, name, tag, signal }')
+    const { signal, ...rest } = filter
+    if (signal !== undefined) checkSignal(signal)
+    for await (const page of pages(after => this.taskPage(rest, { after, limit: PAGE }, { signal })))
+      yield* page.tasks
+  }
+
+  runs(id: string, options?: RunsOptions): Promise<readonly RunView[]>
+  runs(filter: RunsFilter): RunHistory
+  runs(of: string | RunsFilter, options?: RunsOptions): Promise<readonly RunView[]> | RunHistory {
+    return typeof of === 'object' && of !== null ? this.#history(of) : this.#runsOf(of, options)
+  }
+
+  /** Past runs of all tasks. Throws INVALID. */
+  #history(filter: RunsFilter): RunHistory {
+    const { signal, since, until, limit, cursor, ...rest } = filter
+    checkRunsFilterShape({ ...rest, since, until, limit, cursor })
+    if (signal !== undefined) checkSignal(signal)
+    const now = this.#clock.now()
+    const instant = (value: RunsFilter['since'], field: string): number | undefined =>
+      value === undefined ? undefined : readPastInstant(value, field, { now })
+    const asked = { ...rest, since: instant(since, 'since'), until: instant(until, 'until') }
+    const source: HistorySource = {
+      page: (after, most) => this.#sender.ask('history', { filter: asked, after, limit: most }, { signal }),
+      counts: async () => (await this.#sender.ask('run-counts', { filter: asked }, { signal })).counts,
+    }
+    return new PagedHistory(source, { limit, cursor })
+  }
+
+  async #runsOf(id: string, options?: RunsOptions): Promise<readonly RunView[]> {
+    const { signal, limit = 100 } = optionsOf(options, ['limit', 'signal'])
+    if (!Number.isSafeInteger(limit) || limit < 1 || limit > 1000)
+      throw invalid('limit', limit, 'a whole number from 1 to 1000')
+    return (await this.#sender.ask('runs', { id, limit }, { signal })).runs
+  }
+
+  async explain(id: string, at?: Instant, options?: CallOptions): Promise<Explanation> {
+    const instant = at === undefined ? undefined : readInstant(at, 'at', { now: this.#clock.now() })
+    return (await this.#sender.ask('explain', { id, at: instant }, options)).explanation
+  }
+
+  async logs(id: string, options?: CallOptions): Promise<RunLog> {
+    return (await this.#sender.ask('logs', { id }, options)).logs
+  }
+
+  async cancel(id: string, options?: ChangeOptions): Promise<boolean> {
+    return (await this.#sender.change('cancel', { id }, options)).cancelled
+  }
+
+  async pause(id: string, options?: ChangeOptions): Promise<void> {
+    await this.#sender.change('pause', { id }, options)
+  }
+
+  async resume(id: string, options?: ChangeOptions): Promise<boolean> {
+    return (await this.#sender.change('resume', { id }, options)).resumed
+  }
+
+  async skip(id: string, at?: Instant, options?: SkipOptions): Promise<Skipped> {
+    const { undo, tz, ...call } = optionsOf(options, ['undo', 'tz', 'signal', 'requestId'])
+    if (undo !== undefined && typeof undo !== 'boolean') throw invalid('undo', undo, 'true or false')
+    if (tz !== undefined) checkZone(tz)
+    // The owner of the task knows its zone.
+    const instant =
+      at === undefined || typeof at === 'string' ? at : readInstant(at, 'at', { now: this.#clock.now() })
+    const { instants, nextAt } = await this.#sender.change('skip', { id, at: instant, tz, undo }, call)
+    return { id, instants, nextAt }
+  }
+
+  async trigger(id: string, options?: ChangeOptions): Promise<string> {
+    return (await this.#sender.change('trigger', { id }, options)).run
+  }
+
+  async send(id: string, name: string, value?: unknown, options?: ChangeOptions): Promise<string> {
+    const message = { name: checkStepName(name, 'name'), value: valueText(value) }
+    return (await this.#sender.change('send', { id, ...message }, options)).run
+  }
+
+  async backfill(id: string, options: BackfillOptions): Promise<BackfillView> {
+    const { signal, ...asked } = optionsOf(options, [...BACKFILL_OPTIONS, 'signal'], () => undefined)
+    checkBackfillShape(asked)
+    const { since, until, concurrency = 1, key, dryRun } = asked as Partial<BackfillOptions>
+    if (since === undefined)
+      throw invalid(
+        'since',
+        since,
+        "the start of the backfill: a date like '2030-01-24', or a duration before now like '7d'",
+      )
+    const sent = (at: Instant, field: string): number | string =>
+      typeof at === 'string' ? at : readInstant(at, field, { now: this.#clock.now() })
+    const range = { since: sent(since, 'since'), until: until === undefined ? until : sent(until, 'until') }
+    return this.#sender
+      .change('backfill', { id, ...range, concurrency, key, dryRun }, { signal })
+      .catch(ofOlder('backfills'))
+  }
+
+  async freeze(options: FreezeOptions): Promise<FreezeView> {
+    const { signal, wait } = optionsOf(options, ['for', 'why', 'wait', 'signal'])
+    const { freeze } = await this.#sender.askMember('freeze', checkedFreeze(options), { signal })
+    return wait === false ? freeze : untilStill(this, freeze, { clock: this.#clock, signal })
+  }
+
+  frozen(options?: CallOptions): Promise<FreezeProgress> {
+    return this.#sender.askMember('frozen', {}, options)
+  }
+
+  thaw(options?: CallOptions): Promise<Thawed> {
+    return this.#sender.askMember('thaw', {}, options)
+  }
+
+  async status(options?: CallOptions): Promise<StatusView> {
+    const { status } = await this.#sender.ask('status', {}, options)
+    // Nodes before 0.4.0 send only `takesWork`.
+    return { ...status, ready: status.takesWork }
+  }
+
+  async token(options?: TokenOptions): Promise<string> {
+    const { ttl, signal } = optionsOf(options, ['ttl', 'signal'])
+    const ttlMs = ttl === undefined ? undefined : parseDuration(ttl, 'ttl')
+    if (ttlMs !== undefined && ttlMs > TOKEN_TTL_MS_MAX) throw invalid('ttl', ttl, 'a duration up to 7 days')
+    return (await this.#sender.ask('token', { ttlMs }, { signal })).token
+  }
+
+  async forget(nodeOrStore: string, options?: CallOptions): Promise<readonly ForgottenStore[]> {
+    return (await this.#sender.ask('forget-stores', { who: checkId(nodeOrStore) }, options)).forgotten
+  }
+
+  async recover(options: RecoverOptions): Promise<readonly string[]> {
+    const { acceptDuplicates, signal } = optionsOf(options, ['acceptDuplicates', 'signal'])
+    if (acceptDuplicates !== true)
+      throw invalid(
+        'acceptDuplicates',
+        acceptDuplicates,
+        'true, to confirm that runs recorded only on the lost nodes may run twice',
+      )
+    return (await this.#sender.ask('recover', {}, { signal })).missed
+  }
+
+  async drain(options?: CallOptions): Promise<DrainView> {
+    return (await this.#sender.ask('drain', {}, options)).drain
+  }
+
+  async ring(id?: string, options?: CallOptions): Promise<RingView> {
+    return (await this.#sender.ask('ring', { id: id === undefined ? id : checkId(id) }, options)).ring
+  }
+
+  /** Takes consistent snapshots on all nodes, for `carillon backup`. */
+  openBackup(options?: CallOptions): Promise<BackupCut> {
+    return this.#sender.ask('backup-open', {}, options).catch(ofOlder('consistent backups'))
+  }
+
+  readBackup(backup: string, read: BackupRead, options?: CallOptions): Promise<BackupPage> {
+    return this.#sender.ask('backup-read', { backup, ...read }, options)
+  }
+
+  async closeBackup(backup: string, options?: CallOptions): Promise<void> {
+    await this.#sender.ask('backup-close', { backup }, options)
+  }
+
+  async restoreInbox(id: string, inbox: Inbox, options?: CallOptions): Promise<void> {
+    await this.#sender.change('restore-inbox', { id, inbox }, options).catch(ofOlder('consistent backups'))
+  }
+
+  /** A page of all past runs as they are stored, for a backup. */
+  copyHistory(after: string | undefined, options?: CallOptions): Promise<CopiedRuns> {
+    return this.#sender.ask('copy-history', { after }, options).catch(ofOlder('backups'))
+  }
+
+  async restoreHistory(copy: CopiedRuns, options?: CallOptions): Promise<void> {
+    await this.#sender.ask('restore-history', { copy }, options).catch(ofOlder('backups'))
+  }
+}
+
+/** Serializes a message or payload as JSON. Throws INVALID if it is too large. */
+export function valueText(value: unknown): string {
+  const text = messageText(value)
+  const bytes = Buffer.byteLength(text)
+  if (bytes <= PAYLOAD_BYTES_MAX) return text
+  const why = `value is ${bytes} bytes as JSON, which exceeds the limit of ${PAYLOAD_BYTES_MAX}. Store large data elsewhere and send a reference to it.`
+  throw new CarillonError('INVALID', why, { field: 'value' })
+}
+
+function isOfFilter(
+  { state, policy, tenant }: TaskView,
+  filter: Pick<TaskFilter, 'state' | 'tag' | 'tenant'>,
+): boolean {
+  if (filter.tenant !== undefined && tenant !== filter.tenant) return false
+  if (filter.state !== undefined && state !== filter.state) return false
+  return filter.tag === undefined || policy.tags.includes(filter.tag)
+}

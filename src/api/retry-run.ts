@@ -1,0 +1,102 @@
+/** Implements `retry()`: validates the options and chooses between resuming the run and rescheduling its task. */
+
+import { CarillonError } from '../errors.ts'
+import { parseRunId } from '../model/task/ids.ts'
+import { exportedTask } from '../model/task/options/export.ts'
+import type { TaskOptions } from '../model/task/options/options.ts'
+import { invalid } from '../model/task/options/schema.ts'
+import { checkId } from '../model/task/options/validate.ts'
+import { optionsOf } from './call-options.ts'
+import type { CallSender } from './call-sender.ts'
+import { type ClientCalls, valueText } from './client-calls.ts'
+import type { RetryChange, RetryPlan, RetryRunOptions } from './contracts/common-calls.ts'
+import { changedPayload, ignoresStepChanges, isChange, retryPlanOf, runToRetry } from './contracts/retry.ts'
+import type { PlacedHandlers } from './handlers/placed-handlers.ts'
+import type { Scheduling } from './schedule.ts'
+import type { ChangeOptions } from './types.ts'
+
+interface RetryParts {
+  readonly client: Pick<ClientCalls, 'task' | 'runs'> & { readonly scheduleEach: Scheduling['each'] }
+  readonly sender: CallSender
+  readonly handlers: PlacedHandlers
+}
+
+const RETRY_OPTIONS = [
+  'payload',
+  'merge',
+  'from',
+  'ignoreStepChanges',
+  'asItIs',
+  'dryRun',
+  'signal',
+  'requestId',
+] as const
+
+export async function retryRun(
+  parts: RetryParts,
+  id: string,
+  options?: RetryRunOptions & { readonly dryRun?: boolean },
+): Promise<string | RetryPlan> {
+  const { client, sender } = parts
+  const { payload, merge, from, ignoreStepChanges, asItIs, dryRun, ...call } = optionsOf(
+    options,
+    RETRY_OPTIONS,
+  )
+  if (from !== undefined && (typeof from !== 'string' || from === ''))
+    throw invalid('from', from, 'the name of a step')
+  for (const [field, flag] of Object.entries({ ignoreStepChanges, asItIs, dryRun }))
+    if (flag !== undefined && typeof flag !== 'boolean') throw invalid(field, flag, 'true or false')
+  if (dryRun === true) return retryPlanOf(await runToRetry(client, id, call), from)
+  // The wire format keeps the old name, which nodes of earlier versions understand.
+  const ignores = ignoresStepChanges({ ignoreStepChanges, asItIs })
+  const steps = from !== undefined || ignores === true ? { from, asItIs: ignores } : undefined
+  if (isChange({ payload, merge })) return retryWithPayload(parts, id, { payload, merge }, steps, call)
+  // An owner of an earlier version refuses what it does not know, rather than passing it over.
+  return (
+    await (steps === undefined
+      ? sender.change('retry', { id }, call)
+      : sender.change('retry-steps', { id, ...steps }, call))
+  ).run
+}
+
+/**
+ * Retries with a new payload. A workflow resumes after its completed steps, so that their side effects are not repeated.
+ * Any other task is scheduled again to run now. A repeated call is rejected, because the task is then no longer failed.
+ */
+async function retryWithPayload(
+  { client, sender, handlers }: RetryParts,
+  id: string,
+  change: RetryChange,
+  steps: Pick<RetryChange, 'from' | 'asItIs'> | undefined,
+  call: ChangeOptions,
+): Promise<string> {
+  const { signal } = call
+  const task = await client.task(parseRunId(checkId(id))?.taskId ?? id, { signal })
+  if (task === null)
+    throw new CarillonError(
+      'NOT_FOUND',
+      `Cannot retry task "${id}", because it does not exist or has already finished.`,
+    )
+  const changed = changedPayload(task, change)
+  const last = await runToRetry(client, id, call)
+  // What may run at most once is never retried by hand: it gets a new run.
+  const hasDone =
+    last.steps?.some(({ state }) => state === 'completed') === true &&
+    task.policy.guarantee !== 'at-most-once'
+  if (hasDone || last.held !== undefined || steps?.from !== undefined) {
+    const payload = valueText(changed)
+    handlers.checkPayload({ name: task.name, payload }, '')
+    const fields = { id, payload }
+    return (
+      await (steps === undefined
+        ? sender.change('redrive', fields, call)
+        : sender.change('retry-steps', { ...fields, ...steps }, call))
+    ).run
+  }
+  // A task with a key would stay as it is.
+  const { at: _, keyTtl: _ttl, ...same } = exportedTask(task)
+  const [answer] = await client.scheduleEach([{ ...same, payload: changed } as TaskOptions], call)
+  if (answer instanceof Error) throw answer
+  // Until it has a run the id of the task serves as well.
+  return (await client.runs(task.id, { limit: 1, signal }))[0]?.id ?? task.id
+}
