@@ -1,0 +1,175 @@
+/**
+ * The run queues of all handlers. The queues are served round-robin, so a busy handler does not starve the others. A queue whose handler
+ * has no worker leaves the rotation, and is reported once.
+ */
+
+import { invariant } from '../../errors.ts'
+import { Deque } from '../../lib/deque.ts'
+import { RecentMap } from '../../lib/fast-maps.ts'
+import { handlerOf } from '../../model/task/policy-text.ts'
+import type { DueRun, HandlerQueue, OwnRunsHost } from './due-run.ts'
+import { RunQueue } from './run-queue.ts'
+import type { Workers } from './workers.ts'
+
+/** Maximum runs of one handler that are dispatched before the next handler's turn. */
+const TURN_MAX = 64
+
+export class HandlerQueues<R extends DueRun> {
+  readonly #queueMax: number
+  readonly #workers: Pick<Workers<R>, 'run' | 'room'>
+  readonly #host: Pick<OwnRunsHost<R>, 'noWorker'>
+  /** By handler. */
+  readonly #queues = new RecentMap<string, RunQueue<R>>()
+  /** Queues in which runs wait and whose handler a worker has, in the order of their turns. */
+  readonly #turns = new Deque<RunQueue<R>>()
+  #queuedCount = 0
+
+  constructor(queueMax: number, workers: Workers<R>, host: OwnRunsHost<R>) {
+    this.#queueMax = queueMax
+    this.#workers = workers
+    this.#host = host
+  }
+
+  get queuedCount(): number {
+    return this.#queuedCount
+  }
+
+  /**
+   * How many more runs of a handler fit. A handler may queue as many runs as there is room left for the other handlers, so one handler
+   * without a worker takes at most half of the capacity, and two take a third each. The same rule applies to the tenants of a handler.
+   */
+  roomFor(name: string, tenant?: string): number {
+    const free = this.#queueMax - this.#queuedCount - this.waiting(name)
+    const queue = this.#queues.get(name)
+    const isShared = queue !== undefined && (tenant !== undefined || queue.hasTenants)
+    return Math.max(0, isShared ? free - queue.waitingOf(tenant) : free)
+  }
+
+  hold(name: string): void {
+    const queue = this.#queueOf(name)
+    queue.held++
+    if (!queue.told) this.#joinTurns(queue)
+  }
+
+  release(name: string): void {
+    const queue = this.#queues.get(name)
+    invariant(queue !== undefined && queue.held > 0, 'only a held run is released')
+    queue.held--
+    if (queue.told) this.#forgetEmpty(queue.name)
+  }
+
+  /** Adds the run to the end of its handler's queue, or with `isFirst` to the front. */
+  add(run: R, isFirst: boolean): void {
+    const queue = this.#queueOf(run.name)
+    run.place = 'queued'
+    run.queue = queue
+    this.#queuedCount++
+    if (!queue.told) this.#joinTurns(queue)
+    if (isFirst) queue.unshift(run)
+    else queue.push(run)
+  }
+
+  /** Records that the run was shifted from its queue to be dispatched. */
+  dequeued(run: R): void {
+    this.#queuedCount--
+    run.queue = undefined
+  }
+
+  withdraw(run: R, queue: HandlerQueue): void {
+    this.#queuedCount--
+    queue.withdraw(run)
+    if (queue.told) this.#forgetEmpty(queue.name)
+  }
+
+  bringBack(name: string, tenant: string | undefined): void {
+    for (const queue of this.#queues.values()) if (handlerOf(queue.name) === name) queue.bringBack(tenant)
+  }
+
+  /** Serves the queues until none makes progress. `dispatch` takes at most `max` runs from a queue, and returns how many it took. */
+  serve(dispatch: (queue: RunQueue<R>, max: number) => number): void {
+    if (this.#turns.length === 0) return
+    // When workers have little room, each handler gets an equal share.
+    const turn = Math.min(TURN_MAX, Math.max(1, Math.floor(this.#workers.room / this.#turns.length)))
+    for (let idle = 0; idle < this.#turns.length; ) {
+      const queue = this.#turns.shift() as RunQueue<R>
+      const count = dispatch(queue, turn)
+      if (count > 0) idle = 0
+      if (queue.waiting > 0 && (count > 0 || this.#workers.run(queue.name))) {
+        this.#turns.push(queue)
+        if (count === 0) idle++
+      } else this.#leaveTurns(queue)
+    }
+  }
+
+  /** A worker has announced the handler. */
+  workerAdded(name: string): void {
+    const queue = this.#queues.get(name)
+    if (queue?.told !== true) return
+    queue.told = false
+    this.#joinTurns(queue)
+    this.#host.noWorker(name, 0)
+  }
+
+  /** A worker no longer runs the handler. A queue that is in the rotation is checked on its next turn. */
+  workerRemoved(name: string): void {
+    const queue = this.#queues.get(name)
+    if (queue !== undefined && !queue.inTurns && !queue.told) this.#leaveTurns(queue)
+  }
+
+  withoutWorker(): Array<{ name: string; waiting: number }> {
+    return [...this.#queues.values()]
+      .filter(({ name, due }) => due > 0 && !this.#workers.run(name))
+      .map(({ name, due }) => ({ name, waiting: due }))
+  }
+
+  waitingRuns(): ReadonlyMap<string, number> {
+    return new Map([...this.#queues.values()].map(({ name, due }) => [name, due]))
+  }
+
+  ownWaiting(name: string, tenant?: string): number {
+    let waiting = 0
+    for (const queue of this.#queues.values()) {
+      if (handlerOf(queue.name) !== name) continue
+      waiting +=
+        tenant === undefined
+          ? queue.ownWaiting + queue.held
+          : queue.waitingOf(tenant === '' ? undefined : tenant)
+    }
+    return waiting
+  }
+
+  waiting(name: string): number {
+    return this.#queues.get(name)?.waiting ?? 0
+  }
+
+  #queueOf(name: string): RunQueue<R> {
+    let queue = this.#queues.get(name)
+    if (queue === undefined) {
+      queue = new RunQueue<R>(name)
+      this.#queues.set(name, queue)
+    }
+    return queue
+  }
+
+  #forgetEmpty(name: string): void {
+    if (this.#queues.get(name)?.due === 0) this.#queues.delete(name)
+  }
+
+  #joinTurns(queue: RunQueue<R>): void {
+    if (queue.inTurns) return
+    queue.inTurns = true
+    this.#turns.push(queue)
+  }
+
+  /** The queue is empty, or no worker has its handler. */
+  #leaveTurns(queue: RunQueue<R>): void {
+    queue.inTurns = false
+    if (this.#workers.run(queue.name)) return
+    if (queue.due === 0) {
+      this.#queues.delete(queue.name)
+      return
+    }
+    queue.told = true
+    this.#host.noWorker(queue.name, queue.due)
+  }
+}

@@ -1,0 +1,187 @@
+/**
+ * Tracks each attempt from its dispatch to its end, and reports the end to the run's host.
+ *
+ * A timeout counts from the start of the handler. An attempt that waits in a busy worker has not started, so it cannot time out.
+ */
+
+import { invariant } from '../../errors.ts'
+import type { Resume } from '../../model/wire/roll-call.ts'
+import {
+  type AbortReason,
+  bareOutcome,
+  deathIn,
+  type OutcomeMessage,
+} from '../../model/wire/worker-protocol.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { Permit } from '../limits/limits.ts'
+import { AttemptDeadlines } from './attempt-deadlines.ts'
+import type { DispatcherHost, DueRun } from './due-run.ts'
+import type { Attempt, Credit } from './worker-connection.ts'
+import type { Workers } from './workers.ts'
+
+interface InFlightParts<R extends DueRun> {
+  readonly workers: Pick<Workers<R>, 'holderOf'>
+  hostOf(run: R): DispatcherHost<R>
+  /** Makes the run idle, so that it can be offered again. */
+  detach(run: R): void
+}
+
+export class InFlightAttempts<R extends DueRun> {
+  readonly #clock: Clock
+  readonly #parts: InFlightParts<R>
+  readonly #deadlines: AttemptDeadlines<R>
+  /** The permits of runs whose handler has a limit, by handle. A run holds its permit while it occupies a worker. */
+  readonly #permits = new Map<number, Permit>()
+  #count = 0
+  #nextHandle = 1
+  #returned: R | undefined
+
+  constructor(clock: Clock, parts: InFlightParts<R>) {
+    this.#clock = clock
+    this.#parts = parts
+    this.#deadlines = new AttemptDeadlines(clock, due => this.#expire(due))
+  }
+
+  get count(): number {
+    return this.#count
+  }
+
+  /** The run whose host is currently being notified that the worker did not start it. If the host offers this run again, it goes first. */
+  get returned(): R | undefined {
+    return this.#returned
+  }
+
+  newHandle(): number {
+    return this.#nextHandle++
+  }
+
+  /** The current attempt of a sent run. */
+  of(run: R): Attempt<R> {
+    const attempt = this.#parts.workers.holderOf(run.handle)?.attempts.get(run.handle)
+    invariant(attempt !== undefined, 'a sent run is with a worker')
+    return attempt
+  }
+
+  holdPermit(handle: number, permit: Permit): void {
+    this.#permits.set(handle, permit)
+  }
+
+  /** True if a limit must be notified when the handler starts. */
+  isTimed(handle: number): boolean {
+    return this.#permits.size > 0 && this.#permits.get(handle)?.awaitsStart === true
+  }
+
+  /** The run no longer occupies a worker. `hasBegun`: the handler may have been invoked. */
+  releasePermit(handle: number, hasBegun: boolean): void {
+    if (this.#permits.size === 0) return
+    const permit = this.#permits.get(handle)
+    this.#permits.delete(handle)
+    permit?.give(hasBegun)
+  }
+
+  start(run: R, credit: Credit<R>, payloadBytes: number): void {
+    this.#count++
+    credit.worker.start(run, credit, payloadBytes)
+  }
+
+  /** Starts tracking an attempt that a worker already has. */
+  adopt(run: R): void {
+    run.handle = this.newHandle()
+    run.place = 'sent'
+    this.#count++
+  }
+
+  /** Continues the attempt over another connection, under a new handle. */
+  transfer(attempt: Attempt<R>, to: Credit<R>, client: Omit<Resume, 'lines'>): void {
+    const { run, handle, credit, lines } = attempt
+    credit.worker.abort(attempt, '', 'elsewhere')
+    credit.worker.detach(attempt)
+    this.#deadlines.cancel(attempt)
+    const permit = this.#permits.get(handle)
+    this.#permits.delete(handle)
+    run.handle = this.newHandle()
+    if (permit !== undefined) this.#permits.set(run.handle, permit)
+    to.worker.goOn(run, to, { ...client, lines })
+  }
+
+  abort(run: R, reason: AbortReason): boolean {
+    invariant(run.place === 'sent', 'only a sent run is aborted')
+    const attempt = this.of(run)
+    const holder = attempt.credit.worker
+    const isWithWorker = holder.abort(attempt, this.#parts.hostOf(run).label(run), reason)
+    if (!isWithWorker) this.releasePermit(attempt.handle, false)
+    this.untrack(attempt)
+    if (isWithWorker && holder.graceMs !== undefined) this.#deadlines.set(attempt, holder.graceMs)
+    return isWithWorker
+  }
+
+  started(attempt: Attempt<R>, at: number): void {
+    if (this.#permits.size > 0) this.#permits.get(attempt.handle)?.begin()
+    this.#parts.hostOf(attempt.run).started(attempt.run, at)
+    // Clocks of nodes may be apart.
+    const ranMs = attempt.goesOn ? Math.max(0, this.#clock.now() - at) : 0
+    if (attempt.timeoutMs > 0) this.#deadlines.set(attempt, Math.max(1, attempt.timeoutMs - ranMs))
+  }
+
+  ended(attempt: Attempt<R>, outcome: OutcomeMessage): void {
+    const { run, over } = attempt
+    this.releasePermit(attempt.handle, outcome.kind !== 'unstarted')
+    const host = this.#parts.hostOf(run)
+    if (over !== undefined) {
+      this.#deadlines.cancel(attempt)
+      return host.lateEnd(run, over, attempt.number, outcome)
+    }
+    this.untrack(attempt)
+    if (outcome.kind === 'lost') host.lost(run, deathIn(outcome))
+    else if (outcome.kind === 'unstarted') this.returnUnstarted(run, outcome)
+    else host.outcome(run, outcome)
+  }
+
+  /** Ends an attempt whose worker has disconnected. */
+  lose(attempt: Attempt<R>, death: string | undefined): void {
+    const { run, over, number, handle, credit } = attempt
+    const host = this.#parts.hostOf(run)
+    const mayHaveBegun = credit.worker.mayHaveBegun(attempt)
+    this.releasePermit(handle, mayHaveBegun)
+    if (over !== undefined) {
+      this.#deadlines.cancel(attempt)
+      return host.lateEnd(run, over, number, undefined)
+    }
+    attempt.over = ''
+    this.untrack(attempt)
+    if (mayHaveBegun) host.lost(run, death)
+    else host.outcome(run, bareOutcome(handle, 'unstarted'))
+  }
+
+  /** Stops tracking the attempt, without notifying the host. */
+  untrack(attempt: Attempt<R>): void {
+    this.#count--
+    this.#deadlines.cancel(attempt)
+    this.#parts.detach(attempt.run)
+  }
+
+  returnUnstarted(run: R, outcome: OutcomeMessage): void {
+    this.#returned = run
+    this.#parts.hostOf(run).outcome(run, outcome)
+    this.#returned = undefined
+  }
+
+  stop(): void {
+    this.#deadlines.stop()
+  }
+
+  #expire(due: ReadonlyArray<Attempt<R>>): void {
+    const isOver = ({ over }: Attempt<R>): boolean => over !== undefined
+    for (const { credit, handle } of due.filter(isOver)) {
+      const { worker } = credit
+      if (worker.attempts.has(handle)) worker.onStuck()
+    }
+    for (const attempt of due) {
+      // The host may have ended it when it was told of another.
+      if (isOver(attempt)) continue
+      const { run } = attempt
+      this.abort(run, 'timeout')
+      this.#parts.hostOf(run).timedOut(run)
+    }
+  }
+}
