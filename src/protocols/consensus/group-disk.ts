@@ -15,7 +15,7 @@ import { openBytes, openJson, sealBytes, sealJson } from '../../lib/checksum.ts'
 import { encode, hex, type Layout, lenBytes, struct, type ValueOf, varuint } from '../../lib/layout.ts'
 import type { Store, StoreOp } from '../../ports/store.ts'
 import { ENTRY, type Entry, LOG_BASE, type LogBase } from './raft/messages.ts'
-import type { HardState, RaftOutput } from './raft/raft.ts'
+import type { HardState, RaftOutput } from './raft/output.ts'
 
 export const GENERATION_BYTES = 8
 /** A group that lost most of its voters is begun anew from one of them: the greater generation wins. Its id is random, as two may be begun at once. */

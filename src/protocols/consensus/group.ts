@@ -23,7 +23,8 @@ import {
 } from './group-disk.ts'
 import { RaftLog } from './raft/log.ts'
 import { LOG_BASE, type LogBase, RAFT_MESSAGE, type Voters } from './raft/messages.ts'
-import { type HardState, Raft, type RaftOptions, type RaftOutput } from './raft/raft.ts'
+import type { HardState, RaftOutput } from './raft/output.ts'
+import { Raft, type RaftOptions } from './raft/raft.ts'
 
 export interface GroupOptions extends RaftOptions {
   /** So many applied entries stay in the log. More: a member that was away longer needs no copy of the state, and a start takes longer. */

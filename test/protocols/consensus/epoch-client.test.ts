@@ -3,7 +3,8 @@ import { encode } from '../../../src/lib/layout.ts'
 import { type EpochAnswer, STEPS } from '../../../src/protocols/consensus/epochs.ts'
 import type { Group } from '../../../src/protocols/consensus/group.ts'
 import { FIRST_GENERATION, GroupDisk } from '../../../src/protocols/consensus/group-disk.ts'
-import { Raft, type RaftOutput } from '../../../src/protocols/consensus/raft/raft.ts'
+import type { RaftOutput } from '../../../src/protocols/consensus/raft/output.ts'
+import { Raft } from '../../../src/protocols/consensus/raft/raft.ts'
 import { EpochWorld, idOf, marksOf, startOf } from './world.ts'
 
 /** Has an answer within the time. */

@@ -20,8 +20,10 @@
 
 import { invariant } from '../../../errors.ts'
 import type { Random } from '../../../ports/random.ts'
+import { Followers, majorityOf } from './followers.ts'
 import type { RaftLog } from './log.ts'
 import type { Entry, LogBase, RaftMessage, Voters } from './messages.ts'
+import { type HardState, OutputBuffer, type RaftOutput } from './output.ts'
 
 export interface RaftOptions {
   /** Without a word of a leader for so long, up to twice that, a voter campaigns, ms. Less: a dead leader is replaced sooner, a slow one for nothing. */
@@ -36,61 +38,15 @@ export interface RaftOptions {
   readonly restMs: number
 }
 
-/** Term and vote: on the disk before anybody hears of them. */
-export interface HardState {
-  readonly term: number
-  readonly vote: string | undefined
-}
-
-interface Addressed {
-  readonly to: string
-  readonly message: RaftMessage
-}
-
-/** The result of a turn. `synced(number)` is to be called once the state and the entries are on the disk. */
-export interface RaftOutput {
-  readonly number: number
-  /** Undefined: as before. */
-  readonly state: HardState | undefined
-  /** To be written from this index on; what was there and behind no longer counts. */
-  readonly from: number
-  readonly entries: readonly Entry[]
-  /** May go at once. */
-  readonly messages: readonly Addressed[]
-  /** Go once all of this turn is on the disk. */
-  readonly afterSync: readonly Addressed[]
-  /** Committed and on this disk, in order, from this index on. */
-  readonly committedFrom: number
-  readonly committed: readonly Entry[]
-  /** Reads that may be answered, once all up to the index is applied. */
-  readonly reads: ReadonlyArray<{ readonly read: number; readonly index: number }>
-  /** Members that need a snapshot, since the log no longer has what they lack. */
-  readonly snapshots: readonly string[]
-}
-
 export type Role = 'follower' | 'trial' | 'candidate' | 'leader'
-
-/** What a leader knows of another member. */
-interface Progress {
-  /** It has all up to here. */
-  match: number
-  /** The next entry to send. */
-  next: number
-  /** One message at a time, until it is known where the logs agree. */
-  isProbing: boolean
-  /** Such a message has no answer yet. */
-  isAsked: boolean
-  /** It is getting a snapshot. */
-  isRestoring: boolean
-  heardAt: number
-  round: number
-}
 
 export class Raft {
   readonly id: string
   readonly log: RaftLog
   readonly #options: RaftOptions
   readonly #random: Random
+  readonly #output: OutputBuffer
+  readonly #followers: Followers
   #term: number
   #vote: string | undefined
   #role: Role = 'follower'
@@ -104,31 +60,14 @@ export class Raft {
   #electionAt = 0
   #heartbeatAt = 0
   #votes = new Map<string, boolean>()
-  #peers = new Map<string, Progress>()
   /** The first entry of the own term. */
   #startedAt = 0
-  #round = 0
-  #reads: Array<{ readonly read: number; readonly round: number; readonly index: number }> = []
   #heir: { readonly id: string; readonly until: number } | undefined
   #isAtRest = false
   /** When a leader had something to do last. */
   #busyAt = 0
-
-  // Of the turn.
-  #number = 0
-  #isStateNew = false
-  #writeFrom: number
-  /** All up to here is on the disk. */
-  #synced: number
   /** The turn that writes the vote for itself, while it is not on the disk. */
   #ownVote: { readonly term: number; number: number } | undefined
-  /** Turns that are being written, and how far the log went. */
-  #writing: Array<{ readonly number: number; index: number }> = []
-  #given: number
-  #messages: Addressed[] = []
-  #afterSync: Addressed[] = []
-  #confirmed: Array<{ readonly read: number; readonly index: number }> = []
-  #snapshots = new Set<string>()
 
   /** `applied`: entries up to here need not be given out again. */
   constructor(
@@ -150,10 +89,9 @@ export class Raft {
     this.#options = options
     this.#random = random
     this.#commit = Math.max(known.log.base.index, known.applied)
-    this.#given = this.#commit
-    this.#synced = known.log.last
-    this.#writeFrom = known.log.last + 1
-    this.#rest()
+    this.#output = new OutputBuffer(known.log, this.#commit)
+    this.#followers = new Followers(this, this.#output, options)
+    this.#resetElectionTimer()
   }
 
   get role(): Role {
@@ -171,6 +109,11 @@ export class Raft {
 
   get commit(): number {
     return this.#commit
+  }
+
+  /** The time that the host passed in last. */
+  get now(): number {
+    return this.#now
   }
 
   /** It leads, and what earlier leaders have committed is known: it may act. */
@@ -195,24 +138,16 @@ export class Raft {
 
   /** How far each other member has the log; of a leader. */
   matches(): ReadonlyMap<string, number> {
-    return new Map([...this.#peers].map(([id, { match }]) => [id, match]))
+    return this.#followers.matches()
   }
 
   /** All that decides what it does next, but for its clock: for bug reports, and to tell states apart. */
   describe(): object {
     const { id, log } = this
     const state = { id, term: this.#term, vote: this.#vote, role: this.#role, leader: this.#leader }
-    const peers = [...this.#peers].map(([to, { heardAt: _, ...rest }]) => [to, rest])
-    const disk = { commit: this.#commit, synced: this.#synced, given: this.#given, writing: this.#writing }
-    const isAtRest = this.#isAtRest
-    const leads = {
-      isAtRest,
-      startedAt: this.#startedAt,
-      round: this.#round,
-      reads: this.#reads,
-      heir: this.#heir?.id,
-    }
-    return { ...state, votes: [...this.#votes], base: log.base, log: log.entries, peers, ...disk, ...leads }
+    const leads = { isAtRest: this.#isAtRest, startedAt: this.#startedAt, heir: this.#heir?.id }
+    const entries = { base: log.base, log: log.entries, commit: this.#commit, ...this.#output.describe() }
+    return { ...state, votes: [...this.#votes], ...entries, ...leads, ...this.#followers.describe() }
   }
 
   // --- what the host asks for
@@ -223,10 +158,9 @@ export class Raft {
     this.#isAtRest = false
     this.#busyAt = this.#now
     this.#heardAt = this.#now
-    // Each has its time again to answer.
-    for (const progress of this.#peers.values()) progress.heardAt = this.#now
+    this.#followers.restartTimeouts()
     this.#heartbeatAt = this.#now
-    this.#rest()
+    this.#resetElectionTimer()
   }
 
   /** Appends an entry; undefined: this member does not lead, or hands over. Returns its index. */
@@ -255,21 +189,17 @@ export class Raft {
   read(): number | undefined {
     if (!this.mayAct) return undefined
     this.#markBusy()
-    const read = ++this.#round
-    this.#reads.push({ read, round: read, index: this.#commit })
-    for (const id of this.#others()) this.#send(id, true)
-    this.#countReads()
-    return read
+    return this.#followers.read()
   }
 
   /** Has that voter lead. What is proposed meanwhile is refused. */
   handOver(to: string): void {
-    const progress = this.#peers.get(to)
-    if (this.#role !== 'leader' || progress === undefined || !this.log.voters.voters.includes(to)) return
+    const match = this.#followers.matchOf(to)
+    if (this.#role !== 'leader' || match === undefined || !this.log.voters.voters.includes(to)) return
     this.#markBusy()
     this.#heir = { id: to, until: this.#now + this.#options.electionMs }
-    if (progress.match === this.log.last) this.#tell(to, { type: 'now', term: this.#term })
-    else this.#send(to, true)
+    if (match === this.log.last) this.#output.send(to, { type: 'now', term: this.#term })
+    else this.#followers.send(to, true)
   }
 
   /**
@@ -289,12 +219,7 @@ export class Raft {
 
   /** The snapshot for the member has arrived whole, or not. */
   restored(id: string, isWhole: boolean): void {
-    const progress = this.#peers.get(id)
-    if (progress === undefined) return
-    progress.isRestoring = false
-    progress.isProbing = true
-    progress.isAsked = false
-    if (isWhole) progress.next = Math.max(progress.next, this.log.base.index + 1)
+    this.#followers.restored(id, isWhole)
   }
 
   /**
@@ -303,20 +228,17 @@ export class Raft {
    */
   restore(from: string, term: number, base: LogBase): void {
     if (term >= this.#term) this.#follow(term, from)
-    if (base.index > this.#given) {
+    if (base.index > this.#output.deliveredIndex) {
       this.log.restore(base)
       this.#commit = Math.max(this.#commit, base.index)
-      this.#given = base.index
-      this.#cutAt(base.index + 1)
-      this.#synced = Math.max(this.#synced, base.index)
-      this.#writeFrom = base.index + 1
+      this.#output.restored(base)
     }
-    this.#later(from, this.#ack(true, this.#commit, 0))
+    this.#output.sendAfterSync(from, this.#ack(true, this.#commit, 0))
   }
 
   /** Entries up to here are in the records: the log may forget them. */
   applied(index: number): void {
-    this.log.drop(Math.min(index, this.#given))
+    this.log.drop(Math.min(index, this.#output.deliveredIndex))
   }
 
   // --- time and messages
@@ -329,7 +251,7 @@ export class Raft {
     if (passed <= this.patienceMs / 2) return
     this.#electionAt += passed
     this.#heardAt += passed
-    for (const progress of this.#peers.values()) progress.heardAt += passed
+    this.#followers.extendTimeouts(passed)
   }
 
   tick(now: number): void {
@@ -337,7 +259,7 @@ export class Raft {
     if (this.#role === 'leader') this.#lead()
     else if (now >= this.#electionAt) {
       if (this.#mayCampaign) this.#campaign(true, false)
-      else this.#rest()
+      else this.#resetElectionTimer()
     }
   }
 
@@ -353,7 +275,7 @@ export class Raft {
       if (!isTrial) this.#follow(term, type === 'append' || type === 'rest' ? from : undefined)
     } else if (term < this.#term) {
       if (type === 'append' || type === 'rest' || (type === 'ask' && message.trial))
-        this.#tell(from, { type: 'newer', term: this.#term })
+        this.#output.send(from, { type: 'newer', term: this.#term })
       return
     }
     if (type === 'ask') this.#asked(from, message)
@@ -383,12 +305,12 @@ export class Raft {
     if (!trial) {
       this.#term++
       this.#vote = this.id
-      this.#isStateNew = true
-      this.#ownVote = { term: this.#term, number: this.#number + 1 }
+      this.#output.stateChanged()
+      this.#ownVote = { term: this.#term, number: this.#output.nextNumber }
     }
     this.#role = trial ? 'trial' : 'candidate'
     this.#leader = undefined
-    this.#rest()
+    this.#resetElectionTimer()
     // The own vote counts once it is on the disk.
     this.#votes = new Map(trial ? [[this.id, true]] : [])
     const { last, lastTerm } = this.log
@@ -396,8 +318,8 @@ export class Raft {
     const ask: RaftMessage = { type: 'ask', term, trial, handed, last, lastTerm }
     for (const id of this.log.voters.voters) {
       if (id === this.id) continue
-      if (trial) this.#tell(id, ask)
-      else this.#later(id, ask)
+      if (trial) this.#output.send(id, ask)
+      else this.#output.sendAfterSync(id, ask)
     }
     this.#count()
   }
@@ -408,13 +330,13 @@ export class Raft {
     const isNewer = lastTerm > this.log.lastTerm || (lastTerm === this.log.lastTerm && last >= this.log.last)
     const granted = (isFree || isFuture) && isNewer
     if (trial || !granted) {
-      this.#tell(from, { type: 'vote', term: granted ? term : this.#term, trial, granted })
+      this.#output.send(from, { type: 'vote', term: granted ? term : this.#term, trial, granted })
       return
     }
-    if (this.#vote !== from) this.#isStateNew = true
+    if (this.#vote !== from) this.#output.stateChanged()
     this.#vote = from
-    this.#rest()
-    this.#later(from, { type: 'vote', term, trial, granted })
+    this.#resetElectionTimer()
+    this.#output.sendAfterSync(from, { type: 'vote', term, trial, granted })
   }
 
   #voted(from: string, { trial, granted }: RaftMessage & { readonly type: 'vote' }): void {
@@ -437,8 +359,7 @@ export class Raft {
     this.#role = 'leader'
     this.#leader = this.id
     this.#heir = undefined
-    this.#reads = []
-    this.#peers = new Map()
+    this.#followers.reset()
     this.#startedAt = this.log.last + 1
     this.#heartbeatAt = this.#now + this.#options.heartbeatMs
     this.#append({ term: this.#term, kind: 'start' })
@@ -449,17 +370,17 @@ export class Raft {
     if (term > this.#term) {
       this.#term = term
       this.#vote = undefined
-      this.#isStateNew = true
+      this.#output.stateChanged()
     }
     this.#role = 'follower'
     this.#leader = leader
     this.#missedAt = Number.POSITIVE_INFINITY
     this.#heir = undefined
     if (leader !== undefined) this.#heardAt = this.#now
-    this.#rest()
+    this.#resetElectionTimer()
   }
 
-  #rest(): void {
+  #resetElectionTimer(): void {
     this.#electionAt = this.#now + this.patienceMs * (1 + this.#random.float())
   }
 
@@ -470,12 +391,12 @@ export class Raft {
     this.#follow(this.#term, from)
     const { index, before, entries, commit, round } = message
     if (index < this.#commit && this.log.termAt(index) === undefined) {
-      this.#later(from, this.#ack(true, this.#commit, round))
+      this.#output.sendAfterSync(from, this.#ack(true, this.#commit, round))
       return
     }
     if (this.log.termAt(index) !== before) {
       const hint = this.log.agreesAt(index, before)
-      this.#tell(from, { ...this.#ack(false, index, round), hint })
+      this.#output.send(from, { ...this.#ack(false, index, round), hint })
       return
     }
     for (const [i, entry] of entries.entries()) {
@@ -484,30 +405,23 @@ export class Raft {
       if (at <= this.log.last) {
         invariant(at > this.#commit, 'a committed entry stays')
         this.log.cut(at)
-        this.#cutAt(at)
+        this.#output.truncated(at)
       }
       this.log.push(entry)
     }
     const last = index + entries.length
     this.#commit = Math.max(this.#commit, Math.min(commit, last))
-    this.#later(from, this.#ack(true, last, round))
+    this.#output.sendAfterSync(from, this.#ack(true, last, round))
   }
 
   /** One that lacks something says so, and the leader goes on. */
   #rested(from: string, index: number): void {
     this.#follow(this.#term, from)
     const hasAll = index === this.log.last && index === this.#commit
-    if (!hasAll) return this.#tell(from, { ...this.#ack(false, index, 0), hint: this.#commit })
+    if (!hasAll) return this.#output.send(from, { ...this.#ack(false, index, 0), hint: this.#commit })
     this.#isAtRest = true
-    this.#rest()
-    this.#later(from, this.#ack(true, index, 0))
-  }
-
-  /** The entry at the index, and all behind it, are written anew. */
-  #cutAt(index: number): void {
-    this.#writeFrom = Math.min(this.#writeFrom, index)
-    this.#synced = Math.min(this.#synced, index - 1)
-    for (const each of this.#writing) each.index = Math.min(each.index, index - 1)
+    this.#resetElectionTimer()
+    this.#output.sendAfterSync(from, this.#ack(true, index, 0))
   }
 
   #ack(ok: boolean, index: number, round: number): RaftMessage & { readonly type: 'ack' } {
@@ -517,7 +431,7 @@ export class Raft {
   #append(entry: Entry): number {
     this.#markBusy()
     const index = this.log.push(entry)
-    for (const id of this.#others()) this.#send(id, false)
+    this.#followers.replicate()
     return index
   }
 
@@ -528,98 +442,22 @@ export class Raft {
     this.#busyAt = this.#now
   }
 
-  /** The last entry that others may have: an unsynced change of voters waits, and so does what follows. */
-  get #sendable(): number {
-    const { last, changedAt } = this.log
-    return changedAt > this.#synced ? changedAt - 1 : last
-  }
-
-  /** The members that count for a leader. */
-  get #members(): Voters {
-    return this.log.votersAt(this.#sendable)
-  }
-
-  #others(): string[] {
-    const { voters, learners } = this.#members
-    return [...voters, ...learners].filter(id => id !== this.id)
-  }
-
-  #progressOf(id: string): Progress {
-    let progress = this.#peers.get(id)
-    if (progress === undefined) {
-      // Whoever is new gets the last entry first.
-      const next = Math.max(1, this.log.last)
-      const state = { isProbing: true, isAsked: false, isRestoring: false }
-      progress = { match: 0, next, ...state, heardAt: this.#now, round: 0 }
-      this.#peers.set(id, progress)
-    }
-    return progress
-  }
-
-  /** `isSign`: also if there is nothing new, or an answer is awaited. */
-  #send(id: string, isSign: boolean): void {
-    const progress = this.#progressOf(id)
-    if (progress.isRestoring || (progress.isAsked && !isSign)) return
-    const index = progress.next - 1
-    const before = this.log.termAt(index)
-    if (before === undefined) {
-      progress.isRestoring = true
-      this.#snapshots.add(id)
-      return
-    }
-    const entries = this.log.from(progress.next, Math.min(this.#options.entriesMax, this.#sendable - index))
-    if (entries.length === 0 && !isSign) return
-    if (progress.isProbing) progress.isAsked = true
-    else progress.next += entries.length
-    const [term, round, commit] = [this.#term, this.#round, this.#commit]
-    this.#tell(id, { type: 'append', term, index, before, entries, commit, round })
-  }
-
-  #acknowledged(from: string, { ok, index, hint, round }: RaftMessage & { readonly type: 'ack' }): void {
-    if (this.#role !== 'leader') return
-    const progress = this.#peers.get(from)
-    if (progress === undefined) return
-    progress.heardAt = this.#now
-    if (!ok) this.wake()
-    if (round > progress.round) {
-      progress.round = round
-      this.#countReads()
-    }
-    if (!ok) {
-      // An answer to what has been answered since.
-      if (index <= progress.match || (progress.isProbing && index !== progress.next - 1)) return
-      progress.isProbing = true
-      progress.next = Math.max(progress.match + 1, Math.min(index, hint + 1))
-      return this.#send(from, true)
-    }
-    progress.isProbing = false
-    progress.isAsked = false
-    if (index > progress.match) progress.match = index
-    if (progress.next <= progress.match) progress.next = progress.match + 1
+  #acknowledged(from: string, ack: RaftMessage & { readonly type: 'ack' }): void {
+    if (this.#role !== 'leader' || this.#followers.matchOf(from) === undefined) return
+    if (!ack.ok) this.wake()
+    this.#followers.acknowledged(from, ack)
+    if (!ack.ok) return
     this.#advance()
-    if (this.#heir?.id === from && progress.match === this.log.last)
-      this.#tell(from, { type: 'now', term: this.#term })
-    if (progress.next <= this.log.last) this.#send(from, false)
+    if (this.#heir?.id === from && this.#followers.matchOf(from) === this.log.last)
+      this.#output.send(from, { type: 'now', term: this.#term })
+    this.#followers.catchUp(from)
   }
 
   /** Commits what most voters have on their disks, if the last of it is of the own term (figure 8 of the paper). */
   #advance(): void {
     if (this.#role !== 'leader') return
-    const { voters } = this.#members
-    const have = voters.map(id => (id === this.id ? this.#synced : (this.#peers.get(id)?.match ?? 0)))
-    const index = have.sort((a, b) => b - a)[majorityOf(voters) - 1] as number
+    const index = this.#followers.quorumIndex
     if (index > this.#commit && this.log.termAt(index) === this.#term) this.#commit = index
-  }
-
-  #countReads(): void {
-    const { voters } = this.#members
-    const isConfirmed = (round: number): boolean =>
-      voters.filter(id => id === this.id || (this.#peers.get(id)?.round ?? 0) >= round).length >=
-      majorityOf(voters)
-    while (this.#reads[0] !== undefined && isConfirmed(this.#reads[0].round)) {
-      const { read, index } = this.#reads.shift() as { read: number; index: number }
-      this.#confirmed.push({ read, index })
-    }
   }
 
   #lead(): void {
@@ -627,93 +465,38 @@ export class Raft {
     if (this.#now < this.#heartbeatAt) return
     if (this.#isAtRest) return this.#restAll()
     this.#heartbeatAt = this.#now + this.#options.heartbeatMs
-    const { voters } = this.#members
-    const isThere = (id: string): boolean => id === this.id || this.#isHeard(id)
-    if (voters.filter(isThere).length < majorityOf(voters)) return this.#follow(this.#term, undefined)
+    if (!this.#followers.hasQuorum()) return this.#follow(this.#term, undefined)
     if (this.#mayRest) return this.#restAll()
-    for (const id of this.#others()) {
-      const progress = this.#progressOf(id)
-      // What was sent since the last sign may be lost.
-      if (progress.match + 1 < progress.next && !progress.isProbing) {
-        progress.next = progress.match + 1
-        progress.isProbing = progress.match === 0
-      }
-      this.#send(id, true)
-    }
-  }
-
-  #isHeard(id: string): boolean {
-    return this.#progressOf(id).heardAt + this.#options.electionMs > this.#now
+    this.#followers.heartbeat()
   }
 
   /** Nothing is under way, and each member that answers has everything. */
   get #mayRest(): boolean {
-    if (!this.mayAct || this.#heir !== undefined || this.#reads.length > 0) return false
+    if (!this.mayAct || this.#heir !== undefined) return false
     if (this.#busyAt + this.#options.restAfterMs > this.#now || this.#commit < this.log.last) return false
-    return this.#others().every(id => this.#progressOf(id).match === this.log.last || !this.#isHeard(id))
+    return this.#followers.areIdle()
   }
 
   #restAll(): void {
     this.#isAtRest = true
     this.#heartbeatAt = this.#now + this.#options.restMs
-    for (const id of this.#others()) this.#tell(id, { type: 'rest', term: this.#term, index: this.log.last })
+    for (const id of this.#followers.ids())
+      this.#output.send(id, { type: 'rest', term: this.#term, index: this.log.last })
   }
 
   // --- turns
 
-  #tell(to: string, message: RaftMessage): void {
-    this.#messages.push({ to, message })
-  }
-
-  #later(to: string, message: RaftMessage): void {
-    this.#afterSync.push({ to, message })
-  }
-
   /** All that the turn has brought; undefined: nothing. */
   take(): RaftOutput | undefined {
     this.#advance()
-    const from = this.#writeFrom
-    const entries = this.log.last >= from ? this.log.from(from) : []
-    const upTo = Math.min(this.#commit, this.#synced)
-    const isNothing =
-      !this.#isStateNew &&
-      entries.length === 0 &&
-      this.#messages.length + this.#afterSync.length + this.#confirmed.length + this.#snapshots.size === 0 &&
-      upTo <= this.#given
-    if (isNothing) return undefined
-    const committedFrom = this.#given + 1
-    const output: RaftOutput = {
-      number: ++this.#number,
-      state: this.#isStateNew ? { term: this.#term, vote: this.#vote } : undefined,
-      from,
-      entries,
-      messages: this.#messages,
-      afterSync: this.#afterSync,
-      committedFrom,
-      committed: upTo > this.#given ? this.log.from(committedFrom, upTo - this.#given) : [],
-      reads: this.#confirmed,
-      snapshots: [...this.#snapshots],
-    }
-    this.#writing.push({ number: output.number, index: this.log.last })
-    this.#given = Math.max(this.#given, upTo)
-    this.#writeFrom = this.log.last + 1
-    this.#isStateNew = false
-    this.#messages = []
-    this.#afterSync = []
-    this.#confirmed = []
-    this.#snapshots = new Set()
-    return output
+    return this.#output.take(this.#term, this.#vote, this.#commit)
   }
 
   /** That output and all before it are on the disk. */
   synced(number: number): void {
-    const sendable = this.#sendable
-    while ((this.#writing[0]?.number ?? Number.POSITIVE_INFINITY) <= number) {
-      const { index } = this.#writing.shift() as { index: number }
-      if (index > this.#synced) this.#synced = index
-    }
-    if (this.#role === 'leader' && this.#sendable > sendable)
-      for (const id of this.#others()) this.#send(id, false)
+    const sendable = this.#followers.sendable
+    this.#output.synced(number)
+    if (this.#role === 'leader' && this.#followers.sendable > sendable) this.#followers.replicate()
     const own = this.#ownVote
     if (own === undefined || own.number > number) return
     this.#ownVote = undefined
@@ -721,8 +504,4 @@ export class Raft {
     this.#votes.set(this.id, true)
     this.#count()
   }
-}
-
-function majorityOf(voters: readonly string[]): number {
-  return Math.floor(voters.length / 2) + 1
 }

@@ -7,7 +7,8 @@ import { describe, expect, test } from 'vitest'
 import { SeededRandom } from '../../../../sim/seeded-random.ts'
 import { RaftLog } from '../../../../src/protocols/consensus/raft/log.ts'
 import type { Entry, RaftMessage, Voters } from '../../../../src/protocols/consensus/raft/messages.ts'
-import { Raft, type RaftOutput } from '../../../../src/protocols/consensus/raft/raft.ts'
+import type { RaftOutput } from '../../../../src/protocols/consensus/raft/output.ts'
+import { Raft } from '../../../../src/protocols/consensus/raft/raft.ts'
 import { OPTIONS, World } from './world.ts'
 
 const THREE: Voters = { voters: ['a', 'b', 'c'], learners: [] }

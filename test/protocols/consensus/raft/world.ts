@@ -6,12 +6,8 @@
 import { SeededRandom } from '../../../../sim/seeded-random.ts'
 import { RaftLog } from '../../../../src/protocols/consensus/raft/log.ts'
 import type { LogBase, RaftMessage, Voters } from '../../../../src/protocols/consensus/raft/messages.ts'
-import {
-  type HardState,
-  Raft,
-  type RaftOptions,
-  type RaftOutput,
-} from '../../../../src/protocols/consensus/raft/raft.ts'
+import type { HardState, RaftOutput } from '../../../../src/protocols/consensus/raft/output.ts'
+import { Raft, type RaftOptions } from '../../../../src/protocols/consensus/raft/raft.ts'
 
 export const OPTIONS: RaftOptions = {
   electionMs: 1000,

@@ -1,0 +1,233 @@
+/**
+ * The leader's side of log replication: tracks each follower's progress, sends the missing entries, and counts the quorums for commits
+ * and reads.
+ */
+
+import type { RaftLog } from './log.ts'
+import type { RaftMessage, Voters } from './messages.ts'
+import type { OutputBuffer } from './output.ts'
+
+/** The leader's current state. */
+interface Leader {
+  readonly id: string
+  readonly log: RaftLog
+  readonly term: number
+  readonly commit: number
+  readonly now: number
+}
+
+interface FollowersOptions {
+  readonly electionMs: number
+  readonly entriesMax: number
+}
+
+/** What a leader knows of another member. */
+interface Progress {
+  /** It has all up to here. */
+  match: number
+  /** The next entry to send. */
+  next: number
+  /** One message at a time, until it is known where the logs agree. */
+  isProbing: boolean
+  /** Such a message has no answer yet. */
+  isAsked: boolean
+  /** It is getting a snapshot. */
+  isRestoring: boolean
+  heardAt: number
+  round: number
+}
+
+export class Followers {
+  readonly #leader: Leader
+  readonly #log: RaftLog
+  readonly #output: OutputBuffer
+  readonly #options: FollowersOptions
+  readonly #peers = new Map<string, Progress>()
+  #round = 0
+  /** Reads that wait for a quorum. A read's number is the heartbeat round that confirms it. */
+  #reads: Array<{ readonly read: number; readonly index: number }> = []
+
+  constructor(leader: Leader, output: OutputBuffer, options: FollowersOptions) {
+    this.#leader = leader
+    this.#log = leader.log
+    this.#output = output
+    this.#options = options
+  }
+
+  /** Forgets the progress and the reads of an earlier term. */
+  reset(): void {
+    this.#reads = []
+    this.#peers.clear()
+  }
+
+  describe(): object {
+    const peers = [...this.#peers].map(([to, { heardAt: _, ...rest }]) => [to, rest])
+    return { peers, round: this.#round, reads: this.#reads }
+  }
+
+  /** The last index that the follower is known to have. Undefined: the follower is not tracked. */
+  matchOf(id: string): number | undefined {
+    return this.#peers.get(id)?.match
+  }
+
+  matches(): ReadonlyMap<string, number> {
+    return new Map([...this.#peers].map(([id, { match }]) => [id, match]))
+  }
+
+  /** The last entry that others may have: an unsynced change of voters waits, and so does what follows. */
+  get sendable(): number {
+    const { last, changedAt } = this.#log
+    return changedAt > this.#output.syncedIndex ? changedAt - 1 : last
+  }
+
+  ids(): string[] {
+    const { voters, learners } = this.#members
+    return [...voters, ...learners].filter(id => id !== this.#leader.id)
+  }
+
+  /** The highest index that a majority of the voters has on disk. */
+  get quorumIndex(): number {
+    const { voters } = this.#members
+    const have = voters.map(id =>
+      id === this.#leader.id ? this.#output.syncedIndex : (this.#peers.get(id)?.match ?? 0),
+    )
+    return have.sort((a, b) => b - a)[majorityOf(voters) - 1] as number
+  }
+
+  /** True if a majority of the voters has responded within the election timeout. */
+  hasQuorum(): boolean {
+    const { voters } = this.#members
+    return voters.filter(id => id === this.#leader.id || this.#isHeard(id)).length >= majorityOf(voters)
+  }
+
+  /** True if no read is pending, and every responsive follower has the whole log. */
+  areIdle(): boolean {
+    if (this.#reads.length > 0) return false
+    return this.ids().every(id => this.#progressOf(id).match === this.#log.last || !this.#isHeard(id))
+  }
+
+  /** Gives every follower a full election timeout to respond. */
+  restartTimeouts(): void {
+    for (const progress of this.#peers.values()) progress.heardAt = this.#leader.now
+  }
+
+  extendTimeouts(byMs: number): void {
+    for (const progress of this.#peers.values()) progress.heardAt += byMs
+  }
+
+  /** Starts a heartbeat round that confirms the leadership, and returns its number. */
+  read(): number {
+    const read = ++this.#round
+    this.#reads.push({ read, index: this.#leader.commit })
+    for (const id of this.ids()) this.send(id, true)
+    this.#countReads()
+    return read
+  }
+
+  /** Sends new entries to all followers. */
+  replicate(): void {
+    for (const id of this.ids()) this.send(id, false)
+  }
+
+  heartbeat(): void {
+    for (const id of this.ids()) {
+      const progress = this.#progressOf(id)
+      // What was sent since the last heartbeat may be lost.
+      if (progress.match + 1 < progress.next && !progress.isProbing) {
+        progress.next = progress.match + 1
+        progress.isProbing = progress.match === 0
+      }
+      this.send(id, true)
+    }
+  }
+
+  /** A heartbeat is sent even if there are no new entries, or a probe is unanswered. */
+  send(id: string, isHeartbeat: boolean): void {
+    const progress = this.#progressOf(id)
+    if (progress.isRestoring || (progress.isAsked && !isHeartbeat)) return
+    const index = progress.next - 1
+    const before = this.#log.termAt(index)
+    if (before === undefined) {
+      progress.isRestoring = true
+      this.#output.requestSnapshot(id)
+      return
+    }
+    const entries = this.#log.from(progress.next, Math.min(this.#options.entriesMax, this.sendable - index))
+    if (entries.length === 0 && !isHeartbeat) return
+    if (progress.isProbing) progress.isAsked = true
+    else progress.next += entries.length
+    const { term, commit } = this.#leader
+    this.#output.send(id, { type: 'append', term, index, before, entries, commit, round: this.#round })
+  }
+
+  /** Sends the next entries, if the follower lacks any. */
+  catchUp(id: string): void {
+    if (this.#progressOf(id).next <= this.#log.last) this.send(id, false)
+  }
+
+  /** Updates the follower's progress. If the follower rejected the entries, probes at an earlier index. */
+  acknowledged(from: string, { ok, index, hint, round }: RaftMessage & { readonly type: 'ack' }): void {
+    const progress = this.#progressOf(from)
+    progress.heardAt = this.#leader.now
+    if (round > progress.round) {
+      progress.round = round
+      this.#countReads()
+    }
+    if (!ok) {
+      // An answer to what has been answered since.
+      if (index <= progress.match || (progress.isProbing && index !== progress.next - 1)) return
+      progress.isProbing = true
+      progress.next = Math.max(progress.match + 1, Math.min(index, hint + 1))
+      return this.send(from, true)
+    }
+    progress.isProbing = false
+    progress.isAsked = false
+    if (index > progress.match) progress.match = index
+    if (progress.next <= progress.match) progress.next = progress.match + 1
+  }
+
+  restored(id: string, isWhole: boolean): void {
+    const progress = this.#peers.get(id)
+    if (progress === undefined) return
+    progress.isRestoring = false
+    progress.isProbing = true
+    progress.isAsked = false
+    if (isWhole) progress.next = Math.max(progress.next, this.#log.base.index + 1)
+  }
+
+  /** The members that count for a leader. */
+  get #members(): Voters {
+    return this.#log.votersAt(this.sendable)
+  }
+
+  #progressOf(id: string): Progress {
+    let progress = this.#peers.get(id)
+    if (progress === undefined) {
+      // Whoever is new gets the last entry first.
+      const next = Math.max(1, this.#log.last)
+      const state = { isProbing: true, isAsked: false, isRestoring: false }
+      progress = { match: 0, next, ...state, heardAt: this.#leader.now, round: 0 }
+      this.#peers.set(id, progress)
+    }
+    return progress
+  }
+
+  #countReads(): void {
+    const { voters } = this.#members
+    const isConfirmed = (round: number): boolean =>
+      voters.filter(id => id === this.#leader.id || (this.#peers.get(id)?.round ?? 0) >= round).length >=
+      majorityOf(voters)
+    while (this.#reads[0] !== undefined && isConfirmed(this.#reads[0].read)) {
+      const { read, index } = this.#reads.shift() as { read: number; index: number }
+      this.#output.confirmRead(read, index)
+    }
+  }
+
+  #isHeard(id: string): boolean {
+    return this.#progressOf(id).heardAt + this.#options.electionMs > this.#leader.now
+  }
+}
+
+export function majorityOf(voters: readonly string[]): number {
+  return Math.floor(voters.length / 2) + 1
+}

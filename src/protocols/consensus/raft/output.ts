@@ -1,0 +1,157 @@
+/**
+ * Collects a Raft member's output until the host takes it, and tracks which entries are written, synced and delivered. An entry is
+ * delivered only when it is both committed and on this member's disk.
+ */
+
+import type { RaftLog } from './log.ts'
+import type { Entry, LogBase, RaftMessage } from './messages.ts'
+
+/** Term and vote: on the disk before anybody hears of them. */
+export interface HardState {
+  readonly term: number
+  readonly vote: string | undefined
+}
+
+interface Addressed {
+  readonly to: string
+  readonly message: RaftMessage
+}
+
+/** The result of a turn. `synced(number)` is to be called once the state and the entries are on the disk. */
+export interface RaftOutput {
+  readonly number: number
+  /** Undefined: as before. */
+  readonly state: HardState | undefined
+  /** To be written from this index on; what was there and behind no longer counts. */
+  readonly from: number
+  readonly entries: readonly Entry[]
+  /** May go at once. */
+  readonly messages: readonly Addressed[]
+  /** Go once all of this turn is on the disk. */
+  readonly afterSync: readonly Addressed[]
+  /** Committed and on this disk, in order, from this index on. */
+  readonly committedFrom: number
+  readonly committed: readonly Entry[]
+  /** Reads that may be answered, once all up to the index is applied. */
+  readonly reads: ReadonlyArray<{ readonly read: number; readonly index: number }>
+  /** Members that need a snapshot, since the log no longer has what they lack. */
+  readonly snapshots: readonly string[]
+}
+
+export class OutputBuffer {
+  readonly #log: RaftLog
+  #number = 0
+  #isStateNew = false
+  #writeFrom: number
+  #synced: number
+  /** Outputs that are being written, with the last log index of each. */
+  #writing: Array<{ readonly number: number; index: number }> = []
+  #delivered: number
+  #messages: Addressed[] = []
+  #afterSync: Addressed[] = []
+  #confirmed: Array<{ readonly read: number; readonly index: number }> = []
+  #snapshots = new Set<string>()
+
+  constructor(log: RaftLog, delivered: number) {
+    this.#log = log
+    this.#delivered = delivered
+    this.#synced = log.last
+    this.#writeFrom = log.last + 1
+  }
+
+  /** All entries up to this index are on disk. */
+  get syncedIndex(): number {
+    return this.#synced
+  }
+
+  /** All entries up to this index were delivered to the host as committed. */
+  get deliveredIndex(): number {
+    return this.#delivered
+  }
+
+  /** The number of the output that is being collected. */
+  get nextNumber(): number {
+    return this.#number + 1
+  }
+
+  describe(): object {
+    return { synced: this.#synced, delivered: this.#delivered, writing: this.#writing }
+  }
+
+  send(to: string, message: RaftMessage): void {
+    this.#messages.push({ to, message })
+  }
+
+  sendAfterSync(to: string, message: RaftMessage): void {
+    this.#afterSync.push({ to, message })
+  }
+
+  /** The term or the vote has changed, and must be written. */
+  stateChanged(): void {
+    this.#isStateNew = true
+  }
+
+  confirmRead(read: number, index: number): void {
+    this.#confirmed.push({ read, index })
+  }
+
+  requestSnapshot(id: string): void {
+    this.#snapshots.add(id)
+  }
+
+  /** The log was truncated, so the entries from this index on must be written again. */
+  truncated(index: number): void {
+    this.#writeFrom = Math.min(this.#writeFrom, index)
+    this.#synced = Math.min(this.#synced, index - 1)
+    for (const each of this.#writing) each.index = Math.min(each.index, index - 1)
+  }
+
+  /** A snapshot on disk has replaced the log up to `base`. */
+  restored(base: LogBase): void {
+    this.#delivered = base.index
+    this.truncated(base.index + 1)
+    this.#synced = Math.max(this.#synced, base.index)
+    this.#writeFrom = base.index + 1
+  }
+
+  take(term: number, vote: string | undefined, commit: number): RaftOutput | undefined {
+    const from = this.#writeFrom
+    const entries = this.#log.last >= from ? this.#log.from(from) : []
+    const upTo = Math.min(commit, this.#synced)
+    const isNothing =
+      !this.#isStateNew &&
+      entries.length === 0 &&
+      this.#messages.length + this.#afterSync.length + this.#confirmed.length + this.#snapshots.size === 0 &&
+      upTo <= this.#delivered
+    if (isNothing) return undefined
+    const committedFrom = this.#delivered + 1
+    const output: RaftOutput = {
+      number: ++this.#number,
+      state: this.#isStateNew ? { term, vote } : undefined,
+      from,
+      entries,
+      messages: this.#messages,
+      afterSync: this.#afterSync,
+      committedFrom,
+      committed: upTo > this.#delivered ? this.#log.from(committedFrom, upTo - this.#delivered) : [],
+      reads: this.#confirmed,
+      snapshots: [...this.#snapshots],
+    }
+    this.#writing.push({ number: output.number, index: this.#log.last })
+    this.#delivered = Math.max(this.#delivered, upTo)
+    this.#writeFrom = this.#log.last + 1
+    this.#isStateNew = false
+    this.#messages = []
+    this.#afterSync = []
+    this.#confirmed = []
+    this.#snapshots = new Set()
+    return output
+  }
+
+  synced(number: number): void {
+    while ((this.#writing[0]?.number ?? Number.POSITIVE_INFINITY) <= number) {
+      const { index } = this.#writing.shift() as { index: number }
+      if (index > this.#synced) this.#synced = index
+    }
+  }
+}
