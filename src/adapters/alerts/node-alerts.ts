@@ -54,8 +54,8 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
       engine.upSince = at
     },
     changed: look => settings.nudge('alerts', look),
-    tellFailedSince: at => engine.calls.tellFailedSince(at),
-    succeededAt: subject => engine.calls.succeededAt(subject),
+    tellFailedSince: at => engine.calls.alertHistory.tellFailedSince(at),
+    succeededAt: subject => engine.calls.alertHistory.succeededAt(subject),
     linkTo: async task => {
       const url = names.url ?? (await ownUrl?.())
       if (url === undefined) return undefined

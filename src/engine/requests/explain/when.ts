@@ -1,10 +1,10 @@
 /** Explains what a task with `when` waits for. Its owner knows which completions it has; how the other tasks stand it asks their owners. */
 
-import { isCarillonError } from '../../errors.ts'
-import { iso } from '../../lib/text.ts'
-import type { Reason, RunView, TaskView } from '../../model/task/views.ts'
-import { awaitedOf, circleOf, circleText, idsText } from '../../model/task/when.ts'
-import type { Clock } from '../../ports/clock.ts'
+import { isCarillonError } from '../../../errors.ts'
+import { iso } from '../../../lib/text.ts'
+import type { Reason, RunView, TaskView } from '../../../model/task/views.ts'
+import { awaitedOf, circleOf, circleText, idsText } from '../../../model/task/when.ts'
+import type { Clock } from '../../../ports/clock.ts'
 
 export interface OtherTasks {
   readonly clock: Pick<Clock, 'setTimer'>

@@ -1,27 +1,18 @@
-/** What calendars and skips have to do with an instant, for explain.ts: by the calendars as they are now. */
+/** What calendars and skips have to do with an instant: by the calendars as they are now. */
 
-import { iso } from '../../lib/text.ts'
-import type { Definition } from '../../model/task/definition.ts'
-import { missingCalendar } from '../../model/task/schedule/calendars/names.ts'
-import { recurrenceOf } from '../../model/task/schedule/recurrence.ts'
-import type { RecurringSchedule } from '../../model/task/schedule/schedule.ts'
-import type { Reason, Verdict } from '../../model/task/views.ts'
-import { doneUpTo, type TaskExceptions } from '../runs/exceptions.ts'
-import type { LiveRecord } from '../runs/live-run.ts'
-
-interface Asked {
-  readonly at: number
-  readonly now: number
-  readonly definition: Definition
-  readonly record: LiveRecord | undefined
-  readonly exceptions: TaskExceptions
-}
+import { iso } from '../../../lib/text.ts'
+import { missingCalendar } from '../../../model/task/schedule/calendars/names.ts'
+import { recurrenceOf } from '../../../model/task/schedule/recurrence.ts'
+import type { RecurringSchedule } from '../../../model/task/schedule/schedule.ts'
+import type { Reason, Verdict } from '../../../model/task/views.ts'
+import { doneUpTo } from '../../runs/exceptions.ts'
+import type { Facts } from './finding.ts'
 
 /** Own instants that are tried as the one that was moved. */
 const TRIED_MAX = 500
 
 /** The task waits for a calendar. */
-export function missingReason({ definition, exceptions }: Asked): Reason | undefined {
+export function missingReason({ definition, exceptions }: Facts): Reason | undefined {
   if (!definition.isVeiled || exceptions.of(definition) !== undefined) return undefined
   const known = exceptions.calendars.known()
   const name = known && missingCalendar(definition.schedule as RecurringSchedule, known)
@@ -33,7 +24,7 @@ export function missingReason({ definition, exceptions }: Asked): Reason | undef
 }
 
 /** The time is closed, or skipped. */
-export function leftOutReason({ at, definition, exceptions }: Asked): Reason | undefined {
+export function leftOutReason({ at, definition, exceptions }: Facts): Reason | undefined {
   const made = definition.isVeiled ? exceptions.of(definition) : undefined
   const against = made?.against(at)
   if (made === undefined || against === undefined) return undefined
@@ -57,7 +48,7 @@ export function leftOutReason({ at, definition, exceptions }: Asked): Reason | u
 
 /** What goes with a finding: where an instant comes from, and what one waits for. */
 export function exceptionReasons(
-  asked: Asked,
+  asked: Facts,
   finding: { readonly verdict: Verdict; readonly reasons: readonly Reason[] },
 ): Reason[] {
   const { at, now, definition, record, exceptions } = asked

@@ -1,0 +1,63 @@
+/** Looks up earlier failures and successes of this node's tasks, for alerts. */
+
+import type { Events } from '../events/events.ts'
+import { messageOf } from '../runs/attempt-log.ts'
+import type { LiveRun } from '../runs/live-run.ts'
+import type { Ownership } from '../runs/ownership.ts'
+import type { PastPage } from '../store/history/past-reader.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import type { Queries } from './queries.ts'
+import { troubledTask } from './results.ts'
+
+interface AlertHistoryParts {
+  readonly store: TaskStore<LiveRun>
+  readonly events: Events
+  readonly ownership: () => Ownership
+}
+
+/** Maximum failed runs that are looked up. */
+const FAILURES_MAX = 1000
+
+export class AlertHistory {
+  readonly #parts: AlertHistoryParts
+  readonly #queries: Queries
+
+  constructor(parts: AlertHistoryParts, queries: Queries) {
+    this.#parts = parts
+    this.#queries = queries
+  }
+
+  /** Tells alerts of runs of own tasks that failed since then, and whose task has not succeeded since: the newest, oldest first. */
+  async tellFailedSince(at: number): Promise<void> {
+    const { store, ownership, events } = this.#parts
+    const isOwn = (range: number): boolean => ownership().refusal(range) === undefined
+    const query = { since: at, until: Number.MAX_VALUE, state: 'failed', ranges: undefined } as const
+    const { runs } = await store.readPast<Pick<PastPage, 'runs'>>(
+      past =>
+        past.page({
+          ...query,
+          after: undefined,
+          limit: FAILURES_MAX,
+          fits: ({ ended }) => isOwn(ended.range),
+        }),
+      { runs: [] },
+    )
+    const places = runs.map(({ ended: { range, taskId: id, life } }) => ({ range, id, life }))
+    const successes = (await store.history.past?.successes.of(places)) ?? []
+    for (const [i, { ended }] of [...runs.entries()].reverse()) {
+      const { run, taskId, task } = ended
+      if (task === undefined || (successes[i]?.endedAt ?? 0) > run.endedAt) continue
+      const error = messageOf(run.body) ?? ''
+      events.troubles?.failed(troubledTask(taskId, task.definition), run.attempt, error, run.endedAt)
+    }
+  }
+
+  /** When the task succeeded last, or a task of that handler that ran once; 0: as far as this node knows or owns them none has. */
+  async succeededAt(subject: string): Promise<number> {
+    const { store, ownership, events } = this.#parts
+    const handler = [...events.totals].find(({ name }) => name === subject)?.succeededAt ?? 0
+    if (ownership().refusal(store.rangeOf(subject)) !== undefined) return handler
+    const { task } = await this.#queries.task(subject)
+    return Math.max(handler, task?.lastSuccess?.endedAt ?? 0)
+  }
+}

@@ -1,0 +1,262 @@
+/**
+ * Executes a command on a task: loads the record, checks ownership, applies the change (change-tasks.ts), and responds after the commit.
+ * A repeated command gets the response of the first one.
+ */
+
+import { type CarillonError, isCarillonError } from '../../errors.ts'
+import { waitUntil } from '../../lib/try-again.ts'
+import type { RequestMark } from '../../model/task/change.ts'
+import { isStrict } from '../../model/task/policy.ts'
+import { holdInLook } from '../../model/task/steps/notes.ts'
+import { type CallRequest, callOf, type MeshCalls } from '../../model/wire/calls.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { Events } from '../events/events.ts'
+import type { CommitLog, LogPosition } from '../runs/commit-log.ts'
+import { notCommitted } from '../runs/commit-log.ts'
+import type { Lifecycle } from '../runs/lifecycle.ts'
+import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
+import type { Ownership } from '../runs/ownership.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import { hasCalendars } from './calendars.ts'
+import type { Round } from './call-order.ts'
+import { type Command, carryOut, idOf } from './change-tasks.ts'
+import type { HistoryQueries } from './history.ts'
+import { isOpenRemotely, notReplicatedYet } from './merged-answers.ts'
+import { notFound } from './queries.ts'
+import { definitionOf, restore } from './restore.ts'
+import type { Responder } from './results.ts'
+import { reviveFailedRun } from './revive-run.ts'
+
+export interface CommandsParts {
+  readonly store: TaskStore<LiveRun>
+  readonly lifecycle: Lifecycle
+  readonly events: Events
+  readonly clock: Clock
+  /** Epoch ms with a fraction. */
+  readonly now: () => number
+  readonly hlc: () => number
+  /** Why no new work is taken now, if so. */
+  readonly refusal: () => CarillonError | undefined
+  readonly rearm: (record: LiveRecord) => void
+  /** Undefined: the node is alone. */
+  readonly mesh: () => MeshCalls | undefined
+  readonly ownership: () => Ownership
+  readonly commitLog: () => CommitLog
+  readonly requestTurnEnd: () => void
+}
+
+/** A retry of a held run waits for the end of a look at it. Longer: a cancel behind it waits too, where no worker has room. */
+const HELD_LOOK = { pauseMs: 10, forMs: 3000 }
+
+export class Commands {
+  readonly #parts: CommandsParts
+  readonly #history: HistoryQueries
+
+  constructor(parts: CommandsParts, history: HistoryQueries) {
+    this.#parts = parts
+    this.#history = history
+  }
+
+  /** Runs synchronously if nothing has to be loaded. */
+  execute(asker: Responder, call: number, request: CallRequest<Command>, round: Round): void | Promise<void> {
+    const peeked = isRetry(request.method) ? undefined : this.#parts.store.peek(idOf(request.id))
+    const record = peeked === 'absent' ? undefined : peeked
+    // What is restored is there from now on, whatever others know of it.
+    const isNew = request.method === 'restore'
+    if (
+      peeked !== undefined &&
+      !needsCalendars(request, record) &&
+      (isNew || !this.#isUnheardOf(request.id, record))
+    )
+      return this.#carryOut(asker, call, request, round, record)
+    return this.#loaded(request).then(loaded =>
+      !isNew && this.#isUnheardOf(request.id, loaded)
+        ? this.#askOthers(asker, call, request, round)
+        : this.#carryOut(asker, call, request, round, loaded),
+    )
+  }
+
+  /** This node owns the task, and knows of none. */
+  #isUnheardOf(id: string, record: LiveRecord | undefined): boolean {
+    const { store, ownership, mesh } = this.#parts
+    if (record !== undefined || mesh() === undefined) return false
+    const taskId = idOf(id)
+    return store.lastLifeOf(taskId) === undefined && ownership().refusal(store.rangeOf(taskId)) === undefined
+  }
+
+  /** Meanwhile nothing else is done about the task. */
+  async #askOthers(
+    asker: Responder,
+    call: number,
+    request: CallRequest<Command>,
+    round: Round,
+  ): Promise<void> {
+    const taskId = idOf(request.id)
+    const known = await (this.#parts.mesh() as MeshCalls).others.known(taskId)
+    const record = await this.#loaded(request)
+    const { store, ownership } = this.#parts
+    const range = store.rangeOf(taskId)
+    if (record === undefined && isOpenRemotely(known))
+      throw round.change(range, ownership().refusal(range) ?? notReplicatedYet(taskId))
+    const hasEnded = known.answers.some(({ task, runs }) => task !== null || runs.length > 0)
+    this.#carryOut(asker, call, request, round, record, hasEnded)
+  }
+
+  /** Loads the record of the command. */
+  async #loaded(request: CallRequest<Command>): Promise<LiveRecord | undefined> {
+    const { method, id } = request
+    let record = await this.#load(idOf(id))
+    if (needsCalendars(request, record)) {
+      await this.#parts.lifecycle.exceptions.calendars.refresh()
+      return this.#load(idOf(id))
+    }
+    if (!isRetry(method)) return record
+    const isLookedAt = (): boolean => record?.runs.some(run => holdInLook(run) !== undefined) === true
+    if (isLookedAt()) {
+      await waitUntil(this.#parts.clock, () => !isLookedAt(), HELD_LOOK)
+      record = await this.#load(idOf(id))
+    }
+    if (record === undefined) return record
+    return this.#parts.ownership().ownsTask(record) ? this.#revived(record, id) : record
+  }
+
+  #carryOut(
+    asker: Responder,
+    call: number,
+    request: CallRequest<Command>,
+    round: Round,
+    record: LiveRecord | undefined,
+    hasEnded = false,
+  ): void {
+    const { store, lifecycle, now, hlc, rearm } = this.#parts
+    const { requests } = store
+    const { caller, n, method, id } = request
+    const taskId = idOf(id)
+    const range = store.rangeOf(taskId)
+    const ownership = this.#parts.ownership()
+    const definition = request.method === 'restore' ? definitionOf(request) : undefined
+    const task =
+      definition !== undefined && isStrict(definition.policy)
+        ? { range, definition }
+        : (record ?? store.subjectOf(taskId))
+    const isEarly =
+      store.isBeingCreated(taskId) ||
+      (method === 'restore' && store.decided(taskId) !== undefined && record === undefined)
+    const refused = ownership.refusalOf(task) ?? (isEarly ? notCommitted('stalled') : undefined)
+    const elsewhere = round.change(range, refused)
+    if (elsewhere !== undefined) throw elsewhere
+    const isFirm = isStop(method)
+    const known = requests.find(caller, n, request.madeAt, this.#parts.now())
+    const position = this.#parts.commitLog().position()
+    position.addStrict(task)
+    if (known?.answer !== undefined) {
+      if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
+      return this.#answerCommitted(asker, call, JSON.parse(known.answer) as object, position, isFirm)
+    }
+    const refusal = (isFirm ? undefined : this.#parts.refusal()) ?? ownership.quorumRefusal()
+    if (refusal !== undefined) throw round.change(range, refusal)
+    const isUnknown = record === undefined && !hasEnded && store.lastLifeOf(taskId) === undefined
+    if (isUnknown && method === 'cancel') throw notFound(id)
+    const parts = { lifecycle, ownership, now, hlc, rearm, store, request: { caller, n } }
+    try {
+      if (request.method === 'restore') {
+        const restored = restore({ ...parts, events: this.#parts.events }, request, record)
+        return this.#committed(asker, call, request, restored.record, restored.answer, position)
+      }
+      this.#committed(asker, call, request, record, carryOut(parts, request, record), position)
+    } catch (error) {
+      // The rejection is based on a draft. It holds only if the draft is committed and the epoch is still current.
+      if (position.strict.size === 0 || !isCarillonError(error)) throw error
+      this.#parts.commitLog().committed(position, failure => {
+        if (failure !== undefined) asker.refuse(call, failure)
+        else ownership.confirm(task, isHeld => asker.refuse(call, isHeld ? error : notCommitted('void')))
+      })
+    }
+  }
+
+  #committed(
+    asker: Responder,
+    call: number,
+    { method, caller, n, madeAt }: CallRequest<Command>,
+    record: LiveRecord | undefined,
+    answer: object,
+    position: LogPosition,
+  ): void {
+    // The answer about a task whose end is only proposed must not enter the request log.
+    if (position.strict.size === 0 || record?.gone === false)
+      this.#remember(record, { caller, n, answer: JSON.stringify(answer) }, madeAt)
+    if (record !== undefined) position.addAll(record.range, record.dots)
+    this.#answerCommitted(asker, call, answer, position, isStop(method))
+  }
+
+  /**
+   * What changed something has its request in the journal. In a mesh the rest has to be there as well: a resume of what was
+   * not paused, repeated at another node after a pause, would undo it.
+   */
+  #remember(record: LiveRecord | undefined, request: RequestMark, madeAt: number): void {
+    const { store, ownership, now } = this.#parts
+    const { caller, n, answer } = request
+    if (!ownership().isShared || record === undefined || record.gone)
+      return store.requests.add(caller, n, n, now(), answer)
+    if (store.requests.find(caller, n, madeAt, now()) === undefined) store.updated(record, { request })
+  }
+
+  /** Answers once the position is committed; what stops a task also tells whether no store can start it any more. */
+  #answerCommitted(
+    asker: Responder,
+    call: number,
+    answer: object,
+    position: LogPosition,
+    isFirm: boolean,
+  ): void {
+    const commitLog = this.#parts.commitLog()
+    commitLog.committed(position, (error, copies) => {
+      if (error !== undefined) asker.refuse(call, error)
+      else if (!isFirm) asker.answer(call, { ...answer, copies })
+      else {
+        commitLog.confirmed(position, (firm, confirmed) =>
+          asker.answer(call, { ...answer, firm, copies: Math.max(copies, confirmed) }),
+        )
+      }
+    })
+    this.#parts.requestTurnEnd()
+  }
+
+  async #load(taskId: string): Promise<LiveRecord | undefined> {
+    const peeked = this.#parts.store.peek(taskId)
+    if (peeked !== undefined) return peeked === 'absent' ? undefined : peeked
+    return (await this.#parts.store.load([taskId]))[0]
+  }
+
+  /** The record, with the run that is to be retried; it stays in memory while that is read. */
+  async #revived(record: LiveRecord, id: string): Promise<LiveRecord | undefined> {
+    record.pins++
+    try {
+      await reviveFailedRun(this.#parts.store, this.#history, record, id)
+      return await this.#load(record.id)
+    } finally {
+      record.pins--
+    }
+  }
+}
+
+export function isCommand(request: CallRequest): request is CallRequest<Command> {
+  const { method } = request
+  return callOf(method)?.kind === 'change' && method !== 'change-setting' && method !== 'backfill'
+}
+
+/** It keeps runs from starting. */
+function isStop(method: Command): boolean {
+  return method === 'cancel' || method === 'pause' || method === 'skip'
+}
+
+/** It depends on the next instant of a task that has calendars. */
+function needsCalendars(request: CallRequest<Command>, record: LiveRecord | undefined): boolean {
+  if (request.method === 'restore') return hasCalendars(definitionOf(request))
+  return hasCalendars(record?.definition) && ['skip', 'resume', 'send'].includes(request.method)
+}
+
+/** Its run may have left the record. */
+function isRetry(method: Command): boolean {
+  return method === 'retry' || method === 'redrive' || method === 'retry-steps'
+}

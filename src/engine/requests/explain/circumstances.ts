@@ -1,0 +1,99 @@
+/** Reasons that can accompany any finding: a freeze, a pause, a daylight saving transition, clock skew, or changed workflow steps. */
+
+import { iso } from '../../../lib/text.ts'
+import { frozenText, unheardText, wasFrozenText, wasHeldBy } from '../../../model/task/freeze.ts'
+import { exactLength } from '../../../model/task/schedule/duration.ts'
+import type { Schedule } from '../../../model/task/schedule/schedule.ts'
+import { zoneOf } from '../../../model/task/schedule/zone.ts'
+import { namesText } from '../../../model/task/steps/notes.ts'
+import type { Reason, RunView, StatusView } from '../../../model/task/views.ts'
+import type { FreezeCalls } from '../../../model/wire/calls.ts'
+import { CLOCKS_APART_MS } from '../../../ports/clock.ts'
+import { type Facts, type Finding, pausedText } from './finding.ts'
+
+/** A daylight saving transition is mentioned if it is at most this far from the occurrence. */
+const NEAR_MS = 12 * 3_600_000
+const MINUTE_MS = 60_000
+/** Maximum steps that a reason lists by name. */
+const NAMED_MAX = 5
+
+/** A freeze takes the place of the reasons that would blame workers or nodes. */
+export function withFreeze(
+  { view, latest, waitsForWord }: Pick<FreezeCalls, 'view' | 'latest' | 'waitsForWord'>,
+  { verdict, reasons }: Finding,
+  { at, definition }: Facts,
+  run: RunView | null,
+): readonly Reason[] {
+  const without = (...codes: string[]): Reason[] => reasons.filter(({ code }) => !codes.includes(code))
+  if (waitsForWord && (verdict === 'waiting' || verdict === 'will-run'))
+    return [
+      { code: 'frozen', text: unheardText('the node responsible for the task') },
+      ...without('busy', 'not-reached'),
+    ]
+  if (view !== undefined && (verdict === 'waiting' || (verdict === 'will-run' && at < view.until))) {
+    const then = run === null ? ` The misfire policy "${definition.policy.misfire.kind}" then applies.` : ''
+    const text = `The mesh is ${frozenText(view, iso)}. No runs start until the freeze expires or you run \`carillon thaw\`.${then}`
+    return [{ code: 'frozen', text }, ...without('busy', 'not-reached')]
+  }
+  const isLate = reasons.some(({ code }) => code === 'late')
+  if (!isLate || !wasHeldBy(latest, at, run?.startedAt ?? 0)) return reasons
+  const text = `The run started late: ${wasFrozenText(latest)} from ${iso(latest.since)} until ${iso(latest.until)}.`
+  return [...without('late'), { code: 'frozen', text }]
+}
+
+export function circumstances(
+  { at, definition, record, now, nameOf }: Facts,
+  run: RunView | null,
+  status: StatusView,
+): Reason[] {
+  const reasons: Reason[] = []
+  if (record?.paused === true && definition.recurring && at <= now && run !== null)
+    reasons.push({ code: 'paused', text: `${pausedText(record)}, so it has no next run.` })
+  const dst = dstReason(definition.schedule, at)
+  if (dst !== undefined) reasons.push(dst)
+  for (const { node, skewMs } of status.mesh?.stores ?? []) {
+    if (
+      skewMs === null ||
+      Math.abs(skewMs) < CLOCKS_APART_MS ||
+      (run?.node !== undefined && run.node !== node)
+    )
+      continue
+    const way = skewMs > 0 ? 'ahead of' : 'behind'
+    reasons.push({
+      code: 'clock',
+      text: `The clock of node ${nameOf(node)} is ${exactLength(Math.abs(skewMs))} ${way} the node responsible for the task.`,
+    })
+  }
+  return reasons
+}
+
+function dstReason(schedule: Schedule, at: number): Reason | undefined {
+  if (schedule.kind !== 'cron' || !Number.isFinite(at)) return undefined
+  const { tz, dst } = schedule
+  const zone = zoneOf(tz)
+  const before = zone.segmentAt(at - NEAR_MS)
+  const after = zone.segmentAt(at + NEAR_MS)
+  const byMs = after.offset - before.offset
+  if (byMs === 0) return undefined
+  const when = new Date(after.start).toISOString()
+  const by = `${Math.abs(byMs) / MINUTE_MS} minutes`
+  return byMs > 0
+    ? {
+        code: 'dst-gap',
+        text: `Clocks in ${tz} go forward by ${by} at ${when}, so some local times do not exist. The task's dst.gap policy is "${dst.gap}".`,
+      }
+    : {
+        code: 'dst-overlap',
+        text: `Clocks in ${tz} go back by ${by} at ${when}, so some local times occur twice. The task's dst.overlap policy is "${dst.overlap}".`,
+      }
+}
+
+/** Of a held run its hold says that. */
+export function unaskedReason(view: RunView | null): Reason[] {
+  const names = (view?.held === undefined ? (view?.steps ?? []) : []).flatMap(step =>
+    step.unasked === true ? step.name : [],
+  )
+  if (names.length === 0) return []
+  const text = `The run had completed ${namesText({ left: names.slice(0, NAMED_MAX), count: names.length })}, which the handler no longer calls. The run was resumed with ignoreStepChanges.`
+  return [{ code: 'unasked', text }]
+}

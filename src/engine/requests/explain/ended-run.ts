@@ -1,0 +1,134 @@
+/** Explains a run that has ended, from its entry in the run history. */
+
+import { iso, type NodeNamer } from '../../../lib/text.ts'
+import type { Definition } from '../../../model/task/definition.ts'
+import { PRECISION_MS } from '../../../model/task/policy.ts'
+import { exactLength } from '../../../model/task/schedule/duration.ts'
+import type { AttemptView, Reason } from '../../../model/task/views.ts'
+import type { PastRun } from '../../store/history/past-run.ts'
+import { type Facts, type Finding, found, whereText } from './finding.ts'
+
+/** `returned`: the first attempt that was cut short by a close. */
+export function explainEndedRun(
+  { ended }: PastRun,
+  attempts: readonly AttemptView[],
+  { definition, nameOf }: Facts,
+  returned: AttemptView | undefined,
+): Finding {
+  const { run } = ended
+  const error = messageOf(run.body)
+  const entered = attempts.filter(({ startedAt }) => startedAt !== null)
+  switch (run.state) {
+    case 'skipped':
+      if ((skippedFrom(run.body) ?? jsonOf(run.body).code) !== undefined) return explainSkipped(ended)
+      return found(
+        'did-not-run',
+        'overlap',
+        error ?? 'The overlap policy skipped this run because the previous run had not finished.',
+      )
+    case 'missed':
+      return found('did-not-run', 'misfire', error ?? missedText(definition))
+    case 'cancelled':
+      return run.startedAt === 0
+        ? found(
+            'did-not-run',
+            'cancelled',
+            `The run was cancelled at ${iso(run.endedAt)}, before it started.`,
+          )
+        : found('ran', 'cancelled', `The run was cancelled at ${iso(run.endedAt)}, while it was running.`)
+    case 'unknown':
+      return found(
+        'unknown',
+        'lost',
+        `An attempt started, but its outcome is unknown: ${error ?? 'the worker disconnected.'}`,
+      )
+    default: {
+      const [how, why] =
+        run.state === 'completed'
+          ? ['completed', '.']
+          : ['failed permanently', `: ${error ?? 'no error was recorded.'}`]
+      const tries = run.attempt === 1 ? '' : `, after ${run.attempt} attempts`
+      const reasons: Reason[] = [
+        { code: run.state, text: `The run ${how} at ${iso(run.endedAt)}${tries}${why}` },
+      ]
+      for (const { end, attempt, worker, node, error: why } of entered.slice(0, -1))
+        reasons.push({
+          code: end === 'lost' ? 'attempt-lost' : 'attempt-failed',
+          text: `Attempt ${attempt} on ${whereText({ node, worker }, nameOf)} ${end === 'lost' ? 'was lost' : 'failed'}${why === undefined ? '.' : `: ${why}`}`,
+        })
+      if (entered.some(({ end }) => end === 'lost' || end === 'open'))
+        reasons.push({
+          code: 'ran-twice',
+          text: 'The handler may have done its work more than once, because an attempt was lost before its result was stored.',
+        })
+      const late = lateReason(run, returned === undefined ? entered : [returned, ...entered], definition)
+      return { verdict: 'ran', reasons: late === undefined ? reasons : [...reasons, late] }
+    }
+  }
+}
+
+/** Its node closed under it: it uses up none of the attempts, and the next one has its number. */
+export function returnedReason({ startedAt, endedAt, ...where }: AttemptView, nameOf: NodeNamer): Reason {
+  return {
+    code: 'attempt-returned',
+    text: `The run started at ${iso(startedAt ?? 0)} on ${whereText(where, nameOf)}, which shut down at ${iso(endedAt ?? 0)} before the run finished. The run was requeued without using up an attempt.`,
+  }
+}
+
+function lateReason(
+  run: PastRun['ended']['run'],
+  entered: readonly AttemptView[],
+  { policy, madeAt }: Definition,
+): Reason | undefined {
+  const [first] = entered
+  // Nobody knows when its first attempt began, if that is not noted.
+  if (run.attempt > 1 && first?.attempt !== 1) return undefined
+  const startedAt = first?.startedAt ?? run.startedAt
+  const lateMs = startedAt - Math.max(run.instant, madeAt)
+  if (startedAt === 0 || lateMs <= PRECISION_MS[policy.precision] || policy.backfill !== undefined)
+    return undefined
+  return {
+    code: 'late',
+    text: `The run started ${exactLength(lateMs)} after ${run.instant < madeAt ? 'the task was created' : 'its scheduled time'}. Possible causes: ${policy.inOrder === true ? 'earlier tasks were ahead in the queue, ' : ''}no worker was free, or no node could start it.`,
+  }
+}
+
+/** Instants that were passed over: in a pause, by the misfire policy, by a calendar or by hand. */
+export function explainSkipped({ run }: PastRun['ended']): Finding {
+  const { code = run.state === 'skipped' ? 'paused' : 'misfire' } = jsonOf(run.body)
+  return found('did-not-run', String(code), messageOf(run.body) ?? '')
+}
+
+function missedText({ policy }: Definition): string {
+  return `No node could start the run within ${exactLength(policy.misfire.afterMs)} of its scheduled time, or before the next occurrence. The misfire policy is "${policy.misfire.kind}".`
+}
+
+/** The error of the last attempt is that of the run. */
+export function withError(attempt: AttemptView, ended: PastRun | undefined): AttemptView {
+  const { run } = ended?.ended ?? {}
+  const isLast = run !== undefined && run.state !== 'completed' && run.attempt === attempt.attempt
+  const error = attempt.error ?? (isLast ? messageOf(run.body) : undefined)
+  return error === undefined ? attempt : { ...attempt, error }
+}
+
+function messageOf(body: Uint8Array): string | undefined {
+  const { message } = jsonOf(body)
+  return typeof message === 'string' ? message : undefined
+}
+
+export function skippedFrom(body: Uint8Array): number | undefined {
+  const { from } = jsonOf(body)
+  return typeof from === 'number' ? from : undefined
+}
+
+function jsonOf(body: Uint8Array): {
+  readonly message?: unknown
+  readonly from?: unknown
+  readonly code?: unknown
+} {
+  try {
+    return (JSON.parse(Buffer.from(body).toString()) ?? {}) as object
+  } catch {
+    return {}
+  }
+}

@@ -1,0 +1,313 @@
+/**
+ * Explains why an occurrence of a task ran, will run, or does not run. The task's owner loads the record, the run history and the
+ * attempt notes here. The other files in this folder turn those facts into reasons.
+ */
+
+import { iso, type NodeNamer, nodeNamer } from '../../../lib/text.ts'
+import type { Definition } from '../../../model/task/definition.ts'
+import { BACKFILLED_ID_MAX, backfillIdsOf } from '../../../model/task/derived-ids.ts'
+import { type HangingRun, hangingAdvice, hangingReason, hangingTitle } from '../../../model/task/hanging.ts'
+import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
+import { NEVER } from '../../../model/task/record.ts'
+import { Jitter } from '../../../model/task/schedule/jitter.ts'
+import { recurrenceOf } from '../../../model/task/schedule/recurrence.ts'
+import { isRunEnd } from '../../../model/task/states.ts'
+import type { Explanation, Reason, StatusView } from '../../../model/task/views.ts'
+import { awaitedOf } from '../../../model/task/when.ts'
+import type { FreezeCalls } from '../../../model/wire/calls.ts'
+import type { RecordedEvent } from '../../events/event-types.ts'
+import type { Events } from '../../events/events.ts'
+import type { TaskExceptions } from '../../runs/exceptions.ts'
+import type { LiveRecord, LiveRun } from '../../runs/live-run.ts'
+import { runView, stateOf } from '../../runs/views.ts'
+import { ATTEMPTS_MAX } from '../../store/history/attempt-notes.ts'
+import type { PastRun } from '../../store/history/past-run.ts'
+import type { TaskStore } from '../../store/task-store.ts'
+import { hasCalendars } from '../calendars.ts'
+import { type HistoryQueries, isCounted, type NotedRuns } from '../history.ts'
+import { notFound } from '../queries.ts'
+import { circumstances, unaskedReason, withFreeze } from './circumstances.ts'
+import { explainEndedRun, returnedReason, withError } from './ended-run.ts'
+import { exceptionReasons } from './exceptions.ts'
+import { type Facts, found, pausedText } from './finding.ts'
+import { explainFutureOccurrence, explainPastOccurrence } from './occurrence.ts'
+import { explainOpenRun } from './open-run.ts'
+
+interface ExplainerParts {
+  readonly store: TaskStore<LiveRun>
+  readonly history: HistoryQueries
+  readonly noted: NotedRuns
+  readonly events: Events
+  readonly now: () => number
+  readonly status: () => StatusView
+  readonly exceptions: TaskExceptions
+  readonly isServed: (name: string) => boolean
+  /** What a limit holds such runs back for. */
+  readonly waitsFor: (name: string, tenant: string | undefined) => string | undefined
+  readonly before: (record: LiveRecord) => string | undefined
+  readonly freeze: Pick<FreezeCalls, 'view' | 'latest' | 'waitsForWord'>
+  readonly hanging: () => Promise<readonly HangingRun[]>
+  /** Of a task with `when`. */
+  readonly waitReasons: (id: string, all: readonly string[]) => Promise<readonly Reason[]>
+}
+
+const PAST_MAX = 1000
+/** A node that takes a task over begins its run later than this. */
+const TAKEOVER_MS = 1000
+const NOT_ALL_YET: Reason = {
+  code: 'not-all-yet',
+  text: 'The list of attempts may be incomplete, because a node that recorded them did not respond.',
+}
+
+export class Explainer {
+  readonly #parts: ExplainerParts
+  /** By handler: since when runs wait, and no worker has it. */
+  readonly #missing = new Map<string, number>()
+
+  constructor(parts: ExplainerParts) {
+    this.#parts = parts
+    parts.events.subscribe({ read: event => this.#read(event) })
+  }
+
+  #read(event: RecordedEvent): void {
+    if (event.type !== 'no-worker') return
+    if (event.waiting === 0) this.#missing.delete(event.name)
+    else if (!this.#missing.has(event.name)) this.#missing.set(event.name, this.#parts.now())
+  }
+
+  /** Rejects with NOT_FOUND if nothing is known of the task. */
+  async explain(id: string, given: number | undefined): Promise<Explanation> {
+    const { store, history, now } = this.#parts
+    const named = parseRunId(id)
+    const taskId = named?.taskId ?? id
+    const [stored] = await store.loadStored([taskId])
+    const record = stored && store.visible(stored)
+    const all = await history.pastOf(taskId, PAST_MAX)
+    // The id may have been made again since: a run id names a run of one life, and its task as it was then.
+    const meant =
+      named === undefined || given !== undefined
+        ? undefined
+        : all.find(({ ended }) => runIdOfPast(ended) === id)
+    const life = meant?.ended.life ?? record?.life ?? all[0]?.ended.life
+    const past = all.filter(({ ended }) => ended.life === life)
+    const definition =
+      meant?.ended.task?.definition ??
+      record?.definition ??
+      past.find(({ ended }) => ended.task !== undefined)?.ended.task?.definition
+    if (definition === undefined) throw notFound(id)
+    const awaited = awaitedOf(definition.schedule)
+    const isAwaiting = awaited !== undefined && record !== undefined && record.nextAt !== NEVER
+    if (isAwaiting && given === undefined && named === undefined && !record.hasOpenRun)
+      return this.#ofWait(record, awaited)
+    const { exceptions } = this.#parts
+    if (hasCalendars(definition)) await exceptions.learn()
+    const nextAt =
+      record?.definition.isVeiled === true ? exceptions.nextRunAt(record) : (record?.nextAt ?? NEVER)
+    // In a freeze the question is about what waits.
+    const { freeze } = this.#parts
+    const isHeld = (freeze.view !== undefined || freeze.waitsForWord) && record?.hasOpenRun === false
+    const heldAt = !isHeld ? NEVER : record.definition.isVeiled && !record.paused ? nextAt : record.dueAt
+    const isRun =
+      past.some(({ ended }) => ended.run.instant === given) || record?.runs.some(run => run.instant === given)
+    const asked =
+      given === undefined || isRun === true || definition.schedule.kind === 'at'
+        ? given
+        : new Jitter(definition).dueOf(given, recurrenceOf(definition.schedule, taskId))
+    const at =
+      asked ?? named?.instant ?? (heldAt <= now() ? heldAt : defaultInstant(record, definition, past, nextAt))
+    const facts: Facts = {
+      id: taskId,
+      at,
+      now: now(),
+      definition,
+      record,
+      past,
+      exceptions,
+      nameOf: this.#namer,
+      noWorkerReason: name => this.#noWorkerReason(name),
+    }
+    const open = record?.runs.find(run => run.instant === at && !isRunEnd(run.state))
+    // In a cut one half may have missed what the other has run.
+    const ends = past.filter(({ ended: { run } }) => run.instant === at && run.attempt + run.endedAt > 0)
+    const ended =
+      ends.find(({ ended }) => ended.run.state === 'completed') ?? unlessCompleted(meant ?? ends[0], all)
+    const count = ended === undefined ? (open?.attempt ?? 1) - 1 : ended.ended.run.attempt
+    const noted = await this.#parts.noted.anywhere(taskId, at, Math.min(count, ATTEMPTS_MAX))
+    const returned = noted.attempts.filter(({ end }) => end === 'returned')
+    const attempts = noted.attempts.filter(isCounted).map(each => withError(each, ended))
+    const before = record === undefined || ended !== undefined ? undefined : this.#parts.before(record)
+    const finding =
+      before !== undefined && at <= facts.now
+        ? found(
+            'waiting',
+            'order',
+            `The task runs in order (FIFO), and the earlier task "${before}" has not finished.`,
+          )
+        : open !== undefined && record !== undefined
+          ? explainOpenRun(open, facts, this.#parts)
+          : ended !== undefined
+            ? explainEndedRun(ended, attempts, facts, returned[0])
+            : at > facts.now
+              ? explainFutureOccurrence(facts)
+              : explainPastOccurrence(facts)
+    const view =
+      open !== undefined && record !== undefined
+        ? runView(record, open, runIdOf(record.id, record.life, record.firstLife, open.instant))
+        : ((await history.viewsOf(ended === undefined ? [] : [ended]))[0] ?? null)
+    if (record !== undefined) store.release(record)
+    const ownerThen = noted.ownerThen ?? this.#likelyOwner(ended)
+    return {
+      task: taskId,
+      name: definition.name,
+      at,
+      verdict: finding.verdict,
+      reasons: [
+        ...(finding.verdict === 'running' || finding.reasons.some(({ code }) => code === 'overlap')
+          ? await this.#hangs(taskId, at)
+          : []),
+        ...withFreeze(freeze, finding, facts, view),
+        ...(await this.#backfilled(facts)),
+        ...exceptionReasons(facts, finding),
+        ...unaskedReason(view),
+        ...returned.map(each => returnedReason(each, facts.nameOf)),
+        ...this.#takenOver(ownerThen, ended),
+        ...(noted.isWhole || attempts.length >= count ? [] : [NOT_ALL_YET]),
+        ...circumstances(facts, view, this.#parts.status()),
+      ],
+      run: view,
+      attempts,
+      nextAt: record?.paused === true || isAwaiting || !Number.isFinite(nextAt) ? null : nextAt,
+      owner: store.history.past?.startNodes.node ?? '',
+      ownerThen: ownerThen ?? null,
+    }
+  }
+
+  /** A task with `when` between its runs. */
+  async #ofWait(record: LiveRecord, awaited: readonly string[]): Promise<Explanation> {
+    const { store, now, waitReasons } = this.#parts
+    const { id, definition, paused } = record
+    const reasons: Reason[] = []
+    if (paused)
+      reasons.push({
+        code: 'paused',
+        text: `${pausedText(record)}. Completed dependencies are still recorded, and the task runs when it is resumed.`,
+      })
+    const noWorker = this.#noWorkerReason(definition.queue)
+    if (noWorker !== undefined) reasons.push(noWorker)
+    store.release(record)
+    return {
+      task: id,
+      name: definition.name,
+      at: Math.floor(now()),
+      verdict: 'waiting',
+      reasons: [...(await waitReasons(id, awaited)), ...reasons],
+      run: null,
+      attempts: [],
+      nextAt: null,
+      owner: store.history.past?.startNodes.node ?? '',
+      ownerThen: null,
+    }
+  }
+
+  async #backfilled({ id, at, now, definition }: Facts): Promise<Reason[]> {
+    const { store } = this.#parts
+    const code = 'backfilled'
+    const { backfill } = definition.policy
+    if (backfill !== undefined)
+      return [
+        {
+          code,
+          text: `This run is a backfill of task "${backfill.of}", requested at ${iso(definition.madeAt)}.`,
+        },
+      ]
+    if (
+      !definition.recurring ||
+      awaitedOf(definition.schedule) !== undefined ||
+      at > now ||
+      id.length > BACKFILLED_ID_MAX
+    )
+      return []
+    const nominalAt = new Jitter(definition, this.#parts.exceptions.of(definition)).nominalOf(at)
+    const loaded = await store.loadStored(backfillIdsOf(id, undefined, nominalAt, at))
+    const records = loaded.filter(each => each !== undefined)
+    for (const each of records) store.release(each)
+    const [record] = records
+    if (record === undefined) return []
+    return [
+      { code, text: `The occurrence is backfilled by task "${record.id}", which is ${stateOf(record)}.` },
+    ]
+  }
+
+  /** A run of the task hangs: what it is about waits for that, or was left out. */
+  async #hangs(id: string, at: number): Promise<Reason[]> {
+    const found = (await this.#parts.hanging()).find(({ task }) => task === id)
+    const isOfIt = found !== undefined && (at >= found.startedAt || found.run.endsWith(`@${at}`))
+    if (!isOfIt) return []
+    const now = this.#parts.now()
+    const text = `${hangingTitle(found, now, iso)}: ${hangingReason(found, now, iso)}. To recover, ${hangingAdvice(found)}.`
+    return [{ code: 'hanging', text }]
+  }
+
+  /** Nobody has seen it: the node that wrote the end of a run had it from its instant on, if nothing went wrong. */
+  #likelyOwner(ended: PastRun | undefined): string | undefined {
+    if (ended === undefined) return undefined
+    const { attempt, startedAt, instant } = ended.ended.run
+    if (attempt !== 1 || startedAt === 0 || startedAt - instant > TAKEOVER_MS) return undefined
+    return this.#parts.store.history.past?.startNodes.nodeOf(ended.start)
+  }
+
+  get #namer(): NodeNamer {
+    return nodeNamer(this.#parts.status().mesh?.stores)
+  }
+
+  #takenOver(ownerThen: string | undefined, ended: PastRun | undefined): Reason[] {
+    const by = ended && this.#parts.store.history.past?.startNodes.nodeOf(ended.start)
+    if (ownerThen === undefined || by === undefined || by === ownerThen) return []
+    return [
+      {
+        code: 'taken-over',
+        text: `Node ${this.#namer(ownerThen)} was responsible for the task at the scheduled time, and node ${this.#namer(by)} took it over.`,
+      },
+    ]
+  }
+
+  #noWorkerReason(name: string): Reason | undefined {
+    if (this.#parts.isServed(name)) return undefined
+    const from = this.#missing.get(name)
+    const text = from === undefined ? '' : ` (missing since ${iso(from)})`
+    return {
+      code: 'no-worker',
+      text: `No process has a handler "${name}"${text}. Start a process that registers this handler.`,
+    }
+  }
+}
+
+function runIdOfPast({ taskId, life, firstLife, run }: PastRun['ended']): string {
+  return runIdOf(taskId, life, firstLife, run.instant)
+}
+
+/** The instant that a question without one means: what is under way, else the latest, else the next. */
+function defaultInstant(
+  record: LiveRecord | undefined,
+  { schedule }: Definition,
+  past: readonly PastRun[],
+  nextAt: number,
+): number {
+  const open = record?.runs.find(run => !isRunEnd(run.state))
+  if (open !== undefined) return open.instant
+  if (schedule.kind === 'at') return schedule.at
+  // Missed occurrences and the run that catches up can end in the same millisecond.
+  const newestAt = Math.floor(past[0]?.ended.run.endedAt ?? 0)
+  const newest = past
+    .filter(({ ended }) => ended.run.endedAt >= newestAt)
+    .map(({ ended }) => ended.run.instant)
+  const last = newest.length === 0 ? undefined : Math.max(...newest)
+  return last ?? [nextAt, record?.nextAt].find(Number.isFinite) ?? 0
+}
+
+/** Both sides of a partition may have created the task. One generation may then have missed a run that the other has completed. */
+function unlessCompleted(end: PastRun | undefined, all: readonly PastRun[]): PastRun | undefined {
+  if (end === undefined || end.ended.run.attempt > 0) return end
+  const id = runIdOfPast(end.ended)
+  return all.find(({ ended }) => ended.run.state === 'completed' && runIdOfPast(ended) === id) ?? end
+}

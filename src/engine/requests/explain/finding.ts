@@ -1,0 +1,51 @@
+/** The input and the result of each part of an explanation, and the phrases that the parts share. */
+
+import { iso, type NodeNamer } from '../../../lib/text.ts'
+import type { Definition } from '../../../model/task/definition.ts'
+import type { Reason, Verdict } from '../../../model/task/views.ts'
+import type { TaskExceptions } from '../../runs/exceptions.ts'
+import type { LiveRecord } from '../../runs/live-run.ts'
+import type { PastRun } from '../../store/history/past-run.ts'
+
+/** What is known of a task, and of the run of the instant in question. */
+export interface Facts {
+  readonly id: string
+  readonly at: number
+  readonly now: number
+  readonly definition: Definition
+  readonly record: LiveRecord | undefined
+  readonly past: readonly PastRun[]
+  readonly nameOf: NodeNamer
+  readonly exceptions: TaskExceptions
+  /** Undefined: a worker has the handler. */
+  readonly noWorkerReason: (handler: string) => Reason | undefined
+}
+
+export interface Finding {
+  readonly verdict: Verdict
+  readonly reasons: readonly Reason[]
+}
+
+export function found(verdict: Verdict, code: string, text: string): Finding {
+  return { verdict, reasons: [{ code, text }] }
+}
+
+/** A node that is alone has no name by which anybody calls it. */
+export function whereText(
+  { node, worker }: { readonly node: string; readonly worker: string },
+  nameOf: NodeNamer,
+): string {
+  if (node === '' || /^[0-9a-f]{32}$/.test(node)) return worker || 'a worker'
+  return `node ${nameOf(node, worker)}${worker === '' ? '' : ` (${worker})`}`
+}
+
+/** The clock of versions counts microseconds. */
+export function pauseChangedAt(record: LiveRecord | undefined): number | undefined {
+  const hlc = record?.pausedVersion?.hlc
+  return hlc === undefined ? undefined : hlc / 1000
+}
+
+export function pausedText(record: LiveRecord): string {
+  const at = pauseChangedAt(record)
+  return at === undefined ? 'The task is paused' : `The task has been paused since ${iso(at)}`
+}

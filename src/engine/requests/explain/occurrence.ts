@@ -1,0 +1,134 @@
+/** Explains a time for which the task has no run, by recomputing the schedule. */
+
+import { iso } from '../../../lib/text.ts'
+import type { Definition } from '../../../model/task/definition.ts'
+import { NOT_YET } from '../../../model/task/record.ts'
+import { exactLength } from '../../../model/task/schedule/duration.ts'
+import { type Recurrence, recurrenceOf } from '../../../model/task/schedule/recurrence.ts'
+import type { RecurringSchedule } from '../../../model/task/schedule/schedule.ts'
+import type { Reason } from '../../../model/task/views.ts'
+import { awaitedOf, whenText } from '../../../model/task/when.ts'
+import { stateOf } from '../../runs/views.ts'
+import { explainSkipped, skippedFrom } from './ended-run.ts'
+import { leftOutReason, missingReason } from './exceptions.ts'
+import { type Facts, type Finding, found, pauseChangedAt, pausedText } from './finding.ts'
+
+export function explainFutureOccurrence(facts: Facts): Finding {
+  const { at, definition, record } = facts
+  const { schedule, name } = definition
+  if (record === undefined || record.nextAt === Number.POSITIVE_INFINITY)
+    return found(
+      'will-not-run',
+      'ended',
+      `The task is ${record === undefined ? 'finished' : stateOf(record)} and has no further occurrences.`,
+    )
+  const wrong = notAnInstant(facts)
+  if (wrong !== undefined) return { verdict: 'will-not-run', reasons: [wrong] }
+  if (record.paused)
+    return found('will-not-run', 'paused', `${pausedText(record)}. Resume it with \`carillon resume\`.`)
+  if (schedule.kind !== 'at' && schedule.max !== undefined && runsLeft(facts) <= 0)
+    return found(
+      'will-not-run',
+      'max',
+      `The task will have reached its maximum of ${schedule.max} runs by then.`,
+    )
+  const due: Reason = { code: 'scheduled', text: `${scheduleText(definition)} is due at ${iso(at)}.` }
+  const noWorker = facts.noWorkerReason(name)
+  return { verdict: 'will-run', reasons: noWorker === undefined ? [due] : [due, noWorker] }
+}
+
+export function explainPastOccurrence(facts: Facts): Finding {
+  const { at, definition, record, past } = facts
+  const wrong = notAnInstant(facts)
+  if (wrong !== undefined) return { verdict: 'did-not-run', reasons: [wrong] }
+  const passed = past.find(({ ended: { run } }) => {
+    const from = run.attempt === 0 ? skippedFrom(run.body) : undefined
+    return from !== undefined && from <= at && run.instant >= at
+  })
+  if (passed !== undefined) return explainSkipped(passed.ended)
+  if (at < definition.madeAt)
+    return found(
+      'did-not-run',
+      'later',
+      `The schedule did not exist at that time. The task was created or rescheduled at ${iso(definition.madeAt)}.`,
+    )
+  if (record?.paused === true) return found('did-not-run', 'paused', `${pausedText(record)}.`)
+  const resumedAt = pauseChangedAt(record)
+  if (resumedAt !== undefined && at < resumedAt)
+    return found(
+      'did-not-run',
+      'paused',
+      `The task was paused until ${iso(resumedAt)}. Occurrences during a pause are skipped.`,
+    )
+  if (record !== undefined && at > record.lastAt)
+    return found(
+      'waiting',
+      'not-reached',
+      'The occurrence is due, but the node responsible for the task has not processed it yet.',
+    )
+  return found(
+    'unknown',
+    'not-kept',
+    'The run is no longer in the run history. `carillon runs --counts` shows the totals for that hour.',
+  )
+}
+
+/** Undefined: the schedule has that instant. */
+function notAnInstant(facts: Facts): Reason | undefined {
+  const { at, definition, past, record } = facts
+  const { schedule } = definition
+  const isRun = past.some(({ ended }) => ended.run.instant === at)
+  if (isRun) return undefined
+  const awaited = awaitedOf(schedule)
+  if (awaited !== undefined)
+    return {
+      code: 'not-scheduled',
+      text: `The task has no time-based schedule. It runs ${whenText(awaited)}.`,
+    }
+  if (schedule.kind === 'at')
+    return schedule.at === at
+      ? undefined
+      : { code: 'not-scheduled', text: `The task is scheduled only for ${iso(schedule.at)}.` }
+  const leftOut = missingReason(facts) ?? leftOutReason(facts)
+  if (leftOut !== undefined) return leftOut
+  if (schedule.kind === 'every' && schedule.from === 'completion') return undefined
+  if (schedule.first !== undefined && record?.lastAt === NOT_YET && at === record.next) return undefined
+  const next = instantsOf(facts, schedule).next(at - 1)
+  if (next === at) return undefined
+  const text =
+    next === undefined ? 'There are no later occurrences' : `The next occurrence is at ${iso(next)}`
+  return {
+    code: 'not-scheduled',
+    text: `${scheduleText(definition)} has no occurrence at ${iso(at)}. ${text}.`,
+  }
+}
+
+/** How many runs are left when the instant comes. */
+function runsLeft(facts: Facts): number {
+  const { at, definition, record, exceptions } = facts
+  const { schedule } = definition
+  if (schedule.kind === 'at' || schedule.max === undefined || record === undefined) return 1
+  let count = schedule.max - record.fired
+  const recurrence = instantsOf(facts, schedule)
+  for (
+    let next: number | undefined = definition.isVeiled ? exceptions.upcoming(record) : record.nextAt;
+    next !== undefined && next < at && count > 0;
+    count--
+  )
+    next = recurrence.next(next)
+  return count
+}
+
+/** With its calendars and skips. */
+function instantsOf({ id, definition, record, exceptions }: Facts, schedule: RecurringSchedule): Recurrence {
+  if (!definition.isVeiled) return recurrenceOf(schedule, id)
+  if (record?.definition === definition) return exceptions.recurrence(record)
+  return exceptions.of(definition)?.recurrence() ?? recurrenceOf(schedule, id)
+}
+
+function scheduleText({ schedule }: Definition): string {
+  if (schedule.kind === 'at') return 'The task'
+  if (schedule.kind === 'every') return `The schedule "every ${exactLength(schedule.everyMs)}"`
+  if (schedule.isRrule) return `The rule "${schedule.pattern.replaceAll('\n', ' ')}" in ${schedule.tz}`
+  return `The pattern "${schedule.pattern}" in ${schedule.tz}`
+}

@@ -1,0 +1,52 @@
+/** A failed run of a recurring task may have left the task's record. A manual retry first restores the run from the run history. */
+
+import { parseRunId } from '../../model/task/ids.ts'
+import { Steps } from '../../model/task/steps.ts'
+import { type LiveRecord, LiveRun } from '../runs/live-run.ts'
+import type { EndedRun } from '../store/history/ended-run.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import type { HistoryQueries } from './history.ts'
+
+/** Ends of one run that are read: it has one for each retry round. */
+const ENDS_MAX = 100
+
+/** `id` is a run id, or the task's id for its latest failed run. */
+export async function reviveFailedRun(
+  store: TaskStore<LiveRun>,
+  history: HistoryQueries,
+  record: LiveRecord,
+  id: string,
+): Promise<void> {
+  const instant = parseRunId(id)?.instant
+  const kept = await store.endedRuns(record.id, record, Number.POSITIVE_INFINITY)
+  const failed =
+    kept.find(({ run }) => (instant === undefined ? run.state === 'failed' : run.instant === instant)) ??
+    (instant === undefined ? undefined : await pastRun(history, record, instant))
+  if (failed === undefined || record.gone || record.findRun(failed.run.instant) !== undefined) return
+  if (instant === undefined && record.runs.some(run => run.state === 'failed')) return
+  const { run } = failed
+  const revived = new LiveRun(record, run.instant, run.manual)
+  revived.state = run.state
+  revived.attempt = run.attempt
+  revived.retryRound = run.retryRound
+  revived.earlierAttempts = run.earlierAttempts
+  revived.returned = run.returned
+  revived.fence = run.fence
+  // What it has done stays done. Other stores may have forgotten it.
+  if (run.state === 'failed' && run.steps !== undefined && run.steps.version > 0) {
+    revived.steps = new Steps()
+    revived.steps.merge(run.steps)
+    revived.steps.unsay()
+  }
+  record.addRun(revived)
+}
+
+/** The latest end of a run that its task no longer keeps: the history does, for weeks. */
+async function pastRun(
+  history: HistoryQueries,
+  { id, life }: LiveRecord,
+  instant: number,
+): Promise<EndedRun | undefined> {
+  const ends = await history.pastOf(id, ENDS_MAX, instant)
+  return ends.find(({ ended }) => ended.life === life)?.ended
+}

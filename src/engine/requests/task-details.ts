@@ -1,0 +1,83 @@
+/** Answers queries about one task: its state, its runs and its log lines. */
+
+import { isCarillonError } from '../../errors.ts'
+import { parseRunId } from '../../model/task/ids.ts'
+import { isWhen } from '../../model/task/when.ts'
+import type { CallAnswers, KnownTask, MeshCalls } from '../../model/wire/calls.ts'
+import type { Lifecycle } from '../runs/lifecycle.ts'
+import { idOf } from './change-tasks.ts'
+import type { HistoryQueries } from './history.ts'
+import { runsElsewhere } from './merged-answers.ts'
+import { type LogBook, notFound, type Queries, RUNS_MAX } from './queries.ts'
+
+interface TaskDetailsParts {
+  readonly queries: Queries
+  readonly history: HistoryQueries
+  readonly logs: LogBook
+  readonly lifecycle: Lifecycle
+  /** Undefined: the node is alone. */
+  readonly mesh: () => MeshCalls | undefined
+}
+
+/** Past runs of a task whose lines are told. */
+const LOGGED_RUNS = 10
+/** Runs of one task that a node tells another of. */
+const KNOWN_RUNS = 100
+
+export class TaskDetails {
+  readonly #parts: TaskDetailsParts
+
+  constructor(parts: TaskDetailsParts) {
+    this.#parts = parts
+  }
+
+  async task(id: string): Promise<CallAnswers['task']> {
+    const { task } = await this.#parts.queries.task(id)
+    if (task === null || !isWhen(task.schedule)) return { task }
+    const { when } = this.#parts.lifecycle
+    const isWaiting = task.occurrences < (task.schedule.max ?? Number.POSITIVE_INFINITY)
+    const waitsFor = isWaiting ? when.waitsFor(id, task.schedule.when.all) : []
+    return { task: { ...task, waitsFor, ...(when.isUntold(id) && { isUntold: true }) } }
+  }
+
+  /** The knowledge of this store of a task, for the task's owner. */
+  async known(id: string): Promise<KnownTask> {
+    const { task } = await this.#parts.queries.task(id)
+    const runs = this.#parts.queries.runs(id, KNOWN_RUNS).catch((error: unknown) => {
+      if (isCarillonError(error, 'NOT_FOUND')) return { runs: [] }
+      throw error
+    })
+    return { task, ...(await runs) }
+  }
+
+  /** Of ended runs their notes have all lines; those of others are in memory. */
+  async logs(id: string): Promise<CallAnswers['logs']['logs']> {
+    const named = parseRunId(id)
+    const past = await this.#parts.history.linesOf(idOf(id), named?.instant, LOGGED_RUNS)
+    const ended = new Set(past.map(({ run }) => run))
+    const open = this.#parts.logs.of(idOf(id), named && id).filter(({ run }) => !ended.has(run))
+    return [...past, ...open].sort((a, b) => a.at - b.at)
+  }
+
+  /** Of a task; or the one that the id names. */
+  async runs(id: string, limit: number): Promise<CallAnswers['runs']> {
+    const taskId = idOf(id)
+    if (taskId === id) return this.#runsOf(id, limit)
+    const { runs } = await this.#runsOf(taskId, RUNS_MAX)
+    const found = runs.filter(run => run.id === id)
+    if (found.length === 0) throw notFound(id)
+    return { runs: found }
+  }
+
+  async #runsOf(id: string, limit: number): Promise<CallAnswers['runs']> {
+    try {
+      return await this.#parts.queries.runs(id, limit)
+    } catch (error) {
+      const mesh = this.#parts.mesh()
+      if (mesh === undefined || !isCarillonError(error, 'NOT_FOUND')) throw error
+      const runs = runsElsewhere(await mesh.others.known(id))
+      if (runs === undefined) throw error
+      return { runs: runs.slice(0, limit) }
+    }
+  }
+}
