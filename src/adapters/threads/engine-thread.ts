@@ -145,7 +145,7 @@ async function failoverOf(
     shared: open.shared,
     view: () => (engine.isLeaving ? undefined : engine.mesh?.membership.view),
     log: line => parentPort?.postMessage({ line } satisfies LogLine),
-    named: member => engine.mesh?.named(member) ?? member,
+    named: member => engine.mesh?.names.named(member) ?? member,
     start: target => startFailoverEngine({ data, open, engine, clock, log: warn }, target),
   })
   engine.events.subscribe({

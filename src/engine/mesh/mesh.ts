@@ -1,23 +1,21 @@
 /**
- * The mesh of an engine: its membership, the placement that follows from the view (which stores keep each range, and which
- * owns it), and the ranges of this store. The placement is made anew from each view.
+ * Assembles the components that an engine needs in a mesh: membership, the replicas of its ranges, and the links to other nodes.
+ * Each new membership view is passed on to these components.
  */
 
 import { CarillonError } from '../../errors.ts'
 import { hexOf } from '../../lib/bytes.ts'
-import { distinctNames, type NamedNode, NODE_NAME, nodeText } from '../../lib/text.ts'
 import { UNHEARD, unheardText } from '../../model/task/freeze.ts'
-import type { DrainView, MeshView } from '../../model/task/views.ts'
+import type { MeshView } from '../../model/task/views.ts'
 import type { CallAnswers, KnownVoters, MeshCalls, MeshRequest } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
-import type { Network, NetworkEvents } from '../../ports/network.ts'
+import type { Network } from '../../ports/network.ts'
 import { type Random, streamOf } from '../../ports/random.ts'
 import type { WorkerChannel } from '../../ports/worker-channel.ts'
 import { Membership } from '../../protocols/membership/membership.ts'
 import type { MembershipOptions } from '../../protocols/membership/options.ts'
 import { TIMINGS } from '../../protocols/membership/timings.ts'
 import type { MemberView, StoreId } from '../../protocols/membership/view.ts'
-import { answersNeeded } from '../../protocols/replication/range/quorum-round.ts'
 import type { ForwardedRuns } from '../dispatch/forwarded-runs.ts'
 import type { RecordedEvent } from '../events/event-types.ts'
 import type { Events } from '../events/events.ts'
@@ -28,10 +26,13 @@ import type { ScheduleCalls } from '../requests/schedule.ts'
 import type { LiveRun } from '../runs/live-run.ts'
 import { StrictRuns, type StrictRunsParts } from '../runs/strict/strict-runs.ts'
 import type { Takeover } from '../runs/takeover.ts'
-import { renewAtNextStart } from '../store/meta.ts'
 import type { OpenedStore, TaskStore } from '../store/task-store.ts'
-import { Drain, storesToForget } from './drain.ts'
+import { Departure, type DepartureHost } from './departure.ts'
+import { storesToForget } from './drain.ts'
 import { Forgetting } from './forgetting.ts'
+import { routeNetworkEvents } from './network-events.ts'
+import { NodeNames } from './node-names.ts'
+import { ownershipBy, ownershipMismatch, rangesMismatch } from './ownership-mode.ts'
 import { PeerChannels, type SessionKind } from './peers/channels.ts'
 import { ClockSkews, type ClockSkewsOptions, WRONG_CLOCK, wrongClockLine } from './peers/clock-skew.ts'
 import { AllRanges, OtherNodes } from './peers/fan-out.ts'
@@ -42,9 +43,10 @@ import { limitsMesh, type WatchedMesh } from './peers/limits.ts'
 import { type LinkLimits, PeerLinks } from './peers/links.ts'
 import { nodeToAsk } from './peers/owner-lookup.ts'
 import { Listing } from './peers/task-listing.ts'
-import { Placement } from './ranges/placement/placement.ts'
+import type { Placement } from './ranges/placement/placement.ts'
 import { Ranges, type RangesOptions } from './ranges/ranges.ts'
 import { MeshRejection, Readiness } from './readiness.ts'
+import { ReplicaLocator } from './replica-locator.ts'
 import { meshView, type RingParts, ringView } from './status.ts'
 
 export interface MeshOptions extends Omit<MembershipOptions, 'ranges'> {
@@ -65,8 +67,7 @@ interface MeshPorts {
 }
 
 /** The engine, as its mesh needs it. */
-interface MeshHost {
-  readonly store: TaskStore<LiveRun>
+interface MeshHost extends DepartureHost {
   readonly takeover: Takeover
   readonly strictParts: StrictRunsParts
   readonly scheduleCalls: ScheduleCalls
@@ -85,17 +86,8 @@ interface MeshHost {
   readonly uncorrectedClock: Clock
   /** Sets the offset that the engine adds to a wrong system clock, ms. */
   readonly correctClock: (byMs: number) => void
-  /** Nothing is started from here on. */
-  readonly pause: () => void
-  /** Attempts that run here. */
-  readonly running: () => number
-  readonly requestTurnEnd: () => void
-  /** The engine has to stop. */
-  readonly failed: (error: unknown) => void
 }
 
-/** How long a node that has left answers still: who waits for it is to see it. */
-const SAID_MS = 1000
 /** A question whether the mesh takes work is answered after this time at the latest, and may be repeated, ms. */
 const READY_MS_MAX = 10_000
 
@@ -120,20 +112,16 @@ export class Mesh implements MeshCalls {
   readonly #forgetting: Forgetting | undefined
   readonly #refusals = new Map<string, string>()
   readonly name: string | undefined
-  /** By node, as each has said with its clock. */
-  readonly #names = new Map<string, string>()
-  /** Made of these when they are asked for; undefined: they have changed. */
-  #distinctNames: ReadonlyMap<string, string> | undefined
+  readonly names: NodeNames
+  readonly #replicas: ReplicaLocator
+  readonly departure: Departure
   readonly #meshRejection: MeshRejection
   /** Why others own what this node would own. */
   #wrongClock: string | undefined
   /** The view before. */
   #seen: MemberView | undefined
-  #drain: Drain | undefined
-  #isStopping = false
   /** This store belonged to no mesh when it started, and still does not. */
   #isOutside = false
-  #placed: { readonly view: string; readonly placement: Placement } | undefined
 
   constructor(ports: MeshPorts, options: MeshOptions, host: MeshHost) {
     const { store, requestTurnEnd, failed } = host
@@ -143,9 +131,9 @@ export class Mesh implements MeshCalls {
     const { clock, random, network, events } = ports
     const { meta, actor } = store.identity
     this.name = host.name
-    if (host.name !== undefined) this.#names.set(network.self, host.name)
+    this.names = new NodeNames(network.self, host.name)
     if (options.ownership !== undefined && options.ownership !== ownershipBy(meta.ranges))
-      throw otherOwnership(ownershipBy(meta.ranges))
+      throw ownershipMismatch(ownershipBy(meta.ranges))
     this.membership = new Membership(
       { clock, random: streamOf(random, 'membership'), network, store: store.shared },
       { ...options, ranges: meta.ranges },
@@ -157,44 +145,19 @@ export class Mesh implements MeshCalls {
         journalSeq: () => store.journal.syncedSeq,
       },
       {
-        viewChanged: view => {
-          if (view.ranges !== meta.ranges) return failed(otherRanges(view.ranges, meta.ranges))
-          events.record({ type: 'view', view })
-          for (const event of changesOf(this.#seen, view)) events.record(this.named(event))
-          for (const node of this.#names.keys())
-            if (node !== network.self && !view.stores.some(each => each.node === node))
-              this.#names.delete(node)
-          this.#distinctNames = undefined
-          this.#seen = view
-          for (const { startId, node } of view.stores)
-            store.history.past?.startNodes.learn(Buffer.from(startId, 'hex'), node)
-          this.forLimits.viewChanged(view)
-          const { quorum, isFounder } = this.membership
-          if (this.#isOutside && this.membership.isAdmitted) {
-            this.#isOutside = false
-            if (!isFounder) host.freeze.joined()
-            // Clocks may have been compared before, or with nodes that had not heard yet themselves.
-            this.clockSkews.askWhileMissing()
-          }
-          const { placement } = this
-          store.history.past?.owners.note(view.ranges, range => placement.owner(range)?.node)
-          host.takeover.viewChanged()
-          this.ranges.viewChanged(view, placement, quorum, isFounder)
-          this.links.viewChanged(view)
-          this.forwarder.viewChanged()
-          this.#historySync?.viewChanged(view)
-          this.#forgetting?.viewChanged(view)
-        },
+        viewChanged: view => this.#viewChanged(view),
         suspected: store => events.record({ type: 'suspected', store }),
         refuted: store => events.record({ type: 'refuted', store }),
         founded: ({ meshId }) => events.record({ type: 'founded', meshId }),
         refused: (code, line) => {
-          const told = code === 'REMOVED' ? this.#removed(line) : line
+          // If members are forgotten automatically, there is no operator who would restart this node.
+          const told =
+            code === 'REMOVED' ? this.departure.removed(line, this.#forgetting !== undefined) : line
           this.#refusals.set(code, told)
           this.#meshRejection.told(told)
           events.record({ type: 'refused', code, line: told })
         },
-        rolledBack: line => this.#rolledBack(line),
+        rolledBack: line => this.departure.rolledBack(line),
         failed,
       },
     )
@@ -227,6 +190,11 @@ export class Mesh implements MeshCalls {
       options.tasks,
       host.started,
     )
+    this.#replicas = new ReplicaLocator(this.membership, this.ranges)
+    this.departure = new Departure(
+      { clock, events, membership: this.membership, ranges: this.ranges, replicas: this.#replicas },
+      host,
+    )
     const { requests } = options
     const { owners } = this.ranges
     const peers = {
@@ -235,8 +203,8 @@ export class Mesh implements MeshCalls {
       rangeOf: (id: string) => store.rangeOf(id),
       isOpen: (range: number) => owners.owns(range),
       nodeFor: (range: number) => owners.nodeFor(range),
-      replicas: (range: number) => this.#nodesOf(range),
-      away: (range: number) => awayText(this.placement.list(range).map(each => this.named(each))),
+      replicas: (range: number) => this.#replicas.nodesOf(range),
+      away: (range: number) => this.#replicas.unreachableText(range, this.names),
       link: (node: string) => this.links.get(node),
     }
     this.links = new PeerLinks(
@@ -259,8 +227,7 @@ export class Mesh implements MeshCalls {
         wasSet: () => this.ranges.replication?.revalidateOwnership(),
         judged: wrongByMs => this.#clockJudged(wrongByMs),
         answered: (node, { group, name, freeze, commitsFirst }) => {
-          if (typeof name === 'string' && NODE_NAME.test(name)) this.#names.set(node, name)
-          this.#distinctNames = undefined
+          this.names.learn(node, name)
           this.ranges.toldVoters(node, group)
           this.ranges.noteVersion(node, commitsFirst === true)
           host.freeze.heard(freeze)
@@ -293,8 +260,8 @@ export class Mesh implements MeshCalls {
     this.forLimits = limitsMesh(peers)
     this.others = new OtherNodes({
       ...peers,
-      replicas: id => this.#storesOf(store.rangeOf(id)),
-      mayLack: id => this.#mayLack(store.rangeOf(id)),
+      replicas: id => this.#replicas.storesOf(store.rangeOf(id)),
+      mayLack: id => this.#replicas.mayLack(store.rangeOf(id)),
     })
     if (options.forgetAfterMs !== undefined)
       this.#forgetting = new Forgetting(
@@ -314,7 +281,7 @@ export class Mesh implements MeshCalls {
         membership: this.membership,
         ranges: meta.ranges,
         isServed: range => nodeToAsk(peers, range) !== undefined,
-        nameOf: node => nodeText(this.named({ node })),
+        nameOf: node => this.names.textOf(node),
         disowned: () => this.#refusals.values(),
         rejection: () => this.#meshRejection.asMember,
       },
@@ -326,6 +293,35 @@ export class Mesh implements MeshCalls {
     )
   }
 
+  #viewChanged(view: MemberView): void {
+    const { store, freeze, takeover, failed } = this.#host
+    const { events } = this.#ports
+    const { meta } = store.identity
+    if (view.ranges !== meta.ranges) return failed(rangesMismatch(view.ranges, meta.ranges))
+    events.record({ type: 'view', view })
+    for (const event of changesOf(this.#seen, view)) events.record(this.names.named(event))
+    this.names.viewChanged(view)
+    this.#seen = view
+    for (const { startId, node } of view.stores)
+      store.history.past?.startNodes.learn(Buffer.from(startId, 'hex'), node)
+    this.forLimits.viewChanged(view)
+    const { quorum, isFounder } = this.membership
+    if (this.#isOutside && this.membership.isAdmitted) {
+      this.#isOutside = false
+      if (!isFounder) freeze.joined()
+      // Clocks may have been compared before, or with nodes that had not heard yet themselves.
+      this.clockSkews.askWhileMissing()
+    }
+    const { placement } = this
+    store.history.past?.owners.note(view.ranges, range => placement.owner(range)?.node)
+    takeover.viewChanged()
+    this.ranges.viewChanged(view, placement, quorum, isFounder)
+    this.links.viewChanged(view)
+    this.forwarder.viewChanged()
+    this.#historySync?.viewChanged(view)
+    this.#forgetting?.viewChanged(view)
+  }
+
   /** The network tells who was not let in: this node by the `peer` (`byThem`), or that one here. */
   refused(code: string, line: string, byThem: boolean, peer: string): void {
     this.#meshRejection.refused(code, line, byThem, peer)
@@ -333,67 +329,29 @@ export class Mesh implements MeshCalls {
     if (this.#meshRejection.asMember !== undefined) this.ranges.replication?.revalidateOwnership()
   }
 
-  /** Each plane goes to whom it belongs. */
-  readonly #events: NetworkEvents = {
-    connected: (node, address) => {
-      this.#readiness.connected(address)
-      this.#meshRejection.connected(node)
-      this.ranges.transport.connected(node)
-      this.channels.connected(node)
-      this.#guard(() => this.links.connected(node))
-      this.membership.events.connected(node, address)
-    },
-    disconnected: (node, why) => {
-      this.#meshRejection.disconnected(node)
-      this.ranges.transport.disconnected(node)
-      this.#guard(() => this.links.disconnected(node))
-      this.#guard(() => this.channels.disconnected(node))
-      this.membership.events.disconnected(node, why)
-    },
-    dialFailed: (address, why) => {
-      this.#readiness.dialFailed(address, why)
-      this.membership.events.dialFailed(address, why)
-    },
-    frame: (node, plane, frame) => {
-      this.ranges.contact.received(node)
-      if (plane === 'calls') this.#guard(() => this.channels.frame(node, frame))
-      else if (plane !== 'liveness') this.#guard(() => this.ranges.frame(node, plane, frame))
-      else this.membership.events.frame(node, plane, frame)
-    },
-    drained: (node, plane) => {
-      if (plane === 'calls') this.#guard(() => this.channels.drained(node))
-      else if (plane !== 'liveness') this.#guard(() => this.ranges.transport.drained(node, plane))
-    },
-  }
-
-  #guard(act: () => void): void {
-    try {
-      act()
-    } catch (error) {
-      this.#host.failed(error)
-    }
-  }
-
   async start(): Promise<void> {
     const { meta, actor } = this.#store.identity
     const startId = hexOf(actor.startId)
     this.#ports.events.record({ type: 'boot', store: meta.store as StoreId, boot: meta.boot, startId })
-    await this.#ports.network.start(this.#events)
+    const { membership, ranges, channels, links } = this
+    const receivers = {
+      membership,
+      ranges,
+      channels,
+      links,
+      readiness: this.#readiness,
+      meshRejection: this.#meshRejection,
+    }
+    await this.#ports.network.start(routeNetworkEvents(receivers, this.#host.failed))
     await this.membership.start()
     this.#isOutside = !this.membership.isAdmitted
-  }
-
-  /** Gives all that is here to the others, and leaves the mesh for ever; waits for no step longer than this. */
-  async leave(limitMs: number): Promise<void> {
-    this.#drain ??= this.#makeDrain()
-    await this.#drain.run(limitMs)
   }
 
   async answer(request: MeshRequest): Promise<CallAnswers[MeshRequest['method']]> {
     switch (request.method) {
       case 'forget-stores': {
         const stores = storesToForget(
-          this.membership.view.stores.map(each => this.named(each)),
+          this.membership.view.stores.map(each => this.names.named(each)),
           request.who,
         )
         for (const { store } of stores) await this.membership.forget(store)
@@ -404,7 +362,7 @@ export class Mesh implements MeshCalls {
       case 'outbox':
         return this.strictRuns.receipts.undelivered(request)
       case 'drain':
-        return { drain: this.#beginDrain() }
+        return { drain: this.departure.beginDrain() }
       case 'recover':
         return { missed: await this.ranges.recover() }
       case 'ready':
@@ -444,27 +402,6 @@ export class Mesh implements MeshCalls {
     )
   }
 
-  /** Something of the range may be acknowledged that neither this store has, nor any other that is live. */
-  #mayLack(range: number): boolean {
-    const list = this.placement.list(range)
-    const live = list.filter(({ state }) => state === 'live')
-    const wanted = answersNeeded({ members: list.map(({ store }) => store), quorum: this.placement.quorum })
-    return live.length < wanted || this.ranges.replica(range)?.unsure === true
-  }
-
-  /** Nodes that keep the range, as far as they are live: the owner first. */
-  #nodesOf(range: number): readonly string[] {
-    const owner = this.ranges.owners.nodeFor(range)
-    const nodes = new Set(owner === undefined ? [] : [owner])
-    for (const { node, state } of this.placement.list(range)) if (state === 'live') nodes.add(node)
-    return [...nodes]
-  }
-
-  *#storesOf(range: number): Generator<string> {
-    for (const { store } of this.placement.list(range)) yield store
-    for (const { members } of this.ranges.replica(range)?.lists.all ?? []) yield* members
-  }
-
   /** Nobody else has what is here, and another node opens this store as soon as it is free (docs/internals/failover.md, K5). */
   get isTakenUp(): boolean {
     const { stores, isKeptOnce } = this.membership.view
@@ -473,52 +410,11 @@ export class Mesh implements MeshCalls {
   }
 
   get isDraining(): boolean {
-    return this.#drain !== undefined
-  }
-
-  /** Goes on however long it takes; the engine is told at the end. */
-  #beginDrain(): DrainView {
-    if (this.#drain !== undefined) return this.#drain.view
-    const self = this.#store.identity.meta.store
-    if (!this.membership.isAdmitted)
-      throw new CarillonError('CONFLICT', 'Cannot drain: this node is not a member of a mesh.')
-    if (!this.membership.view.stores.some(({ store, state }) => state === 'live' && store !== self))
-      throw new CarillonError(
-        'CONFLICT',
-        'Cannot drain: no other live node can take over the tasks. Start another node first.',
-      )
-    this.#drain = this.#makeDrain()
-    this.#host.pause()
-    this.#drain.run().then(
-      () =>
-        this.#ports.clock.setTimer(SAID_MS, () => {
-          this.#ports.events.record({ type: 'drained' })
-          this.#host.requestTurnEnd()
-        }),
-      // A node that stops meanwhile is a member still.
-      error => this.#isStopping || this.#host.failed(error),
-    )
-    return this.#drain.view
-  }
-
-  #makeDrain(): Drain {
-    const { ranges, membership } = this
-    const { clock } = this.#ports
-    const renew = (): Promise<void> => renewAtNextStart(this.#store.shared)
-    const { running, store } = this.#host
-    return new Drain({
-      ...{ clock, ranges, membership, running, renew, copies: store.copies },
-      isKeptOnce: () => this.placement.places === 1,
-      // Where nothing ever happened nothing is copied, and no past run asked for.
-      kept: () =>
-        this.placement
-          .rangesOf(store.identity.meta.store)
-          .filter(range => this.ranges.replica(range)?.holds === true),
-    })
+    return this.departure.drain !== undefined
   }
 
   async stop(): Promise<void> {
-    this.#isStopping = true
+    this.departure.stop()
     this.#readiness.stop()
     this.#forgetting?.stop()
     this.clockSkews.stop()
@@ -533,15 +429,7 @@ export class Mesh implements MeshCalls {
 
   /** As the view is now. */
   get placement(): Placement {
-    const { id, stores, ranges, replicas, isKeptOnce } = this.membership.view
-    if (this.#placed?.view !== id) {
-      const ownership = ownershipBy(ranges)
-      this.#placed = {
-        view: id,
-        placement: new Placement(stores, { ranges, replicas, ownership, isKeptOnce }),
-      }
-    }
-    return this.#placed.placement
+    return this.#replicas.placement
   }
 
   get #ringParts(): RingParts {
@@ -550,19 +438,8 @@ export class Mesh implements MeshCalls {
       view: this.membership.view,
       placement,
       known: range => ranges.replica(range),
-      names: this.#shownNames,
+      names: this.names.distinct,
     }
-  }
-
-  get #shownNames(): ReadonlyMap<string, string> {
-    this.#distinctNames ??= distinctNames(this.#names)
-    return this.#distinctNames
-  }
-
-  /** The same with the name of its node, if that has one which tells it from the others. */
-  named<T extends { readonly node: string }>(of: T): T & NamedNode {
-    const name = this.#shownNames.get(of.node)
-    return name === undefined ? of : { ...of, name }
   }
 
   /** Where live members can be dialled. */
@@ -584,52 +461,23 @@ export class Mesh implements MeshCalls {
     const { membership, ranges } = this
     const refusals = [...this.#refusals].map(([code, line]) => ({ code, line }))
     const wrongClock = this.#wrongClock === undefined ? [] : [{ code: WRONG_CLOCK, line: this.#wrongClock }]
-    const self = this.named({ node: this.#ports.network.self })
     const unheard = this.#host.freeze.waitsForWord
-      ? [{ code: UNHEARD, line: unheardText(`node ${nodeText(self)}`) }]
+      ? [{ code: UNHEARD, line: unheardText(`node ${this.names.textOf()}`) }]
       : []
     return meshView(this.#ringParts, {
       ...{ membership, ranges, readiness: this.#readiness },
       self: this.#store.identity.meta.store,
       skewOf: node => this.clockSkews.of(node),
-      draining: this.#drain?.view ?? null,
+      draining: this.departure.drain?.view ?? null,
       refusals: [...refusals, ...this.#readiness.refusals, ...wrongClock, ...unheard],
     })
   }
 
   #clockJudged(wrongByMs: number | undefined): void {
     this.ranges.stepDown(wrongByMs !== undefined)
-    this.#wrongClock =
-      wrongByMs === undefined
-        ? undefined
-        : wrongClockLine(nodeText(this.named({ node: this.#ports.network.self })), wrongByMs)
+    this.#wrongClock = wrongByMs === undefined ? undefined : wrongClockLine(this.names.textOf(), wrongByMs)
     if (this.#wrongClock !== undefined)
       this.#ports.events.record({ type: 'refused', code: WRONG_CLOCK, line: this.#wrongClock })
-  }
-
-  /** It was forgotten while it was away: its data dir begins anew, with what it holds. */
-  #removed(line: string): string {
-    const told = `${line.replace(/\.$/, '')}. Restart this node to rejoin as a new member. The node keeps its tasks.`
-    const { failed } = this.#host
-    renewAtNextStart(this.#store.shared).then(() => {
-      // Where no operator forgets stores, none starts this one again; its supervisor does, if it ends.
-      if (this.#forgetting !== undefined) failed(new CarillonError('REMOVED', told))
-    }, failed)
-    return told
-  }
-
-  /** The disk has an older copy of this store, which does not know what it said since: it goes on as a new store. */
-  #rolledBack(line: string): void {
-    renewAtNextStart(this.#store.shared).then(
-      () =>
-        this.#host.failed(
-          new CarillonError(
-            'STORE_ROLLED_BACK',
-            `${line.replace(/\.$/, '')}. Restart this node to rejoin as a new member. The node keeps its tasks.`,
-          ),
-        ),
-      this.#host.failed,
-    )
   }
 }
 
@@ -646,34 +494,4 @@ function changesOf(before: MemberView | undefined, view: MemberView): MemberEven
   for (const { store, node, addresses } of known.values())
     events.push({ type: 'member', node, store, state: 'removed', addresses })
   return events
-}
-
-/** One node owns all where there is one range. So it is in the store, and in what the mesh was founded with. */
-function ownershipBy(ranges: number): 'spread' | 'single' {
-  return ranges === 1 ? 'single' : 'spread'
-}
-
-function otherOwnership(ours: 'spread' | 'single'): CarillonError {
-  return new CarillonError(
-    'STORE_FORMAT',
-    `This data directory was created with mesh.ownership '${ours}', which cannot be changed. Omit the option, or use an empty directory.`,
-  )
-}
-
-function otherRanges(theirs: number, ours: number): CarillonError {
-  if (ownershipBy(theirs) !== ownershipBy(ours))
-    return new CarillonError(
-      'STORE_FORMAT',
-      `The mesh uses mesh.ownership '${ownershipBy(theirs)}', but this node's data was created with '${ownershipBy(ours)}'. Set mesh.ownership to '${ownershipBy(theirs)}' and use an empty data directory.`,
-    )
-  return new CarillonError(
-    'STORE_FORMAT',
-    `The mesh divides its tasks into ${theirs} hash ranges, but this data directory was created with ${ours}. Join with an empty data directory.`,
-  )
-}
-
-function awayText(replicas: ReadonlyArray<NamedNode & { readonly state: string }>): string | undefined {
-  const away = replicas.filter(({ state }) => state !== 'live').map(each => `node ${nodeText(each)}`)
-  if (away.length === 0) return undefined
-  return `its tasks are stored on ${away.join(' and ')}, which ${away.length === 1 ? 'is' : 'are'} unreachable`
 }

@@ -122,7 +122,7 @@ test('who leaves hands everything over first, and is missed by nobody', async ()
   for (let i = 0; i < 40; i++)
     await bed.call(node => node.schedule({ name: 'work', id: `t${i}`, after: 30_000 }))
   const [first] = bed.nodes as [BedNode]
-  await bed.done(first.engine.mesh?.leave(10_000) ?? Promise.resolve(), 30_000)
+  await bed.done(first.engine.mesh?.departure.leave(10_000) ?? Promise.resolve(), 30_000)
   await first.stop()
   await bed.settled()
   await bed.advance(10_000)

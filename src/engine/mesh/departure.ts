@@ -1,0 +1,121 @@
+/** The ways in which a member leaves its mesh: it is drained (drain.ts), it was removed while unreachable, or its disk was rolled back. */
+
+import { CarillonError } from '../../errors.ts'
+import type { DrainView } from '../../model/task/views.ts'
+import type { Clock } from '../../ports/clock.ts'
+import type { Membership } from '../../protocols/membership/membership.ts'
+import type { Events } from '../events/events.ts'
+import type { LiveRun } from '../runs/live-run.ts'
+import { renewAtNextStart } from '../store/meta.ts'
+import type { TaskStore } from '../store/task-store.ts'
+import { Drain } from './drain.ts'
+import type { Ranges } from './ranges/ranges.ts'
+import type { ReplicaLocator } from './replica-locator.ts'
+
+export interface DepartureHost {
+  readonly store: TaskStore<LiveRun>
+  /** Nothing is started from here on. */
+  readonly pause: () => void
+  /** Attempts that run here. */
+  readonly running: () => number
+  readonly requestTurnEnd: () => void
+  /** The engine has to stop. */
+  readonly failed: (error: unknown) => void
+}
+
+interface DepartureParts {
+  readonly clock: Clock
+  readonly events: Events
+  readonly membership: Membership
+  readonly ranges: Ranges
+  readonly replicas: Pick<ReplicaLocator, 'placement'>
+}
+
+/** How long a drained node keeps responding, so that callers who wait for the drain see its end. */
+const LINGER_MS = 1000
+
+export class Departure {
+  readonly #parts: DepartureParts
+  readonly #host: DepartureHost
+  #drain: Drain | undefined
+  #isStopping = false
+
+  constructor(parts: DepartureParts, host: DepartureHost) {
+    this.#parts = parts
+    this.#host = host
+  }
+
+  /** Undefined: no drain has started. */
+  get drain(): Drain | undefined {
+    return this.#drain
+  }
+
+  /** Gives all that is here to the others, and leaves the mesh for ever; waits for no step longer than this. */
+  async leave(limitMs: number): Promise<void> {
+    this.#drain ??= this.#makeDrain()
+    await this.#drain.run(limitMs)
+  }
+
+  /** Starts a drain without a time limit. The `drained` event reports its end. */
+  beginDrain(): DrainView {
+    if (this.#drain !== undefined) return this.#drain.view
+    const self = this.#host.store.identity.meta.store
+    if (!this.#parts.membership.isAdmitted)
+      throw new CarillonError('CONFLICT', 'Cannot drain: this node is not a member of a mesh.')
+    if (!this.#parts.membership.view.stores.some(({ store, state }) => state === 'live' && store !== self))
+      throw new CarillonError(
+        'CONFLICT',
+        'Cannot drain: no other live node can take over the tasks. Start another node first.',
+      )
+    this.#drain = this.#makeDrain()
+    this.#host.pause()
+    this.#drain.run().then(
+      () =>
+        this.#parts.clock.setTimer(LINGER_MS, () => {
+          this.#parts.events.record({ type: 'drained' })
+          this.#host.requestTurnEnd()
+        }),
+      // A node that stops meanwhile is a member still.
+      error => this.#isStopping || this.#host.failed(error),
+    )
+    return this.#drain.view
+  }
+
+  /** The mesh has removed this member. Returns the message for the user. With `mustExit`, the node stops so that its supervisor restarts it. */
+  removed(line: string, mustExit: boolean): string {
+    return this.#rejoinAtNextStart(line, mustExit ? 'REMOVED' : undefined)
+  }
+
+  /** The disk holds an older copy of the store, which has forgotten what this member acknowledged since. */
+  rolledBack(line: string): void {
+    this.#rejoinAtNextStart(line, 'STORE_ROLLED_BACK')
+  }
+
+  stop(): void {
+    this.#isStopping = true
+  }
+
+  #rejoinAtNextStart(line: string, failWith: 'REMOVED' | 'STORE_ROLLED_BACK' | undefined): string {
+    const message = `${line.replace(/\.$/, '')}. Restart this node to rejoin as a new member. The node keeps its tasks.`
+    const { failed } = this.#host
+    renewAtNextStart(this.#host.store.shared).then(() => {
+      if (failWith !== undefined) failed(new CarillonError(failWith, message))
+    }, failed)
+    return message
+  }
+
+  #makeDrain(): Drain {
+    const { clock, ranges, membership, replicas } = this.#parts
+    const renew = (): Promise<void> => renewAtNextStart(this.#host.store.shared)
+    const { running, store } = this.#host
+    return new Drain({
+      ...{ clock, ranges, membership, running, renew, copies: store.copies },
+      isKeptOnce: () => replicas.placement.places === 1,
+      // Where nothing ever happened nothing is copied, and no past run asked for.
+      kept: () =>
+        replicas.placement
+          .rangesOf(store.identity.meta.store)
+          .filter(range => ranges.replica(range)?.holds === true),
+    })
+  }
+}
