@@ -161,6 +161,8 @@ export class Waits {
 
   /** Something may have come. */
   look(): void {
+    // The handler may have received a result in this turn. A wait that ended now could overtake that result in a race.
+    if (this.#willLook) return
     const { attempt, kept } = this.#parts
     kept.afterLate(() => {
       if (this.#waits.size === 0 || this.#isQueued) return

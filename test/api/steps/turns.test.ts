@@ -6,9 +6,10 @@ import { RunSteps } from '../../../src/api/steps/run-steps.ts'
 import type { StepsHost } from '../../../src/api/steps/step-options.ts'
 import { jsonBody, STEP_ENTRY, type StepEntry } from '../../../src/model/task/steps/entries.ts'
 import { MATCHING } from '../../../src/model/task/steps/notes.ts'
+import { Steps } from '../../../src/model/task/steps.ts'
 import { decodeSteps, encodeNews } from '../../../src/model/wire/steps.ts'
 
-function attempt() {
+function attempt(known?: Steps) {
   const said: StepEntry[] = []
   const state = { number: 0, hasLeft: false }
   const host = {
@@ -33,7 +34,7 @@ function attempt() {
     },
     leave: () => void Object.assign(state, { hasLeft: true }),
   } satisfies Partial<StepsHost>
-  const run = new RunSteps(host as StepsHost, undefined)
+  const run = new RunSteps(host as StepsHost, known)
   const settle = async (): Promise<void> => {
     for (let i = 0; i < 300; i++) await tick()
   }
@@ -183,4 +184,22 @@ test('a step that is tried again as its handler fails has ended before anything 
   expect(told).toEqual(['again'])
   await commit()
   expect(told).toEqual(['again', 'idle'])
+})
+
+test('a message that arrives in the turn of a replay does not overtake a stored result', async () => {
+  const known = new Steps()
+  known.take({ ...STEP_ENTRY, kind: 'sleep', key: 'sleep', state: 'done', order: 1 })
+  const { run, send } = attempt(known)
+  const winner = Promise.race([run.sleep(5000).then(() => 'sleep'), run.waitFor('x')])
+  send('x')
+  expect(await winner).toBe('sleep')
+})
+
+test('two messages that arrive in one turn settle a race in their stored order', async () => {
+  const { run, send } = attempt()
+  const waits = [run.waitFor('x', { timeout: 500 }).then(() => 'x'), run.waitFor('y')]
+  await tick()
+  send('x')
+  send('y')
+  expect(await Promise.race(waits)).toBe('x')
 })
