@@ -83,6 +83,8 @@ export function writeInheritance(
 
 export interface InquiryNotice extends ChildNotice {
   readonly inquirer: ParentRun
+  /** The id of the failed child, if the target is a request to retry that child. */
+  readonly again?: string | undefined
 }
 
 export function isInquiry({ name }: Pick<Definition, 'name'>): boolean {
@@ -97,12 +99,12 @@ export function isInquiry({ name }: Pick<Definition, 'name'>): boolean {
  */
 export function inquiriesFor({ id, extras }: Definition, now: number): Uint8Array[] {
   const inquirer = extras?.parent
-  // The retry of a failed child may have no end of its own.
-  if (inquirer === undefined || extras?.again !== undefined) return []
+  if (inquirer === undefined) return []
   const notice: InquiryNotice = {
     parent: { task: id, life: -1, instant: -1, child: '' },
     ok: false,
     inquirer,
+    again: extras?.again,
   }
   return [writeNotice('inquiry', id, `${id} inquiry ${inquirer.life}`, now, notice)]
 }

@@ -83,7 +83,13 @@ export class Children {
       ...(isDead ? { isDead, round: run.retryRound } : {}),
       isAnswer: true,
     }
-    return writeNotice('child', parent.task, `${id} answer ${parent.life}`, this.#parts.now(), notice)
+    return writeNotice(
+      'child',
+      parent.task,
+      `${id} answer ${parent.life} ${parent.child}`,
+      this.#parts.now(),
+      notice,
+    )
   }
 
   /** For each child of the run, or of one step, that has not ended. */
@@ -103,7 +109,12 @@ export class Children {
   }
 
   /** Records the end of a child in its parent. Returns false if the step that started the child may not have reached this node yet. */
-  ended(
+  ended(target: LiveRecord, notice: ChildNotice): boolean {
+    // A later generation will replace the target, and needs the notice too.
+    return this.#recordEnd(target, notice) && target.life >= notice.parent.life
+  }
+
+  #recordEnd(
     target: LiveRecord,
     { parent, id, ok, body, isDead, isAnswer, round = 0, retriedAs }: ChildNotice,
   ): boolean {
@@ -130,7 +141,7 @@ export class Children {
       isDead &&
       key === parent.child &&
       id !== undefined &&
-      wantedOf(group).again?.[numberIn(group, key)] !== undefined
+      (wantedOf(group).again?.[numberIn(group, key)] ?? id) !== id
     )
       this.#give(run, noted(steps, substituteNote(key), id))
     const lack = steps.lack(0, Buffer.byteLength(body ?? ''))

@@ -19,6 +19,8 @@ import {
   targetOf,
 } from '../../../model/task/notices.ts'
 import { isStrict } from '../../../model/task/policy.ts'
+import type { Run } from '../../../model/task/record.ts'
+import { NOTE, noteOf } from '../../../model/task/steps/notes.ts'
 import { isOver } from '../../../model/task/transitions.ts'
 import { ENDED_RUNS_MAX } from '../../store/fold.ts'
 import { type InheritanceParts, inherit, reopen } from '../inheritance.ts'
@@ -38,6 +40,14 @@ interface NoticesParts
   readonly pieces: Pieces
   /** Calls it a little later: the store could not be read. */
   readonly askAgain: (ask: () => void) => void
+}
+
+interface ChildState {
+  readonly id: string
+  readonly child: LiveRecord | undefined
+  readonly isPending: boolean
+  /** The child's last run, if the child has ended and the run is retained. */
+  readonly run: Run | undefined
 }
 
 /** A notice without a target is retried after this share of its age, within these bounds. Each retry writes one change. */
@@ -201,24 +211,38 @@ export class Notices {
   /** Answers an inquiry from the committed state of the child. A child that has not ended will report its end itself. */
   async #answer(record: LiveRecord): Promise<() => void> {
     const { store, lifecycle, children, mayLackChanges, now } = this.#parts
-    const id = targetOf(record.id)
-    const [child] = await store.loadStored([id])
-    const isPending = child !== undefined && !isOver(child)
-    // An ended record can outlive its entry in the recent results.
-    const retained = child ?? store.stored(record.range, id)
-    const run = isPending ? undefined : (retained?.runs.at(-1) ?? (await store.lastRuns([id]))[0]?.run)
+    const { inquirer, again } = noticeIn(record) as InquiryNotice
+    let state = await this.#stateOfChild(record.range, targetOf(record.id))
+    if (again !== undefined && !state.isPending && state.run === undefined) {
+      // A retry request normally has no end of its own. Until the request is executed, the child still has its previous failure.
+      const wasExecuted = store.lastLifeOf(state.id) !== undefined
+      const retried = await this.#stateOfChild(record.range, again)
+      const isRetried = noteOf(retried.run?.steps, NOTE.retriedAs) === inquirer.child
+      const isOverdue = now() - record.hlc / 1000 >= END_LOST_MS
+      if (wasExecuted || isRetried || isOverdue || retried.run?.state === 'completed') state = retried
+    }
+    const { id, child, isPending, run } = state
     return () => {
-      if (child !== undefined) store.release(child)
       if (!this.#isOurs(record)) return
       if (isPending) return lifecycle.drop(record)
       const ageMs = now() - record.hlc / 1000
       if (run === undefined && (ageMs < END_LOST_MS || mayLackChanges(record.range, ageMs)))
         return this.#postpone(record, ageMs)
-      const { inquirer } = noticeIn(record) as InquiryNotice
       lifecycle.writeWith({ record }, [children.answer(inquirer, id, run, child)], () =>
         lifecycle.drop(record),
       )
     }
+  }
+
+  async #stateOfChild(range: number, id: string): Promise<ChildState> {
+    const { store } = this.#parts
+    const [child] = await store.loadStored([id])
+    const isPending = child !== undefined && !isOver(child)
+    // An ended record can outlive its entry in the recent results.
+    const retained = child ?? store.stored(range, id)
+    const run = isPending ? undefined : (retained?.runs.at(-1) ?? (await store.lastRuns([id]))[0]?.run)
+    if (child !== undefined) store.release(child)
+    return { id, child, isPending, run }
   }
 
   async #askAgain(record: LiveRecord, id: string): Promise<() => void> {
