@@ -241,6 +241,7 @@ export class Engine {
       commitLog,
       waitsFor: (handler, tenant) => this.#limits.waitsFor(handler, tenant),
       deliverFollowUps: (record, followUps) => commitLog().deliverFollowUps(record, followUps),
+      sendSteps: request => this.own.ask<'remote-steps'>(request),
       followUpRefusal: definitions => this.#scheduleCalls.followUpRefusal(definitions),
       ownsTask: task => ownership().ownsTask(task),
       isInDoubt: range => !this.#recordCache.hasStarted || ownership().isInDoubt(range),

@@ -4,7 +4,7 @@
  * A cancelled trip never ships; what it has booked is undone, the last first and behind its `finally`, and nothing is booked after that. A
  * batch gets of each child that child's result, and ends; a child that is retried does not do its step again.
  *
- * Exceptions need a reason as in steps.ts. A step that ends after the cancel is not undone if its process, or that of its owner, dies.
+ * Exceptions need a reason as in steps.ts. A step is not undone if a crash or failover happens before its result is stored.
  */
 
 import { rangeOf } from '../../../src/lib/hash.ts'
@@ -13,7 +13,7 @@ import type { MeshHistory } from '../history.ts'
 import { type Batch, itemKey, type Trip } from '../steps/sagas.ts'
 import type { Entry, Note, SagaTask } from '../steps/step-history.ts'
 import type { MeshChecker } from './checker.ts'
-import { ownersOf, reasonForTwo } from './repetition.ts'
+import { keptBy, ownersOf, reasonForTwo } from './repetition.ts'
 import { kindOf, toldOf, UNFINISHED } from './steps.ts'
 import { waitsForClock } from './task-story.ts'
 
@@ -104,7 +104,8 @@ function ofTrip(told: Told, { story }: SagaTask, { bookings }: Trip): string | u
     if (done === undefined) continue
     const isGiven = told.notes('given', key).length > 0
     const since = (told.notes('begins', key).at(-1) as Note).at
-    if (undone === undefined && !isGiven && told.wasDisturbed(since, done.at + SAID_MS)) continue
+    // A partition delays the commit of the step, so a later crash or failover can still lose the step.
+    if (undone === undefined && !isGiven && told.wasDisturbed(since, keptBy(history, done.at))) continue
     if (undone === undefined) return told.unexplained(`has not undone ${key}`, cancelledAt + SAID_MS)
     if (before === undefined && at === bookings.length - 1)
       return told.unexplained('has not unlocked', undone.at)

@@ -194,6 +194,7 @@ export class Calls {
     explain: async ({ id, at }) => ({ explanation: await this.#explainer.explain(id, at) }),
     owned: async request => ({ owned: await this.#attempts.owned(request) }),
     news: async request => ({ news: await this.#attempts.news(request) }),
+    'remote-steps': async request => ({ state: await this.#parts.lifecycle.steps.remote.receive(request) }),
     attempt: request => this.#ofMesh(request),
     outbox: request => this.#ofMesh(request),
     tasks: request => this.tasks(request),

@@ -4,6 +4,7 @@ import type { CarillonError } from '../../errors.ts'
 import type { Update } from '../../model/task/change.ts'
 import type { FreezeView } from '../../model/task/freeze.ts'
 import type { Zones } from '../../model/task/schedule/zone.ts'
+import type { CallAnswers, CallRequest } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { Random } from '../../ports/random.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
@@ -60,6 +61,8 @@ export interface LifecycleParts {
   readonly ended: (record: LiveRecord, run: LiveRun, isInherited: boolean) => void
   /** Makes a follow-up task of a run of that range, in the same commit as the completion; returns it if it waits in that range. */
   readonly followUp: (definition: Uint8Array, range: number) => LiveRecord | undefined
+  /** Calls the task's owner (steps/remote-steps.ts). */
+  readonly sendSteps: (request: CallRequest<'remote-steps'>) => Promise<CallAnswers['remote-steps']>
   readonly together: CommitLog['together']
   readonly commitLog: () => CommitLog
   /** Sends follow-ups of a run of the record where they belong, once its latest change is committed. */
@@ -94,7 +97,7 @@ export interface StepLifecycle {
   readonly exceptions: Pick<TaskExceptions, 'earlyAt' | 'begin'>
   readonly occurrences: Pick<Occurrences, 'recurrence'>
   settle(record: LiveRecord): void
-  withdrawRun(run: LiveRun, reason: 'elsewhere'): void
+  withdrawRun(run: LiveRun, reason: 'elsewhere' | 'cancelled'): void
   /** Its attempt was aborted, which uses up none: it begins again. */
   interrupted(run: LiveRun): void
   journal(record: LiveRecord, update: Update<LiveRun>): void

@@ -32,6 +32,7 @@ import { CleanUps } from './steps/clean-ups.ts'
 import { HeldRuns } from './steps/held-runs.ts'
 import { Notices } from './steps/notices.ts'
 import { Pieces } from './steps/pieces.ts'
+import { RemoteSteps } from './steps/remote-steps.ts'
 
 /** A step that could not be committed yet is asked about again after so long, ms. */
 const AGAIN_MS = 500
@@ -47,6 +48,7 @@ export class StepRecorder {
   readonly #children: Children
   readonly #notices: Notices
   readonly cleanUps: CleanUps
+  readonly remote: RemoteSteps
   readonly held: HeldRuns
   readonly #timers = new Set<Timer>()
   /** By run: the pieces that its handler has asked for last are sent. It gets them in the order of its questions. */
@@ -71,6 +73,12 @@ export class StepRecorder {
       askAgain: ask => this.#askAgain(ask),
     })
     this.cleanUps = new CleanUps(lifecycle, parts, pieces)
+    this.remote = new RemoteSteps({
+      ...parts,
+      lifecycle,
+      cleanUps: this.cleanUps,
+      askAgain: ask => this.#askAgain(ask),
+    })
     this.held = new HeldRuns(parts, record => lifecycle.settle(record))
   }
 
@@ -92,6 +100,8 @@ export class StepRecorder {
     const message = decodeSteps(bytes)
     const { now, number, generation, tried, wanted } = message
     const here = this.#parts.now()
+    const isLocal = isLate ? this.cleanUps.awaitsAttempt(run) : this.#parts.ownsTask(run.record)
+    if (!isLocal) this.remote.send(run, message, isLate)
     if (isLate) {
       if (run.record.tenure === undefined || !this.#parts.diverts(run, { kind: 'steps', bytes }))
         this.afterCancel(run, bytes)
@@ -232,6 +242,7 @@ export class StepRecorder {
     for (const timer of this.#timers) timer.cancel()
     this.#timers.clear()
     this.held.stop()
+    this.remote.stop()
   }
 
   // --- waiting

@@ -148,6 +148,14 @@ export const CALLS = {
     { fence: isCount, actor: isText, n: isCount },
     answer<{ state: 'pending' | 'running' | 'cancelled' | 'over'; news: string | null }>(),
   ),
+  /**
+   * Steps that an attempt has completed at a former owner, in base64. The first steps include the definition of the run's clean-up. The call is
+   * idempotent, so it needs no request id. `pending`: the caller must repeat the call.
+   */
+  'remote-steps': question(
+    { life: isCount, strict: isFlag, steps: isText, cleanUp: orNone(isText) },
+    answer<{ state: 'pending' | 'running' | 'cancelled' | 'over' }>(),
+  ),
   /** The strict follow-ups among `ids` that the range of `id` may still deliver. */
   outbox: question({ ids: areOutboxIds }, answer<{ ids: readonly string[] }>()),
 

@@ -7,8 +7,8 @@
  * after the cancel would stay. Noticed by: test/testing/steps-cancelled.test.ts.
  */
 
-import { ByteWriter, utf8Of } from '../../../lib/bytes.ts'
-import { writeDefinition } from '../../../model/task/definition.ts'
+import { ByteReader, ByteWriter, utf8Of } from '../../../lib/bytes.ts'
+import { definitionIdOf, writeDefinition } from '../../../model/task/definition.ts'
 import { callerOf, cleanUpIdOf } from '../../../model/task/derived-ids.ts'
 import { runIdOf } from '../../../model/task/ids.ts'
 import { policyText } from '../../../model/task/policy.ts'
@@ -21,6 +21,7 @@ import { openRun } from '../../../model/task/transitions.ts'
 import { ABORT_TEXT, type AbortReason } from '../../../model/wire/worker-protocol.ts'
 import type { LifecycleParts, StepLifecycle } from '../lifecycle-parts.ts'
 import { type LiveRecord, LiveRun } from '../live-run.ts'
+import type { OwnedTask } from '../ownership.ts'
 import type { Pieces } from './pieces.ts'
 
 /** What is known of a run that is being cancelled, until its attempt has ended. */
@@ -32,7 +33,7 @@ interface Cancelled {
 }
 
 /** So long a clean-up waits for an attempt of which nobody tells it, ms. */
-const PATIENCE_MS = 60_000
+export const PATIENCE_MS = 60_000
 
 export class CleanUps {
   readonly #lifecycle: StepLifecycle
@@ -40,7 +41,9 @@ export class CleanUps {
   readonly #pieces: Pieces
   readonly #cancelled = new WeakMap<LiveRun, Cancelled>()
   /** By the id of its clean-up: a run whose cancel is being written. */
-  readonly #coming = new Map<string, { readonly run: LiveRun; readonly steps: Steps }>()
+  readonly #coming = new Map<string, { readonly cancelled: Cancelled; readonly steps: Steps }>()
+  /** Steps that another node has reported for an open run (remote-steps.ts). */
+  readonly #expected = new WeakMap<LiveRun, Steps>()
   /** Clean-ups whose attempts are here still. */
   readonly #early = new WeakSet<LiveRun>()
 
@@ -52,40 +55,56 @@ export class CleanUps {
 
   /** The run is about to be cancelled. */
   cancels(run: LiveRun, reason: AbortReason, attempt: Cancelled['attempt']): void {
-    const { policy, extras } = run.record.definition
-    if (policy.guarantee === 'at-most-once' || extras?.cleansUp !== undefined) return
+    if (!mayNeedCleanUp(run)) return
+    const expected = this.#expected.get(run)
+    if (expected?.generation === (run.steps?.generation ?? 0)) {
+      run.steps ??= new Steps()
+      this.#addCompleted(run, run.steps, expected.values())
+    }
     if (attempt === 'here' || run.steps !== undefined)
       this.#cancelled.set(run, { reason, attempt, cleanUp: undefined })
   }
 
   /** The definition of the clean-up of a run that was cancelled; none if its handler has no steps. */
   definitionOf(run: LiveRun, steps = run.steps): Uint8Array[] {
-    if (!this.#cancelled.has(run) || steps === undefined || steps.version === 0) return []
-    const { id: task, life, firstLife, definition } = run.record
-    const { instant } = run
-    const runId = runIdOf(task, life, firstLife, instant)
-    const id = cleanUpIdOf(task, runId)
-    const { guarantee, priority, label } = definition.policy
-    const policy = policyText({ guarantee, priority, label })
-    const now = Math.floor(this.#parts.now())
-    const out = new ByteWriter(512)
-    const input = {
-      ...{ id, name: definition.name, isGenerated: false, ifAbsent: true, keyTtlMs: 0, madeAt: now },
-      schedule: { kind: 'at', at: now },
-      policyText: definition.tenant === undefined ? policy : withTenant(policy, definition.tenant),
-      payload: definition.hasPayload ? utf8Of(definition.payload) : undefined,
-      extras: { cleansUp: { task, life, firstLife, instant } },
-    } as const
-    writeDefinition(out, input, callerOf(`${runId} clean-up`), 1)
-    this.#coming.set(id, { run, steps })
-    return [out.take()]
+    const cancelled = this.#cancelled.get(run)
+    if (cancelled === undefined || steps === undefined || steps.version === 0) return []
+    const definition = cleanUpDefinition(run, this.#parts.now())
+    this.#coming.set(definitionIdOf(new ByteReader(definition)), { cancelled, steps })
+    return [definition]
+  }
+
+  /** Creates the clean-up of a run that was cancelled while its first step was executing at another node. */
+  createLate(
+    task: OwnedTask,
+    definition: Uint8Array,
+    generation: number,
+    entries: readonly StepEntry[],
+  ): void {
+    const id = definitionIdOf(new ByteReader(definition))
+    const cancelled: Cancelled = { reason: 'cancelled', attempt: 'elsewhere', cleanUp: undefined }
+    this.#coming.set(id, { cancelled, steps: stepsOf(generation, entries) })
+    this.#parts.together(task, () => this.#parts.followUp(definition, task.range))
+    this.#coming.delete(id)
+  }
+
+  /** Remembers steps that another node has completed, in case the run is cancelled before replication delivers them. */
+  expect(run: LiveRun, generation: number, entries: readonly StepEntry[]): void {
+    const earlier = this.#expected.get(run)
+    const all = earlier?.generation === generation ? [...earlier.values(), ...entries] : entries
+    const missing = all.filter(({ kind, key }) => run.steps?.get(kind, key)?.state !== 'done')
+    this.#expected.set(run, stepsOf(generation, missing))
+  }
+
+  /** True if this node has cancelled the run during a local attempt, and still owns the task. */
+  awaitsAttempt(run: LiveRun): boolean {
+    return this.#cancelled.get(run)?.attempt === 'here' && this.#parts.ownsTask(run.record)
   }
 
   /** The task of a clean-up has been made: it gets its run. */
   begin(record: LiveRecord): void {
-    const { run: former, steps: kept } = this.#coming.get(record.id) ?? {}
+    const { cancelled, steps: kept } = this.#coming.get(record.id) ?? {}
     this.#coming.delete(record.id)
-    const cancelled = former && this.#cancelled.get(former)
     if (cancelled === undefined || kept === undefined) return this.#lifecycle.drop(record)
     const now = this.#parts.now()
     const steps = new Steps()
@@ -124,9 +143,7 @@ export class CleanUps {
     if (cancelled?.attempt !== 'here' || !ownsTask(run.record)) return
     if (cancelled.cleanUp === undefined) {
       // It was in its first step.
-      const steps = new Steps()
-      steps.generation = generation
-      for (const entry of entries) if (entry.kind === 'begin' && entry.key === '') steps.take(entry)
+      const steps = stepsOf(generation, entries.filter(isBeginning))
       const { range } = run.record
       for (const definition of this.definitionOf(run, steps))
         together(run.record, () => followUp(definition, range))
@@ -137,9 +154,16 @@ export class CleanUps {
   /** Adds steps that have ended after the cancel. */
   addSteps(cleanUp: LiveRun, generation: number, entries: readonly StepEntry[]): void {
     if (cleanUp.steps?.generation !== generation || cleanUp.record.gone) return
-    for (const entry of entries)
-      if (entry.state === 'done' && entry.kind !== 'message') this.#pieces.add(cleanUp, cleanUp.steps, entry)
+    this.#addCompleted(cleanUp, cleanUp.steps, entries)
     this.#lifecycle.writeRun(cleanUp)
+  }
+
+  /** A stored result is never replaced, because the entries may come from a superseded attempt. */
+  #addCompleted(run: LiveRun, steps: Steps, entries: Iterable<StepEntry>): void {
+    for (const entry of entries) {
+      const hasResult = entry.kind !== 'begin' && steps.get(entry.kind, entry.key)?.state === 'done'
+      if (isCompleted(entry) && !hasResult) this.#pieces.add(run, steps, entry)
+    }
   }
 
   /** An attempt that no longer counts has left its worker. */
@@ -155,6 +179,47 @@ export class CleanUps {
     this.#lifecycle.writeRun(cleanUp)
     this.#lifecycle.settle(record)
   }
+}
+
+export function mayNeedCleanUp({ record }: LiveRun): boolean {
+  const { policy, extras } = record.definition
+  return policy.guarantee !== 'at-most-once' && extras?.cleansUp === undefined
+}
+
+export function cleanUpDefinition(run: LiveRun, at: number): Uint8Array {
+  const { id: task, life, firstLife, definition } = run.record
+  const { instant } = run
+  const runId = runIdOf(task, life, firstLife, instant)
+  const id = cleanUpIdOf(task, runId)
+  const { guarantee, priority, label } = definition.policy
+  const policy = policyText({ guarantee, priority, label })
+  const now = Math.floor(at)
+  const out = new ByteWriter(512)
+  const input = {
+    ...{ id, name: definition.name, isGenerated: false, ifAbsent: true, keyTtlMs: 0, madeAt: now },
+    schedule: { kind: 'at', at: now },
+    policyText: definition.tenant === undefined ? policy : withTenant(policy, definition.tenant),
+    payload: definition.hasPayload ? utf8Of(definition.payload) : undefined,
+    extras: { cleansUp: { task, life, firstLife, instant } },
+  } as const
+  writeDefinition(out, input, callerOf(`${runId} clean-up`), 1)
+  return out.take()
+}
+
+/** True for the entries that a clean-up accepts after the cancel. */
+export function isCompleted({ kind, state }: StepEntry): boolean {
+  return state === 'done' && kind !== 'message'
+}
+
+export function isBeginning({ kind, key }: StepEntry): boolean {
+  return kind === 'begin' && key === ''
+}
+
+function stepsOf(generation: number, entries: readonly StepEntry[]): Steps {
+  const steps = new Steps()
+  steps.generation = generation
+  for (const entry of entries) steps.take(entry)
+  return steps
 }
 
 /** The run is a clean-up, and has undone all that it had to. */

@@ -66,8 +66,12 @@ export class StrictInbox {
     const isInformed = this.#roleIn(range) !== undefined && ownership().hasApplied(range, actor, n)
     if (!isInformed || this.hasReport(range, fence)) return { state: 'pending', news: null }
     const run = store.stored(range, taskId)?.findRun(instant)
-    if (run === undefined || !isAttempt(run, fence))
-      return { state: run?.state === 'cancelled' ? 'cancelled' : 'over', news: null }
+    if (run === undefined || !isAttempt(run, fence)) {
+      // The record of a cancelled task is removed as soon as all replicas have the cancel.
+      const last = run ?? (await store.lastRuns([taskId]))[0]?.run
+      const isCancelled = last?.instant === instant && last.state === 'cancelled'
+      return { state: isCancelled ? 'cancelled' : 'over', news: null }
+    }
     const entries = [...(run.steps?.came() ?? [])]
     const news =
       entries.length === 0 ? null : Buffer.from(encodeNews({ committed: 0, entries })).toString('base64')

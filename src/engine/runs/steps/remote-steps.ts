@@ -1,0 +1,164 @@
+/**
+ * Sends completed steps to the task's owner when an attempt runs at a former owner. The owner may cancel the run before replication has
+ * delivered a step, or while a step is executing. The run's clean-up must compensate that step too (clean-ups.ts).
+ *
+ * A call is used because the former owner may no longer store the range. The handler never waits for the call.
+ */
+
+import { CarillonError, isCarillonError } from '../../../errors.ts'
+import { ByteReader } from '../../../lib/bytes.ts'
+import { Definition } from '../../../model/task/definition.ts'
+import { cleanUpIdOf } from '../../../model/task/derived-ids.ts'
+import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
+import { ASKED } from '../../../model/task/steps/entries.ts'
+import type { CallAnswers, CallRequest } from '../../../model/wire/calls.ts'
+import { byClock, decodeSteps, encodeSteps, type StepsMessage } from '../../../model/wire/steps.ts'
+import type { LifecycleParts, StepLifecycle } from '../lifecycle-parts.ts'
+import type { LiveRun } from '../live-run.ts'
+import {
+  type CleanUps,
+  cleanUpDefinition,
+  isBeginning,
+  isCompleted,
+  mayNeedCleanUp,
+  PATIENCE_MS,
+} from './clean-ups.ts'
+
+type Request = CallRequest<'remote-steps'>
+type State = CallAnswers['remote-steps']['state']
+
+interface RemoteStepsParts
+  extends Pick<
+    LifecycleParts,
+    'store' | 'clock' | 'now' | 'ownsTask' | 'commitLog' | 'requestTurnEnd' | 'sendSteps' | 'failed'
+  > {
+  readonly lifecycle: Pick<StepLifecycle, 'withdrawRun'>
+  readonly cleanUps: CleanUps
+  /** Calls back after a short delay. */
+  readonly askAgain: (ask: () => void) => void
+}
+
+/** Recent runs that are searched for the cancelled run. */
+const RUNS_READ_MAX = 100
+
+export class RemoteSteps {
+  readonly #parts: RemoteStepsParts
+  /** The latest delivery of each run. A run's steps are delivered in order. */
+  readonly #deliveries = new WeakMap<LiveRun, Promise<void>>()
+  #isStopped = false
+
+  constructor(parts: RemoteStepsParts) {
+    this.#parts = parts
+  }
+
+  stop(): void {
+    this.#isStopped = true
+  }
+
+  /** Sends the message's completed steps to the owner. `isCancelled`: this node already knows that the run is cancelled. */
+  send(run: LiveRun, message: StepsMessage, isCancelled: boolean): void {
+    const { store, clock, now, failed } = this.#parts
+    if (!store.options.replicated || !mayNeedCleanUp(run)) return
+    const entries = message.entries.filter(isCompleted)
+    const isFirst = entries.some(isBeginning)
+    if (!isFirst && !entries.some(({ kind }) => ASKED.includes(kind))) return
+    // A strict attempt also stages its steps as reports, but a report cannot create the clean-up.
+    if (run.isFenced && !isCancelled && !isFirst) return
+    const { id, life, firstLife } = run.record
+    const request: Request = {
+      method: 'remote-steps',
+      id: runIdOf(id, life, firstLife, run.instant),
+      life,
+      strict: run.isFenced,
+      steps: base64Of(encodeSteps({ ...message, entries, children: [] })),
+      cleanUp: isFirst ? base64Of(cleanUpDefinition(run, now())) : undefined,
+    }
+    const until = clock.monotonic() + PATIENCE_MS
+    const previous = this.#deliveries.get(run) ?? Promise.resolve()
+    this.#deliveries.set(
+      run,
+      previous.then(() => this.#deliver(run, request, isCancelled, until)).catch(failed),
+    )
+  }
+
+  async #deliver(run: LiveRun, request: Request, isCancelled: boolean, until: number): Promise<void> {
+    const { clock, sendSteps, askAgain, lifecycle, requestTurnEnd } = this.#parts
+    while (!this.#isStopped && clock.monotonic() < until) {
+      const state = await sendSteps(request).then(
+        answer => answer.state,
+        // An owner of an earlier release rejects the method as invalid.
+        (error: unknown): State => (isCarillonError(error, 'INVALID') ? 'over' : 'pending'),
+      )
+      if (this.#isStopped) return
+      if (state === 'cancelled' && run.place === 'sent') {
+        lifecycle.withdrawRun(run, 'cancelled')
+        requestTurnEnd()
+      }
+      if (state !== 'pending' && !(state === 'running' && isCancelled)) return
+      await new Promise<void>(askAgain)
+    }
+  }
+
+  /** Runs at the owner. Receiving the same steps twice has no further effect. */
+  async receive(request: Request): Promise<State> {
+    const { store, now, ownsTask, cleanUps } = this.#parts
+    const { id, life, strict } = request
+    const { taskId = id, instant = 0 } = parseRunId(id) ?? {}
+    const cleanUpId = cleanUpIdOf(taskId, id)
+    const message = decodeSteps(Buffer.from(request.steps, 'base64'))
+    const definition = definitionIn(request, cleanUpId)
+    const wasCancelled = definition !== undefined && (await this.#wasCancelled(taskId, life, instant))
+    await store.loadForEngine([taskId, cleanUpId])
+    const subject = store.subjectIn(store.rangeOf(taskId), strict)
+    if (this.#isStopped || !ownsTask(subject)) return 'pending'
+
+    const { generation } = message
+    const entries = message.entries.map(entry => byClock(entry, message.now, now()))
+    const record = store.inMemory(taskId)
+    const run = record?.life === life && !record.gone ? record.findRun(instant) : undefined
+    if (run?.record.isOpen(run) === true) {
+      if (run.isFenced) return (run.steps?.version ?? 0) === 0 ? 'pending' : 'running'
+      cleanUps.expect(run, generation, entries)
+      return 'running'
+    }
+    if (wasCancelled && store.inMemory(cleanUpId) === undefined)
+      cleanUps.createLate(subject, definition, generation, entries.filter(isBeginning))
+    const [cleanUp] = store.inMemory(cleanUpId)?.runs ?? []
+    if (cleanUp?.record.definition.extras?.cleansUp?.life !== life) {
+      if (definition === undefined || wasCancelled) return 'over'
+      // The cancel may have happened during the reads above.
+      return (await this.#wasCancelled(taskId, life, instant)) ? 'pending' : 'over'
+    }
+    if (!ownsTask(cleanUp.record)) return 'pending'
+    if (cleanUp.state === 'waiting') cleanUps.addSteps(cleanUp, generation, entries)
+    return (await this.#isCommitted(cleanUp)) ? 'cancelled' : 'pending'
+  }
+
+  async #wasCancelled(id: string, life: number, instant: number): Promise<boolean> {
+    const { store } = this.#parts
+    await store.decided(id)
+    const [record] = await store.loadStored([id])
+    const ended = await store.endedRuns(id, record, RUNS_READ_MAX)
+    return ended.some(
+      each => each.life === life && each.run.instant === instant && each.run.state === 'cancelled',
+    )
+  }
+
+  #isCommitted({ record }: LiveRun): Promise<boolean> {
+    const log = this.#parts.commitLog()
+    this.#parts.requestTurnEnd()
+    return new Promise(resolve => log.committed(log.position(record), error => resolve(error === undefined)))
+  }
+}
+
+function definitionIn({ id, cleanUp }: Request, cleanUpId: string): Uint8Array | undefined {
+  if (cleanUp === undefined) return undefined
+  const bytes = new Uint8Array(Buffer.from(cleanUp, 'base64'))
+  const definition = new Definition(new ByteReader(bytes), bytes.length)
+  if (definition.id === cleanUpId && definition.extras?.cleansUp !== undefined) return bytes
+  throw new CarillonError('INVALID', `Task "${definition.id}" is not the clean-up of run ${id}.`)
+}
+
+function base64Of(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString('base64')
+}
