@@ -2,6 +2,7 @@
 
 import type { TaskOrder } from '../engine/requests/call-order.ts'
 import { CarillonError, isCarillonError } from '../errors.ts'
+import { wireMethod } from '../model/task/compatibility-codec.ts'
 import { checkId } from '../model/task/options/validate.ts'
 import {
   CALLS,
@@ -69,7 +70,8 @@ export class CallSender {
   ): Promise<CallAnswers[M]> {
     const { signal, requestId } = changeOf(options)
     checkId(id)
-    const request = requestId === undefined ? undefined : requestOf(requestId, method, [id])
+    const request =
+      requestId === undefined ? undefined : requestOf(requestId, wireMethod(method, fields), [id])
     const isMade = requestId === undefined || requestId.startsWith(MADE_KEY)
     const change = (): Promise<CallAnswers[M]> =>
       this.#engineCalls.change(method, id, signal, fields, request, isMade)

@@ -9,6 +9,7 @@ import { CarillonError, located } from '../errors.ts'
 import { type ByteReader, ByteWriter, hexOf } from '../lib/bytes.ts'
 import { rangeOf } from '../lib/hash.ts'
 import { IdGenerator } from '../lib/id-generator.ts'
+import { encodeCall } from '../model/task/compatibility-codec.ts'
 import { CALLER_BYTES, type DefinitionInput, writeDefinition } from '../model/task/definition.ts'
 import { isAt, parseRunId } from '../model/task/ids.ts'
 import {
@@ -230,7 +231,7 @@ export class EngineCalls implements LinkUser {
       this.#seal()
       this.#messages.u8(MESSAGE.call)
       this.#messages.varuint(call)
-      this.#messages.utf8(JSON.stringify(request))
+      this.#messages.utf8(encodeCall(request))
       this.#link.flushSoon()
     })
   }

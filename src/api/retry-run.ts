@@ -51,12 +51,7 @@ export async function retryRun(
   const ignores = ignoresStepChanges({ ignoreStepChanges, asItIs })
   const steps = from !== undefined || ignores === true ? { from, asItIs: ignores } : undefined
   if (isChange({ payload, merge })) return retryWithPayload(parts, id, { payload, merge }, steps, call)
-  // An owner of an earlier version refuses what it does not know, rather than passing it over.
-  return (
-    await (steps === undefined
-      ? sender.change('retry', { id }, call)
-      : sender.change('retry-steps', { id, ...steps }, call))
-  ).run
+  return (await sender.change('retry', { id, ...steps }, call)).run
 }
 
 /**
@@ -86,12 +81,7 @@ async function retryWithPayload(
   if (hasDone || last.held !== undefined || steps?.from !== undefined) {
     const payload = valueText(changed)
     handlers.checkPayload({ name: task.name, payload }, '')
-    const fields = { id, payload }
-    return (
-      await (steps === undefined
-        ? sender.change('redrive', fields, call)
-        : sender.change('retry-steps', { ...fields, ...steps }, call))
-    ).run
+    return (await sender.change('retry', { id, payload, ...steps }, call)).run
   }
   // A task with a key would stay as it is.
   const { at: _, keyTtl: _ttl, ...same } = exportedTask(task)

@@ -68,9 +68,6 @@ export function carryOut(
     case 'trigger':
       return trigger(parts, record)
     case 'retry':
-      return retry(parts, id, record, {})
-    case 'redrive':
-    case 'retry-steps':
       return retry(parts, id, record, request)
     case 'restore-inbox':
       return restoreInbox(parts, request, record)

@@ -59,7 +59,7 @@ export class Commands {
 
   /** Runs synchronously if nothing has to be loaded. */
   execute(asker: Responder, call: number, request: CallRequest<Command>, round: Round): void | Promise<void> {
-    const peeked = isRetry(request.method) ? undefined : this.#parts.store.peek(idOf(request.id))
+    const peeked = request.method === 'retry' ? undefined : this.#parts.store.peek(idOf(request.id))
     const record = peeked === 'absent' ? undefined : peeked
     // What is restored is there from now on, whatever others know of it.
     const isNew = request.method === 'restore'
@@ -110,7 +110,7 @@ export class Commands {
       await this.#parts.lifecycle.exceptions.calendars.refresh()
       return this.#load(idOf(id))
     }
-    if (!isRetry(method)) return record
+    if (method !== 'retry') return record
     const isLookedAt = (): boolean => record?.runs.some(run => holdInLook(run) !== undefined) === true
     if (isLookedAt()) {
       await waitUntil(this.#parts.clock, () => !isLookedAt(), HELD_LOOK)
@@ -257,6 +257,3 @@ function needsCalendars(request: CallRequest<Command>, record: LiveRecord | unde
 }
 
 /** Its run may have left the record. */
-function isRetry(method: Command): boolean {
-  return method === 'retry' || method === 'redrive' || method === 'retry-steps'
-}

@@ -1,12 +1,12 @@
 /**
- * Crash marks: a run tells in its latest error, and if it is not strict in its fence, that its process has died. So each version can
- * read it.
+ * Crash marks: a run's latest error records that its process died. An at-least-once run also stores a `CRASH_MARK`.
  *
  * Such a run begins alone (quarantine.ts), and is marked just before it goes to its worker. If it is lost again, two processes have died under it, the
  * second while no other suspect had begun there: it is set aside. A death after it has done a step does not count.
  */
 
 import { bothEnds } from '../../lib/text.ts'
+import { CRASH_MARK } from '../../model/task/compatibility-codec.ts'
 import type { WireError } from '../../model/wire/frame.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
 import type { LiveRun } from './live-run.ts'
@@ -16,9 +16,6 @@ export const LOST_MAX = 5
 
 const CODE = 'ATTEMPT_LOST'
 const ALONE = 'BegunAlone'
-/** Fences of a run that is not strict: it began alone; it was set aside. */
-const ALONE_FENCE = 1
-const ASIDE_FENCE = 2
 
 const ALONE_BODY = bodyOf({
   name: ALONE,
@@ -30,7 +27,7 @@ const ALONE_BODY = bodyOf({
 /** Marks the run as begun alone, or as like any other. */
 export function mark(run: LiveRun, isAlone: boolean): void {
   if (run.isFenced) return
-  run.fence = isAlone ? ALONE_FENCE : 0
+  run.fence = isAlone ? CRASH_MARK.isolated : CRASH_MARK.none
   if (isAlone) run.body = ALONE_BODY
 }
 
@@ -48,7 +45,7 @@ export function wasDisconnected({ body }: LiveRun): boolean {
 
 /** The next crash counts against the run. */
 export function isMarked({ isFenced, fence }: LiveRun): boolean {
-  return !isFenced && fence === ALONE_FENCE
+  return !isFenced && fence === CRASH_MARK.isolated
 }
 
 /** It is not known how its latest attempt ended. */
@@ -73,14 +70,14 @@ export function gotFurther({ steps, startedAt }: LiveRun): boolean {
 
 /** Marks a run that is not begun again; returns its error. */
 export function setAside(run: LiveRun, id: string): Uint8Array {
-  run.fence = ASIDE_FENCE
+  run.fence = CRASH_MARK.poison
   const { message: why } = JSON.parse(Buffer.from(run.body).toString()) as WireError
   const message = `Two workers crashed while executing this run, so it is not retried automatically. Fix the handler, then call retry("${id}"). Last crash: ${bothEnds(why, ASIDE_WHY_BYTES_MAX)}`
   return bodyOf({ name: 'SetAside', message, code: CODE })
 }
 
 export function isSetAside({ isFenced, fence }: LiveRun): boolean {
-  return !isFenced && fence === ASIDE_FENCE
+  return !isFenced && fence === CRASH_MARK.poison
 }
 
 /**

@@ -1,5 +1,5 @@
 /**
- * The instants of tasks with calendars, skips, or another schedule that released versions can't follow (model/task/schedule/veil.ts).
+ * The occurrences of tasks with an extended schedule: calendars, skips, an RRULE or Quartz day syntax (model/task/compatibility-codec.ts).
  *
  * The stored `next` of a record only grows, and a calendar may change at any time. So here `next` is when to look at the task again, and
  * what is due then is computed from the latest instant that is dealt with. No record is written when a calendar changes.
@@ -10,7 +10,7 @@
  * 2. No instant is lost that a calendar opens later. Its `next` could lie behind it: so a task is looked at at each of its own instants,
  *    closed or not, and one that moves instants also in between.
  * 3. Nothing is caught up in closed time. The node was down until a holiday: the instant stays owed, and `misfire` decides once it is over.
- * 4. What a released version has opened runs only if it is an instant.
+ * 4. Data from versions before 0.3.0 can contain a run of the placeholder interval. That run executes only if its time is an occurrence.
  */
 
 import type { Definition } from '../../model/task/definition.ts'
@@ -191,7 +191,7 @@ export class TaskExceptions {
     return true
   }
 
-  /** A released version had the task: it has opened a run when it looked, and waited for its end. */
+  /** Repairs a stored record for which a version before 0.3.0 opened a run of the placeholder interval. */
   #takeBack(record: LiveRecord, run: LiveRun | undefined): void {
     const { definition, lastAt } = record
     const schedule = scheduleOf(definition)
@@ -305,7 +305,7 @@ export function isFromCompletion(schedule: RecurringSchedule): boolean {
   return schedule.kind === 'every' && schedule.from === 'completion'
 }
 
-/** All instants up to this one are dealt with. Only of a veiled task does `closed` say where its version begins. */
+/** All instants up to this one are dealt with. Only of an extended schedule does `closed` say where its version begins. */
 export function doneUpTo({ definition, next, lastAt, closed }: TaskTimes): number {
   if (!definition.isVeiled) return Math.max(lastAt, next - 1)
   return Math.max(lastAt, closed === NOT_YET ? Math.min(Math.floor(definition.madeAt), next - 1) : closed)

@@ -27,7 +27,7 @@ export function setSkips(
     skips: skips.length === 0 ? undefined : skips,
   }
   const definition = withSchedule(record.definition, schedule)
-  // Without a veil `next` is an instant again.
+  // Once the schedule is no longer extended, `next` must be an occurrence again.
   const isInstant = !definition.isVeiled && record.next !== NEVER && !isFromCompletion(schedule)
   const next = isInstant
     ? (lifecycle.occurrences.recurrence({ definition })?.next(done) ?? NEVER)

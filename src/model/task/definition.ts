@@ -11,6 +11,12 @@
  */
 
 import { ByteReader, ByteWriter, CorruptBytes, hexOf } from '../../lib/bytes.ts'
+import {
+  decodeHandlerName,
+  decodeScheduleText,
+  encodeRecurring,
+  isExtendedScheduleText,
+} from './compatibility-codec.ts'
 import { PAYLOAD_BYTES_MAX } from './json-value.ts'
 import { DEFAULT_POLICY, type Policy } from './policy.ts'
 import {
@@ -26,7 +32,6 @@ import {
   withTrace,
 } from './policy-text.ts'
 import type { Schedule } from './schedule/schedule.ts'
-import { isVeiled, needsVeil, unveiled, unveiledName, VEILED_NAME, veiled } from './schedule/veil.ts'
 
 const FORMAT = 1
 const FORMAT_WITH_EXTRAS = 2
@@ -129,9 +134,9 @@ export function writeDefinition(
 }
 
 function writeRecurring(out: ByteWriter, name: string, schedule: Schedule): void {
-  const isNew = needsVeil(schedule)
-  out.ascii(isNew ? name + VEILED_NAME : name)
-  out.utf8(isNew ? veiled(schedule) : JSON.stringify(schedule))
+  const stored = encodeRecurring(name, schedule)
+  out.ascii(stored.name)
+  out.utf8(stored.text)
 }
 
 /** Consecutive definitions mostly have the same handler: they share its name. */
@@ -184,7 +189,7 @@ export class Definition {
     } else {
       this.at = Number.NaN
       this.scheduleText = reader.utf8(TEXT_MAX)
-      this.name = unveiledName(lastName)
+      this.name = decodeHandlerName(lastName)
     }
     const policyText = (this.flags & POLICY) === 0 ? '' : reader.utf8(TEXT_MAX)
     const tenant = policyText === '' ? undefined : tenantIn(policyText)
@@ -210,9 +215,9 @@ export class Definition {
     return (this.flags & RECURRING) !== 0
   }
 
-  /** Released versions can't follow its schedule (schedule/veil.ts). */
+  /** The schedule uses calendars, skips, an RRULE or Quartz day syntax (compatibility-codec.ts). */
   get isVeiled(): boolean {
-    return (this.flags & RECURRING) !== 0 && isVeiled(this.scheduleText)
+    return (this.flags & RECURRING) !== 0 && isExtendedScheduleText(this.scheduleText)
   }
 
   get ifAbsent(): boolean {
@@ -332,7 +337,7 @@ export function readDefinitionRequest(reader: ByteReader): DefinitionRequest {
   const n = reader.varuint()
   reader.skip(reader.u8())
   lastName = reader.asciiLike(lastName)
-  return { caller, n, madeAt, name: unveiledName(lastName) }
+  return { caller, n, madeAt, name: decodeHandlerName(lastName) }
 }
 
 /** Longest schedule or policy text. */
@@ -366,7 +371,7 @@ function policyOf(written: string): Policy {
 }
 
 function scheduleOf(text: string): Schedule {
-  return interned(schedules, text, () => Object.freeze(parseObject(unveiled(text))) as Schedule)
+  return interned(schedules, text, () => Object.freeze(parseObject(decodeScheduleText(text))) as Schedule)
 }
 
 function interned<T>(cache: Map<string, T>, text: string, make: () => T): T {

@@ -12,6 +12,7 @@
 
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts'
 import { NOTICE_MARK, rangeOf } from '../../lib/hash.ts'
+import { RESERVED_NAME_SUFFIX } from './compatibility-codec.ts'
 import { Definition, writeDefinition } from './definition.ts'
 import type { TaskRecord } from './record.ts'
 
@@ -26,8 +27,8 @@ export interface StagedItem<T extends Pick<TaskRecord, 'definition'>> {
 }
 
 /** Handler names of users contain no slash. */
-const NAME = 'strict/needs-a-newer-carillon'
-const RECEIPT_NAME = 'receipt/needs-a-newer-carillon'
+const NAME = `strict${RESERVED_NAME_SUFFIX}`
+const RECEIPT_NAME = `receipt${RESERVED_NAME_SUFFIX}`
 const ID_HEAD = '~strict-protocol'
 const PART_BYTES_MAX = 256 * 1024
 /** A staged record becomes due after this time, ms. The due loader then finds it, even in a range without other strict work. */

@@ -6,6 +6,7 @@
 
 import { CarillonError } from '../../errors.ts'
 import { CorruptBytes } from '../../lib/bytes.ts'
+import { decodeCall } from '../task/compatibility-codec.ts'
 import {
   type FreezeProgress,
   type FreezeState,
@@ -87,12 +88,11 @@ export const CALLS = {
     answer<Changed & Skipped & { firm: boolean }>(),
     { adds: true },
   ),
-  /** Starts a failed run again: a task id (its latest failed run) or a run id. */
-  retry: change({}, answer<Changed & { run: string }>(), { adds: true }),
-  /** The same of a run that has done steps, with another payload, JSON. What it has done stays done. */
-  redrive: change({ payload: isText }, answer<Changed & { run: string }>(), { adds: true }),
-  /** The same of one that has failed or is held: from a step on, or without the steps that its handler no longer asks for. */
-  'retry-steps': change(
+  /**
+   * Restarts a failed or blocked run, given a run id or a task id (the task's latest such run). `payload` replaces the payload (JSON),
+   * `from` names the first step to repeat, and `asItIs` ignores stored steps that the handler no longer calls.
+   */
+  retry: change(
     { payload: orNone(isText), from: orNone(isText), asItIs: orNone(isFlag) },
     answer<Changed & { run: string }>(),
     { adds: true },
@@ -576,12 +576,13 @@ const REQUEST_ID: Record<keyof ChangeRequest, Check> = { caller: isCaller, n: is
 /** A request that came over a channel, with checked types of its fields. Throws CorruptBytes. */
 export function checkedRequest(value: unknown): CallRequest {
   if (!isObject<Record<string, unknown>>(value)) throw new CorruptBytes('a call that is no object')
-  const { method } = value
+  const request = decodeCall(value)
+  const { method } = request
   if (!isText(method)) throw new CorruptBytes('a call without a method')
   const { kind, fields } = callOf(method) ?? {}
   for (const [field, is] of Object.entries({ ...fields, ...(kind === 'change' && REQUEST_ID) }))
-    if (!is(value[field])) throw new CorruptBytes(`a call ${method} whose ${field} can not be used`)
-  return value as CallRequest
+    if (!is(request[field])) throw new CorruptBytes(`a call ${method} whose ${field} can not be used`)
+  return request as CallRequest
 }
 
 /** Ranges in a JSON text: a bit for each, in base64. */

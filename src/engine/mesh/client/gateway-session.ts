@@ -5,6 +5,7 @@
 
 import { CarillonError } from '../../../errors.ts'
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
+import { encodeCall } from '../../../model/task/compatibility-codec.ts'
 import type { CallRequest } from '../../../model/wire/calls.ts'
 import { JSON_BYTES_MAX, MESSAGE, readScheduled } from '../../../model/wire/frame.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
@@ -77,7 +78,7 @@ export class GatewaySession {
   tell(call: number, request: CallRequest): void {
     this.out.u8(MESSAGE.call)
     this.out.varuint(call)
-    this.out.utf8(JSON.stringify(request))
+    this.out.utf8(encodeCall(request))
   }
 
   /** Since when an own call waits while nothing at all has come; undefined: none waits. */

@@ -2,6 +2,7 @@
 
 import type { CarillonError } from '../../../errors.ts'
 import { type ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
+import { decodeCall } from '../../../model/task/compatibility-codec.ts'
 import { type CallRequest, callOf, type EngineEvent } from '../../../model/wire/calls.ts'
 import {
   ITEMS_MAX,
@@ -96,7 +97,7 @@ export function readUserMessage(reader: ByteReader): UserMessage {
     return { type: 'hello', hello: JSON.parse(reader.utf8(HELLO_BYTES_MAX)) as Hello }
   if (type !== MESSAGE.call) return { type: 'report', report: type }
   const call = reader.varuint()
-  const request = JSON.parse(reader.utf8(JSON_BYTES_MAX)) as CallRequest
+  const request = decodeCall(JSON.parse(reader.utf8(JSON_BYTES_MAX)) as CallRequest)
   if (request.method === 'forget') return { type: 'forget', call, of: request.call }
   if (request.method === 'close') return { type: 'close', call, graceMs: request.graceMs }
   const bytes = reader.source.slice(from, reader.position)

@@ -7,6 +7,7 @@
  */
 
 import { ByteWriter, utf8Of } from '../../../lib/bytes.ts'
+import { RESERVED_NAME_SUFFIX } from '../../../model/task/compatibility-codec.ts'
 import { type Definition, writeDefinition } from '../../../model/task/definition.ts'
 import { callerOf, hashText } from '../../../model/task/derived-ids.ts'
 import { idAt, placeOfId } from '../../../model/task/ids.ts'
@@ -14,7 +15,7 @@ import { FIRST_DUE } from '../../timers/due-loader.ts'
 import type { LiveRecord } from '../live-run.ts'
 
 /** No name of a handler has a slash. */
-const NAME = 'when/needs-a-newer-carillon'
+const NAME = `when${RESERVED_NAME_SUFFIX}`
 
 /** Of the definition of the task that waits, in the order in which definitions win. */
 export type Stamp = readonly [life: number, rev: number, hlc: number]

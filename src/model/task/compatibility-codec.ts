@@ -1,0 +1,65 @@
+/**
+ * Encodings that carry a feature inside a format which predates the feature. Version 0.3.0 reads and writes these encodings, so they
+ * cannot change. A new feature should announce a capability instead (model/wire/capabilities.ts).
+ */
+
+import { calendarsOf, type Schedule } from './schedule/schedule.ts'
+
+/** Handler names cannot contain a slash, so no worker receives a task whose stored name has this suffix. */
+export const RESERVED_NAME_SUFFIX = '/needs-a-newer-carillon'
+
+// --- Extended schedules use calendars, skips, an RRULE or Quartz day syntax. They are stored inside a placeholder interval, under a
+// reserved handler name. The wrapper also marks the record's `next` as a time to check, not an occurrence (engine/runs/exceptions.ts).
+
+const WRAPPER_PREFIX = '{"kind":"every","from":"completion","everyMs":1,"anchor":0,"is":'
+/** Matches L-3, LW and 15W. */
+const QUARTZ_DAYS = /\b(?:l-\d|lw|\d+w)/i
+
+/** The stored handler name and schedule text of a recurring task. */
+export function encodeRecurring(name: string, schedule: Schedule): { name: string; text: string } {
+  const text = JSON.stringify(schedule)
+  if (!isExtended(schedule)) return { name, text }
+  return { name: name + RESERVED_NAME_SUFFIX, text: `${WRAPPER_PREFIX}${text}}` }
+}
+
+function isExtended(schedule: Schedule): boolean {
+  if (schedule.kind === 'at') return false
+  if (schedule.skips !== undefined || calendarsOf(schedule).length > 0) return true
+  return schedule.kind === 'cron' && (schedule.isRrule === true || QUARTZ_DAYS.test(schedule.pattern))
+}
+
+export function isExtendedScheduleText(text: string): boolean {
+  return text.startsWith(WRAPPER_PREFIX)
+}
+
+export function decodeScheduleText(text: string): string {
+  return isExtendedScheduleText(text) ? text.slice(WRAPPER_PREFIX.length, -1) : text
+}
+
+export function decodeHandlerName(name: string): string {
+  return name.endsWith(RESERVED_NAME_SUFFIX) ? name.slice(0, -RESERVED_NAME_SUFFIX.length) : name
+}
+
+// --- An at-least-once run has no fencing token, so its `fence` field stores its crash mark (engine/runs/crash-marks.ts).
+
+export const CRASH_MARK = { none: 0, isolated: 1, poison: 2 } as const
+
+// --- The `retry` call has three names on the wire. Version 0.3.0 ignores the call's options under the name `retry`.
+
+/** The name of a call on the wire. Request ids are derived from this name, so a call repeated after an upgrade is still deduplicated. */
+export function wireMethod(method: string, fields: object): string {
+  if (method !== 'retry') return method
+  const { payload, from, asItIs } = fields as Record<string, unknown>
+  if (from !== undefined || asItIs !== undefined) return 'retry-steps'
+  return payload === undefined ? 'retry' : 'redrive'
+}
+
+export function encodeCall(request: { readonly method: string }): string {
+  const method = wireMethod(request.method, request)
+  return JSON.stringify(method === request.method ? request : { ...request, method })
+}
+
+export function decodeCall<Request extends { readonly method?: unknown }>(request: Request): Request {
+  const isAlias = request.method === 'redrive' || request.method === 'retry-steps'
+  return isAlias ? { ...request, method: 'retry' } : request
+}
