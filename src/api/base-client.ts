@@ -184,10 +184,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     )
     const task = (id: string, signal: AbortSignal | undefined): Promise<TaskView | null> =>
       this.task(id, { signal })
-    const when = new WhenCalls({
-      ...{ clock, task, order },
-      older: async signal => (await this.#sender.askMember('older', {}, { signal }, 'when')).nodes,
-    })
+    const when = new WhenCalls({ clock, task, order })
     this.#scheduling = new Scheduling({
       ...{ engineCalls, readyWait, clock },
       ...{ defaults: this.#defaults, handlers: this.#handlers, when, order },

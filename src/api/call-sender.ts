@@ -51,12 +51,11 @@ export class CallSender {
     method: M,
     fields: CallFields<M>,
     options: CallOptions | undefined,
-    what = 'freezes',
   ): Promise<CallAnswers[M]> {
     try {
       return await this.ask(method, fields, options)
     } catch (error) {
-      if (!isCarillonError(error, 'NOT_OWNER')) return ofOlder(what)(error)
+      if (!isCarillonError(error, 'NOT_OWNER')) throw error
       await this.#readyWait.ready(options?.signal)
       return this.ask(method, fields, options)
     }
@@ -79,11 +78,10 @@ export class CallSender {
   }
 }
 
-/** Returns a rejection handler that turns an unknown-method error into advice to upgrade. */
-export function ofOlder(what: string): (error: unknown) => never {
-  return error => {
-    if (!isCarillonError(error, 'INVALID') || error.field !== 'method') throw error
-    const why = `A node in the mesh runs a Carillon version that does not support ${what}. Upgrade all nodes first.`
-    throw new CarillonError('CONFLICT', why, { cause: error })
-  }
+/** A client receives no capabilities. A node of version 0.3.0 rejects the backup calls as unknown methods. */
+export function rethrowBackupError(error: unknown): never {
+  if (!isCarillonError(error, 'INVALID') || error.field !== 'method') throw error
+  const why =
+    'A node in the mesh runs a Carillon version that does not support consistent backups. Upgrade all nodes first.'
+  throw new CarillonError('CONFLICT', why, { cause: error })
 }

@@ -38,7 +38,7 @@ import type { BackupCut, BackupPage, BackupRead, Inbox } from '../model/wire/bac
 import type { CallAnswers, CallFields, ForgottenStore, TaskFilter } from '../model/wire/calls.ts'
 import type { CopiedRuns } from '../model/wire/history.ts'
 import { checkSignal, optionsOf } from './call-options.ts'
-import { type CallSender, ofOlder } from './call-sender.ts'
+import { type CallSender, rethrowBackupError } from './call-sender.ts'
 import type { BackfillOptions, FreezeOptions, SkipOptions } from './contracts/common-calls.ts'
 import { checkedFreeze, untilStill } from './contracts/freeze.ts'
 import type { CallOptions, ChangeOptions, RecoverOptions, TasksFilter, TokenOptions } from './types.ts'
@@ -188,9 +188,7 @@ export class ClientCalls {
     const sent = (at: Instant, field: string): number | string =>
       typeof at === 'string' ? at : readInstant(at, field, { now: this.#clock.now() })
     const range = { since: sent(since, 'since'), until: until === undefined ? until : sent(until, 'until') }
-    return this.#sender
-      .change('backfill', { id, ...range, concurrency, key, dryRun }, { signal })
-      .catch(ofOlder('backfills'))
+    return this.#sender.change('backfill', { id, ...range, concurrency, key, dryRun }, { signal })
   }
 
   async freeze(options: FreezeOptions): Promise<FreezeView> {
@@ -245,7 +243,7 @@ export class ClientCalls {
 
   /** Takes consistent snapshots on all nodes, for `carillon backup`. */
   openBackup(options?: CallOptions): Promise<BackupCut> {
-    return this.#sender.ask('backup-open', {}, options).catch(ofOlder('consistent backups'))
+    return this.#sender.ask('backup-open', {}, options).catch(rethrowBackupError)
   }
 
   readBackup(backup: string, read: BackupRead, options?: CallOptions): Promise<BackupPage> {
@@ -257,16 +255,16 @@ export class ClientCalls {
   }
 
   async restoreInbox(id: string, inbox: Inbox, options?: CallOptions): Promise<void> {
-    await this.#sender.change('restore-inbox', { id, inbox }, options).catch(ofOlder('consistent backups'))
+    await this.#sender.change('restore-inbox', { id, inbox }, options).catch(rethrowBackupError)
   }
 
   /** A page of all past runs as they are stored, for a backup. */
   copyHistory(after: string | undefined, options?: CallOptions): Promise<CopiedRuns> {
-    return this.#sender.ask('copy-history', { after }, options).catch(ofOlder('backups'))
+    return this.#sender.ask('copy-history', { after }, options)
   }
 
   async restoreHistory(copy: CopiedRuns, options?: CallOptions): Promise<void> {
-    await this.#sender.ask('restore-history', { copy }, options).catch(ofOlder('backups'))
+    await this.#sender.ask('restore-history', { copy }, options)
   }
 }
 

@@ -15,6 +15,7 @@
 import { CarillonError, isCarillonError } from '../errors.ts'
 import { waitUntil } from '../lib/try-again.ts'
 import type { CallAnswers } from '../model/wire/calls.ts'
+import { unsupportedVersionText } from '../model/wire/capabilities.ts'
 import type { Clock } from '../ports/clock.ts'
 
 interface ReadyWaitOptions {
@@ -168,8 +169,8 @@ export class ReadyWait {
       // A client that has lost its node and finds no other for now.
       if (isCarillonError(error, 'NOT_CONNECTED'))
         answer = { ready: false, missing: error.message, isShutOut: false }
-      // A node of an earlier version, which does not know the question.
-      else if (isCarillonError(error, 'INVALID')) answer = { ready: true, missing: null, isShutOut: false }
+      else if (isCarillonError(error, 'INVALID') && error.field === 'method')
+        throw new CarillonError('OTHER_VERSION', `${unsupportedVersionText('The connected node')}.`)
       else throw error
     }
     this.#missing = answer.missing

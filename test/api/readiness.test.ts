@@ -83,11 +83,15 @@ test('if every node refuses this one, calls and ready() are refused with the rea
   expect(bed.sent).toEqual([2])
 })
 
-test('a node of an earlier version does not know the question: calls go on as they did', async () => {
+test('calls fail with the upgrade step if the node is too old to know the readiness call', async () => {
   const bed = new Bed()
-  const call = bed.call(1)
+  const call = expect(bed.call(1)).rejects.toMatchObject({
+    code: 'OTHER_VERSION',
+    message: expect.stringContaining('Upgrade every node to 0.3.0 first'),
+  })
   await bed.answer(new CarillonError('INVALID', 'unknown method "ready"', { field: 'method' }))
-  expect(await call).toBe(1)
+  await call
+  expect(bed.sent).toEqual([])
 })
 
 test('a node that closes, or whose engine dies, sends nothing of what waits', async () => {

@@ -1,11 +1,12 @@
 /**
- * A rolling upgrade: three nodes of the released package are replaced one after the other by nodes of the given one, on the same data
- * directories, while users go on. Two versions work in one mesh meanwhile, and nothing that was acknowledged is lost.
+ * An upgrade: three nodes of a released package are replaced by nodes of the given package, on the same data directories. No
+ * acknowledged task may be lost.
  *
  *     node upgrade.mjs PATH-TO-PACKAGE-ROOT SCRATCH-DIR
  *
- * It starts from version 0.1.0. `released-3/upgrade.mjs` sets UPGRADE_FROM to the archive of a later release. Those releases run exactly-once
- * and at-most-once tasks in a mesh, so the workload then includes both.
+ * By default it starts from version 0.1.0, which is too old for a rolling upgrade. It checks the rejection, then stops all nodes and
+ * upgrades them together. `released-3/upgrade.mjs` sets UPGRADE_FROM to the archive of a later release. That upgrade is rolling, and its
+ * workload includes exactly-once and at-most-once tasks.
  *
  * What counts is what users were told and what handlers wrote down. Each node is a process of its own (this file again, with UPGRADE_NODE set).
  */
@@ -303,7 +304,49 @@ group('three nodes of the released version', async () => {
   await sleep(2000)
 })
 
-for (const n of [0, 1, 2]) {
+if (UPGRADE_FROM === undefined) addStopAllUpgrade()
+else for (const n of members.keys()) addRollingStep(n)
+
+function addStopAllUpgrade() {
+  nextStage()
+  group('a rolling upgrade is rejected, and both sides name the upgrade step', async () => {
+    await until(() => acknowledged.size > 100, 'the released nodes have accepted tasks')
+    isOver = true
+    await work
+    await Promise.all(results)
+    await members[0].close()
+    members[0] = new Member(0, root)
+    await members[0].up
+    const step = 'Upgrade every node to 0.3.0 first, or stop all nodes and upgrade them together'
+    for (const member of members)
+      await until(
+        async () => (await member.call('status')).mesh.refusals.some(({ line }) => line.includes(step)),
+        `node ${member.n} reports the rejection`,
+      )
+    await until(
+      async () => (await members[1].call('status')).mesh.stores.some(({ state }) => state === 'away'),
+      'the released nodes continue without the new node',
+    )
+    same((await members[0].call('status')).ready, false, 'the readiness of the new node')
+  })
+  nextStage()
+  group('all nodes are stopped and upgraded together', async () => {
+    await Promise.all(members.map(member => member.close()))
+    for (const n of members.keys()) members[n] = new Member(n, root)
+    await Promise.all(members.map(member => member.up))
+    await whole()
+    for (const task of UNKNOWN) await ask('schedule', task)
+    const restartedAt = Date.now()
+    const caughtUp = () =>
+      lines().filter(({ task, scheduledAt }) => /^each-\d/.test(task) && scheduledAt > restartedAt)
+    await until(
+      () => new Set(caughtUp().map(({ task }) => task)).size === RECURRING,
+      'the recurring tasks have caught up',
+    )
+  })
+}
+
+function addRollingStep(n) {
   nextStage()
   group(`node ${n} is replaced`, async () => {
     await members[n].close()
@@ -312,7 +355,7 @@ for (const n of [0, 1, 2]) {
     await whole()
     await sleep(2000)
   })
-  if (n === 2) continue
+  if (n === 2) return
   nextStage()
   group(`two versions answer alike, ${n + 1} of three nodes new`, async () => {
     const listed = await Promise.all(members.map(member => member.call('tasks', { name: 'nobody' })))

@@ -278,7 +278,7 @@ export async function runScenario(name: Scenario, options: DeployOptions): Promi
 
 const ROOT = join(import.meta.dirname, '../..')
 /** The last release that keeps tasks in databases. */
-const RELEASED = '0608b43d'
+const RELEASED = 'c2b3e37e'
 
 interface SoakOptions extends Pick<DeployOptions, 'store' | 'listen' | 'isOneMachine'> {
   readonly scenario: string | undefined

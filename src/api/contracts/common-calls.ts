@@ -145,7 +145,7 @@ export interface CommonCalls {
    * not await this call in a handler, because the handler would wait for itself.
    *
    * Rejects with `UNCONFIRMED` if a node does not respond for 10 s. The other nodes then stay frozen. Rejects with
-   * `CONFLICT` if the freeze ends before the runs do, or if a node's version does not support freezing.
+   * `CONFLICT` if the freeze ends before the runs do.
    * @example
    * await node.freeze({ for: '1h', why: 'database migration' })
    */

@@ -1,6 +1,6 @@
 /**
- * What the library does around the scheduling of tasks with `when`. Before: circles are refused, and meshes with nodes that would not tell of
- * completions. After: it waits until the awaited tasks know, so that each completion from the answer on counts.
+ * What the library does around the scheduling of tasks with `when`. Before: dependency cycles are rejected.
+ * After: it waits until the awaited tasks know, so that each completion from the answer on counts.
  *
  * That takes a while, and these tasks may be due at once. So what is asked about any of them meanwhile, in the same list or in later calls, waits.
  */
@@ -11,7 +11,6 @@ import { backoffMs, sleep } from '../../lib/try-again.ts'
 import type { DefinitionInput } from '../../model/task/definition.ts'
 import type { TaskView } from '../../model/task/views.ts'
 import { awaitedOf, circleError, circleOf } from '../../model/task/when.ts'
-import { olderNodes } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 interface WhenParts {
@@ -19,7 +18,6 @@ interface WhenParts {
   readonly order: TaskOrder
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   task(id: string, signal: AbortSignal | undefined): Promise<TaskView | null>
-  older(signal: AbortSignal | undefined): Promise<readonly string[]>
 }
 
 type Defined = Pick<DefinitionInput, 'id' | 'schedule'>
@@ -41,7 +39,7 @@ export class WhenCalls {
 
   /**
    * Sends the tasks with `when` of the list, and then the others. `send` is given the indices of some.
-   * Rejects with INVALID or CONFLICT before anything is sent.
+   * Rejects with INVALID before anything is sent.
    */
   async send(
     list: readonly Defined[],
@@ -74,12 +72,8 @@ export class WhenCalls {
     const given = new Map(list.map(({ id, schedule }) => [id, awaitedOf(schedule)]))
     const waiting = list.filter(hasWhen)
     const before = await Promise.all(waiting.map(({ id }) => storedOf(id)))
-    // A program that starts beside an older node, as in a rollback, has to get through what it has scheduled before.
+    // Unchanged dependencies were checked when they were stored.
     const changed = waiting.filter(({ id }, i) => given.get(id)?.join() !== before[i]?.join())
-    if (changed.length === 0) return
-    const older = await this.#parts.older(signal)
-    if (older.length > 0)
-      throw olderNodes(older, 'when', 'would not notify dependent tasks of completed runs')
     for (const task of changed) {
       const circle = await circleOf(task.id, async id => (given.has(id) ? given.get(id) : storedOf(id)))
       if (circle !== undefined)

@@ -29,8 +29,8 @@ export interface LimitsMesh {
   }>
   /** When a node came back last that had not ended meanwhile, monotonic ms: another keeper may have lent it permits. */
   readonly reunitedAt: number
-  /** Says something to a node. `done` is called once: whether it was understood, or undefined if no answer came. */
-  say(node: string, request: PermitsRequest, done: (isUnderstood: boolean | undefined) => void): void
+  /** Says something to a node. `done` is called once: whether the node acknowledged the request. */
+  say(node: string, request: PermitsRequest, done: (isAcknowledged: boolean) => void): void
 }
 
 interface LimitsParts {
@@ -112,8 +112,6 @@ export class Limits {
   readonly #keeper: PermitKeeper
   /** When the latest question was asked that the node has answered, monotonic ms. */
   readonly #answeredAt = new Map<string, number>()
-  /** Nodes of versions that know no limits: this one counts by itself what they should. */
-  readonly #older = new Set<string>()
   /** By range: since when this node owns it. */
   readonly #ownedSince = new Map<number, number>()
   /** By node. */
@@ -286,7 +284,6 @@ export class Limits {
 
   /** Another node has said something. */
   hear({ from, asks, grants, keeps = [], copies = [], life }: PermitsRequest): void {
-    this.#older.delete(from)
     if (copies.length > 0) this.#keeper.learn(copies)
     if (life !== undefined && this.#lives.get(from) !== life) {
       this.#lives.set(from, life)
@@ -441,16 +438,13 @@ export class Limits {
   #keeperOf(key: LimitKey): string | undefined {
     const mesh = this.#parts.mesh()
     if (mesh === undefined) return ALONE
-    const owner = mesh.ownerOf(mesh.rangeOf(keyText(key)))
-    return owner !== undefined && this.#older.has(owner) ? mesh.self : owner
+    return mesh.ownerOf(mesh.rangeOf(keyText(key)))
   }
 
   #ownedSinceOf(key: LimitKey): number | undefined {
     const mesh = this.#parts.mesh()
     if (mesh === undefined) return Number.NEGATIVE_INFINITY
     const range = mesh.rangeOf(keyText(key))
-    const owner = mesh.ownerOf(range)
-    if (owner !== undefined && this.#older.has(owner)) return Number.NEGATIVE_INFINITY
     const since = this.#ownedSince.get(range)
     return since === undefined ? undefined : Math.max(since, mesh.reunitedAt + this.#skippedMs)
   }
@@ -473,12 +467,8 @@ export class Limits {
 
   #say(node: string, message: PermitsRequest): void {
     const at = this.#now
-    this.#parts.mesh()?.say(node, message, isUnderstood => {
-      if (isUnderstood === undefined) return this.#lost(node)
-      if (!isUnderstood && !this.#older.has(node)) {
-        this.#older.add(node)
-        this.#lost(node)
-      }
+    this.#parts.mesh()?.say(node, message, isAcknowledged => {
+      if (!isAcknowledged) return this.#lost(node)
       const hadRefusal = this.#refusal() !== undefined
       this.#answeredAt.set(node, at)
       if (hadRefusal && this.#refusal() === undefined) this.#keeper.lookAtAll()

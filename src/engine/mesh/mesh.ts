@@ -33,6 +33,7 @@ import { Forgetting } from './forgetting.ts'
 import { routeNetworkEvents } from './network-events.ts'
 import { NodeNames } from './node-names.ts'
 import { ownershipBy, ownershipMismatch, rangesMismatch } from './ownership-mode.ts'
+import { PeerCapabilities } from './peers/capabilities.ts'
 import { PeerChannels, type SessionKind } from './peers/channels.ts'
 import { ClockSkews, type ClockSkewsOptions, WRONG_CLOCK, wrongClockLine } from './peers/clock-skew.ts'
 import { AllRanges, OtherNodes } from './peers/fan-out.ts'
@@ -100,6 +101,7 @@ export class Mesh implements MeshCalls {
   readonly strictRuns: StrictRuns
   readonly channels: PeerChannels
   readonly links: PeerLinks
+  readonly capabilities: PeerCapabilities
   readonly clockSkews: ClockSkews
   readonly forwarder: Forwarder
   readonly taskListing: Listing
@@ -161,7 +163,20 @@ export class Mesh implements MeshCalls {
         failed,
       },
     )
-    this.#meshRejection = new MeshRejection({ clock, self: network.self, membership: this.membership })
+    this.capabilities = new PeerCapabilities({
+      link: node => this.links.get(node),
+      rejected: (node, line) => {
+        this.membership.reject(node, line)
+        events.record({ type: 'refused', code: 'OTHER_VERSION', line })
+        if (this.#meshRejection.asMember !== undefined) this.ranges.replication?.revalidateOwnership()
+      },
+    })
+    this.#meshRejection = new MeshRejection({
+      clock,
+      self: network.self,
+      membership: this.membership,
+      unsupported: this.capabilities.rejections,
+    })
     this.channels = new PeerChannels(network, { opened: host.attach })
     this.strictRuns = new StrictRuns(host.strictParts)
     this.ranges = new Ranges(
@@ -180,6 +195,7 @@ export class Mesh implements MeshCalls {
         heard: node => this.membership.heard(node),
         exchangeViews: id => this.membership.exchangeViews(id as StoreId),
         askForVoters: () => this.clockSkews.askWhileMissing(),
+        lacks: (node, capability) => this.capabilities.lacks(node, capability),
         lookAtClock: () => this.clockSkews.look(),
         mayBegin: () => this.clockSkews.isCompared() && this.#meshRejection.asMember === undefined,
         isRemoved: id => this.membership.isRemoved(id as StoreId),
@@ -226,10 +242,10 @@ export class Mesh implements MeshCalls {
         links: () => this.links.all,
         wasSet: () => this.ranges.replication?.revalidateOwnership(),
         judged: wrongByMs => this.#clockJudged(wrongByMs),
-        answered: (node, { group, name, freeze, commitsFirst }) => {
+        answered: (node, { group, name, freeze, capabilities }) => {
           this.names.learn(node, name)
           this.ranges.toldVoters(node, group)
-          this.ranges.noteVersion(node, commitsFirst === true)
+          this.capabilities.announced(node, capabilities)
           host.freeze.heard(freeze)
         },
         isMissing: () => host.freeze.isUnheard || this.ranges.waitsForVoters,
@@ -342,7 +358,9 @@ export class Mesh implements MeshCalls {
       readiness: this.#readiness,
       meshRejection: this.#meshRejection,
     }
-    await this.#ports.network.start(routeNetworkEvents(receivers, this.#host.failed))
+    await this.#ports.network.start(
+      this.capabilities.filter(routeNetworkEvents(receivers, this.#host.failed)),
+    )
     await this.membership.start()
     this.#isOutside = !this.membership.isAdmitted
   }
@@ -460,6 +478,7 @@ export class Mesh implements MeshCalls {
   status(): MeshView {
     const { membership, ranges } = this
     const refusals = [...this.#refusals].map(([code, line]) => ({ code, line }))
+    for (const line of this.capabilities.rejections.values()) refusals.push({ code: 'OTHER_VERSION', line })
     const wrongClock = this.#wrongClock === undefined ? [] : [{ code: WRONG_CLOCK, line: this.#wrongClock }]
     const unheard = this.#host.freeze.waitsForWord
       ? [{ code: UNHEARD, line: unheardText(`node ${this.names.textOf()}`) }]

@@ -248,6 +248,8 @@ function isOrAre(count: number): string {
 interface MeshRejectionParts {
   readonly clock: Clock
   readonly self: string
+  /** Members rejected for their version, with the reason. They cannot stand down, so they win a tie. */
+  readonly unsupported?: ReadonlyMap<string, string>
   readonly membership: {
     readonly meshId: string | undefined
     readonly view: { readonly stores: ReadonlyArray<{ readonly node: string }> }
@@ -308,22 +310,26 @@ export class MeshRejection {
 
   /** Why living members of its mesh shut this one out; undefined: they do not. */
   get asMember(): string | undefined {
-    const { clock, self, membership } = this.#parts
+    const { clock, self, membership, unsupported } = this.#parts
     const since = clock.monotonic() - TOLD_MS
     for (const [node, { at }] of this.#refusals) if (at < since) this.#refusals.delete(node)
-    if (this.#refusals.size === 0) return undefined
+    if (this.#refusals.size + (unsupported?.size ?? 0) === 0) return undefined
     let more = 0
-    let isNew = false
+    let losesTie = false
     let line: string | undefined
     for (const { node } of membership.view.stores) {
       const refusal = this.#refusals.get(node)
-      if (node === self || this.#connected.has(node)) more--
+      if (unsupported?.has(node) === true) {
+        more++
+        losesTie = true
+        line = unsupported.get(node)
+      } else if (node === self || this.#connected.has(node)) more--
       else if (refusal !== undefined) {
         more++
-        isNew ||= !this.#met.has(node)
+        losesTie ||= !this.#met.has(node)
         line = refusal.line
       }
     }
-    return more > 0 || (more === 0 && isNew) ? line : undefined
+    return more > 0 || (more === 0 && losesTie) ? line : undefined
   }
 }

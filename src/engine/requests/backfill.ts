@@ -22,7 +22,7 @@ import { type Recurrence, type RecurringSchedule, zoneNameOf } from '../../model
 import { DAY_MS } from '../../model/task/schedule/zone.ts'
 import { type BackfillView, backfillTagOf } from '../../model/task/views.ts'
 import { awaitedOf } from '../../model/task/when.ts'
-import { type CallRequest, type FreezeCalls, type MeshCalls, olderNodes } from '../../model/wire/calls.ts'
+import type { CallRequest, MeshCalls } from '../../model/wire/calls.ts'
 import type { Events } from '../events/events.ts'
 import type { CommitLog } from '../runs/commit-log.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
@@ -44,7 +44,6 @@ interface BackfillParts {
   readonly hlc: () => number
   readonly refusal: () => CarillonError | undefined
   readonly mesh: () => MeshCalls | undefined
-  readonly freeze: Pick<FreezeCalls, 'older'>
   readonly ownership: () => Ownership
   readonly commitLog: () => CommitLog
   readonly requestTurnEnd: () => void
@@ -71,7 +70,7 @@ const REMEMBERED_MS = 366 * DAY_MS
 const TAGS_MAX = 20
 
 export async function backfill(parts: BackfillParts, request: Request, round: Round): Promise<BackfillView> {
-  const { id, key, concurrency, dryRun } = request
+  const { id, key, concurrency } = request
   const task = await taskOf(parts, request, round)
   if (hasCalendars(task)) await parts.lifecycle.exceptions.calendars.refresh()
   const exceptions = exceptionsOf(parts, task)
@@ -80,8 +79,6 @@ export async function backfill(parts: BackfillParts, request: Request, round: Ro
   const span = spanOf(parts, task, request, jitter, exceptions?.unskipped() ?? own)
   const instants = instantsOf(exceptions?.recurrence() ?? own, span, task)
   const leftOut = exceptions === undefined ? [] : leftOutOf(exceptions, own, span)
-  const older = dryRun === true ? [] : await parts.freeze.older()
-  if (older.length > 0) throw olderNodes(older, 'backfills', 'would not mark the runs as backfills')
   const all: Instant[] = []
   for (let from = 0; from < instants.length; from += BATCH) {
     const batch = instants

@@ -16,8 +16,9 @@
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
 import { sleep } from '../../lib/try-again.ts'
+import { nodesText } from '../../model/task/freeze.ts'
 import type { BackupCut, BackupPage, BackupStep, NodeSnapshot } from '../../model/wire/backup.ts'
-import { type CallAnswers, type CallRequest, olderNodes } from '../../model/wire/calls.ts'
+import type { CallAnswers, CallRequest } from '../../model/wire/calls.ts'
 import { snapshotLost } from '../store/snapshots.ts'
 import { BackupParticipant, type BackupParts, DRAIN_MS } from './backup-participant.ts'
 
@@ -70,6 +71,12 @@ export class BackupCoordinator {
 
   async #cut(id: string): Promise<BackupCut> {
     const nodes = this.#nodes
+    const outdated = nodes.filter(node => this.#parts.mesh()?.capabilities.lacks(node, 'backup-snapshot'))
+    if (outdated.length > 0)
+      throw new CarillonError(
+        'CONFLICT',
+        `The Carillon version of ${nodesText(outdated)} does not support consistent backups. Upgrade all nodes first.`,
+      )
     const round = (step: BackupStep) => Promise.all(nodes.map(node => this.#step(node, id, step)))
     await round('hold')
     const snapshots = (await round('snapshot')).flatMap(({ snapshot }, i): NodeSnapshot[] =>
@@ -101,8 +108,6 @@ export class BackupCoordinator {
     try {
       return (await others.ask(node, request as CallRequest, ANSWER_MS)) as CallAnswers[M]
     } catch (error) {
-      if (isCarillonError(error) && error.field === 'method')
-        throw olderNodes([node], 'consistent backups', 'cannot take a snapshot')
       if (isCarillonError(error, 'NOT_OWNER') || isCarillonError(error, 'INVALID')) throw error
       // Passing on another node's STORE_FAILED would stop this engine.
       throw snapshotLost((error as Error).message)

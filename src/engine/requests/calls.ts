@@ -16,6 +16,7 @@ import {
   rangesFrom,
   type TasksRequest,
 } from '../../model/wire/calls.ts'
+import { CAPABILITIES } from '../../model/wire/capabilities.ts'
 import type { PermitsRequest } from '../../model/wire/limits.ts'
 import type { SettingName } from '../../model/wire/settings.ts'
 import type { Watching } from '../events/mesh-events.ts'
@@ -229,7 +230,7 @@ export class Calls {
     freeze: async ({ forMs, why }) => ({ freeze: await this.#parts.freeze.freeze(forMs, why) }),
     thaw: () => this.#parts.freeze.thaw(),
     frozen: () => this.#parts.freeze.progress(),
-    older: async () => ({ nodes: await this.#parts.freeze.older() }),
+    older: () => ({ nodes: [] }),
     'freeze-state': ({ state }) => this.#parts.freeze.exchange(state),
     drain: request => this.#ofMesh(request),
     recover: request => this.#ofMesh(request),
@@ -238,7 +239,7 @@ export class Calls {
       now: this.#parts.wallNow(),
       isConfirmed: this.#parts.mesh()?.isClockConfirmed === true,
       group: this.#parts.mesh()?.voters ?? null,
-      commitsFirst: true,
+      capabilities: CAPABILITIES,
       name: this.#parts.mesh()?.name,
       ...this.#parts.freeze.word,
     }),

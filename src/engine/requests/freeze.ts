@@ -24,7 +24,7 @@ import {
   type Thawed,
   WHY_LENGTH_MAX,
 } from '../../model/task/freeze.ts'
-import { type CallAnswers, type FreezeCalls, type MeshCalls, olderNodes } from '../../model/wire/calls.ts'
+import type { CallAnswers, FreezeCalls, MeshCalls } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import { FREEZE_KEY } from '../store/keys.ts'
 import type { SharedStore } from '../store/retrying-store.ts'
@@ -47,7 +47,6 @@ interface Round {
   /** Of those that have it, this node first. */
   readonly told: readonly Told[]
   readonly silent: readonly string[]
-  readonly older: readonly string[]
 }
 
 export const RUNS_NAMED_MAX = 10
@@ -166,8 +165,8 @@ export class Freeze implements FreezeCalls {
         'INVALID',
         `Cannot freeze: the duration must be at most 30 days, and the reason at most ${WHY_LENGTH_MAX} characters.`,
       )
-    const { older } = await this.#round()
-    if (older.length > 0) throw olderNodes(older, 'a freeze', 'would keep starting runs')
+    // Another node may know of a longer freeze.
+    await this.#round()
     const now = Math.floor(this.#parts.clock.now())
     const before = this.view
     const made = { since: before?.since ?? now, until: now + forMs, why: why ?? before?.why }
@@ -190,9 +189,9 @@ export class Freeze implements FreezeCalls {
   async progress(): Promise<FreezeProgress> {
     const first = await this.#round()
     const state = this.#state
-    const isQuiet = this.#isOn && first.silent.length + first.older.length === 0 && runningIn(first) === 0
+    const isQuiet = this.#isOn && first.silent.length === 0 && runningIn(first) === 0
     const last = isQuiet ? await this.#round() : first
-    const silent = [...new Set([...last.silent, ...last.older])]
+    const { silent } = last
     const running = runningIn(last)
     const isSame = this.#state === state && last.told.length === first.told.length
     return {
@@ -202,11 +201,6 @@ export class Freeze implements FreezeCalls {
       runs: last.told.flatMap(({ runs }) => runs).slice(0, RUNS_NAMED_MAX),
       silent,
     }
-  }
-
-  /** Nodes of a version that knows neither freezes, nor backfills, nor `when`. */
-  async older(): Promise<readonly string[]> {
-    return this.#parts.mesh()?.nodes.length === 0 ? [] : (await this.#round()).older
   }
 
   #change(state: Omit<FreezeState, 'stamp'>): void {
@@ -241,7 +235,7 @@ export class Freeze implements FreezeCalls {
       )
     const sent = this.#isStranger ? undefined : this.#state
     const [own, others] = await Promise.all([this.exchange(undefined), mesh?.others.freezes(sent)])
-    const { answers = new Map<string, Told>(), older = [], self = '' } = others ?? {}
+    const { answers = new Map<string, Told>(), self = '' } = others ?? {}
     for (const { state } of answers.values()) if (state !== undefined) this.heard(state)
     const all = new Map([[self, own], ...answers])
     const hasIt = ({ state, isKept, isFrozen }: Told): boolean =>
@@ -251,8 +245,8 @@ export class Freeze implements FreezeCalls {
       state?.until === this.#state?.until
     const told = new Map([...all].filter(([, each]) => hasIt(each)))
     const named = new Set([self, ...[...all.values()].flatMap(({ nodes }) => nodes)])
-    const silent = [...named].filter(node => !told.has(node) && !older.includes(node))
-    return { told: [...told.values()], silent, older }
+    const silent = [...named].filter(node => !told.has(node))
+    return { told: [...told.values()], silent }
   }
 }
 

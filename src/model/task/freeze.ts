@@ -36,8 +36,8 @@ export interface FreezeProgress {
   /** The ids of some of the runs that are still running. */
   readonly runs: readonly string[]
   /**
-   * Nodes that have not confirmed the `freeze()` request to stop starting runs. These nodes are down, are
-   * unreachable, or run a Carillon version without `freeze()`.
+   * Nodes that have not confirmed the `freeze()` request to stop starting runs. These nodes are down or
+   * unreachable.
    */
   readonly silent: readonly string[]
 }

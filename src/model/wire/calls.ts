@@ -4,7 +4,7 @@
  * what comes over a channel, and the way that a call takes through a mesh follow from it.
  */
 
-import { CarillonError } from '../../errors.ts'
+import type { CarillonError } from '../../errors.ts'
 import { CorruptBytes } from '../../lib/bytes.ts'
 import { decodeCall } from '../task/compatibility-codec.ts'
 import {
@@ -12,7 +12,6 @@ import {
   type FreezeState,
   type FreezeView,
   isFreezeState,
-  nodesText,
   type Thawed,
 } from '../task/freeze.ts'
 import type {
@@ -35,6 +34,7 @@ import {
   type Inbox,
   type NodeSnapshot,
 } from './backup.ts'
+import type { Capability } from './capabilities.ts'
 import { WATCHED_TOPICS_MAX } from './events.ts'
 import type { WireError } from './frame.ts'
 import type { CopiedRuns, NotedRun, NotesText, RunFilter } from './history.ts'
@@ -243,7 +243,7 @@ export const CALLS = {
   thaw: ofNode({}, answer<Thawed>()),
   /** Asks all nodes how far the freeze has taken hold. */
   frozen: ofNode({}, answer<FreezeProgress>()),
-  /** Live nodes of a version that knows neither freezes, nor backfills, nor `when`. */
+  /** Clients of version 0.3.0 ask for the members older than that version. The list is empty, because such members are rejected. */
   older: ofNode({}, answer<{ nodes: readonly string[] }>()),
   /** Begins to leave the mesh, or reports the progress. */
   drain: ofNode({}, answer<{ drain: DrainView }>(), { isLocal: true }),
@@ -253,7 +253,7 @@ export const CALLS = {
   close: ofNode({ graceMs: isNumber }, answer<Nothing>(), { isLocal: true }),
 
   // --- Calls of nodes to each other.
-  /** The node's wall clock, epoch ms. `group`: null where there is no mesh yet; missing from nodes of versions that know no group (src/protocols/consensus). `name`: what people call it. */
+  /** The node's wall clock, epoch ms. `group`: null where there is no mesh yet. `name`: what people call it. */
   clock: ofNode(
     {},
     answer<{
@@ -261,8 +261,8 @@ export const CALLS = {
       /** Most of the clocks that the node has measured agree with its own. Missing from older versions. */
       isConfirmed?: boolean
       group?: KnownVoters | null
-      /** The node commits strict changes before it applies them. Missing from older versions. */
-      commitsFirst?: true
+      /** Version 0.3.0 omits the list. Later versions may add names. */
+      capabilities?: readonly string[]
       name?: string | undefined
       freeze?: FreezeState | 'unheard'
     }>(),
@@ -672,28 +672,19 @@ export interface FreezeCalls {
   freeze(forMs: number, why: string | undefined): Promise<FreezeView>
   thaw(): Promise<Thawed>
   progress(): Promise<FreezeProgress>
-  older(): Promise<readonly string[]>
   exchange(theirs: FreezeState | undefined): Promise<NodeFreeze>
 }
 
-/** What the other nodes say of the freeze. `older`: they do not know the question. */
+/** What the other nodes say of the freeze. */
 export interface FreezesElsewhere {
   readonly self: string
   readonly answers: ReadonlyMap<string, NodeFreeze>
-  readonly older: readonly string[]
-}
-
-/** The refusal of `what`, which these nodes would not keep to. */
-export function olderNodes(nodes: readonly string[], what: string, harm: string): CarillonError {
-  return new CarillonError(
-    'CONFLICT',
-    `${nodesText(nodes)} ${nodes.length === 1 ? 'runs' : 'run'} an older Carillon version that does not support ${what} and ${harm}. Upgrade all nodes first.`,
-  )
 }
 
 /** Answers these calls. */
 export interface MeshCalls {
   readonly isClockConfirmed: boolean
+  readonly capabilities: { lacks(node: string, capability: Capability): boolean }
   /** As far as this node knows; undefined: it belongs to no mesh yet. */
   readonly voters: KnownVoters | undefined
   /** What people call this node. */

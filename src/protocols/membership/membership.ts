@@ -226,6 +226,12 @@ export class Membership {
     if (peer !== undefined) this.#gossip.sendState(peer, true, this.#now())
   }
 
+  /** Sends a connected node the reason for its rejection. Every release reports this refusal to its operator. */
+  reject(node: string, reason: string): void {
+    const record = this.#peers.get(node)?.hello?.record
+    if (record !== undefined) this.#handshake?.refuse(node, record, 'NOT_ADMITTED', reason)
+  }
+
   #onConnected(node: string, address: string | undefined): void {
     const now = this.#now()
     const peer = this.#peers.connected(node, address, now)

@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
 import { Limits, type LimitsMesh } from '../../../src/engine/limits/limits.ts'
 import { RateWindow } from '../../../src/engine/limits/rate-window.ts'
-import type { PermitsRequest } from '../../../src/model/wire/limits.ts'
 import { ManualClock } from '../dispatch/test-bed.ts'
 
 /** A node that ends its turns by itself, and starts as many runs of `work` as it may. */
@@ -57,26 +56,6 @@ test('a stricter limit of another process holds as soon as it is heard', () => {
   expect(start()).toBe(false)
   limits.state('work', undefined)
   expect(start()).toBe(true)
-})
-
-test('a node counts by itself where the one that should is of a version without limits', () => {
-  const said: PermitsRequest[] = []
-  const mesh: LimitsMesh = {
-    ...{ self: 'new', reunitedAt: Number.NEGATIVE_INFINITY, rangeOf: () => 0, ownerOf: () => 'old' },
-    nodes: () => ['new', 'old'].map(node => ({ node, isLive: true })),
-    say: (_, request, done) => {
-      said.push(request)
-      done(false)
-    },
-  }
-  const { clock, limits, start } = nodeWith(mesh)
-  limits.state('work', { all: { concurrency: 1 } })
-  expect(start()).toBe(false)
-  clock.advance(1000)
-  expect(said.length).toBeGreaterThan(0)
-  expect(start()).toBe(true)
-  limits.take()
-  expect(start()).toBe(false)
 })
 
 // A slow link: the keeper has granted twice before it hears that nothing is needed any more. Without an answer to the second grant it takes

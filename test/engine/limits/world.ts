@@ -209,7 +209,7 @@ export class LimitWorld {
     life: number,
     to: string,
     request: PermitsRequest,
-    done: (isUnderstood: boolean | undefined) => void,
+    done: (isAcknowledged: boolean) => void,
   ): void {
     const target = this.nodes.find(({ name }) => name === to) as ModelNode
     const targetLife = target.life
@@ -229,7 +229,7 @@ export class LimitWorld {
       const hasCome = isThere()
       if (hasCome) target.limits.hear(JSON.parse(text) as PermitsRequest)
       this.clock.setTimer(hasCome ? delayMs : 1000, () => {
-        if (node.isUp && node.life === life) done(hasCome && isThere() ? true : undefined)
+        if (node.isUp && node.life === life) done(hasCome && isThere())
       })
     })
   }

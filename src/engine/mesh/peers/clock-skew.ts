@@ -21,7 +21,7 @@ export interface ClockSkewsParts {
   readonly judged: (wrongByMs: number | undefined) => void
   /** The offset that turns this node's clock into that of the majority, ms. It is 0 unless the clock is wrong. */
   readonly corrected?: (byMs: number) => void
-  /** The answer also says what the node knows: whoever sends it more than that loses the connection. */
+  /** The response also carries the node's capabilities, name, voters and freeze state. */
   readonly answered: (node: string, answer: Partial<CallAnswers['clock']>) => void
   /** Something that only an answer tells is waited for. */
   readonly isMissing: () => boolean
@@ -191,7 +191,6 @@ export class ClockSkews {
           if (this.#isCompared) this.#judge()
           else this.isCompared()
         },
-        // One that does not know the question has an older version.
         refused: without,
         lost: without,
       },

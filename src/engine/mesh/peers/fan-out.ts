@@ -129,7 +129,7 @@ export class AllRanges {
       const asked = request(rangesText(ranges))
       return read(parseJson(await askLink(clock, node, link(node), asked, ANSWER_MS)))
     } catch (error) {
-      if (isCarillonError(error, 'INVALID') && error.field !== 'method') throw error
+      if (isCarillonError(error, 'INVALID')) throw error
       if (isCarillonError(error)) return error
       if (!(error instanceof CorruptBytes)) throw error
       return new CarillonError('UNREACHABLE', `Node ${node} sent a malformed response: ${error.message}.`, {
@@ -222,18 +222,16 @@ export class OtherNodes {
     const { clock, link, view, self } = this.#parts
     const nodes = new Set(view().stores.map(({ node }) => node))
     const answers = new Map<string, CallAnswers['freeze-state']>()
-    const older: string[] = []
     const ask = async (node: string): Promise<void> => {
       try {
         const json = await askLink(clock, node, link(node), { method: 'freeze-state', state }, FREEZE_MS)
         answers.set(node, parseJson(json) as CallAnswers['freeze-state'])
       } catch (error) {
         if (!isCarillonError(error)) throw error
-        if (error.field === 'method') older.push(node)
       }
     }
     await Promise.all([...nodes].filter(node => node !== self).map(ask))
-    return { self, answers, older: older.sort() }
+    return { self, answers }
   }
 
   /** In the order of their names. */
@@ -244,7 +242,7 @@ export class OtherNodes {
   }
 
   /**
-   * The answers in the order of the nodes. One of an earlier version, which does not know the question, has none. `isSilent`: some
+   * The answers in the order of the nodes. `isSilent`: some
    * could not be asked, or have not answered in time.
    */
   async #askAll(

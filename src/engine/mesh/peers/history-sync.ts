@@ -120,11 +120,9 @@ export class HistorySync {
         else this.#send(node)
         this.#parts.requestTurnEnd()
       },
-      (error: unknown) => {
+      () => {
         this.#sending.delete(node)
-        // A node of an earlier version knows no notes.
-        if (isCarillonError(error, 'INVALID')) this.#waiting.delete(node)
-        else this.#sendLater(node)
+        this.#sendLater(node)
       },
     )
   }
@@ -235,8 +233,6 @@ export class HistorySync {
       try {
         after = await copies.adopt(parseJson(await asked))
       } catch (error) {
-        // A node of an earlier version has none.
-        if (isCarillonError(error, 'INVALID')) break
         if (isCarillonError(error) || error instanceof CorruptBytes) return false
         throw error
       }

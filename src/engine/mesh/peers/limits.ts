@@ -52,12 +52,11 @@ export function limitsMesh({ clock, self, view, rangeOf, nodeFor, link }: Limits
     },
     say: (node, request, done) => {
       const peer = link(node)
-      if (peer === undefined || peer.isFull) return done(undefined)
+      if (peer === undefined || peer.isFull) return done(false)
       peer.call(request, {
         answered: () => done(true),
-        // An earlier version does not know the call.
-        refused: error => done(error.code === 'INVALID' ? false : undefined),
-        lost: () => done(undefined),
+        refused: () => done(false),
+        lost: () => done(false),
       })
     },
   }

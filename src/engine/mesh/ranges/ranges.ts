@@ -9,6 +9,7 @@ import { EarliestTimer, wholeSecondWithin } from '../../../lib/earliest-timer.ts
 import { waitUntil } from '../../../lib/try-again.ts'
 import type { StrictView } from '../../../model/task/views.ts'
 import type { KnownVoters } from '../../../model/wire/calls.ts'
+import type { Capability } from '../../../model/wire/capabilities.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { Network } from '../../../ports/network.ts'
 import type { Random } from '../../../ports/random.ts'
@@ -64,6 +65,7 @@ interface RangesParts {
   /** A node has given a sign of life; returns the store that speaks from there. */
   readonly heard: (node: string) => string | undefined
   readonly exchangeViews: (store: string) => void
+  readonly lacks: (node: string, capability: Capability) => boolean
   readonly lookAtClock: () => void
   readonly askForVoters: () => void
   /** This node's clock can be relied on, and living members do not shut it out. */
@@ -93,12 +95,10 @@ export class Ranges {
   #epochs: EpochService | undefined
   #strict: StrictRanges | undefined
   #proposals: Proposals | undefined
-  /** Nodes whose version applies strict changes before their commit. */
-  readonly #older = new Set<string>()
   #view: MemberView | undefined
   /** By store of the view: each message asks. */
   #nodes: ReadonlyMap<string, string> = new Map()
-  /** Nodes whose version knows the group of the mesh; messages that it does not know would end the connection. */
+  /** Nodes known to run Raft. Version 0.1.0 closes the connection on a Raft message, before it can receive its rejection. */
   readonly #inGroup = new Set<string>()
   readonly #earliestTimer: EarliestTimer
   #sweepAt = 0
@@ -128,7 +128,7 @@ export class Ranges {
         strict: () => this.#strict,
         nodeOf,
         lookAtClock,
-        isOlder: node => this.#older.has(node),
+        isOlder: node => this.#parts.lacks(node, 'strict-commit'),
         changed: (range, owns) => {
           events.record({ type: 'ownership', range, owns })
           requestTurnEnd()
@@ -250,7 +250,8 @@ export class Ranges {
         commits,
         strict: () => strict,
         host: this.#parts.strictRuns,
-        hasOlderMember: () => [...this.#nodes.values()].some(node => this.#older.has(node)),
+        hasOlderMember: () =>
+          [...this.#nodes.values()].some(node => this.#parts.lacks(node, 'strict-commit')),
       },
       this.#options.patienceMs,
     )
@@ -284,12 +285,6 @@ export class Ranges {
 
   get proposals(): Proposals | undefined {
     return this.#proposals
-  }
-
-  /** A node has announced whether its version commits strict changes before it applies them. */
-  noteVersion(node: string, commitsFirst: boolean): void {
-    if (commitsFirst) this.#older.delete(node)
-    else this.#older.add(node)
   }
 
   get voters(): KnownVoters | undefined {

@@ -36,8 +36,8 @@ afterEach(async () => {
   rmSync(dir, { recursive: true, force: true, maxRetries: 10 })
 })
 
-function released(): string {
-  execFileSync('tar', ['-xzf', join(ROOT, 'test/released/data/package-0.1.0.tgz'), '-C', dir])
+function released(archive: string): string {
+  execFileSync('tar', ['-xzf', join(ROOT, 'test', archive), '-C', dir])
   symlinkSync(join(ROOT, 'node_modules'), join(dir, 'package/node_modules'))
   return join(dir, 'package/dist/index.js')
 }
@@ -112,12 +112,14 @@ test.each(['SIGTERM', 'SIGKILL'] as const)(
 )
 
 test('the runs of a released client begin again, and end', async () => {
-  await restartAll(await start(NEW, released()), 'SIGTERM', 5000, ['at-least-once'])
+  await restartAll(await start(NEW, released('released/data/package-0.1.0.tgz')), 'SIGTERM', 5000, [
+    'at-least-once',
+  ])
   expect(happened('aborted')).not.toEqual([])
 })
 
-test('so do those of a new client while released nodes are replaced, and none goes on unheard', async () => {
-  const ids = await restartAll(await start(released(), NEW), 'SIGKILL', 10_000, ['at-least-once'])
-  expect(happened('aborted')).not.toEqual([])
+test('a run of a new client restarts only after an abort while nodes of version 0.3.0 are replaced', async () => {
+  const client = await start(released('released-3/data/package.tgz'), NEW)
+  const ids = await restartAll(client, 'SIGKILL', 10_000, ['at-least-once'])
   expect(happened('began')).toEqual([...ids, ...happened('aborted')].sort())
 })

@@ -1,0 +1,73 @@
+/**
+ * Tracks the capabilities that other members announce, and rejects members older than version 0.3.0.
+ *
+ * A rejected member counts as disconnected, and its frames are dropped. Its connection stays open, because the member would otherwise
+ * reconnect and rejoin in a loop. The rejection ends with the connection, so the member is accepted after its upgrade.
+ */
+
+import { shortNode } from '../../../lib/text.ts'
+import { type Capability, unsupportedVersionText } from '../../../model/wire/capabilities.ts'
+import type { NetworkEvents } from '../../../ports/network.ts'
+import type { PeerLink } from './links.ts'
+
+interface PeerCapabilitiesParts {
+  readonly link: (node: string) => PeerLink | undefined
+  readonly rejected: (node: string, reason: string) => void
+}
+
+export class PeerCapabilities {
+  readonly #parts: PeerCapabilitiesParts
+  /** The latest announcement of each node. It remains valid while the node is unreachable. */
+  readonly #announced = new Map<string, readonly unknown[]>()
+  /** The reason for each current rejection, by node. */
+  readonly rejections = new Map<string, string>()
+  #events: NetworkEvents | undefined
+
+  constructor(parts: PeerCapabilitiesParts) {
+    this.#parts = parts
+  }
+
+  /** Wraps the mesh's network listener, so that it receives nothing from rejected members. */
+  filter(events: NetworkEvents): NetworkEvents {
+    this.#events = events
+    return {
+      ...events,
+      frame: (node, plane, frame) => {
+        if (!this.rejections.has(node)) events.frame(node, plane, frame)
+      },
+      disconnected: (node, why) => {
+        if (!this.rejections.delete(node)) events.disconnected(node, why)
+      },
+    }
+  }
+
+  /** False until the node's first announcement arrives. */
+  lacks(node: string, capability: Capability): boolean {
+    return this.#announced.get(node)?.includes(capability) === false
+  }
+
+  announced(node: string, capabilities: unknown): void {
+    this.#announced.set(node, Array.isArray(capabilities) ? capabilities : [])
+    if (capabilities === undefined) this.#rejectIfUnsupported(node)
+  }
+
+  /** All releases up to 0.3.0 report the same version number. Only 0.3.0 knows `freeze-state`, which changes nothing without a state. */
+  #rejectIfUnsupported(node: string): void {
+    const { link, rejected } = this.#parts
+    link(node)?.call(
+      { method: 'freeze-state' },
+      {
+        answered: () => {},
+        // The next link starts with another announcement.
+        lost: () => {},
+        refused: ({ field }) => {
+          if (field !== 'method') return
+          const reason = unsupportedVersionText(`node ${shortNode(node)}`)
+          this.rejections.set(node, reason)
+          rejected(node, reason)
+          this.#events?.disconnected(node, 'closed')
+        },
+      },
+    )
+  }
+}
