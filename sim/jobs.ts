@@ -7,8 +7,7 @@
 import { type ChildProcess, fork } from 'node:child_process'
 import { join } from 'node:path'
 import { distinctFailures } from './failures.ts'
-import type { SeedRunner } from './runners.ts'
-import type { SeedResult } from './seeds.ts'
+import type { SeedResult, SeedRunner } from './seed-runner.ts'
 
 export interface Job {
   readonly seed: number

@@ -8,9 +8,9 @@
 
 import { invariant } from '../src/errors.ts'
 import type { DialFailure, DisconnectReason, Network, NetworkEvents, Plane } from '../src/ports/network.ts'
-import { type ConnectionEnd, connectionBetween } from './network/connection.ts'
+import { connectionBetween } from './network/connection.ts'
 import { Dialler, type DiallerHolder } from './network/dialler.ts'
-import type { HostedNetwork, SimulatedHost } from './network/host.ts'
+import type { HostedNetwork, SimulatedHost, Socket } from './network/host.ts'
 import { SimulatedTopics } from './network/topics.ts'
 import type { SimulatedProcess } from './process.ts'
 import { KIND } from './trace.ts'
@@ -43,11 +43,11 @@ export class SimulatedNetwork implements Network, DiallerHolder {
   #state: 'new' | 'up' | 'over' = 'new'
   readonly #diallers = new Map<string, Dialler>()
   /** The open ends, by peer. */
-  readonly #ends = new Map<string, ConnectionEnd>()
+  readonly #ends = new Map<string, Socket>()
   /** Ends dialled by others that are not open yet. */
-  readonly #opening = new Set<ConnectionEnd>()
+  readonly #opening = new Set<Socket>()
   /** Peers of connections that a call has ended, until that is reported. */
-  readonly #farewells = new Map<string, ConnectionEnd>()
+  readonly #farewells = new Map<string, Socket>()
 
   constructor(host: SimulatedHost, process: SimulatedProcess, options: NetworkOptions) {
     this.host = host
@@ -79,11 +79,11 @@ export class SimulatedNetwork implements Network, DiallerHolder {
     return this.#listens && this.#state === 'up' && !this.process.isDead
   }
 
-  get ends(): Iterable<ConnectionEnd> {
+  get ends(): Iterable<Socket> {
     return this.#ends.values()
   }
 
-  endWith(peer: string): ConnectionEnd | undefined {
+  endWith(peer: string): Socket | undefined {
     return this.#ends.get(peer)
   }
 
@@ -133,7 +133,7 @@ export class SimulatedNetwork implements Network, DiallerHolder {
 
   // For the diallers.
 
-  meet(far: HostedNetwork, address: string): ConnectionEnd {
+  meet(far: HostedNetwork, address: string): Socket {
     // Both may have dialled at once: the second one finds the connection of the first, also before its other end does.
     for (const end of [this.#ends.get(far.self), far.endWith(this.self)?.other]) {
       const stands = end !== undefined && end.state !== 'closed' && end.other.state !== 'closed'
@@ -156,16 +156,16 @@ export class SimulatedNetwork implements Network, DiallerHolder {
 
   // For the peers, and for this side's own ends.
 
-  expect(end: ConnectionEnd): void {
+  expect(end: Socket): void {
     this.#opening.add(end)
   }
 
-  accept(end: ConnectionEnd): void {
+  accept(end: Socket): void {
     this.#opening.delete(end)
     if (this.#state === 'up' && end.state === 'opening') this.#take(end)
   }
 
-  received(end: ConnectionEnd, plane: Plane, frame: Uint8Array): void {
+  received(end: Socket, plane: Plane, frame: Uint8Array): void {
     if (frame.length > this.frameBytesMax[plane]) {
       this.#drop(end, 'closed')
       return
@@ -174,17 +174,17 @@ export class SimulatedNetwork implements Network, DiallerHolder {
     this.#events?.frame(end.peer, plane, frame)
   }
 
-  hasRoom(end: ConnectionEnd, plane: Plane): void {
+  hasRoom(end: Socket, plane: Plane): void {
     this.#events?.drained(end.peer, plane)
   }
 
-  lost(end: ConnectionEnd, why: DisconnectReason): void {
+  lost(end: Socket, why: DisconnectReason): void {
     // A connection that never opened was not reported here.
     if (this.#opening.delete(end)) end.close(true)
     else this.#drop(end, why)
   }
 
-  #take(end: ConnectionEnd): void {
+  #take(end: Socket): void {
     const { peer } = end
     const old = this.#ends.get(peer)
     if (old !== undefined) this.#drop(old, 'reset')
@@ -201,7 +201,7 @@ export class SimulatedNetwork implements Network, DiallerHolder {
     this.#events?.connected(peer, end.address)
   }
 
-  #drop(end: ConnectionEnd, why: DisconnectReason): void {
+  #drop(end: Socket, why: DisconnectReason): void {
     this.#ends.delete(end.peer)
     end.close(true)
     this.#tellDisconnected(end, why)
@@ -214,7 +214,7 @@ export class SimulatedNetwork implements Network, DiallerHolder {
     this.#tellDisconnected(end, 'closed')
   }
 
-  #tellDisconnected(end: ConnectionEnd, why: DisconnectReason): void {
+  #tellDisconnected(end: Socket, why: DisconnectReason): void {
     this.process.trace.mark(KIND.connection, why.length)
     this.topics.disconnected(end)
     this.#events?.disconnected(end.peer, why)

@@ -6,23 +6,8 @@ import { planMesh } from './mesh/planner.ts'
 import { runMesh, runPlan } from './mesh/run.ts'
 import { planOf } from './mesh/scenario.ts'
 import { MUTANTS } from './mutants/index.ts'
-import type { SeedResult } from './seeds.ts'
+import type { SeedResult, SeedRunner } from './seed-runner.ts'
 import { runSeed } from './world.ts'
-
-export interface SeedRunner {
-  /** `isAgain`: a repetition of which only the hash is needed. */
-  run(seed: number, isAgain: boolean): Promise<SeedResult>
-  /** The options that a replay needs beside the seed, each with a space before it. */
-  readonly options: string
-  /** The same in words, for the first line. */
-  readonly title: string
-  /** A failing run can be shrunk. */
-  readonly canShrink: boolean
-  /** The mix that a seed uses or draws. */
-  mixOf(seed: number): string
-  /** The amount of work of a seed, in a few words. */
-  work(result: SeedResult): string
-}
 
 export function runnerOf(options: Options): SeedRunner {
   if (options.scenario !== undefined) return scenarioRunner(options, options.scenario)

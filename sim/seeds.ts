@@ -6,28 +6,11 @@
 import { writeFileSync } from 'node:fs'
 import { invariant } from '../src/errors.ts'
 import type { Options } from './command-line.ts'
-import { type Failure, failureSummary, type SeedFailure } from './failures.ts'
+import { failureSummary, type SeedFailure } from './failures.ts'
 import { type Job, runJobs } from './jobs.ts'
-import type { SeedRunner } from './runners.ts'
+import type { SeedResult, SeedRunner } from './seed-runner.ts'
 import type { Recording } from './viewer/recording.ts'
 import { type PageParts, pageOf } from './viewer/write.ts'
-
-export interface SeedResult {
-  readonly seed: number
-  readonly hash: string
-  readonly faults: readonly string[]
-  /** The same faults, classified, with one entry per checker and kind. */
-  readonly failures: readonly Failure[]
-  readonly latest: readonly string[]
-  /** The draws of a seed, in a few words. */
-  readonly drawn?: string
-  /** Counters with `max` in their names are combined by their maximum. */
-  readonly counters: Readonly<Record<string, number>>
-  readonly virtualMs: number
-  readonly events: number
-  /** For a page, if one was requested. */
-  readonly recording?: Recording
-}
 
 /** True if all passed. `args`: the command line, for further processes. */
 export async function runSeeds(

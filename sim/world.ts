@@ -4,8 +4,7 @@
  * the options.
  */
 
-import type { EngineOptions } from '../src/engine/config.ts'
-import { DEFAULT_OPTIONS } from '../src/engine/config.ts'
+import { DEFAULT_OPTIONS, type EngineOptions } from '../src/engine/config.ts'
 import { hash32 } from '../src/lib/hash.ts'
 import { isHiddenAsEnded } from '../src/model/task/pending.ts'
 import type { TaskView } from '../src/model/task/views.ts'
@@ -17,8 +16,8 @@ import { History } from './history.ts'
 import { SimulatedNode } from './node.ts'
 import type { StoreHook } from './process.ts'
 import { type RunOptions, runWorld, type World } from './run.ts'
+import type { SeedResult } from './seed-runner.ts'
 import { pickOf, SeededRandom } from './seeded-random.ts'
-import type { SeedResult } from './seeds.ts'
 import { diskLatency, SimulatedDisk } from './simulated-store.ts'
 import type { Trace } from './trace.ts'
 import { recordNode } from './viewer/node-recording.ts'

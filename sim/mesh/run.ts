@@ -2,7 +2,7 @@
 
 import { RandomStreams } from '../random-streams.ts'
 import { type RunOptions, runWorld } from '../run.ts'
-import type { SeedResult } from '../seeds.ts'
+import type { SeedResult } from '../seed-runner.ts'
 import { recordMesh } from '../viewer/mesh-recording.ts'
 import { LOOP_EVERY, VirtualClock } from '../virtual-clock.ts'
 import { meshCheckers } from './checkers/index.ts'

@@ -19,7 +19,8 @@
  */
 
 import type { SimulatedHost } from '../network/host.ts'
-import { RETRANSMISSION, type SimulatedSwitch } from '../network/switch.ts'
+import { RETRANSMISSION } from '../network/link.ts'
+import type { SimulatedSwitch } from '../network/switch.ts'
 import type { MeshNode } from './node.ts'
 
 /** The loss that the design tolerates. */

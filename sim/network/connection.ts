@@ -5,17 +5,9 @@
 
 import type { DisconnectReason, Plane } from '../../src/ports/network.ts'
 import type { Random } from '../../src/ports/random.ts'
-import type { HostedNetwork, SimulatedHost } from './host.ts'
-import type { LinkState } from './link.ts'
+import type { EndWatcher, HostedNetwork, SimulatedHost, Socket } from './host.ts'
+import { type LinkState, SILENCE_MS } from './link.ts'
 import { Pipe } from './pipe.ts'
-
-/** An end that receives nothing for this long gives up: keepalives fail, data is not acknowledged; ms. */
-export const SILENCE_MS = 15_000
-
-/** Called when a connection has ended, to dial again. */
-export interface EndWatcher {
-  connectionEnded(): void
-}
 
 export function connectionBetween(
   near: HostedNetwork,
@@ -28,12 +20,12 @@ export function connectionBetween(
   return [...ends]
 }
 
-export class ConnectionEnd {
+export class ConnectionEnd implements Socket {
   other!: ConnectionEnd
   readonly holder: HostedNetwork
   /** The address that this side dialled; undefined if the peer dialled. */
   readonly address: string | undefined
-  state: 'opening' | 'open' | 'closed' = 'opening'
+  state: Socket['state'] = 'opening'
   readonly watchers = new Set<EndWatcher>()
   #link: LinkState | undefined
   #linkVersion = -1

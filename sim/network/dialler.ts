@@ -6,8 +6,7 @@
 
 import type { Timer } from '../../src/ports/clock.ts'
 import type { DialFailure } from '../../src/ports/network.ts'
-import type { ConnectionEnd, EndWatcher } from './connection.ts'
-import type { HostedNetwork } from './host.ts'
+import type { EndWatcher, HostedNetwork, Socket } from './host.ts'
 
 const DIAL = {
   /** Without an answer for this long the dial has failed. */
@@ -21,7 +20,7 @@ const DIAL = {
 
 export interface DiallerHolder extends HostedNetwork {
   /** The handshake has succeeded: the connection with the node there, a new one or the existing one. */
-  meet(listener: HostedNetwork, address: string): ConnectionEnd
+  meet(listener: HostedNetwork, address: string): Socket
   dialFailed(address: string, why: DialFailure): void
 }
 
@@ -34,7 +33,7 @@ export class Dialler implements EndWatcher {
   #failures = 0
   /** The number of the current dial; packets of an older one are ignored. */
   #round = 0
-  #end: ConnectionEnd | undefined
+  #end: Socket | undefined
   #isCancelled = false
 
   constructor(holder: DiallerHolder, address: string) {

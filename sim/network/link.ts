@@ -91,3 +91,9 @@ function together(
 ): number {
   return 1 - disturbances.reduce((none, each) => none * (1 - (each[what] ?? 0)), 1 - base)
 }
+
+/** An end that receives nothing for this long gives up: keepalives fail, data is not acknowledged; ms. */
+export const SILENCE_MS = 15_000
+
+/** A lost packet is repeated after this, then after twice as long, up to the maximum; ms. */
+export const RETRANSMISSION = { firstMs: 200, mostMs: 3200 } as const

@@ -11,9 +11,8 @@ import { CopyBuffers } from '../../src/lib/bytes.ts'
 import { Deque } from '../../src/lib/deque.ts'
 import type { Plane } from '../../src/ports/network.ts'
 import { streamOf } from '../../src/ports/random.ts'
-import { type ConnectionEnd, SILENCE_MS } from './connection.ts'
-import { LATE_MS_MAX, type LinkState, latencyOf } from './link.ts'
-import { RETRANSMISSION } from './switch.ts'
+import type { Socket } from './host.ts'
+import { LATE_MS_MAX, type LinkState, latencyOf, RETRANSMISSION, SILENCE_MS } from './link.ts'
 import { FRAME_OVERHEAD_BYTES } from './traffic.ts'
 
 const copies = new CopyBuffers(16 * 1024)
@@ -34,7 +33,7 @@ class Credit {
 }
 
 export class Pipe {
-  readonly #end: ConnectionEnd
+  readonly #end: Socket
   readonly #credits = {
     liveness: new Credit(),
     replication: new Credit(),
@@ -53,7 +52,7 @@ export class Pipe {
   /** When the last frame on its way arrives. */
   arrivesAt = 0
 
-  constructor(end: ConnectionEnd) {
+  constructor(end: Socket) {
     this.#end = end
   }
 

@@ -7,16 +7,21 @@
 import { invariant } from '../../src/errors.ts'
 import { type Random, streamOf } from '../../src/ports/random.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
-import { SimulatedHost } from './host.ts'
-import { type Disturbance, disturbed, LAN, type LinkConditions, type LinkState, latencyOf } from './link.ts'
+import { type PacketKind, SimulatedHost, type Switch } from './host.ts'
+import {
+  type Disturbance,
+  disturbed,
+  LAN,
+  type LinkConditions,
+  type LinkState,
+  latencyOf,
+  RETRANSMISSION,
+} from './link.ts'
 
 export interface SwitchOptions {
   /** The conditions of a link without faults. Default: {@link LAN}. */
   readonly conditions?: LinkConditions | ((from: SimulatedHost, to: SimulatedHost) => LinkConditions)
 }
-
-/** A lost packet is repeated after this, then after twice as long, up to the maximum; ms. */
-export const RETRANSMISSION = { firstMs: 200, mostMs: 3200 } as const
 
 interface Rule {
   readonly from: ReadonlySet<SimulatedHost>
@@ -24,7 +29,7 @@ interface Rule {
   readonly disturbance: Disturbance
 }
 
-export class SimulatedSwitch {
+export class SimulatedSwitch implements Switch {
   readonly clock: VirtualClock
   readonly #random: Random
   /** Called at each retransmission over a link with loss, with how long the oldest frame of the connection has waited. */
@@ -111,7 +116,7 @@ export class SimulatedSwitch {
    * have their own paths. Nothing more happens once `isOver`.
    */
   packet(
-    kind: 'handshake' | 'reset' | 'credit' | 'subscription',
+    kind: PacketKind,
     from: SimulatedHost,
     to: SimulatedHost,
     isOver: () => boolean,

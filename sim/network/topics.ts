@@ -4,8 +4,7 @@
  */
 
 import type { TopicEvents, Topics } from '../../src/ports/network.ts'
-import type { ConnectionEnd } from './connection.ts'
-import type { HostedNetwork } from './host.ts'
+import type { HostedNetwork, Socket } from './host.ts'
 import { latencyOf } from './link.ts'
 
 export class SimulatedTopics implements Topics {
@@ -15,10 +14,10 @@ export class SimulatedTopics implements Topics {
    * By connection: the topics that its peer is subscribed to. Of two with one peer the newer may have told them before the end of the older
    * one is known here.
    */
-  readonly #heard = new Map<ConnectionEnd, Set<string>>()
+  readonly #heard = new Map<Socket, Set<string>>()
   /** By connection: its messages on their way, and when the last of them arrives. */
   readonly #flying = new WeakMap<
-    ConnectionEnd,
+    Socket,
     { arrivesAt: number; readonly messages: [topic: string, bytes: Uint8Array][] }
   >()
   #events: TopicEvents | undefined
@@ -70,16 +69,16 @@ export class SimulatedTopics implements Topics {
 
   // --- for the network, and for the peers
 
-  connected(end: ConnectionEnd): void {
+  connected(end: Socket): void {
     for (const topic of this.#wanted) this.#tell(end, topic)
   }
 
-  disconnected(end: ConnectionEnd): void {
+  disconnected(end: Socket): void {
     for (const topic of this.#heard.get(end) ?? []) this.told(end, topic, false)
     this.#heard.delete(end)
   }
 
-  told(end: ConnectionEnd, topic: string, isWanted: boolean): void {
+  told(end: Socket, topic: string, isWanted: boolean): void {
     const before = this.isHeard(topic)
     const topics = this.#heard.get(end) ?? new Set()
     this.#heard.set(end, topics)
@@ -93,7 +92,7 @@ export class SimulatedTopics implements Topics {
   }
 
   /** Tells the peer whether this node wants the topic, as it is when the packet arrives. */
-  #tell(end: ConnectionEnd, topic: string): void {
+  #tell(end: Socket, topic: string): void {
     const { other, host } = end
     const isOver = (): boolean => end.state === 'closed' || other.state === 'closed'
     host.switch.packet('subscription', host, other.host, isOver, () => {

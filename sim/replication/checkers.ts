@@ -2,10 +2,11 @@
 
 import { parseRunId } from '../../src/model/task/ids.ts'
 import { hasEnded } from '../../src/model/task/merge.ts'
+import type { Cluster } from './cluster.ts'
+import type { Mix } from './environment.ts'
 import type { Completion, Op, Start } from './history.ts'
-import type { Mix, World } from './world.ts'
 
-export function check(world: World, when: 'healed' | 'end'): string[] {
+export function check(world: Cluster, when: 'healed' | 'end'): string[] {
   if (when === 'healed') return oneOwner(world)
   return [
     ...oneOwner(world),
@@ -22,7 +23,7 @@ export function check(world: World, when: 'healed' | 'end'): string[] {
 }
 
 /** A8: each range has one armed owner, the same for all stores. */
-function oneOwner(world: World): string[] {
+function oneOwner(world: Cluster): string[] {
   const found: string[] = []
   for (let range = 0; range < world.options.ranges; range++) {
     const armed = world.upSites().filter(({ process }) => process?.acting.has(range))
@@ -33,7 +34,7 @@ function oneOwner(world: World): string[] {
 }
 
 /** The stores of a list have the same records, and no other store has any. */
-function converged(world: World): string[] {
+function converged(world: Cluster): string[] {
   const found: string[] = []
   for (let range = 0; range < world.options.ranges; range++) {
     const states = new Map<string, string>()
@@ -66,13 +67,13 @@ function converged(world: World): string[] {
   return found
 }
 
-function answered(world: World): string[] {
+function answered(world: Cluster): string[] {
   return world.history.ops
     .filter(op => Number.isNaN(op.answeredAt))
     .map(op => `liveness: ${op.kind} of ${op.id} (request ${op.request}) has no answer`)
 }
 
-function opsOf(world: World): Map<string, Op[]> {
+function opsOf(world: Cluster): Map<string, Op[]> {
   const byId = new Map<string, Op[]>()
   for (const op of world.history.ops) {
     const ops = byId.get(op.id)
@@ -83,12 +84,12 @@ function opsOf(world: World): Map<string, Op[]> {
 }
 
 /** In a partition each side may have acknowledged one, and neither knows of the other's: they are concurrent. */
-function isOfOtherSide({ options }: World, op: Op, last: Op): boolean {
+function isOfOtherSide({ options }: Cluster, op: Op, last: Op): boolean {
   return mayBeCut(options.mix) && op.outcome === 'done' && op.list !== last.list
 }
 
 /** Acknowledged tasks run to completion, unless they were cancelled, paused or replaced. */
-function durable(world: World): string[] {
+function durable(world: Cluster): string[] {
   const found: string[] = []
   const done = new Set(world.history.completions.map(({ id, instant }) => `${id} ${instant}`))
   for (const [id, ops] of opsOf(world)) {
@@ -116,7 +117,7 @@ function durable(world: World): string[] {
   return found
 }
 
-function followedUp(world: World): string[] {
+function followedUp(world: Cluster): string[] {
   const done = new Set(world.history.completions.map(({ id }) => id))
   const found: string[] = []
   for (const { id, ackedAt, followUps } of world.history.completions) {
@@ -130,7 +131,7 @@ function followedUp(world: World): string[] {
  * A store that became owner after an acknowledgement, and was sure, has the acknowledged change. In a partition a list may exist
  * on the other side only, with stand-ins unknown here: its acknowledgement counts as late, and may be missed.
  */
-function knew(world: World, start: Start, ackedAt: number, list: string): boolean {
+function knew(world: Cluster, start: Start, ackedAt: number, list: string): boolean {
   if (start.unsure || !(start.actingSince > ackedAt)) return false
   return !mayBeCut(world.options.mix) || (start.lists.get(list) ?? Number.NEGATIVE_INFINITY) >= ackedAt
 }
@@ -139,7 +140,7 @@ function mayBeCut(mix: Mix): boolean {
   return mix === 'cuts' || mix === 'storm' || mix === 'parts' || mix === 'clogs'
 }
 
-function cancelled(world: World): string[] {
+function cancelled(world: Cluster): string[] {
   const found: string[] = []
   for (const op of world.history.ops) {
     if (op.kind !== 'cancel' || op.outcome !== 'done' || Number.isNaN(op.life)) continue
@@ -159,12 +160,12 @@ function cancelled(world: World): string[] {
   return found
 }
 
-function isCalm(world: World): boolean {
+function isCalm(world: Cluster): boolean {
   return world.options.mix === 'calm'
 }
 
 /** A store answers that a task does not exist only if it knows: the task may have been acknowledged. */
-function absent(world: World): string[] {
+function absent(world: Cluster): string[] {
   if (mayBeCut(world.options.mix) || world.history.unsure > 0) return []
   const found: string[] = []
   for (const [id, ops] of opsOf(world)) {
@@ -185,7 +186,7 @@ function absent(world: World): string[] {
 }
 
 /** No second run after an acknowledged completion; without faults none at all. */
-function ranOnce(world: World): string[] {
+function ranOnce(world: Cluster): string[] {
   const found: string[] = []
   const { starts, completions } = world.history
   const key = (each: { id: string; life: number; instant: number; manual: boolean }): string =>
@@ -213,7 +214,7 @@ function ranOnce(world: World): string[] {
 }
 
 /** An unsure owner may not remember a repeated request, and create its task again after it has ended and gone. */
-function madeTwice(world: World, id: string): boolean {
+function madeTwice(world: Cluster, id: string): boolean {
   const { history } = world
   if (history.unsure === 0) return false
   if (isOfTwoRuns(world, id) || history.relayedUnsure.has(id)) return true
@@ -221,7 +222,7 @@ function madeTwice(world: World, id: string): boolean {
 }
 
 /** The follow-up of a run that two stores began without knowing of each other: each creates it. */
-function isOfTwoRuns({ history }: World, id: string): boolean {
+function isOfTwoRuns({ history }: Cluster, id: string): boolean {
   const run = parseRunId(id.slice(0, id.lastIndexOf('/')))
   if (run === undefined) return false
   const starts = history.starts.filter(each => each.id === run.taskId && each.instant === run.instant)
@@ -229,7 +230,7 @@ function isOfTwoRuns({ history }: World, id: string): boolean {
 }
 
 /** One request creates one task: an id that was created once has one life. */
-function madeOnce(world: World): string[] {
+function madeOnce(world: Cluster): string[] {
   const found: string[] = []
   // Two owners at once, each by its view, may each carry the request out.
   if (!isCalm(world)) return found
@@ -248,7 +249,7 @@ function madeOnce(world: World): string[] {
 }
 
 /** A5: no store starts a run of a range that it does not own. */
-function fenced(world: World): string[] {
+function fenced(world: Cluster): string[] {
   return world.history.starts
     .filter(start => !start.fenced)
     .map(start => `A5: ${start.store} started ${start.id} without acting for its range`)

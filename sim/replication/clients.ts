@@ -2,9 +2,9 @@
 
 import { ByteWriter } from '../../src/lib/bytes.ts'
 import { writeDefinition } from '../../src/model/task/definition.ts'
+import type { Cluster } from './cluster.ts'
 import type { Reply, Request } from './engine.ts'
 import type { Op, OpKind } from './history.ts'
-import type { World } from './world.ts'
 
 const HOPS_MAX = 2
 const out = new ByteWriter(1024)
@@ -25,12 +25,12 @@ const PLAIN = { isGenerated: false, everyMs: 0, count: 1, followUps: 0, runMs: 5
 export class Clients {
   lostOf = 0.15
   retryMs = 500
-  readonly #world: World
+  readonly #world: Cluster
   readonly #ids: string[] = []
   #n = 0
   #isGenerated = 0
 
-  constructor(world: World) {
+  constructor(world: Cluster) {
     this.#world = world
   }
 

@@ -14,9 +14,10 @@ import { isRunEnd } from '../../src/model/task/states.ts'
 import type { Dot } from '../../src/model/task/versions.ts'
 import type { RangeReplica } from '../../src/protocols/replication/range/range-replica.ts'
 import type { FollowUp } from '../../src/protocols/replication/replica-host.ts'
+import type { Replication } from '../../src/protocols/replication/replication.ts'
+import type { Environment } from './environment.ts'
 import type { Completion, Op } from './history.ts'
-import type { Acting, Process } from './process.ts'
-import { requestKey } from './records.ts'
+import { type Records, requestKey } from './records.ts'
 
 /** A running attempt of another store counts as lost after this time. */
 const ORPHAN_MS = 400
@@ -45,13 +46,35 @@ export interface Request {
 
 export type Reply = (outcome: 'done' | 'absent', life: number, list: string) => void
 
+/** The part of its process that an engine uses. */
+interface EngineHost {
+  readonly world: Environment
+  readonly store: string
+  readonly isUp: boolean
+  readonly made: Records
+  readonly replication: Replication
+  readonly acting: ReadonlyMap<number, Acting>
+  now(): number
+  monotonic(): number
+  listOf(range: number): string
+  write(range: number, actor: number, n: number, bytes: Uint8Array): void
+}
+
+export interface Acting {
+  /** When activation began: the owner must have what was acknowledged before. */
+  readonly since: number
+  readonly unsure: boolean
+  /** The lists that it knew, each with the time up to which it counts: later acknowledgements under it may be missing here. */
+  readonly lists: ReadonlyMap<string, number>
+}
+
 export class Engine {
-  readonly #process: Process
+  readonly #process: EngineHost
   readonly #executing = new Set<string>()
   readonly #delivering = new Set<string>()
   #hlc = 0
 
-  constructor(process: Process) {
+  constructor(process: EngineHost) {
     this.#process = process
   }
 

@@ -1,6 +1,7 @@
 /** The faults of a world, and their times. */
 
-import type { Site, World } from './world.ts'
+import type { Cluster } from './cluster.ts'
+import type { Site } from './process.ts'
 
 type Kind =
   | 'crash'
@@ -21,7 +22,7 @@ type Kind =
   | 'clog'
   | 'return'
 
-const KINDS: Readonly<Record<World['options']['mix'], readonly Kind[]>> = {
+const KINDS: Readonly<Record<Cluster['options']['mix'], readonly Kind[]>> = {
   calm: [],
   crashes: ['crash', 'crash', 'slow', 'slow-crash', 'slow-crash', 'power', 'slow-power'],
   cuts: ['cut', 'cut', 'one-way', 'lossy'],
@@ -36,14 +37,14 @@ const KINDS: Readonly<Record<World['options']['mix'], readonly Kind[]>> = {
 }
 
 export class Faults {
-  readonly #world: World
+  readonly #world: Cluster
   readonly #gone = new Set<Site>()
   #disksLost = 0
   #joined = 0
   #left = 0
   #isOver = false
 
-  constructor(world: World) {
+  constructor(world: Cluster) {
     this.#world = world
   }
 

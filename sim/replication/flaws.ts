@@ -2,7 +2,6 @@
 
 import type { mergeRecords } from '../../src/model/task/merge.ts'
 import type { TaskRecord } from '../../src/model/task/record.ts'
-import type { Records } from './records.ts'
 
 export interface Flaws {
   /** Before a change is applied to a record. */
@@ -11,8 +10,6 @@ export interface Flaws {
   applied?(record: TaskRecord): void
   /** Instead of the merge of a copied record. */
   merge?: typeof mergeRecords
-  /** Before a record is dropped. */
-  dropped?(records: Records, record: TaskRecord | undefined): void
   /** Lives of dropped records are not remembered. */
   forgetsLives?: boolean
   /** A start takes the actor of the start before. */

@@ -4,8 +4,9 @@
  */
 
 import { parseArgs } from 'node:util'
+import type { Mix } from './environment.ts'
 import { hunt, REPLICATION_MUTANTS } from './mutants.ts'
-import { type Mix, runSeed } from './world.ts'
+import { runSeed } from './world.ts'
 
 const { values } = parseArgs({
   options: {

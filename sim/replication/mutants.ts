@@ -15,9 +15,10 @@ import { RangeReplica } from '../../src/protocols/replication/range/range-replic
 import { Stability } from '../../src/protocols/replication/range/stability.ts'
 import type { ReplicaRecords } from '../../src/protocols/replication/replica-host.ts'
 import { VersionVector } from '../../src/protocols/replication/version-vector.ts'
+import type { Mix } from './environment.ts'
 import type { Flaws } from './flaws.ts'
 import { Process } from './process.ts'
-import { type Mix, runSeed } from './world.ts'
+import { runSeed } from './world.ts'
 
 interface ReplicationMutant {
   readonly name: string

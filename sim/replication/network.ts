@@ -1,10 +1,20 @@
 /** Links between stores: late, lossy, doubled, out of order, and cut, each direction for itself. */
 
 import type { ReplicationMessage } from '../../src/protocols/replication/messages.ts'
-import type { World } from './world.ts'
+import type { Environment } from './environment.ts'
+
+interface Receiver {
+  readonly isUp: boolean
+  receive(from: string, message: ReplicationMessage): void
+}
+
+interface NetworkEnvironment extends Environment {
+  process(store: string): Receiver | undefined
+  saw(from: string, to: string, message: ReplicationMessage): void
+}
 
 export class LossyNetwork {
-  readonly #world: World
+  readonly #world: NetworkEnvironment
   /** `from to` */
   readonly #cut = new Set<string>()
   /** `from to`: until when messages wait. */
@@ -14,7 +24,7 @@ export class LossyNetwork {
   slowOf = 0
   sent = 0
 
-  constructor(world: World) {
+  constructor(world: NetworkEnvironment) {
     this.#world = world
   }
 

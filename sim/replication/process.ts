@@ -5,6 +5,7 @@ import { hasEnded } from '../../src/model/task/merge.ts'
 import { NEVER, type TaskRecord } from '../../src/model/task/record.ts'
 import { type ChangeBatch, changesOf } from '../../src/protocols/replication/change-batch.ts'
 import type { ReplicationMessage } from '../../src/protocols/replication/messages.ts'
+import type { ReplicationOptions } from '../../src/protocols/replication/options.ts'
 import type {
   FollowUp,
   FollowUpHost,
@@ -16,21 +17,40 @@ import type {
 import { Replication } from '../../src/protocols/replication/replication.ts'
 import type { VersionVector } from '../../src/protocols/replication/version-vector.ts'
 import { Commits, type Disk, type Entry, statesOf } from './disk.ts'
-import { Engine } from './engine.ts'
+import { type Acting, Engine } from './engine.ts'
+import type { Environment } from './environment.ts'
+import type { LossyNetwork } from './network.ts'
 import { Reads } from './reads.ts'
 import { Records } from './records.ts'
-import type { SimView } from './view.ts'
-import type { Site, World } from './world.ts'
+import type { MemberTable, SimView } from './view.ts'
 
 /** Ranges with deferred changes at most. */
 const DEFERRED_MAX = 3
 
-export interface Acting {
-  /** When activation began: the owner must have what was acknowledged before. */
-  readonly since: number
-  readonly unsure: boolean
-  /** The lists that it knew, each with the time up to which it counts: later acknowledgements under it may be missing here. */
-  readonly lists: ReadonlyMap<string, number>
+export interface Site {
+  readonly disk: Disk
+  readonly table: MemberTable
+  readonly skewMs: number
+  readonly isFounder: boolean
+  process: Process | undefined
+  readonly heardAt: Map<string, number>
+  slowUntil: number
+}
+
+/** The part of the cluster that a process uses. */
+export interface ProcessEnvironment extends Environment {
+  readonly network: LossyNetwork
+  readonly protocol: ReplicationOptions
+  readonly sites: ReadonlyMap<string, Site>
+  readonly prunes: boolean
+  readonly wall: number
+  agendaAt(wall: number): number
+  process(store: string): Process | undefined
+  isMemoryOnly(store: string): boolean
+  syncMs(store: string): number
+  mintActor(disk: Disk): number
+  exchangeViews(a: string, b: string): void
+  checkDot(range: number, actor: number, n: number, bytes: Uint8Array): void
 }
 
 function listText(members: readonly string[]): string {
@@ -39,7 +59,7 @@ function listText(members: readonly string[]): string {
 
 export class Process implements ReplicaRecords, FollowUpHost {
   readonly isLazy = false
-  readonly world: World
+  readonly world: ProcessEnvironment
   readonly disk: Disk
   /** Without deferred changes. */
   readonly made: Records
@@ -55,7 +75,7 @@ export class Process implements ReplicaRecords, FollowUpHost {
   readonly #deferred = new Map<number, ChangeBatch[]>()
   isUp = true
 
-  constructor(world: World, disk: Disk, skewMs: number, isFounder: boolean) {
+  constructor(world: ProcessEnvironment, disk: Disk, skewMs: number, isFounder: boolean) {
     this.world = world
     this.disk = disk
     this.#skewMs = skewMs

@@ -3,16 +3,16 @@
  * that was read is in memory until the call back returns; work on another record breaks an invariant.
  */
 
-import type { World } from './world.ts'
+import type { Environment } from './environment.ts'
 
 export class Reads {
-  readonly #world: World
+  readonly #world: Environment
   readonly #store: string
   readonly #isUp: () => boolean
   /** `range id` of the records that the present call back may use. */
   readonly #loaded = new Set<string>()
 
-  constructor(world: World, store: string, isUp: () => boolean) {
+  constructor(world: Environment, store: string, isUp: () => boolean) {
     this.#world = world
     this.#store = store
     this.#isUp = isUp

@@ -113,8 +113,6 @@ export class Records {
   }
 
   drop(range: number, id: string): void {
-    const record = this.get(range, id)
-    this.#flaws.dropped?.(this, record)
     this.#byRange.get(range)?.delete(id)
   }
 

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { importViolations, kitViolations } from './imports.ts'
+import { importCycles, importViolations, kitViolations } from './imports.ts'
 import { filesUnder, ROOT } from './source.ts'
 
 const sourcesUnder = (...folders: string[]) =>
@@ -118,6 +118,20 @@ test('refuses a cycle, also of types, and a file that imports itself', () => {
     'an import cycle: src/lib/a.ts -> src/lib/b.ts -> src/lib/c.ts -> src/lib/a.ts',
     'an import cycle: src/lib/self.ts -> src/lib/self.ts',
   ])
+})
+
+test('sim has no import cycles', () => {
+  const sources = sourcesUnder('sim')
+  expect(sources.size).toBeGreaterThan(10)
+  expect(importCycles(sources)).toEqual([])
+})
+
+test('finds a cycle in sim that a type import closes', () => {
+  const sources = new Map([
+    ['sim/world.ts', "import './faults/crash.ts'\nimport '../src/errors.ts'"],
+    ['sim/faults/crash.ts', "import type { World } from '../world.ts'"],
+  ])
+  expect(importCycles(sources)).toEqual(['sim/world.ts -> sim/faults/crash.ts -> sim/world.ts'])
 })
 
 function check(sources: Record<string, string>, dependencies: string[] = []): string[] {

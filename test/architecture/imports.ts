@@ -110,7 +110,6 @@ export function kitViolations(sources: ReadonlyMap<string, string>): string[] {
   const violations: string[] = []
   const edges = new Map<string, string[]>()
   const waiting = [...sources.keys()].filter(path => path.startsWith('testing/'))
-  // Cycles are looked for within testing/ alone: those in sim/network, of hosts and their ends, are older.
   for (let path = waiting.shift(); path !== undefined; path = waiting.shift()) {
     if (edges.has(path)) continue
     const targets: string[] = []
@@ -133,6 +132,19 @@ export function kitViolations(sources: ReadonlyMap<string, string>): string[] {
   }
   for (const cycle of cyclesOf(edges)) violations.push(`an import cycle: ${cycle.join(' -> ')}`)
   return violations
+}
+
+/** Returns the import cycles among `sources`. Type imports and lazy imports count. */
+export function importCycles(sources: ReadonlyMap<string, string>): string[] {
+  const edges = new Map<string, string[]>()
+  for (const [path, source] of sources) {
+    const relative = importsOf(source).filter(({ specifier }) => specifier.startsWith('.'))
+    edges.set(
+      path,
+      relative.map(({ specifier }) => posix.join(posix.dirname(path), specifier)),
+    )
+  }
+  return cyclesOf(edges).map(cycle => cycle.join(' -> '))
 }
 
 function inSrc(path: string): boolean {

@@ -2,8 +2,9 @@ import { afterEach, expect, test, vi } from 'vitest'
 import { readOptions } from '../../sim/command-line.ts'
 import { RunHistory, runWorld, type World } from '../../sim/run.ts'
 import { runnerOf } from '../../sim/runners.ts'
+import type { SeedResult } from '../../sim/seed-runner.ts'
 import { SeededRandom } from '../../sim/seeded-random.ts'
-import { runSeeds, type SeedResult } from '../../sim/seeds.ts'
+import { runSeeds } from '../../sim/seeds.ts'
 import { VirtualClock } from '../../sim/virtual-clock.ts'
 
 afterEach(() => vi.restoreAllMocks())

@@ -2,7 +2,8 @@
 
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
-import type { MeshStory, TaskHistory } from '../tasks/task-history.ts'
+import type { MeshStory } from '../tasks/mesh-op.ts'
+import type { TaskHistory } from '../tasks/task-history.ts'
 import { keptBy } from './repetition.ts'
 import { guaranteeOf } from './task-story.ts'
 import { MOVED_MS } from './timeliness.ts'

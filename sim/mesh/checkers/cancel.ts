@@ -10,7 +10,7 @@
 
 import { UNDER_WAY_MS } from '../../checkers/story.ts'
 import type { MeshHistory } from '../history.ts'
-import type { MeshOp, MeshStory } from '../tasks/task-history.ts'
+import type { MeshOp, MeshStory } from '../tasks/mesh-op.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { guaranteeOf, told } from './task-story.ts'
 import { mostDown, ranWithin, reasonToRepeat, SEVERAL, wasBusy, wasDeaf, wereSeveralDown } from './trouble.ts'

@@ -6,7 +6,7 @@
 import { runsOf, UNDER_WAY_MS } from '../../checkers/story.ts'
 import type { Attempt } from '../../history.ts'
 import type { MeshHistory } from '../history.ts'
-import type { MeshStory } from '../tasks/task-history.ts'
+import type { MeshStory } from '../tasks/mesh-op.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { reasonForBoth } from './repetition.ts'
 import { hasCompleted, timeoutAt, told } from './task-story.ts'

@@ -5,7 +5,7 @@
  */
 
 import type { MeshHistory } from '../history.ts'
-import type { MeshOp, MeshStory } from '../tasks/task-history.ts'
+import type { MeshOp, MeshStory } from '../tasks/mesh-op.ts'
 import type { MeshChecker } from './checker.ts'
 import { isMistaken } from './repetition.ts'
 import { guaranteeOf, told } from './task-story.ts'

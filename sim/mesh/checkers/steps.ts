@@ -24,7 +24,7 @@ import {
   type StepHistory,
   type SteppedTask,
 } from '../steps/step-history.ts'
-import type { MeshOp } from '../tasks/task-history.ts'
+import type { MeshOp } from '../tasks/mesh-op.ts'
 import { type MeshChecker, seconds } from './checker.ts'
 import { HANDED_MS, ownersOf, reasonForTwo } from './repetition.ts'
 import { guaranteeOf, told, waitsForClock } from './task-story.ts'

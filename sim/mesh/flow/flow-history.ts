@@ -1,6 +1,6 @@
 /** What handlers with limits, and those of tasks in order, did: the judge of flow control knows no more of a run. */
 
-import type { MeshStory } from '../tasks/task-history.ts'
+import type { MeshStory } from '../tasks/mesh-op.ts'
 
 /** One handler has limits, and the tasks of the other run in order, for each tenant. */
 export type FlowHandler = 'paced' | 'sequence'

@@ -5,10 +5,10 @@ import { Arrivals } from '../../arrivals.ts'
 import { newStory } from '../../history.ts'
 import { pickOf } from '../../seeded-random.ts'
 import type { MeshClient } from '../tasks/mesh-client.ts'
+import type { MeshOp, MeshStory } from '../tasks/mesh-op.ts'
 import { LASTING_RETRY, specOf } from '../tasks/planned-calls.ts'
-import type { MeshOp, MeshStory } from '../tasks/task-history.ts'
-import { type Batch, drawSaga } from './sagas.ts'
-import { type Entry, progressOf, type SagaTask } from './step-history.ts'
+import { drawSaga } from './sagas.ts'
+import { type Batch, type Entry, progressOf, type SagaTask } from './step-history.ts'
 import { guaranteeAt, type WorkloadPorts } from './step-workload.ts'
 
 /** Users look so often, ms. */

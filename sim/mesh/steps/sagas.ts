@@ -7,28 +7,7 @@ import type { Run } from '../../../src/api/handlers/run.ts'
 import type { Handlers } from '../../../src/api/types.ts'
 import type { Random } from '../../../src/ports/random.ts'
 import { childGuarantee, type HandlerPorts, stepOf } from './step-handlers.ts'
-import type { Entry } from './step-history.ts'
-
-export interface Trip {
-  readonly kind: 'trip'
-  /** Each is a step that can be undone, and a sleep. */
-  readonly bookings: ReadonlyArray<{ readonly ms: number; readonly sleepMs: number }>
-  /** It begins with a look at its signal. */
-  readonly looks: boolean
-  readonly cancelMs: number
-}
-
-export interface Batch {
-  readonly kind: 'batch'
-  /** So many attempts of each throw behind its step. */
-  readonly items: ReadonlyArray<{ readonly ms: number; readonly fails: number }>
-  /** `itself`: by its attempts. Else it has one, and a user retries it, or its failed children. */
-  readonly retried: 'itself' | 'parent' | 'child'
-  /** Its first attempt fails after so long, while children may be open; 0: it does not. */
-  readonly abandonMs: number
-}
-
-export type Saga = Trip | Batch
+import type { Batch, Entry, Saga, Trip } from './step-history.ts'
 
 type Item = Batch['items'][number] & { readonly n: number }
 

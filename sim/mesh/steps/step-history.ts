@@ -1,7 +1,6 @@
 /** What handlers with steps saw and did, and the messages that were sent to them: the judge of steps knows no more of a run. */
 
-import type { MeshOp, MeshStory } from '../tasks/task-history.ts'
-import type { Saga } from './sagas.ts'
+import type { MeshOp, MeshStory } from '../tasks/mesh-op.ts'
 import type { PlannedMessage, Script } from './script.ts'
 
 /**
@@ -93,3 +92,24 @@ export class StepHistory {
 export function progressOf(entries: readonly Entry[]): number {
   return entries.reduce((latest, { at, notes }) => Math.max(latest, notes.at(-1)?.at ?? at), 0)
 }
+
+export interface Trip {
+  readonly kind: 'trip'
+  /** Each is a step that can be undone, and a sleep. */
+  readonly bookings: ReadonlyArray<{ readonly ms: number; readonly sleepMs: number }>
+  /** It begins with a look at its signal. */
+  readonly looks: boolean
+  readonly cancelMs: number
+}
+
+export interface Batch {
+  readonly kind: 'batch'
+  /** So many attempts of each throw behind its step. */
+  readonly items: ReadonlyArray<{ readonly ms: number; readonly fails: number }>
+  /** `itself`: by its attempts. Else it has one, and a user retries it, or its failed children. */
+  readonly retried: 'itself' | 'parent' | 'child'
+  /** Its first attempt fails after so long, while children may be open; 0: it does not. */
+  readonly abandonMs: number
+}
+
+export type Saga = Trip | Batch

@@ -8,14 +8,13 @@
 import type { CallRequest } from '../../../src/model/wire/calls.ts'
 import { type Random, streamOf } from '../../../src/ports/random.ts'
 import { CallFailed, callBytes, definitionBytes, scheduleBytes } from '../../frames.ts'
-import type { Op, Spec } from '../../history.ts'
-import { UNSENT } from '../../history.ts'
+import { type Op, type Spec, UNSENT } from '../../history.ts'
 import { SimulatedProcess } from '../../process.ts'
 import type { Trace } from '../../trace.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import type { MeshHistory } from '../history.ts'
 import { EngineLink, type Reply, type TaskNode } from './engine-link.ts'
-import type { MeshOp, MeshStory } from './task-history.ts'
+import type { MeshOp, MeshStory } from './mesh-op.ts'
 
 interface ClientPorts {
   readonly clock: VirtualClock

@@ -12,7 +12,8 @@ import type { CronSchedule, Schedule } from '../../../src/model/task/schedule/sc
 import { type Conduct, type Method, QUICK, type Spec } from '../../history.ts'
 import type { VirtualClock } from '../../virtual-clock.ts'
 import type { MeshClient } from './mesh-client.ts'
-import type { MeshOp, MeshStory, TaskHistory } from './task-history.ts'
+import type { MeshOp, MeshStory } from './mesh-op.ts'
+import type { TaskHistory } from './task-history.ts'
 
 export interface PlannedCall {
   /** After the start of the clients. */

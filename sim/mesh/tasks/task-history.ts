@@ -7,7 +7,6 @@
 
 import type { RangeInspection } from '../../../src/engine/mesh/ranges/ranges.ts'
 import type { Explanation, RunView } from '../../../src/model/task/views.ts'
-import type { Op, Story } from '../../history.ts'
 import { storyIn } from '../../history.ts'
 import type { AuditHistory } from '../audit/audit-history.ts'
 import type { Collections } from '../collections.ts'
@@ -16,27 +15,7 @@ import type { Gauge } from '../gauges.ts'
 import type { OldRule } from '../old-rules.ts'
 import type { StepHistory } from '../steps/step-history.ts'
 import type { TimingHistory } from '../timing/timing-history.ts'
-
-/** An answer to one sending of a call. */
-interface Answer {
-  readonly at: number
-  /** Where it was sent. */
-  readonly node: number
-  /** created, replaced, exists, done, the code of an error, `silence`, or `lost`: the connection broke. */
-  readonly code: string
-}
-
-export interface MeshOp extends Op {
-  /** The nodes forwarded it: which of them carried it out is not known. */
-  readonly isRouted: boolean
-  /** Each sending, the first included. */
-  readonly sends: { readonly at: number; readonly node: number }[]
-  /** All answers, also to later repetitions. */
-  readonly answers: Answer[]
-}
-
-/** In its attempts `client` is the node, and `boot` the life of that node's process. */
-export type MeshStory = Story<MeshOp>
+import type { MeshStory } from './mesh-op.ts'
 
 /** One node's report about one range. */
 export interface Inspection extends RangeInspection {

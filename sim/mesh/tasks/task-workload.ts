@@ -13,8 +13,9 @@ import { type Conduct, isCancelled, isPaused, lastSpecOf, QUICK, recurs, type Sp
 import type { VirtualClock } from '../../virtual-clock.ts'
 import { cronAbout, type Night } from './calendar-draws.ts'
 import type { MeshClient } from './mesh-client.ts'
+import type { MeshStory } from './mesh-op.ts'
 import { isAnswered, type PlannedCall } from './planned-calls.ts'
-import type { MeshStory, TaskHistory } from './task-history.ts'
+import type { TaskHistory } from './task-history.ts'
 
 export interface TaskPlan {
   readonly clients: number

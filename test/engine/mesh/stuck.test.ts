@@ -1,8 +1,7 @@
 /** Connections on which nothing gets on for a while: what one has is soon with all. */
 
 import { afterEach, expect, test } from 'vitest'
-import { SILENCE_MS } from '../../../sim/network/connection.ts'
-import type { Disturbance } from '../../../sim/network/link.ts'
+import { type Disturbance, SILENCE_MS } from '../../../sim/network/link.ts'
 import { type BedNode, MeshBed } from './bed.ts'
 
 let bed: MeshBed

@@ -1,7 +1,9 @@
 /** A small mesh without chance faults, for one trace at a time: three or more stores, one range unless said otherwise. */
 
+import type { WorldOptions } from '../../../sim/replication/environment.ts'
 import type { Op } from '../../../sim/replication/history.ts'
-import { type Site, World, type WorldOptions } from '../../../sim/replication/world.ts'
+import type { Site } from '../../../sim/replication/process.ts'
+import { World } from '../../../sim/replication/world.ts'
 import type { ReplicationOptions } from '../../../src/protocols/replication/options.ts'
 
 export class Bed {

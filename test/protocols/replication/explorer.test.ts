@@ -1,8 +1,9 @@
 /** The explorer in short: worlds of every mix are judged, runs replay, and the judges can fail. The long run is a soak. */
 
 import { describe, expect, test } from 'vitest'
+import { FURTHER_MIXES, MIXES } from '../../../sim/replication/environment.ts'
 import { hunt, REPLICATION_MUTANTS } from '../../../sim/replication/mutants.ts'
-import { FURTHER_MIXES, MIXES, runSeed, worldOf } from '../../../sim/replication/world.ts'
+import { runSeed, worldOf } from '../../../sim/replication/world.ts'
 
 test.each([...MIXES, ...FURTHER_MIXES])('worlds with %s keep every promise', mix => {
   for (let seed = 1; seed <= 12; seed++) expect(runSeed(seed, mix), `seed ${seed}, mix ${mix}`).toEqual([])

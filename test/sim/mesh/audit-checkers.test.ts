@@ -16,8 +16,9 @@ import { keys } from '../../../sim/mesh/checkers/keys.ts'
 import { misdelivered } from '../../../sim/mesh/checkers/steps.ts'
 import { MeshHistory } from '../../../sim/mesh/history.ts'
 import { planMesh } from '../../../sim/mesh/planner.ts'
+import type { MeshOp } from '../../../sim/mesh/tasks/mesh-op.ts'
 import { specOf } from '../../../sim/mesh/tasks/planned-calls.ts'
-import { type MeshOp, TaskHistory } from '../../../sim/mesh/tasks/task-history.ts'
+import { TaskHistory } from '../../../sim/mesh/tasks/task-history.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 
 const PLAN = planMesh({ seed: 1, mix: 'strict-audit', minutes: 1 })

@@ -18,12 +18,8 @@ import type { Gauge } from '../../../sim/mesh/gauges.ts'
 import { MeshHistory } from '../../../sim/mesh/history.ts'
 import { planMesh } from '../../../sim/mesh/planner.ts'
 import { NIGHTS, type Night } from '../../../sim/mesh/tasks/calendar-draws.ts'
-import {
-  type Inspection,
-  type MeshOp,
-  type MeshStory,
-  TaskHistory,
-} from '../../../sim/mesh/tasks/task-history.ts'
+import type { MeshOp, MeshStory } from '../../../sim/mesh/tasks/mesh-op.ts'
+import { type Inspection, TaskHistory } from '../../../sim/mesh/tasks/task-history.ts'
 import { VirtualClock } from '../../../sim/virtual-clock.ts'
 import { rangeOf } from '../../../src/lib/hash.ts'
 import { runIdOf } from '../../../src/model/task/ids.ts'

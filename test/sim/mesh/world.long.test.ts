@@ -7,7 +7,7 @@ import { MEMBERSHIP_MIXES, TASK_MIXES } from '../../../sim/mesh/mixes.ts'
 import { type MeshPlan, planMesh } from '../../../sim/mesh/planner.ts'
 import { runMesh, runPlan } from '../../../sim/mesh/run.ts'
 import { LAN } from '../../../sim/network/link.ts'
-import type { SeedResult } from '../../../sim/seeds.ts'
+import type { SeedResult } from '../../../sim/seed-runner.ts'
 
 const root = fileURLToPath(new URL('../../..', import.meta.url))
 
