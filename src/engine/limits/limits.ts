@@ -9,9 +9,18 @@
 import { CarillonError } from '../../errors.ts'
 import { type Bound, type HandlerLimit, rateText } from '../../model/task/limits.ts'
 import type { LimitView } from '../../model/task/views.ts'
-import type { LimitKey, PermitAsk, PermitGrant, PermitsRequest, StartsCopy } from '../../model/wire/limits.ts'
+import type {
+  LimitKey,
+  PermitAsk,
+  PermitGrant,
+  PermitsRequest,
+  PermitsResponse,
+  RivalClaim,
+  StartsCopy,
+} from '../../model/wire/limits.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import { Allowance, type Lack } from './allowance.ts'
+import { CoordinatorClaims } from './coordinator-claims.ts'
 import { ANSWERED_MS, keyText, PermitKeeper } from './permit-keeper.ts'
 
 /** The other nodes, as limits need them. */
@@ -29,8 +38,8 @@ export interface LimitsMesh {
   }>
   /** When a node came back last that had not ended meanwhile, monotonic ms: another keeper may have lent it permits. */
   readonly reunitedAt: number
-  /** Says something to a node. `done` is called once: whether the node acknowledged the request. */
-  say(node: string, request: PermitsRequest, done: (isAcknowledged: boolean) => void): void
+  /** Sends a request to a node. `done` is called once, with undefined if the request failed. */
+  say(node: string, request: PermitsRequest, done: (response: PermitsResponse | undefined) => void): void
 }
 
 interface LimitsParts {
@@ -110,7 +119,8 @@ export class Limits {
   readonly #allowances = new Map<string, Allowance>()
   readonly #due = new Set<Allowance>()
   readonly #keeper: PermitKeeper
-  /** When the latest question was asked that the node has answered, monotonic ms. */
+  readonly #claims = new CoordinatorClaims()
+  /** By node: when the latest claim that the node has answered was sent, in monotonic ms. */
   readonly #answeredAt = new Map<string, number>()
   /** By range: since when this node owns it. */
   readonly #ownedSince = new Map<number, number>()
@@ -274,7 +284,8 @@ export class Limits {
         const message = messages.to(node)
         if (copies.length > 0) message.copies = [...(message.copies ?? []), ...copies]
       }
-      messages.keeps = this.#kept()
+      messages.keeps = [...this.#ownedSince.keys()]
+      this.#pauseFor(this.#claims.record(this.#self, messages.keeps, now))
     }
     for (const request of messages.all) this.#say(request.node, request.message)
     if (this.#due.size > 0) this.#parts.requestTurnEnd()
@@ -283,17 +294,18 @@ export class Limits {
   }
 
   /** Another node has said something. */
-  hear({ from, asks, grants, keeps = [], copies = [], life }: PermitsRequest): void {
+  hear({ from, asks, grants, keeps = [], copies = [], life }: PermitsRequest): PermitsResponse {
     if (copies.length > 0) this.#keeper.learn(copies)
     if (life !== undefined && this.#lives.get(from) !== life) {
       this.#lives.set(from, life)
       if (this.#keeper.allCopies().length > 0) this.#newcomers.add(from)
     }
-    // After a cut two may own a range for a moment.
-    for (const range of keeps) if (this.#ownedSince.has(range)) this.#ownedSince.set(range, this.#now)
+    this.#pauseFor(keeps.map(range => [range, 0]))
     for (const ask of asks) this.#keeper.hear(from, ask)
     for (const grant of grants) this.#granted(from, grant)
     this.#parts.requestTurnEnd()
+    const rivals = this.#claims.record(from, keeps, this.#now)
+    return rivals.length === 0 ? {} : { rivals }
   }
 
   ownershipChanged(acquired: readonly number[], released: ReadonlySet<number>): void {
@@ -424,10 +436,12 @@ export class Limits {
 
   // --- the other nodes
 
-  #kept(): number[] {
-    const { rangeOf } = this.#parts.mesh() ?? {}
-    if (rangeOf === undefined) return []
-    return [...new Set(this.#keeper.inUse.map(key => rangeOf(keyText(key))))]
+  /** Restarts the takeover pause of each contested range, so that the rival's permits expire before this node grants any. */
+  #pauseFor(rivals: readonly RivalClaim[]): void {
+    for (const [range, ageMs] of rivals) {
+      const since = this.#ownedSince.get(range)
+      if (since !== undefined) this.#ownedSince.set(range, Math.max(since, this.#now - ageMs))
+    }
   }
 
   get #others(): Array<{ readonly node: string; readonly isLive: boolean }> {
@@ -467,10 +481,12 @@ export class Limits {
 
   #say(node: string, message: PermitsRequest): void {
     const at = this.#now
-    this.#parts.mesh()?.say(node, message, isAcknowledged => {
-      if (!isAcknowledged) return this.#lost(node)
+    this.#parts.mesh()?.say(node, message, response => {
+      if (response === undefined) return this.#lost(node)
+      this.#pauseFor(response.rivals ?? [])
       const hadRefusal = this.#refusal() !== undefined
-      this.#answeredAt.set(node, at)
+      // Only the response to a claim reveals a rival.
+      if (message.keeps !== undefined) this.#answeredAt.set(node, at)
       if (hadRefusal && this.#refusal() === undefined) this.#keeper.lookAtAll()
       this.#parts.requestTurnEnd()
     })

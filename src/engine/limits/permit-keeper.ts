@@ -64,11 +64,6 @@ export class PermitKeeper {
   /** A node holds permits, or wants some. */
   isActive = false
 
-  /** Limits of which somebody holds permits, or wants some. */
-  get inUse(): LimitKey[] {
-    return [...this.#pools.values()].flatMap(pool => (pool.hasHolders ? pool.key : []))
-  }
-
   get nextAt(): number {
     return this.#nextAt
   }

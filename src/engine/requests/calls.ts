@@ -17,7 +17,7 @@ import {
   type TasksRequest,
 } from '../../model/wire/calls.ts'
 import { CAPABILITIES } from '../../model/wire/capabilities.ts'
-import type { PermitsRequest } from '../../model/wire/limits.ts'
+import type { PermitsRequest, PermitsResponse } from '../../model/wire/limits.ts'
 import type { SettingName } from '../../model/wire/settings.ts'
 import type { Watching } from '../events/mesh-events.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
@@ -65,7 +65,7 @@ export interface CallsParts extends CommandsParts {
   readonly watchSetting: Settings['when']
   readonly watch: Watching['when']
   /** Another node has said something about limits. */
-  readonly permits: (request: PermitsRequest) => void
+  readonly permits: (request: PermitsRequest) => PermitsResponse
   /** Why a limit holds runs of the handler and the tenant back, for people; undefined: none does. */
   readonly waitsFor: (handler: string, tenant: string | undefined) => string | undefined
   /** The task that has to end first, of one with `inOrder`. */
@@ -247,10 +247,7 @@ export class Calls {
     noted: ({ id, at }) => this.#noted.here(id, at),
     'past-runs': request => this.#exchange(request),
     'run-notes': request => this.#exchange(request),
-    permits: request => {
-      this.#parts.permits(request)
-      return {}
-    },
+    permits: request => this.#parts.permits(request),
   }
 
   /** Of this node alone. */

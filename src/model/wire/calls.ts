@@ -38,7 +38,7 @@ import type { Capability } from './capabilities.ts'
 import { WATCHED_TOPICS_MAX } from './events.ts'
 import type { WireError } from './frame.ts'
 import type { CopiedRuns, NotedRun, NotesText, RunFilter } from './history.ts'
-import { areAsks, areCopies, areGrants, areKept } from './limits.ts'
+import { areAsks, areCopies, areGrants, areKept, type PermitsResponse } from './limits.ts'
 import { type EntryChange, isEntryName, SETTING_NAMES, type SettingName } from './settings.ts'
 
 /** Ranges as a text have this length for 65,536 of them. */
@@ -283,7 +283,7 @@ export const CALLS = {
   /** The fields are those of PermitsRequest (limits.ts). */
   permits: ofNode(
     { from: isText, asks: areAsks, grants: areGrants, keeps: areKept, copies: areCopies },
-    answer<Nothing>(),
+    answer<PermitsResponse>(),
   ),
 }
 

@@ -63,11 +63,18 @@ export interface PermitsRequest {
   readonly from: string
   readonly asks: readonly PermitAsk[]
   readonly grants: readonly PermitGrant[]
-  /** Ranges of the limits that it keeps and that are in use: whoever else would keep them has to wait. */
+  /** The ranges whose limits the sender claims to coordinate. Any other owner of these ranges pauses its grants. */
   readonly keeps?: readonly number[] | undefined
   readonly copies?: readonly StartsCopy[] | undefined
   /** Names the process: one that is new is told of the copies that others have. */
   readonly life?: number | undefined
+}
+
+/** Another node's claim to a range in `PermitsRequest.keeps`. */
+export type RivalClaim = readonly [range: number, ageMs: number]
+
+export interface PermitsResponse {
+  readonly rivals?: readonly RivalClaim[]
 }
 
 const PERMITS_MAX = 100_000

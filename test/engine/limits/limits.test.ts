@@ -67,7 +67,7 @@ test('each permit that comes when nothing is needed any more is given back', () 
     nodes: () => ['here', 'keeper'].map(node => ({ node, isLive: true })),
     say: (_, { asks }, done) => {
       for (const ask of asks) if (ask.held === 0) seen.push(ask.seen)
-      done(true)
+      done({})
     },
   }
   const { clock, limits } = nodeWith(mesh)

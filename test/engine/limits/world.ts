@@ -209,7 +209,7 @@ export class LimitWorld {
     life: number,
     to: string,
     request: PermitsRequest,
-    done: (isAcknowledged: boolean) => void,
+    done: Parameters<LimitsMesh['say']>[2],
   ): void {
     const target = this.nodes.find(({ name }) => name === to) as ModelNode
     const targetLife = target.life
@@ -227,9 +227,9 @@ export class LimitWorld {
     this.#arrivals.set(pair, now + delayMs)
     this.clock.setTimer(delayMs, () => {
       const hasCome = isThere()
-      if (hasCome) target.limits.hear(JSON.parse(text) as PermitsRequest)
+      const response = hasCome ? target.limits.hear(JSON.parse(text) as PermitsRequest) : undefined
       this.clock.setTimer(hasCome ? delayMs : 1000, () => {
-        if (node.isUp && node.life === life) done(hasCome && isThere())
+        if (node.isUp && node.life === life) done(isThere() ? response : undefined)
       })
     })
   }

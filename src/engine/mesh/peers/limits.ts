@@ -1,5 +1,6 @@
 /** The mesh as limits see it (engine/limits/limits.ts): who keeps a limit follows from who owns the range of its key. */
 
+import type { PermitsResponse } from '../../../model/wire/limits.ts'
 import type { Clock } from '../../../ports/clock.ts'
 import type { MemberView } from '../../../protocols/membership/view.ts'
 import type { LimitsMesh } from '../../limits/limits.ts'
@@ -52,11 +53,11 @@ export function limitsMesh({ clock, self, view, rangeOf, nodeFor, link }: Limits
     },
     say: (node, request, done) => {
       const peer = link(node)
-      if (peer === undefined || peer.isFull) return done(false)
+      if (peer === undefined || peer.isFull) return done(undefined)
       peer.call(request, {
-        answered: () => done(true),
-        refused: () => done(false),
-        lost: () => done(false),
+        answered: response => done(response as PermitsResponse),
+        refused: () => done(undefined),
+        lost: () => done(undefined),
       })
     },
   }

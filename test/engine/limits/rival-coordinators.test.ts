@@ -1,0 +1,57 @@
+import { expect, test } from 'vitest'
+import { Limits } from '../../../src/engine/limits/limits.ts'
+import { ManualClock } from '../dispatch/test-bed.ts'
+
+/** Nodes a and b both own the limit's range. They reach the bridge node, but not each other. */
+function bridgedMesh(limit) {
+  const clock = new ManualClock()
+  const names = ['a', 'b', 'bridge']
+  const nodes = {}
+  for (const self of names) {
+    const mesh = {
+      self,
+      rangeOf: () => 0,
+      ownerOf: () => self,
+      reunitedAt: Number.NEGATIVE_INFINITY,
+      nodes: () => names.map(node => ({ node, isLive: node === self || [node, self].includes('bridge') })),
+      say: (to, request, done) => clock.setTimer(5, () => done(nodes[to].hear(request))),
+    }
+    nodes[self] = new Limits({
+      clock,
+      mesh: () => mesh,
+      ready: () => undefined,
+      requestTurnEnd: () => clock.defer(() => nodes[self].flush()),
+    })
+    nodes[self].state('work', { all: limit })
+    if (self !== 'bridge') nodes[self].ownershipChanged([0], new Set())
+  }
+  clock.advance(60_000)
+  /** Starts as many endless runs as the limit admits on the given nodes, and returns their number. */
+  const startRuns = (busy, durationMs) => {
+    let started = 0
+    for (let ms = 0; ms < durationMs; ms += 10) {
+      for (const name of busy) {
+        for (; nodes[name].admit('work', '', 5) === 'yes'; started++) nodes[name].take().begin()
+        nodes[name].flush()
+      }
+      clock.advance(10)
+    }
+    return started
+  }
+  return { nodes, startRuns }
+}
+
+const LIMITS = [{ concurrency: 3 }, { rate: { max: 3, periodMs: 2000 } }]
+
+test.each(LIMITS)('two coordinators that become active together do not double the limit %j', limit => {
+  expect(bridgedMesh(limit).startRuns(['a', 'b'], 1900)).toBe(3)
+})
+
+test.each(LIMITS)('a second coordinator grants permits under %j only after the first has stopped', limit => {
+  const { nodes, startRuns } = bridgedMesh(limit)
+  expect(startRuns(['a'], 500)).toBe(3)
+  expect(startRuns(['a', 'b'], 1400)).toBe(0)
+  nodes.a.stop()
+  expect(startRuns(['b'], 2500)).toBe(0)
+  expect(startRuns(['b'], 1000)).toBe(3)
+})
