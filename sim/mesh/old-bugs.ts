@@ -3,7 +3,7 @@
  * each is put back from outside, so that its scenario (sim/scenarios) can show that it would be found again.
  */
 
-import { Lifecycle } from '../../src/engine/runs/lifecycle.ts'
+import { HeldOutcomes } from '../../src/engine/runs/held-outcomes.ts'
 import { Takeover } from '../../src/engine/runs/takeover.ts'
 import { IndexReader } from '../../src/engine/store/index-reader.ts'
 import { RangeStates } from '../../src/engine/store/range-states.ts'
@@ -32,8 +32,8 @@ export const OLD_BUGS: readonly Mutant[] = [
   patched(
     'ended-and-deleted',
     'a range is deleted where a run of it has ended just now, and nobody hears of that',
-    Lifecycle.prototype,
-    'holdsEnds',
+    HeldOutcomes.prototype,
+    'hasSome',
     () => () => false,
     'task-crash',
   ),

@@ -2,6 +2,7 @@
 
 import type { DueRun } from '../../src/engine/dispatch/due-run.ts'
 import { WorkerConnection } from '../../src/engine/dispatch/worker-connection.ts'
+import { ClaimGate } from '../../src/engine/runs/lifecycle/claims.ts'
 import { Lifecycle } from '../../src/engine/runs/lifecycle.ts'
 import type { LiveRecord } from '../../src/engine/runs/live-run.ts'
 import { Occurrences } from '../../src/engine/runs/occurrences.ts'
@@ -87,8 +88,8 @@ export const PATCHED_ROOMS: readonly Mutant[] = [
   patched(
     'claim-not-awaited',
     'a strict attempt starts before its claim is on the disk',
-    Lifecycle.prototype,
-    'claim',
+    ClaimGate.prototype,
+    'enter',
     claim => {
       return function (this: unknown, ...args) {
         const [run, done] = args as [unknown, (go: boolean) => void]

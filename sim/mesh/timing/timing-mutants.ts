@@ -1,7 +1,8 @@
 /** Known bugs of freezes, skips, backfills and `when`: each of their judges finds some. */
 
+import type { Execution } from '../../../src/engine/assembly/execution.ts'
 import { Freeze } from '../../../src/engine/requests/freeze.ts'
-import { Lifecycle } from '../../../src/engine/runs/lifecycle.ts'
+import { RunWriter } from '../../../src/engine/runs/lifecycle/run-writer.ts'
 import type { LiveRecord } from '../../../src/engine/runs/live-run.ts'
 import { type KeptMark, Marks } from '../../../src/engine/runs/when/marks.ts'
 import { TaskStore } from '../../../src/engine/store/task-store.ts'
@@ -45,7 +46,7 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
   patched(
     'backfill-forgotten',
     'an instant that was backfilled is forgotten once it has completed',
-    Lifecycle.prototype,
+    RunWriter.prototype,
     'journal',
     journal => {
       return function (this: unknown, ...args) {
@@ -78,13 +79,12 @@ export const TIMING_MUTANTS: readonly Mutant[] = [
   patched(
     'completion-told-later',
     'a completion is told to those that wait for it a little after it is written, and not with it',
-    Lifecycle.prototype,
+    RunWriter.prototype,
     'writeWith',
     (writeWith, { clock }) => {
       return function (this: unknown, ...args) {
         const [run, marks, write] = args as [{ record: LiveRecord }, Uint8Array[], () => void]
-        const lifecycle = this as Lifecycle
-        if (!lifecycle.when.isAwaited(run.record) || !('instant' in run)) return writeWith.apply(this, args)
+        if (!isAwaited(this, run.record) || !('instant' in run)) return writeWith.apply(this, args)
         write()
         return clock.setTimer(3000, () => writeWith.call(this, run, marks, () => undefined))
       }
@@ -111,13 +111,12 @@ export const SILENCE_AS_CONSENT: Mutant = patched(
 export const UNCOMMITTED_COMPLETION: Mutant = patched(
   'when-before-commit',
   'a strict completion triggers its `when` tasks even if the completion is never committed',
-  Lifecycle.prototype,
+  RunWriter.prototype,
   'writeWith',
   writeWith =>
     function (this: unknown, ...args) {
       const [run, marks, write] = args as [{ record: LiveRecord }, Uint8Array[], () => void]
-      if (!(this as Lifecycle).when.isAwaited(run.record) || !('instant' in run))
-        return writeWith.apply(this, args)
+      if (!isAwaited(this, run.record) || !('instant' in run)) return writeWith.apply(this, args)
       // Marks that belong to an at-least-once task are written directly, outside the proposal.
       const record = {
         ...run.record,
@@ -129,3 +128,7 @@ export const UNCOMMITTED_COMPLETION: Mutant = patched(
     },
   'timing-partition',
 )
+
+function isAwaited(writer: unknown, record: LiveRecord): boolean {
+  return ((writer as RunWriter).context.host as Execution).lifecycle.when.isAwaited(record)
+}

@@ -26,8 +26,9 @@ const ASK_MS = 300_000
 
 /** Watches the node until its engine has stopped. */
 export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: NodeAlertsOptions): void {
-  const { own, events, mesh, settings } = engine
-  const { status } = engine
+  const { events, mesh, status } = engine
+  const { internalCalls: own, calls, settings } = engine.requests
+  const { calendars, freeze } = engine.execution
   const node = mesh === undefined ? status.store : ownNode(engine)
   const names = new NodeNames(engine, node)
   const alerts = new Alerts({
@@ -37,15 +38,15 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
       const nameOf = (each: string): string => names.of(each)
       return {
         // First, as it is waited for: the rest is of the same moment.
-        status: await engine.calls.ownStatus(),
+        status: await calls.ownStatus(),
         node,
         totals: events.totals,
         now: clock.now(),
         nameOf,
-        calendars: events.troubles !== undefined ? engine.calendars.views : [],
-        awaited: engine.calendars.awaited,
+        calendars: events.troubles !== undefined ? calendars.views : [],
+        awaited: calendars.awaited,
         isCutOff: engine.isCutOff,
-        frozenUntil: engine.freeze.latest?.until,
+        frozenUntil: freeze.latest?.until,
       }
     },
     others: async () => (await engine.mesh?.others.statuses()) ?? [],
@@ -54,8 +55,8 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
       engine.upSince = at
     },
     changed: look => settings.nudge('alerts', look),
-    tellFailedSince: at => engine.calls.alertHistory.tellFailedSince(at),
-    succeededAt: subject => engine.calls.alertHistory.succeededAt(subject),
+    tellFailedSince: at => calls.alertHistory.tellFailedSince(at),
+    succeededAt: subject => calls.alertHistory.succeededAt(subject),
     linkTo: async task => {
       const url = names.url ?? (await ownUrl?.())
       if (url === undefined) return undefined
@@ -95,7 +96,7 @@ class NodeNames {
     if (mesh === null || (mesh.view === this.#view && now - this.#askedAt < ASK_MS)) return
     this.#askedAt = now
     const request = { method: 'setting', id: settingId('http-addresses') } as const
-    const answer = await this.#engine.own.ask<'setting'>(request).catch(() => undefined)
+    const answer = await this.#engine.requests.internalCalls.ask<'setting'>(request).catch(() => undefined)
     if (answer === undefined) return
     const entries = entriesOf(readSetting(answer.setting ?? '[]'))
     this.#announced = new Map([...entries].map(([store, { value }]) => [store, value as Announced]))

@@ -250,7 +250,7 @@ function make(parts: BackfillParts, task: Definition, { id, at }: Instant, reque
   record.actor = store.actorOf(record)
   store.created(record)
   if (lifeBefore !== undefined) store.forgetEnd(record)
-  lifecycle.created(record)
+  lifecycle.reporter.taskCreated(record)
   lifecycle.settle(record)
   return record
 }

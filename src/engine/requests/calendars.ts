@@ -18,15 +18,13 @@ import { recurrenceOf } from '../../model/task/schedule/recurrence.ts'
 import { calendarsOf, type RecurringSchedule } from '../../model/task/schedule/schedule.ts'
 import { checkZone } from '../../model/task/schedule/zone.ts'
 import type { SettingEntry } from '../../model/wire/settings.ts'
+import type { Clock } from '../../ports/clock.ts'
 import type { NodeCalendars, TaskExceptions } from '../runs/exceptions.ts'
 import type { Settings } from './settings.ts'
 
 interface CalendarParts {
   readonly settings: () => Settings
-  /** Has it done as an event of its own. */
-  readonly defer: (act: () => void) => void
-  /** Epoch ms. */
-  readonly now: () => number
+  readonly clock: Pick<Clock, 'now' | 'defer'>
 }
 
 /** A task whose calendar is missing is looked at more often than this, ms. */
@@ -68,7 +66,7 @@ export class KnownCalendars implements NodeCalendars {
 
   missing(name: string, task: string): void {
     if (this.#missing.size < MISSING_MAX || this.#missing.has(name))
-      this.#missing.set(name, { task, at: this.#parts.now() })
+      this.#missing.set(name, { task, at: this.#parts.clock.now() })
   }
 
   /** As far as they are known; they are watched from now on. */
@@ -80,7 +78,7 @@ export class KnownCalendars implements NodeCalendars {
 
   /** Calendars that tasks of this node wait for, each with one of those. */
   get awaited(): ReadonlyArray<{ readonly name: string; readonly task: string }> {
-    const since = this.#parts.now() - MISSING_MS
+    const since = this.#parts.clock.now() - MISSING_MS
     return [...this.#missing].flatMap(([name, { task, at }]) => (at > since ? [{ name, task }] : []))
   }
 
@@ -88,7 +86,7 @@ export class KnownCalendars implements NodeCalendars {
     this.#calendars = readableOf(entries)
     this.#views = undefined
     this.#missing.clear()
-    for (const act of this.#waiting.splice(0)) this.#parts.defer(act)
+    for (const act of this.#waiting.splice(0)) this.#parts.clock.defer(act)
   }
 }
 

@@ -85,7 +85,7 @@ function send(
   const { lifecycle } = parts
   const run = lifecycle.steps.message(record, id, name, value, `${caller}${n}`)
   const answer = { id: record.id, run: lifecycle.runId(run) }
-  journal(parts, record, lifecycle.updateOf(run), answer)
+  journal(parts, record, lifecycle.writer.updateOf(run), answer)
   lifecycle.settle(record)
   return answer
 }
@@ -105,13 +105,19 @@ function cancel(parts: CommandParts, id: string, record: LiveRecord | undefined)
       return { ...answer, cancelled: false }
     }
     const cancelled = { ...answer, cancelled: true }
-    parts.lifecycle.cancelTask(record, parts.hlc(), { ...parts.request, answer: JSON.stringify(cancelled) })
+    parts.lifecycle.cancellation.cancelTask(record, parts.hlc(), {
+      ...parts.request,
+      answer: JSON.stringify(cancelled),
+    })
     return cancelled
   }
   const run = record.findRun(named.instant)
   if (run === undefined || isRunEnd(run.state)) return { ...answer, cancelled: false }
   const cancelled = { ...answer, cancelled: true }
-  parts.lifecycle.cancelRun(run, 'cancelled', { ...parts.request, answer: JSON.stringify(cancelled) })
+  parts.lifecycle.cancellation.cancelRun(run, 'cancelled', {
+    ...parts.request,
+    answer: JSON.stringify(cancelled),
+  })
   return cancelled
 }
 
@@ -137,7 +143,7 @@ function resume(parts: CommandParts, record: LiveRecord): object {
   const answer = { id: record.id, resumed: record.paused }
   if (!record.paused) return answer
   const passed = passPause(parts.lifecycle, record, Math.floor(parts.now()))
-  if (passed !== undefined) parts.lifecycle.passedPaused(record, passed)
+  if (passed !== undefined) parts.lifecycle.missedRuns.recordPaused(record, passed)
   journal(parts, record, paused(parts, record, false, record.next), answer)
   parts.lifecycle.settle(record)
   return answer
@@ -220,7 +226,7 @@ function retry(parts: CommandParts, id: string, record: LiveRecord, how: RetryHo
   parts.store.forgetEnd(record)
   if (wasPaused) resume(parts, record)
   const answer = { id: record.id, run: runId }
-  parts.lifecycle.writeWith(run, notices, () => journal(parts, record, update, answer))
+  parts.lifecycle.writer.writeWith(run, notices, () => journal(parts, record, update, answer))
   parts.lifecycle.settle(record)
   return answer
 }

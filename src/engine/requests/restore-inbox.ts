@@ -40,7 +40,7 @@ export function restoreInbox(
           now(),
         ),
       )
-  lifecycle.writeWith({ record }, messages, () => undefined)
+  lifecycle.writer.writeWith({ record }, messages, () => undefined)
   return { id }
 }
 

@@ -147,7 +147,7 @@ function create(
   for (const run of record.runs)
     if (isRunEnd(run.state) && record.tenure === undefined)
       store.history.add(record, run, isOver(record), true)
-  lifecycle.created(record)
+  lifecycle.reporter.taskCreated(record)
   lifecycle.adopt(record)
   return record
 }

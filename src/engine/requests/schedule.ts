@@ -18,35 +18,28 @@ import { distinctGeneration } from '../../model/task/strict-precedence.ts'
 import { firedUnder, maxOf } from '../../model/task/transitions.ts'
 import type { ScheduleStatus } from '../../model/wire/frame.ts'
 import { FOLLOW_UPS_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
-import type { Events } from '../events/events.ts'
-import type { CommitLog, LogPosition } from '../runs/commit-log.ts'
+import type { LogPosition } from '../runs/commit-log.ts'
 import { notCommitted } from '../runs/commit-log.ts'
+import type { EngineContext } from '../runs/context.ts'
 import type { Lifecycle } from '../runs/lifecycle.ts'
 import type { LiveRecord, LiveRun } from '../runs/live-run.ts'
-import type { OwnedTask, Ownership } from '../runs/ownership.ts'
+import type { OwnedTask } from '../runs/ownership.ts'
 import { isSameButSkips, keepingDelay, replaceTask } from '../runs/replace-definition.ts'
 import { receiptIdOf, writeReceipt } from '../runs/strict/receipts.ts'
 import type { KnownRequest } from '../store/request-log.ts'
 import { stage } from '../store/staged-records.ts'
-import type { TaskStore } from '../store/task-store.ts'
 import { checkNewSchedule, hasCalendars } from './calendars.ts'
 import type { Round, TaskOrder } from './call-order.ts'
 
-interface ScheduleCallsParts {
-  readonly store: TaskStore<LiveRun>
+interface ScheduleCallsParts extends EngineContext {
   readonly lifecycle: Lifecycle
-  readonly events: Events
   readonly order: TaskOrder
-  readonly hlc: () => number
-  readonly now: () => number
   /** Why no new work is taken now, if so. */
   readonly refusal: () => CarillonError | undefined
   /** Why a limit of its handler takes no further task that is due at once, if so. */
   readonly queueRefusal: (definition: Definition) => CarillonError | undefined
   /** The greatest stamp of the tasks before it, of one with `inOrder`. */
   readonly stampOf: (definition: Definition) => number
-  readonly ownership: () => Ownership
-  readonly commitLog: () => CommitLog
 }
 
 export type ScheduleResult = Exclude<ScheduleStatus, 'error'> | CarillonError
@@ -383,7 +376,7 @@ export class ScheduleCalls {
   #createAnew(before: LiveRecord, definition: Definition, position: LogPosition): typeof EXISTS | undefined {
     const fired = firedUnder(before, definition)
     if (fired === 0 || fired < maxOf(definition.schedule)) return this.#create(definition, position, fired)
-    if (!before.gone) this.#parts.lifecycle.remember(before)
+    if (!before.gone) this.#parts.lifecycle.expiry.extend(before)
     return this.#stays(before, definition, position)
   }
 
@@ -404,7 +397,7 @@ export class ScheduleCalls {
     // Not before: one that is refused takes no result away, nor the life that the next one has to come after.
     if (lifeBefore !== undefined) store.forgetEnd(record)
     if (before !== undefined) lifecycle.disarm(before)
-    lifecycle.created(record)
+    lifecycle.reporter.taskCreated(record)
     lifecycle.settle(record)
     position?.add(record)
     return undefined

@@ -16,24 +16,16 @@ import type { RecurringSchedule, Skip } from '../../model/task/schedule/schedule
 import { INSTANT_MAX } from '../../model/task/schedule/zone.ts'
 import { replaceDefinition } from '../../model/task/transitions.ts'
 import { awaitedOf } from '../../model/task/when.ts'
-import type { Clock } from '../../ports/clock.ts'
 import type { PastPage } from '../store/history/past-reader.ts'
 import { type PastRun, placeKey, placeOfPast } from '../store/history/past-run.ts'
-import type { TaskStore } from '../store/task-store.ts'
+import type { EngineContext } from './context.ts'
 import { isFromCompletion } from './exceptions.ts'
 import type { Lifecycle } from './lifecycle.ts'
-import type { LiveRecord, LiveRun } from './live-run.ts'
+import type { LiveRecord } from './live-run.ts'
 import { REWIND_MS_MIN } from './occurrences.ts'
-import type { Ownership } from './ownership.ts'
 
-interface ClockRewindParts {
-  readonly clock: Clock
-  readonly store: TaskStore<LiveRun>
+interface ClockRewindParts extends EngineContext {
   readonly lifecycle: Lifecycle
-  /** Epoch ms with a fraction. */
-  readonly now: () => number
-  readonly ownership: () => Ownership
-  readonly failed: (error: unknown) => void
 }
 
 /** Minimum time between two searches of the history, ms. */

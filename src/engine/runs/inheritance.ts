@@ -12,12 +12,13 @@ import { addManualRun, isOver, setPaused } from '../../model/task/transitions.ts
 import { awaitedOf } from '../../model/task/when.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
 import { doneUpTo } from './exceptions.ts'
-import type { LifecycleParts, StepLifecycle } from './lifecycle-parts.ts'
+import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
+import type { RunContext } from './lifecycle/host.ts'
 import { type LiveRecord, LiveRun } from './live-run.ts'
 import { SKIPS_MAX, setSkips, withSpan } from './skips.ts'
 
-export interface InheritanceParts extends Pick<LifecycleParts, 'store' | 'now' | 'hlc'> {
-  readonly lifecycle: StepLifecycle
+export interface InheritanceParts extends Pick<RunContext, 'store' | 'now' | 'hlc'> {
+  readonly lifecycle: FeatureLifecycle
   /** Adds a message to the run that receives the task's messages, and returns that run. */
   readonly send: (record: LiveRecord, name: string, json: string, number: string) => LiveRun
 }
@@ -32,18 +33,21 @@ export function inherit(
   switch (inheritance.kind) {
     case 'cancel':
       if (inheritance.hlc !== undefined && !wasScheduledBefore(record, inheritance.hlc)) return
-      return lifecycle.cancelUnwanted(record)
+      return lifecycle.cancellation.cancelUnlessFinished(record)
     case 'pause': {
       const { paused, hlc } = inheritance
       if (hlc <= (record.pausedVersion?.hlc ?? 0)) return
-      return lifecycle.journal(record, setPaused(record, paused, record.next, hlc, store.actorOf(record)))
+      return lifecycle.writer.journal(
+        record,
+        setPaused(record, paused, record.next, hlc, store.actorOf(record)),
+      )
     }
     case 'skips':
       return addSkips(parts, record, inheritance.skips)
     case 'trigger': {
       const { instant } = inheritance
       if (record.findRun(instant) !== undefined || instant === record.next) return
-      return lifecycle.journal(record, addManualRun(record, new LiveRun(record, instant, true)))
+      return lifecycle.writer.journal(record, addManualRun(record, new LiveRun(record, instant, true)))
     }
     case 'message':
       return addMessage(parts, record, inheritance.key, inheritance.json)
@@ -105,7 +109,7 @@ function addMessage(
   if (record.runs.some(({ steps }) => steps?.get('message', key) !== undefined)) return
   const name = nameOfKey(key)
   try {
-    lifecycle.writeNews(send(record, name, json, key.slice(name.length + 1)))
+    lifecycle.writer.writeNews(send(record, name, json, key.slice(name.length + 1)))
   } catch (error) {
     // No run can receive the message, and no caller is left to notify.
     if (!isCarillonError(error, 'NOT_FOUND') && !isCarillonError(error, 'TOO_MANY')) throw error

@@ -18,23 +18,17 @@ import { areConcurrent, inheritanceNotices, revivesCancelled } from '../../model
 import { inquiriesFor } from '../../model/task/notices.ts'
 import { type Conflict, overriddenNotices } from '../../model/task/overridden.ts'
 import { isStrict } from '../../model/task/policy.ts'
-import type { Clock } from '../../ports/clock.ts'
 import type { CopyVectors } from '../../protocols/replication/replica-host.ts'
 import type { VersionVector } from '../../protocols/replication/version-vector.ts'
 import type { Applied } from '../store/fold.ts'
 import type { EndedRun } from '../store/history/ended-run.ts'
-import type { TaskStore } from '../store/task-store.ts'
+import type { EngineContext } from './context.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
-import type { Ownership } from './ownership.ts'
 import { isMark, markIn, nameOfEnd, writeMark } from './when/marks.ts'
 
-interface ReconciliationParts {
-  readonly clock: Pick<Clock, 'defer'>
-  readonly store: TaskStore<LiveRun>
-  readonly lifecycle: Pick<Lifecycle, 'when' | 'writeWith'>
-  readonly ownership: () => Ownership
-  readonly now: () => number
+interface ReconciliationParts extends EngineContext {
+  readonly lifecycle: Lifecycle
   readonly requestWindowMs: number
 }
 
@@ -143,6 +137,7 @@ export class Reconciliation {
     const repairs = this.#pending
     this.#pending = new Map()
     for (const { record, followUps } of repairs.values())
-      if (ownership().keeps(record.range)) lifecycle.writeWith({ record }, followUps(), () => undefined)
+      if (ownership().keeps(record.range))
+        lifecycle.writer.writeWith({ record }, followUps(), () => undefined)
   }
 }

@@ -7,17 +7,15 @@
 import { NEVER } from '../../model/task/record.ts'
 import { isReceipt, isStaged } from '../../model/task/staged.ts'
 import { isRunEnd } from '../../model/task/states.ts'
-import type { Clock } from '../../ports/clock.ts'
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
-import type { TaskStore } from '../store/task-store.ts'
 import { DueLoader, type DueLoaderOptions } from '../timers/due-loader.ts'
 import type { RecordTimers } from '../timers/record-timers.ts'
 import { Backlog } from './backlog.ts'
+import type { EngineContext } from './context.ts'
 import { isDue, OrderedTasks } from './in-order.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { type LiveRecord, type LiveRun, startsBy } from './live-run.ts'
 import { OrderHorizon } from './order-horizon.ts'
-import type { OwnedTask } from './ownership.ts'
 import { isMark } from './when/marks.ts'
 
 interface RecordCacheOptions {
@@ -30,18 +28,11 @@ interface RecordCacheOptions {
   readonly overdueMs: number
 }
 
-interface RecordCacheParts {
-  readonly store: TaskStore<LiveRun>
-  readonly clock: Clock
+interface RecordCacheParts extends EngineContext {
   readonly recordTimers: RecordTimers<LiveRun>
-  readonly dispatcher: () => RunDispatcher<LiveRun>
-  readonly lifecycle: () => Lifecycle
+  readonly lifecycle: Lifecycle
   /** A record of the strict commit protocol is in memory. No timer is armed for it. */
   readonly staged: (record: LiveRecord) => void
-  /** Runs of the range may be started here. */
-  readonly ownsTask: (task: OwnedTask) => boolean
-  readonly requestTurnEnd: () => void
-  readonly failed: (error: unknown) => void
 }
 
 /** Above this share of what the due loader may load replicas drop what is due: in a large backlog they would load nothing of their own. */
@@ -66,33 +57,33 @@ export class RecordCache {
   hasStarted = false
   /** Runs without a worker for their handler stay where they are. */
   readonly #roomFor = (name: string, tenant?: string): number => {
-    const dispatcher = this.#parts.dispatcher()
+    const { dispatcher } = this.#parts.lifecycle
     return dispatcher.isServed(name) ? dispatcher.roomFor(name, tenant) : 0
   }
 
   constructor(options: RecordCacheOptions, parts: RecordCacheParts) {
     this.#parts = parts
-    const { store, clock, lifecycle } = parts
-    this.#backlog = new Backlog(options.backlogMax, parts.dispatcher)
+    const { store, clock, lifecycle, failed, requestTurnEnd } = parts
+    const dispatcher = (): RunDispatcher<LiveRun> => lifecycle.dispatcher
+    this.#backlog = new Backlog(options.backlogMax, dispatcher)
     this.#overdueMs = options.overdueMs
     this.#dueLoader = new DueLoader<LiveRun>({ store, clock }, options.dueLoader, {
-      loaded: record => lifecycle().adopt(record),
-      staying: () => lifecycle().when.marks,
+      loaded: record => lifecycle.adopt(record),
+      staying: () => lifecycle.when.marks,
       wantsBack: () => this.#backlog.wantsBack(this.#roomFor, options.queueMax * READ_AGAIN_SHARE),
       readAgain: () => this.#backlog.readAgain(),
     })
-    const { dispatcher, failed, requestTurnEnd } = parts
     const adopt = (record: LiveRecord): void => {
       // The predecessor may be a strict task whose end is only proposed. A strict successor's claim is committed behind that end anyway.
       const drafts =
         record.tenure === undefined && store.options.replicated
           ? store.mesh.drafts.in(record.range)
           : undefined
-      if (drafts?.hasPending !== true) return lifecycle().adopt(record)
+      if (drafts?.hasPending !== true) return lifecycle.adopt(record)
       record.pins++
       drafts.after(() => {
         record.pins--
-        lifecycle().adopt(record)
+        lifecycle.adopt(record)
       }, true)
     }
     this.#crowdedAt = options.dueLoader.loadedMax * CROWDED_SHARE
@@ -120,11 +111,11 @@ export class RecordCache {
   async start(): Promise<void> {
     // This reads the clock: replaying may have taken long.
     this.#parts.recordTimers.start()
-    for (const record of [...this.#parts.store.records()]) this.#parts.lifecycle().adopt(record)
+    for (const record of [...this.#parts.store.records()]) this.#parts.lifecycle.adopt(record)
     await this.#dueLoader.advance(this.#parts.clock.now())
     await this.#horizon.start(this.#parts.store.identity.meta.ranges)
     this.hasStarted = true
-    this.#parts.lifecycle().heard()
+    this.#parts.lifecycle.attempts.heldOutcomes.settle()
   }
 
   async stop(): Promise<void> {
@@ -137,14 +128,15 @@ export class RecordCache {
    * this node has to ask why.
    */
   rearm(given: LiveRecord): void {
-    const { recordTimers, ownsTask, store } = this.#parts
+    const { recordTimers, ownership, store } = this.#parts
     if (given.tenure?.isOpen === false) return
     const record = store.working(given)
     if (record !== given) this.disarm(given)
     if (isStaged(record.definition) || isReceipt(record.definition)) return this.#parts.staged(record)
-    if (this.#parts.lifecycle().when.sees(record)) return
+    if (this.#parts.lifecycle.when.sees(record)) return
     // No timer would bring back a run that waits for room.
-    if (this.#backlog.size > 0 && !(hasUnofferedRun(record) && ownsTask(record))) this.#backlog.remove(record)
+    if (this.#backlog.size > 0 && !(hasUnofferedRun(record) && ownership().ownsTask(record)))
+      this.#backlog.remove(record)
     if (record.definition.policy.inOrder === true) {
       this.#horizon.observe(record)
       if (!isDue(record, this.orderedTasks.timeFor(record, recordTimers.wall.now())))
@@ -152,7 +144,7 @@ export class RecordCache {
     }
     if (record.gone || record.outbox) return recordTimers.disarm(record)
     let due = startOf(record)
-    if (!ownsTask(record)) due += this.#overdueMs
+    if (!ownership().ownsTask(record)) due += this.#overdueMs
     else {
       if (record.expiresAt < due) due = record.expiresAt
       if (record.definition.policy.startWithinMs !== undefined) due = Math.min(due, lateFrom(record))
@@ -248,8 +240,8 @@ export class RecordCache {
 
   /** It is due, and another node has to start it. */
   #isOthers(record: LiveRecord): boolean {
-    const { ownsTask, recordTimers } = this.#parts
-    return record.dueAt <= recordTimers.wall.now() && !ownsTask(record)
+    const { ownership, recordTimers } = this.#parts
+    return record.dueAt <= recordTimers.wall.now() && !ownership().ownsTask(record)
   }
 
   /** The record has left memory. */
@@ -266,7 +258,7 @@ export class RecordCache {
   takeBacklog(): void {
     this.orderedTasks.next()
     if (this.#backlog.size > 0)
-      this.#backlog.take(this.#roomFor, record => this.#parts.lifecycle().settle(record))
+      this.#backlog.take(this.#roomFor, record => this.#parts.lifecycle.settle(record))
     if (this.#backlog.hasPassedOver) this.advance(this.#parts.recordTimers.wall.now())
   }
 

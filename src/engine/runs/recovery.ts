@@ -13,37 +13,25 @@ import { NEVER, NO_BYTES, NOT_YET } from '../../model/task/record.ts'
 import type { RunState } from '../../model/task/states.ts'
 import { setPaused, startAttempt } from '../../model/task/transitions.ts'
 import { bareOutcome, type OutcomeMessage } from '../../model/wire/worker-protocol.ts'
-import type { Clock } from '../../ports/clock.ts'
 import type { ClaimAnswer, RunGate } from '../dispatch/due-run.ts'
 import { KEPT_MS } from '../dispatch/left-runs.ts'
 import type { RecordedEvent } from '../events/event-types.ts'
-import type { EventReader, Events } from '../events/events.ts'
-import type { TaskStore } from '../store/task-store.ts'
-import { type CommitLog, CommitWait } from './commit-log.ts'
+import type { EventReader } from '../events/events.ts'
+import { CommitWait } from './commit-log.ts'
+import type { EngineContext } from './context.ts'
 import { mark, quarantineMs, setAside, wasDisconnected, wasLost, wasLostAlone } from './crash-marks.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
-import type { Ownership } from './ownership.ts'
 import { Quarantine } from './quarantine.ts'
+import type { RecordCache } from './record-cache.ts'
 
-export interface RecoveryParts {
-  readonly clock: Clock
-  readonly events: Events
-  readonly store: TaskStore<LiveRun>
-  readonly lifecycle: Pick<Lifecycle, 'adopt' | 'claim' | 'isOutranked' | 'outcome' | 'runId'>
-  /** Epoch ms with a fraction. */
-  readonly now: () => number
-  /** A fresh version stamp. */
-  readonly hlc: () => number
-  readonly ownership: () => Ownership
-  readonly commitLog: () => CommitLog
+export interface RecoveryParts extends EngineContext {
+  readonly lifecycle: Lifecycle
   /** Another live node receives the changes of the range. */
   readonly hasLivePeer: (range: number) => boolean
   /** The ranges that a store owns. During a `member` event the answer still reflects the previous view. */
   readonly ownedBy: (store: string) => readonly number[]
-  readonly rearm: (record: LiveRecord) => void
-  /** Runs can be handed out: the turn must be ended. */
-  readonly requestTurnEnd: () => void
+  readonly recordCache: RecordCache
 }
 
 /**
@@ -175,12 +163,12 @@ export class Recovery implements RunGate<LiveRun> {
     const isWanted = (state: RunState): boolean => run.handle === handle && run.state === state
     // Meanwhile another may have begun it, or own it.
     if (!isWanted('queued') || record.gone || !this.#owns(record)) return done(false)
-    if (run.isFenced) return lifecycle.claim(run, done)
+    if (run.isFenced) return lifecycle.claimGate.enter(run, done)
     const answer = (): void => {
       done(isWanted('running'))
       // It was taken back, and nobody has entered it.
       const isUnused = run.state === 'running' && run.place === 'idle' && !record.gone
-      if (isUnused) lifecycle.outcome(run, bareOutcome(0, 'unstarted'))
+      if (isUnused) lifecycle.attempts.outcome(run, bareOutcome(0, 'unstarted'))
     }
     const counts = run.precaution === 'alone' && !this.#cutOff.delete(run) && !wasDisconnected(run)
     if (!counts) this.#blamedOnEntry.delete(run)
@@ -204,7 +192,9 @@ export class Recovery implements RunGate<LiveRun> {
 
   #mayBlame(run: LiveRun): boolean {
     const { record } = run
-    return !record.gone && this.#owns(record) && !this.#isClosing && !this.#parts.lifecycle.isOutranked(run)
+    return (
+      !record.gone && this.#owns(record) && !this.#isClosing && !this.#parts.lifecycle.writer.isOutranked(run)
+    )
   }
 
   #blame(run: LiveRun): void {
@@ -235,7 +225,7 @@ export class Recovery implements RunGate<LiveRun> {
 
   #clear(run: LiveRun): void {
     // The stored crash mark then belongs to the other attempt.
-    if (this.#parts.lifecycle.isOutranked(run)) return
+    if (this.#parts.lifecycle.writer.isOutranked(run)) return
     this.spared(run)
     if (this.#mayWrite(run)) this.#write(run)
   }
@@ -253,7 +243,7 @@ export class Recovery implements RunGate<LiveRun> {
 
   /** Two processes have died under the run. A recurring task is paused, or its next run would kill another. */
   #setAside(run: LiveRun): void {
-    const { hlc, lifecycle, now, rearm, store } = this.#parts
+    const { hlc, lifecycle, now, recordCache, store } = this.#parts
     const { record } = run
     const isOpen = run.state === 'queued' && run.place === 'idle' && record.isOpen(run)
     if (!isOpen || record.gone || !this.#owns(record)) return
@@ -265,10 +255,10 @@ export class Recovery implements RunGate<LiveRun> {
       endedAt: now(),
       body: setAside(run, lifecycle.runId(run)),
     }
-    lifecycle.outcome(run, outcome)
+    lifecycle.attempts.outcome(run, outcome)
     if (record.gone || record.paused || record.nextAt === NEVER) return
     store.updated(record, setPaused(record, true, record.next, hlc(), store.actorOf(record)))
-    rearm(record)
+    recordCache.rearm(record)
   }
 }
 

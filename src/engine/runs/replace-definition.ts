@@ -54,7 +54,7 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
   const changedAt = Math.min(goesOn ? doneUpTo(record) : Math.floor(definition.madeAt), Math.floor(now()))
   const moved = progressWithNewJitter(lifecycle, record, definition, changedAt)
   const next = nextOf(parts, record, definition, goesOn, fired, moved?.since)
-  lifecycle.leavesOrder(record)
+  lifecycle.hooks.taskReplacing(record)
   replaceDefinition(record, definition, next, fired, hlc(), store.actorOf(record))
   if (moved !== undefined) record.lastAt = moved.lastAt
   if (definition.isVeiled) lifecycle.exceptions.begin(record, moved?.since ?? changedAt)
@@ -67,7 +67,7 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
     const isTooEarly =
       isEarly(run) &&
       run.instant !== (definition.isVeiled ? lifecycle.exceptions.earlyAt(record) : record.next)
-    if ((isMoved && isDropped(run)) || isTooEarly) lifecycle.cancelRun(run, 'replaced')
+    if ((isMoved && isDropped(run)) || isTooEarly) lifecycle.cancellation.cancelRun(run, 'replaced')
     else if (!isSameLine) takeOutOfLine(lifecycle, run)
   }
   if (record.next === NEVER && !record.hasOpenRun)
@@ -151,7 +151,7 @@ export function isSameButSkips(before: Definition, given: Definition): boolean {
 function endWith(lifecycle: Lifecycle, record: LiveRecord, instant: number): void {
   const run = new LiveRun(record, instant, false)
   record.addRun(run)
-  lifecycle.cancelRun(run, 'replaced')
+  lifecycle.cancellation.cancelRun(run, 'replaced')
 }
 
 /** The instants are the same, and the runs at hand are as good for the new definition. */
@@ -192,7 +192,7 @@ function takeOutOfLine(lifecycle: Lifecycle, run: LiveRun): void {
   if (run.place !== 'queued' && run.place !== 'claiming') return
   lifecycle.withdrawRun(run, 'replaced')
   // It was claimed, and not started.
-  if (run.state === 'running') lifecycle.outcome(run, bareOutcome(0, 'unstarted'))
+  if (run.state === 'running') lifecycle.attempts.outcome(run, bareOutcome(0, 'unstarted'))
 }
 
 /** The next instant under the new definition, or NEVER. */

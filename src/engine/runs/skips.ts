@@ -5,11 +5,12 @@ import { NEVER } from '../../model/task/record.ts'
 import type { RecurringSchedule, Skip } from '../../model/task/schedule/schedule.ts'
 import { replaceDefinition } from '../../model/task/transitions.ts'
 import { isFromCompletion } from './exceptions.ts'
-import type { LifecycleParts, StepLifecycle } from './lifecycle-parts.ts'
+import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
+import type { RunContext } from './lifecycle/host.ts'
 import type { LiveRecord } from './live-run.ts'
 
-interface SkipParts extends Pick<LifecycleParts, 'store' | 'hlc'> {
-  readonly lifecycle: Pick<StepLifecycle, 'exceptions' | 'occurrences'>
+interface SkipParts extends Pick<RunContext, 'store' | 'hlc'> {
+  readonly lifecycle: Pick<FeatureLifecycle, 'exceptions' | 'occurrences'>
 }
 
 /** All skips of a task have to fit into its definition. */

@@ -24,7 +24,8 @@ import { errorText } from '../../model/wire/worker-protocol.ts'
 import type { Timer } from '../../ports/clock.ts'
 import { oncePublished } from './commit-log.ts'
 import { gotFurther, isSetAside } from './crash-marks.ts'
-import type { LifecycleParts, StepLifecycle } from './lifecycle-parts.ts'
+import type { FeatureLifecycle } from './lifecycle/feature-lifecycle.ts'
+import type { RunContext } from './lifecycle/host.ts'
 import { isEarly, type LiveRecord, LiveRun } from './live-run.ts'
 import { StepEvents } from './run-events.ts'
 import { Children } from './steps/children.ts'
@@ -40,8 +41,8 @@ const AGAIN_MS = 500
 const SWEEP_LATER_MS = 86_400_000
 
 export class StepRecorder {
-  readonly #lifecycle: StepLifecycle
-  readonly #parts: LifecycleParts
+  readonly #lifecycle: FeatureLifecycle
+  readonly #parts: RunContext
   readonly #deadMs: number
   readonly #events: StepEvents
   readonly #pieces: Pieces
@@ -55,12 +56,12 @@ export class StepRecorder {
   readonly #fetching = new WeakMap<LiveRun, Promise<void>>()
 
   /** `deadMs`: how long a failed run can be retried. */
-  constructor(lifecycle: StepLifecycle, parts: LifecycleParts, deadMs: number) {
+  constructor(lifecycle: FeatureLifecycle, parts: RunContext, deadMs: number) {
     this.#lifecycle = lifecycle
     this.#parts = parts
     this.#deadMs = deadMs
     this.#events = new StepEvents(parts)
-    const pieces = new Pieces(parts, record => lifecycle.drop(record))
+    const pieces = new Pieces(parts, record => lifecycle.expiry.drop(record))
     const children = new Children(lifecycle, parts, (run, entry) => this.#give(run, entry))
     this.#pieces = pieces
     this.#children = children
@@ -100,10 +101,10 @@ export class StepRecorder {
     const message = decodeSteps(bytes)
     const { now, number, generation, tried, wanted } = message
     const here = this.#parts.now()
-    const isLocal = isLate ? this.cleanUps.awaitsAttempt(run) : this.#parts.ownsTask(run.record)
+    const isLocal = isLate ? this.cleanUps.awaitsAttempt(run) : this.#parts.ownership().ownsTask(run.record)
     if (!isLocal) this.remote.send(run, message, isLate)
     if (isLate) {
-      if (run.record.tenure === undefined || !this.#parts.diverts(run, { kind: 'steps', bytes }))
+      if (run.record.tenure === undefined || !this.#parts.host.diverts(run, { kind: 'steps', bytes }))
         this.afterCancel(run, bytes)
       return
     }
@@ -112,15 +113,15 @@ export class StepRecorder {
       const shifted = tried.map(entry => byClock(entry, now, here))
       return this.#events.tried(run, shifted)
     }
-    if (run.record.tenure !== undefined && this.#parts.diverts(run, { kind: 'steps', bytes })) return
+    if (run.record.tenure !== undefined && this.#parts.host.diverts(run, { kind: 'steps', bytes })) return
     // Another attempt, at a node that was cut off, has restarted the run. What this one waits for is kept no more: it would never go on.
     if (generation < (run.steps?.generation ?? 0)) {
       this.#lifecycle.withdrawRun(run, 'elsewhere')
       // What was merged may have given the attempt back already.
       const isCounted = run.state === 'running' && run.attempt > 0
-      return isCounted ? this.#lifecycle.interrupted(run) : this.#lifecycle.settle(run.record)
+      return isCounted ? this.#lifecycle.attempts.interrupted(run) : this.#lifecycle.settle(run.record)
     }
-    this.#record(run, message, () => this.#lifecycle.writeRun(run))
+    this.#record(run, message, () => this.#lifecycle.writer.writeRun(run))
     if (number > 0) this.#answer(run, run.handle, number)
   }
 
@@ -138,7 +139,7 @@ export class StepRecorder {
   reported(run: LiveRun, bytes: Uint8Array): void {
     const message = decodeSteps(bytes)
     if (message.generation >= (run.steps?.generation ?? 0))
-      this.#record(run, message, () => this.#lifecycle.writeNews(run))
+      this.#record(run, message, () => this.#lifecycle.writer.writeNews(run))
   }
 
   /** The same for a run that was cancelled: its clean-up must compensate these steps too. */
@@ -161,7 +162,7 @@ export class StepRecorder {
       const mayDiverge = this.#parts.store.options.replicated && !run.isFenced
       steps.restart(generation, [], mayDiverge ? entries.find(({ kind }) => kind === 'begin') : undefined)
     }
-    const refusal = children.length === 0 ? undefined : this.#parts.followUpRefusal(children)
+    const refusal = children.length === 0 ? undefined : this.#parts.host.followUps.followUpRefusal(children)
     const added: StepEntry[] = []
     for (const said of withReceipts(entries, steps)) {
       const entry = said.kind === 'message' ? said : byClock(said, now, here)
@@ -176,7 +177,7 @@ export class StepRecorder {
     const followUps = refusal === undefined ? [...children, ...unwanted] : unwanted
 
     if (followUps.length === 0) write()
-    else this.#lifecycle.writeWith(run, followUps, write)
+    else this.#lifecycle.writer.writeWith(run, followUps, write)
     if (added.some(({ key }) => key === NOTE.hold)) this.held.set(run, noteOf(steps, NOTE.hold))
     this.#events.ended(run, added)
   }
@@ -248,7 +249,7 @@ export class StepRecorder {
   // --- waiting
 
   /** The handler was left while it waits. */
-  left(run: LiveRun): LiveRecord {
+  left(run: LiveRun): void {
     run.steps ??= new Steps()
     const now = this.#parts.now()
     const { timeoutMs } = run.record.definition.policy
@@ -258,10 +259,9 @@ export class StepRecorder {
     if (run.steps.open().some(({ kind }) => kind === 'step'))
       storeStart(run.steps, run.attempt, run.startedAt)
     const { runs = [] } = suspend(run, wakeAt)
-    this.#lifecycle.writeRun(runs[0] as LiveRun)
+    this.#lifecycle.writer.writeRun(runs[0] as LiveRun)
     // Who looks on is not told of each look at a held run.
     if (hold === undefined || now - hold.since < AGAIN_MS) this.#events.waits(run)
-    return run.record
   }
 
   /** The attempt is about to be requeued. It continues after its stored steps, so it keeps its start time and progress. */
@@ -321,7 +321,7 @@ export class StepRecorder {
       body: error.slice(),
     })
     requeue(run)
-    this.#lifecycle.writeRun(run)
+    this.#lifecycle.writer.writeRun(run)
     return true
   }
 
@@ -353,7 +353,7 @@ export class StepRecorder {
     // A deploy may have renamed the message that the run waits for: only its handler knows.
     if (isOther && run.state === 'waiting') {
       run.retryAt = Math.min(run.retryAt, now())
-      this.#lifecycle.writeRun(run)
+      this.#lifecycle.writer.writeRun(run)
     }
     const key = `${name}#${number}`
     this.#give(run, {
@@ -416,7 +416,7 @@ export class StepRecorder {
     if (run === undefined) return
     run.steps ??= new Steps()
     for (const entry of messages) run.steps.add(entry)
-    this.#lifecycle.writeRun(run)
+    this.#lifecycle.writer.writeRun(run)
   }
 
   // --- ends

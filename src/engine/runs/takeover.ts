@@ -17,24 +17,18 @@ import { isRunEnd } from '../../model/task/states.ts'
 import { returnUnstarted } from '../../model/task/transitions.ts'
 import { fenceText, START_PREFIX_BYTES } from '../../model/task/versions.ts'
 import { attemptName } from '../../model/wire/worker-protocol.ts'
-import type { Clock } from '../../ports/clock.ts'
 import type { Dispatcher, RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
 import { LEFT_MS, type RollCall } from '../dispatch/roll-call.ts'
-import type { Events } from '../events/events.ts'
 import type { Applied } from '../store/fold.ts'
-import type { TaskStore } from '../store/task-store.ts'
+import type { EngineContext } from './context.ts'
 import type { Lifecycle } from './lifecycle.ts'
 import { goOnRunning, type LiveRecord, type LiveRun } from './live-run.ts'
-import type { Ownership } from './ownership.ts'
 import { type RecordCache, startOf } from './record-cache.ts'
 import type { PossibleStarts } from './recovery.ts'
 import type { AttemptHandover } from './strict/attempt-handover.ts'
 
-export interface TakeoverParts {
-  readonly clock: Pick<Clock, 'monotonic'>
-  readonly store: TaskStore<LiveRun>
-  readonly events: Events
+export interface TakeoverParts extends EngineContext {
   readonly lifecycle: Lifecycle
   readonly dispatcher: RunDispatcher<LiveRun> & Pick<Dispatcher<LiveRun>, 'resume'>
   readonly rollCall: Pick<RollCall<DueRun>, 'isEmpty' | 'take' | 'awaits' | 'doubt'>
@@ -44,14 +38,10 @@ export interface TakeoverParts {
   readonly possibleStarts: PossibleStarts
   /** Undefined on a standalone node. */
   readonly handover: () => Pick<AttemptHandover, 'changed' | 'isAlive'> | undefined
-  readonly ownership: () => Ownership
-  /** Epoch ms with a fraction. */
-  readonly now: () => number
   /** A run has ended at another node: who waits for it here is told. */
   readonly endedElsewhere: (record: LiveRecord, run: LiveRun) => void
   /** The same, and its end is no longer kept where this was heard from. */
   readonly forgotten: (record: LiveRecord, run?: LiveRun) => void
-  readonly requestTurnEnd: () => void
 }
 
 const NO_RANGES: readonly number[] = []
@@ -87,7 +77,7 @@ export class Takeover {
   /** This engine is about to end: what it has under way is no longer looked after, and not begun again. */
   leave(): void {
     this.#leftUntil = Number.POSITIVE_INFINITY
-    this.#parts.lifecycle.writeRunning(this.#parts.running())
+    this.#parts.lifecycle.writer.writeRunning(this.#parts.running())
   }
 
   /** An engine may have gone, and clients have its attempts. */
@@ -115,7 +105,7 @@ export class Takeover {
     if (isEnding || run.place !== 'idle' || !ownership().ownsTask(run.record)) return isAwaited
     const offer = rollCall.take(this.nameOf(run, attempt), !isAwaited)
     if (offer === undefined || !offer.via.credits.has(run.name)) return isAwaited
-    lifecycle.resume(run)
+    lifecycle.attempts.resume(run)
     return dispatcher.resume(run, offer)
   }
 
@@ -148,11 +138,11 @@ export class Takeover {
         const isSaid = run.n > 0 && run.attempt === 0
         if (!isSaid && run.place === 'idle' && run.state === 'queued' && record.isOpen(run)) opened.push(run)
       }
-      lifecycle.writeRunning(running)
+      lifecycle.writer.writeRunning(running)
       // Their starts are written, and no handler was entered: whoever owns the range next would hold them for lost.
       for (const run of unused) {
         returnUnstarted(run, true)
-        lifecycle.writeRun(run)
+        lifecycle.writer.writeRun(run)
       }
       // Its instant was reached here, and nobody else knows.
       if (opened.length > 0) store.updated(record, { times: true, runs: opened })
@@ -174,9 +164,9 @@ export class Takeover {
       this.#overdue.delete(range)
       possibleStarts.acquired(range)
     }
-    lifecycle.heard()
+    lifecycle.attempts.heldOutcomes.settle()
     for (const run of this.#continued.splice(0))
-      if (run.place === 'sent' && !run.isFenced && !run.record.gone) lifecycle.writeRun(run)
+      if (run.place === 'sent' && !run.isFenced && !run.record.gone) lifecycle.writer.writeRun(run)
     const changed = this.#changed
     this.#changed = new Map()
     for (const [record, writesTimes] of changed) this.#settle(record, writesTimes)
@@ -211,7 +201,7 @@ export class Takeover {
         // counts as the later change, and it uses up no attempt.
         goOnRunning(run)
         this.#continued.push(run)
-      } else if (run.place === 'sent' && lifecycle.isBegunElsewhere(run)) {
+      } else if (run.place === 'sent' && lifecycle.attempts.isBegunElsewhere(run)) {
         // The attempt here was held for lost: the newer one counts, and its start is not to be written by this node.
         run.journaledAttempts = run.attempt
         this.#withdrawRun(run, 'elsewhere')
@@ -250,7 +240,8 @@ export class Takeover {
   beforeCopy(range: number, id: string): void {
     const { store, lifecycle, ownership } = this.#parts
     const record = ownership().owns(range) ? store.recordIn(range, id) : undefined
-    if (record !== undefined) lifecycle.writeRunning(record.runs.filter(({ place }) => place === 'sent'))
+    if (record !== undefined)
+      lifecycle.writer.writeRunning(record.runs.filter(({ place }) => place === 'sent'))
   }
 
   /** True if somebody else began the attempt and may still be at it; it is watched from now on. */
@@ -289,7 +280,7 @@ export class Takeover {
       if (!isOver && this.#isElsewhere(run)) continue
       this.#elsewhere.delete(run)
       if (isOver || !ownership().ownsTask(record)) continue
-      lifecycle.attemptLost(run, 'the node that was running this attempt stopped or became unreachable')
+      lifecycle.attempts.lostWithNode(run)
       lifecycle.settle(record)
     }
     if (this.#unsure.size === 0) return
@@ -330,6 +321,8 @@ export class Takeover {
   isBusy(range: number): boolean {
     const { running, lifecycle } = this.#parts
     if (this.#parts.store.mesh.drafts.hasFailures) return true
-    return lifecycle.holdsEnds(range) || running().some(({ record }) => record.range === range)
+    return (
+      lifecycle.attempts.heldOutcomes.hasSome(range) || running().some(({ record }) => record.range === range)
+    )
   }
 }

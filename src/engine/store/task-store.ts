@@ -76,7 +76,7 @@ export interface TaskStoreOptions {
   readonly endedBytesMax: number
 }
 
-interface TaskStoreHost<R extends Run> extends MeshRecordsHost<R> {
+export interface TaskStoreHost<R extends Run> extends MeshRecordsHost<R> {
   /** The name of this node; undefined: it is alone, and has that of its store. */
   readonly node?: string | undefined
   /** True while the record must stay in memory though the index has it. */

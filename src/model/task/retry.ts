@@ -1,5 +1,5 @@
 /**
- * Whether a run is tried again, and when. engine/runs/lifecycle.ts asks this after each attempt that failed.
+ * Whether a run is tried again, and when. engine/runs/lifecycle/retries.ts asks this after each attempt that failed.
  *
  * With jitter the delay is drawn evenly between 0 and the step ("full jitter", M. Brooker, Exponential Backoff And Jitter, AWS
  * 2015), so that callers that failed together do not come back together. The drawn delay is stored with the retry, so that

@@ -6,7 +6,7 @@
  * How to use it:
  * - A new setting gets its name in SETTING_NAMES.
  * - In the user's thread: `client.settings` (api/settings.ts): read, change, update, watch.
- * - In the engine: `engine.settings` (engine/requests/settings.ts): watch.
+ * - In the engine: `engine.requests.settings` (engine/requests/settings.ts): watch.
  *
  * Each entry is changed by compare-and-set with the version that was read. In a cut both sides may go on, each with its own changes. So
  * settings are joined, entry by entry: nothing of either side is lost but where both changed the same entry. Of such two the later

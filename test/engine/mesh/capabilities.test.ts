@@ -28,7 +28,8 @@ async function meshWith(...others: ReadonlyArray<'0.2.0' | '0.3.0' | 'current'>)
 }
 
 function imitate({ engine }: BedNode, version: string): void {
-  const { calls, mesh } = engine
+  const { mesh } = engine
+  const { calls } = engine.requests
   const answer = calls.answer.bind(calls)
   mesh!.capabilities.announced = () => {}
   calls.answer = async (asker, call, request, round) => {

@@ -52,7 +52,7 @@ test.each([
     mark: 0,
     madeAt: bed.clock.now(),
   }
-  const restoring = bed.ownerOf('t').engine.own.ask({ method: 'restore', ...request })
+  const restoring = bed.ownerOf('t').engine.requests.internalCalls.ask({ method: 'restore', ...request })
   expect(await bed.done(restoring)).toMatchObject({ status: 'known' })
   expect(await bed.done(bed.api.task('t'))).toMatchObject({ state: 'dead' })
 })

@@ -19,7 +19,7 @@ test('a run that its record has forgotten is taken back, told of, and nothing mo
     store: { recordIn: () => record },
     lifecycle: {
       withdrawRun: (run: LiveRun, reason: string) => told.push([reason, run.instant]),
-      attemptLost: () => told.push('lost'),
+      attempts: { lostWithNode: () => told.push('lost') },
     },
     ownership: () => ownership,
     rollCall: { isEmpty: true },
@@ -56,7 +56,7 @@ test('before a record is copied the attempts that run here are written, so that 
   let owns = true
   const takeover = new Takeover({
     store: { recordIn: () => record },
-    lifecycle: { writeRunning: (runs: readonly LiveRun[]) => written.push(...runs) },
+    lifecycle: { writer: { writeRunning: (runs: readonly LiveRun[]) => written.push(...runs) } },
     ownership: () => ({ owns: () => owns }),
   } as unknown as TakeoverParts)
   takeover.beforeCopy(record.range, record.id)
@@ -79,8 +79,10 @@ test('a run whose start is written, and whose handler is not entered when the ra
     store: { rangeRecords: () => [record], actorOf: () => 1 },
     dispatcher: { withdraw: (each: LiveRun) => Object.assign(each, { place: 'idle' }) },
     lifecycle: {
-      writeRunning: () => undefined,
-      writeRun: ({ state, attempt, returned }: LiveRun) => written.push([state, attempt, returned]),
+      writer: {
+        writeRunning: () => undefined,
+        writeRun: ({ state, attempt, returned }: LiveRun) => written.push([state, attempt, returned]),
+      },
     },
   } as unknown as TakeoverParts)
   takeover.release(record.range)

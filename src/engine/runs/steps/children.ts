@@ -29,21 +29,22 @@ import { againNote, NOTE, noted, noteOf, substituteNote } from '../../../model/t
 import { Steps } from '../../../model/task/steps.ts'
 import { isOver, requeue, retryByHand } from '../../../model/task/transitions.ts'
 import type { WireError } from '../../../model/wire/frame.ts'
-import type { LifecycleParts, StepLifecycle } from '../lifecycle-parts.ts'
+import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
+import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 
 /** A result that does not fit into a notice, bytes. */
 const CHILD_RESULT_MAX = 200 * 1024
 
 export class Children {
-  readonly #lifecycle: StepLifecycle
-  readonly #parts: Pick<LifecycleParts, 'store' | 'now'>
+  readonly #lifecycle: FeatureLifecycle
+  readonly #parts: Pick<RunContext, 'store' | 'now'>
   readonly #give: (run: LiveRun, entry: StepEntry) => void
 
   /** `give`: an entry has come for the run from outside. */
   constructor(
-    lifecycle: StepLifecycle,
-    parts: Pick<LifecycleParts, 'store' | 'now'>,
+    lifecycle: FeatureLifecycle,
+    parts: Pick<RunContext, 'store' | 'now'>,
     give: (run: LiveRun, entry: StepEntry) => void,
   ) {
     this.#lifecycle = lifecycle
@@ -153,7 +154,7 @@ export class Children {
       body: told === undefined ? NO_BODY : Buffer.from(told),
     })
     if (isMended && goesOnWithout(run, steps, group)) this.#startAgain(run)
-    else this.#lifecycle.writeNews(run)
+    else this.#lifecycle.writer.writeNews(run)
     return true
   }
 
@@ -163,7 +164,7 @@ export class Children {
       retryByHand(run.record, run)
       this.#parts.store.forgetEnd(run.record)
     }
-    this.#lifecycle.journal(run.record, { times: true, runs: [run] })
+    this.#lifecycle.writer.journal(run.record, { times: true, runs: [run] })
   }
 
   /** Retries a child unless a user has done so. Its next end waits until the parent's owner has the step with this key. */
@@ -171,7 +172,7 @@ export class Children {
     run.steps ??= new Steps()
     run.steps.add(noted(run.steps, NOTE.retriedAs, key))
     if (run.state === 'failed') this.#startAgain(run)
-    else this.#lifecycle.writeNews(run)
+    else this.#lifecycle.writer.writeNews(run)
   }
 
   /**
@@ -183,15 +184,15 @@ export class Children {
     const run = failed?.runs.at(-1) ?? last
     if (failed !== undefined && Buffer.compare(failed.definition.payload, definition.payload) !== 0) {
       // Its key is the same, and its payload was corrected: nobody is to retry the former.
-      if (isOver(failed)) lifecycle.drop(failed)
+      if (isOver(failed)) lifecycle.expiry.drop(failed)
       return false
     }
     if (failed !== undefined && (!isOver(failed) || run?.state === 'failed')) {
       if (run !== undefined) this.#retryAs(run as LiveRun, definition.extras?.parent?.child)
-      lifecycle.drop(record)
+      lifecycle.expiry.drop(record)
     } else if (run?.state === 'completed')
-      lifecycle.writeWith({ record }, this.endOf(record, run, 'completed', run.body), () =>
-        lifecycle.drop(record),
+      lifecycle.writer.writeWith({ record }, this.endOf(record, run, 'completed', run.body), () =>
+        lifecycle.expiry.drop(record),
       )
     else return false
     return true

@@ -19,7 +19,8 @@ import { NOTE, noted } from '../../../model/task/steps/notes.ts'
 import { Steps } from '../../../model/task/steps.ts'
 import { openRun } from '../../../model/task/transitions.ts'
 import { ABORT_TEXT, type AbortReason } from '../../../model/wire/worker-protocol.ts'
-import type { LifecycleParts, StepLifecycle } from '../lifecycle-parts.ts'
+import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
+import type { RunContext } from '../lifecycle/host.ts'
 import { type LiveRecord, LiveRun } from '../live-run.ts'
 import type { OwnedTask } from '../ownership.ts'
 import type { Pieces } from './pieces.ts'
@@ -36,8 +37,8 @@ interface Cancelled {
 export const PATIENCE_MS = 60_000
 
 export class CleanUps {
-  readonly #lifecycle: StepLifecycle
-  readonly #parts: Pick<LifecycleParts, 'now' | 'ownsTask' | 'followUp' | 'together'>
+  readonly #lifecycle: FeatureLifecycle
+  readonly #parts: RunContext
   readonly #pieces: Pieces
   readonly #cancelled = new WeakMap<LiveRun, Cancelled>()
   /** By the id of its clean-up: a run whose cancel is being written. */
@@ -47,7 +48,7 @@ export class CleanUps {
   /** Clean-ups whose attempts are here still. */
   readonly #early = new WeakSet<LiveRun>()
 
-  constructor(lifecycle: StepLifecycle, parts: LifecycleParts, pieces: Pieces) {
+  constructor(lifecycle: FeatureLifecycle, parts: RunContext, pieces: Pieces) {
     this.#lifecycle = lifecycle
     this.#parts = parts
     this.#pieces = pieces
@@ -84,7 +85,7 @@ export class CleanUps {
     const id = definitionIdOf(new ByteReader(definition))
     const cancelled: Cancelled = { reason: 'cancelled', attempt: 'elsewhere', cleanUp: undefined }
     this.#coming.set(id, { cancelled, steps: stepsOf(generation, entries) })
-    this.#parts.together(task, () => this.#parts.followUp(definition, task.range))
+    this.#parts.commitLog().together(task, () => this.#parts.host.followUps.followUp(definition, task.range))
     this.#coming.delete(id)
   }
 
@@ -98,14 +99,14 @@ export class CleanUps {
 
   /** True if this node has cancelled the run during a local attempt, and still owns the task. */
   awaitsAttempt(run: LiveRun): boolean {
-    return this.#cancelled.get(run)?.attempt === 'here' && this.#parts.ownsTask(run.record)
+    return this.#cancelled.get(run)?.attempt === 'here' && this.#parts.ownership().ownsTask(run.record)
   }
 
   /** The task of a clean-up has been made: it gets its run. */
   begin(record: LiveRecord): void {
     const { cancelled, steps: kept } = this.#coming.get(record.id) ?? {}
     this.#coming.delete(record.id)
-    if (cancelled === undefined || kept === undefined) return this.#lifecycle.drop(record)
+    if (cancelled === undefined || kept === undefined) return this.#lifecycle.expiry.drop(record)
     const now = this.#parts.now()
     const steps = new Steps()
     steps.generation = kept.generation
@@ -124,7 +125,7 @@ export class CleanUps {
       record.pins++
       this.#early.add(run)
     }
-    this.#lifecycle.writeRun(run)
+    this.#lifecycle.writer.writeRun(run)
     this.#lifecycle.settle(record)
   }
 
@@ -132,21 +133,21 @@ export class CleanUps {
   putsOff(run: LiveRun): boolean {
     if (!this.#early.has(run)) return false
     run.retryAt = this.#parts.now() + PATIENCE_MS
-    this.#lifecycle.writeRun(run)
+    this.#lifecycle.writer.writeRun(run)
     return true
   }
 
   /** The handler of a cancelled run has done these since. */
   saidLate(run: LiveRun, generation: number, entries: readonly StepEntry[]): void {
-    const { ownsTask, together, followUp } = this.#parts
+    const { ownership, commitLog, host } = this.#parts
     const cancelled = this.#cancelled.get(run)
-    if (cancelled?.attempt !== 'here' || !ownsTask(run.record)) return
+    if (cancelled?.attempt !== 'here' || !ownership().ownsTask(run.record)) return
     if (cancelled.cleanUp === undefined) {
       // It was in its first step.
       const steps = stepsOf(generation, entries.filter(isBeginning))
       const { range } = run.record
       for (const definition of this.definitionOf(run, steps))
-        together(run.record, () => followUp(definition, range))
+        commitLog().together(run.record, () => host.followUps.followUp(definition, range))
     }
     if (cancelled.cleanUp !== undefined) this.addSteps(cancelled.cleanUp, generation, entries)
   }
@@ -155,7 +156,7 @@ export class CleanUps {
   addSteps(cleanUp: LiveRun, generation: number, entries: readonly StepEntry[]): void {
     if (cleanUp.steps?.generation !== generation || cleanUp.record.gone) return
     this.#addCompleted(cleanUp, cleanUp.steps, entries)
-    this.#lifecycle.writeRun(cleanUp)
+    this.#lifecycle.writer.writeRun(cleanUp)
   }
 
   /** A stored result is never replaced, because the entries may come from a superseded attempt. */
@@ -174,9 +175,9 @@ export class CleanUps {
     const { record } = cleanUp
     this.#early.delete(cleanUp)
     record.pins--
-    if (record.gone || cleanUp.state !== 'waiting' || !this.#parts.ownsTask(record)) return
+    if (record.gone || cleanUp.state !== 'waiting' || !this.#parts.ownership().ownsTask(record)) return
     cleanUp.retryAt = this.#parts.now()
-    this.#lifecycle.writeRun(cleanUp)
+    this.#lifecycle.writer.writeRun(cleanUp)
     this.#lifecycle.settle(record)
   }
 }

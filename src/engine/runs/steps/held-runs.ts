@@ -8,13 +8,8 @@ import { handlerOf } from '../../../model/task/policy-text.ts'
 import { type Hold, holdOf, holdText } from '../../../model/task/steps/notes.ts'
 import type { HeldRuns as HeldView } from '../../../model/task/views.ts'
 import type { Timer } from '../../../ports/clock.ts'
-import type { LifecycleParts } from '../lifecycle-parts.ts'
+import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
-
-type HeldRunsParts = Pick<
-  LifecycleParts,
-  'store' | 'clock' | 'now' | 'events' | 'owns' | 'ownsTask' | 'requestTurnEnd'
->
 
 interface Known {
   readonly task: string
@@ -40,14 +35,14 @@ const WAKE_MS = 200
 const WAKE_PAGE = 500
 
 export class HeldRuns {
-  readonly #parts: HeldRunsParts
+  readonly #parts: RunContext
   readonly #settle: (record: LiveRecord) => void
   readonly #byHandler = new Map<string, OfHandler>()
   readonly #changed = new Set<string>()
   #timer: Timer | undefined
   #isStopped = false
 
-  constructor(parts: HeldRunsParts, settle: (record: LiveRecord) => void) {
+  constructor(parts: RunContext, settle: (record: LiveRecord) => void) {
     this.#parts = parts
     this.#settle = settle
   }
@@ -72,12 +67,12 @@ export class HeldRuns {
 
   /** By handler: how many there are, and the one that has been held longest. */
   views(): HeldView[] {
-    const { now, owns } = this.#parts
+    const { now, ownership } = this.#parts
     return [...this.#byHandler].flatMap(([name, { runs }]) => {
       let first: [string, Known] | undefined
       for (const each of runs) {
         const [run, { range, seenAt, hold }] = each
-        if (!owns(range) || now() - seenAt > SEEN_MS) runs.delete(run)
+        if (!ownership().owns(range) || now() - seenAt > SEEN_MS) runs.delete(run)
         else if (first === undefined || hold.since < first[1].hold.since) first = each
       }
       if (first === undefined) return []
@@ -101,11 +96,11 @@ export class HeldRuns {
   }
 
   async #wake(ids: readonly string[]): Promise<void> {
-    const { store, ownsTask, now } = this.#parts
+    const { store, ownership, now } = this.#parts
     for (let from = 0; from < ids.length; from += WAKE_PAGE)
       for (const record of await store.loadForEngine(ids.slice(from, from + WAKE_PAGE))) {
         if (this.#isStopped) return
-        if (record === undefined || record.gone || record.paused || !ownsTask(record)) continue
+        if (record === undefined || record.gone || record.paused || !ownership().ownsTask(record)) continue
         const held = record.runs.filter(run => holdOf(run) !== undefined && record.isOpen(run))
         for (const run of held) run.retryAt = now()
         if (held.length > 0) store.updated(record, { times: true, runs: held })

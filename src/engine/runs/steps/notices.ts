@@ -24,18 +24,13 @@ import { NOTE, noteOf } from '../../../model/task/steps/notes.ts'
 import { isOver } from '../../../model/task/transitions.ts'
 import { ENDED_RUNS_MAX } from '../../store/fold.ts'
 import { type InheritanceParts, inherit, reopen } from '../inheritance.ts'
-import type { LifecycleParts } from '../lifecycle-parts.ts'
+import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord } from '../live-run.ts'
 import type { OwnedTask } from '../ownership.ts'
 import { type Children, lacksFailure } from './children.ts'
 import type { Pieces } from './pieces.ts'
 
-interface NoticesParts
-  extends InheritanceParts,
-    Pick<
-      LifecycleParts,
-      'store' | 'clock' | 'now' | 'ownsTask' | 'together' | 'rearm' | 'requestTurnEnd' | 'mayLackChanges'
-    > {
+interface NoticesParts extends InheritanceParts, RunContext {
   readonly children: Children
   readonly pieces: Pieces
   /** Calls it a little later: the store could not be read. */
@@ -71,9 +66,9 @@ export class Notices {
   /** False: it is a task like any other. */
   take(record: LiveRecord): boolean {
     if (this.#alone.has(record)) return false
-    const { now, rearm, clock } = this.#parts
+    const { now, host, clock } = this.#parts
     const isPostponed = record.next > record.definition.at
-    if ((isPostponed || isSweep(record.definition)) && record.nextAt > now()) rearm(record)
+    if ((isPostponed || isSweep(record.definition)) && record.nextAt > now()) host.recordCache.rearm(record)
     else if (!this.#taken.has(record)) {
       this.#taken.add(record)
       if (this.#waiting.push(record) === 1) clock.defer(() => this.#takeWaiting())
@@ -117,16 +112,16 @@ export class Notices {
 
   /** Meanwhile another may own it. */
   #isOurs(record: LiveRecord): boolean {
-    return !this.#parts.store.working(record).gone && this.#parts.ownsTask(record)
+    return !this.#parts.store.working(record).gone && this.#parts.ownership().ownsTask(record)
   }
 
   /** The task that the notice changes. Undefined if this node cannot change it now. */
   #subjectFor(record: LiveRecord, id: string): OwnedTask | undefined {
-    const { store, ownsTask, askAgain, lifecycle } = this.#parts
+    const { store, ownership, askAgain, lifecycle } = this.#parts
     if (!this.#isOurs(record)) return undefined
     const subject = store.subjectOf(id)
     // A notice for a strict task is adopted again when a tenure begins.
-    if (!ownsTask(subject)) return undefined
+    if (!ownership().ownsTask(subject)) return undefined
     if (!store.isBeingCreated(id)) return subject
     askAgain(() => lifecycle.settle(record))
     return undefined
@@ -146,7 +141,7 @@ export class Notices {
 
   /** An inherited trigger also runs if its one-off task has finished. */
   async #trigger(record: LiveRecord): Promise<() => void> {
-    const { store, together, lifecycle } = this.#parts
+    const { store, commitLog, lifecycle } = this.#parts
     const id = targetOf(record.id)
     const [read] = await store.loadForEngine([id])
     const ended = read === undefined ? await store.endedRuns(id, undefined, ENDED_RUNS_MAX) : []
@@ -157,21 +152,21 @@ export class Notices {
       if (read !== undefined) return lifecycle.settle(record)
       const subject = this.#subjectFor(record, id)
       if (subject === undefined) return
-      together(subject, () =>
+      commitLog().together(subject, () =>
         this.#tell(record, reopen(this.#parts, noticeIn(record) as InheritanceNotice, ended)),
       )
     }
   }
 
   #tell(record: LiveRecord, target: LiveRecord | undefined): void {
-    const { together, lifecycle, mayLackChanges, now } = this.#parts
+    const { commitLog, lifecycle, ownership, now } = this.#parts
     const subject = this.#subjectFor(record, targetOf(record.id))
     if (subject === undefined) return
     const ageMs = now() - record.hlc / 1000
-    together(subject, () => {
+    commitLog().together(subject, () => {
       const isResolved =
         target === undefined || target.gone ? this.#hasTargetEnded(record) : this.#apply(record, target)
-      if (isResolved || !mayLackChanges(record.range, ageMs)) lifecycle.drop(record)
+      if (isResolved || !ownership().mayLackChanges(record.range, ageMs)) lifecycle.expiry.drop(record)
       else this.#postpone(record, ageMs)
     })
     if (target !== undefined && !target.gone) lifecycle.settle(target)
@@ -180,7 +175,7 @@ export class Notices {
   /** Returns false if the notice refers to a change that the target does not include. */
   #apply(record: LiveRecord, target: LiveRecord): boolean {
     const { lifecycle, children } = this.#parts
-    if (isCancel(record.definition)) lifecycle.cancelUnwanted(target)
+    if (isCancel(record.definition)) lifecycle.cancellation.cancelUnlessFinished(target)
     else if (isInheritance(record.definition)) {
       const notice = noticeIn(record) as InheritanceNotice
       // The writer may know the surviving generation from an unfinished range copy, which causal order does not cover.
@@ -196,11 +191,11 @@ export class Notices {
   }
 
   #postpone(record: LiveRecord, ageMs: number): void {
-    const { lifecycle, rearm, now } = this.#parts
+    const { lifecycle, host, now } = this.#parts
     const delayMs = Math.min(RETRY.maxMs, Math.max(RETRY.minMs, ageMs * RETRY.share))
     record.next = Math.ceil(Math.max(record.next, now()) + delayMs)
-    lifecycle.journal(record, { times: true })
-    rearm(record)
+    lifecycle.writer.journal(record, { times: true })
+    host.recordCache.rearm(record)
   }
 
   async #sweep(record: LiveRecord): Promise<() => void> {
@@ -210,7 +205,7 @@ export class Notices {
 
   /** Answers an inquiry from the committed state of the child. A child that has not ended will report its end itself. */
   async #answer(record: LiveRecord): Promise<() => void> {
-    const { store, lifecycle, children, mayLackChanges, now } = this.#parts
+    const { store, lifecycle, children, ownership, now } = this.#parts
     const { inquirer, again } = noticeIn(record) as InquiryNotice
     let state = await this.#stateOfChild(record.range, targetOf(record.id))
     if (again !== undefined && !state.isPending && state.run === undefined) {
@@ -224,12 +219,12 @@ export class Notices {
     const { id, child, isPending, run } = state
     return () => {
       if (!this.#isOurs(record)) return
-      if (isPending) return lifecycle.drop(record)
+      if (isPending) return lifecycle.expiry.drop(record)
       const ageMs = now() - record.hlc / 1000
-      if (run === undefined && (ageMs < END_LOST_MS || mayLackChanges(record.range, ageMs)))
+      if (run === undefined && (ageMs < END_LOST_MS || ownership().mayLackChanges(record.range, ageMs)))
         return this.#postpone(record, ageMs)
-      lifecycle.writeWith({ record }, [children.answer(inquirer, id, run, child)], () =>
-        lifecycle.drop(record),
+      lifecycle.writer.writeWith({ record }, [children.answer(inquirer, id, run, child)], () =>
+        lifecycle.expiry.drop(record),
       )
     }
   }
@@ -246,7 +241,7 @@ export class Notices {
   }
 
   async #askAgain(record: LiveRecord, id: string): Promise<() => void> {
-    const { store, together, lifecycle, children, mayLackChanges, now } = this.#parts
+    const { store, commitLog, lifecycle, children, ownership, now } = this.#parts
     const [read] = await store.loadForEngine([id])
     // The history does not have the end of a strict child until that end is committed.
     if (read === undefined) await store.decided(id)
@@ -261,10 +256,10 @@ export class Notices {
       if (
         failed !== undefined &&
         lacksFailure(record, failed) &&
-        (!isOver(failed) || mayLackChanges(record.range, ageMs))
+        (!isOver(failed) || ownership().mayLackChanges(record.range, ageMs))
       )
         return this.#postpone(record, ageMs)
-      together(isStrict(record.definition.policy) ? record : subject, () => {
+      commitLog().together(isStrict(record.definition.policy) ? record : subject, () => {
         if (!children.askAgain(record, failed, last?.run)) this.#alone.add(record)
       })
       if (failed !== undefined) lifecycle.settle(failed)

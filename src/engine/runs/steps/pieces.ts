@@ -25,20 +25,18 @@ import {
   piecesHead,
 } from '../../../model/task/steps/pieces.ts'
 import type { Steps } from '../../../model/task/steps.ts'
-import type { LifecycleParts } from '../lifecycle-parts.ts'
+import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
-
-type PiecesParts = Pick<LifecycleParts, 'store' | 'now' | 'hlc' | 'rearm' | 'ownsTask' | 'together'>
 
 /** Records that a sweep reads at first, and at most, at a time: what lies behind the run's pieces is read in vain. */
 const PAGE_MIN = 16
 const PAGE_MAX = 1024
 
 export class Pieces {
-  readonly #parts: PiecesParts
+  readonly #parts: RunContext
   readonly #drop: (record: LiveRecord) => void
 
-  constructor(parts: PiecesParts, drop: (record: LiveRecord) => void) {
+  constructor(parts: RunContext, drop: (record: LiveRecord) => void) {
     this.#parts = parts
     this.#drop = drop
   }
@@ -51,7 +49,7 @@ export class Pieces {
     if (!needsPieces(entry, recordBytes)) return steps.add(entry)
     const cut = inPieces(entry, steps.generation)
     if (!steps.add(cut.entry)) return false
-    this.#parts.together(record, () => {
+    this.#parts.commitLog().together(record, () => {
       for (const [n, id] of pieceIds(ownerOf(run), cut.entry).entries())
         this.#write(id, record.range, cut.payloads[n] as string)
     })
@@ -59,7 +57,7 @@ export class Pieces {
   }
 
   #write(id: string, range: number, payload: string): void {
-    const { store, now, hlc, rearm } = this.#parts
+    const { store, now, hlc, host } = this.#parts
     if (store.inMemory(id) !== undefined) return
     const before = store.lastLifeOf(id)
     const life = Math.max(Math.floor(now()), (before ?? 0) + 1)
@@ -67,7 +65,7 @@ export class Pieces {
     piece.hlc = hlc()
     piece.actor = store.actorOf(piece)
     store.created(piece)
-    rearm(piece)
+    host.recordCache.rearm(piece)
   }
 
   /** The entries with their bodies. */
@@ -94,7 +92,7 @@ export class Pieces {
 
   /** Executes such a notice, and drops it together with the last pieces. Stops if this node loses the task. */
   async sweep(notice: LiveRecord, owner: ParentRun): Promise<void> {
-    const { store, ownsTask } = this.#parts
+    const { store, ownership } = this.#parts
     const { range } = notice
     const head = piecesHead(owner)
     for (let [after, limit] = [head, PAGE_MIN]; ; limit = Math.min(PAGE_MAX, 2 * limit)) {
@@ -105,17 +103,17 @@ export class Pieces {
         [owner.task, owner.child]
           .map(id => store.subjectOf(id))
           .find(({ definition }) => isStrict(definition.policy)) ?? notice
-      if (notice.gone || !ownsTask(subject)) return
+      if (notice.gone || !ownership().ownsTask(subject)) return
       const named = new Set(
         [task, cleanUp].flatMap(each => (each?.gone === false ? each.runs.flatMap(piecesOf) : [])),
       )
       for (const piece of pieces) {
         if (piece === undefined || piece.gone) continue
         if (named.has(piece.id)) store.release(piece)
-        else this.#parts.together(subject, () => this.#drop(piece))
+        else this.#parts.commitLog().together(subject, () => this.#drop(piece))
       }
       if (end === undefined || !end.id.startsWith(head))
-        return this.#parts.together(subject, () => this.#drop(notice))
+        return this.#parts.commitLog().together(subject, () => this.#drop(notice))
       after = end.id
     }
   }

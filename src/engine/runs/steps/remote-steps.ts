@@ -13,7 +13,8 @@ import { parseRunId, runIdOf } from '../../../model/task/ids.ts'
 import { ASKED } from '../../../model/task/steps/entries.ts'
 import type { CallAnswers, CallRequest } from '../../../model/wire/calls.ts'
 import { byClock, decodeSteps, encodeSteps, type StepsMessage } from '../../../model/wire/steps.ts'
-import type { LifecycleParts, StepLifecycle } from '../lifecycle-parts.ts'
+import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
+import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRun } from '../live-run.ts'
 import {
   type CleanUps,
@@ -27,12 +28,8 @@ import {
 type Request = CallRequest<'remote-steps'>
 type State = CallAnswers['remote-steps']['state']
 
-interface RemoteStepsParts
-  extends Pick<
-    LifecycleParts,
-    'store' | 'clock' | 'now' | 'ownsTask' | 'commitLog' | 'requestTurnEnd' | 'sendSteps' | 'failed'
-  > {
-  readonly lifecycle: Pick<StepLifecycle, 'withdrawRun'>
+interface RemoteStepsParts extends RunContext {
+  readonly lifecycle: Pick<FeatureLifecycle, 'withdrawRun'>
   readonly cleanUps: CleanUps
   /** Calls back after a short delay. */
   readonly askAgain: (ask: () => void) => void
@@ -82,9 +79,9 @@ export class RemoteSteps {
   }
 
   async #deliver(run: LiveRun, request: Request, isCancelled: boolean, until: number): Promise<void> {
-    const { clock, sendSteps, askAgain, lifecycle, requestTurnEnd } = this.#parts
+    const { clock, host, askAgain, lifecycle, requestTurnEnd } = this.#parts
     while (!this.#isStopped && clock.monotonic() < until) {
-      const state = await sendSteps(request).then(
+      const state = await host.sendSteps(request).then(
         answer => answer.state,
         // An owner of an earlier release rejects the method as invalid.
         (error: unknown): State => (isCarillonError(error, 'INVALID') ? 'over' : 'pending'),
@@ -101,7 +98,7 @@ export class RemoteSteps {
 
   /** Runs at the owner. Receiving the same steps twice has no further effect. */
   async receive(request: Request): Promise<State> {
-    const { store, now, ownsTask, cleanUps } = this.#parts
+    const { store, now, ownership, cleanUps } = this.#parts
     const { id, life, strict } = request
     const { taskId = id, instant = 0 } = parseRunId(id) ?? {}
     const cleanUpId = cleanUpIdOf(taskId, id)
@@ -110,7 +107,7 @@ export class RemoteSteps {
     const wasCancelled = definition !== undefined && (await this.#wasCancelled(taskId, life, instant))
     await store.loadForEngine([taskId, cleanUpId])
     const subject = store.subjectIn(store.rangeOf(taskId), strict)
-    if (this.#isStopped || !ownsTask(subject)) return 'pending'
+    if (this.#isStopped || !ownership().ownsTask(subject)) return 'pending'
 
     const { generation } = message
     const entries = message.entries.map(entry => byClock(entry, message.now, now()))
@@ -129,7 +126,7 @@ export class RemoteSteps {
       // The cancel may have happened during the reads above.
       return (await this.#wasCancelled(taskId, life, instant)) ? 'pending' : 'over'
     }
-    if (!ownsTask(cleanUp.record)) return 'pending'
+    if (!ownership().ownsTask(cleanUp.record)) return 'pending'
     if (cleanUp.state === 'waiting') cleanUps.addSteps(cleanUp, generation, entries)
     return (await this.#isCommitted(cleanUp)) ? 'cancelled' : 'pending'
   }

@@ -88,7 +88,7 @@ export class AttemptHandover {
   #afterCancel(run: LiveRun, event: AttemptEvent): void {
     const { lifecycle } = this.#parts
     if (event.kind === 'outcome' || event.kind === 'lost')
-      lifecycle.lateEnd(
+      lifecycle.attempts.lateEnd(
         run,
         lifecycle.runId(run),
         run.attempt,

@@ -165,10 +165,10 @@ export class StrictInbox {
     }
     this.isAccepting = true
     try {
-      if (event.kind === 'outcome') lifecycle.outcome(run, event.outcome)
-      else if (event.kind === 'timeout') lifecycle.timedOut(run)
-      else if (event.kind === 'lost') lifecycle.lost(run, event.death)
-      else lifecycle.interrupted(run)
+      if (event.kind === 'outcome') lifecycle.attempts.outcome(run, event.outcome)
+      else if (event.kind === 'timeout') lifecycle.attempts.timedOut(run)
+      else if (event.kind === 'lost') lifecycle.attempts.lost(run, event.death)
+      else lifecycle.attempts.interrupted(run)
     } finally {
       this.isAccepting = false
     }

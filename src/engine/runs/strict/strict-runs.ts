@@ -68,7 +68,7 @@ export class StrictRuns {
     const { lifecycle, takeover, recordCache } = this.#parts
     const { record, before, draft } = published
     if (record.outbox) return
-    lifecycle.published(published)
+    lifecycle.reporter.published(published)
     this.handover.changed(record)
     // A draft has been through all transitions already.
     if (draft === undefined || !isStrict(record.definition.policy))

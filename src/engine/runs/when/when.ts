@@ -22,7 +22,8 @@ import type { RunEnd } from '../../../model/task/states.ts'
 import { awaitedOf } from '../../../model/task/when.ts'
 import type { CopyVectors } from '../../../protocols/replication/replica-host.ts'
 import { messageOf } from '../attempt-log.ts'
-import type { LifecycleParts, StepLifecycle } from '../lifecycle-parts.ts'
+import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
+import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 import { countedAfter, wasCounted } from './counted.ts'
 import {
@@ -38,11 +39,6 @@ import {
   writeMark,
 } from './marks.ts'
 
-interface WhenLifecycle extends Pick<StepLifecycle, 'settle' | 'drop' | 'journal' | 'writeWith'> {
-  readonly occurrences: { open(record: LiveRecord, instant: number): void }
-  runId(run: LiveRun): string
-}
-
 /** A mark waits so long for the one that it takes the place of, or for its task, ms. */
 const UNMATCHED_MS = 86_400_000
 /** Until another look at a task that could not be read, or is strict and not this node's yet, ms. */
@@ -55,8 +51,8 @@ export function awaitedBy(definition: Definition): readonly string[] | undefined
 }
 
 export class When {
-  readonly #lifecycle: WhenLifecycle
-  readonly #parts: LifecycleParts
+  readonly #lifecycle: FeatureLifecycle
+  readonly #parts: RunContext
   readonly #marks: Marks
   /** Tasks whose marks are looked at after this turn: they may have come with a change that is being written. */
   #toLook = new Set<string>()
@@ -64,7 +60,7 @@ export class When {
   readonly #later = new Map<string, number>()
   readonly #timer: EarliestTimer
 
-  constructor(lifecycle: WhenLifecycle, parts: LifecycleParts) {
+  constructor(lifecycle: FeatureLifecycle, parts: RunContext) {
     this.#lifecycle = lifecycle
     this.#parts = parts
     this.#timer = new EarliestTimer(parts.clock, () => this.#lookAgain())
@@ -118,17 +114,17 @@ export class When {
   defines<T>(given: Definition, known: LiveRecord | undefined, define: () => T): T {
     const before = known === undefined ? undefined : awaitedBy(known.definition)
     if (before === undefined && awaitedBy(given) === undefined) return define()
-    const { store, together } = this.#parts
+    const { store, commitLog } = this.#parts
     const stamp = known && stampOf(known)
     let result!: T
-    together({ range: store.rangeOf(given.id), definition: given }, () => {
+    commitLog().together({ range: store.rangeOf(given.id), definition: given }, () => {
       result = define()
       const record = store.recordIn(store.rangeOf(given.id), given.id)
       if (record === undefined || (stamp !== undefined && compareStamps(stamp, stampOf(record)) === 0)) return
       const all = record.nextAt === NEVER ? [] : (awaitedBy(record.definition) ?? [])
       const left = (before ?? []).filter(each => !all.includes(each))
       const marks = [...this.#tell('waits', record, all), ...this.#tell('leaves', record, left)]
-      this.#lifecycle.writeWith({ record }, marks, () => this.#look(record.id))
+      this.#lifecycle.writer.writeWith({ record }, marks, () => this.#look(record.id))
     })
     return result
   }
@@ -187,8 +183,8 @@ export class When {
   // --- marks that have arrived
 
   #look(id: string): void {
-    const { store, owns, clock } = this.#parts
-    if (!this.#marks.has(id) || !owns(store.rangeOf(id))) return
+    const { store, ownership, clock } = this.#parts
+    if (!this.#marks.has(id) || !ownership().owns(store.rangeOf(id))) return
     if (this.#toLook.size === 0)
       clock.defer(() => {
         const ids = this.#toLook
@@ -215,8 +211,8 @@ export class When {
   }
 
   #lookAt(id: string): void {
-    const { store, owns, requestTurnEnd } = this.#parts
-    if (!owns(store.rangeOf(id))) return
+    const { store, ownership, requestTurnEnd } = this.#parts
+    if (!ownership().owns(store.rangeOf(id))) return
     const marks = this.#marks.of(id)
     this.#dropFormerWishes(marks.filter(isWish))
     if (marks.every(isWish)) return
@@ -226,7 +222,8 @@ export class When {
       // What is in memory counts: the one that was read may have left it again.
       const current = store.peek(id) ?? (loaded === undefined ? 'absent' : undefined)
       if (current === undefined) this.#look(id)
-      else if (owns(store.rangeOf(id))) this.#countIfOwned(id, current === 'absent' ? undefined : current)
+      else if (ownership().owns(store.rangeOf(id)))
+        this.#countIfOwned(id, current === 'absent' ? undefined : current)
       requestTurnEnd()
     }
     store
@@ -238,10 +235,10 @@ export class When {
   #dropFormerWishes(wishes: readonly KeptMark[]): void {
     const latest = new Set(latestWishes(wishes))
     const former = wishes.filter(mark => !latest.has(mark))
-    for (const { record } of former) this.#lifecycle.drop(record)
+    for (const { record } of former) this.#lifecycle.expiry.drop(record)
     for (const mark of latest) {
       if (mark.kind === 'waits') continue
-      if (former.some(({ from }) => from === mark.from)) this.#lifecycle.drop(mark.record)
+      if (former.some(({ from }) => from === mark.from)) this.#lifecycle.expiry.drop(mark.record)
       else this.#dropInTime(mark)
     }
   }
@@ -249,14 +246,15 @@ export class When {
   #dropInTime({ record, to }: KeptMark): void {
     const leftMs = record.hlc / 1000 + UNMATCHED_MS - this.#parts.now()
     if (leftMs > 0) this.#lookLater(to, Math.min(leftMs, UNMATCHED_MS))
-    else this.#lifecycle.drop(record)
+    else this.#lifecycle.expiry.drop(record)
   }
 
   /** The marks of a strict task are consumed by its proposals, so they stay if these are discarded. */
   #countIfOwned(id: string, record: LiveRecord | undefined): void {
-    const { store, ownsTask, together } = this.#parts
+    const { store, ownership, commitLog } = this.#parts
     const subject = store.subjectOf(id)
-    if (ownsTask(subject) && !store.isBeingCreated(id)) together(subject, () => this.#count(id, record))
+    if (ownership().ownsTask(subject) && !store.isBeingCreated(id))
+      commitLog().together(subject, () => this.#count(id, record))
     else this.#lookLater(id, AGAIN_MS)
   }
 
@@ -284,7 +282,7 @@ export class When {
         !wasCounted(mark, counted)
       )
         completed.set(mark.from, mark)
-      else this.#lifecycle.drop(mark.record)
+      else this.#lifecycle.expiry.drop(mark.record)
     }
     if (record === undefined) return
     for (const { kind, from, error = 'no error was recorded' } of ends)
@@ -295,7 +293,7 @@ export class When {
   }
 
   #open(record: LiveRecord, marks: readonly KeptMark[], previous: Mark | undefined): void {
-    const { together } = this.#parts
+    const { commitLog } = this.#parts
     const lifecycle = this.#lifecycle
     // A run that has not begun yet is followed by one more at most, however many completions come meanwhile.
     const isDue = (run: LiveRun): boolean => run.state === 'queued' && run.attempt === 0 && record.isOpen(run)
@@ -308,12 +306,16 @@ export class When {
     const took = countedAfter(marks, previous)
     const mark = { kind: 'counted', to: id, from: id, stamp: stampOf(record), at: instant, took } as const
     const counted = writeMark(mark, `${life} ${instant}`, this.#parts.now())
-    together(record, () => {
-      for (const mark of marks) lifecycle.drop(mark.record)
+    commitLog().together(record, () => {
+      for (const mark of marks) lifecycle.expiry.drop(mark.record)
       lifecycle.occurrences.open(record, instant)
-      lifecycle.writeWith({ record }, record.nextAt === NEVER ? this.leaves(record) : [counted], () => {
-        if (!record.gone) lifecycle.journal(record, { times: true })
-      })
+      lifecycle.writer.writeWith(
+        { record },
+        record.nextAt === NEVER ? this.leaves(record) : [counted],
+        () => {
+          if (!record.gone) lifecycle.writer.journal(record, { times: true })
+        },
+      )
     })
     lifecycle.settle(record)
   }

@@ -1,0 +1,232 @@
+/**
+ * Step 2 of the engine's assembly: the parts that turn stored tasks into attempts. Timers fire, the lifecycle opens runs,
+ * and the dispatcher sends them to workers.
+ */
+
+import { isPassing } from '../../errors.ts'
+import type { CallAnswers, CallRequest } from '../../model/wire/calls.ts'
+import { Dispatcher } from '../dispatch/dispatcher.ts'
+import type { ForwardedRun } from '../dispatch/forwarded-run.ts'
+import { ForwardedRuns } from '../dispatch/forwarded-runs.ts'
+import { Limits } from '../limits/limits.ts'
+import type { InternalCalls } from '../mesh/peers/internal-calls.ts'
+import { KnownCalendars } from '../requests/calendars.ts'
+import { Freeze, RUNS_NAMED_MAX } from '../requests/freeze.ts'
+import type { ResultCalls } from '../requests/results.ts'
+import type { Settings } from '../requests/settings.ts'
+import { ClockRewind } from '../runs/clock-rewind.ts'
+import type { EngineContext } from '../runs/context.ts'
+import type { FollowUpScheduler, LifecycleHost } from '../runs/lifecycle/host.ts'
+import { Lifecycle } from '../runs/lifecycle.ts'
+import type { LiveRun } from '../runs/live-run.ts'
+import { Reconciliation } from '../runs/reconciliation.ts'
+import { RecordCache } from '../runs/record-cache.ts'
+import { Recovery } from '../runs/recovery.ts'
+import type { AttemptEvent } from '../runs/strict/report.ts'
+import { Takeover } from '../runs/takeover.ts'
+import { writeSeats } from '../store/meta.ts'
+import { RecordTimers } from '../timers/record-timers.ts'
+import type { EngineBase } from './base.ts'
+
+interface ExecutionHost extends EngineBase {
+  readonly storage: { housekeep(now: number): void }
+  /** Built in the next step, and not used before the engine starts. */
+  readonly requests: {
+    readonly scheduleCalls: FollowUpScheduler
+    readonly calls: { readonly results: ResultCalls }
+    readonly internalCalls: InternalCalls
+    readonly settings: Settings
+  }
+}
+
+export class Execution implements LifecycleHost {
+  readonly freeze: Freeze
+  readonly calendars: KnownCalendars
+  readonly lifecycle: Lifecycle
+  readonly recordTimers: RecordTimers<LiveRun>
+  readonly recordCache: RecordCache
+  readonly recovery: Recovery
+  readonly limits: Limits
+  /** Runs that other engines have sent to this node's workers. */
+  readonly forwardedRuns: ForwardedRuns
+  readonly dispatcher: Dispatcher<LiveRun | ForwardedRun>
+  readonly takeover: Takeover
+  readonly clockRewind: ClockRewind
+  readonly reconciliation: Reconciliation
+  /** The latest write of the client registrations. Shutdown waits for it. */
+  seatsWritten: Promise<unknown> | undefined
+  readonly #engine: ExecutionHost
+
+  constructor(engine: ExecutionHost, context: EngineContext) {
+    this.#engine = engine
+    const { options } = engine
+    this.freeze = this.#createFreeze(context)
+    this.calendars = new KnownCalendars({ clock: context.clock, settings: () => engine.requests.settings })
+    const lifecycle = new Lifecycle(options.lifecycle, { ...context, host: this })
+    this.lifecycle = lifecycle
+    this.recordTimers = this.#createTimers(context)
+    this.recordCache = this.#createRecordCache(context)
+    this.recovery = this.#createRecovery(context)
+    this.limits = this.#createLimits(context)
+    this.forwardedRuns = this.#createForwardedRuns(context)
+    this.dispatcher = this.#createDispatcher(context)
+    this.takeover = this.#createTakeover(context)
+    this.clockRewind = new ClockRewind({ ...context, lifecycle })
+    const { requestWindowMs } = options.store
+    this.reconciliation = new Reconciliation({ ...context, lifecycle, requestWindowMs })
+  }
+
+  get followUps(): FollowUpScheduler {
+    return this.#engine.requests.scheduleCalls
+  }
+
+  get results(): ResultCalls {
+    return this.#engine.requests.calls.results
+  }
+
+  diverts(run: LiveRun, event: AttemptEvent, fence?: number): boolean {
+    return this.#engine.mesh?.strictRuns.handover.diverts(run, event, fence) === true
+  }
+
+  sendSteps(request: CallRequest<'remote-steps'>): Promise<CallAnswers['remote-steps']> {
+    return this.#engine.requests.internalCalls.ask<'remote-steps'>(request)
+  }
+
+  /** The running attempts of this engine's own tasks. */
+  readonly running = (): LiveRun[] => this.dispatcher.runningRuns().filter(run => !run.isForwarded)
+
+  stop(): void {
+    this.recordTimers.stop()
+    this.lifecycle.stop()
+    this.dispatcher.stop()
+    this.recovery.stop()
+    this.limits.stop()
+    this.forwardedRuns.stop()
+  }
+
+  #createFreeze({ store, failed, requestTurnEnd }: EngineContext): Freeze {
+    return new Freeze({
+      clock: this.#engine.clock.uncorrected,
+      failed,
+      store: () => store.shared,
+      mesh: () => this.#engine.mesh,
+      changed: isFrozen => {
+        this.dispatcher.freeze(isFrozen)
+        requestTurnEnd()
+      },
+      work: () => {
+        const { dispatcher } = this
+        const own = this.running()
+        return {
+          // A client may hold attempts that no engine knows of yet. They count as one attempt.
+          atWorkers: Math.max(dispatcher.runningHere, Number(dispatcher.rollCall.isAnyUncounted)),
+          handedOut: dispatcher.counts().running - (dispatcher.runningRuns().length - own.length),
+          runs: own.slice(0, RUNS_NAMED_MAX).map(run => this.lifecycle.runId(run)),
+        }
+      },
+    })
+  }
+
+  #createTimers({ clock, events }: EngineContext): RecordTimers<LiveRun> {
+    const { options, turns, storage } = this.#engine
+    return new RecordTimers<LiveRun>({ clock }, options.timers, {
+      due: (record, now) => {
+        turns.setNow(now)
+        this.lifecycle.settle(record)
+      },
+      slept: now => {
+        this.freeze.look()
+        this.recordCache.takeBacklog()
+        this.recordCache.advance(now)
+        storage.housekeep(now)
+      },
+      clockJumped: byMs => {
+        events.record({ type: 'clock-jump', byMs })
+        if (byMs < 0) this.clockRewind.check()
+      },
+    })
+  }
+
+  #createRecordCache(context: EngineContext): RecordCache {
+    const { dueLoader, backlogMax, dispatcher, mesh } = this.#engine.options
+    const { overdueMs } = mesh.tasks.replication
+    const options = { dueLoader, backlogMax, overdueMs, queueMax: dispatcher.queueMax }
+    return new RecordCache(options, {
+      ...context,
+      lifecycle: this.lifecycle,
+      recordTimers: this.recordTimers,
+      staged: record => {
+        this.#engine.mesh?.strictRuns.staged(record)
+        this.#engine.mesh?.ranges.proposals?.noticeStaged(record.range)
+      },
+    })
+  }
+
+  #createRecovery(context: EngineContext): Recovery {
+    return new Recovery({
+      ...context,
+      lifecycle: this.lifecycle,
+      recordCache: this.recordCache,
+      hasLivePeer: range => (this.#engine.mesh?.ranges.replica(range)?.others.length ?? 0) > 0,
+      ownedBy: store => this.#engine.mesh?.ranges.replication?.ownedBy(store) ?? [],
+    })
+  }
+
+  #createLimits(context: EngineContext): Limits {
+    return new Limits({
+      ...context,
+      mesh: () => this.#engine.mesh?.forLimits,
+      ready: (handler, tenant) => this.dispatcher.bringBack(handler, tenant === '' ? undefined : tenant),
+      isUncounted: handler => this.dispatcher.rollCall.isUncounted(handler),
+    })
+  }
+
+  #createForwardedRuns(context: EngineContext): ForwardedRuns {
+    return new ForwardedRuns(this.#engine.options.forwardedRuns, {
+      ...context,
+      dispatcher: () => this.dispatcher,
+      worker: () => {
+        const { store, boot } = context.store.identity.meta
+        return this.dispatcher.workers.localWorker ?? `${store}/${boot}`
+      },
+    })
+  }
+
+  #createDispatcher({ clock, store, failed }: EngineContext): Dispatcher<LiveRun | ForwardedRun> {
+    const { lifecycle, recovery, forwardedRuns, limits } = this
+    return new Dispatcher<LiveRun | ForwardedRun>({ clock }, this.#engine.options.dispatcher, {
+      own: lifecycle.attempts,
+      forwarded: forwardedRuns,
+      // Both gates journal the start of the run, so the dispatcher checks the limits first.
+      gates: [recovery, lifecycle.claimGate],
+      limits,
+      leaving: {
+        nameOf: (run: LiveRun) => this.takeover.nameOf(run),
+        offered: () => this.takeover.restartLost(),
+        kept: (question, attempts) => forwardedRuns.kept(question, attempts),
+        seatsChanged: seats => {
+          this.seatsWritten = writeSeats(store.shared, seats).catch(
+            error => isPassing(error) || failed(error),
+          )
+        },
+      },
+      handlerChanged: name => lifecycle.steps.held.handlerChanged(name),
+      refused: (run: LiveRun) => recovery.refused(run),
+    })
+  }
+
+  #createTakeover(context: EngineContext): Takeover {
+    return new Takeover({
+      ...context,
+      lifecycle: this.lifecycle,
+      dispatcher: this.dispatcher,
+      rollCall: this.dispatcher.rollCall,
+      recordCache: this.recordCache,
+      possibleStarts: this.recovery.possibleStarts,
+      running: this.running,
+      handover: () => this.#engine.mesh?.strictRuns.handover,
+      endedElsewhere: (record, run) => this.results.endedElsewhere(record, run),
+      forgotten: (record, run) => this.results.forgotten(record, run),
+    })
+  }
+}

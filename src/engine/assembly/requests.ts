@@ -1,0 +1,151 @@
+/** Step 3 of the engine's assembly: the parts that answer API calls and publish events, and the parts that make calls themselves. */
+
+import type { CarillonError } from '../../errors.ts'
+import { hexOf } from '../../lib/bytes.ts'
+import type { StatusView } from '../../model/task/views.ts'
+import { MeshEvents } from '../events/mesh-events.ts'
+import { InternalCalls } from '../mesh/peers/internal-calls.ts'
+import { TaskOrder } from '../requests/call-order.ts'
+import { Calls } from '../requests/calls.ts'
+import { RequestRouter, Subscribers } from '../requests/request-router.ts'
+import { ScheduleCalls } from '../requests/schedule.ts'
+import { Settings } from '../requests/settings.ts'
+import type { EngineContext } from '../runs/context.ts'
+import { RemoteStepUpdates } from '../runs/remote-attempts.ts'
+import type { EngineBase } from './base.ts'
+import type { Execution } from './execution.ts'
+
+interface RequestsHost extends EngineBase {
+  readonly execution: Execution
+  readonly status: StatusView
+  readonly writeRefusal: CarillonError | undefined
+  readonly shutdown: { closeForClient(graceMs: number): Promise<void> }
+}
+
+export class Requests {
+  readonly subscribers = new Subscribers()
+  readonly scheduleCalls: ScheduleCalls
+  readonly calls: Calls
+  readonly router: RequestRouter
+  /** Sends the engine's own calls through the router. */
+  readonly internalCalls: InternalCalls
+  readonly remoteStepUpdates: RemoteStepUpdates
+  /** This node's cache of the shared settings. */
+  readonly settings: Settings
+  readonly meshEvents: MeshEvents
+  readonly #engine: RequestsHost
+  readonly #order = new TaskOrder()
+
+  constructor(engine: RequestsHost, context: EngineContext) {
+    this.#engine = engine
+    const { clock, events, random } = context
+    events.subscribe(this.subscribers)
+    this.scheduleCalls = this.#createScheduleCalls(context)
+    this.calls = this.#createCalls(context)
+    const { scheduleCalls, calls, subscribers } = this
+    this.router = new RequestRouter({
+      ...context,
+      scheduleCalls,
+      calls,
+      subscribers,
+      peers: () => engine.mesh,
+    })
+    this.internalCalls = new InternalCalls({ random, now: () => clock.now() }, this.router)
+    this.remoteStepUpdates = this.#createRemoteStepUpdates(context)
+    this.settings = this.#createSettings(context)
+    this.meshEvents = this.#createMeshEvents(context)
+  }
+
+  stop(): void {
+    this.settings.stop()
+    this.calls.backups.participant.stop()
+    this.meshEvents.stop()
+    this.remoteStepUpdates.stop()
+  }
+
+  #createScheduleCalls(context: EngineContext): ScheduleCalls {
+    const { lifecycle, dispatcher, limits, recordCache } = this.#engine.execution
+    const { orderedTasks } = recordCache
+    const waitingOf = (name: string, tenant?: string): number =>
+      dispatcher.ownWaiting(name, tenant) + (tenant === undefined ? 0 : orderedTasks.waitingOf(name, tenant))
+    return new ScheduleCalls({
+      ...context,
+      lifecycle,
+      order: this.#order,
+      refusal: () => this.#engine.writeRefusal,
+      queueRefusal: ({ name, tenant }) => limits.refusalOf(name, tenant, waitingOf),
+      stampOf: definition => orderedTasks.stampOf(definition),
+    })
+  }
+
+  #createCalls(context: EngineContext): Calls {
+    const engine = this.#engine
+    const { lifecycle, freeze, running, limits, recordCache } = engine.execution
+    return new Calls(engine.options.calls, {
+      ...context,
+      lifecycle,
+      freeze,
+      running,
+      order: this.#order,
+      refusal: () => engine.writeRefusal,
+      status: () => engine.status,
+      close: graceMs => engine.shutdown.closeForClient(graceMs),
+      wallNow: () => engine.ports.clock.now(),
+      token: ttlMs => engine.ports.makeToken?.(ttlMs),
+      mesh: () => engine.mesh,
+      addresses: () => engine.mesh?.addresses() ?? [],
+      rearm: record => recordCache.rearm(record),
+      before: record => recordCache.orderedTasks.before(record),
+      permits: request => limits.hear(request),
+      waitsFor: (handler, tenant) => limits.waitsFor(handler, tenant),
+      otherTasks: {
+        clock: context.clock,
+        task: async id => (await this.internalCalls.ask<'task'>({ method: 'task', id })).task,
+        runs: async id => (await this.internalCalls.ask<'runs'>({ method: 'runs', id, limit: 10 })).runs,
+      },
+      settingChanged: name => this.settings.changed(name),
+      watchSetting: (name, hash, waitMs) => this.settings.when(name, hash, waitMs),
+      watch: request => this.meshEvents.watching.when(request),
+    })
+  }
+
+  #createRemoteStepUpdates({ clock, ownership }: EngineContext): RemoteStepUpdates {
+    const { lifecycle, dispatcher, running } = this.#engine.execution
+    return new RemoteStepUpdates({
+      clock,
+      running,
+      owns: range => ownership().owns(range),
+      runId: run => lifecycle.runId(run),
+      ask: async (id, known) => (await this.internalCalls.ask<'news'>({ method: 'news', id, known })).news,
+      tell: (run, bytes) => dispatcher.news(run, bytes),
+    })
+  }
+
+  #createSettings({ clock }: EngineContext): Settings {
+    return new Settings({
+      clock,
+      ask: request => this.internalCalls.ask(request),
+      bringBack: (id, joins) => this.internalCalls.change({ method: 'change-setting', id, joins }),
+      isShared: () => this.#engine.mesh !== undefined,
+      listen: () => this.meshEvents.watchSettings(),
+      tell: name => this.meshEvents.tellOfSetting(name),
+    })
+  }
+
+  #createMeshEvents(context: EngineContext): MeshEvents {
+    const { network } = this.#engine.ports
+    return new MeshEvents({
+      ...context,
+      topics: network?.topics,
+      self: () => {
+        const { meta, actor } = context.store.identity
+        return { node: network?.self ?? meta.store, start: hexOf(actor.startId) }
+      },
+      taskOf: id => {
+        const record = context.store.peek(id)
+        return record === 'absent' ? undefined : record
+      },
+      settingChanged: name => this.settings.heard(name),
+    })
+  }
+}

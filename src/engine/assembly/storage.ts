@@ -1,0 +1,79 @@
+/** Step 1 of the engine's assembly: the task store, its commit log and the disk space monitor. */
+
+import { SpaceWatch } from '../disk-space.ts'
+import { LocalLog } from '../runs/commit-log.ts'
+import { LiveRun } from '../runs/live-run.ts'
+import { TaskStore, type TaskStoreHost } from '../store/task-store.ts'
+import type { EngineBase } from './base.ts'
+import type { Execution } from './execution.ts'
+
+interface StorageHost extends EngineBase {
+  /** Built in the next step. The store reports nothing before the engine starts. */
+  readonly execution: Execution
+}
+
+export class Storage {
+  readonly store: TaskStore<LiveRun>
+  readonly space: SpaceWatch
+  /** The commit log of a standalone node. */
+  readonly localLog = new LocalLog(callback => this.store.afterSync(callback))
+  readonly #engine: StorageHost
+  #housekeepingAt = 0
+
+  constructor(engine: StorageHost) {
+    const { ports, options, clock, events } = engine
+    this.#engine = engine
+    this.space = new SpaceWatch(options, () => ports.store.space(), events)
+    this.store = new TaskStore(
+      { store: ports.store, clock, random: ports.random },
+      { ...options.store, replicated: ports.network !== undefined },
+      storeHost(engine, this.space),
+    )
+  }
+
+  /** Removes expired history and checks the disk space, at most once per `housekeepingMs`. */
+  housekeep(now: number): void {
+    if (now >= this.#housekeepingAt && now - this.#housekeepingAt < this.#engine.options.housekeepingMs)
+      return
+    this.#housekeepingAt = now
+    this.store.history.sweep(now)
+    this.store.history.past?.sweep(now)
+    this.store.journal.closeIdle()
+    this.space.look().catch((error: unknown) => this.#engine.failed(error))
+  }
+}
+
+/** Routes the store's notifications to the higher layers, which the store cannot import. */
+function storeHost(engine: StorageHost, space: SpaceWatch): TaskStoreHost<LiveRun> {
+  return {
+    node: engine.ports.network?.self,
+    makeRun: (record, instant, manual) => new LiveRun(record, instant, manual),
+    full: why => space.writesWait(why),
+    failed: error => engine.failed(error),
+    requestTurnEnd: engine.turns.requestTurnEnd,
+
+    // Eviction
+    holds: record => engine.execution.recordCache.holds(record),
+    evicted: record => engine.execution.recordCache.evicted(record),
+    evictedDead: taskId => engine.execution.lifecycle.expiry.evictDead(taskId),
+
+    // Replication
+    applied: applied => {
+      engine.execution.reconciliation.applied(applied)
+      engine.execution.takeover.applied(applied)
+      engine.execution.clockRewind.merged(applied.record)
+    },
+    endedElsewhere: record => engine.execution.takeover.recordDropped(record),
+    beforeCopy: (range, id) => engine.execution.takeover.beforeCopy(range, id),
+    rangeStates: () => engine.mesh?.ranges.replication?.states() ?? [],
+    keepsEnds: () => engine.mesh?.ranges.contact.mayHaveSecondQuorum === true,
+    hasSpares: () => engine.mesh?.ranges.contact.hasSpares === true,
+    unreadable: (range, actor, n) => engine.mesh?.ranges.replica(range)?.remoteChanges.unreadable(actor, n),
+    dropped: (range, life) => engine.mesh?.ranges.replica(range)?.dropped(life),
+
+    // Consensus
+    published: published => engine.mesh?.strictRuns.published(published),
+    discarded: draft => engine.mesh?.strictRuns.discarded(draft),
+    conflicted: range => engine.mesh?.ranges.strict?.renew(range),
+  }
+}

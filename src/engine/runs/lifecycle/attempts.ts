@@ -1,0 +1,175 @@
+/**
+ * Connects the dispatcher to the lifecycle. It encodes a run for its worker, and passes on the reports about the attempt.
+ * A report is held back or diverted if another node may have taken over the run.
+ */
+
+import type { ByteWriter } from '../../../lib/bytes.ts'
+import { mayRetry } from '../../../model/task/retry.ts'
+import { startAttempt } from '../../../model/task/transitions.ts'
+import { fenceText } from '../../../model/task/versions.ts'
+import { encodeKnown } from '../../../model/wire/steps.ts'
+import { type OutcomeMessage, writeRun } from '../../../model/wire/worker-protocol.ts'
+import type { OwnRunsHost } from '../../dispatch/due-run.ts'
+import type { AttemptLog } from '../attempt-log.ts'
+import { DISCONNECTED, isMarked } from '../crash-marks.ts'
+import { HeldOutcomes } from '../held-outcomes.ts'
+import { goOnRunning, type LiveRun } from '../live-run.ts'
+import type { LifecycleCore } from './core.ts'
+import type { RunContext } from './host.ts'
+import { requeueUnstarted, retryAfterTimeout, retryLostAttempt } from './retries.ts'
+
+export class Attempts implements OwnRunsHost<LiveRun> {
+  readonly heldOutcomes: HeldOutcomes
+  readonly #lifecycle: LifecycleCore
+  readonly #context: RunContext
+  readonly #attemptLog: AttemptLog
+
+  constructor(lifecycle: LifecycleCore, attemptLog: AttemptLog) {
+    this.#lifecycle = lifecycle
+    this.#context = lifecycle.context
+    this.#attemptLog = attemptLog
+    const { clock, host, ownership } = lifecycle.context
+    this.heldOutcomes = new HeldOutcomes({
+      clock,
+      // During startup, the node does not know yet which tasks wait for a completion.
+      isInDoubt: range => !host.recordCache.hasStarted || ownership().isInDoubt(range),
+      known: (run, attempt, outcome) => this.#applyHeldOutcome(run, attempt, outcome),
+    })
+  }
+
+  starting(run: LiveRun): void {
+    // A gate has already started the attempt of a strict run.
+    if (!run.strict) this.#lifecycle.startAttempt(run)
+  }
+
+  /** Journals an attempt that another engine dispatched as this node's own, so the next owner does not restart it while this node lives. */
+  resume(run: LiveRun): void {
+    run.handedFence = run.fence
+    if (run.state === 'running') goOnRunning(run)
+    else startAttempt(run, this.#context.now())
+    this.#lifecycle.writer.writeRunAndTimes(run)
+  }
+
+  write(run: LiveRun, out: ByteWriter, handle: number, handler: number, isTimed: boolean): void {
+    const { record } = run
+    run.handedBegun = run.begun
+    run.handedN = run.n
+    // A new definition or a message may be proposed behind the claim. The handler must not see them yet.
+    const stored = this.#committedState(run)
+    const { definition } = stored.record
+    stored.by = run.by
+    // The handler sees a clean-up under the identity of the cancelled run.
+    const former = definition.extras?.cleansUp
+    if (isTimed) this.#lifecycle.events.paced(run)
+    const message = {
+      handle,
+      handler,
+      taskId: former?.task ?? record.id,
+      life: (former ?? record).life,
+      firstLife: (former ?? record).firstLife,
+      scheduledAt: (former ?? run).instant,
+      attempt: run.attempt,
+      wantsStarted: isTimed || definition.policy.timeoutMs > 0 || run.precaution === 'alone',
+      fence: run.isFenced ? fenceText(run.handedFence, this.#context.store.identity.meta.boot) : undefined,
+      priority: run.priority,
+      steps: stored.steps && encodeKnown(stored.steps, this.#context.now()),
+      isLast: !mayRetry(run.roundAttempts, definition.policy),
+      wantsCarrier: run.by !== undefined && run.by.node !== '',
+      isOnce: definition.policy.guarantee === 'at-most-once',
+    }
+    writeRun(out, message, definition.source, definition.payloadStart, definition.end)
+  }
+
+  #committedState(run: LiveRun): LiveRun {
+    const { tenure, range, id } = run.record
+    return (tenure && this.#context.store.stored(range, id)?.findRun(run.instant)) ?? run
+  }
+
+  started(run: LiveRun, at: number): void {
+    // A quarantined run keeps its journaled start time, which is compared with its steps to detect progress.
+    if (run.precaution === 'alone') this.#context.host.recovery.entered(run)
+    else run.startedAt = run.steps?.enteredAt || at
+  }
+
+  outcome(run: LiveRun, outcome: OutcomeMessage): void {
+    if (run.record.tenure !== undefined && this.#context.host.diverts(run, { kind: 'outcome', outcome }))
+      return
+    if (outcome.kind === 'unstarted') return requeueUnstarted(this.#lifecycle, run)
+    if (!this.heldOutcomes.hold(run, outcome)) this.#lifecycle.applyOutcome(run, outcome)
+  }
+
+  #applyHeldOutcome(run: LiveRun, attempt: number, outcome: OutcomeMessage): void {
+    const { record } = run
+    const isOver = record.gone || !record.isOpen(run) || run.place !== 'idle'
+    if (isOver || this.isBegunElsewhere(run)) return this.lateEnd(run, this.label(run), attempt, outcome)
+    // Another attempt has ended without ending the run. This outcome is newer, so it applies.
+    if (run.state !== 'running') goOnRunning(run)
+    this.#lifecycle.applyOutcome(run, outcome)
+  }
+
+  /** True if another node may be running a newer attempt than the one that this node dispatched. */
+  isBegunElsewhere(run: LiveRun): boolean {
+    if (run.isFenced) return run.fence !== run.handedFence
+    const { takeover } = this.#context.host
+    return run.state === 'running' && run.begun > run.handedBegun && takeover.mayRunElsewhere(run)
+  }
+
+  timedOut(run: LiveRun): void {
+    if (run.record.tenure !== undefined && this.#context.host.diverts(run, { kind: 'timeout' })) return
+    retryAfterTimeout(this.#lifecycle, run)
+  }
+
+  lost(run: LiveRun, death?: string): void {
+    const { host } = this.#context
+    if (run.record.tenure !== undefined && host.diverts(run, { kind: 'lost', death })) return
+    const wasMarked = isMarked(run)
+    if (death === undefined) host.recovery.cutOff(run)
+    retryLostAttempt(this.#lifecycle, run, death ?? DISCONNECTED, death !== undefined)
+    // A stored crash mark would blame the waiting run for the next crash of this node.
+    if (wasMarked && !isMarked(run) && run.state === 'queued') this.#lifecycle.writer.writeRun(run)
+    if (!run.record.gone) this.#lifecycle.settle(run.record)
+  }
+
+  /** Another node started the attempt, and that node is gone. */
+  lostWithNode(run: LiveRun): void {
+    const why = 'the node that was running this attempt stopped or became unreachable'
+    retryLostAttempt(this.#lifecycle, run, why)
+  }
+
+  /** A graceful shutdown aborted the attempt, which then does not count. An at-most-once run ends as `unknown`. */
+  interrupted(run: LiveRun): void {
+    if (run.record.definition.policy.guarantee === 'at-most-once') return this.lost(run)
+    if (run.record.tenure !== undefined && this.#context.host.diverts(run, { kind: 'interrupted' })) return
+    this.#lifecycle.hooks.attemptEnded(run, 'returned', this.#context.now())
+    if (run.steps !== undefined && run.steps.version > 0) run.steps.enteredAt = run.startedAt
+    requeueUnstarted(this.#lifecycle, run)
+  }
+
+  label(run: LiveRun): string {
+    return this.#lifecycle.runId(run)
+  }
+
+  lateEnd(run: LiveRun, label: string, attempt: number, outcome: OutcomeMessage | undefined): void {
+    this.#lifecycle.events.endedLate(run, label, attempt, outcome)
+    this.#lifecycle.steps.cleanUps.attemptEnded(run)
+  }
+
+  said(run: LiveRun, bytes: Uint8Array, isLate: boolean): void {
+    this.#lifecycle.steps.said(run, bytes, isLate)
+  }
+
+  progress(run: LiveRun, json: string): void {
+    run.progress = json
+    this.#committedState(run).progress = json
+  }
+
+  log(run: LiveRun, json: string): void {
+    const { at, line } = JSON.parse(json) as { at: number; line: string }
+    this.#attemptLog.line(run, { at, line })
+    this.#context.events.record({ type: 'log', task: run.record.id, run: this.label(run), at, line })
+  }
+
+  noWorker(name: string, waiting: number): void {
+    this.#context.events.record({ type: 'no-worker', name, waiting })
+  }
+}

@@ -1,0 +1,70 @@
+/** Cancels runs and tasks, and aborts their attempts. */
+
+import type { RequestMark } from '../../../model/task/change.ts'
+import { NO_BYTES } from '../../../model/task/record.ts'
+import { isRunEnd } from '../../../model/task/states.ts'
+import { cancelTask, isOver } from '../../../model/task/transitions.ts'
+import type { AbortReason } from '../../../model/wire/worker-protocol.ts'
+import { oncePublished } from '../commit-log.ts'
+import { type LiveRecord, LiveRun } from '../live-run.ts'
+import type { LifecycleCore } from './core.ts'
+
+export class Cancellation {
+  readonly #lifecycle: LifecycleCore
+
+  constructor(lifecycle: LifecycleCore) {
+    this.#lifecycle = lifecycle
+  }
+
+  cancelRun(run: LiveRun, reason: 'cancelled' | 'overlap' | 'replaced', request?: RequestMark): void {
+    this.#withdraw(run, reason)
+    this.#lifecycle.end(run, 'cancelled', this.#lifecycle.context.now(), NO_BYTES, request)
+  }
+
+  /** Cancels the task and all its open runs. */
+  cancelTask(record: LiveRecord, hlc: number, request?: RequestMark): void {
+    const { context, hooks, steps, writer } = this.#lifecycle
+    for (const run of record.runs) if (!isRunEnd(run.state)) this.#withdraw(run, 'cancelled')
+    const sweeps = isOver(record) ? steps.sweepsOf(record) : []
+    const makeRun = (instant: number, manual: boolean): LiveRun => new LiveRun(record, instant, manual)
+    hooks.taskCancelling(record)
+    const update = cancelTask(record, context.now(), hlc, context.store.actorOf(record), makeRun)
+    for (const run of update.runs) writer.stampEpoch(run)
+    context.store.forgetEnd(record)
+    const last = update.runs.at(-1)
+    const followUps = [...sweeps, ...hooks.taskCancelled(record, update.runs)]
+    const write = (): void => writer.journal(record, update, request)
+    if (last === undefined || followUps.length === 0) write()
+    else writer.writeWith(last, followUps, write)
+    for (const run of update.runs) hooks.runEnded(run, run === last)
+    context.host.recordCache.rearm(record)
+  }
+
+  cancelUnlessFinished(record: LiveRecord): void {
+    if (!isOver(record)) this.cancelTask(record, this.#lifecycle.context.hlc())
+  }
+
+  /** Also records where an attempt may still be running, because the run's clean-up must wait for that attempt. */
+  #withdraw(run: LiveRun, reason: AbortReason): void {
+    const isElsewhere = run.state === 'running' && run.place === 'idle'
+    const isHere = run.place === 'sent' && this.#abort(run, reason)
+    if (run.place !== 'sent') this.#lifecycle.withdrawRun(run, reason)
+    this.#lifecycle.steps.cleanUps.cancels(
+      run,
+      reason,
+      isHere ? 'here' : isElsewhere ? 'elsewhere' : undefined,
+    )
+  }
+
+  /** Aborts the attempt, for a draft once the cancel is committed. False if the worker never received the run. */
+  #abort(run: LiveRun, reason: AbortReason): boolean {
+    const { context, steps } = this.#lifecycle
+    const { dispatcher } = context.host
+    if (run.record.tenure === undefined) return dispatcher.abort(run, reason)
+    oncePublished(run.record, () => {
+      if (run.place === 'sent' && !dispatcher.abort(run, reason)) steps.cleanUps.attemptEnded(run)
+      this.#lifecycle.settle(run.record)
+    })
+    return true
+  }
+}

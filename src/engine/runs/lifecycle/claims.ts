@@ -1,0 +1,60 @@
+/**
+ * The gate that commits a strict run's claim before its handler starts. After a crash, an at-most-once run with a claim
+ * but no end becomes `unknown`. An exactly-once run is claimed again, with a greater fence and the same key.
+ */
+
+import { requeue, startAttempt } from '../../../model/task/transitions.ts'
+import { bareOutcome } from '../../../model/wire/worker-protocol.ts'
+import type { RunGate } from '../../dispatch/due-run.ts'
+import { wasSkipped } from '../exceptions.ts'
+import type { LiveRun } from '../live-run.ts'
+import type { AttemptEvent } from '../strict/report.ts'
+import type { LifecycleCore } from './core.ts'
+import { requeueUnstarted } from './retries.ts'
+
+const UNSTARTED: AttemptEvent = { kind: 'outcome', outcome: bareOutcome(0, 'unstarted') }
+
+export class ClaimGate implements RunGate<LiveRun> {
+  readonly #lifecycle: LifecycleCore
+
+  constructor(lifecycle: LifecycleCore) {
+    this.#lifecycle = lifecycle
+  }
+
+  /** For a run that needs a precaution, crash recovery calls `enter` itself. */
+  wants(run: LiveRun): boolean {
+    return run.isFenced && run.precaution === 'none'
+  }
+
+  enter(run: LiveRun, done: (go: boolean) => void): void {
+    const { context, writer, events } = this.#lifecycle
+    const { record } = run
+    if (!context.ownership().ownsTask(record)) return done(false)
+    startAttempt(run, context.now())
+    const claimed = writer.nextFence(record)
+    run.fence = claimed
+    run.handedFence = claimed
+    writer.writeRunAndTimes(run)
+    context.store.journal.syncNext()
+    const decided = (isCommitted: boolean): void => {
+      const isOurs = run.state === 'running' && run.fence === claimed
+      // A skip may have arrived while the claim waited for its commit.
+      const go = isCommitted && isOurs && !(run.attempt === 1 && wasSkipped(run))
+      const isWanted = run.place === 'claiming'
+      if (go && isWanted) events.started(run)
+      done(go)
+      if (go && isWanted) return
+      // The claim may count although no handler was invoked, so the run must be returned.
+      if (record.tenure !== undefined && context.host.diverts(run, UNSTARTED, claimed)) return
+      if (!isOurs || record.gone || !record.isOpen(run)) return
+      if (go || record.tenure !== undefined) return requeueUnstarted(this.#lifecycle, run)
+      requeue(run)
+      this.#lifecycle.settle(record)
+    }
+    if (record.tenure !== undefined) return record.tenure.after(fate => decided(fate === 'committed'), true)
+    const log = context.commitLog()
+    log.committed(log.position(record), error => decided(error === undefined))
+  }
+
+  leave(): void {}
+}

@@ -1,0 +1,47 @@
+/** The lifecycle as the files in this folder see it. lifecycle.ts implements and documents the methods. */
+
+import type { RequestMark } from '../../../model/task/change.ts'
+import type { RunEnd } from '../../../model/task/states.ts'
+import type { AbortReason, OutcomeMessage } from '../../../model/wire/worker-protocol.ts'
+import type { LazyStartsOptions } from '../lazy-starts.ts'
+import type { LiveRecord, LiveRun } from '../live-run.ts'
+import type { RunEvents } from '../run-events.ts'
+import type { RunHooks } from './hooks.ts'
+import type { RunContext } from './host.ts'
+import type { RunWriter } from './run-writer.ts'
+
+export interface LifecycleOptions extends LazyStartsOptions {
+  /** Maximum number of open runs per task. */
+  readonly openRunsMax: number
+  /** How long a dead task can be retried, ms. */
+  readonly deadMs: number
+}
+
+export interface LifecycleCore {
+  readonly options: LifecycleOptions
+  readonly context: RunContext
+  readonly hooks: RunHooks
+  readonly writer: RunWriter
+  readonly events: RunEvents
+  readonly steps: WorkflowSteps
+  settle(record: LiveRecord): void
+  withdrawRun(run: LiveRun, reason: AbortReason): void
+  startAttempt(run: LiveRun): void
+  applyOutcome(run: LiveRun, outcome: OutcomeMessage): void
+  end(run: LiveRun, state: RunEnd, at: number, body: Uint8Array, request?: RequestMark): void
+  advanceTask(run: LiveRun, next: number): void
+  runId(run: LiveRun): string
+}
+
+/** Workflow steps change how an attempt is retried and cancelled. steps.ts documents the methods. */
+interface WorkflowSteps {
+  readonly cleanUps: {
+    cancels(run: LiveRun, reason: AbortReason, attempt: 'here' | 'elsewhere' | undefined): void
+    attemptEnded(run: LiveRun): void
+  }
+  said(run: LiveRun, bytes: Uint8Array, isLate: boolean): void
+  continues(run: LiveRun): void
+  lostInVain(run: LiveRun): number
+  undoes(run: LiveRun, error: Uint8Array): boolean
+  sweepsOf(record: LiveRecord): Uint8Array[]
+}

@@ -1,0 +1,59 @@
+/** Deletes the record of a finished task when its retention period ends. */
+
+import { NEVER } from '../../../model/task/record.ts'
+import { expiryOf, isExhausted, isOver, remember } from '../../../model/task/transitions.ts'
+import type { LiveRecord } from '../live-run.ts'
+import type { LifecycleCore } from './core.ts'
+
+export class Expiry {
+  readonly #lifecycle: LifecycleCore
+
+  constructor(lifecycle: LifecycleCore) {
+    this.#lifecycle = lifecycle
+  }
+
+  update(record: LiveRecord): void {
+    record.expiresAt = expiryOf(record, this.#lifecycle.options.deadMs)
+  }
+
+  /** Extends the retention of an exhausted task that was scheduled again. */
+  extend(record: LiveRecord): void {
+    const { context, options, writer } = this.#lifecycle
+    const update = remember(record, context.now(), options.deadMs)
+    if (update === undefined) return
+    writer.journal(record, update)
+    context.host.recordCache.rearm(record)
+  }
+
+  dropWhenExpired(record: LiveRecord, now: number): void {
+    // The expiry in the index may predate the latest request.
+    if (record.expiresAt === NEVER || record.expiresAt <= now) this.update(record)
+    if (record.expiresAt === NEVER || record.expiresAt <= now) this.drop(record)
+    else this.#lifecycle.context.host.recordCache.rearm(record)
+  }
+
+  drop(record: LiveRecord): void {
+    const { context, steps, writer } = this.#lifecycle
+    if (context.store.working(record).gone) return
+    context.store.forgetEnd(record)
+    const sweeps = steps.sweepsOf(record)
+    const write = (): void => writer.journal(record, { dropped: true })
+    if (sweeps.length === 0) write()
+    else writer.writeWith({ record }, sweeps, write)
+    context.host.recordCache.rearm(record)
+  }
+
+  /** Drops a dead task early because the list of dead tasks is full. Only the task's owner does so. */
+  evictDead(taskId: string): void {
+    const { store, ownership, requestTurnEnd, failed } = this.#lifecycle.context
+    store
+      .loadForEngine([taskId])
+      .then(([record]) => {
+        const isDead = record !== undefined && !record.gone && ownership().ownsTask(record) && isOver(record)
+        if (isDead && !isExhausted(record) && record.definition.policy.backfill === undefined)
+          this.drop(record)
+        requestTurnEnd()
+      })
+      .catch(failed)
+  }
+}

@@ -1,0 +1,21 @@
+/** The lifecycle as features see it. They cannot import the class, because the class creates them. */
+
+import type { RunDispatcher } from '../../dispatch/dispatcher.ts'
+import type { TaskExceptions } from '../exceptions.ts'
+import type { LiveRun } from '../live-run.ts'
+import type { Occurrences } from '../occurrences.ts'
+import type { Attempts } from './attempts.ts'
+import type { Cancellation } from './cancellation.ts'
+import type { LifecycleCore } from './core.ts'
+import type { Expiry } from './expiry.ts'
+import type { MissedRuns } from './missed-runs.ts'
+
+export interface FeatureLifecycle extends LifecycleCore {
+  readonly dispatcher: RunDispatcher<LiveRun>
+  readonly occurrences: Occurrences
+  readonly exceptions: TaskExceptions
+  readonly attempts: Attempts
+  readonly cancellation: Cancellation
+  readonly missedRuns: MissedRuns
+  readonly expiry: Expiry
+}

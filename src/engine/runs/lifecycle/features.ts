@@ -1,0 +1,137 @@
+/**
+ * Attaches calendars, FIFO order, quarantine, workflow steps, `when` and history to the lifecycle's hooks. The features
+ * are called directly and in a fixed order, so a task that does not use a feature pays only for one check.
+ *
+ * Freezes and limits need no hook, because they hold runs back in the dispatcher's queues.
+ */
+
+import { NEVER, NO_BYTES } from '../../../model/task/record.ts'
+import { isReceipt, isStaged } from '../../../model/task/staged.ts'
+import type { RunEnd } from '../../../model/task/states.ts'
+import type { AttemptNote } from '../../store/history/attempt-notes.ts'
+import { TaskExceptions } from '../exceptions.ts'
+import type { LiveRecord, LiveRun } from '../live-run.ts'
+import { Occurrences } from '../occurrences.ts'
+import { StepRecorder } from '../steps.ts'
+import { isMark } from '../when/marks.ts'
+import { When } from '../when/when.ts'
+import type { FeatureLifecycle } from './feature-lifecycle.ts'
+import type { RunHooks } from './hooks.ts'
+import type { RunContext } from './host.ts'
+import { RunReporter } from './reporter.ts'
+
+export class Features implements RunHooks {
+  readonly reporter: RunReporter
+  readonly steps: StepRecorder
+  readonly when: When
+  readonly exceptions: TaskExceptions
+  readonly #context: RunContext
+
+  constructor(lifecycle: FeatureLifecycle) {
+    const { context, options } = lifecycle
+    this.#context = context
+    this.reporter = new RunReporter(lifecycle)
+    this.steps = new StepRecorder(lifecycle, context, options.deadMs)
+    this.when = new When(lifecycle, context)
+    this.exceptions = createExceptions(lifecycle, this.steps)
+  }
+
+  standby(record: LiveRecord): void {
+    const { host, now, ownership } = this.#context
+    if (record.definition.isVeiled) this.exceptions.prepare(record)
+    // A strict task takes its place in the order as soon as this node owns the range.
+    if (record.definition.policy.inOrder === true && ownership().owns(record.range))
+      host.recordCache.hasTurn(record, now())
+  }
+
+  intercepts(record: LiveRecord, now: number): boolean {
+    return this.steps.takesUp(record) || (record.definition.isVeiled && this.exceptions.holds(record, now))
+  }
+
+  dueBy(record: LiveRecord, now: number, isPastDeadline: boolean): number | undefined {
+    if (record.definition.policy.inOrder !== true) return now
+    const { recordCache } = this.#context.host
+    if (!isPastDeadline && !recordCache.hasTurn(record, now)) return undefined
+    // This time is later than `now` after the clock was set back.
+    return recordCache.orderedTasks.timeFor(record, now)
+  }
+
+  mayStart(run: LiveRun): boolean {
+    const { takeover, recovery } = this.#context.host
+    return !takeover.mayHaveBegun(run) && recovery.prepare(run)
+  }
+
+  attemptEnded(run: LiveRun, end: AttemptNote['end'], at: number, error?: string): void {
+    this.reporter.attemptLog.attemptEnded(run, end, at, error)
+  }
+
+  attemptSuspended(run: LiveRun): void {
+    if (run.precaution === 'alone') this.#context.host.recovery.spared(run)
+    this.steps.left(run)
+  }
+
+  isAwaited(record: LiveRecord): boolean {
+    return this.when.isAwaited(record)
+  }
+
+  runEnding(run: LiveRun, state: RunEnd, at: number, body: Uint8Array): readonly Uint8Array[] {
+    const notices = this.steps.noticesOf(run, state, body)
+    return this.isAwaited(run.record) ? [...notices, ...this.when.marksOf(run, state, at, body)] : notices
+  }
+
+  runEnded(run: LiveRun, isLast: boolean): void {
+    this.reporter.runEnded(run, isLast)
+  }
+
+  taskReplacing(record: LiveRecord): void {
+    if (record.definition.policy.inOrder === true) this.#context.host.recordCache.orderedTasks.left(record)
+  }
+
+  taskCancelling(record: LiveRecord): void {
+    // With calendars, `next` is the time of the next check. The cancelled run needs a real occurrence.
+    if (record.definition.isVeiled && record.nextAt !== NEVER) record.next = this.exceptions.earlyAt(record)
+  }
+
+  taskCancelled(record: LiveRecord, runs: readonly LiveRun[]): readonly Uint8Array[] {
+    const marks = this.when.leaves(record)
+    return [...marks, ...runs.flatMap(run => this.steps.noticesOf(run, 'cancelled', NO_BYTES))]
+  }
+}
+
+/** True for the records in which `when` and the strict commit protocol store their state. These records never run. */
+export function isBookkeeping({ definition }: LiveRecord): boolean {
+  return isMark(definition) || isStaged(definition) || isReceipt(definition)
+}
+
+/** Connects the misfire and overlap policies to the lifecycle. */
+export function createOccurrences(lifecycle: FeatureLifecycle): Occurrences {
+  const { context, exceptions, missedRuns, cancellation } = lifecycle
+  return new Occurrences(lifecycle.options.openRunsMax, {
+    ...context,
+    exceptions,
+    freeze: () => context.host.freeze.latest,
+    isServed: name => lifecycle.dispatcher.isServed(name),
+    missed: (record, missed) => missedRuns.recordMisfires(record, missed),
+    passed: record => context.store.updated(record, { times: true }),
+    end: (run, state, at, why) => missedRuns.endUnstarted(run, state, at, why),
+    cancelRun: (run, reason) => cancellation.cancelRun(run, reason),
+  })
+}
+
+function createExceptions(lifecycle: FeatureLifecycle, steps: StepRecorder): TaskExceptions {
+  const { context } = lifecycle
+  return new TaskExceptions({
+    ...context,
+    calendars: context.host.calendars,
+    own: definition => lifecycle.occurrences.recurrence({ definition })!,
+    settle: record => lifecycle.settle(record),
+    looked: (record, excluded) => lifecycle.missedRuns.recordExcluded(record, excluded),
+    leaveOut: (run, why, code = 'calendar') =>
+      lifecycle.missedRuns.endUnstarted(run, 'skipped', context.now(), why, code),
+    moveEarly: run => {
+      const messages = steps.earlyMessages(run.record)
+      lifecycle.cancellation.cancelRun(run, 'replaced')
+      if (!run.record.gone) steps.takeOver(run.record, messages)
+    },
+  })
+}

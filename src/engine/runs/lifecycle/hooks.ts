@@ -1,0 +1,32 @@
+/** The points at which features attach to the run lifecycle. features.ts shows which feature uses which hook. */
+
+import type { RunEnd } from '../../../model/task/states.ts'
+import type { AttemptNote } from '../../store/history/attempt-notes.ts'
+import type { LiveRecord, LiveRun } from '../live-run.ts'
+
+export interface RunHooks {
+  /** This node has loaded a task that it does not own yet. */
+  standby(record: LiveRecord): void
+  /** True if a feature handles the record for now, so the lifecycle must leave it alone. */
+  intercepts(record: LiveRecord, now: number): boolean
+  /** The time up to which the task's occurrences are due. Undefined if the task must wait for other tasks. */
+  dueBy(record: LiveRecord, now: number, isPastDeadline: boolean): number | undefined
+  /** False if the queued run must not be offered to workers now. */
+  mayStart(run: LiveRun): boolean
+  /** An attempt has ended, and the run stays open. */
+  attemptEnded(run: LiveRun, end: AttemptNote['end'], at: number, error?: string): void
+  /** The handler has left its worker to wait for a timer, a message or a child task. */
+  attemptSuspended(run: LiveRun): void
+  /** True if other tasks depend on the completions of this task. */
+  isAwaited(record: LiveRecord): boolean
+  /** The run is about to end. Returns the definitions of the tasks to create in the same commit. */
+  runEnding(run: LiveRun, state: RunEnd, at: number, body: Uint8Array): readonly Uint8Array[]
+  /** The end of the run was journaled. `isLast`: the task has no further runs. */
+  runEnded(run: LiveRun, isLast: boolean): void
+  /** The task is about to get a new definition. */
+  taskReplacing(record: LiveRecord): void
+  /** The task is about to be cancelled. */
+  taskCancelling(record: LiveRecord): void
+  /** The task and these runs were cancelled in memory. Returns the definitions of the tasks to create in the same commit. */
+  taskCancelled(record: LiveRecord, runs: readonly LiveRun[]): readonly Uint8Array[]
+}

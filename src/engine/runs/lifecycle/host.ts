@@ -1,0 +1,83 @@
+/** The parts of the engine that the run lifecycle calls. engine/assembly/execution.ts provides them. */
+
+import type { CarillonError } from '../../../errors.ts'
+import type { FreezeView } from '../../../model/task/freeze.ts'
+import type { CallAnswers, CallRequest } from '../../../model/wire/calls.ts'
+import type { RunDispatcher } from '../../dispatch/dispatcher.ts'
+import type { Limits } from '../../limits/limits.ts'
+import type { EngineContext } from '../context.ts'
+import type { NodeCalendars } from '../exceptions.ts'
+import type { OrderedTasks } from '../in-order.ts'
+import type { LiveRecord, LiveRun } from '../live-run.ts'
+import type { AttemptEvent } from '../strict/report.ts'
+
+export interface RunContext extends EngineContext {
+  readonly host: LifecycleHost
+}
+
+/** Only `freeze` and `calendars` exist before the lifecycle does. Constructors must not read the other members. */
+export interface LifecycleHost {
+  /** `latest` is the most recent freeze, even if it has ended. */
+  readonly freeze: { readonly latest: FreezeView | undefined }
+  readonly calendars: NodeCalendars
+  readonly dispatcher: RunDispatcher<LiveRun>
+  readonly limits: Pick<Limits, 'waitsFor'>
+  readonly recordCache: RecordScheduler
+  readonly takeover: OtherNodesRuns
+  readonly recovery: CrashRecovery
+  readonly followUps: FollowUpScheduler
+  readonly results: RunObserver
+  /** True if the event of a strict attempt must not be applied to its draft (strict/attempt-handover.ts). */
+  diverts(run: LiveRun, event: AttemptEvent, fence?: number): boolean
+  /** Calls the task's owner (steps/remote-steps.ts). */
+  sendSteps(request: CallRequest<'remote-steps'>): Promise<CallAnswers['remote-steps']>
+}
+
+/** Decides when a record is settled next (record-cache.ts). */
+interface RecordScheduler {
+  /** True once the records that were due at startup are loaded. */
+  readonly hasStarted: boolean
+  readonly orderedTasks: OrderedTasks
+  /** Sets the record's timer to its next due time, or clears the timer. */
+  rearm(record: LiveRecord): void
+  /** Puts a due record in the backlog until its queue has room. */
+  defer(record: LiveRecord): void
+  /** False if an `inOrder` task must wait for its predecessors. */
+  hasTurn(record: LiveRecord, now: number): boolean
+}
+
+/** Tracks the runs that other nodes own or have started (takeover.ts). */
+interface OtherNodesRuns {
+  /** The record is due, but another node owns it. */
+  notOwned(record: LiveRecord): void
+  /** True if another node started the run and may still be running it. The run is then watched. */
+  mayRunElsewhere(run: LiveRun): boolean
+  /** True if a client may have started the queued run under an earlier owner. */
+  mayHaveBegun(run: LiveRun): boolean
+}
+
+/** Quarantines runs that may have crashed their process (recovery.ts). */
+interface CrashRecovery {
+  /** Decides whether the run needs quarantine. False if the run must not start. */
+  prepare(run: LiveRun): boolean
+  /** The handler of a quarantined run was invoked. */
+  entered(run: LiveRun): void
+  /** A quarantined run has reached a wait without a crash. The caller journals the run. */
+  spared(run: LiveRun): void
+  /** The attempt was lost for a reason that does not count against the run. */
+  cutOff(run: LiveRun): void
+}
+
+/** Creates the tasks that a run schedules (requests/schedule.ts). */
+export interface FollowUpScheduler {
+  /** Creates the task. Returns its record if the task waits in `range` for delivery to its own range. */
+  followUp(definition: Uint8Array, range: number): LiveRecord | undefined
+  /** The reason why these tasks cannot be created, if any. */
+  followUpRefusal(definitions: readonly Uint8Array[]): CarillonError | undefined
+}
+
+/** Notifies the callers that await results (requests/results.ts). */
+interface RunObserver {
+  /** Called before the end is synced. `isInherited`: the end was proposed in an earlier epoch. */
+  ended(record: LiveRecord, run: LiveRun, isInherited: boolean): void
+}

@@ -1,0 +1,65 @@
+/**
+ * Reports new tasks and ended runs to the history, the event stream and waiting callers. A change to a draft is only
+ * a proposal, so it is reported when it is published.
+ */
+
+import { NEVER } from '../../../model/task/record.ts'
+import { isRunEnd } from '../../../model/task/states.ts'
+import { isPiece } from '../../../model/task/steps/pieces.ts'
+import { expiryOf, isOver } from '../../../model/task/transitions.ts'
+import { isHidden } from '../../../model/wire/settings.ts'
+import type { Published } from '../../store/mesh-records.ts'
+import { AttemptLog } from '../attempt-log.ts'
+import type { LiveRecord, LiveRun } from '../live-run.ts'
+import type { FeatureLifecycle } from './feature-lifecycle.ts'
+
+export class RunReporter {
+  readonly attemptLog: AttemptLog
+  readonly #lifecycle: FeatureLifecycle
+
+  constructor(lifecycle: FeatureLifecycle) {
+    this.#lifecycle = lifecycle
+    this.attemptLog = new AttemptLog(lifecycle.context.store.history.past, lifecycle.context.clock)
+  }
+
+  taskCreated(record: LiveRecord): void {
+    const { id, definition, tenure } = record
+    if (tenure !== undefined || isHidden(id)) return
+    const { counters, watcher } = this.#lifecycle.context.events
+    counters.created++
+    if (watcher?.wants(definition.name) === true)
+      watcher.scheduled(record, definition.isVeiled ? this.#lifecycle.exceptions.upcoming(record) : undefined)
+  }
+
+  runEnded(run: LiveRun, isLast: boolean): void {
+    if (run.record.tenure === undefined)
+      this.#reportEnd(run, this.#lifecycle.context.store.history.add(run.record, run, isLast), false)
+  }
+
+  /** A strict change is committed and applied: emits the events that were withheld while it was proposed. */
+  published({ record, change, draft, isNew, hasPastRun }: Published<LiveRun>): void {
+    const { events, options } = this.#lifecycle
+    if (draft?.life === record.life) draft.kept = record.kept
+    if (!record.gone) record.expiresAt = isOver(record) ? expiryOf(record, options.deadMs) : NEVER
+    if (isNew && !isPiece(record.definition)) this.taskCreated(record)
+    for (const { instant, state, steps } of change.runs) {
+      const run = record.findRun(instant)
+      if (run?.state !== state) continue
+      if (state === 'retrying') events.retried(run, () => this.#lifecycle.runId(run), run.retryAt)
+      if (!isRunEnd(state)) continue
+      const proposed = draft?.findRun(instant)
+      run.steps = steps
+      run.by = proposed?.by
+      run.notes = proposed?.notes
+      if (proposed !== undefined) proposed.notes = undefined
+      if (change.register === undefined) events.count(state)
+      this.#reportEnd(run, hasPastRun, draft === undefined)
+    }
+  }
+
+  #reportEnd(run: LiveRun, isInHistory: boolean, isInherited: boolean): void {
+    this.#lifecycle.events.ended(run)
+    if (isInHistory) this.attemptLog.ended(run)
+    this.#lifecycle.context.host.results.ended(run.record, run, isInherited)
+  }
+}

@@ -1,0 +1,87 @@
+/**
+ * Decides whether a run is retried after an attempt that failed, timed out, was lost or never started.
+ * model/task/retry.ts computes the backoff. Manual retries are in requests/change-tasks.ts.
+ */
+
+import { NEVER } from '../../../model/task/record.ts'
+import { mayRetry, retryDelayMs } from '../../../model/task/retry.ts'
+import { requeue, retryLater, returnUnstarted } from '../../../model/task/transitions.ts'
+import type { WireError } from '../../../model/wire/frame.ts'
+import { messageOf } from '../attempt-log.ts'
+import { LOST_MAX, lostError } from '../crash-marks.ts'
+import type { LiveRun } from '../live-run.ts'
+import type { LifecycleCore } from './core.ts'
+
+/** Schedules the next attempt with backoff. Fails the run if the error is fatal or no attempts are left. */
+export function retryOrFail(
+  lifecycle: LifecycleCore,
+  run: LiveRun,
+  at: number,
+  error: Uint8Array,
+  isFatal: boolean,
+): void {
+  const { now, random, host } = lifecycle.context
+  const { record } = run
+  const { policy } = record.definition
+  run.steps?.leave()
+  if (isFatal || !mayRetry(run.roundAttempts, policy)) return failPermanently(lifecycle, run, at, error)
+  lifecycle.hooks.attemptEnded(run, 'failed', at, messageOf(error))
+  const retryAt = now() + retryDelayMs(policy.retry, run.roundAttempts - 1, () => random.float())
+  lifecycle.writer.journal(record, retryLater(run, retryAt, error))
+  if (record.tenure === undefined) lifecycle.events.retried(run, () => lifecycle.runId(run), retryAt)
+  host.recordCache.rearm(record)
+  if (retryAt <= now()) lifecycle.settle(record)
+}
+
+export function retryAfterTimeout(lifecycle: LifecycleCore, run: LiveRun): void {
+  const message = `the handler did not end within ${run.record.definition.policy.timeoutMs} ms`
+  const error: WireError = { name: 'TimeoutError', message, code: 'TIMEOUT' }
+  retryOrFail(lifecycle, run, lifecycle.context.now(), Buffer.from(JSON.stringify(error)), false)
+}
+
+/**
+ * Requeues a run without backoff when the outcome of its attempt is unknown, if the guarantee allows that. The caller
+ * settles the record. `hasWorkerDied`: the worker died during the attempt, but this node survived.
+ */
+export function retryLostAttempt(
+  lifecycle: LifecycleCore,
+  run: LiveRun,
+  why: string,
+  hasWorkerDied = false,
+): void {
+  const { now, ownership, host } = lifecycle.context
+  const { record } = run
+  const { guarantee, retry } = record.definition.policy
+  const error = lostError(why)
+  if (guarantee === 'at-most-once') return lifecycle.end(run, 'unknown', now(), error)
+  // A crash is rarely the run's own fault, so it must not exhaust a small attempt limit.
+  const max = retry.max > 1 || hasWorkerDied ? Math.max(retry.max, LOST_MAX) : NEVER
+  run.steps?.leave()
+  const lost = lifecycle.steps.lostInVain(run)
+  if (lost === 0) host.recovery.cutOff(run)
+  // A run that compensates its steps gets extra attempts for the compensation.
+  const isTooOften = lost >= (run.steps?.isUndone === true ? max + LOST_MAX : max)
+  if (isTooOften && (guarantee === 'at-least-once' || hasWorkerDied))
+    return failPermanently(lifecycle, run, now(), error)
+  lifecycle.hooks.attemptEnded(run, 'lost', now(), why)
+  requeue(run)
+  run.body = error
+  // The owner restarts the run, so it must learn of the loss.
+  if (record.tenure !== undefined || !ownership().ownsTask(record)) lifecycle.writer.writeRunAndTimes(run)
+}
+
+/** Requeues the run without using up an attempt. A strict run is then claimed again with a greater fence. */
+export function requeueUnstarted(lifecycle: LifecycleCore, run: LiveRun): void {
+  // A journaled start must be reverted, or it would count as a lost attempt after a restart.
+  const isWritten = run.journaledAttempts >= run.attempt
+  if (isWritten) lifecycle.steps.continues(run)
+  returnUnstarted(run, isWritten)
+  if (isWritten) lifecycle.writer.writeRunAndTimes(run)
+  lifecycle.settle(run.record)
+}
+
+/** A run with steps to compensate is requeued for the compensation first. */
+function failPermanently(lifecycle: LifecycleCore, run: LiveRun, at: number, error: Uint8Array): void {
+  if (lifecycle.steps.undoes(run, error)) lifecycle.settle(run.record)
+  else lifecycle.end(run, 'failed', at, error)
+}

@@ -1,0 +1,87 @@
+/** Journals changes to runs, and tracks which attempts the journal already contains. */
+
+import type { RequestMark, Update } from '../../../model/task/change.ts'
+import { epochOf, meshFence } from '../../../model/task/versions.ts'
+import type { LiveRecord, LiveRun } from '../live-run.ts'
+import type { RunContext } from './host.ts'
+
+export class RunWriter {
+  readonly context: RunContext
+
+  constructor(context: RunContext) {
+    this.context = context
+  }
+
+  journal(record: LiveRecord, update: Update<LiveRun>, request?: RequestMark): void {
+    for (const run of update.runs ?? []) run.journaledAttempts = run.attempt
+    this.context.store.updated(record, request === undefined ? update : { ...update, request })
+  }
+
+  /** Journals the run together with the task's position in its schedule. */
+  writeRunAndTimes(run: LiveRun): void {
+    this.journal(run.record, { times: true, runs: [run] })
+  }
+
+  /** Journals the run's state and its new steps. */
+  writeRun(run: LiveRun): void {
+    if (this.isOutranked(run)) return this.writeNews(run)
+    // The first write of a run must also record that its occurrence was reached.
+    if (run.n === 0 || run.state === 'waiting') this.writeRunAndTimes(run)
+    else this.journal(run.record, { runs: [run] })
+  }
+
+  /** Journals the start of each attempt that is still running, unless the journal has it. */
+  writeRunning(started: readonly LiveRun[]): void {
+    for (const run of started) {
+      const { record } = run
+      if (run.state !== 'running' || run.journaledAttempts === run.attempt || record.gone) continue
+      if (record.isOpen(run) && !this.isOutranked(run)) this.writeRunAndTimes(run)
+    }
+  }
+
+  /** The attempt here has lost a merge to a concurrent attempt. Other replicas would ignore its `running` state, so only its steps are written. */
+  isOutranked({ record, place, state, isFenced, actor, n, handedN }: LiveRun): boolean {
+    if (n === handedN || actor < 0 || isFenced || place !== 'sent' || state !== 'running') return false
+    const { store } = this.context
+    const own = store.actorOf(record)
+    return actor !== own && store.identity.startIds.compare(actor, own) > 0
+  }
+
+  /** Journals the messages and child results that have arrived for the run. */
+  writeNews(run: LiveRun): void {
+    this.journal(run.record, this.updateOf(run))
+  }
+
+  /** The update for `writeNews`. It omits the state of a stored run, because another node may be running the attempt. */
+  updateOf(run: LiveRun): Update<LiveRun> {
+    return run.n === 0 ? { times: true, runs: [run] } : { news: [run] }
+  }
+
+  /** Creates the follow-up tasks atomically with the changes that `write` journals. */
+  writeWith({ record }: Pick<LiveRun, 'record'>, followUps: readonly Uint8Array[], write: () => void): void {
+    const { commitLog, host } = this.context
+    const waiting: LiveRecord[] = []
+    commitLog().together(record, () => {
+      for (const definition of followUps) {
+        const made = host.followUps.followUp(definition, record.range)
+        if (made !== undefined) waiting.push(made)
+      }
+      write()
+    })
+    if (waiting.length > 0) commitLog().deliverFollowUps(record, waiting)
+  }
+
+  /** Returns a fence that is greater than every earlier fence of the record's range. */
+  nextFence({ range, tenure }: LiveRecord): number {
+    const { store } = this.context
+    const drafts = tenure && store.mesh.drafts.in(range)
+    return drafts === undefined ? store.journal.nextN(range) : meshFence(drafts.epoch, drafts.nextN)
+  }
+
+  /** An end carries the epoch that commits it. It then wins over uncommitted states that an older version has stored (model/task/merge.ts). */
+  stampEpoch(run: LiveRun): void {
+    if (run.record.tenure === undefined) return
+    const fence = this.nextFence(run.record)
+    if (epochOf(fence) > epochOf(run.fence)) run.fence = fence
+  }
+}

@@ -1,0 +1,179 @@
+/** Stops an engine, either gracefully or immediately after an unrecoverable error. */
+
+import { CarillonError, isCarillonError, isPassing } from '../errors.ts'
+import { sleep, waitUntil } from '../lib/try-again.ts'
+import { wireError } from '../model/wire/frame.ts'
+import type { EngineBase } from './assembly/base.ts'
+import type { Execution } from './assembly/execution.ts'
+import type { Requests } from './assembly/requests.ts'
+import type { Storage } from './assembly/storage.ts'
+
+/** How long a stopping node waits for other nodes to take over its ranges, ms. */
+const HAND_OVER_MS = 3000
+/** Nodes that stop within this time count as stopping together, and leave no attempts to each other, ms. */
+const TOGETHER_MS = 500
+/** How long other nodes have to report the attempts that they keep for this engine's successor, ms. */
+const LEAVE_MS = 1000
+/** How long replicas have to acknowledge this node's last writes, ms. */
+const KEEP_MS = 5000
+
+/** A `leaving` engine still owns its tasks, but sends no runs to its local workers. */
+export type EngineState = 'new' | 'running' | 'leaving' | 'closing' | 'stopped'
+
+interface ShutdownHost extends EngineBase {
+  state: EngineState
+  readonly storage: Storage
+  readonly execution: Execution
+  readonly requests: Requests
+}
+
+export class Shutdown {
+  readonly stopped: Promise<void>
+  readonly #engine: ShutdownHost
+  #resolve!: () => void
+  #reject!: (error: CarillonError) => void
+  #stopping: Promise<void> | undefined
+
+  constructor(engine: ShutdownHost) {
+    this.#engine = engine
+    this.stopped = new Promise<void>((resolve, reject) => {
+      this.#resolve = resolve
+      this.#reject = reject
+    })
+    this.stopped.catch(() => undefined)
+  }
+
+  get hasBegun(): boolean {
+    const { state } = this.#engine
+    return state === 'leaving' || state === 'closing' || this.#stopping !== undefined
+  }
+
+  stop(graceMs: number): Promise<void> {
+    this.#stopping ??= this.#stop(graceMs)
+    return this.#stopping
+  }
+
+  /** Resolves just before the engine stops, so that the client receives a response before its channel closes. */
+  async closeForClient(graceMs: number): Promise<void> {
+    await this.#finishWork(graceMs)
+    this.#engine.clock.defer(() => void this.stop(graceMs))
+  }
+
+  abort(error: unknown): void {
+    const { state, events, mesh, ports } = this.#engine
+    if (state === 'stopped') return
+    // A shutdown on a full disk abandons the writes that wait for space. That is not a failure.
+    if ((state === 'closing' || state === 'leaving') && isPassing(error)) return
+    this.#engine.state = 'stopped'
+    const why = error instanceof Error ? error.message : String(error)
+    const known = isCarillonError(error) ? error : new CarillonError('ENGINE_STOPPED', why, { cause: error })
+    events.record({ type: 'stopped', error: wireError(known) })
+    this.#stopParts()
+    mesh?.stop().catch(() => undefined)
+    ports.store.close().catch(() => undefined)
+    this.#reject(known)
+  }
+
+  /** Starts no further attempts. Running attempts continue. */
+  pauseDispatch(): void {
+    const { dispatcher, recovery, forwardedRuns } = this.#engine.execution
+    this.#handOverSteps()
+    dispatcher.pause()
+    recovery.pause()
+    forwardedRuns.close()
+  }
+
+  async #stop(graceMs: number): Promise<void> {
+    const { state, events, storage, execution, mesh } = this.#engine
+    if (state === 'stopped' || state === 'new') return
+    await this.#finishWork(graceMs)
+    events.record({ type: 'stopped', error: null })
+    storage.store.stopWaiting()
+    await execution.clockRewind.stop()
+    await mesh?.stop()
+    await execution.recordCache.stop()
+    await storage.store.stop()
+    this.#engine.state = 'stopped'
+    this.#stopParts()
+    this.#resolve()
+  }
+
+  /** Waits up to `graceMs` for running attempts, interrupts the rest, and makes all changes durable. */
+  async #finishWork(graceMs: number): Promise<void> {
+    const { state, clock, turns, storage, execution, mesh } = this.#engine
+    if (state !== 'running') return
+    const { dispatcher } = execution
+    const from = clock.monotonic()
+    const until = from + graceMs
+    const asked = mesh?.forwarder.asked ?? []
+    const isAnswered = (): boolean => asked.every(({ left }) => left === 0)
+    if (mesh?.isTakenUp === true) await this.#leaveToSuccessor(until, isAnswered)
+    this.#engine.state = 'closing'
+    this.pauseDispatch()
+    // Other nodes take over immediately. Running attempts still finish here.
+    await mesh?.ranges.handOver(HAND_OVER_MS)
+    execution.recordTimers.stop()
+    await this.#waitUntil(() => this.#awaitedAttempts(from) === 0 && isAnswered(), until)
+    dispatcher.interrupt()
+    const isAnyLeft = dispatcher.runningAtClients() > 0
+    if (isAnyLeft) execution.takeover.leave()
+    dispatcher.rollCall.end(isAnyLeft)
+    turns.requestTurnEnd()
+    await sleep(clock, 0)
+    if (storage.store.writesWait !== undefined) return
+    if (execution.seatsWritten !== undefined) await execution.seatsWritten
+    await storage.store.journal.drain()
+    // The next owner would repeat a run whose end is stored only here.
+    await mesh?.ranges.keep(KEEP_MS)
+  }
+
+  /**
+   * A successor can open this engine's store only after the engine stops. The engine therefore stays the owner until its
+   * local workers are idle. Meanwhile, due runs go to the workers of other nodes, which keep them for the successor.
+   */
+  async #leaveToSuccessor(until: number, isAnswered: () => boolean): Promise<void> {
+    const { clock, ports, turns, execution } = this.#engine
+    const { dispatcher, forwardedRuns } = execution
+    this.#engine.state = 'leaving'
+    const from = clock.monotonic()
+    dispatcher.leaveWorkers()
+    this.#handOverSteps()
+    forwardedRuns.close()
+    await this.#waitUntil(() => dispatcher.runningHere + forwardedRuns.left.size === 0 && isAnswered(), until)
+    if (ports.isStandIn !== true)
+      await sleep(clock, Math.max(0, Math.min(until, from + TOGETHER_MS) - clock.monotonic()))
+    dispatcher.pause()
+    execution.recovery.pause()
+    execution.takeover.leave()
+    dispatcher.leaveRuns()
+    turns.requestTurnEnd()
+    await this.#waitUntil(() => this.#awaitedAttempts(from) === 0, clock.monotonic() + LEAVE_MS)
+  }
+
+  /** Counts the attempts that a shutdown begun at `from` waits for. Attempts at clients are excluded once their gateways are known to stay up. */
+  #awaitedAttempts(from: number): number {
+    const { clock, ports, execution } = this.#engine
+    const { dispatcher } = execution
+    const areOthersKnown = ports.isStandIn === true || clock.monotonic() >= from + TOGETHER_MS
+    return dispatcher.counts().running - (areOthersKnown ? dispatcher.runningAtClients(true) : 0)
+  }
+
+  #waitUntil(isDone: () => boolean, until: number): Promise<void> {
+    const { clock } = this.#engine
+    return waitUntil(clock, isDone, { pauseMs: 20, forMs: until - clock.monotonic() })
+  }
+
+  /** A standalone node without a durable store has no successor, so its runs may use the grace period to finish. */
+  #handOverSteps(): void {
+    const { mesh, ports, execution, turns } = this.#engine
+    if (mesh === undefined && !ports.store.durable) return
+    execution.dispatcher.handOverSteps()
+    turns.requestTurnEnd()
+  }
+
+  #stopParts(): void {
+    this.#engine.requests.stop()
+    this.#engine.clock.stop()
+    this.#engine.execution.stop()
+  }
+}
