@@ -4,6 +4,7 @@ import { expect, test } from 'vitest'
 import { Events } from '../../../src/engine/events/events.ts'
 import { NO_ROUND, TaskOrder } from '../../../src/engine/requests/call-order.ts'
 import { Calls, type CallsParts } from '../../../src/engine/requests/calls.ts'
+import { LogPosition } from '../../../src/engine/runs/commit-log.ts'
 import type { LiveRecord } from '../../../src/engine/runs/live-run.ts'
 
 const LIVE = { nextAt: 1, hasOpenRun: true, runs: [], kept: [] } as unknown as LiveRecord
@@ -25,6 +26,7 @@ function slowCalls(): { calls: Calls; read: () => Promise<void> } {
     lifecycle: {},
     events: new Events(),
     ownership: () => ownership,
+    commitLog: () => ({ position: () => new LogPosition() }),
     requestTurnEnd: () => undefined,
   }
   const calls = new Calls({ logTasksMax: 1, logLinesMax: 1, waitersMax: 10 }, parts as unknown as CallsParts)
