@@ -60,6 +60,20 @@ export async function scheduleAll(
   return answers
 }
 
+/** Schedules the tasks with at most `size` per call, and yields each task with its answer. `onProgress` is called after each call. */
+export async function* scheduleInChunks<T extends { readonly options: object }>(
+  node: Pick<RemoteNode, 'scheduleTasks'>,
+  tasks: readonly T[],
+  size: number,
+  onProgress?: (done: number) => void,
+): AsyncGenerator<readonly [T, RemoteAnswer]> {
+  for (let at = 0; at < tasks.length; at += size) {
+    const chunk = tasks.slice(at, at + size).map(({ options }) => options)
+    for (const [i, answer] of (await scheduleAll(node, chunk)).entries()) yield [tasks[at + i] as T, answer]
+    onProgress?.(at + chunk.length)
+  }
+}
+
 /** The message for a single task, without its index '[0]'. */
 function withoutIndex(message: string): string {
   return message.replace(/^\[0\]\.?/, '')

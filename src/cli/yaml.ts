@@ -1,5 +1,6 @@
 /** Reads YAML and JSON files: strictly if they were written for Carillon, leniently if they were written for another tool. */
 
+import { isJson } from '../lib/json.ts'
 import { wrongUse } from './arguments.ts'
 import type { YamlDialect, YamlDocument, YamlProblem, YamlWarning } from './yaml-parser.ts'
 
@@ -47,15 +48,6 @@ const LINE_END = /\r\n?|\n/g
 async function parse(text: string, dialect: YamlDialect): Promise<YamlDocument[]> {
   const { parseYaml } = await import('./yaml-parser.ts')
   return parseYaml(text.replace(LINE_END, '\n'), dialect)
-}
-
-function isJson(text: string): boolean {
-  try {
-    JSON.parse(text)
-    return true
-  } catch {
-    return false
-  }
 }
 
 function adviceFor(line: string): string {

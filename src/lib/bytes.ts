@@ -119,12 +119,6 @@ export class ByteWriter {
     this.#bytes[this.#position++] = value
   }
 
-  u16be(value: number): void {
-    this.#reserve(2)
-    this.#data.setUint16(this.#position, value)
-    this.#position += 2
-  }
-
   u32le(value: number): void {
     this.#reserve(4)
     this.#data.setUint32(this.#position, value, true)
@@ -307,10 +301,6 @@ export class ByteReader {
 
   u8(): number {
     return this.source[this.#advance(1)] as number
-  }
-
-  u16be(): number {
-    return this.u8() * 256 + this.u8()
   }
 
   u32le(): number {

@@ -6,14 +6,13 @@ const ascii = (maxLength: number) =>
   fc.string({ unit: fc.integer({ min: 0, max: 127 }).map(code => String.fromCharCode(code)), maxLength })
 
 type Piece =
-  | { type: 'u8' | 'u16be' | 'u32le' | 'f64' | 'varuint'; value: number }
+  | { type: 'u8' | 'u32le' | 'f64' | 'varuint'; value: number }
   | { type: 'ascii'; value: string }
   | { type: 'utf8'; value: string }
   | { type: 'lenBytes'; value: Uint8Array }
 
 const piece: fc.Arbitrary<Piece> = fc.oneof(
   fc.record({ type: fc.constant('u8' as const), value: fc.integer({ min: 0, max: 255 }) }),
-  fc.record({ type: fc.constant('u16be' as const), value: fc.integer({ min: 0, max: 65_535 }) }),
   fc.record({ type: fc.constant('u32le' as const), value: fc.integer({ min: 0, max: 0xffff_ffff }) }),
   fc.record({ type: fc.constant('f64' as const), value: fc.double() }),
   fc.record({ type: fc.constant('varuint' as const), value: fc.maxSafeNat() }),
@@ -77,7 +76,7 @@ describe('ByteWriter and ByteReader', () => {
   })
 
   test('any bytes at all give a value or CorruptBytes', () => {
-    const types = ['u8', 'u16be', 'u32le', 'f64', 'varuint', 'ascii', 'utf8', 'lenBytes'] as const
+    const types = ['u8', 'u32le', 'f64', 'varuint', 'ascii', 'utf8', 'lenBytes'] as const
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), fc.constantFrom(...types), (bytes, type) => {
         const reader = new ByteReader(bytes)

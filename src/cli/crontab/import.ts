@@ -12,7 +12,7 @@ import { CliError, EXIT } from '../arguments.ts'
 import { type CommandContext, faultOf } from '../context.ts'
 import { findNode } from '../find-node.ts'
 import { ProgressBar } from '../progress.ts'
-import { type RemoteAnswer, type RemoteNode, scheduleAll } from '../remote.ts'
+import { type RemoteAnswer, type RemoteNode, scheduleInChunks } from '../remote.ts'
 import { tableLines } from '../table.ts'
 import { instantText, relativeText, wallText } from '../texts.ts'
 import {
@@ -93,20 +93,9 @@ export async function carryOut(
   const failed = new Map<string, string>()
   const removed = new Set<string>()
   const todo = plan.lines.filter(({ verdict }) => verdict !== 'unchanged')
-  let done = 0
-  for (let at = 0; at < todo.length; at += CHUNK) {
-    const chunk = todo.slice(at, at + CHUNK)
-    const answers = await scheduleAll(
-      target,
-      chunk.map(({ options }) => options),
-    )
-    for (const [i, answer] of answers.entries()) {
-      const id = chunk[i]?.id
-      if (id !== undefined && 'error' in answer) failed.set(id, answer.error.message)
-    }
-    done += chunk.length
-    options.onProgress?.(done)
-  }
+  for await (const [{ id }, answer] of scheduleInChunks(target, todo, CHUNK, options.onProgress))
+    if ('error' in answer) failed.set(id, answer.error.message)
+  let done = todo.length
   for (const { id } of options.prune ? plan.gone : []) {
     await target.cancel(id)
     removed.add(id)

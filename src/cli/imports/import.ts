@@ -10,7 +10,7 @@ import { type CommandContext, faultOf } from '../context.ts'
 import { checkCommands, nodeIfAny } from '../crontab/import.ts'
 import { findNode } from '../find-node.ts'
 import { ProgressBar } from '../progress.ts'
-import { type RemoteNode, scheduleAll } from '../remote.ts'
+import { type RemoteNode, scheduleInChunks } from '../remote.ts'
 import { requireImportRole } from '../require-role.ts'
 import type { Action } from '../specs/command.ts'
 import { tableLines } from '../table.ts'
@@ -86,20 +86,11 @@ async function carryOut(
     todo.map(({ options }) => options),
   )
   const bar = new ProgressBar(context, 'importing', todo.length)
-  for (let at = 0; at < todo.length; at += CHUNK) {
-    const chunk = todo.slice(at, at + CHUNK)
-    const answers = await scheduleAll(
-      node,
-      chunk.map(({ options }) => options),
-    )
-    for (const [i, answer] of answers.entries()) {
-      const task = chunk[i] as PlannedTask
-      if ('error' in answer) {
-        reading.refuse(task, `The node rejected the task: ${answer.error.message}`)
-        taken.delete(task)
-      } else if (answer.status === 'exists' && task.verdict === 'added') task.verdict = 'unchanged'
-    }
-    bar.show(at + chunk.length)
+  for await (const [task, answer] of scheduleInChunks(node, todo, CHUNK, done => bar.show(done))) {
+    if ('error' in answer) {
+      reading.refuse(task, `The node rejected the task: ${answer.error.message}`)
+      taken.delete(task)
+    } else if (answer.status === 'exists' && task.verdict === 'added') task.verdict = 'unchanged'
   }
   bar.end()
   return [...taken]

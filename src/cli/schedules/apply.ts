@@ -14,7 +14,7 @@ import { awaitedOf } from '../../model/task/when.ts'
 import { CliError, counted, EXIT } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'
 import { findNode } from '../find-node.ts'
-import { type RemoteNode, scheduleAll } from '../remote.ts'
+import { type RemoteNode, scheduleInChunks } from '../remote.ts'
 import { type Action, type Change, isOf, missingAwaited, type PlannedTask, planSchedules } from './plan.ts'
 import { readSchedules, type SchedulesFile, tagOf } from './schedules-file.ts'
 
@@ -114,17 +114,10 @@ async function carryOut(
 ): Promise<PlannedTask[]> {
   const tasks = new Map(planned.map(task => [task.id, task]))
   const wanted = file.tasks.filter(({ definition }) => tasks.get(definition.id)!.action in MARKS)
-  for (let at = 0; at < wanted.length; at += CHUNK) {
-    const chunk = wanted.slice(at, at + CHUNK)
-    const answers = await scheduleAll(
-      node,
-      chunk.map(({ options }) => options),
-    )
-    for (const [i, answer] of answers.entries()) {
-      const { id } = chunk[i]!.definition
-      if ('error' in answer) tasks.set(id, { ...tasks.get(id)!, error: answer.error.message })
-      else if (answer.ended === true) tasks.set(id, { id, action: 'over', changes: [] })
-    }
+  for await (const [task, answer] of scheduleInChunks(node, wanted, CHUNK)) {
+    const { id } = task.definition
+    if ('error' in answer) tasks.set(id, { ...tasks.get(id)!, error: answer.error.message })
+    else if (answer.ended === true) tasks.set(id, { id, action: 'over', changes: [] })
   }
   const isWhole = ![...tasks.values()].some(hasError)
   const ending = planned.filter(({ action }) => action === 'end').map(({ id }) => id)

@@ -3,9 +3,8 @@
 import { Type } from '../../lib/json-schema.ts'
 import { redact } from '../../lib/redact.ts'
 import { NAME_PATTERN } from '../../model/task/ids.ts'
-import type { Duration } from '../../model/task/options/options.ts'
+import { type Duration, durationOr } from '../../model/task/options/options.ts'
 import { checkerOf, invalid, NAME_TEXT } from '../../model/task/options/schema.ts'
-import { parseDuration } from '../../model/task/schedule/duration.ts'
 import { ALERT_KINDS, type Alert, type AlertKind, DEFAULT_ALERT } from './alert.ts'
 
 /** Options for `node.alerts.set()`. */
@@ -115,15 +114,15 @@ export function alertOf(options: AlertOptions): Alert {
     throw invalid('url', url === undefined ? undefined : 'given with a command', 'either a url or a command')
   if (url !== undefined && !/^https?:$/.test(URL.parse(url)?.protocol ?? ''))
     throw invalid('url', url, 'an http:// or https:// URL')
-  const againMs = ms(again, 'again', DEFAULT_ALERT.againMs)
+  const againMs = durationOr(again, 'again', DEFAULT_ALERT.againMs)
   if (againMs < AGAIN_MS_MIN) throw invalid('again', again, 'a duration of 1 min or more')
   return {
     ...{ url, command, handlers },
     on: on ?? DEFAULT_ALERT.on,
-    lateMs: ms(late, 'late', DEFAULT_ALERT.lateMs),
-    neverRanMs: ms(neverRan, 'neverRan', DEFAULT_ALERT.neverRanMs),
+    lateMs: durationOr(late, 'late', DEFAULT_ALERT.lateMs),
+    neverRanMs: durationOr(neverRan, 'neverRan', DEFAULT_ALERT.neverRanMs),
     dead: dead ?? DEFAULT_ALERT.dead,
-    skewMs: ms(skew, 'skew', DEFAULT_ALERT.skewMs),
+    skewMs: durationOr(skew, 'skew', DEFAULT_ALERT.skewMs),
     freeBytes: free ?? DEFAULT_ALERT.freeBytes,
     againMs,
   }
@@ -146,8 +145,4 @@ export function alertView(name: string, alert: Alert): AlertView {
     ...(shown === undefined ? {} : { url: shown }),
     ...(alert.command !== undefined && { command: redact(alert.command) }),
   }
-}
-
-function ms(value: Duration | undefined, field: string, otherwise: number): number {
-  return value === undefined ? otherwise : parseDuration(value, field)
 }

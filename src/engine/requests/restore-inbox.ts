@@ -5,6 +5,7 @@
 
 import { CarillonError } from '../../errors.ts'
 import { ByteReader, readable } from '../../lib/bytes.ts'
+import { isJson } from '../../lib/json.ts'
 import { Definition } from '../../model/task/definition.ts'
 import { writeNotice } from '../../model/task/notices.ts'
 import { NOT_YET } from '../../model/task/record.ts'
@@ -91,15 +92,6 @@ function isRound(value: number): boolean {
 
 function isTimestamp(value: unknown): boolean {
   return typeof value === 'number' && value >= 0 && value <= TIMESTAMP_MAX
-}
-
-function isJson(text: string): boolean {
-  try {
-    JSON.parse(text)
-    return true
-  } catch {
-    return false
-  }
 }
 
 function invalidInbox(id: string): CarillonError {

@@ -267,14 +267,7 @@ export class Journal {
     this.#syncDue = true
   }
 
-  /** Changes that `write` appends are lazy: they may wait for others to be written with. */
-  lazily(write: () => void): void {
-    const before = this.beginLazy()
-    write()
-    this.endLazy(before)
-  }
-
-  /** The same without a function, for what ends 100,000 times a second: lazy is what is appended until `endLazy()` gets the number. */
+  /** Changes appended until `endLazy()` gets the returned number are lazy: they may wait to be written together with later changes. */
   beginLazy(): number {
     if (this.#lazy === 0) this.#lazyUntil = this.#clock.monotonic() + this.#options.lazyMs
     return this.#changes

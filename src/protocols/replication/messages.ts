@@ -141,7 +141,6 @@ const layoutOf = naming((vector, names) =>
 export type ReplicationMessage = ValueOf<ReturnType<typeof layoutOf>>
 type Message<T> = Extract<ReplicationMessage, { readonly type: T }>
 export type Append = Message<'append'>
-export type Have = Message<'have'>
 export type Stable = Message<'stable'>
 export type Tail = Message<'tail'>
 export type Digest = Message<'digest'>

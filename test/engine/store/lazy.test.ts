@@ -24,6 +24,12 @@ function change(): void {
   journal.end(0)
 }
 
+function lazily(write: () => void): void {
+  const before = journal.beginLazy()
+  write()
+  journal.endLazy(before)
+}
+
 /** The end of a turn. */
 async function turn(ms = 0): Promise<void> {
   bed.tasks.flush()
@@ -31,7 +37,7 @@ async function turn(ms = 0): Promise<void> {
 }
 
 test('it goes with what comes next, in one write', async () => {
-  journal.lazily(change)
+  lazily(change)
   await turn(1)
   expect([commits, journal.isLazy]).toEqual([0, true])
   change()
@@ -41,9 +47,9 @@ test('it goes with what comes next, in one write', async () => {
 })
 
 test('if nothing comes it goes alone, when its time is over', async () => {
-  journal.lazily(change)
+  lazily(change)
   await turn(lazyMs - 1)
-  journal.lazily(change)
+  lazily(change)
   await turn(0.5)
   expect(commits).toBe(0)
   await turn(5)
@@ -55,7 +61,7 @@ test('if nothing comes it goes alone, when its time is over', async () => {
 test('it waits behind a write that is under way, too', async () => {
   change()
   await turn()
-  journal.lazily(change)
+  lazily(change)
   await turn(lazyMs / 2)
   expect(commits).toBe(1)
   await turn(20)
@@ -66,7 +72,7 @@ test.each([
   ['waits for the sync', () => journal.afterSync(() => {})],
   ['is to be told when others have it', () => journal.endLazyWait()],
 ])('it goes at once if somebody %s', async (_, ask) => {
-  journal.lazily(() => {
+  lazily(() => {
     change()
     ask()
   })
@@ -75,7 +81,7 @@ test.each([
 })
 
 test('a stop writes it', async () => {
-  journal.lazily(change)
+  lazily(change)
   await turn()
   await bed.run(journal.drain())
   expect(commits).toBe(1)
