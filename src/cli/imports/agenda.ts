@@ -2,7 +2,7 @@
 
 import { isObject } from '../../lib/json.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
-import { cronParserTimes } from './dialects.ts'
+import { cronParserTimes } from '../../model/task/schedule/foreign/dialects.ts'
 import { Fields, handlerOf, priorityOf } from './fields.ts'
 import { exactNumber, jsonValues, stringifyExact } from './json.ts'
 import { type Draft, type Importer, NotTaken } from './reading.ts'

@@ -2,11 +2,11 @@
 
 import { type PostgresReader, readPostgres } from '../../adapters/stores/databases/foreign-data.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
-import { graphileTimes } from './dialects.ts'
+import { graphileTimes } from '../../model/task/schedule/foreign/dialects.ts'
 import { attemptsOf, Fields, handlerOf, priorityOf } from './fields.ts'
 import { exactNumber, parseExact } from './json.ts'
-import { timeSpan } from './on-calendar.ts'
 import { type Draft, type Importer, NotTaken } from './reading.ts'
+import { timeSpan } from './time-span.ts'
 
 type Row = Record<string, unknown>
 

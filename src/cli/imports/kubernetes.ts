@@ -5,14 +5,14 @@
 
 import { isObject } from '../../lib/json.ts'
 import type { Overlap } from '../../model/task/policy.ts'
+import { kubernetesTimes } from '../../model/task/schedule/foreign/dialects.ts'
 import type { CommandContext } from '../context.ts'
-import { kubernetesTimes } from './dialects.ts'
 import { type DocumentFormat, documentsOf } from './documents.ts'
 import { attemptsOf, Fields } from './fields.ts'
 import { stringifyExact } from './json.ts'
-import { timeSpan } from './on-calendar.ts'
 import { type ConfigMaps, commandOf, PLACEHOLDER } from './pod-command.ts'
 import { type Draft, type Importer, NotTaken, type Reading } from './reading.ts'
+import { timeSpan } from './time-span.ts'
 
 type Manifest = Record<string, unknown>
 

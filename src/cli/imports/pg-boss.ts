@@ -2,8 +2,8 @@
 
 import { readPostgres } from '../../adapters/stores/databases/foreign-data.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
+import { cronParserTimes } from '../../model/task/schedule/foreign/dialects.ts'
 import { DAY_MS } from '../../model/task/schedule/zone.ts'
-import { cronParserTimes } from './dialects.ts'
 import { attemptsOf, Fields, handlerOf, priorityOf } from './fields.ts'
 import { parseExact } from './json.ts'
 import { type Draft, type Importer, NotTaken } from './reading.ts'

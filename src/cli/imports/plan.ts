@@ -10,6 +10,7 @@ import { hashText, idOfKey } from '../../model/task/derived-ids.ts'
 import type { ExportedTask } from '../../model/task/options/export.ts'
 import { defineTask } from '../../model/task/options/validate.ts'
 import { DEFAULT_POLICY } from '../../model/task/policy.ts'
+import { optionsOf, type Times } from '../../model/task/schedule/foreign/times.ts'
 import { recurrenceOf } from '../../model/task/schedule/recurrence.ts'
 import type { RecurringSchedule, Schedule } from '../../model/task/schedule/schedule.ts'
 import { checkZone, DAY_MS, instantOfLocal } from '../../model/task/schedule/zone.ts'
@@ -19,7 +20,7 @@ import { utcText } from '../texts.ts'
 import { HandlerNames, queueTag } from './handlers.ts'
 import { exactPayload } from './json.ts'
 import { type Draft, NotTaken, type Origin, type Reading, type Remark, safeName } from './reading.ts'
-import { firstDifference, joined, optionsOf, type Times } from './times.ts'
+import { firstDifference, joined } from './times.ts'
 
 const COMPARED_MS = 366 * DAY_MS
 const NEXT_COUNT = 5

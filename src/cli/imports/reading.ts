@@ -2,8 +2,8 @@
 
 import { isCarillonError } from '../../errors.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
+import type { Times } from '../../model/task/schedule/foreign/times.ts'
 import type { CommandContext } from '../context.ts'
-import type { Times } from './times.ts'
 
 export interface Remark {
   readonly field: string

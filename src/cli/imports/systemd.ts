@@ -4,12 +4,13 @@
  */
 
 import { basename, dirname, join } from 'node:path'
+import { isCarillonError } from '../../errors.ts'
 import type { TaskOptions } from '../../model/task/options/options.ts'
+import { onCalendarTimes } from '../../model/task/schedule/foreign/on-calendar.ts'
+import type { Times } from '../../model/task/schedule/foreign/times.ts'
 import type { CommandContext } from '../context.ts'
 import { Fields } from './fields.ts'
-import { onCalendarTimes } from './on-calendar.ts'
 import { type Draft, type Importer, NotTaken, quoted, type Reading } from './reading.ts'
-import type { Times } from './times.ts'
 import { withSpecifiers } from './unit-commands.ts'
 import { isDisabled, isUserUnit, templateOf, type Unit, unitAt } from './unit-files.ts'
 import { spanOf, workOf } from './unit-service.ts'
@@ -192,7 +193,7 @@ function calendarOf(timer: Fields, zoneOr: (named: string | undefined) => string
     try {
       return onCalendarTimes(event, zoneOr)
     } catch (error) {
-      if (!(error instanceof NotTaken) || ++invalid === events.length) throw error
+      if (!isCarillonError(error, 'INVALID') || ++invalid === events.length) throw error
       timer.remark('OnCalendar', `not imported: ${error.message}`)
       return []
     }

@@ -2,8 +2,8 @@
 
 import type { TaskOptions } from '../../model/task/options/options.ts'
 import type { Fields } from './fields.ts'
-import { timeSpan } from './on-calendar.ts'
 import { NotTaken } from './reading.ts'
+import { timeSpan } from './time-span.ts'
 import { pathWord, type Setting, shellCommands, valueWord, wordsOf } from './unit-commands.ts'
 import { loadEnvironment, withFunctions } from './unit-environment.ts'
 

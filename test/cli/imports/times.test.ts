@@ -3,14 +3,16 @@ import { CronExpressionParser } from 'cron-parser'
 import fc from 'fast-check'
 import { parseCrontab } from 'graphile-worker'
 import { describe, expect, test } from 'vitest'
+import { timeSpan } from '../../../src/cli/imports/time-span.ts'
+import { firstDifference, joined } from '../../../src/cli/imports/times.ts'
 import {
   cronParserTimes,
   eventBridgeTimes,
   graphileTimes,
   kubernetesTimes,
-} from '../../../src/cli/imports/dialects.ts'
-import { onCalendarTimes, timeSpan } from '../../../src/cli/imports/on-calendar.ts'
-import { firstDifference, joined, optionsOf, type Times } from '../../../src/cli/imports/times.ts'
+} from '../../../src/model/task/schedule/foreign/dialects.ts'
+import { onCalendarTimes } from '../../../src/model/task/schedule/foreign/on-calendar.ts'
+import { optionsOf, type Times } from '../../../src/model/task/schedule/foreign/times.ts'
 import {
   type OccurrenceSpec,
   occurrences,

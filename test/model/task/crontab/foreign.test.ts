@@ -62,6 +62,9 @@ test.each<[string, string, object]>([
   ['systemd', 'Sat,Sun 20:00', { cron: '0 20 * * 0,6' }],
   ['systemd', '*-*~01 23:00', { cron: '0 23 L * *' }],
   ['systemd', 'quarterly', { cron: '0 0 1 1,4,7,10 *' }],
+  ['systemd', 'OnCalendar=daily', { cron: '0 0 * * *' }],
+  ['systemd', '*-*~03 23:00', { cron: '0 23 L-2 * *' }],
+  ['Spring', '0 0 23-1 ? * 0-7', { cron: '0 0,1,23 * * *' }],
   ['iCalendar', 'FREQ=DAILY;BYHOUR=9;BYMINUTE=30', { cron: '30 9 * * *' }],
   ['Quartz', '0 0 9 15W * ? *', { cron: '0 9 15W * *' }],
   ['EventBridge', '0 9 LW * ? *', { cron: '0 9 LW * *' }],
@@ -71,7 +74,7 @@ test.each<[string, string, object]>([
 
 test.each([
   ['0 0 9 ? * 2-6', '0 9 * * 1-5'],
-  ['15 0 9 ? * 7,1', '15 0 9 * * 6,0'],
+  ['15 0 9 ? * 7,1', '15 0 9 * * 0,6'],
   ['0 0 9 ? * 2#1', '0 9 * * 1#1'],
   ['0 0 9 ? * 6L', '0 9 * * 5L'],
   // The same in both.

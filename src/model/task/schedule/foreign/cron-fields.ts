@@ -1,21 +1,14 @@
 /**
- * Cron patterns of other schedulers, in ours:
+ * Guesses the dialect of a cron pattern that Carillon rejects, and translates the pattern for an error hint.
  *
- * - EventBridge: six fields that end with the year; Quartz: seven, seconds first. Both write `?` for the day field that does not count, let
- *   ranges go over the end of a field, and number the days of the week from 1, Sunday.
- * - Jenkins: `H` is a value that depends on the job, as our `jitter` depends on the task.
+ * EventBridge has six fields that end with the year. Quartz has seven that begin with the seconds. Jenkins has `H`, a value that depends on the job,
+ * as `jitter` depends on the task.
  */
 
-import { rangeItems } from '../cron.ts'
-import { type OurSchedule, type Translation, yearsOf } from './our-schedule.ts'
+import { quartzTimes, SIX_FIELDS } from './dialects.ts'
+import { type OurSchedule, type Translation, translateTimes, tryParse } from './our-schedule.ts'
 
-const LOW = [0, 0, 0, 1, 1, 0]
-const HIGH = [59, 59, 23, 31, 12, 6]
 const [HOUR, DAY, MONTH, WEEKDAY] = [2, 3, 4, 5]
-const NAMES: Readonly<Record<number, string>> = {
-  [MONTH]: 'janfebmaraprmayjunjulaugsepoctnovdec',
-  [WEEKDAY]: 'sunmontuewedthufrisat',
-}
 const YEAR = /^(?:\*|\?|[12]\d{3}(?:[-/,]\d{1,4})*)$/
 
 /** Undefined: it is no such pattern. `isZoned`: a zone stands beside it. */
@@ -35,20 +28,20 @@ export function ofCronFields(
   if (fields.length === 5) fields.unshift('0')
   if (fields.some(isHash)) return ofHashes(fields)
   // In six fields with the seconds first, Spring writes `?` too, and numbers the days as we do.
-  const isFromOne = hasMark && year !== undefined
-  const ours: string[] = []
-  for (const [i, field] of fields.entries()) {
-    const items = field.split(',').map(item => itemOf(item, i, isFromOne))
-    if (items.includes(undefined)) return undefined
-    ours.push(items.join(','))
-  }
-  const cron = written(ours)
-  if (year === undefined || year === '*' || year === '?') return { cron }
-  const [, from, to] = /^(\d{4})(?:-(\d{4}))?$/.exec(year) ?? []
-  if (from !== undefined) return { cron, ...yearsOf(Number(from), Number(to ?? from), isZoned) }
-  return {
-    instead: `cron patterns have no year field. Create one task per year, with cron: '${cron}' and the options \`start\` and \`end\``,
-  }
+  const sunday = hasMark && year !== undefined ? 1 : 0
+  if (fields.some(isAmbiguous)) return undefined
+  const times = tryParse(() => quartzTimes([...fields, year?.replace('?', '*') ?? '*'], 'UTC', sunday))
+  if (times === undefined) return undefined
+  // Schedulers disagree on how the day fields combine if one of them is a star with a step.
+  if (times.days && times.weekdays && [DAY, WEEKDAY].some(i => fields[i]?.startsWith('*'))) return undefined
+  return translateTimes({ ...times, isEither: true }, isZoned)
+}
+
+/** A step that is wider than its field, or a `?` outside the day fields, has no certain meaning. */
+function isAmbiguous(field: string, index: number): boolean {
+  const { min, max } = SIX_FIELDS[index]!
+  if (field.includes('?')) return field !== '?' || (index !== DAY && index !== WEEKDAY)
+  return field.split(',').some(item => Number(item.split('/')[1]) > max - min + 1)
 }
 
 /**
@@ -70,36 +63,6 @@ function written(fields: readonly string[]): string {
     (i <= HOUR ? field.replace(/^0\/(?=\d+$)/, '*/') : field).replace(/^\?$/, '*'),
   )
   return (ours[0] === '0' ? ours.slice(1) : ours).join(' ')
-}
-
-function itemOf(item: string, at: number, isFromOne: boolean): string | undefined {
-  const [low, high] = [LOW[at] as number, HIGH[at] as number]
-  if (item === '?') return at === DAY || at === WEEKDAY ? '*' : undefined
-  if (at === DAY && /^(?:l-\d+w?|lw|\d+w)$/.test(item)) return item.toUpperCase()
-  // The last day of the week is Saturday.
-  if (item === 'l') return at === DAY ? 'L' : at === WEEKDAY && isFromOne ? '6' : undefined
-  const parts = /^(\*|[a-z]{3}|\d{1,2})(?:-([a-z]{3}|\d{1,2}))?(?:\/(\d{1,3})|(l)|#([1-5]))?$/.exec(item)
-  if (parts === null) return undefined
-  const [, first = '', last, step, isLast, nth] = parts
-  if (step !== undefined && (Number(step) < 1 || Number(step) > high - low + 1)) return undefined
-  if (first === '*') return last === undefined && !isLast && !nth ? item : undefined
-  const from = numberOf(first, at, isFromOne)
-  const to = last === undefined ? undefined : numberOf(last, at, isFromOne)
-  if (from === undefined || (last !== undefined && to === undefined)) return undefined
-  if (isLast !== undefined || nth !== undefined) {
-    if (at !== WEEKDAY || to !== undefined) return undefined
-    return nth === undefined ? `${from}L` : `${from}#${nth}`
-  }
-  if (to !== undefined) return rangeItems(from, to, Number(step ?? 1), low, high)
-  return step === undefined ? `${from}` : `${from}/${step}`
-}
-
-function numberOf(text: string, at: number, isFromOne: boolean): number | undefined {
-  const place = /^\d/.test(text) ? undefined : (NAMES[at] ?? '').indexOf(text)
-  if (place !== undefined) return place >= 0 && place % 3 === 0 ? place / 3 + (LOW[at] as number) : undefined
-  const value = Number(text) - (at === WEEKDAY && isFromOne ? 1 : 0)
-  if (at === WEEKDAY && !isFromOne && value === 7) return 0
-  return value >= (LOW[at] as number) && value <= (HIGH[at] as number) ? value : undefined
 }
 
 const UNITS = ['s', 'm', 'h', 'd'] as const
@@ -124,15 +87,16 @@ function ofHashes(fields: readonly string[]): Translation | undefined {
       continue
     }
     const [, low, high, step] = parts
+    const { min, max } = SIX_FIELDS[i]!
     // Jenkins takes the first 28 days of a month only.
-    const [from, to] = [Number(low ?? LOW[i]), Number(high ?? (i === DAY ? 28 : HIGH[i]))]
-    if (from > to || from < (LOW[i] as number) || to > (HIGH[i] as number)) return undefined
+    const [from, to] = [Number(low ?? min), Number(high ?? (i === DAY ? 28 : max))]
+    if (from > to || from < min || to > max) return undefined
     ours[i] = step === undefined ? `${from}` : low === undefined ? `*/${step}` : `${from}-${to}/${step}`
     const length = Math.min(Number(step ?? Number.POSITIVE_INFINITY), to - from + 1)
     if (i === MONTH) isWhole = false
     jitter = `${length}${i === WEEKDAY ? 'd' : UNITS[i]}`
     if (!isWhole) {
-      const example = written(ours.map((each, at) => (isHash(each) ? String(LOW[at]) : each)))
+      const example = written(ours.map((each, at) => (isHash(each) ? String(SIX_FIELDS[at]!.min) : each)))
       return {
         instead: `replace Jenkins's H with a fixed value, as in cron: '${example}'`,
       }

@@ -1,117 +1,91 @@
 /**
- * systemd's `OnCalendar=`, in ours: `Mon..Fri *-*-* 09:00:00 Europe/Paris`. Each part may be left out: all days, every date, midnight, the
- * zone of the machine. Unlike in cron, a day has to fit both its weekdays and its date.
+ * Parses the calendar events of systemd.time(7), such as `Mon..Fri *-*-01..07 09:00 Europe/Paris`, for the importer and for error hints.
+ * Unlike in cron, a day must match both the weekdays and the date.
  */
 
-import { rangeItems } from '../cron.ts'
-import { type OurSchedule, type Translation, yearsOf } from './our-schedule.ts'
+import { CarillonError } from '../../../../errors.ts'
+import { range, sorted, type Times, type Weekday } from './times.ts'
 
-const WORDS: Readonly<Record<string, string>> = {
-  minutely: '* * * * *',
-  quarterly: '0 0 1 1,4,7,10 *',
-  semiannually: '0 0 1 1,7 *',
-  'semi-annually': '0 0 1 1,7 *',
-}
-const WEEKDAYS = 'sunmontuewedthufrisat'
-const DAYS =
-  /^(?:(?:sun|mon|tues?|wed(?:nes)?|thu(?:rs?)?|fri|sat(?:ur)?)(?:day)?(?:(?:\.\.|-|,)(?=[a-z])|$|,$))+$/i
-const DATE = /^(?:([\d*.,/]+)-)?([\d*.,/]+)(-|~)([\d*.,/]+)$/
+const WORDS = new Map([
+  ['minutely', '*:*'],
+  ['hourly', '*:00'],
+  ['daily', '00:00'],
+  ['weekly', 'Mon'],
+  ['monthly', '*-01'],
+  ['quarterly', '01,04,07,10-01'],
+  ...['semiannually', 'semi-annually', 'biannually', 'bi-annually'].map(word => [word, '01,07-01'] as const),
+  ...['yearly', 'annually', 'anually'].map(word => [word, '01-01'] as const),
+])
+const WEEKDAYS = ['monday', 'tuesday', 'wednesday', 'thursday', 'friday', 'saturday', 'sunday']
+const DATE = /^(?:([\d*.,/]+)-)?([\d*.,/]+)([-~])([\d*.,/]+)$/
 const TIME = /^([\d*.,/]+):([\d*.,/]+)(?::([\d*.,/]+))?$/
-/** The zone is last, and is no weekday. */
-const ZONE = /^(?:UTC|[A-Z][A-Za-z_]+(?:\/[A-Za-z0-9_+-]+)+)$/
-/** Dates of the first week of a month, the second and so on: with a weekday beside them, one day of it. */
-const LAST_WEEK = 'the last seven'
-const WEEKS = ['1-7', '8-14', '15-21', '22-28']
 
-/** Undefined: it is none. */
-export function ofOnCalendar(text: string, isZoned: boolean): Translation | undefined {
-  const parts = text
-    .trim()
-    .replace(/^OnCalendar\s*=\s*/i, '')
-    .split(/\s+/)
-  const tz = parts.length > 1 && ZONE.test(parts.at(-1) ?? '') ? parts.pop() : undefined
-  const zone: OurSchedule = tz === undefined ? {} : { tz }
-  const word = parts.length === 1 ? WORDS[(parts[0] ?? '').toLowerCase()] : undefined
-  if (word !== undefined) return { ...zone, cron: word }
-  const days = DAYS.test(parts[0] ?? '') ? weekdaysOf(parts.shift() ?? '') : '*'
-  const date = DATE.exec(parts[0] ?? '')
-  if (date !== null) parts.shift()
-  const time = TIME.exec(parts[0] ?? '')
-  if (time !== null) parts.shift()
-  if (parts.length > 0 || days === undefined || (days === '*' && date === null && time === null))
-    return undefined
-  const [, year = '*', month = '*', mark, day = '*'] = date ?? []
-  const [, hour = '0', minute = '0', second = '0'] = time ?? []
-  const fields = [
-    partOf(second, 0, 59),
-    partOf(minute, 0, 59),
-    partOf(hour, 0, 23),
-    mark === '~' ? lastDays(day) : partOf(day, 1, 31),
-    partOf(month, 1, 12),
-  ]
-  const [s, m, h, dates, months] = fields
-  if (fields.includes(undefined) || dates === undefined) return undefined
-  const clock = `${s === '0' ? '' : `${s} `}${m} ${h}`
-  const found = dayFields(dates, days)
-  if (found === undefined)
-    return {
-      instead:
-        "no cron pattern can express this schedule. Use rrule, like 'FREQ=MONTHLY;BYDAY=FR;BYMONTHDAY=13;BYHOUR=9'",
-    }
-  const cron = `${clock} ${found.dates} ${months} ${found.days}`
-  const [, from, to] = /^(\d{4})(?:\.\.(\d{4}))?$/.exec(year) ?? []
-  if (year === '*') return { ...zone, cron }
-  if (from === undefined)
-    return {
-      instead: `cron patterns have no year field. Create one task per year, with cron: '${cron}' and the options \`start\` and \`end\``,
-    }
-  return { ...zone, cron, ...yearsOf(Number(from), Number(to ?? from), isZoned || tz !== undefined) }
+/** `zoneOr`: gives the zone, also if the event names none. */
+export function onCalendarTimes(event: string, zoneOr: (named: string | undefined) => string): Times {
+  const wrong = (why: string): CarillonError => new CarillonError('INVALID', `OnCalendar=${event} ${why}`)
+  if (/[#;"']/.test(event))
+    throw wrong('has quotes or a trailing comment, which systemd does not allow here.')
+  const stamp = /^@(\d{1,10})$/.exec(event)
+  const text =
+    stamp === null ? event : new Date(Number(stamp[1]) * 1000).toISOString().replace(/T(.{8}).*/, ' $1 UTC')
+  const parts = text.trim().split(/\s+/)
+  const named = parts.length > 1 && /^[A-Za-z]/.test(parts.at(-1) ?? '') ? parts.pop() : undefined
+  if (parts.length === 1) parts[0] = WORDS.get(parts[0]?.toLowerCase() ?? '') ?? parts[0] ?? ''
+  const weekdays = /^[a-z]/i.test(parts[0] ?? '') ? weekdaysOf(parts.shift() ?? '', wrong) : undefined
+  const next = (form: RegExp): readonly (string | undefined)[] =>
+    form.test(parts[0] ?? '') ? (form.exec(parts.shift() ?? '') ?? []) : []
+  const [, year = '*', month = '*', mark, day = '*'] = next(DATE)
+  const [, hour = '0', minute = '0', second = '0'] = next(TIME)
+  if (parts.length > 0) throw wrong(`has '${parts[0]}', which is neither a date nor a time.`)
+  const seconds = second.replace(/(?<=\d)\.0+(?!\d)/g, '')
+  if (/\d\.\d/.test(seconds)) throw wrong('has fractional seconds, which are not supported.')
+  const values = (list: string, min: number, max: number, isFromEnd = false): number[] =>
+    list === '*'
+      ? range(min, max)
+      : sorted(
+          list.split(',').flatMap(item => {
+            const [, first, last, step] = /^(\d+)(?:\.\.(\d+))?(?:\/(\d+))?$/.exec(item) ?? []
+            const [from, to] = [Number(first), Number(last ?? first)]
+            if (!(from >= min && to <= max && from <= to) || Number(step) === 0)
+              throw wrong(
+                `has the invalid value '${item}'. Expected *, ${min} to ${max}, a list, a range a..b or a step a/n.`,
+              )
+            const isOpen = last === undefined && step !== undefined
+            const by = Number(step ?? 1)
+            if (isFromEnd) return isOpen ? range(-from, -1, by) : range(from, to, by).map(each => -each)
+            return range(from, isOpen ? max : to, by)
+          }),
+        )
+  const years = year.replace(
+    /(?<![\d/])\d\d?(?!\d)/g,
+    short => `${Number(short) + (Number(short) < 70 ? 2000 : 1900)}`,
+  )
+  return {
+    seconds: values(seconds, 0, 59),
+    minutes: values(minute, 0, 59),
+    hours: values(hour, 0, 23),
+    months: values(month, 1, 12),
+    days: day === '*' ? undefined : values(day, 1, 31, mark === '~'),
+    weekdays,
+    years: year === '*' ? undefined : values(years, 1970, 2199),
+    tz: zoneOr(named?.toUpperCase() === 'UTC' ? 'UTC' : named),
+    dst: { gap: 'skip', overlap: 'first' },
+  }
 }
 
-/** Undefined: cron can't say it. */
-function dayFields(dates: string, days: string): { dates: string; days: string } | undefined {
-  if (days === '*') return dates === LAST_WEEK ? undefined : { dates, days }
-  if (dates === '*') return { dates, days }
-  const week = WEEKS.indexOf(dates) + 1
-  if (week === 0 && dates !== LAST_WEEK) return undefined
-  const each = listOf(days).map(day => (week === 0 ? `${day}L` : `${day}#${week}`))
-  return { dates: '*', days: each.join(',') }
-}
-
-/** `~1` is the last day of the month, `~7..1` and `~07/1` the last seven. */
-function lastDays(text: string): string | undefined {
-  if (/^0?1$/.test(text)) return 'L'
-  return /^0?7(?:\.\.0?1|\/1)$/.test(text) ? LAST_WEEK : undefined
-}
-
-function weekdaysOf(text: string): string | undefined {
-  const numbers = text
+function weekdaysOf(text: string, wrong: (why: string) => CarillonError): Weekday[] {
+  const days = text
     .toLowerCase()
+    .replace(/,$/, '')
     .split(',')
-    .filter(item => item !== '')
-    .map(item => item.split(/\.\.|-/).map(name => WEEKDAYS.indexOf(name.slice(0, 3)) / 3))
-  if (numbers.flat().some(day => !Number.isInteger(day) || day < 0)) return undefined
-  return numbers.map(([from = 0, to = from]) => rangeItems(from, to, 1, 0, 6)).join(',')
-}
-
-function listOf(days: string): number[] {
-  return days.split(',').flatMap(item => {
-    const [from = 0, to = from] = item.split('-').map(Number)
-    return Array.from({ length: to - from + 1 }, (_, i) => from + i)
-  })
-}
-
-function partOf(text: string, low: number, high: number): string | undefined {
-  const items = text.split(',').map(item => {
-    const parts = /^(?:(\*)|(\d{1,2})(?:\.\.(\d{1,2}))?)(?:\/(\d{1,2}))?$/.exec(item)
-    if (parts === null) return undefined
-    const [, star, first, last, step] = parts
-    if (star !== undefined) return step === undefined ? '*' : `*/${step}`
-    const [from, to] = [Number(first), Number(last ?? first)]
-    if (from < low || to > high || from > to) return undefined
-    if (last !== undefined) return rangeItems(from, to, Number(step ?? 1), low, high)
-    if (step === undefined) return String(from)
-    return from === low ? `*/${step}` : `${from}/${step}`
-  })
-  return items.includes(undefined) ? undefined : items.join(',')
+    .flatMap(item => {
+      const ends = item
+        .split(/\.\.|-/)
+        .map(name => WEEKDAYS.findIndex(day => [day, day.slice(0, 3)].includes(name)))
+      const [from = -1, to = from] = ends
+      if (from < 0 || to < from || ends.length > 2)
+        throw wrong(`has '${item}', which is not a weekday or a range within Mon..Sun.`)
+      return range(from + 1, to + 1).map(day => day % 7)
+    })
+  return sorted(days).map(weekday => ({ weekday, nth: 0 }))
 }

@@ -1,4 +1,7 @@
-/** What other schedulers write, in Carillon's options: for hints, which have to lead to the same instants. */
+/** Another scheduler's schedule as Carillon task options, for error hints. */
+
+import { isCarillonError } from '../../../../errors.ts'
+import { optionsOf, runsOf, type Times } from './times.ts'
 
 export interface OurSchedule {
   readonly tz?: string | undefined
@@ -15,15 +18,31 @@ export interface OurSchedule {
 /** Our options; or, where they can't say it, what to do instead. */
 export type Translation = OurSchedule | { readonly instead: string }
 
-/** The first and the last second of years; `isZoned`: local times are read in the zone beside them. */
-export function yearsOf(
-  from: number,
-  to: number | undefined,
-  isZoned: boolean,
-): Pick<OurSchedule, 'start' | 'end'> {
+/** Returns undefined if `parse` rejects its input. */
+export function tryParse<T>(parse: () => T): T | undefined {
+  try {
+    return parse()
+  } catch (error) {
+    if (isCarillonError(error, 'INVALID')) return undefined
+    throw error
+  }
+}
+
+/** Converts everything but the time zone. If `isZoned`, the task has a `tz`, so `start` and `end` are local times. */
+export function translateTimes(times: Times, isZoned: boolean): Translation {
+  const { cron, rrule } = optionsOf(times)
+  const { years } = times
+  if (cron === undefined)
+    return { instead: `no cron pattern can express this schedule. Use rrule, like '${rrule}'` }
+  if (years === undefined) return { cron }
+  if (runsOf(years).length > 1)
+    return {
+      instead: `cron patterns have no year field. Create one task per year, with cron: '${cron}' and the options \`start\` and \`end\``,
+    }
   const offset = isZoned ? '' : 'Z'
   return {
-    start: `${from}-01-01T00:00:00${offset}`,
-    ...(to === undefined ? {} : { end: `${to}-12-31T23:59:59${offset}` }),
+    cron,
+    start: `${years[0]}-01-01T00:00:00${offset}`,
+    end: `${years.at(-1)}-12-31T23:59:59${offset}`,
   }
 }

@@ -6,13 +6,14 @@
 import { parseCron } from '../cron.ts'
 import { parseDuration } from '../duration.ts'
 import { ofCronFields } from './cron-fields.ts'
-import { ofOnCalendar } from './on-calendar.ts'
-import type { OurSchedule, Translation } from './our-schedule.ts'
+import { onCalendarTimes } from './on-calendar.ts'
+import { type OurSchedule, type Translation, translateTimes, tryParse } from './our-schedule.ts'
 
 const LENGTH_MAX = 512
 const ORDER = ['tz', 'cron', 'rrule', 'every', 'at', 'start', 'end', 'max', 'jitter'] as const
 const MACRO = /^@?(yearly|annually|monthly|weekly|daily|midnight|hourly)$/i
 const ZONED = /^(?:CRON_)?TZ=(\S+)\s+(.+)$/is
+const ZONE_NAME = /^(?:UTC|[A-Z][A-Za-z_]+(?:\/[A-Za-z0-9_+-]+)+)$/
 const NUMBERS = 'zero one two three four five six seven eight nine ten eleven twelve'.split(' ')
 const MONTHS: Readonly<Record<string, number>> = { month: 1, quarter: 3, year: 12 }
 
@@ -75,13 +76,22 @@ function schedule(text: string, isZoned: boolean): Translation | undefined {
   if (call !== null) return interval(inner)
   if (/^\d{4}-\d\d-\d\d/.test(text) && !text.includes('*')) return instant(text, isZoned)
   if (/\bFREQ=/i.test(text)) return { rrule: text.replace(/\s+/g, ' ') }
-  const known = interval(text.replace(/^@?every\s+/i, '')) ?? ofOnCalendar(text, isZoned)
+  const known = interval(text.replace(/^@?every\s+/i, ''))
   if (known !== undefined) return known
   if (/^weekly$/i.test(text))
     return { instead: "write cron: '0 0 * * 1' for Mondays, as systemd does, or '@weekly' for Sundays" }
   const macro = MACRO.exec(text)?.[1]
   if (macro !== undefined) return { cron: `@${macro.toLowerCase()}` }
-  return ofCronFields(text.split(/\s+/), isZoned)
+  return ofOnCalendar(text, isZoned) ?? ofCronFields(text.split(/\s+/), isZoned)
+}
+
+function ofOnCalendar(text: string, isZoned: boolean): Translation | undefined {
+  // `@5` is more likely a mistyped macro than a systemd timestamp.
+  if (text.startsWith('@')) return undefined
+  const times = tryParse(() => onCalendarTimes(text.replace(/^OnCalendar\s*=\s*/i, ''), tz => tz ?? ''))
+  if (times === undefined) return undefined
+  if (times.tz === '') return translateTimes(times, isZoned)
+  return ZONE_NAME.test(times.tz) ? { ...translateTimes(times, true), tz: times.tz } : undefined
 }
 
 function instant(text: string, isZoned: boolean): OurSchedule {
@@ -105,18 +115,9 @@ function interval(text: string): OurSchedule | undefined {
 }
 
 function isDuration(text: string): boolean {
-  try {
-    return parseDuration(text, 'every') > 0
-  } catch {
-    return false
-  }
+  return (tryParse(() => parseDuration(text, 'every')) ?? 0) > 0
 }
 
 function isCron(text: string): boolean {
-  try {
-    parseCron(text)
-    return true
-  } catch {
-    return false
-  }
+  return tryParse(() => parseCron(text)) !== undefined
 }

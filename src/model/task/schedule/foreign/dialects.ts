@@ -1,10 +1,10 @@
 /**
- * The cron patterns of other schedulers. They look alike, and differ in the numbers of weekdays, in when a day has to fit both of its fields,
- * and in nights when the clocks change: so each is read by its own rules, and none is handed to our parser as it is.
+ * Parses the cron dialects of other schedulers, for the importers and for error hints. The dialects differ in weekday numbering, in how the two day
+ * fields combine, and in daylight saving rules. Each parser throws INVALID for a pattern that its dialect does not allow.
  */
 
-import { CRON_MACROS } from '../../model/task/schedule/cron.ts'
-import { NotTaken } from './reading.ts'
+import { CarillonError } from '../../../../errors.ts'
+import { CRON_MACROS } from '../cron.ts'
 import { range, sorted, type Times, type Weekday } from './times.ts'
 
 interface Field {
@@ -28,6 +28,10 @@ const MONTH: Field = {
   names: 'jan feb mar apr may jun jul aug sep oct nov dec',
 }
 const WEEKDAY: Field = { name: 'day of the week', min: 0, max: 7, names: 'sun mon tue wed thu fri sat' }
+const ZERO_BASED_WEEKDAY: Field = { ...WEEKDAY, max: 6 }
+
+/** The fields of a pattern that begins with the seconds. */
+export const SIX_FIELDS = [SECOND, MINUTE, HOUR, DAY, MONTH, ZERO_BASED_WEEKDAY] as const
 
 const PARSER_MACROS = new Map([
   ...CRON_MACROS,
@@ -47,7 +51,7 @@ export function kubernetesTimes(pattern: string, tz: string): Times {
   return {
     ...clockOf('0', minute, hour, month),
     days: isOpen(day) ? undefined : valuesOf(day, DAY),
-    weekdays: isOpen(weekday) ? undefined : eachOf(valuesOf(weekday, { ...WEEKDAY, max: 6 })),
+    weekdays: isOpen(weekday) ? undefined : eachOf(valuesOf(weekday, ZERO_BASED_WEEKDAY)),
     isEither: true,
     tz,
     dst: { gap: 'skip', overlap: 'both' },
@@ -56,19 +60,32 @@ export function kubernetesTimes(pattern: string, tz: string): Times {
 
 /** What stands within `cron(…)`: the year is last, Sunday is 1, and one of the day fields is `?`. */
 export function eventBridgeTimes(pattern: string, tz: string): Times {
-  const [minute = '', hour = '', day = '', month = '', weekday = '', year = ''] = fieldsOf(pattern, 6)
+  const fields = fieldsOf(pattern, 6)
+  const [, , day, , weekday] = fields
   if ((day === '?') === (weekday === '?'))
-    throw new NotTaken(
+    throw new CarillonError(
+      'INVALID',
       `'${pattern}' is not valid in EventBridge. Exactly one of the two day fields must be '?'.`,
     )
+  return quartzTimes(['0', ...fields], tz, 1)
+}
+
+/** Parses Quartz syntax: seconds first, an optional year, and ranges that may wrap around. `sunday` is 1 in Quartz and EventBridge, and 0 in Spring. */
+export function quartzTimes(fields: readonly string[], tz: string, sunday: 0 | 1): Times {
+  const [second = '', minute = '', hour = '', day = '', month = '', weekday = '', year = '*'] = fields
+  // In Quartz, a lone L is Saturday. In Spring, 7 is a second number for Sunday.
+  const weekdays =
+    sunday === 1
+      ? weekday.replace(/^l$/i, '7')
+      : weekday.replace(/(?:0|sun)-7/gi, '0-6').replace(/(?<![/#])7/g, '0')
   const isWorkday = /^[^,]+w$/i.test(day)
   return {
-    ...clockOf('0', minute, hour, month, true),
+    ...clockOf(second, minute, hour, month, true),
     days: /^[*?]$/.test(day) ? undefined : daysOf(isWorkday ? day.slice(0, -1) : day, true),
     isWorkday,
     weekdays: /^[*?]$/.test(weekday)
       ? undefined
-      : weekdaysOf(weekday.replace(/^l$/i, '7'), { ...WEEKDAY, min: 1, wraps: true }),
+      : weekdaysOf(weekdays, { ...WEEKDAY, min: sunday, max: sunday + 6, wraps: true }),
     years: year === '*' ? undefined : valuesOf(year, { name: 'year', min: 1970, max: 2199 }),
     tz,
     dst: { gap: 'skip', overlap: 'first' },
@@ -108,7 +125,7 @@ export function graphileTimes(pattern: string): Times {
 function fieldsOf(pattern: string, ...counts: readonly number[]): string[] {
   const fields = pattern.trim().split(/\s+/)
   if (counts.includes(fields.length)) return fields
-  throw new NotTaken(`'${pattern}' is not a cron pattern with ${counts.join(' or ')} fields.`)
+  throw new CarillonError('INVALID', `'${pattern}' is not a cron pattern with ${counts.join(' or ')} fields.`)
 }
 
 function clockOf(
@@ -158,7 +175,10 @@ function valuesOf(text: string, { name, min, max, names = '', wraps = false }: F
     const to = high !== undefined ? numberOf(high) : low === undefined || step !== undefined ? max : from
     const isInside = [from, to].every(value => value >= min && value <= max)
     if (whole === undefined || !isInside || (from > to && !wraps) || Number(step) === 0)
-      throw new NotTaken(`The ${name} is '${item}'. Expected ${min} to ${max}, a list, a range or a step.`)
+      throw new CarillonError(
+        'INVALID',
+        `The ${name} is '${item}'. Expected ${min} to ${max}, a list, a range or a step.`,
+      )
     const size = max - min + 1
     return range(from, from > to ? to + size : to, Number(step ?? 1)).map(
       value => min + ((value - min) % size),
