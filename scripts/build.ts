@@ -11,6 +11,7 @@ import { spawnSync } from 'node:child_process'
 import { existsSync, globSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative, sep } from 'node:path'
 import { type CodeSplittingGroup, type OutputChunk, type Plugin, rolldown } from 'rolldown'
+import { cronFieldsOnly } from './cron-parser-plugin.ts'
 import { buildPage } from './dashboard.ts'
 
 const root = join(import.meta.dirname, '..')
@@ -84,7 +85,7 @@ async function writePrograms(): Promise<void> {
       // The text format of metrics takes its types and a context from there, whether its user has that package or not.
       return name in dependencies || (name in peerDependencies && !importer?.includes('node_modules'))
     },
-    plugins: [ownPlaces()],
+    plugins: [ownPlaces(), cronFieldsOnly()],
     onLog(level, { code, message }) {
       if (level === 'warn') throw new Error(`the package can't be built: ${code} ${message}`)
     },

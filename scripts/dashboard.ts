@@ -6,6 +6,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { rolldown } from 'rolldown'
+import { cronFieldsOnly } from './cron-parser-plugin.ts'
 
 const root = join(import.meta.dirname, '..')
 const STYLES = [
@@ -27,6 +28,7 @@ export async function buildPage(file = join(root, 'dist', 'page', 'index.html'))
   const bundle = await rolldown({
     input: join(root, 'dashboard', 'main.tsx'),
     platform: 'browser',
+    plugins: [cronFieldsOnly()],
     // No Node: the part of a checker that makes programs of texts is left out.
     transform: { define: { 'typeof process': '"undefined"' } },
     onLog(_, { code, message }) {

@@ -7,7 +7,7 @@ import { filesUnder, ROOT } from './source.ts'
 const sourcesUnder = (...folders: string[]) =>
   new Map(
     folders
-      .flatMap(folder => filesUnder(folder))
+      .flatMap(folder => [...filesUnder(folder), ...filesUnder(folder, '.cjs')])
       .map(path => [path, readFileSync(join(ROOT, path), 'utf8')] as const),
   )
 

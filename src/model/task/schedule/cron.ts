@@ -2,6 +2,9 @@
  * Cron patterns: parses the text once, and finds the next local time that matches. Time zones and DST are handled in
  * recurrence.ts: a local time is a number of ms, as if the clock were UTC.
  *
+ * `cron-parser` expands the values, names, ranges and steps. It receives one list item at a time, because it rejects overlapping items and lists
+ * with `#`. This file adds the `L`, `W` and `#` modifiers and the error messages.
+ *
  * The grammar:
  *
  * - Five fields (minute hour day-of-month month day-of-week), or six with the second first. No year field.
@@ -21,6 +24,7 @@
  */
 
 import { CarillonError, invariant } from '../../../errors.ts'
+import { loadCronParser } from './load-cron-parser.cjs'
 import { civilFromDays, daysFromCivil, weekdayOf } from './zone.ts'
 
 /** A longer pattern would list all 60 seconds and 60 minutes, and is better written with a step. */
@@ -44,45 +48,46 @@ const MONTH_NAMES =
   'january february march april may june july august september october november december'.split(' ')
 const WEEKDAY_NAMES = 'sunday monday tuesday wednesday thursday friday saturday'.split(' ')
 const LONG_NAMES = [...MONTH_NAMES, ...WEEKDAY_NAMES]
-const MONTHS = MONTH_NAMES.map(name => name.slice(0, 3))
-const WEEKDAYS = WEEKDAY_NAMES.map(name => name.slice(0, 3))
 
 interface Field {
   readonly name: 'second' | 'minute' | 'hour' | 'day of month' | 'month' | 'day of week'
   /** Where its values go. */
   readonly set: 'seconds' | 'minutes' | 'hours' | 'days' | 'months' | 'weekdays'
+  /** The field's name in `cron-parser`. */
+  readonly key: 'second' | 'minute' | 'hour' | 'dayOfMonth' | 'month' | 'dayOfWeek'
   readonly min: number
-  readonly max: number
   /** The number of different values. */
   readonly size: number
-  readonly names: readonly string[]
   readonly allowed: string
 }
 
 const FIELDS: readonly Field[] = [
-  { name: 'second', set: 'seconds', min: 0, max: 59, size: 60, names: [], allowed: '0-59' },
-  { name: 'minute', set: 'minutes', min: 0, max: 59, size: 60, names: [], allowed: '0-59' },
-  { name: 'hour', set: 'hours', min: 0, max: 23, size: 24, names: [], allowed: '0-23' },
+  { name: 'second', set: 'seconds', key: 'second', min: 0, size: 60, allowed: '0-59' },
+  { name: 'minute', set: 'minutes', key: 'minute', min: 0, size: 60, allowed: '0-59' },
+  { name: 'hour', set: 'hours', key: 'hour', min: 0, size: 24, allowed: '0-23' },
   {
     name: 'day of month',
     set: 'days',
+    key: 'dayOfMonth',
     min: 1,
-    max: 31,
     size: 31,
-    names: [],
     allowed: '1-31, L, L-3, 15W, LW',
   },
-  { name: 'month', set: 'months', min: 1, max: 12, size: 12, names: MONTHS, allowed: '1-12, jan-dec' },
+  { name: 'month', set: 'months', key: 'month', min: 1, size: 12, allowed: '1-12, jan-dec' },
   {
     name: 'day of week',
     set: 'weekdays',
+    key: 'dayOfWeek',
     min: 0,
-    max: 7,
     size: 7,
-    names: WEEKDAYS,
     allowed: '0-7, sun-sat, 5L, 5#2',
   },
 ]
+
+/** Stricter than `cron-parser`, because nodes of earlier releases must be able to parse every stored pattern. */
+const ITEM = /^(?:\*|([a-z]{3}|\d{1,2})(?:-([a-z]{3}|\d{1,2}))?)(?:\/(\d{1,3}))?$/
+/** Without these options, `cron-parser` would read the clock and `Math.random`. They do not affect the fields. */
+const PARSER_OPTIONS = { currentDate: 0, tz: 'UTC', hashSeed: 'unused' }
 
 /** The allowed values of a pattern, by field. */
 interface PatternSets {
@@ -102,6 +107,8 @@ interface PatternSets {
 }
 
 const patterns = new Map<string, CronPattern>()
+/** Results of `expand`. Different patterns share most of their items. */
+const expansions = new Map<string, readonly number[]>()
 
 /**
  * Parses a pattern; the same text gives the same object. Refuses, with the pattern in the message, invalid patterns and
@@ -298,67 +305,75 @@ export function withShortNames(pattern: string): string {
   })
 }
 
-/** Checks an item against the grammar above, and adds its values. */
+/** Adds the values of one list item to `sets`. */
 function addItem(sets: PatternSets, pattern: string, field: Field, item: string): void {
-  const values = sets[field.set]
-  const isWeekday = field.set === 'weekdays'
-  const why = (hint: string) => refused(pattern, `has the ${field.name} '${item}'`, hint)
-  const special = field.set === 'days' ? /^(?:l(?:-(\d{1,2}))?(w?)|(\d{1,2})w)$/.exec(item) : null
-  if (special !== null) {
-    const [, before = '0', isWorkday, day] = special
-    if (Number(before) > 30) throw why('The largest offset from the last day is L-30')
-    if (day !== undefined && numberOf(field, day) === undefined) throw why(hintFor(field, item))
+  const reject = (hint = hintFor(field, item)): never => {
+    throw refused(pattern, `has the ${field.name} '${item}'`, hint)
+  }
+  const isDayField = field.set === 'days' || field.set === 'weekdays'
+  const text = item === '?' && isDayField ? '*' : withShortNames(item).toLowerCase()
+  const relativeDay = field.set === 'days' && /^(?:l(?:-(\d{1,2}))?(w?)|(\d{1,2})w)$/.exec(text)
+  const nthWeekday = field.set === 'weekdays' && /^(\w+)(?:l|#([1-5]))$/.exec(text)
+  if (relativeDay) {
+    const [, before = '0', isWorkday, day] = relativeDay
+    if (Number(before) > 30) reject('The largest offset from the last day is L-30')
     if (isWorkday === '') sets.beforeLast.add(Number(before))
-    else sets.workdays.add(Number(day ?? 0) - Number(before))
-    return
+    else sets.workdays.add(day === undefined ? -Number(before) : valuesOf(field, day, reject)[0]!)
+  } else if (nthWeekday) {
+    const [, name = '', nth] = nthWeekday
+    const weekday = valuesOf(field, name, reject)[0]!
+    if (nth === undefined) sets.lastWeekdays.add(weekday)
+    else sets.nthWeekdays.add(weekday * 10 + Number(nth))
+  } else for (const value of valuesOf(field, text, reject)) sets[field.set].add(value)
+}
+
+/** The values of `*`, `a` or `a-b`, each with an optional step. */
+function valuesOf(field: Field, item: string, reject: (hint?: string) => never): readonly number[] {
+  const [, low, high, stepText] = ITEM.exec(item) ?? reject()
+  const [from, to] = [low, high].map(end => (end === undefined ? end : (expand(field, end) ?? reject())[0]))
+  const step = Number(stepText ?? 1)
+  if (step < 1 || step > field.size) reject(`The step must be 1-${field.size}`)
+  let text = item
+  if (field.set === 'weekdays' && low !== undefined) {
+    // `cron-parser` always reads `sun` as 0, and continues `a/step` up to 7, which would add a Sunday.
+    const startsAtSeven = Number(low) === 7
+    if (high === 'sun' && (from !== 0 || startsAtSeven)) text = `${low}-7/${step}`
+    else if (high === undefined && stepText !== undefined && !startsAtSeven) text = `${low}-6/${step}`
   }
-  const text = item === '?' && (isWeekday || field.set === 'days') ? '*' : item
-  const parts = /^(?:(\*)|([a-z]{3}|\d{1,2})(?:-([a-z]{3}|\d{1,2}))?)(?:\/(\d{1,3})|(l)|#(\d))?$/.exec(
-    withShortNames(text).toLowerCase(),
+  // Both ends and the step are valid, so only a descending range can fail.
+  return (
+    expand(field, text) ??
+    reject(`A range cannot wrap around, so write '${unwrapRange(field, from!, to!, step)}'`)
   )
-  if (parts === null) throw why(hintFor(field, item))
-  const [, star, low, high, step, last, nth] = parts
-  const from = star === undefined ? numberOf(field, low) : field.min
-  let to = star === undefined ? numberOf(field, high) : undefined
-  if (from === undefined || (high !== undefined && to === undefined)) throw why(hintFor(field, item))
-  if (last !== undefined || nth !== undefined) {
-    const fits = isWeekday && star === undefined && high === undefined
-    if (!fits || (nth !== undefined && (nth < '1' || nth > '5'))) throw why(hintFor(field, item))
-    if (last === undefined) sets.nthWeekdays.add((from % 7) * 10 + Number(nth))
-    else sets.lastWeekdays.add(from % 7)
-    return
-  }
-  if (high === 'sun' && from !== 0) to = 7
-  if (to !== undefined && from > to) {
-    const items = rangeItems(from, to, Number(step ?? 1), field.min, field.min + field.size - 1)
-    throw why(`A range cannot wrap around, so write '${items}'`)
-  }
-  if (step !== undefined && (Number(step) < 1 || Number(step) > field.size)) {
-    throw why(`The step must be 1-${field.size}`)
-  }
-  // From `a` on; not to 7, which would be a second Sunday.
-  if (step !== undefined && star === undefined) to ??= Math.max(from, field.min + field.size - 1)
-  const end = star === undefined ? (to ?? from) : field.max
-  // 7 is a Sunday, too.
-  for (let value = from; value <= end; value += Number(step ?? 1)) values.add(isWeekday ? value % 7 : value)
 }
 
-/** A range that may go over the end of its field, as other schedulers take it: `22-2` is `22-23,0-2`. */
-export function rangeItems(from: number, to: number, step: number, low: number, high: number): string {
+/** Parses one item with `cron-parser`. Returns undefined if the item is invalid. Sunday is returned as 0. */
+function expand(field: Field, item: string): readonly number[] | undefined {
+  const cacheKey = `${field.key} ${item}`
+  const cached = expansions.get(cacheKey)
+  if (cached !== undefined) return cached
+  const parser = loadCronParser()
+  const pattern = FIELDS.map(each => (each === field ? item : '1')).join(' ')
+  try {
+    const { fields } = parser.parse(pattern, PARSER_OPTIONS)
+    const values = fields[field.key].values.map(Number).filter(value => value < field.min + field.size)
+    if (expansions.size >= PATTERN_CACHE_MAX) expansions.clear()
+    expansions.set(cacheKey, values)
+    return values
+  } catch {
+    return undefined
+  }
+}
+
+/** Rewrites a range that wraps around: the hours `22-2` become `22-23,0-2`. */
+function unwrapRange({ min, size }: Field, from: number, to: number, step: number): string {
   const part = (a: number, b: number): string => (a === b ? `${a}` : `${a}-${b}`)
+  // A weekday range that starts with 7 arrives here as starting with 0.
   if (from <= to) return step === 1 ? part(from, to) : `${from}-${to}/${step}`
-  if (step === 1) return `${part(from, high)},${part(low, to)}`
+  if (step === 1) return `${part(from, min + size - 1)},${part(min, to)}`
   const values: number[] = []
-  for (let at = from; at <= to + high - low + 1; at += step) values.push(at > high ? at - high + low - 1 : at)
+  for (let at = from; at <= to + size; at += step) values.push(min + ((at - min) % size))
   return values.join(',')
-}
-
-/** The number of a value or name, or undefined if the field has no such value. */
-function numberOf(field: Field, text: string | undefined): number | undefined {
-  if (text === undefined) return undefined
-  const name = field.names.indexOf(text)
-  const value = name >= 0 ? name + (field.names === MONTHS ? 1 : 0) : Number(text)
-  return value >= field.min && value <= field.max ? value : undefined
 }
 
 function hintFor(field: Field, item: string): string {

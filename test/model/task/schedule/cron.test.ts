@@ -211,6 +211,8 @@ test.each([
   [',1 * * * *', /item of the list is empty/],
   ['1- * * * *', /minute '1-'/],
   ['1-2-3 * * * *', /minute '1-2-3'/],
+  ['22-2/0 * * * *', /step must be 1-60/],
+  ['0 0 * * 7-3', /so write '0-3'/],
   ['22-2 * * * *', /cannot wrap around, so write '22-59,0-2'/],
   ['* * * * fri-mon', /cannot wrap/],
   ['*/0 * * * *', /step must be 1-60/],
