@@ -65,6 +65,7 @@ test.each<[string, string, object]>([
   ['systemd', 'OnCalendar=daily', { cron: '0 0 * * *' }],
   ['systemd', '*-*~03 23:00', { cron: '0 23 L-2 * *' }],
   ['Spring', '0 0 23-1 ? * 0-7', { cron: '0 0,1,23 * * *' }],
+  ['Quartz', '50-10/10 * * * * ?', { cron: '0,10,50 * * * * *' }],
   ['iCalendar', 'FREQ=DAILY;BYHOUR=9;BYMINUTE=30', { cron: '30 9 * * *' }],
   ['Quartz', '0 0 9 15W * ? *', { cron: '0 9 15W * *' }],
   ['EventBridge', '0 9 LW * ? *', { cron: '0 9 LW * *' }],

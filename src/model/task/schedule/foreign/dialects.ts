@@ -136,7 +136,7 @@ function clockOf(
   wraps = false,
 ): Pick<Times, 'seconds' | 'minutes' | 'hours' | 'months'> {
   return {
-    seconds: valuesOf(second, SECOND),
+    seconds: valuesOf(second, { ...SECOND, wraps }),
     minutes: valuesOf(minute, { ...MINUTE, wraps }),
     hours: valuesOf(hour, { ...HOUR, wraps }),
     months: valuesOf(month, { ...MONTH, wraps }),
