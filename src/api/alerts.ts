@@ -1,6 +1,5 @@
 /** Alerts, as users set them: shared settings of the whole mesh. */
 
-import type { Alert, AlertMessage } from '../engine/alerts/alert.ts'
 import {
   type AlertOptions,
   type AlertView,
@@ -9,6 +8,7 @@ import {
   checkAlertName,
 } from '../engine/alerts/options.ts'
 import { CarillonError } from '../errors.ts'
+import type { Alert, AlertMessage } from '../model/task/alert.ts'
 import type { SharedSettings } from './settings.ts'
 import type { Alerts, CallOptions } from './types.ts'
 

@@ -5,8 +5,8 @@
 
 import { hostname } from 'node:os'
 import { unescape as percentDecode } from 'node:querystring'
-import type { Alert, AlertMessage } from '../../engine/alerts/alert.ts'
 import { redact } from '../../lib/redact.ts'
+import type { Alert, AlertMessage } from '../../model/task/alert.ts'
 import { shellHandler } from '../shell/shell.ts'
 
 interface SentMessage extends AlertMessage {

@@ -1,7 +1,7 @@
 /** `carillon alert`: sets, lists, tests and removes the alerts of a mesh. */
 
-import type { AlertKind } from '../../engine/alerts/alert.ts'
 import type { AlertOptions, AlertView } from '../../engine/alerts/options.ts'
+import type { AlertKind } from '../../model/task/alert.ts'
 import { exactLength } from '../../model/task/schedule/duration.ts'
 import { EXIT, wrongUse } from '../arguments.ts'
 import type { CommandContext } from '../context.ts'

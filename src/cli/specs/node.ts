@@ -1,7 +1,7 @@
 /** The commands about one node: how it is, who may call it, whom it tells of trouble. */
 
 import { ROLES } from '../../api/contracts/access.ts'
-import { ALERT_KINDS } from '../../engine/alerts/alert.ts'
+import { ALERT_KINDS } from '../../model/task/alert.ts'
 import type { CommandSpec } from './command.ts'
 import { NODE, withDeprecatedAlias } from './options.ts'
 

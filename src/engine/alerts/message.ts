@@ -1,7 +1,7 @@
 /** Makes one message of all that alerts have to tell at a time: the cause first, then what came with it, then what is over. */
 
+import type { AlertKind, AlertMessage, ToldOf } from '../../model/task/alert.ts'
 import { roughLength } from '../../model/task/schedule/duration.ts'
-import type { AlertKind, AlertMessage, ToldOf } from './alert.ts'
 
 /** An incident that is about to be told, or that it is over. */
 export interface Telling extends ToldOf {

@@ -10,6 +10,7 @@
  */
 
 import { isCarillonError } from '../../errors.ts'
+import { type Alert, type AlertKind, type AlertMessage, DEFAULT_ALERT } from '../../model/task/alert.ts'
 import type { StatusView } from '../../model/task/views.ts'
 import type { CallAnswers } from '../../model/wire/calls.ts'
 import {
@@ -20,7 +21,6 @@ import {
   type SettingName,
 } from '../../model/wire/settings.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
-import { type Alert, type AlertKind, type AlertMessage, DEFAULT_ALERT } from './alert.ts'
 import { messageOf } from './message.ts'
 import {
   BACK_MS,

@@ -2,10 +2,10 @@
 
 import { Type } from '../../lib/json-schema.ts'
 import { redact } from '../../lib/redact.ts'
+import { ALERT_KINDS, type Alert, type AlertKind, DEFAULT_ALERT } from '../../model/task/alert.ts'
 import { NAME_PATTERN } from '../../model/task/ids.ts'
 import { type Duration, durationOr } from '../../model/task/options/options.ts'
 import { checkerOf, invalid, NAME_TEXT } from '../../model/task/options/schema.ts'
-import { ALERT_KINDS, type Alert, type AlertKind, DEFAULT_ALERT } from './alert.ts'
 
 /** Options for `node.alerts.set()`. */
 export interface AlertOptions {

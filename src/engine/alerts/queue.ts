@@ -12,7 +12,7 @@
  *    untold goes; what a node told by itself joins the queue (`withTold`), unless its end was told meanwhile.
  */
 
-import type { AlertKind } from './alert.ts'
+import type { AlertKind } from '../../model/task/alert.ts'
 import { overText, type Telling } from './message.ts'
 import type { Incident } from './rules.ts'
 

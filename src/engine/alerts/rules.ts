@@ -6,6 +6,7 @@
  */
 
 import { shortNode } from '../../lib/text.ts'
+import { type Alert, type AlertKind, isTold } from '../../model/task/alert.ts'
 import { hangingReason, hangingTitle, subjectOf } from '../../model/task/hanging.ts'
 import { heldAdvice, heldTitle } from '../../model/task/held.ts'
 import { CopiesWatch } from '../../model/task/missing-copies.ts'
@@ -13,7 +14,6 @@ import { type CalendarView, endingText } from '../../model/task/schedule/calenda
 import { roughLength } from '../../model/task/schedule/duration.ts'
 import type { StatusView } from '../../model/task/views.ts'
 import type { FailureReader, RunTotals, TroubledTask } from '../events/events.ts'
-import { type Alert, type AlertKind, isTold } from './alert.ts'
 
 export interface Incident {
   readonly kind: AlertKind

@@ -1,9 +1,9 @@
 /** The routes about one node: how it is, who may call it, whom it alerts. */
 
 import type { ApiCaller } from '../../api/contracts/access.ts'
-import { ALERT_KINDS } from '../../engine/alerts/alert.ts'
 import { ALERT_OPTIONS, type AlertView } from '../../engine/alerts/options.ts'
 import { type Fields, Type } from '../../lib/json-schema.ts'
+import { ALERT_KINDS } from '../../model/task/alert.ts'
 import { route } from '../route.ts'
 import { CALLER, KEY, NEW_KEY, orNull } from '../schemas/shared.ts'
 import { STATUS } from '../schemas/views.ts'

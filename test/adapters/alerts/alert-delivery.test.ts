@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { text as textOf } from 'node:stream/consumers'
 import { expect, onTestFinished, test } from 'vitest'
 import { deliverAlert } from '../../../src/adapters/alerts/alert-delivery.ts'
-import type { AlertMessage } from '../../../src/engine/alerts/alert.ts'
+import type { AlertMessage } from '../../../src/model/task/alert.ts'
 
 const message = (text: string): AlertMessage => ({
   alert: 'ops',

@@ -1,5 +1,4 @@
 import { beforeEach, expect, test } from 'vitest'
-import { DEFAULT_ALERT } from '../../../src/engine/alerts/alert.ts'
 import { type Queue, toldOf, withFound, withPassed, withTold } from '../../../src/engine/alerts/queue.ts'
 import {
   AlertRules,
@@ -9,6 +8,7 @@ import {
   outageOf,
 } from '../../../src/engine/alerts/rules.ts'
 import { RunTotals } from '../../../src/engine/events/events.ts'
+import { DEFAULT_ALERT } from '../../../src/model/task/alert.ts'
 import type { StatusView } from '../../../src/model/task/views.ts'
 
 const STARTED = 1e12

@@ -3,9 +3,9 @@
 import { afterEach, expect, test } from 'vitest'
 import { watchAlerts } from '../../../src/adapters/alerts/node-alerts.ts'
 import type { LocalNode } from '../../../src/api/local-node.ts'
-import type { Alert, AlertMessage } from '../../../src/engine/alerts/alert.ts'
 import { type AlertOptions, alertOf } from '../../../src/engine/alerts/options.ts'
 import { CarillonError } from '../../../src/errors.ts'
+import type { Alert, AlertMessage } from '../../../src/model/task/alert.ts'
 import type { Store } from '../../../src/ports/store.ts'
 import { type BedNode, MeshBed } from './bed.ts'
 

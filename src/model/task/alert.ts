@@ -1,6 +1,6 @@
 /**
  * Alerts: what somebody wants to be told of, and where. They are shared settings of the whole mesh (model/wire/settings.ts), and watched by
- * every node (notifier.ts).
+ * every node (../../engine/alerts/notifier.ts).
  */
 
 /**
