@@ -261,7 +261,9 @@ function mayBeUnknown(history: MeshHistory, attempt: Attempt): boolean {
 
 /** A later call has cancelled, replaced or paused the definition that the attempt executed. */
 function wasWithdrawn({ story, version }: Attempt): boolean {
-  const later = story.ops.slice(version === undefined ? 0 : story.ops.indexOf(version) + 1)
+  const later = story.ops
+    .slice(version === undefined ? 1 : story.ops.indexOf(version) + 1)
+    .filter(({ outcome }) => outcome !== 'exists' && outcome !== 'NOT_FOUND')
   return (
     later.some(({ method }) => method === 'cancel' || method === 'schedule') ||
     later.findLast(({ method }) => method === 'pause' || method === 'resume')?.method === 'pause'
