@@ -327,7 +327,7 @@ function addStopAllUpgrade() {
       async () => (await members[1].call('status')).mesh.stores.some(({ state }) => state === 'away'),
       'the released nodes continue without the new node',
     )
-    same((await members[0].call('status')).ready, false, 'the readiness of the new node')
+    same((await members[0].call('status')).mesh.ready, false, 'the readiness of the new node')
   })
   nextStage()
   group('all nodes are stopped and upgraded together', async () => {
