@@ -118,7 +118,7 @@ function whyNot({ id, schedule }: Definition): string | undefined {
 
 /** Undefined: nothing changes its own instants. Throws CONFLICT while a calendar is missing. */
 function exceptionsOf({ lifecycle }: BackfillParts, task: Definition): Exceptions | undefined {
-  if (!task.isVeiled) return undefined
+  if (!task.hasExtendedSchedule) return undefined
   const exceptions = lifecycle.exceptions.of(task)
   if (exceptions !== undefined) return exceptions
   throw new CarillonError(

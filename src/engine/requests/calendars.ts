@@ -103,7 +103,7 @@ function readableOf(entries: ReadonlyMap<string, SettingEntry>): CalendarsByName
 }
 
 export function hasCalendars(definition: Definition | undefined): boolean {
-  return definition?.isVeiled === true && calendarsOf(definition.schedule).length > 0
+  return definition?.hasExtendedSchedule === true && calendarsOf(definition.schedule).length > 0
 }
 
 /**

@@ -120,7 +120,7 @@ export class Calls {
     this.#hanging = new Hanging({
       ...{ store, running, totals: events.totals, now: wallNow },
       recurrence: record =>
-        record.definition.isVeiled
+        record.definition.hasExtendedSchedule
           ? lifecycle.exceptions.recurrence(record)
           : lifecycle.occurrences.recurrence(record),
       runId: run => lifecycle.runId(run),

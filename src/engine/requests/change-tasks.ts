@@ -158,7 +158,7 @@ export function passPause(
   const { definition, nextAt } = record
   const recurrence = lifecycle.occurrences.recurrence(record)
   if (recurrence === undefined || nextAt > now) return undefined
-  if (definition.isVeiled && !isFromCompletion(definition.schedule as RecurringSchedule))
+  if (definition.hasExtendedSchedule && !isFromCompletion(definition.schedule as RecurringSchedule))
     return lifecycle.exceptions.passPause(record, now)
   record.next = recurrence.next(now) ?? NEVER
   return passedUpTo(recurrence, nextAt, now)

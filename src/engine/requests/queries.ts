@@ -147,7 +147,7 @@ export class Queries {
   #withLastRuns(tasks: readonly ToldTask[]): Promise<TaskView[]> {
     const told = (all: readonly ToldTask[]): Promise<TaskView[]> =>
       withLastRuns(this.#store, this.#history, all)
-    return tasks.some(({ times }) => times?.definition.isVeiled)
+    return tasks.some(({ times }) => times?.definition.hasExtendedSchedule)
       ? withNextRuns(this.#exceptions, tasks).then(told)
       : told(tasks)
   }
@@ -320,7 +320,7 @@ export async function withNextRuns<T extends Pick<ToldTask, 'view' | 'times'>>(
   if (tasks.some(({ times }) => hasCalendars(times?.definition))) await exceptions.learn()
   return tasks.map(task => {
     const { view, times } = task
-    if (times?.definition.isVeiled !== true) return task
+    if (times?.definition.hasExtendedSchedule !== true) return task
     const nextAt = exceptions.nextRunAt(times)
     return {
       ...task,

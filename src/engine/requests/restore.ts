@@ -112,7 +112,7 @@ function create(
   if (
     original === undefined ||
     !isSameSchedule(original, definition) ||
-    original.isVeiled !== definition.isVeiled
+    original.hasExtendedSchedule !== definition.hasExtendedSchedule
   )
     reschedule(parts, record)
   // Somebody has let it go on, by hand: as with a resume, what was due meanwhile is passed over.
@@ -184,7 +184,7 @@ function reschedule({ lifecycle, now }: RestoreParts, record: LiveRecord): void 
       },
     )
   record.next = next
-  if (definition.isVeiled) lifecycle.exceptions.begin(record, Math.floor(now()))
+  if (definition.hasExtendedSchedule) lifecycle.exceptions.begin(record, Math.floor(now()))
 }
 
 /** A dead task of this store was exported, edited, and comes back: as with a retry, its steps stay done. */

@@ -327,7 +327,10 @@ export class ScheduleCalls {
       return this.#carryOut(given, record, position)
     const definition = record === undefined ? given : keepingDelay(record.definition, given)
     // A program that schedules what it has always scheduled is not stopped by a calendar that has ended.
-    if (definition.isVeiled && !(record !== undefined && isSameButSkips(record.definition, definition)))
+    if (
+      definition.hasExtendedSchedule &&
+      !(record !== undefined && isSameButSkips(record.definition, definition))
+    )
       checkNewSchedule(this.#parts.lifecycle.exceptions, definition)
     return this.#parts.lifecycle.when.defines(given, record, () =>
       this.#carryOut(definition, record, position),
@@ -420,7 +423,8 @@ export class ScheduleCalls {
     record.actor = store.actorOf(record)
     record.next = this.#firstInstant(definition, fired)
     record.fired = fired
-    if (definition.isVeiled) this.#parts.lifecycle.exceptions.begin(record, Math.floor(definition.madeAt))
+    if (definition.hasExtendedSchedule)
+      this.#parts.lifecycle.exceptions.begin(record, Math.floor(definition.madeAt))
     store.created(record)
     return record
   }

@@ -50,7 +50,7 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
   const done = Math.min(doneUpTo(record), Math.max(record.lastAt, Math.floor(parts.now())))
   const before = schedule.skips ?? []
   const instants = unskippedOf(parts, record)
-  const next = definition.isVeiled ? exceptions.upcoming(record) : record.nextAt
+  const next = definition.hasExtendedSchedule ? exceptions.upcoming(record) : record.nextAt
   let span = at === undefined ? undefined : spanOf(at, tz ?? zoneNameOf(schedule), parts.now())
   // Earlier releases stored skipped days without the jitter.
   const isStored = undo === true && before.some(({ from, to }) => from === span?.from && to === span.to)
@@ -84,7 +84,7 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
       `Task "${id}" already has the maximum of ${SKIPS_MAX} skips. To exclude more dates, set \`except\` to a calendar.`,
     )
   if (JSON.stringify(skips) !== JSON.stringify(schedule.skips ?? [])) setSkips(parts, record, skips, done)
-  const nextAt = record.definition.isVeiled ? exceptions.upcoming(record) : record.nextAt
+  const nextAt = record.definition.hasExtendedSchedule ? exceptions.upcoming(record) : record.nextAt
   // A past day that is named is taken back for a backfill.
   const toldAfter = undo === true && span !== undefined ? 0 : done
   return {

@@ -294,7 +294,13 @@ function scheduleOf({ schedule }: Definition): RecurringSchedule {
 
 /** An owner that had not heard of a skip has opened its run, which is not to get a first attempt. */
 export function wasSkipped({ record, instant, version, manual, retryRound, steps }: LiveRun): boolean {
-  if (version === undefined || !record.definition.isVeiled || manual || retryRound > 0 || steps !== undefined)
+  if (
+    version === undefined ||
+    !record.definition.hasExtendedSchedule ||
+    manual ||
+    retryRound > 0 ||
+    steps !== undefined
+  )
     return false
   return (
     scheduleOf(record.definition).skips?.some(({ from, to }) => from <= instant && instant <= to) === true
@@ -307,7 +313,7 @@ export function isFromCompletion(schedule: RecurringSchedule): boolean {
 
 /** All instants up to this one are dealt with. Only of an extended schedule does `closed` say where its version begins. */
 export function doneUpTo({ definition, next, lastAt, closed }: TaskTimes): number {
-  if (!definition.isVeiled) return Math.max(lastAt, next - 1)
+  if (!definition.hasExtendedSchedule) return Math.max(lastAt, next - 1)
   return Math.max(lastAt, closed === NOT_YET ? Math.min(Math.floor(definition.madeAt), next - 1) : closed)
 }
 

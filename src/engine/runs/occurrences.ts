@@ -83,10 +83,10 @@ export class Occurrences {
 
   /** The scheduled instant has come. */
   reached(record: LiveRecord, now: number): void {
-    const { policy, isVeiled } = record.definition
+    const { policy, hasExtendedSchedule } = record.definition
     const { exceptions } = this.#parts
-    if (isVeiled && !exceptions.isDue(record, now)) return
-    const recurrence = isVeiled ? exceptions.recurrence(record) : this.recurrence(record)
+    if (hasExtendedSchedule && !exceptions.isDue(record, now)) return
+    const recurrence = hasExtendedSchedule ? exceptions.recurrence(record) : this.recurrence(record)
     // A run waited for its handler: it is one of those that were missed.
     const heldAt = this.#held.get(record)
     if (heldAt !== undefined) this.#held.delete(record)
@@ -104,7 +104,8 @@ export class Occurrences {
       const following = this.#nextAfter(record, recurrence, instant)
       if (isMissed(instant, following, now, policy)) return this.#catchUp(record, recurrence, now, heldAt)
       this.#open(record, instant, following)
-      if (isVeiled && record.nextAt <= now && !record.gone && !exceptions.isDue(record, now)) return
+      if (hasExtendedSchedule && record.nextAt <= now && !record.gone && !exceptions.isDue(record, now))
+        return
     }
   }
 
@@ -116,7 +117,8 @@ export class Occurrences {
   /** What is stored as the record's `next`, where `following` comes after `instant`. */
   #stored(record: LiveRecord, instant: number, following: number, opened = 0): number {
     const { definition, fired } = record
-    const isLook = definition.isVeiled && following > instant && fired + opened < maxOf(definition.schedule)
+    const isLook =
+      definition.hasExtendedSchedule && following > instant && fired + opened < maxOf(definition.schedule)
     return isLook ? this.#parts.exceptions.lookAfter(record, instant) : following
   }
 
@@ -190,7 +192,9 @@ export class Occurrences {
   /** Opens a run for the instant, or skips it, as the task's overlap policy says. */
   #open(record: LiveRecord, instant: number, following: number): void {
     const { isServed, passed } = this.#parts
-    const next = record.definition.isVeiled ? this.#stored(record, instant, following, 1) : following
+    const next = record.definition.hasExtendedSchedule
+      ? this.#stored(record, instant, following, 1)
+      : following
     const early = record.runs.length === 0 ? undefined : earlyRun(record, instant)
     const run = early ?? new LiveRun(record, instant, false)
     if (early !== undefined) openEarly(record, early, next)

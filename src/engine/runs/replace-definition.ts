@@ -37,7 +37,11 @@ interface ReplaceParts {
 export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Definition): boolean {
   const { store, lifecycle, hlc, now } = parts
   const before = record.definition
-  const definition = withSkipsOf(record, given, before.isVeiled ? lifecycle.exceptions.of(before) : undefined)
+  const definition = withSkipsOf(
+    record,
+    given,
+    before.hasExtendedSchedule ? lifecycle.exceptions.of(before) : undefined,
+  )
   const goesOn = isContinued(record, definition)
   const isMoved = !goesOn && !before.recurring && !definition.recurring
   if (!goesOn && !isMoved && !record.paused && record.nextAt <= now()) {
@@ -57,7 +61,7 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
   lifecycle.hooks.taskReplacing(record)
   replaceDefinition(record, definition, next, fired, hlc(), store.actorOf(record))
   if (moved !== undefined) record.lastAt = moved.lastAt
-  if (definition.isVeiled) lifecycle.exceptions.begin(record, moved?.since ?? changedAt)
+  if (definition.hasExtendedSchedule) lifecycle.exceptions.begin(record, moved?.since ?? changedAt)
   store.created(record)
   const isSameLine =
     before.name === definition.name &&
@@ -66,7 +70,7 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
   for (const run of [...record.runs]) {
     const isTooEarly =
       isEarly(run) &&
-      run.instant !== (definition.isVeiled ? lifecycle.exceptions.earlyAt(record) : record.next)
+      run.instant !== (definition.hasExtendedSchedule ? lifecycle.exceptions.earlyAt(record) : record.next)
     if ((isMoved && isDropped(run)) || isTooEarly) lifecycle.cancellation.cancelRun(run, 'replaced')
     else if (!isSameLine) takeOutOfLine(lifecycle, run)
   }
@@ -87,7 +91,7 @@ const PAST_SKIPS_MS = 30 * 86_400_000
 
 /** The definition with the skips of the record. Past ones do not take the place of those that it brings, as from a backup. */
 export function withSkipsOf(record: LiveRecord, definition: Definition, exceptions?: Exceptions): Definition {
-  if (!record.definition.isVeiled || !definition.recurring) return definition
+  if (!record.definition.hasExtendedSchedule || !definition.recurring) return definition
   const schedule = definition.schedule as RecurringSchedule
   if (awaitedOf(schedule) !== undefined) return definition
   const since = doneUpTo(record) - (schedule.skips === undefined ? PAST_SKIPS_MS : 0)
@@ -142,7 +146,7 @@ export function keepingDelay(known: Definition, given: Definition): Definition {
 export function isSameButSkips(before: Definition, given: Definition): boolean {
   if (before.scheduleText === given.scheduleText) return true
   return (
-    before.isVeiled &&
+    before.hasExtendedSchedule &&
     JSON.stringify({ ...before.schedule, skips: undefined }) === JSON.stringify(given.schedule)
   )
 }
@@ -209,7 +213,12 @@ function nextOf(
   const schedule = definition.schedule as RecurringSchedule
   if (fired >= maxOf(schedule)) return NEVER
   // Of a veiled task `next` may be no instant.
-  if (goesOn && record.definition.isVeiled && !definition.isVeiled && !isFromCompletion(schedule))
+  if (
+    goesOn &&
+    record.definition.hasExtendedSchedule &&
+    !definition.hasExtendedSchedule &&
+    !isFromCompletion(schedule)
+  )
     return recurrence.next(doneUpTo(record)) ?? NEVER
   if (goesOn && record.next !== NEVER) {
     const { end = NEVER, jitterMs = 0 } = schedule

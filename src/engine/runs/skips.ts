@@ -29,14 +29,14 @@ export function setSkips(
   }
   const definition = withSchedule(record.definition, schedule)
   // Once the schedule is no longer extended, `next` must be an occurrence again.
-  const isInstant = !definition.isVeiled && record.next !== NEVER && !isFromCompletion(schedule)
+  const isInstant = !definition.hasExtendedSchedule && record.next !== NEVER && !isFromCompletion(schedule)
   const next = isInstant
     ? (lifecycle.occurrences.recurrence({ definition })?.next(done) ?? NEVER)
     : record.next
   // The new times say that their instants were reached: after a crash these runs would be unknown.
   if (record.runs.some(run => run.n === 0 && record.isOpen(run))) store.updated(record, { times: true })
   replaceDefinition(record, definition, next, record.fired, hlc(), store.actorOf(record))
-  if (definition.isVeiled) lifecycle.exceptions.begin(record, done)
+  if (definition.hasExtendedSchedule) lifecycle.exceptions.begin(record, done)
   store.created(record)
 }
 

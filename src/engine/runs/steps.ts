@@ -375,7 +375,9 @@ export class StepRecorder {
     const known = open.find(awaits) ?? open.at(-1)
     if (known !== undefined || record.nextAt === NEVER) return known
     if (awaitedOf(record.definition.schedule) !== undefined) return undefined
-    const at = record.definition.isVeiled ? this.#lifecycle.exceptions.earlyAt(record) : record.nextAt
+    const at = record.definition.hasExtendedSchedule
+      ? this.#lifecycle.exceptions.earlyAt(record)
+      : record.nextAt
     const early = new LiveRun(record, at, false)
     early.state = 'waiting'
     early.retryAt = at

@@ -216,7 +216,7 @@ export class Definition {
   }
 
   /** The schedule uses calendars, skips, an RRULE or Quartz day syntax (compatibility-codec.ts). */
-  get isVeiled(): boolean {
+  get hasExtendedSchedule(): boolean {
     return (this.flags & RECURRING) !== 0 && isExtendedScheduleText(this.scheduleText)
   }
 

@@ -13,7 +13,7 @@ const TRIED_MAX = 500
 
 /** The task waits for a calendar. */
 export function missingReason({ definition, exceptions }: Facts): Reason | undefined {
-  if (!definition.isVeiled || exceptions.of(definition) !== undefined) return undefined
+  if (!definition.hasExtendedSchedule || exceptions.of(definition) !== undefined) return undefined
   const known = exceptions.calendars.known()
   const name = known && missingCalendar(definition.schedule as RecurringSchedule, known)
   const text =
@@ -25,7 +25,7 @@ export function missingReason({ definition, exceptions }: Facts): Reason | undef
 
 /** The time is closed, or skipped. */
 export function leftOutReason({ at, definition, exceptions }: Facts): Reason | undefined {
-  const made = definition.isVeiled ? exceptions.of(definition) : undefined
+  const made = definition.hasExtendedSchedule ? exceptions.of(definition) : undefined
   const against = made?.against(at)
   if (made === undefined || against === undefined) return undefined
   const { code, text } = against
@@ -52,7 +52,7 @@ export function exceptionReasons(
   finding: { readonly verdict: Verdict; readonly reasons: readonly Reason[] },
 ): Reason[] {
   const { at, now, definition, record, exceptions } = asked
-  if (!definition.isVeiled) return []
+  if (!definition.hasExtendedSchedule) return []
   const made = exceptions.of(definition)
   if (made === undefined)
     return finding.reasons.some(({ code }) => code === 'no-calendar') ? [] : [missingReason(asked)!]

@@ -102,11 +102,17 @@ export class Explainer {
     const { exceptions } = this.#parts
     if (hasCalendars(definition)) await exceptions.learn()
     const nextAt =
-      record?.definition.isVeiled === true ? exceptions.nextRunAt(record) : (record?.nextAt ?? NEVER)
+      record?.definition.hasExtendedSchedule === true
+        ? exceptions.nextRunAt(record)
+        : (record?.nextAt ?? NEVER)
     // In a freeze the question is about what waits.
     const { freeze } = this.#parts
     const isHeld = (freeze.view !== undefined || freeze.waitsForWord) && record?.hasOpenRun === false
-    const heldAt = !isHeld ? NEVER : record.definition.isVeiled && !record.paused ? nextAt : record.dueAt
+    const heldAt = !isHeld
+      ? NEVER
+      : record.definition.hasExtendedSchedule && !record.paused
+        ? nextAt
+        : record.dueAt
     const isRun =
       past.some(({ ended }) => ended.run.instant === given) || record?.runs.some(run => run.instant === given)
     const asked =

@@ -111,7 +111,9 @@ function runsLeft(facts: Facts): number {
   let count = schedule.max - record.fired
   const recurrence = instantsOf(facts, schedule)
   for (
-    let next: number | undefined = definition.isVeiled ? exceptions.upcoming(record) : record.nextAt;
+    let next: number | undefined = definition.hasExtendedSchedule
+      ? exceptions.upcoming(record)
+      : record.nextAt;
     next !== undefined && next < at && count > 0;
     count--
   )
@@ -121,7 +123,7 @@ function runsLeft(facts: Facts): number {
 
 /** With its calendars and skips. */
 function instantsOf({ id, definition, record, exceptions }: Facts, schedule: RecurringSchedule): Recurrence {
-  if (!definition.isVeiled) return recurrenceOf(schedule, id)
+  if (!definition.hasExtendedSchedule) return recurrenceOf(schedule, id)
   if (record?.definition === definition) return exceptions.recurrence(record)
   return exceptions.of(definition)?.recurrence() ?? recurrenceOf(schedule, id)
 }

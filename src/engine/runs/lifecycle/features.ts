@@ -38,14 +38,17 @@ export class Features implements RunHooks {
 
   standby(record: LiveRecord): void {
     const { host, now, ownership } = this.#context
-    if (record.definition.isVeiled) this.exceptions.prepare(record)
+    if (record.definition.hasExtendedSchedule) this.exceptions.prepare(record)
     // A strict task takes its place in the order as soon as this node owns the range.
     if (record.definition.policy.inOrder === true && ownership().owns(record.range))
       host.recordCache.hasTurn(record, now())
   }
 
   intercepts(record: LiveRecord, now: number): boolean {
-    return this.steps.takesUp(record) || (record.definition.isVeiled && this.exceptions.holds(record, now))
+    return (
+      this.steps.takesUp(record) ||
+      (record.definition.hasExtendedSchedule && this.exceptions.holds(record, now))
+    )
   }
 
   dueBy(record: LiveRecord, now: number, isPastDeadline: boolean): number | undefined {
@@ -89,7 +92,8 @@ export class Features implements RunHooks {
 
   taskCancelling(record: LiveRecord): void {
     // With calendars, `next` is the time of the next check. The cancelled run needs a real occurrence.
-    if (record.definition.isVeiled && record.nextAt !== NEVER) record.next = this.exceptions.earlyAt(record)
+    if (record.definition.hasExtendedSchedule && record.nextAt !== NEVER)
+      record.next = this.exceptions.earlyAt(record)
   }
 
   taskCancelled(record: LiveRecord, runs: readonly LiveRun[]): readonly Uint8Array[] {

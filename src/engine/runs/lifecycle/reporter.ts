@@ -28,7 +28,10 @@ export class RunReporter {
     const { counters, watcher } = this.#lifecycle.context.events
     counters.created++
     if (watcher?.wants(definition.name) === true)
-      watcher.scheduled(record, definition.isVeiled ? this.#lifecycle.exceptions.upcoming(record) : undefined)
+      watcher.scheduled(
+        record,
+        definition.hasExtendedSchedule ? this.#lifecycle.exceptions.upcoming(record) : undefined,
+      )
   }
 
   runEnded(run: LiveRun, isLast: boolean): void {
