@@ -1,6 +1,6 @@
 /**
- * Sends alerts: to a webhook as JSON, or to a command. What tasks and handlers are called, and what their errors say, is text of users:
- * a chat shows it and obeys none of it, and a command gets it in its environment, never in the line that the shell reads.
+ * Delivers alerts to a webhook as JSON, or to a shell command. Task names, handler names and error messages are
+ * untrusted input. They are escaped for chat services, and commands receive them only through environment variables.
  */
 
 import { hostname } from 'node:os'
@@ -10,16 +10,18 @@ import type { Alert, AlertMessage } from '../../model/task/alert.ts'
 import { shellHandler } from '../shell/shell.ts'
 
 interface SentMessage extends AlertMessage {
-  /** The machine that tells it. */
+  /** Host name of the machine that sends the alert. */
   readonly host: string
 }
 
 const LIMIT_MS = 10_000
 const COMMAND_LIMIT_MS = 60_000
-/** One text of the environment may have 128 KiB on Linux; an error can be longer than anybody reads. */
+/**
+ * Maximum length of the alert text. Error messages can be huge, and Linux limits an environment variable to 128 KiB.
+ */
 const TEXT_MAX = 4000
 
-/** Rejects if it did not arrive. `commands`: those that this node may run. */
+/** Rejects if delivery fails. `commands` is the node's allowlist of shell commands. */
 export async function deliverAlert(
   { url, command }: Pick<Alert, 'url' | 'command'>,
   message: AlertMessage,
@@ -41,19 +43,20 @@ async function post(url: string, message: SentMessage): Promise<void> {
         'user-agent': 'carillon',
         ...(authorization && { authorization }),
       },
-      // Slack, Mattermost and others show `text`, and leave the rest; programs read `plain`.
+      // Chat services such as Slack display `text` and ignore the other fields. Programs should read the unescaped
+      // `plain`.
       body: JSON.stringify({ ...message, text: forChat(message.text), plain: message.text }, (_, value) =>
         typeof value === 'string' ? redact(value) : value,
       ),
       signal: AbortSignal.timeout(LIMIT_MS),
-      // The address was given by an operator; where it leads on was not.
+      // The operator approved this URL, but not the target of a redirect.
       redirect: 'error',
     })
     status = response.status
     await response.body?.cancel()
   } catch (error) {
     const { cause, message: why } = error as Error
-    // The path of a webhook is its secret.
+    // Report only the origin, because a webhook's path is a secret.
     throw new Error(`no response from ${target.origin}: ${cause instanceof Error ? cause.message : why}`)
   }
   if (status < 200 || status > 299) throw new Error(`${target.origin} answered with HTTP ${status}`)
@@ -69,7 +72,10 @@ function splitCredentials(url: string): { readonly target: URL; readonly authori
   return { target, authorization: `Basic ${Buffer.from(credentials).toString('base64')}` }
 }
 
-/** Slack would call everybody for `<!channel>`, and takes `<...|...>` for a link with another text. It asks for these three, and no others. */
+/**
+ * Escapes the three characters that Slack requires. Otherwise `<!channel>` would notify everyone, and `<...|...>` would
+ * become a disguised link.
+ */
 function forChat(text: string): string {
   return text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('>', '&gt;')
 }

@@ -1,4 +1,4 @@
-/** The alerts of one node, over its engine and the machine. */
+/** Connects the alert rules to one node's engine. */
 
 import { Alerts, type AlertsParts } from '../../engine/alerts/notifier.ts'
 import type { Engine } from '../../engine/engine.ts'
@@ -10,21 +10,21 @@ interface NodeAlertsOptions {
   readonly clock: Clock
   readonly deliver: AlertsParts['deliver']
   readonly log: (line: string) => void
-  /** Where this node's page is, of a node that is alone. */
+  /** Returns the dashboard URL of a standalone node. */
   readonly ownUrl?: () => Promise<string | undefined>
 }
 
-/** The HTTP API of a node, as it has announced it (api/api-addresses.ts). */
+/** A node's announcement of its HTTP API (see api/api-addresses.ts). */
 interface Announced {
   readonly urls?: readonly string[]
-  /** The host, and more. */
+  /** The host name, followed by a space and other machine identifiers. */
   readonly machine?: string
 }
 
-/** Announcements are read so often, ms, and when a node has come or gone. */
+/** How often announcements are reloaded. A membership change also triggers a reload. */
 const ASK_MS = 300_000
 
-/** Watches the node until its engine has stopped. */
+/** Evaluates alerts for the node until its engine stops. */
 export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: NodeAlertsOptions): void {
   const { events, mesh, status } = engine
   const { internalCalls: own, calls, settings } = engine.requests
@@ -37,7 +37,7 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
       if (!engine.isCutOff) await names.learn()
       const nameOf = (each: string): string => names.of(each)
       return {
-        // First, as it is waited for: the rest is of the same moment.
+        // Await the status first, so that the remaining fields are all read at the same moment.
         status: await calls.ownStatus(),
         node,
         totals: events.totals,
@@ -76,11 +76,11 @@ export function watchAlerts(engine: Engine, { clock, deliver, log, ownUrl }: Nod
   engine.stopped.then(stop, stop)
 }
 
-/** The names of a mesh's nodes in alerts; where these don't tell them apart, their hosts and addresses. */
+/** Provides display names for nodes in alerts. A node without a distinct name is shown by host and address. */
 class NodeNames {
   readonly #engine: Engine
   readonly #self: string
-  /** By store. */
+  /** Announcements by member ID. */
   #announced: ReadonlyMap<string, Announced> = new Map()
   #view = ''
   #askedAt = Number.NEGATIVE_INFINITY
@@ -90,7 +90,7 @@ class NodeNames {
     this.#self = self
   }
 
-  /** Nodes announce themselves when they come. */
+  /** Reloads the announcements if the membership has changed or they are stale. */
   async learn(): Promise<void> {
     const { mesh, now } = this.#engine.status
     if (mesh === null || (mesh.view === this.#view && now - this.#askedAt < ASK_MS)) return
@@ -107,7 +107,7 @@ class NodeNames {
     const stores = this.#engine.status.mesh?.stores ?? []
     const found = stores.find(each => each.node === node)
     if (found?.name !== undefined) return found.name
-    // A node that is alone; or all nodes are on one host.
+    // No distinct name is known, because the node is standalone or all nodes share a host.
     const { name } = this.#engine.status
     if (found === undefined) return (node === this.#self ? name : undefined) ?? shortNode(node)
     const host =
@@ -116,7 +116,7 @@ class NodeNames {
     return host === undefined ? address : `${host} (${address})`
   }
 
-  /** Of a page that is there: whichever node has it shows the whole mesh. */
+  /** The dashboard URL of any live node. Every dashboard shows the whole mesh. */
   get url(): string | undefined {
     const stores = this.#engine.status.mesh?.stores ?? []
     const live = stores.filter(({ state }) => state === 'live')

@@ -1,13 +1,13 @@
-/** Has an engine tell of tasks in trouble, as its settings say. The code is loaded here, as a client has no alerts. */
+/** Starts alerting for an engine. The alert code is imported lazily, because clients do not need it. */
 
 import type { Engine } from '../../engine/engine.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 interface AlertsOptions {
-  /** Those that alerts may run. */
+  /** The shell commands that alerts may run. */
   readonly commands: boolean | readonly string[] | undefined
   readonly log: (line: string) => void
-  /** Where the node announces its HTTP API. */
+  /** The directory in which the node records the address of its HTTP API. */
   readonly dataDir?: string | undefined
 }
 

@@ -1,6 +1,6 @@
 /**
- * Runs one container, and leaves nothing of it: neither when it ends, nor when it has to, nor when this process is killed meanwhile, as a shell
- * beside it waits for the end of a pipe.
+ * Runs one container and removes it when it exits or is aborted. If this process is killed first, a guard shell removes
+ * the container (see shell/exit-guard.ts).
  */
 
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
@@ -15,32 +15,32 @@ import { plainShell } from '../shell/process-group.ts'
 import { type ContainerSpec, commandsOf } from './runtime.ts'
 
 interface ContainerRun {
-  /** Of this run, beside the environment of the handler. */
+  /** Variables for this run, added to the handler's environment. */
   readonly env: Readonly<Record<string, string>>
   readonly stdin: string
-  /** More output ends it. */
+  /** The container is killed if its output exceeds this size. */
   readonly outputMaxBytes: number
-  /** From SIGTERM to its end, when the signal aborts. */
+  /** Time between SIGTERM and forced removal after `signal` aborts. */
   readonly graceMs: number
   readonly signal: AbortSignal
-  /** A line of its stderr. */
+  /** Called with each line of the container's stderr. */
   readonly line: (text: string) => void
 }
 
 interface ContainerEnd {
-  /** Null: it was killed, with what runs containers. */
+  /** Null if the runtime process was killed by a signal. */
   readonly exitCode: number | null
   readonly output: string
   readonly isOutputTooLong: boolean
 }
 
-/** $1: the runtime, $2: what removes the container, $3: a folder of it, or nothing. */
+/** $1 is the runtime, $2 holds its arguments for removing the container, and $3 is an optional temporary folder. */
 const CLEAR = `"$1" $2
 [ -z "$3" ] || rm -rf "$3"`
-/** Nobody reads a longer one, and it might have no end. */
+/** Unterminated stderr lines are truncated at this length to bound memory use. */
 const LINE_MAX = 8 * 1024
 
-/** Resolves once nothing is left of it. Rejects if the runtime can't be started. */
+/** Resolves after the container has been removed. Rejects if the runtime cannot be started. */
 export async function runContainer(spec: ContainerSpec, run: ContainerRun): Promise<ContainerEnd> {
   const { runtime } = spec
   const name = `carillon-${randomBytes(8).toString('hex')}`
@@ -57,7 +57,7 @@ export async function runContainer(spec: ContainerSpec, run: ContainerRun): Prom
   const end = async (graceMs: number): Promise<void> => {
     if (isEnding) return
     isEnding = true
-    // Without an answer it has not been made yet, and must not be.
+    // If `terminate` fails, the container does not exist yet. Kill the runtime process before it creates the container.
     if (graceMs > 0 && (await call(commands.terminate))) {
       const late = setTimeout(() => void call(remove).then(() => kill(child)), graceMs)
       await ended.catch(() => undefined)
@@ -73,7 +73,7 @@ export async function runContainer(spec: ContainerSpec, run: ContainerRun): Prom
   const output = new Output(run.outputMaxBytes, () => void end(0))
   child.stdout.on('data', (chunk: Buffer) => output.add(chunk))
   readLines(child, run.line)
-  // It may leave its input unread.
+  // Ignore EPIPE from a container that does not read its input.
   child.stdin.on('error', () => undefined)
   child.stdin.end(run.stdin)
   try {
@@ -87,7 +87,7 @@ export async function runContainer(spec: ContainerSpec, run: ContainerRun): Prom
   }
 }
 
-/** The command that runs it. */
+/** Kills the runtime's CLI process. */
 function kill(child: ChildProcess): void {
   child.kill('SIGKILL')
 }

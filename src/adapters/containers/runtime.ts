@@ -1,7 +1,4 @@
-/**
- * The containers of a handler: what they are made of and may use, and the commands by which docker, podman and runc run
- * one.
- */
+/** Describes a handler's container and builds the docker, podman or runc commands that run it. */
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,35 +9,38 @@ export type RuntimeName = (typeof RUNTIMES)[number]
 
 export interface ContainerSpec {
   readonly runtime: RuntimeName
-  /** Of docker and podman an image, of runc the folder of a root file system. */
+  /** An image name for docker and podman, or the path of a root file system for runc. */
   readonly image: string
-  /** Undefined: what the image says. */
+  /** Defaults to the image's command. */
   readonly command: readonly string[] | undefined
   readonly memoryMb: number | undefined
   readonly cpus: number | undefined
-  /** False: none. */
+  /** A network name, `true` for the default network, or `false` for no network. */
   readonly network: boolean | string
   readonly env: Readonly<Record<string, string>>
-  /** For docker and podman. */
+  /** Extra command-line flags for docker and podman. */
   readonly flags: readonly string[]
 }
 
 interface ContainerCommands {
-  /** Starts it, and ends with its exit code. */
+  /** Arguments that start the container. The runtime exits with the container's exit code. */
   readonly run: readonly string[]
-  /** The environment of that command. */
+  /** Environment variables for the `run` command. */
   readonly env: Readonly<Record<string, string>>
   readonly terminate: readonly string[]
-  /** Ends it at once, with all that is left of it. */
+  /** Arguments that kill and remove the container immediately. */
   readonly remove: readonly string[]
-  /** Made for that command, and to be removed after it; '': none. */
+  /** A temporary folder to delete after the run, or an empty string if none was created. */
   readonly folder: string
 }
 
-/** Of a longer line docker reads nothing. */
+/** Docker cannot read an env file with longer lines. */
 const LINE_BYTES_MAX = 60 * 1024
 
-/** `env`: of this run, beside that of the handler. `folder`: a name in a folder for temporary files. */
+/**
+ * Builds the runtime commands for one run. `env` is added to the handler's environment. `folder` is a temporary path,
+ * which is created if needed.
+ */
 export function commandsOf(
   spec: ContainerSpec,
   name: string,
@@ -50,13 +50,14 @@ export function commandsOf(
   if (spec.runtime === 'runc') return runcCommands(spec, name, { ...spec.env, ...env }, folder)
   const { image, command = [], memoryMb, cpus, network, flags } = spec
   const limits = [
-    // As much with swap: otherwise it gets that much again.
+    // Without --memory-swap, the container could use the same amount again in swap.
     ...(memoryMb === undefined ? [] : [`--memory=${memoryMb}m`, `--memory-swap=${memoryMb}m`]),
     ...(cpus === undefined ? [] : [`--cpus=${cpus}`]),
     ...(network === true ? [] : [`--network=${network === false ? 'none' : network}`]),
   ]
-  // Everybody on the machine can read a command line. What the command has in its own environment is also for itself: its PATH, the host that
-  // it calls, and keys for registries. So the handler's variables come by a file, but for those that a line can't hold.
+  // Pass the handler's variables in a file. A command line is visible to all users, and the runtime's own environment
+  // affects its PATH, daemon host and registry credentials. Only values that do not fit on one line use that
+  // environment.
   const lines = Object.entries(spec.env).filter(([, value]) => isLine(value))
   const own = {
     ...Object.fromEntries(Object.entries(spec.env).filter(([, value]) => !isLine(value))),
@@ -100,22 +101,19 @@ function runcCommands(
 }
 
 const MIB = 1024 * 1024
-/** The time over which CPU is shared out, microseconds. */
+/** The period of the CPU quota, in microseconds. */
 const CPU_PERIOD_US = 100_000
 const CAPABILITIES = ['CAP_AUDIT_WRITE', 'CAP_KILL', 'CAP_NET_BIND_SERVICE']
 const PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 const TEMPORARY = ['nosuid', 'nodev', 'mode=1777']
 
-/**
- * The configuration of a container for runc (OCI runtime specification 1.0): that of `runc spec`, within the limits of the
- * handler.
- */
+/** Builds runc's config.json (OCI runtime specification 1.0) from the `runc spec` defaults and the handler's limits. */
 function bundleConfig(
   { image, command = ['sh'], memoryMb, cpus, network }: ContainerSpec,
   hostname: string,
   env: Readonly<Record<string, string>>,
 ): object {
-  // With a network it is that of this machine, as runc makes none.
+  // runc does not set up networks, so a container with network access shares the host's network.
   const namespaces = ['pid', 'ipc', 'uts', 'mount', ...(network === false ? ['network'] : [])]
   return {
     ociVersion: '1.0.2',

@@ -1,8 +1,9 @@
 /**
- * The engine that goes on in the slot of a node that is gone (failover.ts). It is made when it is needed, in the thread of this node's own engine: its
- * code is loaded there, and it uses the same connections. It has no user: its runs go to the workers of other engines, and its events to this node's.
+ * Starts a failover engine, which takes over the database slot of a stopped node (see failover.ts). It runs in this
+ * node's engine thread and shares the loaded code and the database connections. No application is attached to it, so it
+ * dispatches runs to other engines' workers and forwards events to this node's engine.
  *
- * The trade: while it reads a long journal, this node's own engine has a part of the thread only.
+ * Sharing the thread has a cost: replaying a long journal slows down this node's own engine.
  */
 
 import type { Engine } from '../../engine/engine.ts'
@@ -19,15 +20,18 @@ import { type OpenedEngine, openEngine, startInTime } from '../threads/open-engi
 import type { EngineThreadData, MeshSettings } from '../threads/thread-data.ts'
 import type { FailoverTarget, SlotEngine } from './failover.ts'
 
-/** So long what runs may end when the slot is released. More: nothing new of its tasks starts meanwhile. */
+/** Time for running attempts to finish before the slot is released. A longer time would delay the slot's new runs. */
 const GRACE_MS = 1000
-/** A database that is away must not keep this node from closing. */
+/** Shutdown timeout, so that an unreachable database cannot prevent this node from closing. */
 const STOP_MS_MAX = 15_000
-/** No instance has come for the slot, so there are fewer for good. Less: a slow deploy has tasks copied. */
+/**
+ * If no instance claims the slot within this time, the scale-down counts as permanent and the member drains. A shorter
+ * time would move tasks needlessly during a slow deploy.
+ */
 const LEAVES_MS = 20 * 60_000
-/** Of several slots one after the other leaves. */
+/** Extra delay per slot number, so that members drain one at a time. */
 const LEAVES_APART_MS = 60_000
-/** A store can leave only while another node is there to have its tasks. */
+/** Delay before a drain is retried. Draining requires another node that can receive the tasks. */
 const LEAVE_AGAIN_MS = 60_000
 
 /** The node that takes the slot. */
@@ -39,7 +43,10 @@ interface FailoverHost {
   readonly log: (line: string) => void
 }
 
-/** Takes the slot, and goes on as its member. Rejects with STORE_LOCKED if another node was faster; nothing is left of it then. */
+/**
+ * Acquires the slot and starts an engine as its member. If another node acquires the slot first, cleans up and rejects
+ * with STORE_LOCKED.
+ */
 export async function startFailoverEngine(host: FailoverHost, target: FailoverTarget): Promise<SlotEngine> {
   const { data, clock, log } = host
   const open = await host.open.openBeside(target.known)
@@ -74,13 +81,13 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
   const ended = engine.stopped
     .then(
       () => true,
-      // It may have lost its slot.
+      // The engine failed, for example because it lost the slot.
       () => false,
     )
     .finally(end)
   let tooLong: NodeJS.Timeout | undefined
   void ended.then(() => clearTimeout(tooLong))
-  // What could not be written is written by who takes the slot next: it is in the journal, or was never acknowledged.
+  // Giving up is safe. Each pending change is either in the journal for the next holder or was never acknowledged.
   const giveUp = (cause?: unknown): void =>
     engine.failed(
       new CarillonError(
@@ -99,7 +106,10 @@ export async function startFailoverEngine(host: FailoverHost, target: FailoverTa
   }
 }
 
-/** The placement follows from weights and zones: they stay as they were. The port is this node's own. */
+/**
+ * Keeps the member's zone and weight, so that range placement does not change. Listens on a free port, because this
+ * node uses the configured one.
+ */
 function meshOf(mesh: MeshSettings, { zone, weight }: ViewStore): MeshSettings {
   const { listen = DATABASE } = mesh
   const ownPort = { listen: endpointText({ host: parseAddress(listen, 'listen').host, port: 0 }) }
@@ -107,8 +117,8 @@ function meshOf(mesh: MeshSettings, { zone, weight }: ViewStore): MeshSettings {
 }
 
 /**
- * Has a store that nobody came for leave its mesh, with all that it holds: fewer instances than before are then as many
- * engines. Once it has left its engine stops.
+ * Drains the member after `afterMs` and then stops its engine. After a scale-down, this reduces the number of engines
+ * to the number of instances.
  */
 export function leaveLater(engine: Engine, clock: Clock, afterMs: number): void {
   const leave = (): void => {

@@ -1,17 +1,19 @@
 /**
- * Failover: in a mesh that keeps each range once, in a database, another node takes the slot of one that is gone, and goes on as
- * that one, in a second engine (failover-engine.ts). To the others it is the same member, started again.
+ * Decides when this node takes over the database slot of a stopped node. This applies to meshes that store a single
+ * replica of each range in a shared database. The slot is opened in a second engine (failover-engine.ts), so other
+ * nodes see the same member restart.
  *
- * The rule: of two engines in one slot only the later one writes, as each write names the epoch of its holder (adapters/stores/databases/slots.ts). So a
- * node that was held for dead by mistake loses its slot, and no task is lost. That should be rare all the same: a slot is taken only if it was released,
- * its holder has ended, or is silent both in the database and to the other nodes. Where nodes talk through the database that is one silence, and has
- * to last for a whole lease.
+ * Every write carries its holder's epoch, so only the newest holder of a slot can write
+ * (adapters/stores/databases/slots.ts). A node that is wrongly considered dead loses its slot, but no task is lost. To
+ * keep that rare, a slot is taken only if it was released, its holder has exited, or its holder is silent both in the
+ * database and on the network. If nodes communicate through the database, the whole lease must expire.
  *
- * A server that comes back as an older copy may show a slot as left whose next holder lives, and has to write again what the copy lacks
- * (adapters/stores/databases/lease.ts). So a slot whose epoch has gone back is left alone for a while.
+ * A database that recovers with older data may show a slot as abandoned although a newer holder is alive. That holder
+ * needs time to rewrite the lost changes (adapters/stores/databases/lease.ts), so takeover is delayed when a slot's
+ * epoch decreases.
  *
- * Of several nodes the one with the fewest slots comes first. An instance that looks for a slot asks for one that was taken so
- * (adapters/stores/databases/slot-search.ts): its engine ends in order, and the instance goes on.
+ * The node with the fewest slots tries first. A starting instance can request a slot from a failover engine
+ * (adapters/stores/databases/slot-search.ts), which then shuts down gracefully.
  */
 
 import { isCarillonError } from '../../errors.ts'
@@ -24,60 +26,66 @@ import { type Holder, thisProcess } from '../system/process-identity.ts'
 
 export interface FailoverTarget {
   readonly known: KnownSlot
-  /** The member whose slot it is. */
+  /** The member whose data the slot contains. */
   readonly member: ViewStore
 }
 
-/** An engine in the slot of a node that is gone. */
+/** A handle to a running failover engine. */
 export interface SlotEngine {
-  /** Resolves once it has stopped, and its slot is released: to false if it has failed. */
+  /** Resolves after the engine has stopped and released its slot. The value is false if the engine failed. */
   readonly ended: Promise<boolean>
-  /** Lets what runs end, for a while. */
+  /** Stops the engine after a grace period for running attempts. */
   stop(): Promise<unknown>
 }
 
 interface FailoverParts {
   readonly shared: Pick<SharedDatabase, 'slot' | 'slots' | 'watchSlots' | 'isSteady'>
-  /** Undefined: this node is about to end, and takes no slot. */
+  /** Returns undefined while this node is shutting down and must not take slots. */
   readonly view: () => MemberView | undefined
   readonly log: (line: string) => void
-  /** The member with the name of its node, if that is known. */
+  /** Adds the node name to a member, if the name is known. */
   readonly named?: (member: ViewStore) => NamedNode
-  /** Takes the slot, and starts its engine. Rejects if another node was faster. */
+  /** Acquires the slot and starts its engine. Rejects if another node acquires the slot first. */
   readonly start: (target: FailoverTarget) => Promise<SlotEngine>
 }
 
-/** Each renewal of the lease shows the slots. A node that has just gone releases its slot in a moment: for a while they are looked at more often. */
+/**
+ * Slot state normally arrives with each lease renewal. A node that has just disconnected is likely to release its slot
+ * soon, so slots are polled at this interval for a short time.
+ */
 const LOOK_MS = 20
 const LOOKS_MS = 1500
-/** Instances that start together take their slots themselves. More: one that comes alone takes calls later. */
+/**
+ * Takeover delay after startup, so that instances that start together can claim their own slots. A longer delay would
+ * make a lone instance wait longer before it can serve calls.
+ */
 const START_MS = 1000
-/** The next node takes a slot so much later, if the first one does not. */
+/** Extra takeover delay per rank, which lets nodes with fewer slots try first. */
 const RANK_MS = 100
-/** An instance that has asked for a slot takes it before this time is over. */
+/** Time reserved for an instance to acquire a slot that it has requested. */
 const AWAITED_MS = 1000
-/** After a slot could not be opened, or its engine has failed. */
+/** Delay before retrying a slot that failed to open or whose engine failed. */
 const AGAIN_MS = 2000
-/** A holder that an older copy does not know may have to wait for the lease of the one before. */
+/** Takeover delay after a database rollback. The real holder may first have to wait out the previous holder's lease. */
 const OLDER_COPY_MS = 2 * LEASE_MS
 
 export class Failover {
   readonly #parts: FailoverParts
   readonly #self = thisProcess()
   readonly #engines = new Map<number, SlotEngine>()
-  /** By slot, while nobody writes there: since when that is known, under which epoch. */
+  /** For each abandoned slot, its epoch and the time at which it was first seen abandoned. */
   readonly #left = new Map<number, { readonly epoch: string; readonly since: number }>()
-  /** By slot: not tried again before. */
+  /** The earliest time of the next takeover attempt, by slot. */
   readonly #againAt = new Map<number, number>()
-  /** By slot: the latest that was seen, and when. */
+  /** The last observed epoch of each slot, and when it was first observed. */
   readonly #epochs = new Map<number, { readonly epoch: bigint; readonly at: number }>()
-  /** By slot: the token of its holder, when its store was live last. */
+  /** For each slot, the holder's token at the last time the slot's member was live. */
   readonly #heard = new Map<number, string | undefined>()
-  /** By store. */
+  /** When each member became unreachable, by member ID. */
   #awaySince = new Map<string, number>()
-  /** The slots as this node found them. */
+  /** The first slot listing that this node received. */
   #first: readonly KnownSlot[] | undefined
-  /** Why the last slot was not taken, so that it is told once. */
+  /** The last logged takeover error, used to suppress repeats. */
   #told = ''
   #timer: NodeJS.Timeout | undefined
   #starting: Promise<void> | undefined
@@ -99,7 +107,7 @@ export class Failover {
     this.#lookAfter(0)
   }
 
-  /** Releases all slots. */
+  /** Stops all failover engines and releases their slots. */
   async stop(): Promise<void> {
     this.#isStopped = true
     clearTimeout(this.#timer)
@@ -115,7 +123,7 @@ export class Failover {
       const askedAt = performance.now()
       this.#parts.shared.slots().then(
         slots => this.#judge(slots, askedAt),
-        // The database is away: the next renewal shows them.
+        // The database is unreachable. The next successful lease renewal reports the slots.
         () => undefined,
       )
     }
@@ -148,17 +156,17 @@ export class Failover {
     const now = performance.now()
     const before = this.#epochs.get(slot)
     if (before !== undefined && BigInt(epoch) < before.epoch) {
-      // Two looks may have overtaken each other.
+      // Responses can arrive out of order, so a lower epoch from an earlier query is not a rollback.
       if (askedAt < before.at) return
       this.#againAt.set(slot, now + OLDER_COPY_MS)
     }
     if (before?.epoch !== BigInt(epoch)) this.#epochs.set(slot, { epoch: BigInt(epoch), at: now })
   }
 
-  /** From when on the first node may take the slot; Infinity: it is not left. */
+  /** Returns the time at which the first-ranked node may take the slot, or Infinity if the slot is still in use. */
   #freeAt({ known, member }: FailoverTarget, now: number): number {
     const { slot, epoch, held, isAwaited } = known
-    // Membership takes long to give up a member that this node has never heard.
+    // Membership is slow to give up on a member that this node has never contacted, so rely on the expired lease.
     const wasGone =
       held?.isOver === true && this.#first?.find(each => each.slot === slot)?.held?.until === held.until
     if (member.state === 'live') this.#heard.set(slot, held?.token)
@@ -176,7 +184,7 @@ export class Failover {
     return Math.max(since + (isAwaited === true ? AWAITED_MS : 0), this.#againAt.get(slot) ?? 0)
   }
 
-  /** One at a time: after it another node may have fewer. */
+  /** Starts one takeover at a time, because each takeover can change which node has the fewest slots. */
   #begin(target: FailoverTarget): void {
     this.#starting ??= this.#failOver(target).finally(() => {
       this.#starting = undefined
@@ -195,13 +203,13 @@ export class Failover {
         this.#engines.delete(slot)
         if (!isInOrder) notSoon()
       })
-      // One that has closed is no news: each deploy does that.
+      // Do not log graceful shutdowns, which happen on every deploy.
       if (held !== undefined)
         this.#parts.log(
           `Node ${node} stopped without a graceful shutdown. This process is taking over its tasks.`,
         )
     } catch (error) {
-      // Another node was faster.
+      // Another node acquired the slot first.
       if (isCarillonError(error, 'STORE_LOCKED') || this.#isStopped) return
       notSoon()
       const why = error instanceof Error ? error.message : String(error)
@@ -215,26 +223,26 @@ export class Failover {
 }
 
 interface Seen {
-  /** The database has answered this node for a while. */
+  /** Whether the database has been reachable for long enough to trust lease expiry. */
   readonly isSteady: boolean
-  /** Membership holds the slot's store for away. */
+  /** Whether membership considers the slot's member unreachable. */
   readonly isAway: boolean
-  /** It was live under this holder: else that one may only be slow to connect. */
+  /** Whether the member was ever live under this holder. If not, the holder may just be slow to connect. */
   readonly wasHeard: boolean
 }
 
-/** Whether nobody writes in the slot any more, as far as the database and this machine can tell. */
+/** Returns whether the slot has no active holder, based on the lease, membership and local processes. */
 export function isLeft(held: HeldSlot | undefined, { isSteady, isAway, wasHeard }: Seen): boolean {
   if (held === undefined || isOfEnded(held)) return true
-  // While the database was away nobody could renew a lease.
+  // No holder could renew its lease while the database was unreachable.
   if (!isSteady) return false
   const [address] = held.addresses ?? []
-  // A node that starts has no address yet, and may be late with its lease while it loads its code.
+  // A starting node has no address yet and may renew late while it loads its code, so wait for the lease to expire.
   if (address === undefined || address.startsWith(`${DATABASE}:`)) return held.isOver
   return isAway && (held.isOver || (wasHeard && held.silentMs >= SILENT_MS))
 }
 
-/** How many living processes have fewer slots than this one; of as many, the one with the lowest slot comes first. */
+/** Returns this process's position when live processes are sorted by slot count. The lowest slot number breaks ties. */
 export function rankOf(self: Pick<Holder, 'machine' | 'pid'>, slots: readonly KnownSlot[]): number {
   const keyOf = ({ machine, pid }: Pick<Holder, 'machine' | 'pid'>): string => `${machine} ${pid}`
   const counts = new Map<string, number>()

@@ -1,13 +1,13 @@
 /**
- * How long the event loop of a thread was blocked, for another thread to read while it still is. The thread beats at a fixed
- * interval, and what a beat is late by is the delay. The longest is kept for two windows of time, so that several readers who come
- * now and then get the same.
+ * Measures a thread's event loop delay in shared memory, so that another thread can read it even while the loop is
+ * blocked. The delay is the lateness of a periodic timer. The maximum is retained for two time windows and is not reset
+ * by reading, so independent scrapers see the same value.
  */
 
 const BEAT_MS = 100
 const WINDOW_MS = 30_000
 
-/** The places in the shared memory; instants are those of `now()`. */
+/** Indexes into the shared array. Timestamps come from `now()`. */
 const BEAT_AT = 0
 const WINDOW_AT = 1
 const LONGEST_MS = 2
@@ -19,7 +19,7 @@ export class LoopDelay {
   readonly #places: Float64Array
   #timer: NodeJS.Timeout | undefined
 
-  /** `shared`: that of a thread which beats; without it, this one is to. */
+  /** Pass another thread's `shared` buffer to read its delay. Omit the argument to measure this thread. */
   constructor(shared = new SharedArrayBuffer(PLACES * Float64Array.BYTES_PER_ELEMENT)) {
     this.shared = shared
     this.#places = new Float64Array(shared)
@@ -36,7 +36,7 @@ export class LoopDelay {
     clearInterval(this.#timer)
   }
 
-  /** The longest delay of the last half to whole minute, with one that goes on, ms. */
+  /** The longest delay in the last 30 to 60 seconds, including a delay that is still in progress. */
   get longestMs(): number {
     const [beatAt = 0, , longestMs = 0, longestBeforeMs = 0] = this.#places
     return Math.max(longestMs, longestBeforeMs, now() - beatAt - BEAT_MS)
@@ -56,7 +56,7 @@ export class LoopDelay {
   }
 }
 
-/** The same in all threads, which `performance.now()` is not. */
+/** Returns a timestamp that is comparable across threads, unlike `performance.now()`. */
 function now(): number {
   return performance.timeOrigin + performance.now()
 }

@@ -1,4 +1,4 @@
-/** Metrics in the text format of Prometheus, written by prom-client. This file is loaded when somebody first asks for them. */
+/** Formats metrics as Prometheus text with prom-client. This file is loaded on the first metrics request. */
 
 import { type MetricObject, Registry } from 'prom-client'
 import type { Metric, Sample } from '../../engine/metrics.ts'
@@ -17,7 +17,7 @@ export function metricsText(metrics: readonly Metric[]): Promise<string> {
   for (const { name, help, type, samples } of metrics) {
     const values = samples.flatMap(sample => valuesOf(name, sample))
     const metric = { name, help, type, aggregator: 'sum', values }
-    // Its own classes count each event themselves; the registry asks a metric for no more than this.
+    // prom-client's metric classes do their own counting. The registry needs only `get`, so pass it precomputed values.
     registry.registerMetric({ ...metric, get: async () => metric } as unknown as Parameters<
       typeof registry.registerMetric
     >[0] &
@@ -30,7 +30,7 @@ function valuesOf(name: string, { labels, value }: Sample): Value[] {
   return typeof value === 'number' ? [{ labels, value }] : histogramValues(name, labels, value)
 }
 
-/** Each bucket counts all values up to its bound. */
+/** Converts a histogram to Prometheus samples, whose bucket counts are cumulative. */
 function histogramValues(name: string, labels: Sample['labels'], { bounds, counts, sum }: Buckets): Value[] {
   let count = 0
   const buckets = Array.from(counts, (each, i) => {

@@ -1,11 +1,12 @@
 /**
- * The monitor: a small HTTP server in the engine's thread, at an address of its own, which answers while the user's thread is blocked.
+ * The HTTP server for health checks and metrics. It runs in the engine thread on its own address, so it responds even
+ * while the application thread is blocked.
  *
- *     /healthz   200 while the engine lives. No token: it says nothing else
- *     /readyz    200 if the node accepts work and has caught up with its mesh, else 503. No token; with it, the reason is said
- *     /metrics   the metrics in the text format of Prometheus, with the token, unless the user has opened them
+ *     /healthz   200 while the engine is alive. Needs no token.
+ *     /readyz    200 if the node accepts work and has caught up, otherwise 503. The token reveals the reason.
+ *     /metrics   Prometheus metrics. Needs the token unless authentication is disabled.
  *
- * A request has no body, costs little, and none before its token was right costs more than a comparison.
+ * Request bodies are never read, and no expensive work happens before the token is verified.
  */
 
 import { timingSafeEqual } from 'node:crypto'
@@ -29,33 +30,33 @@ import { LoopDelay } from './loop-delay.ts'
 export interface MonitorSettings {
   readonly host: string
   readonly port: number
-  /** Undefined: that of the data directory; false: anybody may read the metrics. */
+  /** The metrics token. Defaults to the token in the data directory. `false` disables authentication. */
   readonly token: string | false | undefined
-  /** Of the user's thread: see LoopDelay. */
+  /** The application thread's LoopDelay buffer. */
   readonly userLoop: SharedArrayBuffer
 }
 
 export interface OpenMonitor {
   readonly url: string
-  /** Undefined: none is needed. */
+  /** The metrics token, or undefined if authentication is disabled. */
   readonly token: string | undefined
 }
 
 interface SlotPath {
-  /** Undefined: there is no data directory. */
+  /** The data directory, if the node has one. */
   readonly path?: string
   readonly slot?: number
 }
 
-/** What is observed; not there before it was made. */
+/** Accessors for the monitored components. Each returns undefined until its component exists. */
 interface Observed {
   readonly engine: () => Engine | undefined
   readonly store: () => Store | undefined
 }
 
 /**
- * Opens the monitor of one node: what it serves is of the engine, its store, and the process around them. It is to be
- * there before the engine starts: a start that reads much must not look like a dead node.
+ * Starts the monitor for a node's engine, store and process. Call this before starting the engine, so that a slow
+ * startup does not fail health checks.
  */
 export async function openMonitor(
   settings: MonitorSettings,
@@ -91,7 +92,7 @@ export async function ofProcess(
 ): Promise<Metric[]> {
   const { user, system } = process.cpuUsage()
   const storeBytes = await store?.bytes?.().catch((error: unknown) => {
-    // It is closed, or was not opened yet.
+    // The store is not open.
     if (error instanceof CarillonError) return undefined
     throw error
   })
@@ -132,17 +133,17 @@ function plain(name: string, type: 'counter' | 'gauge', help: string, value: num
 interface MonitorOptions {
   readonly host: string
   readonly port: number
-  /** Undefined: anybody may read the metrics. */
+  /** The metrics token, or undefined if authentication is disabled. */
   readonly token: string | undefined
 }
 
 export interface MonitorHost {
-  /** Why the node is not ready; undefined if it is. */
+  /** Returns the reason why the node is not ready, or undefined if it is ready. */
   missing(): string | undefined
   metrics(): Promise<{ readonly type: string; readonly text: string }>
 }
 
-/** Connections at once; further ones are dropped. */
+/** Maximum number of concurrent connections. */
 const CONNECTIONS_MAX = 100
 const HEADER_BYTES_MAX = 8 * 1024
 
@@ -152,10 +153,10 @@ interface Answer {
   readonly headers?: Readonly<Record<string, string>>
 }
 
-/** The server itself. Resolves with its URL. Rejects with LISTEN_FAILED. */
+/** Starts the HTTP server and resolves to its URL. Rejects with LISTEN_FAILED. */
 export async function startMonitor(host: MonitorHost, options: MonitorOptions): Promise<string> {
   const wanted = options.token === undefined ? undefined : tokenDigest(options.token)
-  // An import would load all of fetch and WebSocket with it.
+  // An ESM import of node:http would also load the fetch and WebSocket implementations.
   const { createServer } = process.getBuiltinModule('node:http')
   const server = createServer(
     {
@@ -238,7 +239,7 @@ function listen(server: Server, { host, port }: MonitorOptions): Promise<void> {
       const message = `Cannot listen on ${addressText(host, port)} for metrics and health checks: ${why}.`
       reject(new CarillonError('LISTEN_FAILED', message, { cause: error }))
     })
-    // Otherwise Node's cluster would share one port between all its processes.
+    // Without `exclusive`, node:cluster would share the port among its workers.
     server.listen({ port, host, exclusive: true }, resolve)
   })
 }

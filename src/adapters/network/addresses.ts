@@ -1,14 +1,13 @@
 /**
- * Addresses as people write them, and the machines that they lead to.
+ * Parses node addresses and resolves them to endpoints.
  *
- * An address is `host:port`, `[v6]:port`, or the host alone, for the default port. A name may stand for several
- * machines, and for others later: it is resolved again at each attempt. Two words stand for any node that is found:
+ * An address is `host:port`, `[v6]:port`, or just a host with the default port. A DNS name can resolve to several
+ * machines and can change, so it is resolved repeatedly. Two keywords enable discovery:
  *
- *     local, local:PORT   the well-known port of this machine's loopback (rendezvous.ts)
- *     mdns                members of the mesh on the LAN, as they announce themselves (lan.ts)
+ *     local, local:PORT   a well-known loopback port on this machine (rendezvous.ts)
+ *     mdns                mesh members that announce themselves on the LAN (lan.ts)
  *
- * Nodes whose stores are in one database find each other there, without an address: `OTHERS_IN_DATABASE` stands for
- * them.
+ * The pseudo-address `OTHERS_IN_DATABASE` resolves to the other nodes that share this node's database.
  */
 
 import { lookup } from 'node:dns/promises'
@@ -26,19 +25,19 @@ export interface Endpoint {
 const DEFAULT_PORT = 7400
 const ALLOWED =
   "host and port, like '10.0.0.2:7400', '[fd00::2]:7400' or 'node-1.example:7400'. The port defaults to 7400"
-/** Most addresses of one name that are tried. */
+/** Maximum number of IP addresses to try for one DNS name. */
 const RESOLVED_MAX = 64
 
 const LOCAL = 'local'
 const MDNS = 'mdns'
-/** No address that anybody could write; messages show it. */
+/** A pseudo-address that cannot collide with a real one. It is a readable phrase because error messages include it. */
 export const OTHERS_IN_DATABASE = 'another node that uses the same database'
-/** `listen` of a node that others reach through the database alone. */
+/** The `listen` value of a node that communicates only through the database. */
 export const DATABASE = 'database'
-/** The host of a node that only its own machine can find. */
+/** The host of a node that is reachable only from its own machine. */
 export const LOOPBACK = '127.0.0.1'
 
-/** The host may be a name. Throws INVALID for `field`. */
+/** Parses an address without resolving its host name. Throws INVALID for the option `field`. */
 export function parseAddress(text: string, field: string): Endpoint {
   if (text.includes('@'))
     throw invalid(field, `${JSON.stringify(redactUrl(text).slice(0, 100))}. Expected ${ALLOWED}`)
@@ -55,8 +54,8 @@ export function parseAddress(text: string, field: string): Endpoint {
 }
 
 /**
- * A link-local address means another machine on each link, and needs an interface name that only its own machine knows: a
- * mesh can't pass such addresses on.
+ * Rejects link-local and scoped IPv6 addresses. They depend on a local interface name, so they cannot be shared with
+ * other nodes.
  */
 function checkScope(text: string, field: string): void {
   const isOfOneLink = /^\[?fe[89ab][0-9a-f]:/i.test(text)
@@ -75,7 +74,7 @@ function endpointOf(address: string): Endpoint | undefined {
   }
 }
 
-/** False for a host alone, which gets the default port. Takes an address that parseAddress accepts. */
+/** Returns whether a valid address includes an explicit port. */
 export function namesPort(text: string): boolean {
   return !isIPv6(text) && /:\d+$/.test(text)
 }
@@ -92,18 +91,18 @@ export function isLocal(address: string): boolean {
   return localEndpoint(address) !== undefined
 }
 
-/** The well-known port that the address names; undefined for one that is not `local`. */
+/** Returns the loopback endpoint for a `local` address, or undefined for any other address. */
 export function localEndpoint(address: string): Endpoint | undefined {
   const endpoint = endpointOf(address)
   return endpoint?.host === LOCAL ? { host: LOOPBACK, port: endpoint.port } : undefined
 }
 
 const URL_OF_DATABASE = /^(postgres(ql)?|rediss?|mongodb(\+srv)?|cassandra|etcds?):\/\//i
-/** Without the URL, which may have a password. */
+/** The error text for a database URL in `join`. It omits the URL, which may contain a password. */
 const WITHOUT_ADDRESS =
   "a database URL. Expected the address of a node. Nodes with listen: 'database' have no address. Use their HTTP API (createHttpClient from carillon/http, or `--url` in the CLI), or start a node with this URL as its `store` and listen: 'database'"
 
-/** Throws INVALID for an address that can't be joined at. */
+/** Throws INVALID if the address is not a valid `join` target. */
 export function checkJoinAddress(address: string, field: string): void {
   if (URL_OF_DATABASE.test(address)) throw invalid(field, WITHOUT_ADDRESS)
   const { host, port } = parseAddress(address, field)
@@ -117,7 +116,7 @@ function invalid(field: string, rest: string): CarillonError {
   return new CarillonError('INVALID', `${field} is ${rest}.`, { field })
 }
 
-/** All endpoints of an address at the moment; none if the name is unknown. */
+/** Resolves an address through DNS. Returns an empty array if the lookup fails. */
 export async function resolve(address: Endpoint): Promise<Endpoint[]> {
   const { host, port } = address
   if (isIP(host) !== 0) return [address]
@@ -130,7 +129,7 @@ export async function resolve(address: Endpoint): Promise<Endpoint[]> {
   }
 }
 
-/** Addresses at which others can dial an endpoint of this machine. For `0.0.0.0` and `::` those of its interfaces. */
+/** Returns the addresses at which peers can dial a local endpoint. `0.0.0.0` and `::` expand to interface addresses. */
 export function dialable({ host, port }: Endpoint): string[] {
   const isAny = host === '0.0.0.0' || isAnyV6(host)
   if (!isAny) return [endpointText({ host, port })]
@@ -147,51 +146,54 @@ function isAnyV6(host: string): boolean {
   return isIPv6(host) && /^[0:]+$/.test(host)
 }
 
-/** Knows where members of the mesh are. */
+/** Discovers the endpoints of mesh members. */
 export interface Finder {
   find(): Promise<FoundEndpoints>
 }
 
-/** Finds the nodes of one database. */
+/** Discovers the nodes that share a database. */
 export interface DatabaseFinder extends Finder {
-  /** Members are dialled only where the database has them: their other addresses are those of the nodes that it is a copy of. */
+  /**
+   * Whether to dial only addresses that the database lists. In a copied database, any other stored address belongs to
+   * the original deployment.
+   */
   readonly isOnlyWay: boolean
 }
 
-/** Finds members of the mesh on the LAN, and tells them of this node. */
+/** Discovers mesh members on the LAN and announces this node to them. */
 export interface Lan extends Finder {
-  /** `listensAt` undefined: this node can't be dialled, and does not announce itself. */
+  /** Starts discovery. If `listensAt` is undefined, this node does not announce itself. */
   start(listensAt: Endpoint | undefined): void
-  /** The known endpoints. Before the first answer has come it waits for that. */
+  /** Returns the known endpoints. Just after startup, waits briefly for the first response. */
   find(): Promise<FoundEndpoints>
   stop(): Promise<void>
 }
 
 export interface FoundEndpoints {
   readonly endpoints: readonly Endpoint[]
-  /** False: other machines may not have had the time to answer. */
+  /** Whether discovery is complete. If false, more machines may still respond. */
   readonly isWhole: boolean
 }
 
-/** How to find the machines of an address. */
+/** Resolves one address to endpoints. */
 export interface AddressLookup {
   find(): Promise<FoundEndpoints>
-  /** The result never changes. */
+  /** Whether `find` always returns the same result. */
   readonly isFixed: boolean
-  /** The longest wait between two dials of one machine, ms. */
+  /** Maximum delay between dials of one endpoint. */
   readonly backoffMsMax: number
 }
 
-/** How often a dead machine is dialled. */
+/** Maximum delay between dials of an unreachable machine. */
 const BACKOFF_MS_MAX = 5000
-/** A refused dial of the loopback costs nothing, and new nodes rely on it: see `foundingAloneMs`. */
+/** Loopback dials are cheap, and new nodes rely on a quick takeover of the rendezvous port (see `foundingAloneMs`). */
 const LOCAL_BACKOFF_MS_MAX = 1000
-/** Those who have just started tell their addresses a moment later. */
+/** Retry quickly, because a node publishes its address shortly after it starts. */
 const DATABASE_BACKOFF_MS_MAX = 1000
 
 const NOBODY: FoundEndpoints = { endpoints: [], isWhole: true }
 
-/** How to find the machines of a `join` address. Never throws: an invalid address has no machines. */
+/** Creates the lookup for a `join` address. Never throws: an invalid address resolves to no endpoints. */
 export function lookupOf(
   address: string,
   { lan, database }: { readonly lan?: Finder | undefined; readonly database?: DatabaseFinder | undefined },

@@ -1,7 +1,7 @@
 /**
- * The messages of admission, before either node has accepted the other. Lengths are checked first, and no message is longer
- * than a few hundred bytes. `open` up to its version, and `refuse`, are the same in every version: so two versions can tell
- * that they differ.
+ * Encodes the messages of the admission handshake. The peer is not yet authenticated, so messages are limited to a few
+ * hundred bytes and lengths are checked first. The `refuse` message and the start of `open`, up to its version, must
+ * never change, so that nodes can detect a version mismatch.
  */
 
 import { ByteReader } from '../../lib/bytes.ts'
@@ -26,16 +26,19 @@ import {
 import { TOKEN_ID_BYTES } from './join-token.ts'
 import { SECRET_BYTES_MAX, SECRETS_MAX } from './mesh-secret.ts'
 
-/** The version of all that nodes send each other, and of how an id gives its range (2: made ids choose it by their group). */
+/**
+ * The version of the mesh protocol, including the mapping from task IDs to ranges. Since version 2, the range of a
+ * generated ID depends on its group.
+ */
 export const ADMISSION_VERSION = 2
 export const NONCE_BYTES = 32
 export const CONNECTION_ID_BYTES = 16
-/** Without the two bytes of its length. */
+/** Maximum message size, excluding the two-byte length prefix. */
 export const MESSAGE_BYTES_MAX = 640
-/** Most connections that a hello names; there are hardly ever two. */
+/** Maximum number of connections listed in a hello. More than one is rare. */
 export const CONNECTIONS_MAX = 8
 
-/** By their numbers on the wire, from 1 on. Those of later versions are read as undefined. */
+/** Rejection reasons in wire order, numbered from 1. An unknown number decodes to undefined. */
 const REASONS = [
   'version',
   'mesh',
@@ -56,11 +59,11 @@ const reason = mapped(
   known => (known === undefined ? 0 : REASONS.indexOf(known) + 1),
 )
 const hello = struct({
-  /** Drawn at each start. */
+  /** A random ID that changes whenever the sender restarts. */
   startId: hex(8),
-  /** Grows with each hello of a start. */
+  /** Increases with each hello that has the same `startId`. */
   seq: varuint,
-  /** This side's open and pending connections with the other, also those that the other does not know yet. */
+  /** The sender's open and pending connections to the receiver, including any that the receiver has not seen yet. */
   connections: clipped(list(hex(CONNECTION_ID_BYTES), CONNECTIONS_MAX, u8), all =>
     all.slice(-CONNECTIONS_MAX),
   ),
@@ -88,23 +91,23 @@ const MESSAGE = union(
   { tags: TAGS },
 )
 
-/** The state of one side, by which both keep the same one of two connections. */
+/** One side's connection state, which lets both sides agree on which duplicate connection to keep. */
 export type ConnectionHello = ValueOf<typeof hello>
 export type TokenClaim = ValueOf<typeof token>
-/** `foreign`: an `open` of another version, whose further fields are unknown. */
+/** A decoded message. `foreign` is an `open` from another protocol version, whose remaining fields cannot be parsed. */
 export type AdmissionMessage =
   | ValueOf<typeof MESSAGE>
   | { readonly type: 'foreign'; readonly version: number }
 
-/** With two bytes of its length before it. */
+/** Encodes a message with a two-byte length prefix. */
 export function encodeAdmission(message: ValueOf<typeof MESSAGE>): Uint8Array {
   const body = encode(MESSAGE, message)
   return Uint8Array.of(body.length >> 8, body.length, ...body)
 }
 
-/** Throws CorruptBytes. */
+/** Decodes a message without its length prefix. Throws CorruptBytes if it is malformed. */
 export function decodeAdmission(body: Uint8Array): AdmissionMessage {
-  // A later version may say more of why it refuses.
+  // Ignore trailing bytes, because a later version may add details to a rejection.
   if (body[0] === TAGS.refuse) return MESSAGE.read(new ByteReader(body))
   const version = body[0] === TAGS.open ? OPENING.read(new ByteReader(body, 1)).version : ADMISSION_VERSION
   return version === ADMISSION_VERSION ? decode(MESSAGE, body) : { type: 'foreign', version }

@@ -1,18 +1,18 @@
 /**
- * Admission: two nodes that have proven their ids (Noise) prove to each other that they have the mesh's secret; before that
- * nothing else is answered. Both send a challenge, over a transcript of the version, the mesh, both ids in their roles and
- * both nonces: no proof is valid for another connection, direction or pair, and a man in the middle has a third id.
+ * The admission handshake. After Noise has authenticated both node IDs, each node proves that it knows the mesh secret.
+ * No other traffic is served until then. Each proof covers the version, the mesh, both IDs in their roles and both
+ * nonces. It therefore cannot be replayed on another connection, reflected, or relayed by a man in the middle.
  *
  *     dialler                          listener
- *     open: version, mesh, nonce  ->                     (or the id of a join token)
+ *     open: version, mesh, nonce  ->                     (or the ID of a join token)
  *                                 <-   challenge: nonce  (or refuse)
  *     prove: one for each secret  ->
  *                                 <-   welcome: proof    (or refuse; or the secrets, for a token)
  *     hello or verdict            ->
- *                                 <-   verdict           (of the lower id; it decides for both)
+ *                                 <-   verdict           (sent by the node with the lower ID)
  *
- * The dialler proves first, so that a stranger who dials learns nothing of the mesh. Of two connections between the same two
- * nodes the one with the lower id chooses which to keep, so both keep the same.
+ * The dialler sends its proof first, so an unauthenticated caller learns nothing about the mesh. If two nodes have
+ * duplicate connections, the node with the lower ID decides which one both keep.
  */
 
 import { CorruptBytes, hexOf } from '../../lib/bytes.ts'
@@ -41,27 +41,27 @@ export interface AdmissionContext {
   readonly keys: MeshKeys | undefined
   /** The join token of a node without a secret. */
   readonly token: JoinToken | undefined
-  /** The peer has proven the secret; the connection now has an id. */
+  /** Called with the new connection's ID once the peer has proved that it knows the secret. */
   proven(id: string): void
   hello(): ConnectionHello
-  /** For the lower id: whether to keep this connection. Takes effect at once. */
+  /** Decides whether to keep this connection, with immediate effect. Called only on the node with the lower ID. */
   decide(id: string, theirs: ConnectionHello): boolean
-  /** Uses the token up for the peer; undefined if that was allowed. */
+  /** Redeems the peer's join token. Resolves to a rejection reason, or undefined on success. */
   useToken(claim: TokenClaim): Promise<RefusalReason | undefined>
 }
 
 export type AdmissionOutcome =
   | { kind: 'taken'; id: string }
-  /** Another connection with the peer is kept. */
+  /** The nodes keep a different connection instead of this one. */
   | { kind: 'duplicate' }
   | { kind: 'refused'; reason: RefusalReason; byThem: boolean; version: number }
   | { kind: 'secrets'; secrets: readonly string[] }
-  /** The token was valid, and the peer now has the secrets to dial again. */
+  /** The join token was valid. The peer has received the secrets and will dial again. */
   | { kind: 'token taken' }
-  /** The stream ended, or brought an unexpected message. */
+  /** The stream closed or delivered an unexpected message. */
   | { kind: 'broken' }
 
-/** Never rejects: resolves when the stream ends at the latest. */
+/** Runs the dialler's side of the handshake. Protocol failures and a closed stream resolve to an outcome. */
 export async function admitAsDialler(
   context: AdmissionContext,
   stream: ByteStream,
@@ -69,7 +69,7 @@ export async function admitAsDialler(
   return concluded(stream, messages => dial(context, messages))
 }
 
-/** Never rejects: resolves when the stream ends at the latest. */
+/** Runs the listener's side of the handshake. Protocol failures and a closed stream resolve to an outcome. */
 export async function admitAsListener(
   context: AdmissionContext,
   stream: ByteStream,
@@ -128,7 +128,7 @@ async function dial(context: AdmissionContext, messages: AdmissionStream): Promi
   return verdict.isTaken ? { kind: 'taken', id } : { kind: 'duplicate' }
 }
 
-/** The joiner's side of a join token. */
+/** Exchanges a join token for the mesh secrets. */
 async function redeem(
   token: JoinToken,
   transcript: Uint8Array,
@@ -169,7 +169,7 @@ async function listen(context: AdmissionContext, messages: AdmissionStream): Pro
   return verdict.isTaken ? { kind: 'taken', id } : { kind: 'duplicate' }
 }
 
-/** The issuer's side of a join token. */
+/** Verifies a peer's join token and sends it the mesh secrets. */
 async function admitToken(
   context: AdmissionContext,
   keys: MeshKeys,
@@ -234,7 +234,7 @@ function expectType<T extends AdmissionMessage['type']>(
   throw new CorruptBytes(`${message.type} instead of ${type}`)
 }
 
-/** Reads messages from a stream, one after the other; more bytes than admission needs end it. */
+/** Reads and writes length-prefixed admission messages. Reading fails if the peer sends too many bytes. */
 class AdmissionStream {
   readonly #stream: ByteStream
   readonly #messages: AdmissionMessage[] = []
@@ -256,7 +256,9 @@ class AdmissionStream {
     this.#stream.send(encodeAdmission(message))
   }
 
-  /** Rejects with Gone or CorruptBytes; messages that arrived before are read first. */
+  /**
+   * Returns the next message. After all buffered messages, a failed stream rejects with StreamClosed or CorruptBytes.
+   */
   async read(): Promise<AdmissionMessage> {
     for (;;) {
       const message = this.#messages.shift()
@@ -303,5 +305,5 @@ class AdmissionStream {
   }
 }
 
-/** Most bytes of one side during admission. */
+/** Maximum number of bytes that one side may send during admission. */
 const TALK_BYTES_MAX = 1024

@@ -1,6 +1,6 @@
 /**
- * Connector: makes admitted connections of links, dialled by either side. A stranger may open one stream, for its admission,
- * with little time and few bytes; anything else ends the link.
+ * Turns inbound and outbound encrypted links into admitted peer connections. An unauthenticated peer may open only the
+ * admission stream, with limits on time and size. Any violation aborts the link.
  */
 
 import type { Clock } from '../../ports/clock.ts'
@@ -28,15 +28,15 @@ interface ConnectorHost {
   keys(): MeshKeys | undefined
   token(): JoinToken | undefined
   useToken(claim: TokenClaim, peer: string): Promise<RefusalReason | undefined>
-  /** A join token has brought the secrets. */
+  /** Called with the mesh secrets after this node has redeemed a join token. */
   gotSecrets(secrets: readonly string[]): Promise<void>
-  /** The peer has proven that it has the secret. */
+  /** Creates the connection once the peer has proved that it knows the secret. */
   proven(link: EncryptedLink, id: string, address: string | undefined): PeerConnection
   hello(peer: string): ConnectionHello
   decide(connection: PeerConnection, theirs: ConnectionHello): boolean
-  /** This connection is kept, by this node's decision or the peer's. */
+  /** Makes this the active connection to the peer, after either side has chosen it. */
   take(connection: PeerConnection): void
-  /** Another connection is kept. */
+  /** Closes a connection that was not chosen. */
   leave(connection: PeerConnection): void
   isConnected(peer: string): boolean
   refused(facts: Omit<RefusalFacts, 'mesh'>): void
@@ -58,7 +58,7 @@ export class Connector {
     this.#host = host
   }
 
-  /** Dials, and asks to be admitted. Never rejects. */
+  /** Dials the endpoint and runs the admission handshake. Never rejects. */
   async dial(wire: Wire, endpoint: Endpoint, address: string, signal: AbortSignal): Promise<Dialled> {
     const dialling = this.#deadline(this.#options.dialMs, signal)
     const link = await wire.dial(endpoint, dialling.signal)
@@ -70,7 +70,7 @@ export class Connector {
       return { kind: 'later' }
     }
     const pending = new PendingLink(link)
-    // A peer that this node dialled opens no streams.
+    // Only the dialler opens streams, so a stream from the listener is a protocol violation.
     link.listen({ stream: () => link.abort(), closed: why => pending.ended(why) })
     const { keys, token } = { keys: this.#host.keys(), token: this.#host.token() }
     if (keys === undefined && token?.issuer !== link.peer) {
@@ -87,7 +87,7 @@ export class Connector {
     return dialled
   }
 
-  /** Another node has dialled this one. */
+  /** Handles an inbound link. */
   accept(link: EncryptedLink): void {
     const pending = new PendingLink(link)
     const timer = this.#ports.clock.setTimer(this.#options.admissionMs, () => link.abort())
@@ -161,7 +161,7 @@ export class Connector {
       connection.attach(plane, await connection.link.open(protocolOf(plane), signal))
     }
     try {
-      // The order of opening is the order in which the planes may write.
+      // The order in which channels are opened determines their write priority.
       await Promise.all(PLANES.map(open))
     } catch {
       connection.fail('reset')
@@ -229,11 +229,11 @@ export class Connector {
   }
 }
 
-/** A link before it is an admitted connection. */
+/** A link whose admission handshake has not finished. */
 class PendingLink {
   readonly link: EncryptedLink
   connection: PeerConnection | undefined
-  /** Planes that the dialler opened before its verdict was processed here: streams may overtake each other. */
+  /** Channel streams that arrived before the dialler's verdict. There is no ordering between streams. */
   #held: { readonly plane: Plane; readonly stream: ByteStream }[] | undefined = []
 
   constructor(link: EncryptedLink) {
@@ -245,7 +245,7 @@ class PendingLink {
     else this.#held.push({ plane, stream })
   }
 
-  /** The connection was admitted. */
+  /** Attaches the buffered streams after the connection is admitted. */
   release(): void {
     const held = this.#held ?? []
     this.#held = undefined

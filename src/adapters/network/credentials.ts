@@ -1,9 +1,8 @@
 /**
- * The key and the secret of a node, and where they are kept: in its data directory, or in the store of a node that has
- * a database.
+ * Stores a node's key and the mesh secret in its data directory or database.
  *
- * The key is one of ed25519, made at the first start, and the id of the node follows from it. Without a place to keep
- * it, it lives as long as the process.
+ * The Ed25519 key is generated on first start and determines the node ID. Without persistent storage, the key lasts
+ * only as long as the process.
  */
 
 import { createPrivateKey, createPublicKey, randomBytes } from 'node:crypto'
@@ -16,11 +15,11 @@ import { type UsedTokenStore, usedTokensIn } from './join-token.ts'
 import { accessIn, type MeshAccess } from './mesh-secret.ts'
 
 export interface Credentials {
-  /** The 32 secret bytes of the node's key, made at the first call: its id stays the same. */
+  /** Returns the 32-byte seed of the node's key. The first call generates and stores it, so the node ID is stable. */
   nodeKey(): Promise<Uint8Array>
-  /** Undefined: none was kept. */
+  /** Returns the stored mesh name and secrets, or undefined if there are none. */
   access(): Promise<MeshAccess | undefined>
-  /** Resolves to what is kept from now on: another node may have been faster. */
+  /** Stores the mesh name and secrets. Resolves to the stored value, which differs if another node wrote first. */
   keep(access: MeshAccess): Promise<MeshAccess>
   readonly usedTokens: UsedTokenStore
 }
@@ -30,11 +29,11 @@ const SECRET_FILE = 'MESH_SECRET'
 const TOKENS_FILE = 'TOKENS'
 
 /**
- * The credentials in the files of a data directory, readable by their owner only:
+ * Stores credentials in a data directory, in files that only their owner can read:
  *
- *     NODE_KEY     the key
- *     MESH_SECRET  {"mesh":…,"secrets":[…]}: made by the node that started a mesh without a secret, or brought by a join token
- *     TOKENS       [{"id":…,"expiresAt":…}]: join tokens that were used here and have not expired
+ *     NODE_KEY     the node's private key
+ *     MESH_SECRET  {"mesh":…,"secrets":[…]}: generated at bootstrap or obtained with a join token
+ *     TOKENS       [{"id":…,"expiresAt":…}]: unexpired join tokens that were redeemed on this node
  */
 export class MeshFiles implements Credentials {
   readonly #directory: string
@@ -44,8 +43,8 @@ export class MeshFiles implements Credentials {
   }
 
   /**
-   * Made if there is none; the directory must have been opened. Rejects with INVALID if the file is no key or others may read it;
-   * with STORE_FAILED or STORE_FULL if it can't be read or written.
+   * Reads or creates the key. The data directory must be open. Rejects with INVALID if the file is malformed or
+   * readable by other users, and with STORE_FAILED or STORE_FULL on I/O errors.
    */
   async nodeKey(): Promise<Uint8Array> {
     const path = join(this.#directory, KEY_FILE)
@@ -63,14 +62,14 @@ export class MeshFiles implements Credentials {
     }
   }
 
-  /** Undefined: there is no such file. Rejects with INVALID if it can't be used. */
+  /** Returns undefined if the file does not exist. Rejects with INVALID if the file is malformed. */
   async access(): Promise<MeshAccess | undefined> {
     const text = await this.#read(SECRET_FILE)
     if (text === undefined) return undefined
     try {
       return accessIn(text)
     } catch (error) {
-      // A JSON syntax error quotes the text around it.
+      // A SyntaxError quotes part of the input, which could leak the secret.
       const why = error instanceof SyntaxError ? 'it is not JSON' : (error as Error).message
       throw new CarillonError(
         'INVALID',
@@ -111,7 +110,7 @@ export class MeshFiles implements Credentials {
 const SEED_BYTES = 32
 const PATTERN = /^ed25519:([A-Za-z0-9_-]{43})$/
 
-/** The 32 secret bytes of a new key. */
+/** Generates the 32-byte seed of a new node key. */
 export function freshNodeKey(): Uint8Array {
   return randomBytes(SEED_BYTES)
 }
@@ -126,13 +125,13 @@ function seedOf(text: string, path: string): Uint8Array {
   )
 }
 
-/** Under the letter `n` of the store (engine/store/keys.ts). */
+/** These store keys use the prefix `n` (see engine/store/keys.ts). */
 const NODE_KEY = Uint8Array.of(0x6e, 0x6b)
 const TOKENS_KEY = Uint8Array.of(0x6e, 0x74)
 
 /**
- * The credentials of a node whose store is in a database. Its key and its used tokens are in that store, so that
- * whoever takes the slot of a dead node goes on as that one; the secret of the mesh is there once, for all.
+ * Stores credentials in a database. The node key and redeemed tokens belong to the slot, so the slot's next holder
+ * inherits the node's identity. All slots share the mesh secret.
  */
 export class DatabaseCredentials implements Credentials {
   readonly #store: Pick<Store, 'get' | 'write'>
@@ -173,14 +172,14 @@ export class DatabaseCredentials implements Credentials {
 }
 
 const DIGITS = '123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz'
-/** A PKCS #8 key of ed25519 up to its 32 secret bytes. */
+/** The PKCS #8 prefix that precedes the 32-byte seed of an Ed25519 key. */
 const SECRET_HEAD = Buffer.from('302e020100300506032b657004220420', 'hex')
 const PUBLIC_BYTES = 32
-/** The identity hash of 36 bytes: a key of type ed25519 with 32 bytes. */
+/** The peer ID prefix: a 36-byte identity multihash that wraps a 32-byte Ed25519 public key. */
 const ID_HEAD = Buffer.from('002408011220', 'hex')
 
 /**
- * The id of a node, of the 32 secret bytes of its key: the key itself in a frame, in base58, as libp2p writes it
+ * Derives the node ID from the key's seed. The ID is a base58 libp2p peer ID
  * (https://github.com/libp2p/specs/blob/master/peer-ids/peer-ids.md).
  */
 export function nodeIdOf(seed: Uint8Array): string {

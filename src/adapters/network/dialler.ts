@@ -1,7 +1,7 @@
 /**
- * Dialler: keeps a connection with the machines at an address. It waits longer after each failed dial, and dials at once
- * when an established connection is lost. An address may stand for several machines (addresses.ts): it is looked up
- * every few seconds, and each machine found is dialled with a backoff of its own.
+ * Maintains connections to the machines behind one address. Failed dials back off exponentially, and a lost connection
+ * is redialled immediately. The address is resolved every few seconds (addresses.ts), and each endpoint has its own
+ * backoff.
  */
 
 import { backoffMs } from '../../lib/try-again.ts'
@@ -10,23 +10,23 @@ import type { DialFailure } from '../../ports/network.ts'
 import type { Random } from '../../ports/random.ts'
 import { type AddressLookup, type Endpoint, endpointText, type FoundEndpoints } from './addresses.ts'
 
-/** How one dial ended. */
 export type Dialled =
-  /** A connection with the peer exists, this one or another; `ended` is called when it is lost. */
+  /**
+   * The peer is connected, through this dial or another. `EndpointDial.ended` is called when the connection is lost.
+   */
   | { kind: 'attached'; peer: string }
-  /** `isTold`: the operator was told why. */
+  /** `isTold` is set if the failure has already been reported to the operator. */
   | { kind: 'failed'; why: DialFailure; isTold?: boolean }
   /** The address is this node's own. */
   | { kind: 'self' }
-  /** No failure, but no connection either: to be tried later. */
+  /** The dial neither failed nor connected. Retry after a backoff. */
   | { kind: 'later' }
-  /** The obstacle has just been removed: to be dialled at once. */
+  /** Retry immediately, for example because this node has just obtained the secret. */
   | { kind: 'again' }
 
 export interface DialHost {
   readonly clock: Clock
   readonly random: Random
-  /** How to look the address up. */
   lookup(address: string): AddressLookup
   /** Never rejects. */
   dial(endpoint: Endpoint, address: string, signal: AbortSignal): Promise<Dialled>
@@ -35,7 +35,7 @@ export interface DialHost {
 }
 
 const FIRST_BACKOFF_MS = 100
-/** After the loss of an established connection; random, so that not all nodes dial at the same moment. */
+/** Maximum random delay before redialling a lost connection, so that nodes do not all dial simultaneously. */
 const REDIAL_MS_MAX = 20
 /** A connection that lasted this long resets the backoff. */
 const GOOD_MS = 1000
@@ -52,7 +52,7 @@ export class Dialler {
   #failures = 0
   #isOver = false
   #isSelfTold = false
-  /** The address has been looked up completely once. */
+  /** Whether at least one lookup of the address has completed. */
   #isResolved = false
 
   constructor(host: DialHost, address: string) {
@@ -62,7 +62,7 @@ export class Dialler {
     queueMicrotask(() => void this.#look())
   }
 
-  /** True while a machine that may be at the address has neither answered nor refused. */
+  /** Whether any machine at the address has yet to accept or reject a dial. */
   get isSought(): boolean {
     return !this.#isResolved || [...this.#dials.values()].some(({ isSought }) => isSought)
   }
@@ -74,7 +74,7 @@ export class Dialler {
     this.#dials.clear()
   }
 
-  /** One of the dials failed. Reported if no machine at the address is connected, and none is being dialled. */
+  /** Handles a failed dial. Reports the failure only if no other endpoint is connected or being dialled. */
   failed(why: DialFailure): void {
     if (this.#isOver) return
     const all = [...this.#dials.values()]
@@ -89,7 +89,7 @@ export class Dialler {
     this.#host.failed(this.address, 'rejected')
   }
 
-  /** The wait after a number of failures in a row, ms. */
+  /** Returns the backoff in milliseconds after this many consecutive failures. */
   pauseAfter(failures: number): number {
     const backoff = { firstMs: FIRST_BACKOFF_MS, mostMs: this.#lookup.backoffMsMax }
     return backoffMs(backoff, Math.max(0, failures - 1), this.#host.random.float())
@@ -159,7 +159,7 @@ export class EndpointDial {
     this.#abort.abort()
   }
 
-  /** The attached connection is lost, after `stoodMs`. */
+  /** Schedules a redial after the loss of a connection that was up for `uptimeMs`. */
   ended(stoodMs: number): void {
     if (this.state !== 'attached') return
     this.state = 'waiting'

@@ -1,15 +1,14 @@
 /**
- * DuplicateConnections: of several connections between the same two nodes, both must keep the same one. The node with the
- * lower id decides, for each connection as it is admitted; the other follows.
+ * Ensures that two nodes with duplicate connections keep the same one. The node with the lower ID decides as each
+ * connection is admitted.
  *
- * The existing connection is kept, and a new one closed. The new one replaces it only if the peer no longer has the old one
- * (it has lost it, or is a new process), as its hello says. A hello that was written before that of the existing connection
- * is outdated, and does not count.
+ * The existing connection normally wins. A new connection replaces it only if the peer's hello shows that the peer has
+ * lost the old connection or restarted. A hello that is older than the existing connection's hello is ignored.
  */
 
 import { CONNECTIONS_MAX, type ConnectionHello } from './admission-messages.ts'
 
-/** The part of a connection that is compared. */
+/** The fields needed to compare connections. */
 interface KnownConnection {
   readonly id: string
   readonly peer: string
@@ -18,7 +17,7 @@ interface KnownConnection {
 }
 
 export class DuplicateConnections<T extends KnownConnection> {
-  /** Of this process. */
+  /** A random ID for this incarnation of the node. */
   readonly #startId: string
   #seq = 0
   /** All admitted connections by peer, the current one included. */
@@ -62,7 +61,7 @@ export class DuplicateConnections<T extends KnownConnection> {
     return { startId: this.#startId, seq: this.#seq++, connections }
   }
 
-  /** Whether this connection becomes the current one. For the lower id. */
+  /** Returns whether this connection should become the current one. Only the node with the lower ID calls this. */
   becomesCurrent(connection: T): boolean {
     const current = this.#current.get(connection.peer)
     if (current === undefined || current === connection) return true
@@ -71,7 +70,7 @@ export class DuplicateConnections<T extends KnownConnection> {
     return now.seq > before.seq && !now.connections.includes(current.id)
   }
 
-  /** Makes it the current one; returns the previous one, which has to end. */
+  /** Makes the connection current. Returns the previous connection, which the caller must close. */
   take(connection: T): T | undefined {
     const old = this.#current.get(connection.peer)
     this.#current.set(connection.peer, connection)

@@ -1,11 +1,11 @@
 /**
- * Frames on a plane's stream: a head of eight bytes, then the content. The head is checked before anything is allocated, and
- * no length beyond the plane's limit is accepted.
+ * Framing for a channel's stream. Each frame has an eight-byte header, followed by its body. The header is validated
+ * against the channel's size limit before any memory is allocated.
  *
- *     0  magic 0xCA    1  version    2  type    3  zero    4-7  length of the content, big-endian
+ *     0  magic 0xCA    1  version    2  type    3  zero    4-7  body length, big-endian
  *
- * `data` is a frame of the node above; `credit` (four bytes) allows the peer to send that many more bytes of data; `ping`
- * and `pong` (empty) show that a silent peer still lives.
+ * A `data` frame carries an engine message. A `credit` frame (four bytes) lets the peer send that many more data bytes.
+ * `ping` and `pong` frames are empty and check that a silent peer is alive.
  */
 
 import { CorruptBytes } from '../../lib/bytes.ts'
@@ -26,7 +26,6 @@ interface FrameSink {
   pong(): void
 }
 
-/** Writes a head into `target`. */
 export function writeHead(target: Uint8Array, at: number, type: FrameType, length: number): void {
   target[at] = MAGIC
   target[at + 1] = VERSION
@@ -51,7 +50,7 @@ export function emptyFrame(type: 'ping' | 'pong'): Uint8Array {
   return frame
 }
 
-/** Takes bytes in pieces of any length, and delivers complete frames. */
+/** Reassembles complete frames from chunks of any size. */
 export class FrameDecoder {
   readonly #bytesMax: number
   readonly #sink: FrameSink
@@ -62,13 +61,13 @@ export class FrameDecoder {
   #bodyBytes = 0
   #type = 0
 
-  /** `bytesMax`: the longest frame of data that is accepted. */
+  /** `bytesMax` is the maximum size of a data frame. */
   constructor(bytesMax: number, sink: FrameSink) {
     this.#bytesMax = bytesMax
     this.#sink = sink
   }
 
-  /** Throws CorruptBytes; nothing can be pushed after that. */
+  /** Throws CorruptBytes on malformed input, after which the decoder is unusable. */
   push(bytes: Uint8Array): void {
     let at = 0
     while (at < bytes.length) {

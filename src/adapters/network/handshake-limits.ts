@@ -1,9 +1,11 @@
 /**
- * StrangerLimits: limits connections that are not admitted yet, and the bytes that each of them sends, from the first byte
- * on. Before admission a connection must not cost memory, however many come at once and however slowly they send.
+ * Limits the number of unauthenticated connections and the bytes that each may send. This bounds memory use before
+ * admission, even under a connection flood or with deliberately slow senders.
  */
 
-/** The part of a raw connection that is used; the connection made of it has the same `timeline` object. */
+/**
+ * The fields used from a raw libp2p connection. The upgraded connection shares its `timeline`, which serves as a key.
+ */
 interface RawConnection {
   readonly timeline: object
   abort(error: Error): void
@@ -11,11 +13,11 @@ interface RawConnection {
 }
 
 export interface StrangerLimitOptions {
-  /** Most connections, in any state, that are not admitted. */
+  /** Maximum number of inbound connections that have not been admitted yet. */
   readonly strangersMax: number
-  /** Most bytes that a stranger may send, handshakes included. */
+  /** Maximum number of bytes that a peer may send before admission, including handshakes. */
   readonly strangerBytesMax: number
-  /** Most connections that others have dialled. */
+  /** Maximum number of inbound connections. */
   readonly inboundMax: number
 }
 
@@ -29,7 +31,7 @@ export class StrangerLimits {
     this.#limits = limits
   }
 
-  /** Counts a connection that another node has dialled; false if there is no room. */
+  /** Registers an inbound connection. Returns false if a limit has been reached. */
   enter(raw: RawConnection): boolean {
     const { strangersMax, inboundMax } = this.#limits
     if (this.#strangers >= strangersMax || this.#inbound >= inboundMax) return false
@@ -49,8 +51,7 @@ export class StrangerLimits {
   watch(raw: RawConnection): Stranger {
     const stranger: Stranger = { isAdmitted: false, release: () => {} }
     this.#seen.set(raw.timeline, stranger)
-    // Wraps a method that the socket's listener calls: a second listener for messages would consume those that arrive
-    // between two steps of the handshake.
+    // Wrap `onData` instead of adding a listener, which would consume messages that arrive between handshake steps.
     const receiver = raw as unknown as { onData(bytes: Uint8Array): void }
     const onData = receiver.onData.bind(raw)
     let bytes = 0
@@ -78,6 +79,6 @@ export class StrangerLimits {
 
 interface Stranger {
   isAdmitted: boolean
-  /** Gives its place to another stranger. */
+  /** Stops counting this connection as unauthenticated. */
   release: () => void
 }

@@ -1,13 +1,13 @@
 /**
- * A join token admits one node, once, within a short time. It has the addresses of its issuer, and a key that only a member
- * can compute, from the mesh's key, the token's id and its expiry. The joiner proves to the issuer that it has that key, and
- * gets the mesh's secrets. Only the issuer accepts it.
+ * Short-lived, single-use join tokens. A token contains the issuer's addresses and a key derived from the mesh key, the
+ * token ID and the expiry time. A joining node proves that it has this key and receives the mesh secrets. Only the
+ * issuer accepts the token.
  *
- * It belongs to the first node that proves to have it: that node may present it again, as its connection may break before the secrets
- * arrive, which the issuer can't know. Nobody else may.
+ * A token is bound to the first node that redeems it. That node may redeem it again, because the issuer cannot know
+ * whether the secrets arrived.
  *
- * Hazard: until it expires or is used, anyone who reads the token can join. Used tokens are remembered until they would have
- * expired, also over restarts of the issuer if it has a data directory.
+ * Anyone who reads an unused token can join until it expires. The issuer remembers redeemed tokens until they expire,
+ * across restarts if it has persistent storage.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -36,7 +36,7 @@ const LENGTH_MAX = 4096
 const text = utf8(LENGTH_MAX)
 const TOKEN = struct({
   id: bytes(TOKEN_ID_BYTES),
-  /** Wall clock of the issuer, epoch milliseconds. */
+  /** Expiry time on the issuer's wall clock, in epoch milliseconds. */
   expiresAt: varuint,
   key: bytes(32),
   mesh: text,
@@ -56,7 +56,7 @@ export function writeToken(token: JoinToken): string {
   return PREFIX + Buffer.from(encode(TOKEN, token)).toString('base64url')
 }
 
-/** Throws INVALID. Only the issuer knows whether the token is still valid. */
+/** Parses a token, and throws INVALID if it is malformed. Only the issuer can check whether it is still redeemable. */
 export function readToken(text: string): JoinToken {
   if (!text.startsWith(PREFIX) || text.length > LENGTH_MAX) throw invalid()
   try {
@@ -83,19 +83,19 @@ export function instantBytes(at: number): Uint8Array {
 /** Stores used tokens, so that a restart of the issuer doesn't make them valid again. */
 export interface UsedTokenStore {
   load(): Promise<readonly UsedToken[]>
-  /** Replaces the stored ones; resolves when that is on disk. */
+  /** Replaces the stored list. Resolves once the write is durable. */
   save(used: readonly UsedToken[]): Promise<void>
 }
 
 interface UsedToken {
-  /** Hex digits. */
+  /** The token ID in hexadecimal. */
   readonly id: string
   readonly expiresAt: number
-  /** The node id of its user. Missing: an earlier version wrote it, and nobody may use it again. */
+  /** The ID of the node that redeemed the token. Entries from older releases lack it and cannot be redeemed again. */
   readonly by?: string | undefined
 }
 
-/** An unreadable list counts as empty: a used token may then be used again until it expires. */
+/** Parses the stored list. A corrupt list counts as empty, which makes unexpired tokens redeemable again. */
 export function usedTokensIn(text: string | undefined): readonly UsedToken[] {
   try {
     const list: unknown = JSON.parse(text ?? '[]')
@@ -112,7 +112,7 @@ function isUsed(each: unknown): each is UsedToken {
   )
 }
 
-/** Most used tokens that are remembered; beyond, no token is accepted until some have expired. */
+/** Maximum number of remembered tokens. At the limit, new tokens are rejected until some entries expire. */
 const USED_MAX = 10_000
 
 export class UsedTokens {
@@ -129,7 +129,7 @@ export class UsedTokens {
       if (used.expiresAt > now) this.#used.set(used.id, used)
   }
 
-  /** False if another node has used it, or there is no room to remember it. */
+  /** Marks the token as redeemed. Returns false if another node has redeemed it or the list is full. */
   async use(
     { id: bytes, expiresAt }: Pick<JoinToken, 'id' | 'expiresAt'>,
     by: string,
@@ -140,7 +140,7 @@ export class UsedTokens {
     const known = this.#used.get(id)
     if (known === undefined ? this.#used.size >= USED_MAX : known.by !== by) return false
     this.#used.set(id, { id, expiresAt, by })
-    // In order: an overtaken save would bring back an older list.
+    // Serialize saves, so that an older list cannot overwrite a newer one.
     const save = async (): Promise<void> => this.#store?.save([...this.#used.values()])
     const saved = this.#saved.then(save)
     this.#saved = saved.catch(() => {})

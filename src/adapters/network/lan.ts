@@ -1,19 +1,20 @@
 /**
- * Lan: finds members of the mesh on the LAN by multicast DNS (`join: 'mdns'`). Each node asks for others, and answers with
- * its port, as a service of DNS-SD (RFC 6763):
+ * Discovers mesh members on the LAN through multicast DNS (`join: 'mdns'`). Each node queries for peers and announces
+ * its own port as a DNS-SD service (RFC 6763):
  *
  *     <tag>._sub._carillon._tcp.local   PTR   <instance>._carillon._tcp.local
  *     <instance>._carillon._tcp.local   SRV   port
  *
- * The tag is a hash of the mesh's name, the instance a random number of this start. A listener on the LAN learns only that a
- * Carillon node has this address and port, and whether the meshes of two nodes have the same name; the name itself, if it
- * can guess it. The secret does not enter the tag, as that would let secrets be tried. A false answer only causes a dial in
- * vain.
+ * The tag is a hash of the mesh name, and the instance is a random ID chosen at startup. An eavesdropper learns node
+ * endpoints and which nodes share a mesh name, and can confirm a guessed name. The tag excludes the secret to prevent
+ * offline guessing. A forged response only causes a wasted dial.
  *
  * Invariants
- * - N1 An answer has a port only; the host is its sender's. So a sender can't make nodes dial any other machine.
- * - N2 At most ENDPOINTS_MAX endpoints are known, and HOST_MAX of one host; beyond, new ones wait until others have expired.
- * - N3 However many questions come, this node answers at most once in ANSWER_MS, to all.
+ * - N1 A response supplies only a port, and the host is the packet's source. A sender cannot direct dials to another
+ *   machine.
+ * - N2 At most ENDPOINTS_MAX endpoints are stored, and ENDPOINTS_PER_HOST_MAX per host. More are ignored until some
+ *   expire.
+ * - N3 This node multicasts at most one response per RESPONSE_INTERVAL_MS, regardless of the number of queries.
  */
 
 import type { Clock, Timer } from '../../ports/clock.ts'
@@ -22,20 +23,20 @@ import { type Endpoint, endpointText, type FoundEndpoints, type Lan } from './ad
 import { hashOf } from './mesh-secret.ts'
 import type { Multicast, MulticastEvents } from './multicast.ts'
 
-/** As many as are tried for one name. */
+/** The same limit as for the addresses of one DNS name. */
 const ENDPOINTS_MAX = 64
 const HOST_MAX = 16
-/** Records that are read of one packet; Carillon's have two. */
+/** Maximum number of records read from each section of a packet. Carillon's packets have two records. */
 const RECORDS_MAX = 32
-/** Repeated, as the first packets of a machine that has just started are often lost. */
+/** The first query is repeated, because packets from a machine that has just booted are often lost. */
 const FIRST_ASKS_MS = [0, 300, 1000] as const
-/** By then the nodes on the LAN have answered. */
+/** Time after startup by which all nodes on the LAN should have responded. */
 const LOOK_MS = 1500
 const ASK_MS = 20_000
 const ANSWER_MS = 500
-/** Answers of several nodes are spread over this time. */
+/** Maximum random delay of a response, so that nodes do not respond simultaneously. */
 const JITTER_MS = 100
-/** A node that leaves three questions unanswered is gone. */
+/** An endpoint expires after its node has missed three queries. */
 const TTL_S = 75
 
 const SERVICE = '_carillon._tcp.local'
@@ -48,16 +49,16 @@ interface LanPorts {
 }
 
 interface LanOptions {
-  /** The mesh's. */
+  /** The mesh name. */
   readonly name: string
-  /** Reports to the operator. */
+  /** Logs a warning for the operator. */
   readonly tell: (line: string) => void
 }
 
 interface Known {
   readonly endpoint: Endpoint
   readonly instance: string
-  /** Monotonic ms. */
+  /** Expiry time in monotonic milliseconds. */
   readonly until: number
 }
 

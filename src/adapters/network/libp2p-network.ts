@@ -1,9 +1,9 @@
 /**
- * Libp2pNetwork: the Network port over TCP, encrypted by Noise, with a stream for each plane. Only nodes that have proven
- * the mesh's secret become peers. libp2p provides the connections only; membership and gossip are in src/protocols/membership.
+ * Implements the Network port over TCP, with Noise encryption and one stream per channel. Only nodes that know the mesh
+ * secret become peers. libp2p provides just the connections. Membership and gossip are in src/protocols/membership.
  *
- * Its parts: libp2p.ts has the links, dialler.ts dials, connector.ts and admission.ts admit, duplicate-connections.ts
- * chooses between two connections with one peer, peer-connection.ts and plane-stream.ts send and receive.
+ * libp2p.ts creates links, and dialler.ts decides when to dial. connector.ts and admission.ts authenticate peers.
+ * duplicate-connections.ts picks one connection per peer. peer-connection.ts and plane-stream.ts transfer frames.
  */
 
 import { CarillonError, invariant } from '../../errors.ts'
@@ -58,7 +58,10 @@ interface NetworkPorts {
   readonly random: Random
 }
 
-/** Interval of the check for silent peers, ms. A check that comes after more than twice that means that this node slept. */
+/**
+ * Interval between checks for silent peers. A gap of more than twice this interval means that this process was
+ * suspended.
+ */
 const LOOK_MS = 1000
 
 export class Libp2pNetwork implements Network {
@@ -83,14 +86,14 @@ export class Libp2pNetwork implements Network {
   #looking: Timer | undefined
   readonly #diallers = new Map<string, Dialler>()
   readonly #dialHost: DialHost
-  /** Dials to be told when the connection with their peer is lost. */
+  /** The dials to notify when a connection is lost, by peer ID. */
   readonly #attached = new Map<string, Set<EndpointDial>>()
   readonly #dialSlots: Slots
   readonly #rendezvous: Rendezvous | undefined
 
   /**
-   * Makes a network that is not started. Rejects with INVALID for an invalid option. Deriving the mesh's key takes a tenth
-   * of a second; libp2p is loaded with this module.
+   * Creates a network without starting it. Rejects with INVALID for an invalid option. Deriving the mesh key takes
+   * about 100 ms.
    */
   static async open(ports: NetworkPorts, options: Libp2pNetworkOptions): Promise<Libp2pNetwork> {
     const token = options.token === undefined ? undefined : readToken(options.token)
@@ -192,7 +195,7 @@ export class Libp2pNetwork implements Network {
     return this.#addresses
   }
 
-  /** The endpoint with its actual port; undefined before it listens. */
+  /** The bound endpoint with its actual port, or undefined if the network is not listening yet. */
   get listensAt(): Endpoint | undefined {
     return this.#listensAt
   }
@@ -216,7 +219,7 @@ export class Libp2pNetwork implements Network {
     this.#look(this.#ports.clock.monotonic())
   }
 
-  /** This node holds its host's well-known port (rendezvous.ts). */
+  /** Whether this node holds the well-known port for local discovery (see rendezvous.ts). */
   get isAtRendezvous(): boolean {
     return this.#rendezvous?.isHeld === true
   }
@@ -254,15 +257,15 @@ export class Libp2pNetwork implements Network {
     return this.#connections.current(peer)?.send(plane, frame) ?? false
   }
 
-  /** Sends what is queued first, within a short limit. */
+  /** Flushes queued frames, with a short timeout, and stops the network. */
   stop(): Promise<void> {
     this.#stopped ??= this.#stop()
     return this.#stopped
   }
 
   /**
-   * A join token of this node: admits one node, within `ttlMs` (ten minutes by default). `addresses`: where the joiner finds
-   * this node, if not at its own. Throws CONFLICT while this node has no secret itself.
+   * Issues a join token that admits one node within `ttlMs` (ten minutes by default). `addresses` overrides the
+   * addresses that the joining node dials. Throws CONFLICT if this node has no secret yet.
    */
   makeToken(options: { readonly addresses?: readonly string[]; readonly ttlMs?: number } = {}): string {
     const { addresses = this.#addresses, ttlMs = TOKEN_TTL_MS } = options
@@ -302,7 +305,7 @@ export class Libp2pNetwork implements Network {
     this.#addresses = own.length > 0 ? own : dialable(this.#listensAt)
   }
 
-  /** Undefined also for a node that can't be dialled: it never holds the port. */
+  /** Returns undefined if local discovery is off or this node does not listen. */
   #makeRendezvous(): Rendezvous | undefined {
     const { local, listen } = this.#options
     const endpoint = local === undefined ? undefined : localEndpoint(local)
@@ -369,7 +372,7 @@ export class Libp2pNetwork implements Network {
     else dials.add(dial)
   }
 
-  /** Tells the peer's diallers that the connection is lost, unless there is another one. */
+  /** Notifies the peer's diallers of a lost connection, unless another connection has replaced it. */
   #release(connection: PeerConnection): void {
     const { peer, upAt } = connection
     if (this.#connections.current(peer) !== undefined) return
@@ -438,7 +441,7 @@ function advertised({ advertise }: Libp2pNetworkOptions): readonly string[] {
   return advertise === undefined ? [] : typeof advertise === 'string' ? [advertise] : advertise
 }
 
-/** Throws INVALID. */
+/** Throws INVALID if the address is malformed or is a discovery keyword. */
 function checkAdvertised(address: string): void {
   parseAddress(address, 'advertise')
   if (!isLocal(address) && !isMdns(address)) return
@@ -461,7 +464,7 @@ async function listenEndpoint(text: string): Promise<Endpoint> {
   )
 }
 
-/** Lets `count` callers in at a time; the others wait in order. */
+/** A FIFO semaphore that admits `count` callers at a time. */
 class Slots {
   #free: number
   readonly #waiting: (() => void)[] = []

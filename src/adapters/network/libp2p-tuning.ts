@@ -1,4 +1,7 @@
-/** Makes a message cheaper in each of libp2p's layers: TCP, Noise, yamux. It reaches into fields that they don't declare, so their versions are pinned. */
+/**
+ * Reduces the per-message cost of libp2p's TCP, Noise and yamux layers. This code patches private fields, so those
+ * packages are pinned to exact versions.
+ */
 
 import { createSecretKey, type KeyObject } from 'node:crypto'
 import { Socket } from 'node:net'
@@ -15,9 +18,8 @@ interface SocketConnection {
 }
 
 /**
- * Joins all writes of a turn to one peer. libp2p writes each message separately, and the two bytes of its length too:
- * each write costs a system call, a packet, and a wake-up at the peer. `raw`: a connection of libp2p's before it is
- * encrypted.
+ * Coalesces one turn's writes on the raw TCP connection. libp2p writes each message and its length prefix separately,
+ * and each write costs a system call, a packet and a wake-up of the peer.
  */
 export function gatherWrites(raw: object): void {
   const connection = raw as SocketConnection
@@ -35,7 +37,7 @@ export function gatherWrites(raw: object): void {
       process.nextTick(release)
     }
     for (const piece of pieces) socket.write(piece)
-    // So much data is sent before the end of the turn; mostly the system takes all of it at once.
+    // Flush a full buffer before the turn ends. The kernel usually accepts all of the data immediately.
     if (socket.writableNeedDrain) {
       socket.uncork()
       socket.cork()
@@ -47,18 +49,19 @@ export function gatherWrites(raw: object): void {
   }
 }
 
-/** From this length on Node's cipher is faster than the one in WebAssembly, bytes. */
+/** The message size from which Node's native cipher is faster than the WebAssembly cipher. */
 const NATIVE_BYTES_MIN = 1200
 
 /**
- * Noise as it comes makes errors for each long message, and catches them: their stacks cost more than its encryption. Node
- * asks in that way whether a key in bytes is an object, and so the reader of lengths finds the end of its buffer.
+ * Creates a Noise encrypter that avoids internal exceptions, whose stack traces cost more than the encryption. For each
+ * long message, Node throws and catches one while checking whether a raw key is a KeyObject. The length decoder throws
+ * another at the end of its buffer.
  */
 export function noiseWithoutThrows(): ReturnType<typeof noise> {
   const keys = new WeakMap<Uint8Array, KeyObject>()
   const objectOf = (bytes: Uint8Array): Uint8Array => {
     if (!keys.has(bytes)) keys.set(bytes, createSecretKey(bytes))
-    // Noise only hands it to Node's cipher.
+    // The cast is safe, because Noise only passes the key to Node's cipher.
     return keys.get(bytes) as unknown as Uint8Array
   }
   const create = noise({
@@ -84,7 +87,7 @@ export function noiseWithoutThrows(): ReturnType<typeof noise> {
   }
 }
 
-/** The fields of Noise's streams that read. */
+/** The private fields that a Noise stream uses for reading. */
 interface NoiseStream {
   readonly decoder?: { lengthDecoder(bytes: { length: number; getUint16(at: number): number }): number }
   readonly handshake?: { decrypt(message: unknown): unknown }
@@ -97,9 +100,9 @@ function readLeanly<T extends { readonly connection: object }>(secured: T): T {
   const stream = secured.connection as NoiseStream
   const { decoder, handshake } = stream
   if (decoder === undefined || handshake === undefined) return secured
-  // Without its two bytes a length is 0, and the reader waits for these.
+  // Return 0 instead of throwing on an incomplete length prefix. The decoder then waits for more bytes.
   decoder.lengthDecoder = bytes => (bytes.length < 2 ? 0 : bytes.getUint16(0))
-  // Noise would first join the pieces of a message, as room for its text, which Node's cipher does not use.
+  // Noise would concatenate the chunks into an output buffer that Node's cipher never uses.
   stream.decrypt = message => {
     if (message.byteLength < TAG_BYTES)
       throw new RangeError('the encrypted message has no authentication tag')
@@ -119,9 +122,9 @@ interface YamuxWindow {
 const ESTABLISHED = 3
 
 /**
- * Yamux answers each frame that it reads with a window update, which costs as much encryption, writing and waking as the
- * frame itself. While half of the window is left, no sender waits for one. A yamux with other fields is left unchanged; a
- * test notices.
+ * Suppresses yamux window updates while at least half of the window remains. By default, yamux sends an update for
+ * every frame, which costs as much as the frame itself. If yamux's private fields change, this does nothing and a test
+ * fails.
  */
 export function updateWindowRarely(raw: object): void {
   const window = raw as Partial<YamuxWindow>

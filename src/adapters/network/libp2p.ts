@@ -1,15 +1,15 @@
 /**
- * libp2p, behind a small interface: encrypted connections over TCP (Noise), each with a few streams (yamux).
- * Other files decide which peers are admitted, what is dialled and what is sent. It takes long to load: that happens with
- * the first network only.
+ * Wraps libp2p in a small interface for links: TCP connections with Noise encryption and yamux streams. Other files
+ * handle admission, dialling policy and framing. libp2p is slow to load, so it is imported only when a network is
+ * opened.
  *
- * Properties of libp2p 3 that this code depends on:
- * - Its own limits would refuse a mesh (the sixth dial a second from one address) or, when full, close connections of
- *   members: they are set out of reach, and strangers are limited here (handshake-limits.ts), from the first byte on.
- * - Its peer store remembers each peer for an hour: this one remembers none.
- * - An exception in a listener of its events is an uncaught one: these listeners throw nothing that a peer can cause.
- * - An idle socket is closed after two minutes unless that is turned off; TCP's keepalive finds dead ones.
- * - `abort` resets the socket, and may lose what was written just before: `close` does not.
+ * This code works around the following behaviour of libp2p 3:
+ * - Its limits reject the sixth dial per second from one address and can evict members. They are effectively disabled,
+ *   and handshake-limits.ts limits unauthenticated peers instead.
+ * - Its peer store retains each peer for an hour, so it gets a datastore that stores nothing.
+ * - Exceptions in event listeners are uncaught, so peer input must never make a listener throw.
+ * - It closes idle sockets after two minutes. That is disabled, and TCP keepalive detects dead sockets.
+ * - `abort` resets the socket and may lose recent writes, whereas `close` flushes them.
  */
 
 import { yamux } from '@chainsafe/libp2p-yamux'
@@ -23,24 +23,24 @@ import { type StrangerLimitOptions, StrangerLimits } from './handshake-limits.ts
 import { gatherWrites, noiseWithoutThrows, updateWindowRarely } from './libp2p-tuning.ts'
 import { GOSSIP_PROTOCOL, type GossipConnection, type GossipStream, GossipTopics } from './pubsub.ts'
 
-/** Why a link ended: by the peer or the network between, by silence, or by this side. */
+/** Why a link ended: the peer or the network reset it, it timed out, or this side closed it. */
 export type LinkEnd = 'reset' | 'timeout' | 'closed'
 
 interface ByteStreamEvents {
   data(bytes: Uint8Array): void
-  /** It accepts data again. */
+  /** Called when a full stream accepts data again. */
   drain(): void
-  /** Called once, whichever side closed it. */
+  /** Called once when either side closes the stream. */
   closed(): void
 }
 
 /** One stream of a link. Bytes arrive in order, or the stream closes. */
 export interface ByteStream {
-  /** Data waits to be written: more would take memory and delay the other streams. */
+  /** Whether the write buffer is full. Further writes would use memory and delay the other streams. */
   readonly isFull: boolean
-  /** Data that arrived before is kept until then, within the stream's window. */
+  /** Starts delivering events. Earlier data is buffered, up to the stream's window size. */
   listen(events: ByteStreamEvents): void
-  /** The stream owns the bytes from now on. Without effect once it is closed. */
+  /** Sends the bytes and takes ownership of the buffer. Does nothing if the stream is closed. */
   send(bytes: Uint8Array): void
   close(): void
 }
@@ -60,43 +60,43 @@ export interface EncryptedLink {
   /** Events begin in the next turn. */
   listen(events: LinkEvents): void
   open(protocol: string, signal: AbortSignal): Promise<ByteStream>
-  /** The peer is admitted: the limits for strangers no longer apply. */
+  /** Lifts the handshake limits after the peer is admitted. */
   admit(): void
-  /** This is the one link with its peer: topics go over it until it ends. */
+  /** Routes the peer's publish/subscribe traffic over this link until it closes. */
   carryTopics(): void
-  /** Ends it after all data is sent, or after the time limit. */
+  /** Closes the link after pending data is sent or the close timeout expires. */
   close(): Promise<void>
-  /** Ends it at once. */
+  /** Closes the link immediately. */
   abort(): void
 }
 
 interface WireOptions extends StrangerLimitOptions {
-  /** 32 secret bytes: the peer id follows from them. */
+  /** The 32-byte seed of the private key, which determines the peer ID. */
   readonly seed: Uint8Array
   /** The protocols of streams that a peer may open. */
   readonly protocols: readonly string[]
-  /** False for a client, which takes no part in topics. */
+  /** Whether to enable publish/subscribe. Clients do not use it. */
   readonly hasTopics: boolean
   readonly random: Random
-  /** For encryption and multiplexing of a new connection, ms. */
+  /** Timeout for negotiating encryption and multiplexing on a new connection. */
   readonly upgradeMs: number
-  /** Most unacknowledged bytes of one stream on the wire. */
+  /** Maximum unacknowledged bytes per stream. */
   readonly windowBytesMax: number
-  /** An idle socket is probed after this time, each second up to ten times; ms. */
+  /** Idle time before TCP keepalive starts. It then sends up to ten probes, one per second. */
   readonly keepAliveMs: number
   readonly closeMs: number
 }
 
-/** Why there is no link; `self` if this node itself answered. */
+/** Why a dial failed. `self` means that this node dialled itself. */
 type LinkFailure = 'refused' | 'unreachable' | 'timeout' | 'rejected' | 'self'
 
 export interface Wire {
   readonly self: string
   readonly topics: GossipTopics
   start(inbound: (link: EncryptedLink) => void): Promise<void>
-  /** Listens at a further endpoint. Resolves with the port; the text of the error has the system's code. */
+  /** Adds a listener and resolves to its port. On failure, the error message contains the system error code. */
   listen(endpoint: Endpoint): Promise<number>
-  /** The caller ends a link that it does not use. */
+  /** Opens a link. The caller must close the link even if it goes unused. */
   dial(endpoint: Endpoint, signal: AbortSignal): Promise<EncryptedLink | LinkFailure>
   stop(): Promise<void>
 }
@@ -114,18 +114,18 @@ interface Transports {
   }[]
 }
 
-/** Out of reach: the limits are Carillon's own. */
+/** Effectively disables libp2p's limits, because Carillon enforces its own. */
 const UNBOUNDED = 1_000_000
 const MAX_STREAMS = 8
-/** Yamux's minimum, in bytes. */
+/** The smallest window that yamux allows. */
 const FIRST_WINDOW_BYTES = 256 * 1024
-/** Each ping tells yamux the round trip time, which sets its windows: the first one is enough. */
+/** yamux pings to measure the round-trip time for window sizing. The first measurement is enough. */
 const PING_MS = 3_600_000
 
 export async function createWire(options: WireOptions): Promise<Wire> {
   const strangers = new StrangerLimits(options)
   const socketOptions = { keepAlive: true, keepAliveInitialDelay: options.keepAliveMs, noDelay: true }
-  // `::` means all addresses, IPv4 too, as everywhere else; libp2p passes the option on, but does not declare it.
+  // Make `::` accept IPv4 too. libp2p forwards `ipv6Only` to Node, although its types omit the option.
   const listenOptions = { ...socketOptions, ipv6Only: false }
   const privateKey = await generateKeyPairFromSeed('Ed25519', options.seed)
   const logger = { forComponent: () => SILENT }
@@ -226,7 +226,7 @@ class Libp2pWire implements Wire {
     try {
       await transports.listen([multiaddr(textOf(endpoint))])
     } catch (error) {
-      // libp2p would keep the failed listener, and one more for each further attempt.
+      // Remove the failed listener. Otherwise libp2p leaks one listener per attempt.
       for (const listener of transports.getListeners())
         if (listener.getAddrs().length === 0) listener.dispatchEvent(new Event('close'))
       throw error
@@ -239,7 +239,7 @@ class Libp2pWire implements Wire {
 
   async dial(endpoint: Endpoint, signal: AbortSignal): Promise<EncryptedLink | LinkFailure> {
     try {
-      // The address has no peer id: it is known once the connection is up. `force`: an existing connection is not reused.
+      // The peer ID is unknown until the connection is up. `force` prevents libp2p from reusing an existing connection.
       const connection = await this.#node.dial(multiaddr(textOf(endpoint)), { signal, force: true })
       return this.#links.get(connection) ?? 'rejected'
     } catch (error) {
@@ -364,7 +364,7 @@ class Libp2pStream implements ByteStream {
       isOver = true
       events.closed()
     }
-    // Data before the close: a closed stream may still hold some.
+    // Subscribe to data before checking for a close, because a closed stream may still have buffered data.
     raw.addEventListener('message', ({ data }) => {
       if (isOver) return
       if (data instanceof Uint8Array) events.data(data)
@@ -383,12 +383,12 @@ class Libp2pStream implements ByteStream {
     try {
       this.#raw.send(bytes)
     } catch {
-      // Closed by that, which was reported.
+      // A failed send closes the stream, and the close event reports that.
     }
   }
 
   close(): void {
-    // Waits until all data is sent; the end of the link ends the wait.
+    // `close` waits until all data is sent or the link ends.
     this.#raw.close().catch(() => {})
   }
 }
@@ -425,7 +425,7 @@ function failureOf(error: unknown): LinkFailure {
   if (code === 'ECONNREFUSED') return 'refused'
   if (isTimeout(error)) return 'timeout'
   if (typeof code === 'string' && UNREACHABLE.has(code)) return 'unreachable'
-  // A machine answered: it closed the connection, or is no Carillon node.
+  // The machine is reachable, but it closed the connection or is not a Carillon node.
   return 'rejected'
 }
 
@@ -434,7 +434,7 @@ function isTimeout(error: unknown): boolean {
   return code === 'ETIMEDOUT' || name === 'TimeoutError' || name === 'AbortError'
 }
 
-/** The system's error code in the text of a failed listen, or its first line. */
+/** Extracts the system error code from a listen error. Falls back to the first line of the message. */
 export function listenError(error: unknown): string {
   const text = error instanceof Error ? error.message : String(error)
   const [code = text.split('\n')[0] as string] = /\bE[A-Z]{4,}\b/.exec(text) ?? []
@@ -450,7 +450,7 @@ const SILENT: Libp2pLog = Object.assign(() => {}, {
   newScope: (): Libp2pLog => SILENT,
 })
 
-/** A data store that keeps nothing, so that past peers don't add up. */
+/** Creates a datastore that discards everything, so that records of past peers do not accumulate. */
 function forgetful(): NonNullable<Libp2pOptions['datastore']> {
   const notFound = (): never => {
     throw Object.assign(new Error('nothing is kept'), { name: 'NotFoundError' })

@@ -1,38 +1,38 @@
 /**
- * The mesh secret, and the keys derived from it. A node that has it is admitted; it is never sent, except in answer to a
- * join token. The key derivation is expensive (scrypt, salted with the mesh's name), so that a recorded handshake can't be
- * used to try many secrets. While the secret is being changed a node has two, the new one first.
+ * Validates the mesh secret and derives keys from it. Any node that knows the secret is admitted. The secret is
+ * transmitted only in exchange for a join token. Keys are derived with scrypt, salted with the mesh name, to slow down
+ * brute-force attacks on a recorded handshake. During rotation, a node has two secrets.
  */
 
 import { createHash, createHmac, randomBytes, scrypt, timingSafeEqual } from 'node:crypto'
 import { CarillonError } from '../../errors.ts'
 
 export interface MeshAccess {
-  /** 1 to 100 characters. Tells meshes apart. */
+  /** The name that identifies the mesh, 1 to 100 characters long. */
   readonly name: string
-  /** The newest first; at most two, while one replaces the other. None: a join token will bring them. */
+  /** The secrets, newest first. There are two during rotation, and none until a join token is redeemed. */
   readonly secrets: readonly string[]
 }
 
-/** A key for each secret, in their order. */
+/** The derived keys, in the same order as the secrets. */
 export interface MeshKeys {
   readonly name: string
-  /** Tells meshes apart without revealing the name. */
+  /** Identifies the mesh without revealing its name. */
   readonly nameHash: Uint8Array
   readonly secrets: readonly string[]
   readonly keys: readonly Uint8Array[]
 }
 
 export const SECRET_LENGTH_MIN = 16
-/** So short that two of them fit into an admission message. */
+/** Two secrets of this size must fit into one admission message. */
 export const SECRET_BYTES_MAX = 256
 export const SECRETS_MAX = 2
 const NAME_LENGTH_MAX = 100
 const KEY_BYTES = 32
-/** 32 MiB and a tenth of a second for each guess. */
+/** These parameters cost 32 MiB and about 100 ms per guess. */
 const SCRYPT = { N: 32_768, r: 8, p: 1, maxmem: 64 * 1024 * 1024 }
 
-/** The content of a file MESH_SECRET. Throws if it has another form, or INVALID for an invalid secret. */
+/** Parses a MESH_SECRET file. Throws if the file is malformed, with code INVALID for an invalid secret. */
 export function accessIn(text: string): MeshAccess {
   const { mesh, secrets } = JSON.parse(text) as { mesh: unknown; secrets: unknown }
   if (typeof mesh !== 'string' || !Array.isArray(secrets) || secrets.length === 0)
@@ -41,7 +41,6 @@ export function accessIn(text: string): MeshAccess {
   return { name: mesh, secrets: secrets as string[] }
 }
 
-/** A random secret. */
 export function freshSecret(): string {
   return randomBytes(32).toString('base64url')
 }
@@ -66,7 +65,7 @@ function checkName(name: unknown): void {
   throw invalid('mesh.name', `${JSON.stringify(name)}. Expected 1 to ${NAME_LENGTH_MAX} characters`)
 }
 
-/** Throws INVALID; the message doesn't hold the secret. */
+/** Throws INVALID if the secret is too short or too long. The message never includes the secret. */
 function checkSecret(secret: unknown): void {
   const length = typeof secret === 'string' ? secret.length : 0
   const isShort = length < SECRET_LENGTH_MIN
@@ -89,21 +88,20 @@ function derived(secret: string, name: string): Promise<Uint8Array> {
   })
 }
 
-/** A hash over parts of known length, so that no two lists of parts are the same text. */
+/** Computes SHA-256 over the parts. Each part is length-prefixed, so different lists never produce the same input. */
 export function hashOf(label: string, ...parts: readonly Uint8Array[]): Uint8Array {
   const hash = createHash('sha256')
   for (const part of [Buffer.from(label), ...parts]) hash.update(lengthOf(part)).update(part)
   return hash.digest()
 }
 
-/** Proves that its maker has the key. */
+/** Computes an HMAC over the parts, which proves possession of the key. */
 export function proofOf(key: Uint8Array, label: string, ...parts: readonly Uint8Array[]): Uint8Array {
   const proof = createHmac('sha256', key)
   for (const part of [Buffer.from(label), ...parts]) proof.update(lengthOf(part)).update(part)
   return proof.digest()
 }
 
-/** In constant time. */
 export function isSame(a: Uint8Array, b: Uint8Array): boolean {
   return a.length === b.length && timingSafeEqual(a, b)
 }

@@ -1,9 +1,9 @@
 /**
- * Multicast DNS (RFC 6762) over each IPv4 interface of the machine, by the package multicast-dns. A machine may have no
- * multicast, its firewall may block it, interfaces come and go: none of that is an error of the node. It is reported, once
- * for each interface and reason, and tried again.
+ * Runs multicast DNS (RFC 6762) on each IPv4 interface, using the multicast-dns package. Missing multicast support,
+ * firewalls and disappearing interfaces are not fatal. Each failure is reported once per interface and reason, and the
+ * interface is retried.
  *
- * Invariant: nothing that comes from the network or the system throws out of here.
+ * Invariant: network input and system errors never cause this module to throw.
  */
 
 import { createSocket, type RemoteInfo } from 'node:dgram'
@@ -11,14 +11,14 @@ import { isIPv4 } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import makeResponder from 'multicast-dns'
 
-/** An IPv4 address of this machine, and the mask of its link. */
+/** A local IPv4 address and its subnet mask. */
 interface Interface {
   readonly address: string
   readonly netmask: string
 }
 
 export interface MulticastEvents {
-  /** Any decoded packet to the group. Its shape is not checked. */
+  /** Called with each decoded query packet. The packet's shape is not validated. */
   query(packet: unknown): void
   response(packet: unknown, from: string): void
   /** The interface can't be used at the moment. */
@@ -30,7 +30,7 @@ interface MulticastOptions {
   readonly interfaces: () => readonly Interface[]
 }
 
-/** Further interfaces are left out. */
+/** Interfaces beyond this number are ignored. */
 const INTERFACES_MAX = 16
 const MDNS_PORT = 5353
 
@@ -61,7 +61,7 @@ export class Multicast {
       this.#guard(address, () => responder.query(packet, this.#sent(address)))
   }
 
-  /** `packetFor`: the packet for an interface; undefined: none. */
+  /** Sends a response on each interface for which `packetFor` returns a packet. */
   respond(packetFor: (address: string) => object | undefined): void {
     for (const [address, responder] of this.#open) {
       const packet = packetFor(address)
@@ -69,9 +69,9 @@ export class Multicast {
     }
   }
 
-  /** Packets that were sent before still leave. */
+  /** Closes all sockets after pending packets are sent. */
   async stop(): Promise<void> {
-    // A datagram leaves the process within its turn, unless its socket is being bound.
+    // One event loop turn is enough to send a datagram, unless its socket is still being bound.
     await new Promise(resolve => setImmediate(resolve))
     for (const address of [...this.#open.keys()]) this.#close(address)
   }
@@ -97,13 +97,13 @@ export class Multicast {
         if (isOurs()) this.#failed(address, error)
       })
       responder.on('warning', error => {
-        // The package also warns of invalid packets; errors of the system have a code.
+        // The package also warns about invalid packets. Report only system errors, which have a code.
         if (isOurs() && codeOf(error) !== undefined) this.#tell(address, error)
       })
     })
   }
 
-  /** From this link and from the port of answers (RFC 6762, 6 and 11): others are no answers. */
+  /** A valid response comes from the local subnet and from the mDNS port (RFC 6762, sections 6 and 11). */
   #isNear({ address, port }: RemoteInfo): boolean {
     return port === this.#options.port && this.#interfaces.some(each => isOnLink(address, each))
   }
@@ -114,7 +114,7 @@ export class Multicast {
     }
   }
 
-  /** The socket can't be used any more. */
+  /** Reports the error and closes the unusable socket. */
   #failed(address: string, error: unknown): void {
     this.#tell(address, error)
     this.#close(address)
@@ -134,7 +134,7 @@ export class Multicast {
     try {
       responder?.destroy()
     } catch {
-      // The socket had failed, and is closed.
+      // The socket has already failed and closed.
     }
   }
 
@@ -171,7 +171,7 @@ function quiet<Value, Result>(act: (value: Value) => Result): (value: Value) => 
     try {
       return act(value)
     } catch {
-      // The default will do: 1 hop, and received by this machine itself.
+      // The defaults are sufficient: a TTL of 1, with loopback enabled.
       return value as unknown as Result
     }
   }

@@ -1,6 +1,6 @@
 /**
- * Opens the network of this process's engine or client: its key and the mesh's secret come from where its tasks are kept, or from
- * the options. libp2p is loaded here only, so that a node without a mesh does not pay for it.
+ * Opens the network for an engine or a client. The node key and mesh secret come from storage or from the options.
+ * libp2p is imported lazily here, so a standalone node never loads it.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -29,57 +29,58 @@ export interface EntrySettings {
   readonly join: readonly string[]
   /** A join token, instead of a secret and addresses. */
   readonly token: string | undefined
-  /** The mesh's name. Undefined: that of the token or kept with the tasks, or `carillon`. */
+  /** The mesh name. Defaults to the name in the token or in storage, or else `carillon`. */
   readonly name: string | undefined
-  /** The newest first. Undefined: those that are kept with the tasks, or a new one. */
+  /** The mesh secrets, newest first. Defaults to the stored secrets, or else a generated secret. */
   readonly secrets: readonly string[] | undefined
 }
 
 export interface NetworkSettings extends EntrySettings {
-  /** Undefined: it dials, and can't be dialled. */
+  /** The address to listen on. If undefined, the network makes only outbound connections. */
   readonly listen: string | undefined
   readonly advertise: string | undefined
-  /** Listens at another port if that of `listen` is taken. */
+  /** Whether to fall back to a free port if the `listen` port is in use. */
   readonly movesPort: boolean
-  /** How many nodes found the mesh together. */
+  /** The number of nodes that bootstrap the mesh together. */
   readonly expect: number | undefined
 }
 
 export interface OpenedNetwork {
   readonly network: Network
-  /** The address it listens at, with the actual port; undefined before it does. */
+  /** Returns the bound address with its actual port, or undefined if the network is not listening yet. */
   listensAt(): string | undefined
   /**
-   * Whether this node may found a mesh by itself although it has `join` addresses: it holds the port by which all nodes of
-   * its host find each other, or others wait for it at their database. Undefined: never, as other nodes may be elsewhere.
+   * Returns whether this node may bootstrap a mesh by itself despite having `join` addresses. It may if it holds the
+   * local rendezvous port, or if other nodes of its database are waiting for it. If undefined, it never may, because a
+   * mesh could exist elsewhere.
    */
   readonly foundsAlone: (() => boolean) | undefined
-  /** Addresses to stay connected to. None: the node founds a mesh. */
+  /** Addresses to stay connected to. If the list is empty, the node bootstraps a mesh. */
   readonly join: readonly string[]
-  /** As given; undefined where the database has a mesh. */
+  /** The `expect` option, or undefined if the database already contains a mesh. */
   readonly expect: number | undefined
   /**
-   * A token for one joining node, valid for ttlMs (undefined: ten minutes). Throws CONFLICT while this node has no secret
-   * itself.
+   * Issues a single-use join token that is valid for `ttlMs` (ten minutes by default). Throws CONFLICT if this node has
+   * no secret yet.
    */
   readonly makeToken: (ttlMs: number | undefined) => string
 }
 
 const NAME = 'carillon'
 
-/** The place of a node's credentials: where its tasks are. A client, and a node in memory, keep none. */
+/** The persistent storage available to the network. Clients and in-memory nodes have none. */
 export interface NetworkKeeping {
   readonly credentials?: Credentials | undefined
-  /** Given where the node's store is in a database. */
+  /** Set if the node's store is in a database. */
   readonly database?: SharedDatabase | undefined
-  /** The store belongs to a mesh already. */
+  /** Whether the store already belongs to a mesh. */
   readonly isOfMesh?: boolean | undefined
 }
 
 /**
- * Makes a network that is not started; the store must be open. Rejects with INVALID for invalid settings, with the store's
- * errors if the credentials can't be read or written. `refused` is told of each refused
- * connection: this node's by another (`byThem`), or another's by this one.
+ * Creates a network without starting it. The store must be open. Rejects with INVALID for invalid settings, or with a
+ * store error if the credentials cannot be read or written. The callback reports rejected connections, with `byThem`
+ * set if the peer rejected this node.
  */
 export async function openNetwork(
   settings: NetworkSettings,
@@ -121,12 +122,12 @@ export async function openNetwork(
         void credentials?.keep(access).catch(error => refused('STORE_FAILED', String(error))),
     },
   )
-  // A used token still has the addresses of its issuer.
+  // Even a redeemed token supplies the addresses of its issuer.
   const given = settings.token === undefined ? settings.join : readToken(settings.token).addresses
   const isOfHost = settings.expect === undefined && given.every(isLocal)
   const isAwaited = database?.awaitedMesh()
   const entry = isFounded
-    ? // A new store goes to the mesh of its database only, whichever others there are.
+    ? // A new member joins only its database's mesh and ignores other `join` addresses.
       {
         join: [OTHERS_IN_DATABASE, ...(isOfMesh === true ? given : [])],
         expect: undefined,
@@ -145,7 +146,7 @@ export async function openNetwork(
   }
 }
 
-/** While the database is away, the others are where they were. */
+/** Discovers peers through the database. Reuses the last result while the database is unreachable. */
 function finderIn(database: SharedDatabase): Finder {
   let endpoints: readonly Endpoint[] = []
   const find = async (): Promise<readonly Endpoint[]> => {
@@ -167,7 +168,7 @@ async function lanOf(name: string, tell: (line: string) => void): Promise<Lan> {
   return new MdnsLan({ ...ports, multicast: events => new Multicast(events) }, { name, tell })
 }
 
-/** The given secrets; a node that starts a mesh without any makes one. */
+/** Returns the configured secrets. Generates a secret if there is none and this node bootstraps the mesh. */
 async function accessOf(
   settings: NetworkSettings,
   credentials: Credentials | undefined,

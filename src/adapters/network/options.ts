@@ -7,17 +7,20 @@ import type { MeshAccess } from './mesh-secret.ts'
 import type { ConnectionRefusal } from './refusals.ts'
 
 export interface Libp2pNetworkOptions {
-  /** 32 secret bytes: see credentials.ts. */
+  /** The 32-byte seed of the node's private key (see credentials.ts). */
   readonly key: Uint8Array
-  /** Not needed with a join token, which brings both. */
+  /** The mesh name and secrets. Not needed with a join token. */
   readonly mesh?: MeshAccess | undefined
-  /** The join token of a node without a secret. Its addresses have to be connected to, like others. */
+  /** The join token of a node without a secret. The caller must still `connect` to the token's addresses. */
   readonly token?: string | undefined
-  /** Like '0.0.0.0:7400', '[::]:7400' (IPv4 too), '127.0.0.1:0' (any port). Omitted: it dials, and can't be dialled. */
+  /**
+   * For example '0.0.0.0:7400', '[::]:7400' (includes IPv4) or '127.0.0.1:0' (any port). If omitted, the network makes
+   * only outbound connections.
+   */
   readonly listen?: string | undefined
-  /** Listens at any other port if that of `listen` is taken. Default: false. */
+  /** Whether to fall back to a free port if the `listen` port is in use. Defaults to false. */
   readonly movesPort?: boolean | undefined
-  /** Where others can dial it, if not where it listens: behind NAT, or by a name. */
+  /** The addresses that peers should dial instead of `listen`, such as a NAT address or a DNS name. */
   readonly advertise?: string | readonly string[] | undefined
   /** An address for `connect` that names this host's well-known port: see rendezvous.ts. */
   readonly local?: string | undefined
@@ -25,11 +28,11 @@ export interface Libp2pNetworkOptions {
   readonly lan?: Lan | undefined
   /** Finds the nodes whose stores are in the same database, for the address OTHERS_IN_DATABASE. */
   readonly database?: DatabaseFinder | undefined
-  /** Stores used join tokens. Omitted: after a restart each can be used again until it expires. */
+  /** Persists redeemed join tokens. If omitted, a restart makes unexpired tokens redeemable again. */
   readonly usedTokens?: UsedTokenStore | undefined
-  /** A connection was refused, by this node or the other. At most once a minute for an address and code. */
+  /** Called when either side rejects a connection, at most once a minute per address and code. */
   readonly refused?: ((refusal: ConnectionRefusal) => void) | undefined
-  /** A join token has brought the mesh's secrets, the newest first. The caller has to keep them, as the token is used up. */
+  /** Called with the secrets obtained through a join token. The caller must store them, because the token is spent. */
   readonly gotSecret?: ((mesh: MeshAccess) => void) | undefined
   readonly frameBytesMax?: Readonly<Record<Plane, number>> | undefined
   readonly creditBytes?: Readonly<Record<Plane, number>> | undefined
@@ -37,19 +40,29 @@ export interface Libp2pNetworkOptions {
 }
 
 export interface NetworkLimits {
-  /** Connections that are not admitted yet. More: a flood costs more memory; less: it locks members out sooner. */
+  /**
+   * Maximum number of unauthenticated connections. Under a flood, a higher limit uses more memory and a lower limit
+   * locks members out sooner.
+   */
   readonly strangersMax: number
-  /** Connections that others have dialled. At least the mesh's nodes and clients. */
+  /** Maximum number of inbound connections. It must cover all nodes and clients of the mesh. */
   readonly inboundMax: number
-  /** Concurrent dials. More: a big mesh is connected sooner, and its start costs more at once. */
+  /**
+   * Maximum number of concurrent dials. A higher limit connects a large mesh sooner but increases the load at startup.
+   */
   readonly dialsMax: number
-  /** For a dial to be answered and encrypted, ms. More: dead machines hold a dial for longer; less: remote ones fail. */
+  /**
+   * Timeout for connecting and negotiating encryption. It must allow for distant peers, but a dial to a dead machine
+   * takes this long to fail.
+   */
   readonly dialMs: number
-  /** For a stranger to prove the secret, and for a connection's planes to open, ms. */
+  /** Timeout for the admission handshake, and for opening a connection's channels. */
   readonly admissionMs: number
-  /** A peer that was sent something and is silent for so long is pinged, and given up after as long again, ms. */
+  /**
+   * A peer that stays silent this long after being sent data is pinged. It is disconnected after the same time again.
+   */
   readonly silenceMs: number
-  /** For the remaining data of a connection that is closed, ms. */
+  /** Timeout for flushing pending data when a connection closes. */
   readonly closeMs: number
 }
 
@@ -63,7 +76,7 @@ export const NETWORK_LIMITS: NetworkLimits = {
   closeMs: 500,
 }
 
-/** Like those of the simulated network. */
+/** Maximum frame size per channel. The simulated network uses the same limits. */
 export const FRAME_BYTES_MAX = {
   liveness: 65_536,
   replication: 65_536,
@@ -76,9 +89,12 @@ export const CREDIT_BYTES = {
   bulk: 4_194_304,
   calls: 4_194_304,
 } as const
-/** The handshakes of Noise and yamux (about 700 bytes), and at most 1 KiB of admission. */
+/** Bytes that a peer may send before admission. Noise and yamux need about 700 bytes, and admission up to 1 KiB. */
 export const STRANGER_BYTES_MAX = 4096
-/** Most unacknowledged bytes on the wire, per plane. More: faster over long distances; a busy plane delays the others more. */
+/**
+ * Maximum unacknowledged bytes per channel. A larger window is faster on high-latency links, but lets a busy channel
+ * delay the others more.
+ */
 export const WINDOW_BYTES_MAX = 1_048_576
 /** TCP's keepalive interval for an idle peer, ms. */
 export const KEEP_ALIVE_MS = 10_000

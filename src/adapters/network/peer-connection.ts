@@ -1,7 +1,7 @@
 /**
- * PeerConnection: a connection with an admitted peer: a link with a stream for each plane. It is up once each side has
- * received something on all planes; the end of any stream ends it. A silent peer is pinged: a side that has sent something
- * and hears nothing sends a ping, and ends the connection if that is not answered either.
+ * A connection to an admitted peer, with one stream per channel. The connection is up once every channel has received
+ * credit, and it closes when any stream closes. A peer that stays silent after being sent data is pinged, and is
+ * disconnected if it does not respond.
  */
 
 import type { Clock, Timer } from '../../ports/clock.ts'
@@ -10,7 +10,7 @@ import type { ConnectionHello } from './admission-messages.ts'
 import type { ByteStream, EncryptedLink, LinkEnd } from './libp2p.ts'
 import { type PlaneLimits, PlaneStream } from './plane-stream.ts'
 
-/** In the order in which they may write when the link accepts data again. */
+/** The channels in order of write priority. */
 export const PLANES = ['liveness', 'replication', 'bulk', 'calls'] as const satisfies readonly Plane[]
 
 export interface PeerConnectionHost {
@@ -18,14 +18,14 @@ export interface PeerConnectionHost {
   isUp(connection: PeerConnection): void
   frame(connection: PeerConnection, plane: Plane, frame: Uint8Array): void
   drained(connection: PeerConnection, plane: Plane): void
-  /** Called once, unless this side ended it. */
+  /** Called once when the connection fails. It is not called after `finish`. */
   lost(connection: PeerConnection, why: DisconnectReason): void
 }
 
 interface ConnectionFacts {
-  /** The same on both sides. */
+  /** The connection ID, which is the same on both sides. */
   readonly id: string
-  /** The dialled address; undefined if the peer has dialled. */
+  /** The dialled address, or undefined for an inbound connection. */
   readonly address: string | undefined
 }
 
@@ -34,7 +34,7 @@ export class PeerConnection {
   readonly address: string | undefined
   readonly peer: string
   readonly link: EncryptedLink
-  /** The peer's hello at its admission. */
+  /** The hello that the peer sent during admission. */
   theirs: ConnectionHello | undefined
   state: 'proven' | 'opening' | 'up' | 'over' = 'proven'
   upAt = 0
@@ -42,11 +42,11 @@ export class PeerConnection {
   readonly #host: PeerConnectionHost
   readonly #planes = new Map<Plane, PlaneStream>()
   readonly #ready = new Set<Plane>()
-  /** Frames from a peer that was up before this side; its credit bounds them. */
+  /** Frames that arrived before this side was up. The peer's credit bounds their size. */
   #held: { readonly plane: Plane; readonly frame: Uint8Array }[] = []
   #opening: Timer | undefined
   #heardAt: number
-  /** All bytes that were sent when the peer was last heard. */
+  /** The total of bytes sent at the time when data last arrived from the peer. */
   #sentBytes = 0
   #askedAt: number | undefined
 
@@ -60,7 +60,7 @@ export class PeerConnection {
     this.#heardAt = clock.monotonic()
   }
 
-  /** This connection is kept; its planes have to open within `withinMs`. */
+  /** Activates the connection, which fails unless all channels open within `withinMs`. */
   open(withinMs: number): void {
     if (this.state !== 'proven') return
     this.state = 'opening'
@@ -82,7 +82,7 @@ export class PeerConnection {
       frame: frame => this.#frame(plane, frame),
       drained: () => this.#host.drained(this, plane),
       heard: () => this.#heard(),
-      // If the link has ended, it reports a better reason first.
+      // Defer the failure, so that a closing link can report its more specific reason first.
       ended: why => {
         if (why === 'corrupt') this.fail('closed')
         else queueMicrotask(() => this.fail('reset'))
@@ -100,7 +100,7 @@ export class PeerConnection {
     this.fail(why)
   }
 
-  /** Checks whether the peer is silent; `now` is monotonic. */
+  /** Pings or disconnects a silent peer. `now` is monotonic. */
   look(now: number, patienceMs: number): void {
     if (this.state !== 'up') return
     const isSilent = now - this.#heardAt >= patienceMs && this.#allSentBytes() > this.#sentBytes
@@ -113,13 +113,13 @@ export class PeerConnection {
     }
   }
 
-  /** This node itself slept: the silence was not the peer's. */
+  /** Restarts the silence timeout after this process was suspended. */
   excuse(now: number): void {
     this.#heardAt = now
     this.#askedAt = undefined
   }
 
-  /** Ends the connection at once, and reports it. */
+  /** Aborts the connection and notifies the host. */
   fail(why: DisconnectReason): void {
     if (this.state === 'over') return
     this.#end()
@@ -127,7 +127,7 @@ export class PeerConnection {
     this.#host.lost(this, why)
   }
 
-  /** Ends the connection after all data is sent, without a report. */
+  /** Flushes pending data and closes the connection without notifying the host. */
   async finish(): Promise<void> {
     if (this.state === 'over') return
     for (const plane of PLANES) this.#planes.get(plane)?.flush()

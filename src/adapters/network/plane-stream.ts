@@ -1,9 +1,9 @@
 /**
- * PlaneStream: the frames of one plane of one connection, over one stream and with a credit of their own. Frames wait here
- * rather than in the connection, where they would delay the other planes. Frames of one turn leave in one write.
+ * Sends and receives the frames of one channel over one stream. Frames queue here instead of in the shared connection,
+ * where they would delay other channels. Frames from the same turn are batched into one write.
  *
- * Credit: each side lets the other send a window's worth, and more once half of it was consumed. So a peer that doesn't read
- * costs its window, and no more.
+ * Flow control is credit-based. Each side grants one window of bytes and replenishes it when half is consumed. A peer
+ * that stops reading therefore ties up at most one window of memory.
  */
 
 import { CorruptBytes } from '../../lib/bytes.ts'
@@ -16,7 +16,7 @@ interface PlaneHost {
   isReady(): void
   frame(frame: Uint8Array): void
   drained(): void
-  /** Any bytes arrived. */
+  /** Called whenever bytes arrive. */
   heard(): void
   /** The stream closed, or is corrupt. Called once. */
   ended(why: 'lost' | 'corrupt'): void
@@ -28,7 +28,7 @@ export interface PlaneLimits {
   readonly creditBytes: number
 }
 
-/** One write: with yamux's head it is one message of Noise. */
+/** The largest write that fits into one Noise message together with the yamux header. */
 const WRITE_BYTES = 65_507
 /** The largest credit that is accepted from a peer. */
 const CREDIT_BYTES_MAX = 64 * 1024 * 1024
@@ -43,12 +43,12 @@ export class PlaneStream {
   #isReady = false
   /** Bytes that the peer still lets this side send. */
   #credit = 0
-  /** A frame was refused for lack of credit. */
+  /** Whether a send failed for lack of credit, so that `drained` must be called when credit arrives. */
   #isWanted = false
   /** Bytes that the peer may still send. */
   #granted = 0
   #consumed = 0
-  /** Bytes of all accepted frames. */
+  /** Total size of the frames that `send` has accepted. */
   sentBytes = 0
 
   constructor(stream: ByteStream, limits: PlaneLimits, host: PlaneHost) {
@@ -57,12 +57,12 @@ export class PlaneStream {
     this.#host = host
   }
 
-  /** Begins to receive. */
+  /** Starts receiving and grants the initial credit. */
   start(): void {
     const decoder = new FrameDecoder(this.#limits.frameBytesMax, {
       data: frame => this.#received(frame),
       credit: bytes => this.#allowed(bytes),
-      // A peer that pings without reading gets no pile of answers.
+      // Skip the pong if the stream is full, so that a peer that never reads cannot make pongs accumulate.
       ping: () => {
         if (!this.#stream.isFull) this.#stream.send(emptyFrame('pong'))
       },
@@ -85,7 +85,7 @@ export class PlaneStream {
     this.#grant(this.#limits.creditBytes)
   }
 
-  /** False if the credit is used up; `drained` is called later then. */
+  /** Queues a frame. Returns false if credit is insufficient, in which case `drained` is called later. */
   send(frame: Uint8Array): boolean {
     if (this.#isOver) return false
     if (frame.length > this.#credit) {
@@ -113,13 +113,13 @@ export class PlaneStream {
     if (!this.#isOver) this.#stream.send(emptyFrame('ping'))
   }
 
-  /** Ends all events. */
+  /** Stops all events and discards queued frames. */
   stop(): void {
     this.#isOver = true
     this.#waiting.clear()
   }
 
-  /** As many waiting frames as fit into one write, at least one. */
+  /** Encodes as many queued frames as fit into one write, but at least one. */
   #nextWrite(): Uint8Array {
     const frames: Uint8Array[] = []
     let bytes = 0

@@ -1,13 +1,14 @@
 /**
- * GossipTopics: the Topics port over gossipsub, whose streams run over the connections with admitted peers. It replaces the parts of
- * libp2p that gossipsub asks for: its registrar here knows only peers that are connected, and each with one connection.
+ * Implements the Topics port with gossipsub. Gossipsub gets a custom registrar that exposes only admitted peers, with
+ * one connection each.
  *
- * - Gossipsub starts with the first subscription of this node or of a peer: until then it has no timer and no stream.
- * - A peer may open its stream before this side has admitted it. The stream waits until then: a closed one would not be opened again.
- * - Messages are not signed, as the connections are encrypted and admitted. The first bytes of each are its id.
- * - Each node is connected with all others, so the publisher sends to all subscribers itself. Some of them pass the message on, for
- *   those that have lost it.
- * - Peers are not scored: twelve processes of one machine share an address, which would make them suspicious.
+ * - Gossipsub starts on the first local or remote subscription. Until then, it uses no timers or streams.
+ * - A peer may open its stream before this side has admitted it. The stream is held, because the peer would not reopen
+ *   it.
+ * - Messages are unsigned, because connections are already authenticated. Each message starts with its ID.
+ * - All nodes are connected, so a publisher sends to every subscriber directly. Subscribers also forward messages to
+ *   repair losses.
+ * - Peer scoring is disabled, because it would penalize processes that share an IP address.
  */
 
 import { type GossipSub, type GossipSubComponents, gossipsub } from '@libp2p/gossipsub'
@@ -21,15 +22,15 @@ type GossipIdentity = Pick<GossipSubComponents, 'peerId' | 'privateKey' | 'logge
 type Registrar = GossipSubComponents['registrar']
 type Topology = Parameters<Registrar['register']>[1]
 type Handler = Parameters<Registrar['handle']>[1]
-/** Gossipsub can be started, which its type leaves out. */
+/** The GossipSub type omits its lifecycle methods. */
 type Startable = GossipSub & { start(): Promise<void>; stop(): Promise<void> }
 export type GossipStream = Parameters<Handler>[0]
 export type GossipConnection = Parameters<Handler>[1]
 
-/** Each message begins with a random part of its publisher, and a number. */
+/** A message ID consists of the publisher's random tag and a counter. */
 const TAG_BYTES = 8
 const ID_BYTES = TAG_BYTES + 4
-/** While a peer takes nothing, only shorter messages wait for it: its subscriptions are among them. */
+/** Messages up to this size, such as subscriptions, are queued even when the peer's stream is full. */
 const SHORT_BYTES = 512
 
 const OPTIONS = {
@@ -38,17 +39,17 @@ const OPTIONS = {
   allowPublishToZeroTopicPeers: true,
   emitSelf: false,
   msgIdFn: ({ data }: { readonly data: Uint8Array }) => data.subarray(0, ID_BYTES),
-  // One encoding for all subscribers.
+  // Encode each message once for all subscribers.
   batchPublish: true,
   tagMeshPeers: false,
-  // How many others a subscriber passes messages on to.
+  // The number of peers to which a subscriber forwards messages.
   D: 2,
   Dlo: 2,
   Dhi: 4,
   Dscore: 1,
   Dout: 1,
   Dlazy: 2,
-  // Messages are kept for others for so many seconds.
+  // The number of seconds for which messages are cached for other peers.
   mcacheLength: 2,
   mcacheGossip: 1,
   seenTTL: 30_000,
@@ -61,9 +62,9 @@ export class GossipTopics implements Topics {
   readonly #tag: Uint8Array
   readonly #wanted = new Set<string>()
   readonly #heard = new Set<string>()
-  /** By peer. */
+  /** The active connection of each peer. */
   readonly #connections = new Map<string, GossipConnection>()
-  /** Streams of connections that are not admitted yet: the last of each. */
+  /** The latest stream of each connection that has not been admitted yet. */
   readonly #early = new Map<GossipConnection, GossipStream>()
   #events: TopicEvents | undefined
   #topology: Topology | undefined
@@ -108,13 +109,13 @@ export class GossipTopics implements Topics {
     this.#gossip?.publish(topic, out.take()).catch(() => undefined)
   }
 
-  // --- the network
+  // --- Network events
 
-  /** The peer is admitted, and this is the connection with it. */
+  /** Registers the active connection of an admitted peer. */
   connected(connection: GossipConnection): void {
     if (this.#isOver) return
     const peer = connection.remotePeer.toString()
-    // Gossipsub would keep to the streams of the former one, which ends.
+    // Otherwise gossipsub would keep using the streams of the replaced connection.
     const former = this.#connections.get(peer)
     if (former !== undefined && former !== connection) this.disconnected(former)
     this.#connections.set(peer, connection)
@@ -207,7 +208,7 @@ export class GossipTopics implements Topics {
     }
   }
 
-  /** Gossipsub registers once for each version of its protocol: this node has one of them. */
+  /** Gossipsub registers every version of its protocol. This registrar accepts only GOSSIP_PROTOCOL. */
   readonly #registrar = {
     handle: async (protocol: string, handler: Handler): Promise<void> => {
       if (protocol === GOSSIP_PROTOCOL) this.#handler = handler
@@ -222,7 +223,7 @@ export class GossipTopics implements Topics {
   } as unknown as Registrar
 }
 
-/** The connection, for gossipsub: of its streams that are full what is long is left out, as it would take memory. */
+/** Wraps a connection so that its streams drop large messages while they are full. This bounds memory use. */
 function writingGently(connection: GossipConnection): GossipConnection {
   const { remotePeer, remoteAddr, direction } = connection
   const newStream: GossipConnection['newStream'] = async (_, options) => {

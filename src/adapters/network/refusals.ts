@@ -1,4 +1,4 @@
-/** Reports refused connections to the operator: on both sides, with what to do, and not too often. */
+/** Reports rejected connections to the operator on both sides. Reports are rate-limited and suggest a remedy. */
 
 import type { ErrorCode } from '../../errors.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -10,20 +10,20 @@ type ConnectionRefusalCode = Extract<
 >
 
 export interface ConnectionRefusal {
-  /** The dialled address, or the caller's. */
+  /** The dialled address, or the remote address of an inbound connection. */
   readonly address: string
   /** The peer's node id; empty if it has sent none. */
   readonly peer: string
   readonly code: ConnectionRefusalCode
-  /** One sentence or two, without secrets. */
+  /** The log message, which contains no secrets. */
   readonly line: string
-  /** True: the peer refused this node. False: this node refused the peer. */
+  /** True if the peer rejected this node, and false if this node rejected the peer. */
   readonly byThem: boolean
 }
 
 export interface RefusalFacts {
   readonly address: string
-  /** Without the port, which differs each time. */
+  /** The rate-limiting key. It omits the ephemeral port of an inbound connection. */
   readonly host: string
   readonly peer: string
   readonly reason: RefusalReason
@@ -33,12 +33,9 @@ export interface RefusalFacts {
   readonly mesh: string
 }
 
-/** One report for an address and a code in this time. */
+/** Minimum interval between reports with the same address and code. */
 const QUIET_MS = 60_000
-/**
- * Most reports that are remembered for that. Beyond, nothing is reported until they expire: a flood of addresses fills no
- * log.
- */
+/** Maximum number of distinct reports per interval, so that connections from many addresses cannot flood the log. */
 const KEPT_MAX = 256
 
 export class Refusals {
@@ -58,7 +55,7 @@ export class Refusals {
     this.#add(host, { address, peer, code, byThem, line: lineOf(facts) })
   }
 
-  /** No node of the mesh was found there; the line says what to do. */
+  /** Reports that no mesh node was found at the address. `line` explains the remedy. */
   addUnreachable(address: string, line: string): void {
     this.#add(address, { address, peer: '', code: 'UNREACHABLE', byThem: true, line })
   }
@@ -73,7 +70,7 @@ export class Refusals {
   }
 }
 
-/** Undefined: temporary, and not reported. */
+/** Returns undefined for a temporary reason, which is not reported. */
 function codeOf(reason: RefusalReason): ConnectionRefusalCode | undefined {
   switch (reason) {
     case 'version':

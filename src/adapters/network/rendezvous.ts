@@ -1,17 +1,16 @@
 /**
- * Rendezvous: how processes of one host find each other without addresses (`join: 'local'`). One of them holds a well-known
- * port of the loopback, and each dials it. A node that finds the port free listens there, in addition to its own address.
- * Connected nodes know each other by the roster; the port is for new ones.
+ * Lets processes on one host discover each other (`join: 'local'`). Every node dials a well-known loopback port. A node
+ * that finds the port free listens on it, in addition to its own address. Only new nodes need the port, because
+ * connected nodes learn about each other from the roster.
  *
  * Invariants
- * - R1 At most one process holds the port: the kernel sees to it.
- * - R2 While any node with `local` lives, the port is held, except for the second until one of them dials it next. So a new
- *   node finds the mesh, whichever node has died.
- * - R3 A node that does not hold the port founds no mesh by itself (membership's `foundsAlone`), even if another mesh or
- *   program holds it. Its operator is told, and it goes on dialling.
+ * - R1 The kernel ensures that at most one process holds the port.
+ * - R2 If the holder dies, another `local` node takes the port within a second, so new nodes can still find the mesh.
+ * - R3 A node that does not hold the port never bootstraps a mesh by itself (see `foundsAlone`). If another mesh or
+ *   program holds the port, the node logs a warning and keeps dialling.
  *
- * Hazard: if all nodes of the mesh on this host are down and a new one starts first, it founds a second mesh, and those that
- * come back get OTHER_MESH. Each container has a loopback of its own, and so counts as a host.
+ * If all of a host's nodes are down and a new node starts first, it bootstraps a second mesh. Returning nodes then get
+ * OTHER_MESH. A container has its own loopback interface and counts as a separate host.
  */
 
 import type { Endpoint } from './addresses.ts'
@@ -21,11 +20,11 @@ import { listenError } from './libp2p.ts'
 interface RendezvousParts {
   /** Rejects with the system's error. */
   listen(endpoint: Endpoint): Promise<unknown>
-  /** Reports to the operator. */
+  /** Logs a warning for the operator. */
   tell(line: string): void
 }
 
-/** Dials that may fail in a row while the holder starts or stops. */
+/** Consecutive failed dials before a warning. A few failures are normal while the holder starts or stops. */
 const STRANGE_MAX = 3
 
 export class Rendezvous {
@@ -35,7 +34,7 @@ export class Rendezvous {
   #isHeld = false
   #strange = 0
 
-  /** `address` as given: `local`, with or without a port. */
+  /** `address` is the configured value: `local`, with or without a port. */
   constructor(address: string, endpoint: Endpoint, parts: RendezvousParts) {
     this.#address = address
     this.#endpoint = endpoint
@@ -67,7 +66,7 @@ export class Rendezvous {
       return true
     } catch (error) {
       const why = listenError(error)
-      // Another process was quicker: the next dial finds it.
+      // Another process bound the port first. The next dial will reach that process.
       if (why === 'EADDRINUSE') return false
       this.#tell(
         `this node cannot listen on that port (${why}). Start another node that is able to listen there`,

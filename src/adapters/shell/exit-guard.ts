@@ -1,6 +1,7 @@
 /**
- * A shell that clears up if this process ends first, however it ends: it waits for the end of a pipe. It is a child of this process, which
- * waits for its end. As an orphan it would stay in the table of processes for ever where this is process 1, as in a container.
+ * An exit guard is a shell that runs a cleanup script if this process dies, which it detects by EOF on a pipe. The
+ * guard is a direct child, so this process reaps it. An orphan would remain a zombie if this process is PID 1, as in a
+ * container.
  */
 
 import { spawn } from 'node:child_process'
@@ -8,17 +9,17 @@ import { plainShell } from './process-group.ts'
 
 const guards = new Set<Promise<void>>()
 
-/** For a thread that ends: resolves once this process waits for none that the thread has started, and told to end. */
+/** Resolves once all guards that this thread started have exited. Await this before ending the thread. */
 export async function exitGuardsEnded(): Promise<void> {
   await Promise.all(guards)
 }
 
-/** The script gets the words as $1, $2 and so on. Returns what ends the shell, once there is nothing to clear up. */
+/** Starts a guard whose script receives `words` as $1, $2 and so on. Returns a function that dismisses the guard. */
 export function startExitGuard(script: string, words: readonly string[], env = process.env): () => void {
   const { file, args } = plainShell(`read -r ended && exit\n${script}`)
   const guard = spawn(file, [...args, file, ...words], {
     env,
-    // Ctrl-C is for this process.
+    // Use a separate process group, so that Ctrl-C does not kill the guard.
     detached: true,
     stdio: ['pipe', 'ignore', 'ignore'],
   })
@@ -26,7 +27,7 @@ export function startExitGuard(script: string, words: readonly string[], env = p
   const ended = promise.then(() => void guards.delete(ended))
   guards.add(ended)
   guard.once('exit', resolve)
-  // Where no process can be started, there is no guard either.
+  // If spawning fails, continue without a guard.
   guard.once('error', resolve)
   guard.stdin.on('error', () => undefined)
   return () => void guard.stdin.end('ended\n')

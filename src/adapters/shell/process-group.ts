@@ -1,17 +1,17 @@
 /**
- * The process group of a command. It lives until its last member has ended: a shell that ends at SIGTERM may leave a program
- * that does not, and the next run would work beside it. So a group that has to end is checked until it is empty, and gets
- * SIGKILL after a while. Groups that outlive this process are left to a shell that does the same.
+ * Terminates a command's whole process group. A shell can exit on SIGTERM while its children survive and overlap with
+ * the next run. The group is therefore polled until it is empty, and gets SIGKILL after a grace period. If this process
+ * exits first, a detached shell finishes the job.
  *
- * Hazard: after SIGKILL of this process its groups go on.
+ * If this process is killed with SIGKILL, its groups keep running.
  */
 
 import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 
-/** The system reuses the number of an empty group, so a group is checked often, ms. */
+/** Poll frequently, because the system can reuse the ID of an empty group. */
 const LOOK_MS = 100
-/** From SIGTERM to SIGKILL for groups that still run when this process ends, ms. */
+/** Time between SIGTERM and SIGKILL for groups that are still running when this process exits. */
 const EXIT_KILL_AFTER_MS = 5000
 
 const groups = new Set<ProcessGroup>()
@@ -21,7 +21,7 @@ export class ProcessGroup {
   #killAt: number | undefined
   #timer: NodeJS.Timeout | undefined
 
-  /** `id`: the process id of its leader. */
+  /** `id` is the PID of the group leader. */
   constructor(id: number) {
     this.id = id
     if (groups.size === 0) process.on('exit', endAtExit)
@@ -33,21 +33,21 @@ export class ProcessGroup {
     if (this.#killAt !== undefined) return
     this.#killAt = performance.now() + killAfterMs
     this.signal('SIGTERM')
-    // This timer does not keep the process alive; if it ends, a shell takes over.
+    // The timer need not keep the process alive, because a detached shell takes over at exit.
     this.#timer = setInterval(() => this.#look(), Math.max(1, Math.min(LOOK_MS, killAfterMs))).unref()
   }
 
-  /** The command has ended by itself. Processes that it left behind, with their output elsewhere, go on. */
+  /** Stops tracking a command that exited normally. Background processes that redirected their output keep running. */
   release(): void {
     if (this.#killAt === undefined) this.#forget()
   }
 
-  /** The time until SIGKILL, ms; none before end(). */
+  /** The time until SIGKILL, or 0 before `end` is called. */
   get leftMs(): number {
     return Math.max(0, (this.#killAt ?? 0) - performance.now())
   }
 
-  /** Returns whether the group has any process; signal 0 only asks. */
+  /** Signals the group and returns whether it contains any process. Signal 0 only checks for existence. */
   signal(signal: NodeJS.Signals | 0): boolean {
     try {
       return process.kill(-this.id, signal)
@@ -69,7 +69,7 @@ export class ProcessGroup {
   }
 }
 
-/** Gets a number of seconds and groups: checks them each second, and kills those that are left at the end. */
+/** Takes a timeout in seconds and group IDs. Polls the groups every second and kills those that outlast the timeout. */
 const END_LATER = `
 left=$1
 shift
@@ -99,21 +99,19 @@ function endAtExit(): void {
       stdio: 'ignore',
     }).on('error', () => undefined)
   } catch {
-    // No process can be started now: the groups have had their SIGTERM.
+    // The shell could not be spawned. The groups have at least received SIGTERM.
   }
 }
 
-/** Dash, the `sh` of Debian, can't close a descriptor with two digits: it takes the number for a command. */
+/** Prefer bash, because dash (Debian's `sh`) parses a two-digit file descriptor as a command and cannot close it. */
 const BASH = '/bin/bash'
 
 /**
- * A shell for Carillon's own scripts, without inherited files. On Linux a child of Node inherits each file that was
- * opened without O_CLOEXEC, as LevelDB opens its own: a command in the background would keep the volume of the data
- * directory busy, and could write into the database. Node cannot close them for a child, so each script begins by doing
- * so.
+ * Builds the command line for an internal script that first closes inherited file descriptors, except for `keepOpen`.
+ * The caller may append the script's name and arguments.
  *
- * Returns the program and its arguments; those of the script may follow, beginning with its name. All files but `kept`
- * are closed.
+ * On Linux, child processes inherit LevelDB's files, which lack O_CLOEXEC, and Node cannot close them for the child. A
+ * background command could otherwise keep the data volume busy or write to the database.
  */
 export function plainShell(
   script: string,
@@ -124,7 +122,7 @@ export function plainShell(
 done
 unset carillon_file
 `
-  // Otherwise bash reads the user's start files if its input is a socket, as Node's pipes are.
+  // Without these flags, bash reads the user's startup files when stdin is a socket, as Node's pipes are.
   if (existsSync(BASH)) return { file: BASH, args: ['--norc', '-p', '-c', close + script] }
   return { file: '/bin/sh', args: ['-c', `if (exec 10<&0) 2>/dev/null; then ${close}fi\n${script}`] }
 }

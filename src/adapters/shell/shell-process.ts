@@ -1,6 +1,6 @@
 /**
- * Starts the shell of a command, in a process group of its own and with no files but its three streams. If file descriptors,
- * processes or memory run out, it tries again for a while.
+ * Spawns a command's shell in its own process group, with only stdin, stdout and stderr open. Retries for a limited
+ * time if the system runs out of file descriptors, processes or memory.
  */
 
 import { type ChildProcess, spawn } from 'node:child_process'
@@ -15,19 +15,19 @@ import { plainShell } from './process-group.ts'
 interface StartedShell {
   readonly child: ChildProcess
   readonly pid: number
-  /** Null: the command has no input. */
+  /** Null if the command has no input. */
   readonly stdin: Writable | null
   readonly stdout: Readable
   readonly stderr: Readable
 }
 
-/** The longest argument on Linux, bytes: MAX_ARG_STRLEN of execve(2), without the terminating zero. */
+/** Linux's size limit for one argument: MAX_ARG_STRLEN in execve(2), minus the terminating zero. */
 const ARGUMENT_BYTES_MAX = 128 * 1024 - 1
 const LACKS = ['EMFILE', 'ENFILE', 'EAGAIN', 'ENOMEM']
 const LACK_MS_MAX = 10_000
 const LACK_LOOK_MS = 250
 
-/** Rejects if the shell can't be started; with `retryable: false` if it never could. */
+/** Rejects if the shell cannot be started. The error has `retryable: false` if a retry cannot succeed. */
 export async function startShell(
   shell: string,
   command: string,
@@ -50,7 +50,7 @@ export async function startShell(
   }
 }
 
-/** Checked first: for a missing program or folder spawn would name the shell that closes the files. */
+/** Checks the paths before spawning, because a spawn error would name the wrapper shell instead of the missing path. */
 function checkPaths(shell: string, cwd: string | undefined): void {
   if (cwd !== undefined) statSync(cwd)
   if (shell.includes('/')) accessSync(resolve(cwd ?? '', shell), constants.X_OK)
@@ -68,15 +68,15 @@ function start(
     const child = spawn(shell, ['-c', command], { ...options, stdio: [input, 'pipe', 'pipe'] })
     return started(child, 2)
   }
-  // A longer command comes through a fifth stream. The closing shell's own messages, about its locale say, are dropped; the
-  // command's errors go through the fourth.
+  // A command that is too long for an argument is passed on descriptor 4. The command's stderr uses descriptor 3, so
+  // that the wrapper shell's own messages, such as locale warnings, can be discarded.
   const isLong = Buffer.byteLength(command) > ARGUMENT_BYTES_MAX
   const { file, args } = plainShell('exec 2>&3 3>&-\nexec "$@"', isLong ? [0, 1, 2, 3, 4] : [0, 1, 2, 3])
   const text = isLong ? 'eval "$(cat <&4)" 4<&-' : command
   const child = spawn(file, [...args, file, shell, '-c', text], {
     ...options,
-    // Bash reads its user's start files if its input is a socket, as Node's pipes are, unless SHLVL shows that it is a
-    // nested shell.
+    // Set SHLVL to mark a nested shell. Otherwise bash reads the user's startup files when stdin is a socket, as Node's
+    // pipes are.
     env: { SHLVL: '1', ...env },
     stdio: [input, 'pipe', 'ignore', 'pipe', ...(isLong ? ['pipe' as const] : [])],
   })
@@ -84,7 +84,9 @@ function start(
   return started(child, 3)
 }
 
-/** A child without a process has no streams, and reports why later, by its 'error' event. */
+/**
+ * Resolves to the child's streams. If spawning failed, the child has no PID and its 'error' event rejects the promise.
+ */
 function started(child: ChildProcess, errorStream: 2 | 3): Promise<StartedShell> {
   return new Promise((resolve, reject) => {
     child.once('error', reject)
@@ -96,9 +98,9 @@ function started(child: ChildProcess, errorStream: 2 | 3): Promise<StartedShell>
   })
 }
 
-// --- The environment and folder of a command. A program's own commands have those of their node. A line of a crontab
-// has what cron gives it, crontab(5): the variables of its file, SHELL, HOME, LOGNAME, USER and PATH, and HOME as its
-// folder. Neither gets the secrets that the node was started with.
+// --- Environment and working directory. Ordinary commands inherit both from the node. Crontab entries follow
+// crontab(5): they run in HOME with the file's variables plus SHELL, HOME, LOGNAME, USER and PATH. Neither kind
+// inherits the node's secrets.
 
 interface CommandEnvironment {
   readonly env: Readonly<Record<string, string | undefined>>
@@ -117,7 +119,10 @@ export function nodeEnvironment(own: Variables = {}): CommandEnvironment {
   return { env: { ...env, ...own }, cwd: undefined }
 }
 
-/** Commands get CARILLON_STORE, as for `pg_dump "$CARILLON_STORE"`. What they print is kept, for all who may read runs: its password is not for these. */
+/**
+ * Redacts a store URL with a password from command output, which anyone who can read runs may see. Commands inherit
+ * CARILLON_STORE for uses such as `pg_dump "$CARILLON_STORE"`.
+ */
 export function withoutStoreUrl(output: string): string {
   const url = process.env.CARILLON_STORE?.trim() ?? ''
   return /:\/\/[^/]*:.*@|password=/.test(url) ? output.replaceAll(url, '[CARILLON_STORE]') : output
@@ -126,7 +131,7 @@ export function withoutStoreUrl(output: string): string {
 export function cronEnvironment(shell: string, own: Variables = {}): CommandEnvironment {
   const name = accountName()
   const home = own.HOME || accountHome()
-  // The folders of cron come first; programs that cron would not find are looked up in those of the node.
+  // Search cron's directories first, and then the node's PATH.
   const path = new Set([...CRON_PATH, ...(process.env.PATH ?? '').split(':').filter(folder => folder !== '')])
   return {
     env: { PATH: [...path].join(':'), ...own, HOME: home, SHELL: shell, LOGNAME: name, USER: name },
@@ -134,7 +139,7 @@ export function cronEnvironment(shell: string, own: Variables = {}): CommandEnvi
   }
 }
 
-/** An account may have no name: containers often run under a bare number. */
+/** Returns the user name. Falls back to the environment or the UID, because containers often have no passwd entry. */
 function accountName(): string {
   try {
     return userInfo().username
@@ -143,7 +148,7 @@ function accountName(): string {
   }
 }
 
-/** `/` if the account's home does not exist, as login(1) does: service accounts often have none. */
+/** Returns the home directory. Like login(1), falls back to `/`, because service accounts often have no home. */
 function accountHome(): string {
   try {
     const home = homedir()

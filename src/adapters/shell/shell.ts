@@ -1,9 +1,9 @@
 /**
- * Shell tasks: runs a command of the user's, and returns its exit code, signal, duration, and the beginning and end of its
- * output. Off unless the operator allows it (`commands`).
+ * Runs shell tasks. The result contains the exit code, the signal, the duration, and the start and end of the output.
+ * Shell tasks are disabled unless the `commands` option allows them.
  *
- * Like cron, a run reads the output until all processes that have it have closed it: a background job belongs to the run,
- * and would die of SIGPIPE without a reader. An abort ends them all.
+ * Like cron, a run reads the output until every process has closed it. Background jobs therefore count as part of the
+ * run and do not die of SIGPIPE. Aborting the run terminates them too.
  */
 
 import { ProcessGroup } from './process-group.ts'
@@ -11,18 +11,18 @@ import { cronEnvironment, nodeEnvironment, startShell, withoutStoreUrl } from '.
 
 export interface ShellCommand {
   readonly command: string
-  /** Default: `/bin/sh`. Called with `-c command`. */
+  /** The shell to invoke with `-c command`. Defaults to `/bin/sh`. */
   readonly shell?: string | undefined
-  /** Default: that of this process, or HOME for `as: 'cron'`. */
+  /** The working directory. Defaults to this process's directory, or to HOME with `as: 'cron'`. */
   readonly cwd?: string | undefined
-  /** Added to the environment of this process, or to cron's. */
+  /** Variables to add to the inherited environment, or to the cron environment with `as: 'cron'`. */
   readonly env?: Readonly<Record<string, string>> | undefined
-  /** `cron`: the command gets the folder and environment that cron would give it. */
+  /** Set to `cron` to use the working directory and environment that cron would provide. */
   readonly as?: 'cron' | undefined
   readonly stdin?: string | undefined
-  /** Bytes that are kept of each stream. Default: 64 KiB. */
+  /** Maximum bytes retained from each output stream. Defaults to 64 KiB. */
   readonly outputMaxBytes?: number | undefined
-  /** From SIGTERM to SIGKILL after an abort, ms. Default: 5,000. */
+  /** Milliseconds between SIGTERM and SIGKILL after an abort. Defaults to 5,000. */
   readonly killAfterMs?: number | undefined
 }
 
@@ -40,7 +40,7 @@ export interface CommandResult {
 export class CommandFailed extends Error {
   override readonly name = 'CommandFailed'
   readonly result: CommandResult
-  /** On the error itself, like those of Node's `execFile`. */
+  /** The output is also available directly on the error, as with Node's `execFile`. */
   readonly stdout: string
   readonly stderr: string
 
@@ -61,10 +61,10 @@ function lastLine(text: string): string {
 
 const OUTPUT_MAX_BYTES = 64 * 1024
 const KILL_AFTER_MS = 5000
-/** A process outside the group may still hold the output after the kill: how long to wait for it, ms. */
+/** How long to wait for the output to close after SIGKILL. A process outside the group may be holding it open. */
 const DRAIN_MS = 1000
 
-/** Resolves when the command has ended, in whatever way; rejects only if its shell can't be started. */
+/** Resolves when the command exits, even if it fails. Rejects only if the shell cannot be started. */
 export async function runCommand(spec: ShellCommand, signal: AbortSignal): Promise<CommandResult> {
   const { shell = '/bin/sh', outputMaxBytes = OUTPUT_MAX_BYTES, killAfterMs = KILL_AFTER_MS } = spec
   const environment = spec.as === 'cron' ? cronEnvironment(shell, spec.env) : nodeEnvironment(spec.env)
@@ -111,9 +111,9 @@ export async function runCommand(spec: ShellCommand, signal: AbortSignal): Promi
 }
 
 interface ShellHandlerOptions {
-  /** `true`: any command. Otherwise exactly these; a trailing `*` matches anything. */
+  /** The allowed commands, or `true` for all. Entries match exactly, except that a trailing `*` matches any suffix. */
   readonly allow: true | boolean | readonly string[]
-  /** Until then commands may still be added to those that are allowed: one that is not there waits. */
+  /** Resolves when the allowlist is final. An unlisted command waits for this before it is rejected. */
   readonly complete?: Promise<void> | undefined
 }
 
@@ -136,7 +136,9 @@ export function shellHandler(options: ShellHandlerOptions): (run: ShellRun) => P
   }
 }
 
-/** A line of a crontab has what cron gives it, and more only in a backfill, which cron does not know. */
+/**
+ * Returns the variables that describe the occurrence. To match cron, crontab entries get them only during a backfill.
+ */
 function instantOf(
   { scheduledAt, backfilled = false }: ShellRun,
   { as }: ShellCommand,
@@ -184,7 +186,7 @@ function fatal(message: string): Error {
   return Object.assign(new Error(message), { retryable: false })
 }
 
-/** Keeps the first and the last half of the allowed bytes of a stream. */
+/** Retains the start and the end of a stream, with half of `maxBytes` for each. */
 class Ends {
   readonly #half: number
   #head: Buffer = Buffer.alloc(0)
@@ -206,7 +208,7 @@ class Ends {
   }
 
   text(): string {
-    // Complete output is decoded as one text: the halves may meet within a character.
+    // Decode complete output in one piece, because a multi-byte character may span both halves.
     if (!this.truncated) return Buffer.concat([this.#head, this.#tail]).toString()
     return `${this.#head.toString()}\n[...]\n${this.#tail.toString()}`
   }

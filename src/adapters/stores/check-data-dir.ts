@@ -1,6 +1,6 @@
 /**
- * Checks a data directory whose node is down: it reads what a start would read, and writes no record. The directory is locked meanwhile,
- * so a node that starts waits for it.
+ * Verifies a stopped node's data directory by replaying it without writing records. The check locks the directory, so a
+ * starting node waits for it to finish.
  */
 
 import { DEFAULT_OPTIONS } from '../../engine/config.ts'
@@ -12,7 +12,7 @@ import { SystemClock } from '../system/system-clock.ts'
 import { SystemRandom } from '../system/system-random.ts'
 import { openDataDir } from './data-dir.ts'
 
-/** Rejects with the error that a start would end with. */
+/** Rejects with the error that starting a node would produce. */
 export async function checkDataDir(path: string): Promise<void> {
   const clock = new SystemClock()
   const { store, close } = await openDataDir(path, { clock, waitMs: 0 })
@@ -44,7 +44,7 @@ async function replay(store: Store, clock: SystemClock, replicated: boolean): Pr
   tasks.journal.stop()
 }
 
-/** A start writes that it has begun, and reads none of it. */
+/** Wraps a store to discard writes. This is safe because startup never reads back its own writes. */
 function withoutWrites(store: Store): Store {
   const nothing = (): Promise<void> => Promise.resolve()
   return {

@@ -1,11 +1,11 @@
 /**
- * The encryption of single values by one key of the user's: AES-256-GCM, with the value's place in the store as associated data, so that no
- * value passes for another.
+ * Encrypts individual values with AES-256-GCM. The value's storage key is the associated data, so values cannot be
+ * swapped undetected. The stored format is:
  *
- *     12 bytes salt, u32 count, the encrypted value, 16 bytes tag
+ *     12-byte salt, u32 counter, ciphertext, 16-byte tag
  *
- * A busy store writes more values than random nonces allow for one key (2^32, NIST SP 800-38D), and stores of a mesh share the user's key. So
- * each opening draws a salt, derives a key of its own from it (HKDF), and counts its nonces.
+ * Random nonces allow only 2^32 values per key (NIST SP 800-38D), which a busy mesh can exceed. Each Cipher therefore
+ * derives its own key from the user's key and a random salt (HKDF), and uses a counter in its nonces.
  */
 
 import {
@@ -21,17 +21,17 @@ import { plainBytes } from '../../lib/bytes.ts'
 const ALGORITHM = 'aes-256-gcm'
 const SALT_BYTES = 12
 const HEAD_BYTES = SALT_BYTES + 4
-/** The nonce is the last 12 bytes of the head. */
+/** The nonce is the last 12 bytes of the header. */
 const NONCE_AT = HEAD_BYTES - 12
 const TAG_BYTES = 16
 const COUNT_MAX = 2 ** 30
-/** Derived keys that stay in memory: one for each start whose values are read. */
+/** Maximum number of cached derived keys. Each past startup that wrote values has its own key. */
 const DERIVED_MAX = 1000
-/** No format of the store begins with so many zeros, and no checksum fits by more than chance. */
+/** Prefix for values that fail to decrypt. No storage format starts with eight zeros, so decoding them fails. */
 const BROKEN_HEAD = new Uint8Array(8)
 
 export class Cipher {
-  /** Tells keys apart, and gives nothing of them away. */
+  /** A fingerprint that identifies the key without revealing it. */
   readonly id: string
   readonly #secret: string
   readonly #derived = new Map<string, KeyObject>()
@@ -44,7 +44,7 @@ export class Cipher {
     this.id = Buffer.from(hkdfSync('sha256', secret, '', 'carillon key id', 8)).toString('hex')
   }
 
-  /** An empty value stays empty: its key says all. */
+  /** Encrypts a value. Empty values stay empty, because they have no content to protect. */
   encrypt(place: Uint8Array, value: Uint8Array): Uint8Array {
     if (value.length === 0) return value
     if (this.#own === undefined || this.#count === COUNT_MAX) {
@@ -58,8 +58,8 @@ export class Cipher {
   }
 
   /**
-   * A damaged value comes back undecrypted, behind zeros: its reader refuses it like any other broken value, and a repair can set it aside.
-   * So the caller must know that this is the store's key.
+   * Decrypts a value. If authentication fails, returns the ciphertext prefixed with zeros, so that readers and repair
+   * treat it like any other corrupt value. The caller must therefore verify the encryption key first.
    */
   decrypt(place: Uint8Array, stored: Uint8Array): Uint8Array {
     if (stored.length === 0) return stored

@@ -1,18 +1,17 @@
 /**
- * A node's data directory: made, checked, locked and opened.
+ * Creates, validates, locks and opens a node's data directory, which contains:
  *
- *     FORMAT   {"format":1,"product":"carillon"}: written first, whole or not at all. Its lock is that of the directory
- *     OWNER    {"pid":…,"host":…,"startedAt":…}: the process that has it open; only for people and error messages
- *     TOKEN, HTTP, METRICS_TOKEN   of the HTTP API and the metrics, if they are open: see adapters/system/api-files.ts
- *     NODE_KEY the node's identity, if it has a network: see network/credentials.ts
- *     MESH_SECRET, TOKENS   of its mesh: see network/credentials.ts
- *     db/      the LevelStore, with a lock of its own
+ *     FORMAT   {"format":1,"product":"carillon"}. Written first and atomically. Also the directory's lock file.
+ *     OWNER    {"pid":…,"host":…,"startedAt":…}. Identifies the current process, for diagnostics only.
+ *     TOKEN, HTTP, METRICS_TOKEN      HTTP API and metrics files (see adapters/system/api-files.ts)
+ *     NODE_KEY, MESH_SECRET, TOKENS   mesh credentials (see network/credentials.ts)
+ *     db/      the LevelStore, which has its own lock
  *
- * Both locks belong to the operating system and end with their process, so they are never stale. That of FORMAT is taken
- * first: LevelDB must not be asked for its lock in a process that already has it, as the lock would be lost (file-lock.ts).
- * Version 0.1.0 knows only LevelDB's.
+ * The operating system releases both locks when the process exits, so they are never stale. FORMAT is locked first,
+ * because opening LevelDB twice in one process would release LevelDB's lock (see file-lock.ts). Version 0.1.0 uses only
+ * LevelDB's lock.
  *
- * A directory that holds other people's files is refused, and nothing is written to it.
+ * A directory that contains unrelated files is rejected and left unchanged.
  */
 
 import { access, constants, mkdir, readdir, readFile, realpath, rm } from 'node:fs/promises'
@@ -29,7 +28,7 @@ import { slotPath } from './slots.ts'
 
 interface DataDirOptions {
   readonly clock: Clock
-  /** How long to wait for another process to release it. Higher: a restart survives a slow shutdown. Default: 5000. */
+  /** How long to wait for the lock, so that a restart can outlast a slow shutdown. Defaults to 5000. */
   readonly waitMs?: number
 }
 
@@ -47,8 +46,8 @@ const RETRY_MS = 100
 const WAIT_MS = 5000
 
 /**
- * Opens the data directory, which is made if there is none. Rejects with `STORE_LOCKED` if another node has it,
- * `STORE_FORMAT` if it is no data directory or of another version, `INVALID` if it is no directory.
+ * Opens the data directory, creating it if necessary. Rejects with `STORE_LOCKED` if another node is using it, with
+ * `STORE_FORMAT` if its contents or version are unknown, and with `INVALID` if the path is not a directory.
  */
 export async function openDataDir(givenPath: string, options: DataDirOptions): Promise<DataDir> {
   const path = await makeDirectory(resolve(givenPath))
@@ -68,7 +67,7 @@ export async function openDataDir(givenPath: string, options: DataDirOptions): P
   }
   let closed: Promise<void> | undefined
   const close = async (): Promise<void> => {
-    // Before the lock is released: afterwards the file may be another process's.
+    // Delete OWNER before releasing the lock, because the next process writes its own file.
     await rm(ownerPath, { force: true }).catch(() => {})
     await store.close().finally(() => lock.release())
   }
@@ -86,7 +85,7 @@ async function makeDirectory(path: string): Promise<string> {
   try {
     const made = await makeAll(path)
     const real = await realpath(path)
-    // readdir() of a file fails with ENOTDIR, which mkdir() does not on every platform.
+    // readdir() fails with ENOTDIR if the path is a file. mkdir() does not detect that on every platform.
     await readdir(real)
     await access(real, constants.R_OK | constants.W_OK | constants.X_OK)
     if (made !== undefined) await syncDirectory(dirname(made))
@@ -113,8 +112,8 @@ async function makeDirectory(path: string): Promise<string> {
 }
 
 /**
- * Makes the directory and its missing parents; returns the topmost one made. Node's own `recursive` loops for ever in a
- * thread where the system answers ENOENT for a directory that can't be made (as in /proc).
+ * Creates the directory and its missing parents, and returns the topmost directory created. Node's `recursive` option
+ * loops forever where mkdir keeps returning ENOENT, as in /proc.
  */
 async function makeAll(path: string): Promise<string | undefined> {
   try {
@@ -127,7 +126,7 @@ async function makeAll(path: string): Promise<string | undefined> {
   }
 }
 
-/** False if it exists. */
+/** Creates one directory. Returns false if it already exists. */
 async function makeOne(path: string): Promise<boolean> {
   try {
     await mkdir(path, { mode: 0o700 })
@@ -147,13 +146,14 @@ async function exists(path: string): Promise<boolean> {
 
 async function checkFormat(path: string): Promise<void> {
   const formatPath = join(path, 'FORMAT')
-  // First: another process that opens it just now makes FORMAT before all else.
+  // List the directory before reading FORMAT. A concurrent opener creates FORMAT first, so its files never look
+  // foreign.
   const names = await readdir(path).catch((error: unknown) => {
     throw storeError(error, `Cannot read ${path}`)
   })
   const text = await readFormat(formatPath)
   if (text !== undefined) return assertKnown(text, formatPath)
-  // Allowed are the leftovers of an interrupted opening, and what mkfs puts into a fresh file system.
+  // Ignore temporary files from an interrupted start, and the lost+found directory of a new file system.
   const foreign = names.filter(name => !/^FORMAT$|^FORMAT\..*\.tmp$|^lost\+found$/.test(name))
   if (foreign.length > 0) {
     const message = `${path} is not a Carillon data directory: it has no FORMAT file and is not empty (it contains ${foreign.slice(0, 3).join(', ')}${foreign.length > 3 ? ', …' : ''}). Use an empty or new directory.`
@@ -218,7 +218,7 @@ async function openLocked(path: string): Promise<LockedStore> {
   const lock = lockFormat(path)
   try {
     const database = join(path, 'db')
-    // It may be open by version 0.1.0 of this package, or where LevelDB's lock is the only one.
+    // This process may already have the database open through version 0.1.0, or on a platform that cannot lock FORMAT.
     if (isOpenHere(join(database, 'LOCK'))) {
       throw new CarillonError('STORE_LOCKED', `This process has already opened the database in ${database}.`)
     }
@@ -257,20 +257,20 @@ async function readOwner(path: string): Promise<{ pid?: unknown; host?: unknown;
     const owner: unknown = JSON.parse(await readFile(join(path, 'OWNER'), 'utf8'))
     return typeof owner === 'object' && owner !== null ? owner : {}
   } catch {
-    // The other process has not written it yet, or has just removed it.
+    // The lock holder has not written the file yet, or has just removed it.
     return {}
   }
 }
 
-// --- A slot of a data directory (slots.ts): a data directory of its own.
+// --- Slots: each slot is a complete data directory inside a shared parent (see slots.ts).
 
 interface OpenSlot extends DataDir {
   readonly slot: number
 }
 
 /**
- * Opens the lowest free one of `count` slots. Rejects with `STORE_LOCKED` if all are still taken after a wait, with
- * `STORE_FORMAT` if the directory itself is a node's, and like openDataDir.
+ * Opens the lowest free slot out of `count`. Rejects with `STORE_LOCKED` if none becomes free in time, with
+ * `STORE_FORMAT` if the parent is itself a data directory, or with any error of openDataDir.
  */
 export async function openSlot(givenPath: string, count: number, options: DataDirOptions): Promise<OpenSlot> {
   const path = resolve(givenPath)
@@ -289,7 +289,7 @@ export async function openSlot(givenPath: string, count: number, options: DataDi
   return tryAgain(clock, openLowest, { pauseMs: RETRY_MS, forMs: waitMs, mayPass: isLocked })
 }
 
-/** The tasks of a node without slots would stay there, with no node to run them. */
+/** Rejects a directory that was used without slots, because its tasks would never run again. */
 async function assertNoNodes(path: string): Promise<void> {
   const isNode = await access(join(path, 'FORMAT')).then(
     () => true,

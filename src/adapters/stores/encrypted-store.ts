@@ -1,12 +1,13 @@
 /**
- * A store of any kind whose values are encrypted (cipher.ts). Its keys stay plain, as their order is the index. So do two values that are read
- * past it: the meta record, which names the user's key and has a format that no version without encryption opens; and the credentials of a node.
+ * Wraps any store to encrypt its values (see cipher.ts). Storage keys stay in plaintext, because the index depends on
+ * their order. The node's credentials and the metadata record are also unencrypted. That record identifies the
+ * encryption key and has a format that releases without encryption reject.
  *
- * The rule: all values are of the one key that the meta record names. So a wrong key is known before anything is read or written, and a value
- * that does not decrypt is damaged. A store that is plain, or of an older key, is rewritten before its engine starts, in the order of its keys.
- * Each batch says in the meta record how far that is: after a crash it goes on there.
+ * All values use the one key that the metadata record identifies. A wrong key is therefore detected up front, and a
+ * value that fails to decrypt must be corrupt. Plaintext data or data under an older key is rewritten before the engine
+ * starts. Each batch records its progress, so the rewrite resumes after a crash.
  *
- * The trade: the first start with a new key takes as long as rewriting the store. In return the old key is not needed afterwards.
+ * The first start with a new key must wait for the whole rewrite, but the old key is not needed afterwards.
  */
 
 import { META_KEY } from '../../engine/store/keys.ts'
@@ -22,26 +23,29 @@ import type { KnownSlot } from './databases/slots.ts'
 interface EncryptedMeta {
   readonly format: typeof ENCRYPTED
   readonly store: string
-  /** The id of the user's key. */
+  /** The ID of the encryption key. */
   readonly key: string
-  /** What the engine takes for the meta record. */
+  /** The metadata record that the engine sees. */
   readonly meta: { readonly store: string }
-  /** While the store is rewritten: values from that key of the store on (hex) are of the former key of the user's; null: plain. */
+  /**
+   * Set during a rewrite. Values from the storage key `from` (hex) onwards still use the old encryption `key`, or are
+   * plaintext if it is null.
+   */
   readonly rest?: { readonly from: string; readonly key: string | null } | undefined
 }
 
 const CREDENTIALS = 0x6e
-/** All keys of the store begin with a letter. */
+/** A lower bound for all storage keys, which begin with a letter. */
 const FIRST_KEY = '01'
 const END_KEY = Uint8Array.of(255)
-/** Of one batch of the rewriting. More: fewer syncs, more memory. */
+/** Limits for one batch of a rewrite. Larger batches need fewer syncs but more memory. */
 const BATCH_VALUES = 2000
 const BATCH_BYTES = 4 * 1024 * 1024
 const PAGE = 200
 
 /**
- * Encrypts an open store by the first of the keys. `slots`: of its database. Rejects with STORE_ENCRYPTED, and has written nothing then, if it
- * needs a key that is not given.
+ * Wraps an open store to encrypt it with the first of `keys`. `slots` lists the slots of its database, if any. Rejects
+ * with STORE_ENCRYPTED, without writing, if a required key is missing.
  */
 export async function encrypted(
   store: Store,
@@ -64,7 +68,7 @@ export async function encrypted(
   return new EncryptedStore(store, newest)
 }
 
-/** Each node of a database may have to go on in the slot of another. */
+/** Checks that this node has a key that other slots use, because it may have to take them over. */
 function checkOthers(slots: readonly KnownSlot[], ciphers: readonly Cipher[]): void {
   const used = slots.flatMap(({ key }) => key ?? [])
   if (used.length > 0 && !ciphers.some(({ id }) => used.includes(id)))
@@ -116,7 +120,7 @@ async function rewrite(
   )
 }
 
-/** A cursor for each batch: one that stayed open would keep all former values on the disk. */
+/** Reads one batch with a new cursor. A long-lived cursor's snapshot would keep all old values on disk. */
 async function batchFrom(store: Store, gte: Uint8Array): Promise<Array<[Uint8Array, Uint8Array]>> {
   const entries: Array<[Uint8Array, Uint8Array]> = []
   const cursor = store.cursor({ gte, lt: END_KEY })
@@ -139,7 +143,7 @@ export class EncryptedStore implements Store {
   readonly #store: Store
   readonly #cipher: Cipher
 
-  /** All values of the store are of that cipher's key. */
+  /** All values in `store` must already use the cipher's key. */
   constructor(store: Store, cipher: Cipher) {
     this.durable = store.durable
     if (store.bytes !== undefined) this.bytes = store.bytes.bind(store)
@@ -214,7 +218,10 @@ function isMeta(key: Uint8Array): boolean {
   return key.length === 1 && key[0] === META_KEY[0]
 }
 
-/** A node reads and writes its credentials before its meta record, also one that is refused then. */
+/**
+ * Credentials stay unencrypted, because a node accesses them before the metadata record, even if its startup then
+ * fails.
+ */
 function isPlain(key: Uint8Array): boolean {
   return key[0] === CREDENTIALS
 }

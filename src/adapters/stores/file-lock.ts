@@ -1,9 +1,10 @@
 /**
- * A lock on a file that only its holder can release, and that ends with its process.
+ * A file lock that is released only by its holder or when the process exits.
  *
- * LevelDB's own lock belongs to the process (fcntl, F_SETLK): closing any descriptor of the file, by a second LevelDB or a
- * copy of the directory, releases it. This lock belongs to the open file (F_OFD_SETLK on Linux, flock on macOS, LockFileEx
- * on Windows). It also holds against other threads, other copies of this package, and LevelDB's own.
+ * LevelDB uses a per-process lock (fcntl, F_SETLK), which is lost when the process closes any descriptor of the file.
+ * Opening LevelDB twice or copying the directory does that. This lock belongs to one open file instead (F_OFD_SETLK on
+ * Linux, flock on macOS, LockFileEx on Windows). It also excludes other threads, other copies of this package and
+ * LevelDB's own lock.
  */
 
 import { closeSync, fstatSync, openSync, readdirSync, readFileSync, type Stats, statSync } from 'node:fs'
@@ -16,16 +17,16 @@ export interface FileLock {
 }
 
 interface Binding {
-  /** Throws EAGAIN if the file is locked there. */
+  /** Throws EAGAIN if the byte range is already locked. */
   tryLock(fd: number, offset: number, length: number, exclusive: boolean): void
 }
 
-/** Beyond all content: on Windows a locked part can't be read. */
+/** Lock a byte far beyond the end of the file, because Windows blocks reads of locked ranges. */
 const OFFSET = 2 ** 30
 
 /**
- * Undefined if the file is locked, by this process or another. Without a binary (on Alpine and 32-bit ARM, for example) or
- * without such locks in the system (gVisor), nothing is locked, and LevelDB's own lock remains.
+ * Locks a file, or returns undefined if any process already has the lock. Without the native addon (as on Alpine and
+ * 32-bit ARM) or kernel support (gVisor), the returned lock has no effect and only LevelDB's lock applies.
  */
 export function lockFile(path: string): FileLock | undefined {
   const fd = openSync(path, 'r+')
@@ -35,8 +36,8 @@ export function lockFile(path: string): FileLock | undefined {
 }
 
 /**
- * Replaces the lock that LevelDB has just taken on the file by one of this kind. Undefined if another process took it in the
- * few microseconds between. Without such locks, or if the two kinds do not conflict, LevelDB's stays.
+ * Replaces LevelDB's per-process lock with a per-file lock. Returns undefined if another process wins the lock in the
+ * brief gap. LevelDB's lock stays if per-file locks are unsupported or do not conflict with it.
  */
 export function replaceProcessLock(path: string): FileLock | undefined {
   let fd: number
@@ -45,7 +46,7 @@ export function replaceProcessLock(path: string): FileLock | undefined {
   } catch {
     return { release: () => undefined }
   }
-  // The descriptor stays open from here on: closing any of the file releases the lock of the process.
+  // Keep this descriptor open, because closing any descriptor of the file releases the per-process lock.
   if (tryLock(fd, 0, 0) !== 'taken') return held(fd)
   try {
     closeSync(openSync(path, 'r'))
@@ -104,7 +105,7 @@ function tryLock(fd: number, offset: number, length: number): 'locked' | 'taken'
 
 let loaded: { readonly binding: Binding | undefined } | undefined
 
-/** Loads the binary directly: the package's own lookup resolves modules for 20 to 40 ms, at each start. */
+/** Loads the native addon directly, because the package's own loader adds 20 to 40 ms to every startup. */
 function binding(): Binding | undefined {
   if (loaded !== undefined) return loaded.binding
   if (process.platform === 'linux' && !hasGlibc()) {
@@ -122,7 +123,7 @@ function binding(): Binding | undefined {
   return loaded.binding
 }
 
-/** The binary for Linux needs glibc: musl loads it too, and the first call ends the process. */
+/** The Linux addon requires glibc. It also loads under musl, but its first call crashes the process. */
 function hasGlibc(): boolean {
   try {
     return /\/libc(\.so\.6|-2\.\d+\.so)$/m.test(readFileSync('/proc/self/maps', 'latin1'))

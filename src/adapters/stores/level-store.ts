@@ -1,28 +1,23 @@
 /**
- * LevelStore: the Store port on LevelDB (level), the only file that imports it, and only when opened.
+ * Implements the Store port on LevelDB. This is the only file that imports classic-level, and it does so on open.
  *
- * Guarantees that LevelDB alone does not give, and this does (tried with classic-level 3.0.0, LevelDB 1.20, on Linux):
- * - Order. Calls run on a pool of threads, so two concurrent writes may be swapped: here one write runs at a time, and the
- *   others wait.
- * - A full disk. A write that finds no space leaves half a record in the log. If space comes back, LevelDB accepts and
- *   acknowledges further writes behind that record, synced ones too, and its recovery then silently drops them. So after a
- *   failed write every write fails until `reopen`, whose recovery removes the half record. A compaction without space makes
- *   LevelDB fail every write, with megabytes still free, until it is opened again; opening needs space for the whole log as
- *   a table. No test ever lost an acknowledged write.
- * - A synced write makes earlier ones durable only if they lie in the same log file: when a log fills up, LevelDB
- *   starts the next without syncing it. A synced write that follows unsynced ones therefore syncs older log files.
- *   (Left open: a power cut right after a change of logs may lose the end of the old one and keep unsynced writes
- *   in the new one, so unsynced writes are not always lost strictly newest first. A journal has a gap then, behind which
- *   the start goes on: engine/store/replay.ts.)
- * - A store whose file CURRENT is missing would be opened as an empty one, and its data deleted: here it is STORE_CORRUPT.
- * - LevelDB's lock is lost when any part of the process closes a descriptor of LOCK: here it is replaced by one that is not.
- *   Within one process LevelDB knows a path by its name only, so the store is to be opened through data-dir.ts.
+ * It adds these guarantees to LevelDB (tested with classic-level 3.0.0 and LevelDB 1.20 on Linux):
+ * - Write order. The thread pool can reorder concurrent writes, so writes are queued and run one at a time.
+ * - Safety on a full disk. A failed write leaves a partial log record. LevelDB acknowledges later writes, even synced
+ *   ones, but its recovery silently drops them. After a failure, all writes therefore fail until `reopen` removes the
+ *   partial record. A compaction that runs out of space also requires a reopen, which needs room to convert the whole
+ *   log to a table.
+ * - A synced write makes earlier writes durable. LevelDB rotates its log without syncing the old file, so this class
+ *   syncs older logs. A power failure just after a rotation can still lose older unsynced writes and keep newer ones.
+ *   Replay handles the resulting journal gap (engine/store/replay.ts).
+ * - A missing CURRENT file causes STORE_CORRUPT. LevelDB would treat the store as empty and delete its data.
+ * - A reliable lock. LevelDB's lock is lost when the process closes any descriptor of LOCK, so it is replaced. Within a
+ *   process, LevelDB compares only path strings, so always open the store through data-dir.ts.
  *
- * Neither detects damage: LevelDB, as classic-level configures it, does not verify checksums when it reads a table, and
- * silently drops damaged records of its log. A flipped bit shows as a wrong key or value, or as a missing end of the log.
- * Users of the store give each record a checksum, and a sequence number that shows gaps.
+ * Corruption is not detected here. With classic-level's settings, LevelDB skips table checksums and silently drops
+ * damaged log records. Callers must add their own checksums and sequence numbers.
  *
- * A key has at least one byte; the empty one is used to try the disk.
+ * Keys must not be empty, because the empty key is reserved for test writes.
  */
 
 import { randomBytes } from 'node:crypto'
@@ -35,21 +30,24 @@ import type { CursorOptions, KeyRange, Space, Store, StoreCursor, StoreOp } from
 import { storeError } from '../system/atomic-files.ts'
 import { type FileLock, replaceProcessLock } from './file-lock.ts'
 
-/** Numbers in bytes. The defaults were measured with blobs of 5 and 100 KB that are soon deleted, and with millions of records of 100 bytes: benchmarks/store.ts. */
+/**
+ * Sizes are in bytes. The defaults were tuned in benchmarks/store.ts, with short-lived blobs of 5 and 100 KB and with
+ * millions of 100-byte records.
+ */
 export interface LevelStoreOptions {
   /**
-   * The size at which the log is written as a table. Higher: fewer tables, but two logs lie in memory (8 MiB cost 55 MB of RSS
-   * under a stream of large blobs, 32 MiB 90 MB), and a start replays one. It does not save the second write of blobs that are
-   * soon deleted: LevelDB writes those as well. Default: 8 MiB.
+   * The log size at which LevelDB writes a table. Defaults to 8 MiB. A larger buffer produces fewer tables, but two
+   * buffers can be in memory and startup replays one. With large blobs, 8 MiB costs 55 MB of RSS and 32 MiB costs 90
+   * MB. LevelDB writes deleted blobs to the table regardless of this size.
    */
   readonly writeBufferSize?: number
-  /** Snappy, when tables are written. Without it more is written, and loading is slower. Default: true. */
+  /** Whether to compress tables with Snappy, which reduces writes and speeds up loading. Defaults to true. */
   readonly compression?: boolean
-  /** `reopen` is refused with less free space than this. Default: twice writeBufferSize. */
+  /** The free space that `reopen` requires. Defaults to about twice writeBufferSize. */
   readonly reopenFreeBytesMin?: number
 }
 
-/** `level` declares only what browsers have, too. */
+/** The database type, including the LevelDB-specific methods that this file uses. */
 interface LevelDatabase extends ClassicLevel<Uint8Array, Uint8Array> {
   approximateSize(start: Uint8Array, end: Uint8Array): Promise<number>
   compactRange(start: Uint8Array, end: Uint8Array): Promise<void>
@@ -68,28 +66,29 @@ const firstKey = Uint8Array.of(0)
 const lastKey = Uint8Array.of(255)
 const MIB = 1024 * 1024
 const WRITE_BUFFER_SIZE = 8 * MIB
-/** One table file. Higher: fewer files, longer compactions, more memory mapped. */
+/** Size of one table file. Larger files mean fewer files, but longer compactions and more mapped memory. */
 const MAX_FILE_SIZE = 4 * MIB
-/** Blocks kept in memory for reads. Higher: more memory, fewer reads of the disk. */
+/** Size of the block cache, which trades memory for fewer disk reads. */
 const CACHE_SIZE = 8 * MIB
-/** The unit of reads from the disk. Higher: better for cursors, worse for single keys. */
+/** The unit of disk reads. Larger blocks favour scans over point lookups. */
 const BLOCK_SIZE = 8 * 1024
 /**
- * Table files kept open: a number of files, at least 74. Higher: single keys of a large store are found sooner; but LevelDB maps
- * open tables into memory, and the process seems to grow by up to this times MAX_FILE_SIZE (the kernel takes those pages back
- * when it needs them).
+ * Maximum open table files (LevelDB's minimum is 74). A higher limit speeds up lookups in a large store. Open tables
+ * are memory-mapped, so RSS can grow by this number times MAX_FILE_SIZE, although the kernel can reclaim those pages.
  */
 const MAX_OPEN_FILES = 100
 /** A cursor's page ends early at this size. */
 const PAGE_BYTES = MIB
-/** On a smaller disk LevelDB's files are smaller in proportion: a compaction needs room beside the old ones. */
+/**
+ * On disks below this size, LevelDB's files are scaled down, because compaction needs room for both old and new files.
+ */
 const SMALL_DISK_BYTES = 1024 * MIB
-/** With less free space than both of these the store is compacted, to free the space of deleted data. */
+/** The store is compacted to reclaim space when free space is below both of these thresholds. */
 const LOW_BYTES = 256 * MIB
 const LOW_SHARE = 0.65
-/** A larger store takes too long to compact as a whole. */
+/** Stores above this size are not compacted for space, because a full compaction would take too long. */
 const COMPACTED_BYTES_MAX = 512 * MIB
-/** Compactions take at most this fraction of the time. */
+/** After a compaction, the next one waits for this multiple of its duration. */
 const COMPACTION_REST = 10
 
 export class LevelStore implements Store {
@@ -101,7 +100,7 @@ export class LevelStore implements Store {
   #writeBufferSize = WRITE_BUFFER_SIZE
   readonly #ballast: Ballast
   #largestWriteBytes = 0
-  /** There were writes since the last compaction. */
+  /** Whether there have been writes since the last compaction. */
   #isUntidy = true
   /** When the next compaction may start, monotonic ms. */
   #tidyAt = 0
@@ -109,7 +108,7 @@ export class LevelStore implements Store {
   #drained: Promise<void> | undefined
   /** True if the last write was not synced. */
   #unsynced = false
-  /** The error of a write: later ones fail with it until `reopen`. */
+  /** The error of a failed write. Later writes fail with it until `reopen` succeeds. */
   #failure: CarillonError | undefined
 
   constructor(path: string, options: LevelStoreOptions = {}) {
@@ -151,7 +150,7 @@ export class LevelStore implements Store {
       )
     }
     this.#level = level
-    // Before a compaction takes the space that was just released.
+    // Restore the ballast before a compaction can use the space that was just released.
     await this.#fillBallast(await this.#spaceOf(this.#path))
     // The last writes of an earlier process may be in the page cache only.
     this.#unsynced = true
@@ -202,7 +201,7 @@ export class LevelStore implements Store {
   async reopen(): Promise<void> {
     if (this.#failure !== undefined && this.#failure.code !== 'STORE_FULL') throw this.#failure
     await this.#drained
-    // Before closing, so that reads go on while there is no space.
+    // Check the space before closing, so that reads keep working while the disk is full.
     const neededBytes = await this.#openingBytes()
     let { freeBytes } = await this.#spaceOf(this.#path)
     if (freeBytes < neededBytes) {
@@ -217,7 +216,7 @@ export class LevelStore implements Store {
     await this.#closeLevel()
     await this.open()
     this.#failure = undefined
-    // Proves that there is space: quotas, for one, don't show in the free space.
+    // Verify with a real write, because the reported free space ignores limits such as quotas.
     await this.write([{ type: 'del', key: emptyKey }], { sync: true })
   }
 
@@ -229,7 +228,7 @@ export class LevelStore implements Store {
     }
   }
 
-  /** The space that LevelDB may need to open: its log becomes a table, and the next log begins. */
+  /** Returns the space that opening may need: LevelDB converts its log to a table and starts a new log. */
   async #openingBytes(): Promise<number> {
     if (this.#options.reopenFreeBytesMin !== undefined) return this.#options.reopenFreeBytesMin
     return Math.max(this.#writeBufferSize, ...(await this.#logSizes())) + this.#writeBufferSize
@@ -241,13 +240,13 @@ export class LevelStore implements Store {
     return (await Promise.allSettled(logs)).map(log => (log.status === 'fulfilled' ? log.value.size : 0))
   }
 
-  /** LevelDB knows the size of its tables; its logs are not in it. */
+  /** Returns the disk usage. LevelDB's estimate covers only tables, so the log files are added. */
   async bytes(): Promise<number> {
     const tables = await this.#opened().approximateSize(firstKey, lastKey)
     return (await this.#logSizes()).reduce((sum, size) => sum + size, tables)
   }
 
-  /** To be called now and then: with little space left it also starts a compaction. */
+  /** Returns the disk space. Call this periodically, because it also starts a compaction when space is low. */
   async space(): Promise<Space> {
     const space = await this.#spaceOf(this.#path)
     const { freeBytes, totalBytes } = space
@@ -258,14 +257,14 @@ export class LevelStore implements Store {
   }
 
   async #fillBallast({ freeBytes }: Space): Promise<void> {
-    // The log with the largest write has to become a table.
+    // Reserve enough space to convert a log that contains the largest write to a table.
     const bytes = Math.max(this.#writeBufferSize, this.#largestWriteBytes) + this.#writeBufferSize + MIB
     if (freeBytes < SMALL_DISK_BYTES && freeBytes > 2 * bytes) await this.#ballast.fill(bytes)
   }
 
   /**
-   * Compacts the store. Deleted data takes space until LevelDB compacts its files, which may be never if little more is
-   * written. No write may run meanwhile: if one found the disk full then, LevelDB 1.20 would end the process.
+   * Compacts the store to reclaim deleted data, which LevelDB may never do under a light load. The compaction runs in
+   * the write queue, because LevelDB 1.20 crashes the process if a concurrent write finds the disk full.
    */
   #tidy(): void {
     if (this.#level === undefined || this.#failure !== undefined) return
@@ -286,7 +285,7 @@ export class LevelStore implements Store {
   async #spaceOf(path: string): Promise<Space> {
     try {
       const { bavail, blocks, bsize } = await statfs(path)
-      // Some file systems report nothing.
+      // Some file systems do not report their size.
       if (blocks === 0) return { freeBytes: Number.POSITIVE_INFINITY, totalBytes: Number.POSITIVE_INFINITY }
       return { freeBytes: bavail * bsize, totalBytes: blocks * bsize }
     } catch (error) {
@@ -321,7 +320,7 @@ export class LevelStore implements Store {
     })
   }
 
-  /** Carries out the waiting writes one after the other. Never rejects. */
+  /** Executes queued writes sequentially. Never rejects. */
   async #drain(): Promise<void> {
     const level = this.#opened()
     for (let write = this.#queue.shift(); write !== undefined; write = this.#queue.shift()) {
@@ -343,7 +342,7 @@ export class LevelStore implements Store {
     this.#drained = undefined
   }
 
-  /** LevelDB takes a directory without CURRENT for a new one, and deletes its files. */
+  /** Rejects data files without a CURRENT file. LevelDB would treat the directory as new and delete them. */
   async #assertNoRemains(): Promise<void> {
     const names = await readdir(this.#path).catch((): string[] => [])
     const remains = names.filter(name => /^\d+\.(log|ldb|sst)$/.test(name))
@@ -361,7 +360,7 @@ export class LevelStore implements Store {
         const file = await openFile(join(this.#path, log), 'r')
         await file.datasync().finally(() => file.close())
       } catch (error) {
-        // A deleted log has become a synced table.
+        // LevelDB deletes a log only after syncing its contents to a table.
         if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
       }
     }
@@ -379,7 +378,7 @@ function bytesOf(ops: readonly StoreOp[]): number {
   return sum
 }
 
-/** A single put or del goes without a batch: the journal's most frequent case. */
+/** Applies the operations. A single operation, the journal's usual case, skips the overhead of a batch. */
 function apply(level: LevelDatabase, ops: readonly StoreOp[], sync: boolean): Promise<void> {
   const first = ops[0]
   if (first === undefined) return sync ? level.del(emptyKey, { sync }) : Promise.resolve()
@@ -420,7 +419,7 @@ class LevelCursor implements StoreCursor {
   }
 }
 
-/** LevelDB's Buffer as a plain Uint8Array over the same bytes: a Buffer's slice() doesn't copy. */
+/** Returns a plain Uint8Array view of a Buffer, because callers expect slice() to copy. */
 function plain<T extends Uint8Array | undefined>(bytes: T): T {
   return (bytes && plainBytes(bytes)) as T
 }
@@ -428,12 +427,12 @@ function plain<T extends Uint8Array | undefined>(bytes: T): T {
 const CHUNK_BYTES = 1024 * 1024
 
 /**
- * A file that reserves space, and is deleted when the disk is full. LevelDB needs some space to open, and only then
- * deletes what an interrupted compaction has left.
+ * A file that reserves disk space and is deleted when the disk is full. LevelDB needs free space to open, and it cannot
+ * clean up an interrupted compaction before that.
  */
 class Ballast {
   readonly #path: string
-  /** The file's size, as far as known. */
+  /** The last known size of the file. */
   #bytes = 0
   #filling: Promise<void> | undefined
 
@@ -441,7 +440,7 @@ class Ballast {
     this.#path = path
   }
 
-  /** Makes the file, or enlarges it. Without room for it nothing happens. */
+  /** Creates or enlarges the file. Does not fail if there is too little space. */
   fill(bytes: number): Promise<void> {
     if (this.#bytes >= bytes) return Promise.resolve()
     this.#filling ??= this.#fill(bytes).finally(() => {
@@ -470,7 +469,7 @@ class Ballast {
   async #write(bytes: number): Promise<void> {
     const file = await open(this.#path, 'w', 0o600)
     try {
-      // On a file system that compresses, zeros would reserve nothing.
+      // Write random bytes, because zeros would reserve nothing on a compressing file system.
       const chunk = randomBytes(CHUNK_BYTES)
       for (let at = 0; at < bytes; at += CHUNK_BYTES) await file.write(chunk)
     } finally {

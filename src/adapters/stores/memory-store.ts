@@ -1,9 +1,8 @@
 /**
- * MemoryStore: the Store port without a disk, for a node without a data directory. `durable` is false: all data is gone with
- * the process.
+ * An in-memory Store for nodes without persistent storage. All data is lost when the process exits.
  *
- * Keys, and values up to 1 KB, are latin1 strings: a typed array costs some 200 bytes at any length, a string 16. Longer
- * values are copies outside the JavaScript heap.
+ * Keys, and values up to 1 KB, are stored as latin1 strings, whose overhead is 16 bytes instead of about 200 for a
+ * typed array. Larger values are copied outside the JavaScript heap.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -51,7 +50,7 @@ export class MemoryStore implements Store {
         this.#assertOpen()
         const entries = reverse ? snapshot.descending(gte, lt, max) : snapshot.ascending(gte, lt, max)
         const last = entries.at(-1)?.[0]
-        // The least key above `last` is `last` and a zero byte.
+        // The smallest key after `last` is `last` followed by a zero byte.
         if (last !== undefined && reverse) lt = last
         else if (last !== undefined) gte = `${last}\0`
         return entries.map(([key, value]) => [
@@ -76,7 +75,7 @@ export class MemoryStore implements Store {
     return { freeBytes: Infinity, totalBytes: Infinity }
   }
 
-  /** The entries stay until the store is collected, so that a closed store can be opened again, like a disk. */
+  /** Retains the entries, so that the store can be opened again like a store on disk. */
   async close(): Promise<void> {
     this.#open = false
   }

@@ -1,4 +1,4 @@
-/** Opens the store of an engine: a data directory, a slot of one, a slot in a database, or memory; encrypted, if the node has keys. */
+/** Opens an engine's store in a data directory, a database or memory. Adds encryption if keys are configured. */
 
 import { parentPort } from 'node:worker_threads'
 import { META_KEY } from '../../engine/store/keys.ts'
@@ -14,22 +14,24 @@ import { type SharedDatabase, SLOTS_MAX } from './databases/shared-database.ts'
 import type { KnownSlot } from './databases/slots.ts'
 import { MemoryStore } from './memory-store.ts'
 
-/** Others take a slot over once its holder is silent (adapters/failover/failover.ts). */
+/** The faster renewal interval for slots that other nodes can take over (adapters/failover/failover.ts). */
 const ADOPTABLE_RENEW_MS = 500
 
 export interface OpenStore {
   readonly store: Store
-  /** Undefined: in memory. */
+  /** The data directory, or undefined for a database or in-memory store. */
   readonly path?: string
   readonly slot?: number
   readonly shared?: SharedDatabase
   close(): Promise<void>
 }
 
-/** That of a node of a mesh. */
+/** The database store of a mesh node. */
 export interface OpenDatabase extends OpenStore {
   readonly shared: SharedDatabase
-  /** Takes the slot of a node that is gone, over the same connections. Rejects with STORE_LOCKED if another node was faster. */
+  /**
+   * Opens a stopped node's slot over the same connections. Rejects with STORE_LOCKED if another node acquires it first.
+   */
   openBeside(deadSlot: KnownSlot): Promise<OpenDatabase>
 }
 
@@ -44,7 +46,10 @@ export async function openStore(data: EngineThreadData, clock: Clock): Promise<O
   return { store, close: () => store.close() }
 }
 
-/** Closes the store if it rejects. An encrypted store without keys is refused when its meta record is read. */
+/**
+ * Adds encryption if there are keys, and closes the store on failure. Without keys, an encrypted store fails later,
+ * when its metadata record is read.
+ */
 async function withKeys<Open extends OpenStore | OpenDatabase>(
   open: Open,
   keys: readonly string[] | undefined,
@@ -52,7 +57,7 @@ async function withKeys<Open extends OpenStore | OpenDatabase>(
   try {
     const { shared } = open
     if (keys === undefined) {
-      // A new store would copy the tasks of the others, and write them into the same database as they are.
+      // A new member without keys would replicate other members' tasks into the same database as plaintext.
       const isNew = shared !== undefined && (await open.store.get(META_KEY)) === undefined
       if (isNew && (await shared.slots()).some(({ key }) => key !== undefined))
         throw noKeys('The data of other nodes in this database is')
@@ -77,7 +82,7 @@ function tell(line: string): void {
 
 type DatabaseData = Pick<EngineThreadData, 'slots' | 'durability' | 'mesh'>
 
-/** Its code is loaded for those who have one. */
+/** Loads the database backend and opens a slot. */
 async function openDatabase(
   url: string,
   { slots, durability, mesh }: DatabaseData,
@@ -89,7 +94,8 @@ async function openDatabase(
     tell: (line: string) => parentPort?.postMessage(line),
     ...(mesh?.replicas === 1 ? { renewMs: ADOPTABLE_RENEW_MS } : {}),
   }
-  // Before a slot is taken: while code is loaded, which takes seconds on a busy machine, no lease is renewed, and calls about the slot's tasks wait.
+  // Load the mesh code before acquiring a slot. Loading can block for seconds on a busy machine, which would delay
+  // lease renewals and calls for the slot's tasks.
   if (mesh !== undefined) await loadMesh(mesh.listen)
   const store = await databaseStore(url, { ...options, isLax: durability === 'interval' })
   await store.open()

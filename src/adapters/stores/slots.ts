@@ -1,11 +1,10 @@
 /**
- * Slots let several processes share one data directory, as a process manager starts them: each takes a free slot, which is a
- * data directory of its own (`slot-1`, `slot-2`, …) with its own store, node key and tokens, locked by the operating system.
- * So the slot of a dead process is free at once, and the next process goes on with its tasks.
+ * Slots let several processes share one data directory, for example under a process manager. Each slot (`slot-1`,
+ * `slot-2`, …) is a complete data directory with its own store, node key and tokens. The operating system releases a
+ * dead process's lock immediately, so the next process resumes its tasks.
  *
- * Each process takes the lowest free slot, so the same number of processes finds the same stores again, in any order of
- * starts. Ports are numbered like slots, so that a store keeps its address, and the addresses for `join` can be written
- * down.
+ * Each process takes the lowest free slot, so the same number of processes always opens the same stores. Ports are
+ * offset by slot number, which gives each member a stable address for `join`.
  */
 
 import { join } from 'node:path'
@@ -14,7 +13,7 @@ export function slotPath(dataDir: string, slot: number): string {
   return join(dataDir, `slot-${slot}`)
 }
 
-/** The first slot has the given port; port 0 means any port for each. */
+/** Returns a slot's port. Slot 1 uses the configured port, and port 0 (any free port) stays 0. */
 export function portOfSlot(port: number, slot: number): number {
   return port === 0 ? 0 : port + slot - 1
 }

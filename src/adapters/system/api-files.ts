@@ -1,10 +1,13 @@
 /**
- * How a process that may read a node's data directory finds its HTTP API, and gets in: files that only their owner can read.
+ * Files in the data directory that let local tools find and authenticate to a node's HTTP API. Only their owner can
+ * read them.
  *
- *     TOKEN   the token of the API; made once, so that it can be given to others
- *     HTTP    {"url":…,"pid":…,"start":…,"token":…}: where the API listens now. It is deleted when the API stops, but not by a
- *             kill: before a reader sends the token it checks that this very process still lives
- *     METRICS_TOKEN   the token of the metrics alone, for who collects them
+ *     TOKEN           the API token, which is generated once so that it can be shared
+ *     HTTP            {"url":…,"pid":…,"start":…,"token":…}: the API's current address
+ *     METRICS_TOKEN   a separate token that grants access only to metrics
+ *
+ * A killed process leaves its HTTP file behind, so readers must check that the process is alive before sending the
+ * token.
  */
 
 import { randomBytes } from 'node:crypto'
@@ -14,11 +17,11 @@ import { CarillonError } from '../../errors.ts'
 import { assertPrivate, readIfThere, storeError, writeWhole } from './atomic-files.ts'
 import { processStart } from './process-identity.ts'
 
-/** Where the HTTP API of a node is called, and its process. */
+/** The address, token and process of a node's HTTP API. */
 export interface ApiAccess {
   readonly url: string
   readonly pid: number
-  /** Of that process, see processStart. Undefined: written by an earlier version, or unknown to the system. */
+  /** The process's start time (see processStart). Undefined if it is unavailable or an older release wrote the file. */
   readonly start?: string | undefined
   readonly token: string
 }
@@ -32,14 +35,14 @@ export function freshToken(): string {
   return randomBytes(TOKEN_BYTES).toString('base64url')
 }
 
-/** The token of the API; see accessToken. */
+/** Reads or creates the API token (see accessToken). */
 export function apiToken(dataDir: string): Promise<string> {
   return accessToken(dataDir, TOKEN_FILE)
 }
 
 /**
- * The token in a file of the data directory, made if there is none. Rejects with INVALID if the file is no token, or others than
- * its owner may read it; with STORE_FAILED or STORE_FULL if it can't be read or written.
+ * Reads or creates a token file in the data directory. Rejects with INVALID if the file is malformed or readable by
+ * other users, and with STORE_FAILED or STORE_FULL on I/O errors.
  */
 export async function accessToken(
   dataDir: string,
@@ -66,7 +69,7 @@ export async function hasOtherToken(dataDir: string, token: string): Promise<boo
   return stored !== undefined && stored.trim() !== token
 }
 
-/** Writes where the API listens from now on. */
+/** Records the API's current address in the HTTP file. */
 export async function announceApi(dataDir: string, api: ApiAccess): Promise<void> {
   await writeWhole(
     resolve(dataDir),
@@ -75,12 +78,12 @@ export async function announceApi(dataDir: string, api: ApiAccess): Promise<void
   )
 }
 
-/** The API has stopped. */
+/** Deletes the HTTP file after the API has stopped. */
 export async function withdrawApi(dataDir: string): Promise<void> {
   await rm(join(resolve(dataDir), HTTP_FILE), { force: true })
 }
 
-/** The API that was announced last, unless it was withdrawn. Rejects if the file exists and can't be read. */
+/** Reads the HTTP file, or returns undefined if there is none. Rejects if the file exists but cannot be read. */
 export async function findApi(dataDir: string): Promise<ApiAccess | undefined> {
   const text = await readIfThere(join(resolve(dataDir), HTTP_FILE))
   if (text === undefined) return undefined
@@ -89,7 +92,7 @@ export async function findApi(dataDir: string): Promise<ApiAccess | undefined> {
     if (typeof url !== 'string' || !Number.isSafeInteger(pid) || typeof token !== 'string') return undefined
     return { url, pid: pid as number, start: typeof start === 'string' ? start : undefined, token }
   } catch {
-    // An edited file counts as missing.
+    // Treat a malformed file as missing.
     return undefined
   }
 }

@@ -1,23 +1,23 @@
-/** Files that are complete or absent at any moment, also after a crash, and that only their owner can read. */
+/** Crash-safe, atomic writes of files that only their owner can read. */
 
 import { randomUUID } from 'node:crypto'
 import { link, open, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CarillonError } from '../../errors.ts'
 
-/** Writes a file so that its name always leads to all of the text or to none. */
+/** Atomically creates or replaces a file. */
 export function writeWhole(directory: string, name: string, text: string): Promise<void> {
   return write(directory, name, text, rename)
 }
 
-/** The same, but keeps an existing file: of two concurrent writers both find the first one's. */
+/** Atomically creates a file unless it exists. The first of two concurrent writers wins. */
 export function writeFirst(directory: string, name: string, text: string): Promise<void> {
   return write(directory, name, text, async (temporary, path) => {
     try {
       await link(temporary, path)
     } catch (error) {
       const { code } = error as NodeJS.ErrnoException
-      // Some file systems have no links: there the later of two concurrent writers wins.
+      // On file systems without hard links, fall back to a rename, where the last writer wins.
       if (code !== 'EEXIST') return rename(temporary, path)
     }
     await rm(temporary)
@@ -41,14 +41,14 @@ async function write(
   }
 }
 
-/** Makes the names in a directory durable; without effect on Windows, which can't. */
+/** Syncs a directory's entries to disk. Does nothing on Windows, which does not support this. */
 export async function syncDirectory(path: string): Promise<void> {
   if (process.platform === 'win32') return
   const directory = await open(path, 'r')
   await directory.sync().finally(() => directory.close())
 }
 
-/** Undefined if there is no such file. */
+/** Returns the file's text, or undefined if the file does not exist. */
 export async function readIfThere(path: string): Promise<string | undefined> {
   try {
     return await readFile(path, 'utf8')
@@ -58,7 +58,7 @@ export async function readIfThere(path: string): Promise<string | undefined> {
   }
 }
 
-/** Throws INVALID if others than the file's owner may read it; `remedy`: what to do instead of chmod. */
+/** Throws INVALID if other users can access the file. The message offers `remedy` as an alternative to chmod. */
 export async function assertPrivate(path: string, what: string, remedy: string): Promise<void> {
   if (process.platform === 'win32') return
   const { mode } = await stat(path)
@@ -70,14 +70,11 @@ export async function assertPrivate(path: string, what: string, remedy: string):
   )
 }
 
-/** As glibc, musl, macOS and Windows put it: LevelDB gives no code. */
+/** LevelDB errors have no errno, so match the messages of glibc, musl, macOS and Windows. */
 const NO_SPACE = /no space left on device|quota exceeded|not enough space on the disk/i
 const NO_DESCRIPTORS = /too many open files|no file descriptors available/i
 
-/**
- * The CarillonError for an error of LevelDB or the file system, by its code, or by LevelDB's text if it has none; the
- * innermost cause decides.
- */
+/** Converts a LevelDB or file system error to a CarillonError, based on the code or message of its innermost cause. */
 export function storeError(error: unknown, what: string): CarillonError {
   let cause = error
   while (cause instanceof Error && cause.cause instanceof Error) cause = cause.cause
@@ -86,7 +83,7 @@ export function storeError(error: unknown, what: string): CarillonError {
   if (code === 'ENOSPC' || code === 'EDQUOT' || NO_SPACE.test(message)) {
     return new CarillonError('STORE_FULL', text, { cause: error })
   }
-  // Temporary, like a full disk: open files are closed sooner or later.
+  // Running out of file descriptors is temporary, so handle it like a full disk.
   if (code === 'EMFILE' || code === 'ENFILE' || NO_DESCRIPTORS.test(message)) {
     const why = `${text}. The process has reached its limit of open files and connections. Raise the limit (ulimit -n).`
     return new CarillonError('STORE_FULL', why, { cause: error })

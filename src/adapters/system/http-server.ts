@@ -1,28 +1,28 @@
 /**
- * What our HTTP servers, the API and the monitor, have in common: tokens, the URL of a server, and how long its connections stay open.
+ * Token, URL and connection helpers shared by the HTTP API and the monitoring server.
  *
- * A load balancer keeps idle connections for up to a minute, and sends the next request over one: if the server closed it first, that
- * request would be lost. So a server ends an idle connection only after that, when it closes, or when it has too many.
+ * Load balancers reuse idle connections for up to a minute, and a request is lost if the server closes its connection
+ * first. The servers therefore keep idle connections for longer, except during shutdown or near the connection limit.
  */
 
 import { createHash } from 'node:crypto'
 import type { Server, ServerOptions } from 'node:http'
 import { type AddressInfo, isIPv6, type Socket } from 'node:net'
 
-/** The token in a header `Authorization`. */
+/** Extracts the bearer token from an `Authorization` header. */
 export function bearerToken(header: string | undefined): string | undefined {
   return /^Bearer +(\S+) *$/i.exec(header ?? '')?.[1]
 }
 
-/** Digests have one length, and so are compared in constant time. */
+/** Hashes a token to a fixed length, so that tokens can be compared in constant time. */
 export function tokenDigest(token: string): Buffer {
   return createHash('sha256').update(token).digest()
 }
 
-/** Where a server that listens at `host` is called on this machine. */
+/** Returns the URL at which local clients can reach a server that listens on `host`. */
 export function urlOf(server: Server, host: string, scheme: 'http' | 'https' = 'http'): string {
   const { port } = server.address() as AddressInfo
-  // An address that means all interfaces can't be called.
+  // Clients cannot connect to a wildcard address, so use loopback.
   const callable = host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host
   return `${scheme}://${addressText(callable, port)}`
 }
@@ -31,13 +31,13 @@ export function addressText(host: string, port: number): string {
   return `${isIPv6(host) ? `[${host}]` : host}:${port}`
 }
 
-/** An idle connection is kept so long, ms. Load balancers end theirs after 60 s or less, unless they are told otherwise. */
+/** The idle timeout, which exceeds the usual load balancer default of 60 s or less. */
 const KEEP_ALIVE_MS = 70_000
-/** Also a new connection may be idle for as long before its first request. */
+/** A new connection may stay idle just as long before its first request. */
 const REQUEST_MS_MAX = KEEP_ALIVE_MS + 5000
-/** Interval of the check of these limits, ms. */
+/** How often Node checks these timeouts. */
 const CHECK_MS = 5000
-/** From this share of the connections on, idle ones make room for others. */
+/** Idle connections are closed once this fraction of the connection limit is in use. */
 const FULL = 0.8
 
 export const CONNECTION_TIMES = {
@@ -48,8 +48,9 @@ export const CONNECTION_TIMES = {
 } as const satisfies ServerOptions
 
 /**
- * Drops connections beyond `max`, and before that idle ones. `others`: those that do not count. Returns what ends all idle connections, also
- * those that have never sent anything, which Node takes for busy.
+ * Limits a server to `max` connections, closing idle ones as it nears the limit. `exemptCount` returns how many
+ * connections do not count. Returns a function that closes all idle connections, including never-used ones, which Node
+ * considers busy.
  */
 export function boundConnections(server: Server, max: number, others: () => number = () => 0): () => void {
   const unused = new Set<Socket>()
@@ -58,7 +59,7 @@ export function boundConnections(server: Server, max: number, others: () => numb
     socket.once('close', () => unused.delete(socket))
   }
   let count = 0
-  // Of a connection with TLS the server has two sockets, one within the other.
+  // With TLS, requests use a second socket that wraps the TCP socket.
   server.on('secureConnection', opened)
   server.on('request', ({ socket }) => unused.delete(socket))
   server.on('connection', (socket: Socket) => {

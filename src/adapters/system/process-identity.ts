@@ -6,19 +6,19 @@ import { readFileSync, readlinkSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { hostname } from 'node:os'
 
-/** Of the system, on Linux. Throws elsewhere. */
+/** Returns the Linux boot ID. Throws on other platforms. */
 function bootId(): string {
   return readFileSync('/proc/sys/kernel/random/boot_id', 'latin1').trim()
 }
 
 /**
- * A text that is unique among processes with this pid, which the system reuses, in a container at once: the time of its
- * start, proc(5). Undefined if there is no such process, or the system does not tell.
+ * Returns a process's start time (see proc(5)), which distinguishes processes that reuse a PID, as is common in
+ * containers. Returns undefined if the process does not exist or the time is unavailable.
  */
 export function processStart(pid: number): string | undefined {
   try {
     if (process.platform === 'linux') {
-      // The name, the second field, may contain blanks and parentheses; the start is the 22nd.
+      // The start time is field 22. Skip past field 2, the process name, which may contain spaces and parentheses.
       const stat = readFileSync(`/proc/${pid}/stat`, 'latin1')
       const ticks = stat.slice(stat.lastIndexOf(')') + 2).split(' ')[19]
       return `${bootId()}:${ticks}`
@@ -36,20 +36,20 @@ export function processStart(pid: number): string | undefined {
   }
 }
 
-/** Whether the process with this pid and this start lives; without a start, any process with the pid. */
+/** Returns whether the process is running. If `start` is undefined, any process with the PID counts. */
 export function isProcessAlive(pid: number, start: string | undefined): boolean {
   try {
     process.kill(pid, 0)
   } catch (error) {
-    // EPERM: another user's process, and alive.
+    // EPERM means that the process exists but belongs to another user.
     if ((error as NodeJS.ErrnoException).code !== 'EPERM') return false
   }
   return start === undefined || processStart(pid) === start
 }
 
 /**
- * Addresses of the loopback mean the same only to processes that have the same name here. Machines are often called
- * alike, so where the system tells it, it has the id of its last boot, too.
+ * Identifies this machine, to decide whether another process's loopback address is reachable. Host names are often
+ * duplicated, so the boot ID is appended if available.
  */
 export function machineName(): string {
   try {
@@ -59,18 +59,21 @@ export function machineName(): string {
   }
 }
 
-/** The process that holds a slot, as others read it: for people, and to see on the same machine that it has ended. */
+/**
+ * Describes the process that holds a slot. It appears in messages and lets local processes detect that the holder has
+ * exited.
+ */
 export interface Holder {
   readonly pid: number
   readonly host: string
-  /** Where `pid` means this process: the same start of the same system, and there the same names for processes. */
+  /** Identifies the boot and PID namespace in which `pid` is valid. */
   readonly machine: string
   readonly start: string | undefined
-  /** ISO 8601. */
+  /** When the process acquired the slot, in ISO 8601 format. */
   readonly since: string
-  /** It has the place of a node that is gone, until an instance comes for it (adapters/failover/failover.ts). */
+  /** Set if a failover engine holds the slot on behalf of a stopped node (adapters/failover/failover.ts). */
   readonly isStandIn?: true | undefined
-  /** An instance has come. */
+  /** Set if a starting instance has asked the failover engine to release the slot. */
   readonly isAskedFor?: true | undefined
 }
 
@@ -80,7 +83,7 @@ export function thisProcess(): Holder {
   return { pid, host: hostname(), machine: processSpace(), start: processStart(pid), since }
 }
 
-/** True if it certainly has; false also where nobody can tell from here. */
+/** Returns true only if the holder has certainly exited. A process on another machine cannot be checked. */
 export function hasEnded({ pid, machine, start }: Holder): boolean {
   return machine === processSpace() && !isProcessAlive(pid, start)
 }
@@ -89,7 +92,7 @@ export function holderText({ pid, host, since }: Holder): string {
   return `process ${pid} on host ${host}, since ${since}`
 }
 
-/** Containers of one machine have its boot id, and each their own processes. */
+/** Identifies the PID namespace. The boot ID alone is not enough, because containers on one machine share it. */
 function processSpace(): string {
   try {
     return `${bootId()} ${readlinkSync('/proc/self/ns/pid')}`
@@ -98,10 +101,13 @@ function processSpace(): string {
   }
 }
 
-/** The variables in which platforms name an instance. */
+/** Environment variables in which hosting platforms provide an instance name. */
 const INSTANCE_VARIABLES = ['DYNO', 'FLY_MACHINE_ID', 'RENDER_INSTANCE_ID', 'RAILWAY_REPLICA_ID', 'HOSTNAME']
 
-/** The name of this instance, for people. Web frameworks have HOSTNAME set to the address that they listen at, which is no name. */
+/**
+ * Returns a display name for this instance. Ignores addresses, because some web frameworks set HOSTNAME to their listen
+ * address.
+ */
 export function instanceName(env: NodeJS.ProcessEnv = process.env): string {
   const isName = (text = ''): boolean => text !== '' && text !== 'localhost' && isIP(text) === 0
   const name = INSTANCE_VARIABLES.map(variable => env[variable]).find(isName) ?? hostname()
@@ -109,8 +115,8 @@ export function instanceName(env: NodeJS.ProcessEnv = process.env): string {
 }
 
 /**
- * The name of this process among all workers, by which past runs say where they were carried out: `name/pid-` and some
- * letters, as process ids come again.
+ * Returns the unique worker name that run history shows for this process: `name/pid-suffix`. The suffix is random,
+ * because PIDs are reused.
  */
 export function workerName(name = instanceName()): string {
   return `${name}/${process.pid}-${randomBytes(3).toString('hex')}`

@@ -1,4 +1,4 @@
-/** The timers of the platform, for pauses of code that has no clock (lib/try-again.ts). It loads nothing, so a browser has it too. */
+/** Platform timers for code that needs delays but has no Clock (lib/try-again.ts). This file also works in browsers. */
 
 import type { Clock } from '../../ports/clock.ts'
 

@@ -1,8 +1,8 @@
 /**
- * SystemClock: the machine's clock and timers, behind the Clock port. The wall clock is Date.now(), which steps when it is
- * set. performance.now() does not step, and on Linux leaves out the time in which the machine was suspended
- * (clock_gettime(2), CLOCK_MONOTONIC): lib/monotonic-clock.ts adds that. Node rounds a timer's delay down to whole milliseconds,
- * and takes anything beyond 2^31-1 ms for 1 ms: this rounds up and clamps.
+ * Implements the Clock port with the system's clock and timers. Wall time is Date.now(), which can jump. Monotonic time
+ * is performance.now(), which on Linux excludes system suspension (CLOCK_MONOTONIC), so lib/monotonic-clock.ts adds
+ * that time. Timer delays are rounded up and clamped, because Node rounds down and treats delays above 2^31-1 ms as 1
+ * ms.
  */
 
 import { uptime } from 'node:os'
@@ -28,7 +28,7 @@ export class SystemClock implements Clock {
     return Date.now()
   }
 
-  /** Looks for a sleep of the machine once a turn: looking at each call would cost more than reading the time. */
+  /** Checks for a system suspension only once per turn, because that check costs more than reading the time. */
   monotonic(): number {
     if (this.#hasLooked) return this.#time.again()
     this.#hasLooked = true
@@ -47,7 +47,7 @@ export class SystemClock implements Clock {
   }
 }
 
-/** Some sandboxes don't report it. */
+/** Returns the system uptime, or undefined in sandboxes that do not report it. */
 function uptimeMs(): number | undefined {
   try {
     return uptime() * 1000

@@ -1,6 +1,6 @@
 /**
- * SystemRandom: unpredictable randomness from the operating system. It draws 4 KB at a time, since each call of the
- * generator costs a microsecond, and erases the bytes that it has returned.
+ * Implements the Random port with cryptographically secure bytes. They are fetched 4 KB at a time, because each call to
+ * the generator costs a microsecond. Used bytes are erased from the pool.
  */
 
 import { randomFillSync } from 'node:crypto'
@@ -14,7 +14,7 @@ export class SystemRandom implements Random {
 
   float(): number {
     const at = this.#take(7)
-    // 53 bits: all that a double in [0, 1) can hold.
+    // Use 53 bits, the full precision of a double.
     const high = this.#pool.readUInt32LE(at)
     const low = this.#pool.readUIntLE(at + 4, 3) & 0x1fffff
     this.#pool.fill(0, at, at + 7)

@@ -1,14 +1,11 @@
-/** The WorkerChannels of this machine: between threads over a MessagePort, and between processes over streams. */
+/** WorkerChannel implementations: a MessagePort between threads, and streams between processes. */
 
 import { writeSync } from 'node:fs'
 import type { Readable, Writable } from 'node:stream'
 import type { MessagePort } from 'node:worker_threads'
 import type { WorkerChannel, WorkerChannelEvents } from '../../ports/worker-channel.ts'
 
-/**
- * Frames cross as transferred buffers, so that nothing is copied. A port that closes, at either end, closes the
- * channel.
- */
+/** A channel between threads that transfers buffers instead of copying them. It closes when either port closes. */
 export class MessagePortChannel implements WorkerChannel {
   readonly #port: MessagePort
   #events: WorkerChannelEvents | undefined
@@ -28,7 +25,7 @@ export class MessagePortChannel implements WorkerChannel {
 
   send(bytes: Uint8Array): void {
     if (this.#closed) return
-    // Only a frame that fills its buffer may be transferred, as other data in the buffer would be lost to the sender.
+    // Transfer the buffer only if the frame fills it, because a transfer detaches any other data in it.
     const { buffer } = bytes
     if (buffer instanceof ArrayBuffer && buffer.byteLength === bytes.byteLength)
       this.#port.postMessage(bytes, [buffer])
@@ -48,24 +45,24 @@ export class MessagePortChannel implements WorkerChannel {
 }
 
 const HEAD_BYTES = 4
-/** No frame is longer: a result, steps and follow-ups have less together. What claims to be is no frame. */
+/** No valid frame is this large, even with a result, steps and follow-ups. A larger length means a corrupt stream. */
 const FRAME_BYTES_MAX = 64 * 1024 * 1024
 
 type Send = (bytes: Uint8Array) => void
 
-/** Between two processes, with a stream for each direction: each frame behind its length, as a u32 in little endian. */
+/** A channel between processes, with one stream per direction. Each frame has a little-endian u32 length prefix. */
 export class StreamChannel implements WorkerChannel {
   readonly send: Send
   readonly #input: Readable
   #chunks: Buffer[] = []
   #bytes = 0
-  /** Bytes that are needed before there is anything to read. */
+  /** The number of buffered bytes needed before parsing can continue. */
   #wanted = HEAD_BYTES
 
   constructor(input: Readable, send: Send) {
     this.#input = input
     this.send = send
-    // The other end may be gone, which `close` tells.
+    // Ignore stream errors, because the `close` event reports the disconnect.
     input.on('error', () => undefined)
   }
 
@@ -94,7 +91,7 @@ export class StreamChannel implements WorkerChannel {
         this.#wanted = end - at
         break
       }
-      // The receiver owns it, and may keep a part for long.
+      // Copy the frame, because the receiver owns it and may retain it.
       frame(Uint8Array.prototype.slice.call(all, at + HEAD_BYTES, end))
       at = end
     }
@@ -103,7 +100,7 @@ export class StreamChannel implements WorkerChannel {
   }
 }
 
-/** Sends when the other side has room. */
+/** Returns a send function that buffers frames until the stream can accept them. */
 export function sendByStream(output: Writable): Send {
   output.on('error', () => undefined)
   return bytes => {
@@ -115,14 +112,17 @@ export function sendByStream(output: Writable): Send {
   }
 }
 
-/** Waits until the frame has been handed over: so it arrives whatever becomes of this process then. The descriptor has to be one that blocks. */
+/**
+ * Returns a send function that writes synchronously, so a sent frame survives a crash of this process. The descriptor
+ * must be in blocking mode.
+ */
 export function sendAtOnce(output: number): Send {
   return bytes => {
     const all = Buffer.concat([headOf(bytes), bytes])
     try {
       for (let at = 0; at < all.length; ) at += writeSync(output, all, at)
     } catch (error) {
-      // The other end is gone.
+      // EPIPE means that the reader has exited.
       if ((error as NodeJS.ErrnoException).code !== 'EPIPE') throw error
     }
   }

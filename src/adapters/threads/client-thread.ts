@@ -1,6 +1,6 @@
 /**
- * The thread of a client: connects the user's thread with the mesh, over the real clock, randomness and network. It has no
- * store. Its first message says whether a node accepted the client, like that of the engine's thread.
+ * The entry point of a client's network thread, which connects the application thread to the mesh. It has no store. As
+ * with the engine thread, its first message reports whether startup succeeded.
  */
 
 import { type MessagePort, workerData } from 'node:worker_threads'
@@ -14,12 +14,12 @@ import { SystemRandom } from '../system/system-random.ts'
 import { MessagePortChannel } from './channels.ts'
 import type { EngineThreadReady } from './engine-thread.ts'
 
-/** The data of a new client thread. */
+/** The `workerData` of a client thread. */
 export interface ClientThreadData {
   readonly port: MessagePort
-  /** The mesh, and the addresses of its nodes. */
+  /** The mesh's credentials and node addresses. */
   readonly mesh: EntrySettings
-  /** How long a first node may take to answer, ms. */
+  /** How long to wait for the first node to respond. */
   readonly waitMs: number
 }
 
@@ -45,7 +45,7 @@ async function run({ port, mesh, waitMs }: ClientThreadData): Promise<void> {
   port.postMessage({ ready: true } satisfies EngineThreadReady)
   relay.attach(new MessagePortChannel(port))
   await relay.stopped
-  // Timers that libp2p leaves would keep the thread for another second.
+  // Exit explicitly, because leftover libp2p timers would keep the thread alive for another second.
   process.exit()
 }
 

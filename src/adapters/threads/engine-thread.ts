@@ -1,9 +1,10 @@
 /**
- * The engine's thread: opens the store, runs one engine over the real clock, disk and randomness, and talks to the user's
- * thread over one port. LevelDB is loaded here only.
+ * The entry point of the engine thread. It opens the store, runs an engine with the real adapters, and communicates
+ * with the application thread over one port.
  *
- * The first message says whether the engine could start; all later ones are the channel's frames. An unexpected error ends
- * the engine, and the user's thread is told why; if it comes before the start, by the thread's 'error' event.
+ * The first message reports whether startup succeeded, and all later messages are frames. An unexpected error stops the
+ * engine and is reported to the application thread. Before startup completes, it surfaces as the thread's 'error'
+ * event.
  */
 
 import { setImmediate as nextTurn } from 'node:timers/promises'
@@ -33,19 +34,19 @@ import { openEngine, STORE_WAIT_MS, startInTime } from './open-engine.ts'
 import type { EngineThreadData, LogLine } from './thread-data.ts'
 import { watchThreadPool } from './thread-pool.ts'
 
-/** The first message: the engine runs, or why it does not. */
+/** The thread's first message, which reports the result of startup. */
 export type EngineThreadReady =
   | {
       readonly ready: true
       readonly slot?: number | undefined
-      /** The address for other nodes. */
+      /** The address on which the node listens for peers. */
       readonly address?: string | undefined
       readonly monitor?: OpenMonitor | undefined
     }
   | {
       readonly ready: false
       readonly error: WireError
-      /** Another start in a moment may succeed. */
+      /** Whether the error is transient, so that starting again may succeed. */
       readonly mayPass?: boolean
     }
 
@@ -64,7 +65,7 @@ async function run(data: EngineThreadData): Promise<void> {
       open = await openStore(data, clock)
       const { shared } = open
       if (data.monitor !== undefined && monitor === undefined) {
-        // Its code is loaded for those who have one.
+        // Load the monitoring server only if it is configured.
         const { openMonitor } = await import('../monitoring/monitor.ts')
         const observed = { engine: () => engine, store: () => open?.store }
         monitor = await openMonitor(data.monitor, open, observed)
@@ -78,7 +79,7 @@ async function run(data: EngineThreadData): Promise<void> {
       const { mesh } = engine
       const joins = network.join.includes(OTHERS_IN_DATABASE)
       if (!joins || (await shared.letsIn(() => mesh?.membership.isAdmitted === true))) break
-      // All members of its mesh are gone, so no new store can join it: the node goes on in the slot of one of them.
+      // No live member can admit this new one, so start over and take a stopped member's slot.
       await engine.stop(0)
       await open.close()
     }
@@ -93,7 +94,7 @@ async function run(data: EngineThreadData): Promise<void> {
     port.close()
     return endThread(closed)
   }
-  // A thread that ends during a write may crash the process, as LevelDB has threads of its own.
+  // Stop the engine instead of the thread. Ending the thread during a LevelDB write can crash the process.
   process.on('uncaughtException', error => engine.failed(error))
   const address = network?.listensAt()
   port.postMessage({ ready: true, slot: open.slot, address, monitor } satisfies EngineThreadReady)
@@ -113,16 +114,18 @@ async function run(data: EngineThreadData): Promise<void> {
     data.dataDir === undefined || slot === undefined ? data.dataDir : slotPath(data.dataDir, slot)
   await openAlerts(engine, clock, { commands: data.commands, log: warn, dataDir })
   if ('openBeside' in open) failover = await failoverOf(data, engine, open, clock)
-  // The clients know already why it stopped.
+  // Ignore the error, because the engine has already reported it to its clients.
   await engine.stopped.catch(() => undefined)
   await pools.stop()
   await failover?.stop()
   await endThread(open.close())
 }
 
-/** The user's thread waits for it, as the process is about to end. */
+/**
+ * Persists buffered run logs before the process exits. The application thread blocks on `saved` until this finishes.
+ */
 async function saveLines(engine: Engine, saved: Int32Array): Promise<void> {
-  // What that thread has said before comes by another port.
+  // Let the application thread's last log lines arrive first, because they use a different port.
   await nextTurn()
   await nextTurn()
   await engine.saveLines().catch(() => undefined)
@@ -130,7 +133,7 @@ async function saveLines(engine: Engine, saved: Int32Array): Promise<void> {
   Atomics.notify(saved, 0)
 }
 
-/** The code is loaded for those whose tasks are in a database. */
+/** Loads and starts failover, which only mesh nodes with a database need. */
 async function failoverOf(
   data: EngineThreadData,
   engine: Engine,
@@ -160,7 +163,10 @@ function warn(line: string): void {
   parentPort?.postMessage(line)
 }
 
-/** Exits at once, as timers of libp2p would keep the thread and the user's process alive; but never during a write, see above. */
+/**
+ * Exits once the store is closed, so that no write is in flight. Otherwise, libp2p's timers would keep the process
+ * alive.
+ */
 async function endThread(closed: Promise<void>): Promise<void> {
   await closed.then(
     () => process.exit(),

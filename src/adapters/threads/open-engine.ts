@@ -1,4 +1,4 @@
-/** Makes the engine of an open store, with its network, over the real clock and randomness. */
+/** Creates the engine and network for an open store, using the system's clock and randomness. */
 
 import { DEFAULT_OPTIONS, type EngineOptions } from '../../engine/config.ts'
 import { Engine } from '../../engine/engine.ts'
@@ -14,19 +14,22 @@ import type { SystemClock } from '../system/system-clock.ts'
 import { SystemRandom } from '../system/system-random.ts'
 import type { EngineThreadData, MeshSettings } from './thread-data.ts'
 
-/** A database answers after a while, however little is asked of it. */
+/** Number of ranges loaded concurrently from a database, to hide its round-trip latency. */
 const RANGES_AT_ONCE = 16
-/** Through a database a probe takes four statements, and leases say who is dead. More: a node whose slot nobody takes is shown as live for longer. */
+/**
+ * The pause between failure probes sent through the database. Each probe costs four statements, and leases already
+ * detect failures. A longer pause would show a dead node as live for longer if no node takes its slot.
+ */
 const PROBE_REST_MS = 10_000
 
-/** How long a start waits for a store that has opened. One that takes longer to fail is not worth another one. */
+/** How long startup tolerates an unavailable database. A startup that takes longer than this to fail is not retried. */
 export const STORE_WAIT_MS = 5000
 const LOOK_MS = 200
 
 export interface OpenedEngine {
-  /** Not started. */
+  /** The engine, which has not been started yet. */
   readonly engine: Engine
-  /** Undefined: the node is alone. */
+  /** Undefined for a standalone node. */
   readonly network: OpenedNetwork | undefined
 }
 
@@ -50,7 +53,7 @@ export async function openEngine(
       makeToken: network?.makeToken,
       isStandIn,
     },
-    // A stand-in keeps the name by which the others know its node.
+    // A failover engine keeps the name of the node that it replaces.
     {
       ...optionsOf(data, open, network, (await open.store.space()).totalBytes),
       name: isStandIn ? undefined : data.nodeName,
@@ -59,7 +62,10 @@ export async function openEngine(
   return { engine, network }
 }
 
-/** An engine waits for a database however long it takes, and whoever starts it hears of nothing before it has started. */
+/**
+ * Starts the engine, but rejects if its database stays unavailable. The engine itself would wait forever without
+ * reporting the error.
+ */
 export async function startInTime(engine: Engine, { store }: Pick<EngineThreadData, 'store'>): Promise<void> {
   const { promise: tooLong, reject } = Promise.withResolvers<never>()
   let wellAt = performance.now()
@@ -119,7 +125,7 @@ function optionsOf(
 ): Partial<EngineOptions> {
   const { store, mesh } = DEFAULT_OPTIONS
   const { replicas, zone, weight, profile, ownership, forgetAfterMs } = data.mesh ?? mesh
-  // Moving a segment to the index takes its space a second time.
+  // Keep segments small on small disks, because an index flush temporarily doubles a segment's space.
   const segmentBytesMax = Math.min(store.journal.segmentBytesMax, diskBytes / 64)
   const journal = { ...store.journal, durability: data.durability, segmentBytesMax }
   const { join = [], foundsAlone, expect } = network ?? {}

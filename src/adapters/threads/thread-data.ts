@@ -1,38 +1,38 @@
-/** What an engine's thread is started with: the options of a node, checked and with defaults. */
+/** The startup data of an engine thread: the node's options after validation, with defaults applied. */
 
 import type { MessagePort } from 'node:worker_threads'
 import type { PastRunsOptions } from '../../engine/store/history/options.ts'
 import type { MonitorSettings } from '../monitoring/monitor.ts'
 import type { NetworkSettings } from '../network/open-network.ts'
 
-/** The data of a new engine thread. */
+/** The `workerData` of an engine thread. */
 export interface EngineThreadData {
   readonly port: MessagePort
   readonly nodeName?: string | undefined
-  /** Undefined: a database, or memory only. */
+  /** Undefined if the node stores its data in a database or in memory. */
   readonly dataDir: string | undefined
   /** The URL of a database. */
   readonly store: string | undefined
-  /** How many processes may share the data directory, or the database; undefined: this one has all of it. */
+  /** The `slots` option: how many processes may share the data directory or database. */
   readonly slots: number | undefined
-  /** The keys that the store is encrypted by, the newest first; undefined: it is plain. */
+  /** The encryption keys, newest first. Undefined if the store is not encrypted. */
   readonly keys?: readonly string[] | undefined
   readonly durability: 'sync' | 'interval'
   readonly repair: boolean
-  /** How past runs are kept, where it is not as usual. */
+  /** Overrides for the run history's retention. */
   readonly past: Partial<PastRunsOptions>
-  /** Undefined: the node is alone. */
+  /** Undefined for a standalone node. */
   readonly mesh: MeshSettings | undefined
-  /** Undefined: none. */
+  /** Undefined if the monitoring server is disabled. */
   readonly monitor?: MonitorSettings | undefined
-  /** Those that alerts may run. */
+  /** The shell commands that alerts may run. */
   readonly commands?: boolean | readonly string[] | undefined
 }
 
-/** The mesh options of the user, with defaults. */
+/** The mesh options, with defaults applied. */
 export interface MeshSettings extends NetworkSettings {
   readonly replicas: number
-  /** Undefined: the value in the data directory, or `spread`. */
+  /** Defaults to the stored value, or else `spread`. */
   readonly ownership: 'spread' | 'single' | undefined
   readonly zone: string
   readonly weight: number
@@ -40,7 +40,7 @@ export interface MeshSettings extends NetworkSettings {
   readonly profile: 'local' | 'lan' | 'wan'
 }
 
-/** For the log of the node. A text by itself is a warning of the process. */
+/** A message for the node's log. A bare string message is emitted as a process warning instead. */
 export interface LogLine {
   readonly line: string
 }

@@ -1,15 +1,15 @@
 /**
- * The thread pool of the Node process. fs, dns.lookup, crypto and zlib share it in all threads of the program, and so do the
- * store's writes. Four hanging calls, to a network share that is gone for example, use up its four threads, and then nothing
- * can be written.
+ * Enlarges and monitors the libuv thread pool. LevelDB shares this pool with fs, dns.lookup, crypto and zlib calls from
+ * every thread. It has four threads by default, so four hung calls, such as reads of a dead network share, would block
+ * all storage writes.
  *
- * The store cannot have a pool of its own, as LevelDB's binding uses Node's. So the pool is enlarged, which works until its
- * first use, and the user is told if it is used up all the same.
+ * LevelDB's binding cannot use a separate pool. The shared pool is therefore enlarged, which is possible only before
+ * its first use, and a warning is emitted if it is exhausted anyway.
  */
 
 import { stat } from 'node:fs'
 
-/** Higher: survives more hanging calls, but as many jobs, images for example, run at once, each with its memory. */
+/** A larger pool tolerates more hung calls, but also lets more memory-heavy jobs run concurrently. */
 const SIZE = '16'
 const PATIENCE_MS = 3000
 const REST_MS = 2000
@@ -19,17 +19,14 @@ const USED_UP =
 
 let isOurs = false
 
-/** To be called as early as possible. A size set by the user, before or after, has precedence. */
+/** Requests a larger pool unless the user sets a size. Call this as early as possible. */
 export function widenThreadPool(): void {
   if (process.env.UV_THREADPOOL_SIZE !== undefined) return
   process.env.UV_THREADPOOL_SIZE = SIZE
   isOurs = true
 }
 
-/**
- * To be called before the pool's first use. Its size is fixed from then on, and the variable would only affect child
- * processes.
- */
+/** Starts the pool to fix its size, and then removes the variable so that child processes do not inherit it. */
 export function startThreadPool(): void {
   if (!isOurs) return
   isOurs = false
@@ -37,7 +34,7 @@ export function startThreadPool(): void {
   if (process.env.UV_THREADPOOL_SIZE === SIZE) delete process.env.UV_THREADPOOL_SIZE
 }
 
-/** Tells once if the pool is used up. */
+/** Probes the pool periodically and warns once if it is exhausted. */
 export function watchThreadPool(tell: (line: string) => void): void {
   let isTold = false
   const ask = (): void => {
@@ -51,7 +48,7 @@ export function watchThreadPool(tell: (line: string) => void): void {
       isTold = true
       tell(USED_UP)
     }
-    // After a sleep of the machine the timer fires before the answer, which has arrived, is processed.
+    // Process pending I/O first. After a system suspension, the timer fires before the completed probe's callback.
     setTimeout(() => setImmediate(look), PATIENCE_MS).unref()
   }
   ask()

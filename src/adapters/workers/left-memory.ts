@@ -1,9 +1,10 @@
 /**
- * What runs leave in their worker: caches, and what a library never frees. A run pays only for what it grows itself, so it may grow the worker
- * by as much as it could in a new one; and a worker in which too much is left is replaced between two runs.
+ * Tracks the memory that runs leave behind in a worker, such as caches and leaks. Each run may allocate as much as it
+ * could in a fresh worker, so it is not charged for earlier runs. A worker that retains too much is replaced between
+ * runs.
  *
- * What the first run leaves is taken for what the handler needs at work, like a model that it has loaded: to replace the worker for that
- * would be to load it again for each run.
+ * Memory retained by the first run, such as a loaded model, counts as the handler's baseline. Otherwise, the worker
+ * would be replaced after every run.
  */
 
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
@@ -11,29 +12,32 @@ import { runInNewContext } from 'node:vm'
 
 const MIB = 1024 * 1024
 /**
- * Of the room that was left after the first run: once so much of it is taken another worker is started, and once so much no run begins here
- * any more. Less: workers are replaced more often. More: they take more memory than they may, for a while.
+ * Fractions of the headroom above the baseline. At the first, a replacement worker starts. At the second, this worker
+ * stops accepting runs. Lower values replace workers more often, and higher values let them exceed their limit further.
  */
 const REPLACE_AT = 0.25
 const FULL_AT = 0.5
-/** The heap of V8 has so much more room than a run: what was left is in it, too. */
+/** The V8 heap limit is this multiple of a run's limit, to leave room for retained memory. */
 const HEAP_FACTOR = 1.5
-/** The memory is looked at so often, ms: quick runs cost no more by it. */
+/** Minimum interval between memory checks, which keeps them cheap for very short runs. */
 const LOOK_MS = 1
-/** Garbage that came to nothing but work is collected again after so many times as long, unless the worker has reached its limit. */
+/**
+ * If a forced GC finds no leak, the next one waits for this multiple of its duration, unless the worker is over its
+ * limit.
+ */
 const REST_FACTOR = 20
 
-/** The option of V8 for workers with that limit. */
+/** Returns the V8 heap size for a worker with the given memory limit. */
 export function heapMbOf(memoryMb: number): number {
   return Math.ceil(memoryMb * HEAP_FACTOR)
 }
 
 export interface LeftMemoryEvents {
-  /** Another worker is to take the place of this one. */
+  /** Requests a replacement for this worker. */
   replace(): void
-  /** No run is to begin here any more. */
+  /** Stops this worker from accepting runs. */
   full(): void
-  /** The next run may bring the worker to so many bytes. */
+  /** Sets the total memory that the worker may use during the next run. */
   allow(bytes: number): void
 }
 
@@ -50,7 +54,10 @@ export class LeftMemory {
   #collectAt = 0
   #state: 'fine' | 'replaced' | 'full' = 'fine'
 
-  /** To be made before the first run. `memoryMb`: of a process all that it has, of a thread its heap; undefined: the heap that V8 allows. */
+  /**
+   * Create this before the first run. `memoryMb` limits the RSS of a process or the heap of a thread, and defaults to
+   * V8's heap limit.
+   */
   constructor(memoryMb: number | undefined, isProcess: boolean, events: LeftMemoryEvents) {
     this.#events = events
     this.#size = isProcess && memoryMb !== undefined ? process.memoryUsage.rss : heapBytes
@@ -61,7 +68,7 @@ export class LeftMemory {
     this.#fullAt = Number.POSITIVE_INFINITY
   }
 
-  /** A run has ended, and the next one has not begun. */
+  /** Checks the retained memory. Call this between runs. */
   look(): void {
     const now = performance.now()
     if (this.#state === 'full' || (now < this.#lookAt && !this.#isFirst)) return
@@ -83,7 +90,7 @@ export class LeftMemory {
     this.#events.full()
   }
 
-  /** The handler has done its work once. */
+  /** Sets the thresholds from the memory in use after the first run. */
   #settle(size: number): void {
     this.#isFirst = false
     this.#replaceAt = size + this.#room(size) * REPLACE_AT
@@ -109,12 +116,12 @@ function heapBytes(): number {
 
 let gc: ((options: object) => void) | undefined
 
-/** Garbage is nobody's. The system gets its memory back at once, else it would count as used. */
+/** Forces a full GC that returns memory to the operating system, so that garbage does not count as retained. */
 function collect(): void {
   if (gc === undefined) {
     setFlagsFromString('--expose-gc')
     gc = runInNewContext('gc') as (options: object) => void
-    // Contexts of the user's have none.
+    // Do not expose `gc` to contexts that the application creates.
     setFlagsFromString('--no-expose-gc')
   }
   gc({ type: 'major', execution: 'sync', flavor: 'last-resort' })

@@ -1,8 +1,10 @@
 /**
- * Frames from a worker's thread to the engine's through memory that both have: to send one is to copy it, and the engine is woken only if it
- * does not know yet that something is there. Each frame is there as soon as it was sent, so it outlives a thread that dies right after.
+ * A shared-memory ring buffer that carries frames from a worker thread to the engine thread. Sending copies the frame
+ * and wakes the engine only if no wake-up is pending. A sent frame is visible immediately, so it survives a crash of
+ * the worker.
  *
- * One writer, one reader. Frames have numbers, as those that find no room come by message: the reader puts them in order.
+ * There is one writer and one reader. Frames that do not fit go through postMessage, and sequence numbers let the
+ * reader restore the order.
  */
 
 import type { MessagePort } from 'node:worker_threads'
@@ -11,21 +13,21 @@ import { writeStarted } from '../../model/wire/worker-protocol.ts'
 import type { WorkerChannel, WorkerChannelEvents } from '../../ports/worker-channel.ts'
 import { REPLACE_THREAD } from './started-worker.ts'
 
-/** Bytes that were ever taken, and written, as they wrap at 2^32; whether the reader has been woken. */
+/** Header word indexes: total bytes read, total bytes written (both modulo 2^32), and whether a wake-up is pending. */
 const TAKEN = 0
 const WRITTEN = 1
 const WOKEN = 2
-/** Two doubles: the run whose handler was entered last, and when. */
+/** Byte offset of two doubles: the handle of the most recently started run, and its start time. */
 const START_AT = 16
 const HEAD_BYTES = 32
-/** Room for frames, a power of 2. More: fewer go by message when the engine is busy. */
+/** The ring's capacity, which must be a power of 2. A larger ring overflows less often while the engine is busy. */
 const ROOM_BYTES = 64 * 1024
-/** A longer frame goes by message, and leaves the room to others. */
+/** Larger frames go through postMessage, so that they do not fill the ring. */
 const FRAME_BYTES_MAX = 8 * 1024
-/** Before each frame: its number and its length, u32 each. */
+/** Size of a frame's header: a u32 sequence number and a u32 length. */
 const ENTRY_BYTES = 8
 
-/** By message: a frame that had no room, or nothing but a wake-up. */
+/** A posted message: a frame that bypassed the ring, or null as a wake-up. */
 export type FrameMessage = { readonly number: number; readonly bytes: Uint8Array } | null
 
 export function sharedFrames(): SharedArrayBuffer {
@@ -49,7 +51,10 @@ export class SharedFrameWriter {
     this.#post = post
   }
 
-  /** The first frame says whether the worker is ready, which is no part of the protocol: it is never joined with others. */
+  /**
+   * Sends a frame. The first frame is the JSON ready message, so it is always posted and never merged with protocol
+   * frames.
+   */
   send(bytes: Uint8Array): void {
     const number = this.#number++
     const used = (this.#written - Atomics.load(this.#words, TAKEN)) >>> 0
@@ -68,7 +73,7 @@ export class SharedFrameWriter {
     if (Atomics.exchange(this.#words, WOKEN, 1) === 0) this.#post(null)
   }
 
-  /** Told only if this thread dies: its handler was entered last. */
+  /** Records the most recently started run. The engine reads this only if the thread dies. */
   noteStart(handle: number, at: number): void {
     this.#start[0] = handle
     this.#start[1] = at
@@ -81,12 +86,12 @@ export class SharedFrameReader {
   readonly #roomWords: Uint32Array
   readonly #start: Float64Array
   readonly #frame: (bytes: Uint8Array) => void
-  /** Frames that came by message before their turn. */
+  /** Posted frames that are waiting for earlier frames, by sequence number. */
   readonly #early = new Map<number, Uint8Array>()
   #next = 0
   #taken = 0
 
-  /** Frames that follow each other may be given as one. */
+  /** Consecutive frames may be concatenated into one call of `frame`. */
   constructor(memory: SharedArrayBuffer, frame: (bytes: Uint8Array) => void) {
     this.#words = new Int32Array(memory, 0, 4)
     this.#start = new Float64Array(memory, START_AT, 2)
@@ -97,12 +102,12 @@ export class SharedFrameReader {
 
   message(message: FrameMessage): void {
     if (message !== null) this.#early.set(message.number, message.bytes)
-    // First, so that what is written from now on wakes again.
+    // Clear the flag before reading, so that any later write triggers another wake-up.
     Atomics.store(this.#words, WOKEN, 0)
     this.#takeAll()
   }
 
-  /** The thread has ended, and its last message has come. */
+  /** Delivers the remaining frames and the last run start. Call this after the exited thread's final message. */
   end(): void {
     this.#takeAll()
     const [handle, at] = this.#start as unknown as [number, number]
@@ -117,14 +122,14 @@ export class SharedFrameReader {
       const joined = this.#takeJoined()
       if (joined !== undefined) this.#frame(joined)
       const early = this.#early.get(this.#next)
-      // What was written since has woken the reader again.
+      // Any frame written in the meantime has triggered another wake-up.
       if (early === undefined) return
       this.#early.delete(this.#next++)
       this.#frame(early)
     }
   }
 
-  /** All frames whose turn it is, up to one that comes by message. */
+  /** Reads and concatenates consecutive frames from the ring, up to the next posted frame. */
   #takeJoined(): Uint8Array | undefined {
     const end = Atomics.load(this.#words, WRITTEN)
     const from = this.#taken
@@ -161,12 +166,12 @@ export class SharedFrameReader {
   }
 }
 
-/** Each entry begins at a whole word. */
+/** Rounds a length up, so that each entry is aligned to four bytes. */
 function padded(length: number): number {
   return (length + 3) & ~3
 }
 
-/** The WorkerChannel of a worker's thread: frames come by message, and go through shared memory. */
+/** A worker thread's WorkerChannel. It receives frames as messages and sends them through shared memory. */
 export class ThreadChannel implements WorkerChannel {
   readonly #port: MessagePort
   readonly #frames: SharedFrameWriter
@@ -185,12 +190,12 @@ export class ThreadChannel implements WorkerChannel {
     this.#frames.send(bytes)
   }
 
-  /** Told only if this thread dies: the handler of that run was entered last. */
+  /** Records the most recently started run. The engine reads this only if the thread dies. */
   noteStart(handle: number, at: number): void {
     this.#frames.noteStart(handle, at)
   }
 
-  /** Another worker is to take the place of this one. */
+  /** Requests a replacement for this worker. */
   replace(): void {
     this.#port.postMessage(REPLACE_THREAD)
   }

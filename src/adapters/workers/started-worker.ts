@@ -1,6 +1,6 @@
 /**
- * A worker of a handler, in a thread or a process of its own: what it needs, what is said to it beside runs, and
- * StartedWorker, its channel for an engine.
+ * The configuration, control messages and engine-side channel of a worker that runs a handler in its own thread or
+ * process.
  */
 
 import { extname } from 'node:path'
@@ -9,76 +9,76 @@ import type { Profile } from '../../model/task/policy.ts'
 import { rebuiltError, type WireError } from '../../model/wire/frame.ts'
 import type { WorkerChannel, WorkerChannelEvents } from '../../ports/worker-channel.ts'
 
-/** What a worker needs to carry out the runs of one handler. It crosses to it as it is. */
+/** The configuration of a handler's workers. It is sent to each worker, so it must be serializable. */
 export interface WorkerSpec {
   readonly run: 'thread' | 'process'
   /** The handler's name. */
   readonly name: string
   /** URL of the file whose default export is the handler. */
   readonly file: string
-  /** How many workers there are; each carries out one run at a time. */
+  /** The number of workers. Each executes one run at a time. */
   readonly count: number
   readonly version: number
   readonly labels: readonly string[] | undefined
   readonly broadcast: boolean | undefined
   readonly capture: 'console' | undefined
-  /** From the abort of a run to the end of a worker that is still at it, ms. */
+  /** How long an aborted run may continue before its worker is killed. */
   readonly graceMs: number
-  /** Undefined: as much as Node takes. */
+  /** The worker's memory limit. If undefined, Node's default applies. */
   readonly memoryMb: number | undefined
-  /** Of the node: for the tasks that the handler makes. */
+  /** The node's profile, which applies to tasks that the handler creates. */
   readonly profile: Profile
-  /** The name of the user's process among all workers. */
+  /** The worker name of the application's process. */
   readonly worker: string
 }
 
-/** The first frame of a worker, as JSON: it has its handler, or why not. */
+/** A worker's first frame, as JSON. It reports whether the handler was loaded. */
 export type WorkerReady = { readonly ready: true } | { readonly ready: false; readonly error: WireError }
 
-/** A frame without bytes tells a worker to begin no more runs, and to end after those that it has. */
+/** An empty frame to a worker asks it to finish its current runs and exit. */
 export const LEAVE: Uint8Array = new Uint8Array(0)
 
-/** A frame without bytes from a process: another worker is to take its place. */
+/** An empty frame from a worker process requests a replacement. */
 export const REPLACE: Uint8Array = new Uint8Array(0)
-/** The same from a thread, as a message of its own. */
+/** The message with which a worker thread requests a replacement. */
 export const REPLACE_THREAD = 'replace'
-/** A frame from a process that begins so is not for the engine: the process may have so many bytes from now on, as a double. */
+/**
+ * The first byte of a worker process's control frame that sets its memory allowance. A double with the byte count
+ * follows.
+ */
 export const ALLOW = 0
 
-/** The program of workers. It has the user's side of the worker protocol in it, which this room does not import. */
+/** Returns the URL of the workers' entry point. It belongs to the `api` module, which adapters may not import. */
 export function workerHost(): URL {
   return new URL(`../../api/workers/worker-host${extname(import.meta.url)}`, import.meta.url)
 }
 
-/**
- * The flags of Node for that program: this process's, less those that are about its own one: its text, its debugger,
- * its tests.
- */
+/** Returns this process's Node flags for a worker, without those for eval, debugging, testing or watching. */
 export function plainFlags(): string[] {
   const flags = process.execArgv
-  // Of `node -e TEXT` the text stands among them.
+  // With `node -e`, the flags include the script's text, so pass none.
   if (flags.some(flag => /^(-e|-p|-pe|--eval|--print|--input-type)\b/.test(flag))) return []
   return flags.filter(flag => !/^--(inspect|test|watch)\b/.test(flag))
 }
 
-/** The thread or process, with frames to and from it. Its `closed` says how it ended, and comes after its last frame. */
+/** A handle to a worker thread or process. `closed` follows the last frame and describes how the worker exited. */
 export interface WorkerBody {
   start(events: Required<WorkerChannelEvents> & { replace(): void }): void
   send(bytes: Uint8Array): void
-  /** Ends it at once, with all that it has started. */
+  /** Kills the worker and everything that it started. */
   kill(): void
 }
 
 /**
- * The first frame says whether the worker has its handler; what comes between that and the engine's start() waits. To
- * close the channel ends the worker.
+ * The engine's channel to a worker. Frames that arrive after the ready message are buffered until `start` is called.
+ * Closing the channel kills the worker.
  */
 export class StartedWorker implements WorkerChannel {
-  /** Resolves once its handler is loaded; rejects with why it is not. */
+  /** Resolves once the handler is loaded, or rejects with the load error. */
   readonly ready: Promise<void>
-  /** Resolves once nothing is left of it. */
+  /** Resolves once the worker has exited. */
   readonly ended: Promise<void>
-  /** Resolves once another is to take its place, as runs have left too much in it. */
+  /** Resolves when the worker has retained too much memory and should be replaced. */
   readonly isFull: Promise<void>
   readonly #body: WorkerBody
   #events: WorkerChannelEvents | undefined

@@ -1,10 +1,9 @@
 /**
- * Starts the workers of a handler, each in a thread or in a process, which is kept for the runs to come.
+ * Starts a handler's workers as threads or processes, which are reused across runs.
  *
- * What kills a thread (an exception, process.exit, its memory limit) kills that thread alone. A process leads a process
- * group, which ends with it, also if this process is killed.
- *
- * Hazard: a program that a handler puts into a group of its own (`detached`) goes on.
+ * An uncaught exception, process.exit or the memory limit ends only the affected worker. A worker process leads its own
+ * process group, which is killed when the worker or this process dies. Programs that a handler spawns with `detached`
+ * leave that group and keep running.
  */
 
 import { spawn } from 'node:child_process'
@@ -50,14 +49,14 @@ export function startWorkerThread(spec: WorkerSpec): WorkerBody {
       thread.on('error', error => {
         death = deathBy(error, memoryMb)
       })
-      // It comes after all messages.
+      // Node emits 'exit' after all of the thread's messages.
       thread.on('exit', code => {
         frames.end()
         closed(death ?? `the handler's thread ended with exit code ${code}`)
       })
     },
     send(bytes) {
-      // Frames fill their buffers, so these can be handed over.
+      // Transfer the buffer instead of copying it if the frame fills it.
       const { buffer } = bytes
       const isWhole = buffer instanceof ArrayBuffer && buffer.byteLength === bytes.byteLength
       thread.postMessage(bytes, isWhole && bytes.length > 0 ? [buffer] : [])
@@ -66,14 +65,14 @@ export function startWorkerThread(spec: WorkerSpec): WorkerBody {
   }
 }
 
-/** Anything can be thrown. */
+/** Describes why a thread crashed. The thrown value need not be an Error. */
 function deathBy(error: unknown, memoryMb: number | undefined): string {
   if ((error as { code?: unknown } | null)?.code === 'ERR_WORKER_OUT_OF_MEMORY')
     return `the handler's thread ran out of memory${memoryMb === undefined ? '' : ` (${memoryMb} MB)`}`
   return `the handler's thread crashed with an uncaught exception: ${error instanceof Error ? `${error.name}: ${error.message}` : String(error)}`
 }
 
-/** V8 keeps its heap within the limit; what is beside that, buffers above all, is looked at so often, ms. */
+/** Interval between RSS checks. V8 limits only the heap, not buffers and other native memory. */
 const LOOK_MS = 250
 const PAGE_BYTES = 4096
 const MIB = 1024 * 1024
@@ -92,7 +91,7 @@ export function startWorkerProcess(spec: WorkerSpec): WorkerBody {
   const child = spawn(file, [...args, file, ...program], {
     detached: true,
     env: { SHLVL: '1', ...process.env },
-    // Frames to it, and frames from it.
+    // Descriptor 3 carries frames to the worker, and descriptor 4 carries frames from it.
     stdio: ['ignore', 'inherit', 'inherit', 'pipe', 'pipe'],
   })
   const channel = new StreamChannel(child.stdio[4] as Readable, sendByStream(child.stdio[3] as Writable))
@@ -101,7 +100,7 @@ export function startWorkerProcess(spec: WorkerSpec): WorkerBody {
     try {
       if (child.pid !== undefined) process.kill(-child.pid, 'SIGKILL')
     } catch {
-      // Nothing is left of the group.
+      // The process group has already exited.
     }
   }
   return {
@@ -113,7 +112,7 @@ export function startWorkerProcess(spec: WorkerSpec): WorkerBody {
         else if (bytes[0] === ALLOW) allowed = Buffer.from(bytes).readDoubleLE(1)
         else frame(bytes)
       }
-      // What says something else than frames is no worker any more.
+      // Kill the worker if its stream closes or contains invalid frames.
       channel.start({ frame: take, closed: kill })
       const watch = watchMemory(child.pid, memoryMb === undefined ? undefined : () => allowed, () => {
         death = `the handler's process used more than ${memoryMb} MB of memory`
@@ -127,7 +126,7 @@ export function startWorkerProcess(spec: WorkerSpec): WorkerBody {
         kill()
         endGuard?.()
       })
-      // All that it said has come by then.
+      // Wait for 'close' instead of 'exit', so that all of the worker's frames have been read.
       child.once('close', () => closed(death as string))
     },
     send: bytes => channel.send(bytes),
@@ -146,7 +145,7 @@ function watchMemory(
   }, LOOK_MS).unref()
 }
 
-/** 0 if it has ended. */
+/** Returns a process's RSS, or 0 if it has exited. */
 function residentBytes(pid: number): number {
   try {
     return Number(readFileSync(`/proc/${pid}/statm`, 'latin1').split(' ')[1]) * PAGE_BYTES

@@ -1,6 +1,6 @@
 /**
- * The workers that this node has beside the user's thread, by their handlers. They belong to the engine's thread: that is never busy with a
- * handler, so a worker that hangs is ended in time.
+ * Manages each handler's pool of worker threads or processes. The engine thread owns the pools, because it never runs
+ * handlers and can therefore kill a hung worker on time.
  */
 
 import type { MessagePort } from 'node:worker_threads'
@@ -12,20 +12,20 @@ import { REAL_TIME } from '../system/real-time.ts'
 import { LEAVE, StartedWorker, type WorkerBody, type WorkerSpec } from './started-worker.ts'
 import { startWorkerProcess, startWorkerThread } from './worker-launch.ts'
 
-/** From the user's thread. The answer, undefined or an error, comes over the port. */
+/** A request from the application thread to replace a handler's pool. The response is sent to `port`. */
 export interface PoolRequest {
   readonly port: MessagePort
-  /** Without `spec` the handler has no workers any more. */
+  /** The handler's name. If `spec` is omitted, its pool is removed. */
   readonly name: string
   readonly spec?: WorkerSpec | undefined
 }
 
-/** From the user's thread: another worker, for which that speaks. */
+/** A request from the application thread to attach a worker whose frames that thread relays. */
 export interface AttachRequest {
   readonly attach: MessagePort
 }
 
-/** From the user's thread, which waits until this is 1: the process ends, and what runs have logged is to be written. */
+/** A request to persist run logs before the process exits. The application thread blocks until `saved` is set to 1. */
 export interface SaveRequest {
   readonly saved: Int32Array
 }
@@ -41,10 +41,10 @@ interface PoolsParts {
 
 export class WorkerPools {
   readonly #parts: PoolsParts
-  /** All that may have workers. */
+  /** All pools that may still have workers, including replaced pools. */
   readonly #pools = new Set<WorkerPool>()
   readonly #current = new Map<string, WorkerPool>()
-  /** Requests about a handler are carried out one after the other. */
+  /** The last queued request of each handler. Requests for one handler run sequentially. */
   readonly #turns = new Map<string, Promise<void>>()
   #isStopped = false
 
@@ -69,14 +69,14 @@ export class WorkerPools {
     )
   }
 
-  /** Ends all workers. Resolves once nothing is left of them. */
+  /** Kills all workers and resolves once they have exited. */
   async stop(): Promise<void> {
     this.#isStopped = true
     await Promise.all([...this.#pools].map(pool => pool.stop()))
     await exitGuardsEnded()
   }
 
-  /** The workers before go on until the new ones have their handler. */
+  /** Replaces a handler's pool. The old pool keeps working until the new one has loaded the handler. */
   async #replace(name: string, spec: WorkerSpec | undefined): Promise<void> {
     if (this.#isStopped) return
     const former = this.#current.get(name)
@@ -99,18 +99,18 @@ function startBody(spec: WorkerSpec): WorkerBody {
 
 interface PoolParts {
   readonly start: () => StartedWorker
-  /** Gives it to the engine. */
+  /** Connects a worker to the engine. */
   readonly attach: (worker: WorkerChannel) => void
   readonly log: (line: string) => void
 }
 
-/** Before a worker that can't load its handler any more is tried again, ms: a deploy may be replacing the file. */
+/** Backoff for a worker that fails to load its handler, for example while a deploy replaces the file. */
 const AGAIN = { firstMs: 500, mostMs: 30_000 }
 
 /**
- * The workers of one handler. One that dies is replaced at once; if it had not come so far as to load its file, after a
- * while. The engine decides what becomes of its run (runs/recovery). One in which runs have left too much is replaced,
- * too: it goes on until the other is there.
+ * The workers of one handler. A dead worker is replaced immediately, or after a backoff if it never loaded the handler.
+ * The engine decides what happens to its run (runs/recovery). A worker that retains too much memory keeps working until
+ * its replacement is ready.
  */
 class WorkerPool {
   readonly #parts: PoolParts
@@ -123,7 +123,10 @@ class WorkerPool {
     this.#parts = parts
   }
 
-  /** Resolves once one has its handler, and the others are on their way. Rejects with why it has not; nothing is left then. */
+  /**
+   * Resolves once the first worker has loaded the handler, and starts the others in the background. Rejects with the
+   * load error.
+   */
   async start(count: number): Promise<void> {
     const first = this.#launch()
     await first.ready
@@ -131,13 +134,13 @@ class WorkerPool {
     for (let i = 1; i < count; i++) void this.#keepOne()
   }
 
-  /** No run begins here any more; each worker ends after the one that it has. */
+  /** Lets each worker finish its current run and exit. */
   leave(): void {
     this.#over.abort()
     for (const worker of this.#workers) worker.send(LEAVE)
   }
 
-  /** Ends all at once. Resolves once nothing is left of them. */
+  /** Kills all workers and resolves once they have exited. */
   async stop(): Promise<void> {
     this.#over.abort()
     const workers = [...this.#workers]

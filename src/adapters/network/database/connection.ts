@@ -1,17 +1,18 @@
 /**
- * One connection through the database: frames wait here for the next message, and count against the credit of their channel until the peer has taken
- * them in. Messages have numbers, as one may come twice, or be lost with a server.
+ * The state of one peer connection that is relayed through the database. Frames are queued for the next message and
+ * consume their channel's credit until the peer acknowledges them. Messages have sequence numbers, because retries can
+ * duplicate them and a server crash can lose them.
  */
 
 import { CREDIT_BYTES } from '../options.ts'
 import { CHANNELS, type Channel, type ChannelFrame, FRAME_HEAD_BYTES } from './messages.ts'
 
 const CREDIT: Readonly<Record<Channel, number>> = { ...CREDIT_BYTES, topics: 1_048_576 }
-/** A message is not made longer than this by a further frame. */
+/** Maximum total size of the frames that are batched into one message. */
 const MESSAGE_BYTES = 512 * 1024
 
 interface PeerBox {
-  /** The id of the node. */
+  /** The peer's node ID. */
   readonly peer: string
   readonly box: string
   readonly address: string
@@ -22,7 +23,7 @@ export class DatabaseConnection implements PeerBox {
   readonly box: string
   readonly address: string
   readonly number: number
-  /** Monotonic ms. */
+  /** When the connection was created, in monotonic milliseconds. */
   readonly since = performance.now()
   #out: ChannelFrame[] = []
   #sentNumber = 0
@@ -40,7 +41,7 @@ export class DatabaseConnection implements PeerBox {
     this.number = number
   }
 
-  /** False: the credit of the channel is used up, unless it has to be sent. */
+  /** Queues a frame. Returns false if the channel is out of credit, unless `ignoreCredit` is set. */
   send(channel: Channel, frame: Uint8Array, isSure = false): boolean {
     const at = CHANNELS.indexOf(channel)
     const open = (this.#sent[at] as number) - (this.#confirmed[at] as number)
@@ -53,7 +54,7 @@ export class DatabaseConnection implements PeerBox {
     return true
   }
 
-  /** The peer has to hear how much was taken in, or there are frames for it. */
+  /** Whether frames are queued or an acknowledgment is due. */
   get hasMessage(): boolean {
     return (
       this.#out.length > 0 ||
@@ -63,7 +64,7 @@ export class DatabaseConnection implements PeerBox {
     )
   }
 
-  /** What the next message holds; to be called until there is none. */
+  /** Dequeues the contents of the next message. Call this while `hasMessage` is true. */
   next(): { readonly number: number; readonly taken: readonly number[]; readonly frames: ChannelFrame[] } {
     let bytes = 0
     let count = 0
@@ -77,7 +78,7 @@ export class DatabaseConnection implements PeerBox {
     return { number: ++this.#sentNumber, taken: [...this.#taken], frames }
   }
 
-  /** `again`: it came before; `gap`: one before it was lost. */
+  /** Checks an incoming sequence number. Returns `again` for a duplicate, and `gap` if an earlier message was lost. */
   takes(number: number): 'next' | 'again' | 'gap' {
     if (number <= this.#takenNumber) return 'again'
     if (number > this.#takenNumber + 1) return 'gap'
@@ -89,7 +90,7 @@ export class DatabaseConnection implements PeerBox {
     this.#taken[channel] = (this.#taken[channel] as number) + frame.length
   }
 
-  /** The peer has taken in so much. Returns the channels that have room again after a refusal. */
+  /** Records the byte counts that the peer has acknowledged. Returns the blocked channels that can send again. */
   confirmed(taken: readonly number[]): Channel[] {
     return CHANNELS.filter((channel, at) => {
       this.#confirmed[at] = Math.min(this.#sent[at] as number, taken[at] as number)

@@ -1,16 +1,17 @@
 /**
- * What nodes write to each other through their database (network.ts).
+ * The format of the messages that nodes exchange through a shared database (see network.ts).
  *
- *   u8 version, u8 kind, u32 connection (the dialler's number for it)
- *   hello, welcome   u8 length and node id, u8 length and address
- *   data             u32 number of the message, 5 f64 bytes taken in so far of each channel; then for each frame: u8 channel, u32 length, frame
- *   close            nothing
+ *   header           u8 version, u8 kind, u32 connection number (chosen by the dialler)
+ *   hello, welcome   u8 length and node ID, u8 length and address
+ *   data             u32 sequence number, 5 f64 totals of bytes received (one per channel),
+ *                    then for each frame: u8 channel, u32 length, frame
+ *   close            no body
  */
 
 import { ByteReader, ByteWriter, CorruptBytes, readable } from '../../../lib/bytes.ts'
 import type { Plane } from '../../../ports/network.ts'
 
-/** `topics`: topics.ts. */
+/** The network's channels, plus one for publish/subscribe (see topics.ts). */
 export type Channel = Plane | 'topics'
 export const CHANNELS: readonly Channel[] = ['liveness', 'replication', 'bulk', 'calls', 'topics']
 const VERSION = 1
@@ -35,7 +36,7 @@ export type DatabaseMessage =
       readonly kind: 'data'
       readonly connection: number
       readonly number: number
-      /** By channel. */
+      /** Total bytes that the sender has received on each channel. */
       readonly taken: readonly number[]
       readonly frames: readonly ChannelFrame[]
     }
@@ -64,7 +65,7 @@ export function encodeMessage(message: DatabaseMessage): Uint8Array {
   return out.take()
 }
 
-/** Undefined: of another version, or damaged. */
+/** Returns undefined if the message is corrupt or has another version. */
 export function decodeMessage(bytes: Uint8Array): DatabaseMessage | undefined {
   return readable(() => {
     const reader = new ByteReader(bytes)
@@ -83,7 +84,7 @@ export function decodeMessage(bytes: Uint8Array): DatabaseMessage | undefined {
           const channel = reader.u8()
           const length = reader.u32le()
           if (channel >= CHANNELS.length || length === 0) throw new CorruptBytes('no frame')
-          // The receiver owns it.
+          // Copy the frame, because the receiver takes ownership of its buffer.
           frames.push({ channel, frame: new Uint8Array(reader.bytes(length)) })
         }
         return { kind, connection, number, taken, frames }
@@ -102,10 +103,10 @@ function textOf(reader: ByteReader): string {
   return text
 }
 
-// --- The table in which nodes that can't dial each other leave these messages.
+// --- Mailboxes, which store these messages in the database
 
 export interface Message {
-  /** The box of the sender. */
+  /** The name of the sender's mailbox. */
   readonly from: string
   readonly bytes: Uint8Array
 }
@@ -117,36 +118,39 @@ export interface OutgoingMessage {
 
 export interface Box {
   readonly name: string
-  /** Its node does not say that it lives. */
+  /** Whether the mailbox's node has stopped renewing its lease. */
   readonly isSilent: boolean
 }
 
-/** The messages of one box. */
+/** Sends and receives messages for one mailbox. */
 export interface MessageBox {
-  /** Resolves once all of them are there to be read. */
+  /** Resolves once all messages are visible to their recipients. */
   send(messages: readonly OutgoingMessage[]): Promise<void>
-  /** Waits for messages, for a while, and returns them. They are deleted by the next call. */
+  /** Waits a limited time for messages and returns them. The next call deletes them. */
   receive(): Promise<readonly Message[]>
-  /** Deletes what was sent to nodes that are gone. */
+  /** Deletes messages addressed to nodes that have stopped. */
   clear(): Promise<void>
   close(): Promise<void>
 }
 
 /**
- * A box has a name of its own for each start of a node, so that no later start reads what was meant for an earlier one.
+ * A node's mailbox and the directory of other mailboxes. A node gets a new mailbox name at each start, so it never
+ * reads messages meant for an earlier incarnation.
  *
  * Contract:
- * - Messages of one sender to one box arrive in the order in which they were sent, those of one call in their order. One may come twice. A server that
- *   crashed may have lost some.
- * - Errors are CarillonErrors; one that passes (STORE_UNREACHABLE, STORE_FULL) allows the same call again.
+ * - Messages from one sender to one mailbox arrive in order. They may be duplicated, and a server crash may lose some.
+ * - Errors are CarillonErrors. A call may be retried after a transient error (STORE_UNREACHABLE or STORE_FULL).
  */
 export interface MessageTable extends MessageBox {
-  /** The box of this node. */
+  /** The name of this node's mailbox. */
   readonly box: string
-  /** Lets others find this node at the address. */
+  /** Publishes this node's mailbox under the address. */
   open(address: string): Promise<void>
-  /** The boxes of all nodes that are not known to have ended, by their addresses; this node's too. */
+  /** Returns the mailboxes of all nodes that may still be running, including this node, by address. */
   boxes(): Promise<ReadonlyMap<string, Box>>
-  /** Shows them once a second or more often, at no cost, until the returned function is called. They are as of `askedAt` (monotonic ms), or later. */
+  /**
+   * Reports the mailboxes at least once a second, without extra queries. Each listing is at least as recent as
+   * `queriedAt` (monotonic milliseconds). Returns a function that unsubscribes.
+   */
   watch(watcher: (boxes: ReadonlyMap<string, Box>, askedAt: number) => void): () => void
 }

@@ -1,10 +1,10 @@
 /**
- * A network for nodes that can't dial each other: what they have to say goes through the database that they share. Whoever can read it is one of
- * them, so nobody has to prove a secret.
+ * Implements the Network port through a shared database, for nodes that cannot dial each other. Database access implies
+ * membership, so there is no admission handshake.
  *
- * Of two nodes one says hello, and the other welcomes it: that is a connection. If both do so at once the hello of the lower box counts. All frames
- * of a turn, and those that gather while a statement is under way, go in the next statement. A connection ends by a message, when a message is
- * missing, and when the peer has ended or does not renew its lease.
+ * A connection starts with a hello and a welcome. If two hellos cross, the one from the lower mailbox name wins. Frames
+ * from one turn, and frames queued while a statement is in flight, are batched into the next statement. A connection
+ * ends on a close message, on a lost message, or when the peer exits or stops renewing its lease.
  */
 
 import { CarillonError, invariant } from '../../../errors.ts'
@@ -41,7 +41,7 @@ interface DatabaseNetworkOptions {
 
 interface Dial {
   isSought: boolean
-  /** Monotonic ms; undefined: somebody is there, and it is dialled whenever the boxes are seen. */
+  /** Monotonic time of the next dial. Undefined if the peer's mailbox exists, in which case every poll may dial it. */
   nextAt: number | undefined
   failures: number
 }
@@ -53,15 +53,15 @@ interface Hello {
   readonly until: number
 }
 
-/** The least time between two looks at the boxes that a dial asks for. */
+/** Minimum interval between mailbox listings that dials trigger. */
 const LOOK_MS_MIN = 20
 const BACKOFF_MS = 250
 const BACKOFF_MS_MAX = 5000
-/** For a hello to be answered. */
+/** How long to wait for the response to a hello. */
 const HELLO_MS = 5000
-/** After an error that passes. */
+/** Retry delay after a transient database error. */
 const RETRY_MS = 200
-/** For the last messages of a node that stops. */
+/** How long `stop` waits for the final messages to be sent. */
 const STOP_MS = 1000
 
 export class DatabaseNetwork implements Network {
@@ -73,9 +73,9 @@ export class DatabaseNetwork implements Network {
   readonly #address: string
   #events: NetworkEvents | undefined
   readonly #dials = new Map<string, Dial>()
-  /** By box. */
+  /** Unanswered hellos, by mailbox name. */
   readonly #hellos = new Map<string, Hello>()
-  /** By box, and by node. */
+  /** Open connections, indexed by mailbox name and by node ID. */
   readonly #byBox = new Map<string, DatabaseConnection>()
   readonly #byNode = new Map<string, DatabaseConnection>()
   #boxes: ReadonlyMap<string, Box> = new Map()
@@ -157,7 +157,7 @@ export class DatabaseNetwork implements Network {
     this.#events = undefined
     clearTimeout(this.#timer)
     this.#unwatch?.()
-    // The last words, such as that this node stops, may wait behind a message that is being sent.
+    // Final frames, such as the shutdown notice, may still be queued behind a message in flight.
     this.#gather()
     for (const { box, number } of this.#byBox.values()) this.#say(box, { kind: 'close', connection: number })
     this.#byBox.clear()
@@ -186,7 +186,7 @@ export class DatabaseNetwork implements Network {
     const askedAt = performance.now()
     const boxes = await this.#table.boxes().catch(() => undefined)
     this.#isLooking = false
-    // While the database is away the others are where they were.
+    // Keep the previous listing while the database is unreachable.
     if (boxes === undefined) this.#lookWhenDue(RETRY_MS)
     else this.#seen(boxes, askedAt)
   }
@@ -204,7 +204,7 @@ export class DatabaseNetwork implements Network {
     const there = new Map([...this.#boxes.values()].map(box => [box.name, box]))
     let areGone = false
     for (const connection of [...this.#byBox.values()]) {
-      // One that began during the look may be missing there.
+      // The listing may predate a connection that opened during the query.
       if (connection.since >= this.#lookedAt) continue
       const box = there.get(connection.box)
       areGone ||= box === undefined
@@ -255,7 +255,7 @@ export class DatabaseNetwork implements Network {
 
   #begin(connection: DatabaseConnection, address: string | undefined): void {
     const { box, peer } = connection
-    // The peer has lost its side, or is a later start of the same node.
+    // An existing connection is stale, because the peer has dropped it or restarted.
     for (const old of [this.#byBox.get(box), this.#byNode.get(peer)])
       if (old !== undefined && this.#byBox.get(old.box) === old) this.#end(old, 'reset')
     this.#hellos.delete(box)
@@ -267,7 +267,7 @@ export class DatabaseNetwork implements Network {
     this.#events?.connected(peer, address)
   }
 
-  /** `isInside`: called in a call of the user, who is told afterwards. */
+  /** Closes a connection. Set `deferEvents` inside a public method, so that its caller is not re-entered. */
   #end(connection: DatabaseConnection, why: DisconnectReason, isInside = false): void {
     const { box, peer, number, address } = connection
     this.#byBox.delete(box)
@@ -313,7 +313,7 @@ export class DatabaseNetwork implements Network {
 
   #onHello(box: string, hello: DatabaseMessage & { readonly kind: 'hello' | 'welcome' }): void {
     const { connection: number, node: peer, address } = hello
-    // Both have said hello: the peer takes this one's.
+    // The hellos crossed and ours wins, so the peer will send the welcome.
     if (this.#hellos.has(box) && this.#table.box < box) return
     const welcome = { kind: 'welcome', connection: number, node: this.self, address: this.#address } as const
     this.#say(box, welcome)
@@ -339,7 +339,7 @@ export class DatabaseNetwork implements Network {
     for (const channel of connection.confirmed(data.taken))
       if (channel !== 'topics') this.#events?.drained(connection.peer, channel)
     for (const each of data.frames) {
-      // An event may have ended the connection.
+      // An event handler may have closed the connection.
       if (this.#byBox.get(box) !== connection) return
       connection.took(each)
       const channel = CHANNELS[each.channel] as Channel
@@ -378,7 +378,7 @@ export class DatabaseNetwork implements Network {
     })
   }
 
-  /** Moves what connections have to say to the next messages. */
+  /** Moves each connection's queued frames into outgoing messages. */
   #gather(): void {
     for (const connection of this.#byBox.values()) {
       const { box: to, number } = connection
@@ -390,7 +390,7 @@ export class DatabaseNetwork implements Network {
     }
   }
 
-  /** Tries until it succeeds: messages that come twice are known by their numbers. */
+  /** Retries until the messages are sent or the network stops. Receivers drop duplicates by sequence number. */
   async #deliver(messages: readonly OutgoingMessage[]): Promise<void> {
     const tries = { pauseMs: RETRY_MS, mayPass: () => this.#stopped === undefined }
     await tryAgain(REAL_TIME, () => this.#table.send(messages), tries).catch(() => undefined)
@@ -398,8 +398,7 @@ export class DatabaseNetwork implements Network {
 }
 
 /**
- * Makes the network of a node that others reach through their database alone. It is not started, and the store must be
- * open. Rejects with CONFLICT where the others reach each other by TCP.
+ * Creates a DatabaseNetwork without starting it. The store must be open. Rejects with CONFLICT if other nodes use TCP.
  */
 export async function openDatabaseNetwork(
   credentials: Pick<Credentials, 'nodeKey'>,

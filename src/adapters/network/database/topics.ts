@@ -1,9 +1,9 @@
 /**
- * Topics of nodes that talk through their database: frames of a channel of their own. Each node tells each peer all that it is subscribed to, anew
- * with each change.
+ * Publish/subscribe for nodes that communicate through the database, on a dedicated channel. Whenever a node's
+ * subscriptions change, it sends the full list to every peer.
  *
- *   u8 0, varuint count, topics as UTF-8           what the sender is subscribed to
- *   u8 1, topic as UTF-8, the rest                 a message
+ *   u8 0, varuint count, topics as UTF-8           the sender's subscriptions
+ *   u8 1, topic as UTF-8, payload                  a message
  */
 
 import { ByteReader, ByteWriter, CorruptBytes, readable } from '../../../lib/bytes.ts'
@@ -15,7 +15,7 @@ const NAME_BYTES_MAX = 1024
 
 interface TopicPeers {
   readonly peers: () => Iterable<string>
-  /** May lose a frame that is not `sure`. */
+  /** May drop the frame under backpressure, unless `ignoreCredit` is set. */
   readonly send: (peer: string, frame: Uint8Array, isSure: boolean) => void
 }
 
@@ -27,7 +27,7 @@ export class DatabaseTopics implements Topics {
   readonly #peers: TopicPeers
   #events: TopicEvents | undefined
   readonly #own = new Set<string>()
-  /** By peer. */
+  /** Subscribed topics by peer ID. */
   readonly #wanted = new Map<string, ReadonlySet<string>>()
 
   constructor(peers: TopicPeers) {
@@ -63,7 +63,7 @@ export class DatabaseTopics implements Topics {
     }
   }
 
-  /** Tells a peer what this node is subscribed to. */
+  /** Sends this node's subscriptions to a peer. */
   connected(peer: string): void {
     const out = new ByteWriter()
     out.u8(WANTED)

@@ -1,16 +1,14 @@
 /**
- * The servers of all databases alike: when a silent one is given up, and which of its refusals end a node.
+ * Connection sharing, stall detection and error classes for all database backends.
  *
- * A statement is given up only for a reason that a busy server does not give. The server is silent, as when its machine
- * halts, or it has forgotten a connection that still stands here, as a router does after a quiet hour. So when a
- * statement has had no answer for a while, the server is asked something small on another connection. If it says
- * nothing there, either, all statements are given up. If it answers, those are whose connection it does not work for.
- * A statement that is given up again soon after gets longer each time: so a very slow server, or line, gets on.
+ * A statement is never abandoned just because the server is busy. If it gets no response for a while, a probe is sent
+ * on another connection. If the probe also gets no response, the server is down and all statements are abandoned.
+ * Otherwise, only statements that the server is not working on are abandoned, because a router may have dropped their
+ * connections. Repeated timeouts grow longer, so a very slow server or link can still make progress.
  *
- * A node that runs ends only for what proves that to go on would be wrong: corrupt data, or another node in its slot.
- * Whatever else a server, a pooler or a proxy says is waited for, whether its code is known or not. No list of what
- * passes is ever whole. A node that starts has not been served yet, so its URL may be wrong: a password, a database or
- * a right that is missing. That is said at once.
+ * A running node stops only on corrupt data or the loss of its slot. Every other error from a server, pooler or proxy
+ * is retried, because no list of transient errors is complete. During startup, errors that suggest a wrong password,
+ * database or permission are reported immediately.
  */
 
 import { existsSync } from 'node:fs'
@@ -19,13 +17,13 @@ import { fileURLToPath } from 'node:url'
 import { CarillonError, isCarillonError } from '../../../errors.ts'
 import { redact } from '../../../lib/redact.ts'
 
-/** `postgres://user@host:port/database`: a URL as messages show it, without password and parameters. */
+/** Formats a URL for messages, without its password or parameters: `postgres://user@host:port/database`. */
 export function databaseName(url: string): string {
-  // A list of servers is no host to the parser.
+  // The URL parser does not accept a list of hosts, so substitute a placeholder.
   const [, before, hosts, after] =
     /^([^/]+\/\/(?:[^/?#]*@)?)((?:[\w.:[\]-]+,)+[\w.:[\]-]+)((?:[/?][^@]*)?)$/.exec(url) ?? []
   const parsed = URL.parse(hosts === undefined ? url : `${before}host${after}`)
-  // A password with a slash looks like a port or a host, and a path.
+  // A password with an unescaped slash would be parsed as a host, port or path, and would leak.
   if (parsed === null || `${parsed.pathname}${parsed.hash}`.includes('@')) return 'the database'
   // A password with a question mark leaves its @ in the name of a parameter.
   if (/[?&][^=&]*@/.test(parsed.search)) return 'the database'
@@ -36,9 +34,8 @@ export function databaseName(url: string): string {
 }
 
 /**
- * How a missing driver is installed where the file at `path` finds it: beside Carillon, which may be installed for the
- * whole machine. npm has such packages in PREFIX/lib/node_modules, on Windows in PREFIX/node_modules, and no
- * package.json above.
+ * Returns the npm command that installs a missing driver where the file at `path` can import it. Carillon counts as
+ * globally installed if it is in PREFIX/lib/node_modules (PREFIX/node_modules on Windows) with no package.json above.
  */
 export function installCommand(name: string, path = fileURLToPath(import.meta.url)): string {
   const [, above] = /^(.*)[\\/]node_modules[\\/]carillon[\\/]/.exec(path) ?? []
@@ -49,13 +46,15 @@ export function installCommand(name: string, path = fileURLToPath(import.meta.ur
   return isGlobal ? `npm install --global ${name}` : `npm install ${name}`
 }
 
-/** A refusal that only a person changes. Thrown until the server has carried out a write. */
+/**
+ * An error that an operator must fix, such as a wrong password. It is thrown only before the first successful write.
+ */
 export class StartRefusal extends CarillonError {}
 
-/** The server is silent: another try at once would wait as long. */
+/** The server did not respond in time, so an immediate retry would probably time out too. */
 export class SilentServer extends CarillonError {}
 
-/** Reads a second time if the connection was lost, as it may have been long ago: another may be had at once. */
+/** Retries a read once after a connection error. The connection may have died while idle, so a new one may work. */
 export async function unlessLost<T>(read: () => Promise<T>): Promise<T> {
   try {
     return await read()
@@ -65,7 +64,7 @@ export async function unlessLost<T>(read: () => Promise<T>): Promise<T> {
   }
 }
 
-/** The connections of a process to its server: all stores that it has there use the same, and the last one closes them. */
+/** Shares reference-counted database connections among the stores of one process. */
 export class SharedServer<Server extends { close(): Promise<void> | void }> {
   readonly #connect: () => Promise<Server>
   #server: Promise<Server> | undefined
@@ -75,7 +74,7 @@ export class SharedServer<Server extends { close(): Promise<void> | void }> {
     this.#connect = connect
   }
 
-  /** Whoever gets it calls `release` once. */
+  /** Acquires the connections. After a successful call, call `release` exactly once. */
   async use(): Promise<Server> {
     this.#users++
     this.#server ??= this.#connect()
@@ -95,26 +94,26 @@ export class SharedServer<Server extends { close(): Promise<void> | void }> {
   }
 }
 
-/** How often statements under way are looked at. */
+/** Interval between checks of in-flight statements. */
 const LOOK_MS = 500
-/** How long a statement has no answer before the server is asked. */
+/** How long a statement may go unanswered before the server is probed. */
 const QUIET_MS = 1000
-/** Between two such questions, while it takes longer. */
+/** Minimum interval between probes. */
 const AGAIN_MS = 1000
-/** How long the answer may take. Lower: a slow server is taken for a silent one; higher: callers learn later of a silent one. */
+/** A shorter probe timeout would mistake slow servers for dead ones. A longer one would delay errors. */
 const SILENT_MS = 3000
-/** How long a statement has no answer before its connection counts as lost, on a server that answers others. */
+/** How long a statement may go unanswered on a responsive server before its connection counts as lost. */
 const LOST_MS = 2000
-/** And so much more for what it brings. */
+/** Assumed minimum throughput, which extends the timeout of large statements. */
 const BYTES_PER_MS = 1000
 const TIMEOUT_MS_MAX = 20_000
-/** Given up again within this time, and twice that timeout: it may be slow. */
+/** A timeout grows if it expired less than this time, plus twice its own length, ago. */
 const SOON_MS = 5000
 
 interface Statement<Connection> {
-  /** Undefined: it waits for one. */
+  /** Returns the statement's connection, or undefined while it is waiting for one. */
   readonly connection: () => Connection | undefined
-  /** That it brings. */
+  /** The size of the statement's parameters. */
   readonly bytes: number
 }
 
@@ -124,23 +123,26 @@ interface Waiting<Connection> extends Statement<Connection> {
 }
 
 interface SilenceParts<Connection> {
-  /** Of the database, as errors show it. */
+  /** The database name for error messages. */
   readonly name: string
   /**
-   * Resolves once the server has answered, on another connection, with those of the given ones for which it is known to work. Rejects if it
-   * can't be reached, or says nothing for so long.
+   * Probes the server on another connection. Resolves to the `late` connections whose statements the server is still
+   * executing. Rejects if the server is unreachable or the probe times out.
    */
   readonly ask: (timeoutMs: number, late: readonly Connection[]) => Promise<ReadonlySet<Connection>>
-  /** Statements under way were given up: whatever connection had no answer since that instant (monotonic) may be lost as well. */
+  /**
+   * Called when statements are abandoned. Any connection without a response since the monotonic time `since` may be
+   * dead too.
+   */
   readonly gaveUp: (since: number) => void
-  /** A statement may take so much longer, where `ask` does not see all work for it. */
+  /** Extra time for each statement, for backends whose probe cannot see all work in progress. */
   readonly patienceMs?: number
 }
 
-/** Notices that nothing more will come. */
+/** Detects statements that will never get a response. */
 export class SilenceWatch<Connection> {
   readonly #parts: SilenceParts<Connection>
-  /** In the order in which they began. */
+  /** In-flight statements, oldest first. */
   readonly #waiting = new Set<Waiting<Connection>>()
   #heardAt = Number.NEGATIVE_INFINITY
   #askedAt = Number.NEGATIVE_INFINITY
@@ -153,7 +155,7 @@ export class SilenceWatch<Connection> {
     this.#parts = parts
   }
 
-  /** Settles as the answer does; rejects with STORE_UNREACHABLE once none will come. */
+  /** Settles like `response`, or rejects with STORE_UNREACHABLE if the statement is abandoned. */
   answered<T>(answer: Promise<T>, statement: Statement<Connection>): Promise<T> {
     return new Promise((resolve, reject) => {
       const waiting = { ...statement, since: performance.now(), giveUp: reject }
@@ -198,7 +200,7 @@ export class SilenceWatch<Connection> {
       this.#heardAt = performance.now()
       this.#giveUpLost(late.filter(each => !working.has(each.connection() as Connection)))
     } catch (cause) {
-      // Another connection may have brought an answer meanwhile.
+      // The server is alive if any other statement got a response during the probe.
       if (this.#heardAt < askedAt) this.#giveUpAll(cause)
     } finally {
       this.#isAsking = false
@@ -235,7 +237,7 @@ export class SilenceWatch<Connection> {
   }
 }
 
-/** Longer each time that it was too short soon after the last time. */
+/** A timeout that doubles when it expires repeatedly, and resets after a period without timeouts. */
 export class GrowingTimeout {
   readonly #least: number
   #ms: number

@@ -1,8 +1,10 @@
 /**
- * DatabaseStore: the Store port in one slot of a database, whichever it is (kinds.ts). It takes the slot, holds it by a lease, and keeps writes in
- * order and reads behind them (lease.ts). A database brings its slots, and the statements for the entries of one.
+ * Implements the Store port on one slot of any supported database (kinds.ts). The store holds its slot with a lease,
+ * serializes writes, and ensures that reads see earlier writes (lease.ts). Each backend supplies slot management and
+ * the statements for a slot's entries.
  *
- * Cursors read each page as of its own instant: a snapshot over all of them would hold a connection, and keep the server from clearing up.
+ * A cursor reads each page from a separate snapshot. A single long snapshot would occupy a connection and block the
+ * server's garbage collection.
  */
 
 import { CarillonError, isPassing } from '../../../errors.ts'
@@ -22,17 +24,17 @@ export const UNBOUNDED: Space = { freeBytes: Number.POSITIVE_INFINITY, totalByte
 export type Entry = [key: Uint8Array, value: Uint8Array]
 
 export interface DatabaseStoreOptions extends LeaseOptions {
-  /** The last second may be lost with the server. */
+  /** Whether relaxed durability is allowed, so that a server crash may lose the most recent writes. */
   readonly isLax: boolean
 }
 
-/** The connections of a process, which all its stores there use. */
+/** A database backend. All stores in a process share its connections. */
 export interface Database {
   readonly slots: DatabaseSlots
-  /** Before a slot is taken: makes tables, and refuses a server that would lose tasks. */
+  /** Creates tables and rejects unsafe server settings. Called before a slot is acquired. */
   prepare?(options: DatabaseStoreOptions): Promise<void>
   entries(holding: Holding): Promise<SlotEntries>
-  /** Where the server tells. `full` is what an error says of one that has none left. */
+  /** Queries free space, if the server exposes it. `full` is the error phrase for a server with no space left. */
   readonly space?: { readonly full: string; ask(): Promise<Space> } | undefined
   close(): Promise<void> | void
 }
@@ -42,28 +44,34 @@ export type Connect = () => Promise<Database>
 export interface Holding {
   readonly lease: Lease
   readonly options: DatabaseStoreOptions
-  /** Repeats a read until it shows, by the mark of the last write that it saw, all that this holder has written. */
+  /** Repeats a read until its mark shows that it reflects all of this holder's writes (see recent-writes.ts). */
   readonly read: <T>(read: () => Promise<{ readonly mark: string; readonly found: T }>) => Promise<T>
 }
 
-/** `more`: of a range that is cleared some keys may be left. */
+/** The result of a statement. `more` means that a range being cleared may still contain keys. */
 export type Outcome = 'done' | 'more'
 
-/** The entries of a slot that is held. Statements are carried out one at a time, each only under the epoch of the lease, and after the one before it. */
+/**
+ * Reads and writes the entries of a held slot. Statements run sequentially. Each applies only if the epoch matches and
+ * the previous write is present.
+ */
 export interface SlotEntries<S extends Statement = Statement> {
-  /** The mark of the last write, as the slot was taken. */
+  /** The mark of the last write at the time when the slot was acquired. */
   readonly base: string
-  /** After this time the server has synced a write of its own accord. */
+  /** Time after which the server has synced a write without being asked. */
   readonly syncedMs?: number | undefined
-  /** A statement has its own copy of the bytes: it may be made again later. */
+  /** Builds a write statement. It copies the bytes, because the statement may be replayed later. */
   writing(ops: readonly StoreOp[], sync: boolean): S
   clearing(range: KeyRange): S
-  /** Undefined: the write before is missing, or the epoch is another one. */
+  /** Executes a statement. Returns undefined if the previous write is missing or the epoch has changed. */
   carryOut(step: Step<S>): Promise<Outcome | undefined>
-  /** Synced. False: not all of them, for the same reasons. */
+  /** Executes and syncs the statements. Returns false if a previous write is missing or the epoch has changed. */
   carryOutAll(steps: readonly Step<S>[]): Promise<boolean>
   mark(): Promise<string>
-  /** Where a raised epoch does not yet turn earlier statements away. Resolves to the mark. */
+  /**
+   * Blocks statements from earlier epochs, for backends where raising the epoch is not enough. Resolves to the last
+   * write's mark.
+   */
   fence?(): Promise<string>
   values(keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>>
   page(range: Required<CursorOptions>, max: number): Promise<Entry[]>
@@ -89,18 +97,18 @@ export class DatabaseStore implements Store {
     this.#options = { ...LEASE_OPTIONS, isLax: false, ...options }
   }
 
-  /** Which slot was taken, from 1. */
+  /** The number of the acquired slot, starting at 1. */
   get slot(): number {
     return this.#opened().lease.slot
   }
 
-  /** For the nodes of one mesh. */
+  /** The database state that all nodes of the mesh share. */
   get shared(): SharedDatabase {
     const { database, lease } = this.#opened()
     return new SharedDatabase(database.slots, lease)
   }
 
-  /** Another store of the same database, over the same connections. It is not open. */
+  /** Creates an unopened store that shares this store's connections. */
   beside(options: Partial<LeaseOptions>): DatabaseStore {
     return new DatabaseStore(this.#server, { ...this.#options, ...options })
   }
@@ -190,7 +198,10 @@ export class DatabaseStore implements Store {
     })
   }
 
-  /** Rejects once nothing is written any more. A server that does not answer has the space that it had. */
+  /**
+   * Returns the free space, or the last known value if the server is unreachable. Rejects if writes have failed
+   * permanently.
+   */
   async space(): Promise<Space> {
     const { database, lease, writes } = this.#opened()
     lease.check()
@@ -231,7 +242,7 @@ export class DatabaseStore implements Store {
   }
 }
 
-/** The least key above it. */
+/** Returns the smallest key that is greater than `key`. */
 export function keyAfter(key: Uint8Array): Uint8Array {
   return Uint8Array.of(...key, 0)
 }

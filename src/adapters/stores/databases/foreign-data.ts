@@ -1,4 +1,4 @@
-/** Reads what other schedulers keep in Redis and PostgreSQL, for imports. Neither reader has a call that writes. */
+/** Read-only access to other schedulers' data in Redis and PostgreSQL, for importing tasks. */
 
 import { CarillonError, isCarillonError } from '../../../errors.ts'
 import { redact } from '../../../lib/redact.ts'
@@ -20,7 +20,7 @@ export interface PostgresReader {
   rows(schema: string, table: string, where?: string): Promise<Record<string, unknown>[] | undefined>
 }
 
-/** `name`: the address without its password. */
+/** Receives the reader and the database URL without its password. */
 type Use<Reader> = (reader: Reader, name: string) => Promise<void>
 
 const CONNECT_MS = 10_000
@@ -34,7 +34,7 @@ export async function readRedis(url: string, use: Use<RedisReader>): Promise<voi
   const socket = { connectTimeout: CONNECT_MS, socketTimeout: SILENCE_MS, reconnectStrategy: false } as const
   const asked = askerOf(url)
   const client = await asked(async () => createClient({ url, socket }))
-  // Calls reject with the same error.
+  // Ignore the event, because pending commands reject with the same error.
   client.on('error', () => undefined)
   try {
     await asked(() => client.connect())
@@ -69,7 +69,7 @@ export async function readRedis(url: string, use: Use<RedisReader>): Promise<voi
   }
 }
 
-/** All tables are read as they were at one moment. `parse` decodes the JSON of a row. */
+/** Reads all tables from one snapshot. `parse` decodes the JSON of a row. */
 export async function readPostgres(
   url: string,
   parse: (json: string) => unknown,

@@ -1,6 +1,6 @@
 /**
- * Reads that are called in one turn go to the database as one statement: each answer takes a while, however little is asked, and a start asks about each of
- * 256 ranges. No read waits for others that are not called yet.
+ * Batches the reads of one event loop turn into a single statement. Round trips dominate small reads, and startup
+ * queries each of 256 ranges. A read never waits beyond the current turn.
  */
 
 interface Waiting<Question, Answer> {
@@ -10,11 +10,11 @@ interface Waiting<Question, Answer> {
 }
 
 interface GatheredReadsParts<Question, Answer> {
-  /** One answer for each question, in their order. */
+  /** Returns one result per query, in the same order. */
   readonly read: (questions: readonly Question[]) => Promise<readonly Answer[]>
-  /** Entries that its answer has at most. */
+  /** Returns the maximum number of entries in a query's result. */
   readonly sizeOf: (question: Question) => number
-  /** No further question is added to a statement of so many entries. */
+  /** A batch is sent immediately once it covers this many entries. */
   readonly sizeMax: number
 }
 
@@ -29,7 +29,7 @@ export class GatheredReads<Question, Answer> {
 
   ask(question: Question): Promise<Answer> {
     return new Promise((resolve, reject) => {
-      // After all promises of this turn.
+      // Send after all microtasks of this turn have run.
       if (this.#waiting.length === 0) queueMicrotask(() => process.nextTick(() => this.#send()))
       this.#waiting.push({ question, resolve, reject })
       this.#size += this.#parts.sizeOf(question)

@@ -1,4 +1,4 @@
-/** The databases that `store` may name, by the schemes of their URLs. The code of each is loaded for those who have one. */
+/** The databases that the `store` option supports, by URL scheme. Each backend is loaded on demand. */
 
 import { invariant } from '../../../errors.ts'
 import type { Connect, DatabaseStore, DatabaseStoreOptions } from './database-store.ts'
@@ -6,7 +6,7 @@ import type { RecordDriver } from './records/driver.ts'
 
 interface DatabaseKind {
   readonly name: string
-  /** The first one is shown. */
+  /** The accepted URL schemes. Messages show the first one. */
   readonly schemes: readonly string[]
   readonly load: () => Promise<(url: string) => Connect>
 }
@@ -35,13 +35,13 @@ export const DATABASE_KINDS: readonly DatabaseKind[] = [
   { name: 'etcd', schemes: ['etcd', 'etcds'], load: () => overRecords(import('./etcd/driver.ts')) },
 ]
 
-/** Undefined: it is no URL of a database. */
+/** Returns undefined if the URL does not name a supported database. */
 export function kindOf(url: string): DatabaseKind | undefined {
   const scheme = /^([^:/]+):\/\//.exec(url)?.[1]?.toLowerCase() ?? ''
   return DATABASE_KINDS.find(({ schemes }) => schemes.includes(scheme))
 }
 
-/** It is not open. */
+/** Creates an unopened store for a database URL. */
 export async function databaseStore(
   url: string,
   options: Partial<DatabaseStoreOptions> = {},

@@ -1,12 +1,12 @@
 /**
- * The lease of a slot in a database, renewed each second.
+ * Holds a database slot through a lease that is renewed at least once a second.
  *
- * A lease that is over while its holder lives costs no data, only that holder: it goes on until somebody else has taken the slot, and then
- * stops. A holder that lost its connection raises the epoch itself before it writes again: a statement of the old connection may still be
- * under way.
+ * An expired lease never loses data. Its holder continues until another node takes the slot, and then stops. After a
+ * lost connection, the holder raises its own epoch before writing again, because a statement from the old connection
+ * may still be in flight.
  *
- * A server that comes back as an older copy of itself may not know the holder yet. Then its epoch is no later than the holder's, who takes the
- * slot once more; what the server lacks of its data is another matter.
+ * A database that recovers with older data may have no record of the holder. If the stored epoch is not newer, the
+ * holder reacquires the slot, and LeasedWrites restores the missing writes.
  */
 
 import { CarillonError, isCarillonError, isPassing } from '../../../errors.ts'
@@ -15,33 +15,35 @@ import { SilentServer } from './database-server.ts'
 import type { RecentWrites, Statement, Step } from './recent-writes.ts'
 import type { DatabaseSlots, KnownSlot } from './slots.ts'
 
-/** Between two renewals. A longer time without one: the database was away, maybe for others as well. */
+/** A longer gap between renewals indicates a database outage, which may have affected other nodes too. */
 const GAP_MS = 2500
-/** After a start or a gap others may need so long to reach the database again: as long as the gap, within these bounds. */
+/**
+ * After startup or an outage, other nodes get time to reconnect. That time equals the outage, clamped to these bounds.
+ */
 const STEADY_MS_MIN = 3000
 const STEADY_MS_MAX = 15_000
 
-/** `askedAt`: monotonic ms; the slots are as of then, or later. */
+/** Receives a slot listing that is at least as recent as `queriedAt` (monotonic milliseconds). */
 export type SlotsWatcher = (slots: readonly KnownSlot[], askedAt: number) => void
 
 export class Lease {
   readonly slot: number
   readonly #databaseSlots: DatabaseSlots
-  /** Of this holder alone. */
+  /** A unique ID for this holder. */
   readonly token: string
   #epoch: string
   readonly #renewal: LeaseRenewal
   readonly #takenAt = new Date().toISOString()
-  /** Undefined: it is alone. */
+  /** The announced addresses, or undefined for a standalone node. */
   #addresses: readonly string[] | undefined
   #lost: CarillonError | undefined
   #isReleased = false
   #renewedAt = performance.now()
-  /** From then on whoever else lives has had the time to renew a lease. */
+  /** The time by which every other live holder should have renewed its lease. */
   #steadyFrom = this.#renewedAt + STEADY_MS_MIN
-  /** Called after each renewal, with the mark of the last write that the server has; undefined: not known. */
+  /** Called after each renewal with the mark of the server's last write, if the renewal returned it. */
   renewed: (mark?: string) => Promise<void> = async () => undefined
-  /** Told of all slots after each renewal. */
+  /** Callbacks that receive all slots after each renewal. */
   readonly watchers = new Set<SlotsWatcher>()
 
   constructor(databaseSlots: DatabaseSlots, slot: number, token: string, epoch: string, renewMs: number) {
@@ -57,30 +59,33 @@ export class Lease {
       const gapMs = now - this.#renewedAt
       if (gapMs > GAP_MS) this.#steadyFrom = now + Math.max(STEADY_MS_MIN, Math.min(STEADY_MS_MAX, gapMs))
       this.#renewedAt = now
-      // Not awaited: what it finds to do may take longer than a lease.
+      // Do not await the callback, because restoring lost writes can take longer than the lease.
       void this.renewed(renewal?.mark)
       if (renewal?.slots !== undefined) for (const watcher of this.watchers) watcher(renewal.slots, askedAt)
     })
   }
 
-  /** The database has answered this node for so long that the silence of another one is that one's own. */
+  /**
+   * Whether the database has been reachable for long enough that an outage cannot explain another node's missed
+   * renewals.
+   */
   get isSteady(): boolean {
     const now = performance.now()
     return now - this.#renewedAt <= GAP_MS && now >= this.#steadyFrom
   }
 
-  /** Named by each write. */
+  /** The fencing epoch that every write must include. */
   get epoch(): string {
     this.check()
     return this.#epoch
   }
 
-  /** Throws STORE_LOCKED once it is known that another has the slot. */
+  /** Throws STORE_LOCKED if another node is known to have taken the slot. */
   check(): void {
     if (this.#lost !== undefined) throw this.#lost
   }
 
-  /** From here on no write of before has an effect. Rejects with STORE_LOCKED if another has the slot. */
+  /** Raises the epoch so that in-flight writes can no longer apply. Rejects with STORE_LOCKED if the slot was lost. */
   async raiseEpoch(): Promise<void> {
     for (let isOlder = false; ; isOlder = true) {
       const epoch =
@@ -94,7 +99,10 @@ export class Lease {
     }
   }
 
-  /** False: another has come since, or it was released. Rejects while the holder of before seems to be there. */
+  /**
+   * Reacquires the slot after a database rollback. Returns false if there is a newer holder or this lease was released.
+   * Rejects while the previous holder's restored lease is still valid.
+   */
   async #takeAgain(): Promise<boolean> {
     const { slot, token } = this
     const known = (await this.#databaseSlots.all()).find(each => each.slot === slot)
@@ -111,7 +119,7 @@ export class Lease {
     )
   }
 
-  /** A write found another epoch. */
+  /** Records that another node has taken the slot, and returns the error to throw. */
   async lost(): Promise<CarillonError> {
     this.#renewal.stop()
     if (this.#lost !== undefined) return this.#lost
@@ -124,18 +132,18 @@ export class Lease {
     return this.#lost
   }
 
-  /** Tells the other holders where this one can be dialled, until it is released. */
+  /** Publishes this node's addresses to other holders until the lease is released. */
   announce(addresses: readonly string[]): Promise<void> {
     this.#addresses = addresses
     return this.#databaseSlots.announce(this.slot, this.token, addresses)
   }
 
-  /** The next who comes need not wait. Safe to call twice. */
+  /** Releases the slot, so that the next node need not wait for the lease to expire. Safe to call twice. */
   async release(): Promise<void> {
     this.#isReleased = true
     this.#renewal.stop()
     if (this.#lost !== undefined) return
-    // If it fails the lease ends by itself.
+    // If the release fails, the lease simply expires.
     await this.#databaseSlots.release(this.slot, this.token).catch(() => undefined)
   }
 }
@@ -144,7 +152,7 @@ function slotText(slot: number, { name }: DatabaseSlots): string {
   return slot === 1 ? `the database ${name}` : `slot ${slot} in ${name}`
 }
 
-/** Renews a lease now and then, until it is stopped. */
+/** Renews a lease periodically until stopped. */
 class LeaseRenewal {
   readonly #renew: () => Promise<void>
   readonly #everyMs: number
@@ -172,7 +180,7 @@ class LeaseRenewal {
     try {
       await this.#renew()
     } catch (error) {
-      // A connection that is lost comes back, or the next write says more.
+      // Ignore database errors. Either the connection recovers or the next write reports the problem.
       if (!isCarillonError(error)) throw error
     }
     if (this.#timer === timer) this.#renewSoon()
@@ -180,50 +188,49 @@ class LeaseRenewal {
 }
 
 interface LeasedWritesParts<S extends Statement, Answer> {
-  /** Of the database, as errors show it. */
+  /** The database name for error messages. */
   readonly name: string
   readonly lease: Pick<Lease, 'raiseEpoch' | 'renewed'>
   readonly recent: RecentWrites<S>
   /** The mark of the last write that the server has. */
   readonly mark: () => Promise<string>
-  /** The same after the epoch was raised, where that alone does not turn earlier statements away. */
+  /** Replaces `mark` after an epoch change, for backends that need an extra step to block earlier statements. */
   readonly fence?: (() => Promise<string>) | undefined
-  /** Undefined: the write before is missing, or the epoch is another one, and nothing was done. */
+  /** Executes a write. Returns undefined without writing if the previous write is missing or the epoch has changed. */
   readonly write: (step: Step<S>) => Promise<Answer | undefined>
-  /** In their order, synced. False: not all of them, for the same reasons. */
+  /** Executes and syncs the writes in order. Returns false if a previous write is missing or the epoch has changed. */
   readonly writeAll: (steps: readonly Step<S>[]) => Promise<boolean>
   readonly tell: (line: string) => void
 }
 
-/** Each time another statement of before came in between: there is one at most. */
+/**
+ * Maximum attempts to restore writes. An attempt fails if a delayed statement intervenes, and at most one is in flight.
+ */
 const TRIES = 5
 
 /**
- * The writes of a store in a database: one after the other, and none after one that failed, until the store is opened
- * again.
+ * Serializes a database store's writes. After a write fails, all writes fail until the store is reopened.
  *
- * The rule: a write takes effect only where all writes of this node before it are there, and a read that lacks one of
- * them does not count. For a server that the node outlives may come back without some: after a crash without those that
- * were not synced, after a fail-over without those that the replica had not received. So each write names the one
- * before it (recent-writes.ts). Where that is missing nothing is written, and the node first makes again what is lost,
- * all at once. A server that lacks more than the node has kept ends it (STORE_ROLLED_BACK), and the next start goes on
- * with what is there: at every instant that is what the store was at some time.
+ * A database can lose unsynced writes in a crash, or unreplicated writes in a failover. Each write therefore names its
+ * predecessor (recent-writes.ts) and applies only if that write is present. Reads that miss a write are retried. When
+ * writes are missing, the node replays them in one batch. If it no longer has all of them, it stops with
+ * STORE_ROLLED_BACK. A restart then continues from the remaining data, which is always a consistent earlier state.
  *
- * Each write names the epoch of the store's lease, too. That is raised in turn with the writes, never beside one: a
- * write under the epoch of before would be taken for that of a node which has lost its slot.
+ * Each write also carries the lease's epoch. The epoch is raised only between writes. Otherwise, a concurrent write
+ * with the old epoch would look as if the node had lost its slot.
  */
 export class LeasedWrites<S extends Statement, Answer> {
   readonly #parts: LeasedWritesParts<S, Answer>
-  /** The last write that was called. */
+  /** The tail of the write queue. */
   #last: Promise<unknown> = Promise.resolve()
-  /** Since that error no write is let through. */
+  /** The error that blocks all writes until `reopen` succeeds. */
   #failure: CarillonError | undefined
   #isLooking = false
   #restores = 0
 
   constructor(parts: LeasedWritesParts<S, Answer>) {
     this.#parts = parts
-    // A node without work would lose with its process what it does not write again.
+    // Check for lost writes on every renewal. Otherwise an idle node could exit without restoring them.
     parts.lease.renewed = mark => this.#look(mark)
   }
 
@@ -239,7 +246,7 @@ export class LeasedWrites<S extends Statement, Answer> {
     })
   }
 
-  /** To be called in turn. Resolves once it was carried out; to undefined if its answer was lost. */
+  /** Executes a statement from within `enqueue`. Resolves to undefined if it was applied but its result is unknown. */
   async change(statement: S): Promise<Answer | undefined> {
     const { recent, write } = this.#parts
     const step = recent.add(statement)
@@ -256,7 +263,7 @@ export class LeasedWrites<S extends Statement, Answer> {
     return undefined
   }
 
-  /** Repeats a read until it shows all that was written before. */
+  /** Repeats a read until it reflects all earlier writes. */
   async read<T extends { readonly mark: string }>(read: () => Promise<T>): Promise<T> {
     const { recent } = this.#parts
     for (;;) {
@@ -264,12 +271,12 @@ export class LeasedWrites<S extends Statement, Answer> {
       const restores = this.#restores
       const found = await read()
       if (recent.numberOf(found.mark) >= written) return found
-      // One serves all reads that were under way.
+      // One restore is enough for all concurrent reads.
       await this.inTurn(async () => restores === this.#restores && this.#restore())
     }
   }
 
-  /** Lets writes through again after an error that passes; `check` rejects while it has not. */
+  /** Resumes writing after a transient error. `check` should reject while the error persists. */
   async reopen(check?: () => Promise<void>): Promise<void> {
     this.check()
     return this.#after(async () => {
@@ -279,17 +286,17 @@ export class LeasedWrites<S extends Statement, Answer> {
     })
   }
 
-  /** Throws what ended the writes for good. */
+  /** Throws if writes have failed permanently. */
   check(): void {
     if (this.#failure !== undefined && !isPassing(this.#failure)) throw this.#failure
   }
 
-  /** Resolves after the writes that were called. */
+  /** Resolves once all queued writes have finished. */
   async ended(): Promise<void> {
     await this.#last
   }
 
-  /** From here on the server has all writes, and none of before comes late. */
+  /** Fences out delayed statements and replays any writes that the server is missing. */
   async #restore(how?: 'without the one that failed'): Promise<void> {
     const { name, lease, recent, mark, fence = mark, writeAll, tell } = this.#parts
     for (let tries = 0; tries < TRIES; tries++) {
@@ -317,13 +324,13 @@ export class LeasedWrites<S extends Statement, Answer> {
     if (this.#failure !== undefined || this.#isLooking) return
     this.#isLooking = true
     try {
-      // A write may have been carried out since the renewal.
+      // The renewal's mark may predate a recent write, so read the mark again before restoring anything.
       if (seen === undefined || recent.numberOf(seen) < recent.written)
         await this.read(async () => ({ mark: await mark() }))
-      // Not before: a fail-over may take longer than anything is kept.
+      // Trim only after the check, because a database failover can outlast the retention time.
       recent.trim()
     } catch (error) {
-      // The next write tells.
+      // The next write reports the error if it persists.
       if (!isCarillonError(error)) throw error
     } finally {
       this.#isLooking = false

@@ -1,6 +1,6 @@
-/** The wait of a box for its next look: short while messages come, longer and longer while none does. */
+/** An adaptive delay between mailbox polls. It is short while messages arrive and grows while the mailbox is idle. */
 
-/** An interval grows from the first to the last. Lower: more statements; higher: calls wait longer. */
+/** The bounds of the poll interval, which trades database load against latency. */
 const POLL_MS_MIN = 10
 const POLL_MS_MAX = 200
 const POLL_GROWTH = 1.2
@@ -10,12 +10,12 @@ export class MessageWait {
   /** Ends the wait, if there is one. */
   wake: () => void = () => undefined
 
-  /** More messages may come soon. */
+  /** Resets the interval to its minimum, because more messages are likely. */
   shorten(): void {
     this.#pollMs = POLL_MS_MIN
   }
 
-  /** `ms`: in place of the interval, where the database tells of messages. */
+  /** Waits until the next poll. Backends with push notifications pass `ms` to override the interval. */
   wait(ms = this.#pollMs): Promise<void> {
     this.#pollMs = Math.min(POLL_MS_MAX, this.#pollMs * POLL_GROWTH)
     return new Promise(resolve => {

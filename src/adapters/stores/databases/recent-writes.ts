@@ -1,50 +1,51 @@
 /**
- * The latest writes of a store in a database, which are made again where the server has lost them.
+ * Retains a database store's recent writes, so that they can be replayed if the server loses them.
  *
- * Each has a mark, of its holder and with a number, and names the mark before it; the server keeps the latest one. So a server that is at an
- * earlier mark lacks exactly the writes that follow it here. What is not synced is always kept; of the rest, as much as a replica may lag behind.
+ * Each write has a mark, which consists of the holder's token and a sequence number. The server stores the mark of its
+ * last write, so an older mark shows exactly which writes are missing. Unsynced writes are always retained. Synced
+ * writes are retained for a limited time to cover replication lag.
  */
 
 export interface Statement {
-  /** Of what it brings. */
+  /** The size of the statement's data. */
   readonly bytes: number
   readonly sync: boolean
 }
 
-/** A statement in its place among the others. */
+/** A statement with its position in the write sequence. */
 export interface Step<S extends Statement> {
   readonly statement: S
   readonly number: number
   readonly mark: string
   readonly before: string
-  /** Also where its caller does not ask for it. */
+  /** Whether to sync. This can be forced even if the caller did not request it. */
   readonly sync: boolean
-  /** Monotonic ms. */
+  /** When the write was added, in monotonic milliseconds. */
   readonly at: number
 }
 
-/** Less: a replica that lags behind more has lost for good what it lacks. More: as much memory under load. */
+/** The memory budget for retained writes. A failover to a replica that lags by more loses writes permanently. */
 const BYTES_MAX = 32 * 1024 * 1024
 const KEPT_MS = 60_000
-/** Memory of a step beside its statement, about. */
+/** Approximate memory overhead per retained write. */
 const STEP_BYTES = 500
 
 export class RecentWrites<S extends Statement> {
   readonly #holder: string
-  /** The mark that the server had before the first of them. */
+  /** The server's mark before this holder's first write. */
   readonly #base: string
-  /** After this time the server has synced a write of its own accord. */
+  /** Time after which the server has synced a write without being asked. */
   readonly #syncedMs: number
-  /** By number. */
+  /** Retained writes by sequence number. */
   readonly #steps = new Map<number, Step<S>>()
   #count = 0
-  /** The number of the last one that was let go. */
+  /** The sequence number of the last discarded write. */
   #gone = 0
   #lastMark: string
   #bytes = 0
   #unsyncedBytes = 0
   #synced = 0
-  /** The number of the last one that the server has carried out. */
+  /** The sequence number of the last write that the server has applied. */
   written = 0
 
   constructor(holder: string, base: string, syncedMs = Number.POSITIVE_INFINITY) {
@@ -58,7 +59,7 @@ export class RecentWrites<S extends Statement> {
     const bytes = statement.bytes + STEP_BYTES
     this.#bytes += bytes
     this.#unsyncedBytes += bytes
-    // What is not synced can't be let go.
+    // Unsynced writes cannot be discarded, so force a sync to bound memory use.
     const sync = statement.sync || this.#unsyncedBytes > BYTES_MAX / 2
     const number = ++this.#count
     const mark = `${this.#holder} ${number}`
@@ -68,7 +69,7 @@ export class RecentWrites<S extends Statement> {
     return step
   }
 
-  /** The server has this one, and all before it. */
+  /** Records that the server has applied this write and all earlier ones. */
   carriedOut({ number, sync }: Pick<Step<S>, 'number' | 'sync'>): void {
     this.written = number
     if (!sync) return
@@ -77,7 +78,10 @@ export class RecentWrites<S extends Statement> {
     this.trim()
   }
 
-  /** Lets go what nobody needs any more. To be called now and then, when the server has just shown that it has all of them. */
+  /**
+   * Discards synced writes that exceed the age or size limit. Call this only after confirming that the server has all
+   * writes.
+   */
   trim(): void {
     const now = performance.now()
     for (const { number, statement, at } of this.#steps.values()) {
@@ -89,13 +93,13 @@ export class RecentWrites<S extends Statement> {
     }
   }
 
-  /** The one that was added last, while nobody knows whether the server has it. */
+  /** The latest write, if the server has not confirmed it yet. */
   get pending(): Step<S> | undefined {
     const step = this.#steps.get(this.#count)
     return step !== undefined && step.number > this.written ? step : undefined
   }
 
-  /** It never happens: its caller may write it again. */
+  /** Removes the pending write once it is certain never to apply. Its caller may submit it again. */
   withdrawPending(): void {
     const { pending } = this
     if (pending === undefined) return
@@ -106,13 +110,13 @@ export class RecentWrites<S extends Statement> {
     this.#unsyncedBytes -= bytes
   }
 
-  /** The number of a write by its mark; -1: it is of another holder. */
+  /** Returns a mark's sequence number, or -1 if the mark belongs to another holder. */
   numberOf(mark: string): number {
     if (mark === this.#base) return 0
     return mark.startsWith(`${this.#holder} `) ? Number(mark.slice(this.#holder.length + 1)) : -1
   }
 
-  /** The writes that a server with this mark lacks; undefined: more than are kept. */
+  /** Returns the writes that a server with this mark is missing, or undefined if some were already discarded. */
   after(mark: string): readonly Step<S>[] | undefined {
     const from = this.numberOf(mark)
     if (from < this.#gone) return undefined

@@ -1,4 +1,4 @@
-/** The meeting point of nodes whose stores are in one database: they find each other there without an address. */
+/** Discovery, the mesh secret and messaging for nodes that share a database. */
 
 import { sleep } from '../../../lib/try-again.ts'
 import { DATABASE } from '../../network/addresses.ts'
@@ -8,12 +8,15 @@ import { REAL_TIME } from '../../system/real-time.ts'
 import type { Lease, SlotsWatcher } from './lease.ts'
 import { type DatabaseSlots, type HeldSlot, isOfEnded, type KnownSlot } from './slots.ts'
 
-/** Of a mesh: more nodes than it can have. */
+/** An upper bound on the number of slots, larger than any supported mesh. */
 export const SLOTS_MAX = 1000
 const LOOK_MS = 25
-/** How long a start waits until the node is let in. Lower: the last member may die afterwards, and the next start has to go on as that one. */
+/**
+ * How long startup waits for admission to the mesh. If the last member dies after this wait, the next start must take
+ * over its slot.
+ */
 const ENTRY_MS = 10_000
-/** How old it may be that nobody waits for a mesh. */
+/** Minimum interval between queries for nodes that are waiting for bootstrap. */
 const AWAITED_MS = 1000
 
 export class SharedDatabase {
@@ -25,7 +28,7 @@ export class SharedDatabase {
     this.#lease = lease
   }
 
-  /** That of this node. */
+  /** This node's slot number. */
   get slot(): number {
     return this.#lease.slot
   }
@@ -35,24 +38,29 @@ export class SharedDatabase {
     return this.#databaseSlots.all()
   }
 
-  /** Shows them after each renewal of this node's lease, until the returned function is called. */
+  /** Reports all slots after each renewal of this node's lease. Returns a function that unsubscribes. */
   watchSlots(watcher: SlotsWatcher): () => void {
     const { watchers } = this.#lease
     watchers.add(watcher)
     return () => void watchers.delete(watcher)
   }
 
-  /** The database has answered this node for so long that the silence of another one is that one's own. */
+  /**
+   * Whether the database has been reachable for long enough that an outage cannot explain another node's missed
+   * renewals.
+   */
   get isSteady(): boolean {
     return this.#lease.isSteady
   }
 
-  /** False: no store here is of a mesh yet, and this node is the only one that has a slot. */
+  /** Returns whether any slot belongs to a mesh. Until then, this node is the only slot holder. */
   isFounded(): Promise<boolean> {
     return this.#databaseSlots.isFounded('all')
   }
 
-  /** Whether other nodes wait at this database for a mesh; asked again each second. */
+  /**
+   * Returns a function that reports whether other nodes are waiting for bootstrap. It refreshes at most once a second.
+   */
   awaitedMesh(): () => boolean {
     let isAwaited = false
     let askedAt = Number.NEGATIVE_INFINITY
@@ -71,31 +79,31 @@ export class SharedDatabase {
     }
   }
 
-  /** Lets its reader into the mesh. */
+  /** Returns the stored mesh name and secrets, if any. */
   async access(): Promise<MeshAccess | undefined> {
     const text = await this.#databaseSlots.access()
     const hasSecrets = text !== undefined && (JSON.parse(text) as { secrets?: unknown }).secrets !== undefined
     return hasSecrets ? accessIn(text) : undefined
   }
 
-  /** It is a copy, whose original may be in use: addresses of members in its stores may be those of nodes there. */
+  /** Returns whether this database is a copy. If so, stored member addresses may belong to the original deployment. */
   isCopy(): Promise<boolean> {
     return this.#databaseSlots.isCopy()
   }
 
-  /** Resolves to the access that was kept first. */
+  /** Stores the mesh secrets unless some already exist, and resolves to the stored value. */
   async keep(access: MeshAccess): Promise<MeshAccess> {
     const { name: mesh, secrets } = access
     await this.#databaseSlots.keepAccess(JSON.stringify({ mesh, secrets }))
     return (await this.access()) ?? access
   }
 
-  /** Where the others can dial this node, until its store is closed. */
+  /** Publishes this node's addresses until its store is closed. */
   announce(addresses: readonly string[]): Promise<void> {
     return this.#lease.announce(addresses)
   }
 
-  /** Where the others can be dialled. */
+  /** Returns the addresses of all other nodes with unexpired leases. */
   async addresses(): Promise<readonly string[]> {
     const held = await this.#databaseSlots.held(SLOTS_MAX)
     return held.flatMap(({ slot, isOver, addresses = [] }) =>
@@ -103,7 +111,7 @@ export class SharedDatabase {
     )
   }
 
-  /** For nodes that can't dial each other. */
+  /** Opens this node's mailbox, for nodes that cannot dial each other. */
   async messages(): Promise<MessageTable> {
     const { token } = this.#lease
     const box = await this.#databaseSlots.messages(token)
@@ -125,12 +133,12 @@ export class SharedDatabase {
     }
   }
 
-  /** The address of this node in the database. */
+  /** This node's address for messaging through the database. */
   get address(): string {
     return `${DATABASE}:${this.#lease.slot}`
   }
 
-  /** False: the node is no member of its mesh yet, and none is left that could let it in. */
+  /** Waits for admission, with a timeout. Returns false only if no live member remains that could admit this node. */
   async letsIn(isMember: () => boolean): Promise<boolean> {
     const until = performance.now() + ENTRY_MS
     while (!isMember() && performance.now() < until) {

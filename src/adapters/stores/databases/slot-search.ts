@@ -1,14 +1,15 @@
 /**
- * Looks for a free slot in a database.
+ * Finds and acquires a free slot in a database.
  *
- * A slot is passed over only when its lease was seen to be renewed: a holder that died a moment ago left tasks there, which have to go on.
+ * A slot is skipped only after its lease is seen to be renewed. Otherwise, the tasks of a holder that has just died
+ * would be left behind.
  *
- * The stores of one database are of one mesh. The rule: while none of them is of a mesh only one node has a slot, the first, and so only that
- * one can found or join a mesh. The others wait, and join its mesh by the addresses in the database. If it dies before, one of them takes the
- * first slot, and founds. A founder that has addresses to `join` would wait for a mesh there; it is told that others wait for it, and founds one
- * if it finds none.
+ * All slots in a database belong to one mesh. Until that mesh exists, only slot 1 can be acquired, and only its holder
+ * can bootstrap or join a mesh. Other nodes wait and then join through the addresses in the database. If the first node
+ * dies, one of them takes its place. Waiting nodes announce themselves, so that a first node with `join` addresses
+ * bootstraps a mesh if it finds none.
  *
- * A slot that another node has taken for a dead one (adapters/failover/failover.ts) is asked for, and released for the one that comes.
+ * If a failover engine holds a slot (adapters/failover/failover.ts), the starting node asks it to release the slot.
  */
 
 import { randomUUID } from 'node:crypto'
@@ -20,29 +21,29 @@ import { Lease } from './lease.ts'
 import type { DatabaseSlots, HeldSlot, KnownSlot } from './slots.ts'
 
 const RETRY_MS = 100
-/** While a slot that was asked for is without an engine, calls about its tasks wait. */
+/** Poll faster during a handover, because calls for the slot's tasks wait while it has no engine. */
 const ASKED_RETRY_MS = 20
-/** Renewed in time for those who look whether a mesh is awaited. */
+/** How often a waiting node refreshes its announcement, which would otherwise expire. */
 const AWAIT_MS = 1000
-/** Longer than a founding takes. */
+/** Delay before warning that there is no mesh. A normal bootstrap takes less time. */
 const TOLD_AFTER_MS = 10_000
-/** An engine of a failover that was asked for its slot has so long to end in order; then the slot is taken from it. */
+/** Time for a failover engine to release a requested slot gracefully. After that, the slot is taken by force. */
 const HAND_BACK_MS = 30_000
 
 export interface LeaseOptions {
-  /** The first free one of so many slots is taken. */
+  /** The number of slots. The node takes the first free one. */
   readonly slots: number
-  /** The holders are nodes of one mesh, and find each other here. */
+  /** Whether the holders form a mesh and discover each other through the database. */
   readonly asMesh: boolean
-  /** It would found a mesh if it came first: not a node that only joins. */
+  /** Whether this node may bootstrap a mesh, as opposed to only joining one. */
   readonly mayFound: boolean
-  /** How long to wait for a holder that lives. Higher: a restart survives a slow end. */
+  /** How long to wait for a live holder to release a slot, so that a restart can outlast a slow shutdown. */
   readonly waitMs: number
-  /** More: fewer statements of an idle node. Less: others see sooner that it is gone. */
+  /** The lease renewal interval. A shorter interval detects failures sooner but adds idle load. */
   readonly renewMs: number
-  /** Told once if there is no mesh for long. */
+  /** Logs a warning, for example if bootstrap takes too long. */
   readonly tell: (line: string) => void
-  /** This slot of a node that is gone, and no other. */
+  /** For failover: acquire exactly this slot of a stopped node. */
   readonly deadSlot?: Pick<KnownSlot, 'slot' | 'epoch' | 'held'> | undefined
 }
 
@@ -63,7 +64,7 @@ export async function takeSlot(databaseSlots: DatabaseSlots, options: LeaseOptio
   const from = performance.now()
   let awaitedAt = Number.NEGATIVE_INFINITY
   let isTold = false
-  /** By token: since when the engine of a failover is asked for its slot. */
+  /** When each failover engine was asked to release its slot, by holder token. */
   const asked = new Map<string, number>()
   let isFounding = asMesh
   let first: ReadonlyMap<number, HeldSlot> | undefined
@@ -84,7 +85,7 @@ export async function takeSlot(databaseSlots: DatabaseSlots, options: LeaseOptio
       if (other === undefined || dead !== '0') {
         const epoch = await databaseSlots.take(slot, { token, holder: thisProcess(), dead, asMesh })
         if (epoch !== undefined) return new Lease(databaseSlots, slot, token, epoch, renewMs)
-        // The engine of a failover may have been faster: it is asked as well.
+        // Another holder won the race. If it is a failover engine, the next round requests the slot from it.
         wasLate = true
         if (asked.size > 0) break
       }
@@ -97,7 +98,7 @@ export async function takeSlot(databaseSlots: DatabaseSlots, options: LeaseOptio
     const founder = isFounding ? held.get(1) : undefined
     const now = performance.now()
     if (founder?.addresses !== undefined) {
-      // Its start may take long; if it fails, the slot is free.
+      // Wait for the first node without a deadline. Its startup may be slow, and a failure frees the slot.
       if (mayFound && now - awaitedAt >= AWAIT_MS) {
         awaitedAt = now
         await databaseSlots.awaitMesh()
@@ -119,7 +120,7 @@ async function takeDeadSlot(
   { slot, epoch: dead, held }: Pick<KnownSlot, 'slot' | 'epoch' | 'held'>,
   { token, renewMs }: { readonly token: string; readonly renewMs: number },
 ): Promise<Lease> {
-  // Its holder may have come back since it was seen.
+  // Check again, because the holder may have renewed its lease in the meantime.
   const now = (await databaseSlots.held(slot)).find(each => each.slot === slot)
   const isBack = now !== undefined && now.until !== held?.until && !hasEnded(now.holder)
   const epoch = isBack

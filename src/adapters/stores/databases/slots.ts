@@ -1,116 +1,128 @@
 /**
- * The slots of a database: each is what a data directory is on a disk, and is held by one node at a time, by a lease (lease.ts). Beside them
- * the database keeps what the nodes of a mesh share.
+ * A slot is the database equivalent of a data directory. One node at a time holds it through a lease (lease.ts). The
+ * database also stores the state that all nodes of a mesh share.
  *
- * The rule of every adapter: what an earlier holder writes changes nothing. Each write names the epoch of its holder and is carried out only
- * under that one; whoever takes the slot raises it.
+ * Every backend must fence out previous holders. Each write carries its holder's epoch and applies only if that epoch
+ * is current. Acquiring a slot raises the epoch.
  */
 
 import type { MessageBox } from '../../network/database/messages.ts'
 import { type Holder, hasEnded } from '../../system/process-identity.ts'
 
-/** More: a restart after a crash on another machine waits longer. Less: a short halt of the server may cost a holder its slot. */
+/**
+ * The lease duration. A longer lease delays recovery on another machine. With a shorter one, a brief server pause could
+ * cost a holder its slot.
+ */
 export const LEASE_MS = 5000
 
-/** A holder that others may go on for renews its lease twice a second: after so long it is late. */
+/** A renewal counts as late after this time. Holders that support failover renew twice a second. */
 export const SILENT_MS = 1200
 
 export interface HeldSlot {
   readonly slot: number
   readonly epoch: string
-  /** Its holder's alone. */
+  /** A unique ID for the holder. */
   readonly token: string
   readonly holder: Holder
   /** Changes each time the lease is renewed. */
   readonly until: string
-  /** Since its lease was renewed. */
+  /** Time since the lease was last renewed. */
   readonly silentMs: number
-  /** The holder has not renewed its lease in time. It may live, and goes on if nobody takes the slot. */
+  /** Whether the lease has expired. A live holder can still continue unless another node takes the slot. */
   readonly isOver: boolean
-  /** Where others can dial the holder; undefined: it is alone. */
+  /** The holder's addresses, or undefined for a standalone node. */
   readonly addresses: readonly string[] | undefined
 }
 
-/** A slot that was taken before. */
+/** A slot that has been acquired at least once. */
 export interface KnownSlot {
   readonly slot: number
   readonly epoch: string
-  /** The id of its store; undefined: it has none yet. */
+  /** The slot's member ID, or undefined if it has none yet. */
   readonly store: string | undefined
-  /** The id of the key that its store is encrypted by. */
+  /** The ID of the key that encrypts the slot's data. */
   readonly key?: string
-  /** Undefined: it was released. */
+  /** The current lease, or undefined if the slot was released. */
   readonly held: HeldSlot | undefined
-  /** It was released for an instance that has asked for it. */
+  /** Whether a failover engine released the slot for an instance that requested it. */
   readonly isAwaited?: boolean
 }
 
-/** What a holder learns as it renews its lease, so that an idle node needs no other statement. */
+/** State that is returned with a lease renewal, so that an idle node needs no other queries. */
 export interface Renewal {
-  /** Of the last write in its slot (recent-writes.ts); undefined: that takes a statement of its own. */
+  /** The mark of the slot's last write (see recent-writes.ts), or undefined if reading it needs a separate query. */
   readonly mark: string | undefined
-  /** As `all` returns them; undefined: they were not asked for. */
+  /** The same listing as `all`, if it was requested. */
   readonly slots: readonly KnownSlot[] | undefined
 }
 
 export interface Taker {
   readonly token: string
   readonly holder: Holder
-  /** The epoch of a holder that is known to have ended before its lease, or '0'. */
+  /** The epoch of a holder that may be replaced before its lease expires, or '0' for none. */
   readonly dead: string
   readonly asMesh: boolean
 }
 
 export interface DatabaseSlots {
-  /** Of the database, as errors show it. */
+  /** The database name for error messages. */
   readonly name: string
-  /** Those of the first `count` that were not released, in their order. After a start of the server every holder has one lease to come back. */
+  /**
+   * Returns the unreleased slots among the first `count`, in order. After a server restart, every holder gets one lease
+   * period to reconnect.
+   */
   held(count: number): Promise<HeldSlot[]>
-  /** All that were ever taken, in their order. */
+  /** Returns all slots that were ever acquired, in order. */
   all(): Promise<KnownSlot[]>
-  /** The new epoch; undefined: somebody else was faster. */
+  /** Acquires a slot and returns the new epoch, or undefined if another node holds it. */
   take(slot: number, taker: Taker): Promise<string | undefined>
-  /** Undefined: another has the slot. */
+  /** Renews a lease. Returns undefined if another node holds the slot. */
   renew(slot: number, token: string, withSlots: boolean): Promise<Renewal | undefined>
-  /** Renews the lease as well. The new epoch; undefined: another has the slot. */
+  /** Raises the epoch and renews the lease. Returns the new epoch, or undefined if another node holds the slot. */
   raiseEpoch(slot: number, token: string): Promise<string | undefined>
-  /** What is said of the holder stays. */
+  /** Releases a slot but retains the description of its last holder. */
   release(slot: number, token: string): Promise<void>
-  /** Lets the engine of a failover know that an instance has come for its slot. */
+  /** Asks the failover engine that holds the slot to release it. */
   askFor(held: HeldSlot): Promise<void>
   announce(slot: number, token: string, addresses: readonly string[]): Promise<void>
-  /** Whether the store in one of the slots is of a mesh. */
+  /** Returns whether any of the selected slots belongs to a mesh. */
   isFounded(slots: 'all' | 'held'): Promise<boolean>
-  /** For one lease: a node waits until there is a mesh, and would found it. */
+  /** Announces, for one lease period, that a node that could bootstrap is waiting for a mesh. */
   awaitMesh(): Promise<void>
   isMeshAwaited(): Promise<boolean>
-  /** The secret of the mesh, as it was kept first. */
+  /** Returns the stored mesh secret as JSON. The first secret stored is never replaced. */
   access(): Promise<string | undefined>
-  /** Whether what is there was copied from a place where other nodes may use it. */
+  /** Returns whether the data was copied from another database, which may still be in use. */
   isCopy(): Promise<boolean>
   keepAccess(access: string): Promise<void>
-  /** Messages between the holders, for nodes that can't dial each other: each has its token for a box. */
+  /** Opens a holder's mailbox, which is named after its token. */
   messages(token: string): Promise<MessageBox>
 }
 
-/** The holder's process has ended on this machine. Whether its pid is that of another process by now is asked only if it is late: some systems start a program for that. */
+/**
+ * Returns whether the holder was a process on this machine that has exited. PID reuse is checked only for a late lease,
+ * because that check spawns a process on some systems.
+ */
 export function isOfEnded({ holder, silentMs }: HeldSlot): boolean {
   return hasEnded(silentMs < SILENT_MS ? { ...holder, start: undefined } : holder)
 }
 
-/** `access`: the secret of the mesh, with a mark if this database is a copy, set by an operator or by a node (postgres/slots.ts). */
+/** Returns whether an operator or a node has marked the stored mesh secret as copied (see postgres/slots.ts). */
 export function isOfCopy(access: string): boolean {
   return (JSON.parse(access) as { readonly isCopy?: boolean }).isCopy === true
 }
 
-/** The secret of the mesh as the database keeps it, and where that was. */
+/** The copy detection fields that are stored with the mesh secret. */
 interface KeptAccess {
-  /** Missing from what an earlier version kept. */
+  /** The database's identity. Records from older releases lack it. */
   readonly home?: string
   readonly isCopy?: boolean
 }
 
-/** The text of KeptAccess as it has to be in a database at `home`; undefined: it is. */
+/**
+ * Updates a stored record with the database identity `home`, and marks it as a copy if the identity changed. Returns
+ * undefined if no update is needed.
+ */
 export function keptAtHome(text: string, home: string): string | undefined {
   const kept = JSON.parse(text) as KeptAccess
   if (kept.home === home) return undefined

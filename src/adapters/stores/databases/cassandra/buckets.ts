@@ -1,9 +1,10 @@
 /**
- * The changes of a slot's buckets by a write. Cassandra keeps a tombstone for each deleted row for days, reads through all of them, and refuses a read that
- * meets 100,000; journal, index and history are queues, whose keys are nearly all deleted.
+ * Plans how a write changes a slot's buckets. A bucket is a Cassandra partition that holds a contiguous key range.
  *
- * The rule: a bucket takes only so many writes and deletions in its life. Then what lives in it is copied to new ones, and it is dropped, whole, and never
- * read again. So no partition grows beyond some 4 MB and one value, no read meets more than 900 tombstones, and a bucket that was emptied is gone.
+ * Cassandra retains tombstones for days and rejects a read that scans 100,000 of them. The journal, index and history
+ * delete nearly all of their keys, so each bucket has a budget of writes and deletions. When the budget runs out, the
+ * live rows are copied to new buckets and the old partition is dropped. A partition therefore stays below about 4 MB
+ * plus one value, no read scans more than 900 tombstones, and emptied buckets disappear.
  */
 
 import { toLatin1 } from '../../../../lib/bytes.ts'
@@ -13,48 +14,53 @@ import { type Bucket, type Directory, inOrder } from './directory.ts'
 import type { Partitions } from './partitions.ts'
 
 export interface BucketSizes {
-  /** Weight of a new bucket: a row weighs 1, and each KB. It takes two or three times as much afterwards. Lower: more statements for a batch, and a larger directory. Higher: a longer wait for a copy. */
+  /**
+   * The initial weight of a bucket, where each row and each KB counts as 1. The write budget is two to three times this
+   * weight. Smaller buckets need more statements and a larger directory, and larger buckets take longer to copy.
+   */
   readonly weight: number
-  /** Of a bucket's life. At 1000 tombstones in a read Cassandra warns. */
+  /** Maximum deletions in a bucket's lifetime. Cassandra warns when a read scans 1,000 tombstones. */
   readonly deletions: number
-  /** Of what one write changes in place, which is one row of intent: the rest of its buckets are copied. */
+  /**
+   * Maximum size of a write's in-place changes, which must fit into one intent row. Further buckets are copied instead.
+   */
   readonly intentBytes: number
 }
 
 export const BUCKET_SIZES: BucketSizes = { weight: 1024, deletions: 900, intentBytes: 8 * 1024 * 1024 }
 
-/** Of one step of a clear. */
+/** Maximum number of buckets cleared in one step. */
 const CLEARED_MAX = 1000
-/** Of an operation in an intent, beside its key and value. */
+/** Encoding overhead of one operation in an intent. */
 const OP_BYTES = 8
 
 export interface Plan {
-  /** By the numbers of buckets that stay. */
+  /** Operations to apply to existing buckets, by bucket ID. */
   readonly inPlace: Map<number, readonly StoreOp[]>
-  /** By the numbers of new ones. */
+  /** The contents of new buckets, by bucket ID. */
   readonly filled: Map<number, readonly Entry[]>
-  /** Both, as they are afterwards. */
+  /** The resulting directory entries of all changed and new buckets. */
   readonly set: Bucket[]
   readonly dropped: Bucket[]
 }
 
-/** Keys that get new buckets. */
+/** Entries that will be written to new buckets. */
 interface Copy {
   readonly from: Uint8Array
-  /** That had them. */
+  /** The bucket that the copy replaces, if any. */
   readonly bucket: Bucket | undefined
   readonly entries: readonly Entry[]
 }
 
-/** Of one write or clear. It only reads. */
+/** Computes the plan for one write or clear. It reads from the database but never writes. */
 export class Planner {
   readonly #partitions: Partitions
   readonly #directory: Directory
   readonly #sizes: BucketSizes
   readonly #plan: Plan = { inPlace: new Map(), filled: new Map(), set: [], dropped: [] }
-  /** By bucket, as long as it stays. */
+  /** Operations for the buckets that will be changed in place. */
   readonly #ops = new Map<Bucket, StoreOp[]>()
-  /** Those that stay as they are, with a new one behind them. */
+  /** Full buckets that stay unchanged because new keys go to a following bucket. */
   readonly #sealed = new Set<Bucket>()
   readonly #copies: Copy[] = []
 
@@ -87,7 +93,7 @@ export class Planner {
     return this.#finish()
   }
 
-  /** `isWhole`: false if more is to be cleared. */
+  /** Plans one step of clearing a range. `isWhole` is false if more steps are needed. */
   async clear(range: KeyRange): Promise<Plan & { readonly isWhole: boolean }> {
     const buckets = [...this.#directory.within(range)]
     const isWhole = buckets.length <= CLEARED_MAX
@@ -105,7 +111,10 @@ export class Planner {
     this.#copies.push({ from: bucket.from, bucket, entries: rest.flat() })
   }
 
-  /** Keys behind all that a full bucket has need no copy of it: so a journal is written once, and dropped by buckets. */
+  /**
+   * If all new keys sort after a full bucket's rows, starts a new bucket instead of copying. Journal entries are
+   * therefore written only once.
+   */
   async #appended(bucket: Bucket, ops: readonly StoreOp[]): Promise<boolean> {
     if (ops.some(op => op.type === 'del') || after(bucket, ops).room >= 0) return false
     const entries = changed([], ops)
@@ -130,7 +139,7 @@ export class Planner {
 
   async #finish(): Promise<Plan> {
     const plan = this.#plan
-    // The rest of a bucket joins the next one, if it is little.
+    // Merge a nearly empty bucket with its successor.
     const taken = new Set([...this.#copies.map(({ bucket }) => bucket), ...this.#sealed])
     const joined = this.#copies.flatMap(copy => {
       const isLittle =
@@ -144,7 +153,7 @@ export class Planner {
     const ids = this.#directory.freeIds()
     for (const run of this.#runs()) this.#cut(run, ids)
     for (const { bucket } of this.#copies) if (bucket !== undefined) plan.dropped.push(bucket)
-    // How many rows it has is not known, so its first deletion finds out.
+    // A sealed bucket's row count is unknown, so make its first deletion trigger a copy.
     for (const bucket of this.#sealed) plan.set.push({ ...bucket, deletions: 0 })
     for (const [bucket, ops] of this.#ops) {
       plan.inPlace.set(bucket.id, ops)
@@ -153,7 +162,7 @@ export class Planner {
     return plan
   }
 
-  /** The copies, with those together that no other bucket is between. */
+  /** Groups the copies that cover adjacent key ranges. */
   #runs(): Copy[][] {
     const runs: Copy[][] = []
     for (const copy of this.#copies.toSorted(inOrder)) {
@@ -165,7 +174,7 @@ export class Planner {
     return runs
   }
 
-  /** Into new buckets of about the same weight. */
+  /** Splits the entries into new buckets of roughly equal weight. */
   #cut(run: readonly Copy[], ids: Iterator<number, never>): void {
     const { weight, deletions } = this.#sizes
     const entries = run.flatMap(copy => copy.entries)
@@ -176,14 +185,15 @@ export class Planner {
       for (let sum = 0; end < entries.length && sum < each; end++) sum += weightOf([entries[end] as Entry])
       const id = ids.next().value
       this.#plan.filled.set(id, entries.slice(start, end))
-      // Buckets that fill or drain at the same rate are not all copied by the same write.
+      // Vary the budgets, so that buckets with equal traffic are not all copied by the same write.
       const spread = (id * 0.618) % 1
       const lasting = Math.floor(deletions * (1 - spread / 3))
       this.#plan.set.push({
         id,
         from: new Uint8Array(start === 0 ? (run[0] as Copy).from : (entries[start] as Entry)[0]),
         room: Math.floor(weight * (2 + spread)),
-        // The last deletion that could empty it drops it. The last bucket of a first byte may stay empty: new keys go there.
+        // Exhaust the budget before the bucket can become empty, so that it gets dropped. The last bucket of a key
+        // prefix may stay empty, because it receives new keys.
         deletions: isLast && end === entries.length ? lasting : Math.min(lasting, end - start - 1),
       })
     }
@@ -199,7 +209,7 @@ function after(bucket: Bucket, ops: readonly StoreOp[]): Bucket {
   return { ...bucket, room, deletions }
 }
 
-/** In the order of the keys. */
+/** Applies the operations to the entries and returns the result sorted by key. */
 function changed(entries: readonly Entry[], ops: readonly StoreOp[]): Entry[] {
   const byKey = new Map(entries.map(entry => [toLatin1(entry[0]), entry]))
   for (const op of ops) {

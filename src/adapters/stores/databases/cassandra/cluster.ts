@@ -1,8 +1,8 @@
 /**
- * A Cassandra cluster by its URL: the only file that imports `cassandra-driver`, which its user installs.
+ * Connects to a Cassandra cluster. This is the only file that imports the optional `cassandra-driver` package.
  *
- * Each statement is one of a quorum, and may be repeated: so the driver sends it to a second member where the first is gone or slow. One without an
- * answer may or may not have been carried out, and may yet be.
+ * Statements use quorum consistency and are idempotent, so the driver may resend them to another server if the first is
+ * down or slow. A statement without a response may have been applied, or may still be applied later.
  */
 
 import type { Client, ClientOptions, QueryOptions } from 'cassandra-driver'
@@ -18,25 +18,25 @@ export interface Statement {
   readonly params: readonly Value[]
 }
 
-/** Less than a lease. More than the 2 s after which Cassandra gives a write up by itself, and says why. */
+/** Shorter than a lease, but longer than Cassandra's own 2 s write timeout, which gives a more specific error. */
 const SILENT_MS = 4500
-/** And so much more for what a write brings: else a large one would never get over a slow line. */
+/** Assumed minimum throughput. It extends the timeout, so that large writes can finish on a slow link. */
 const BYTES_PER_MS = 500
-/** A change of the schema waits for all members. */
+/** Timeout for schema changes, which wait for all servers. */
 const SETUP_MS = 20_000
-/** Without an answer for so long a second member is asked. */
+/** Delay before the driver also sends a statement to another server. */
 const SLOW_MS = 700
 const RECONNECT_MS = 500
-/** Statements about entries that are under way at a time. More: those about leases wait behind them at the server. */
+/** Maximum concurrent data statements. A higher limit would delay lease statements on the server. */
 const UNDER_WAY_MAX = 48
 const PROTOCOL = 4
 const BAD_CREDENTIALS = 0x100
-/** From here on: a statement that is wrong, a right or a table that is missing. */
+/** Error codes from this value up indicate an invalid statement, a missing permission or a missing table. */
 const FIRST_REFUSAL = 0x2000
 
 export class Cluster {
   readonly name: string
-  /** How often a member was gone. */
+  /** The number of times that a server has gone down. */
   losses = 0
   readonly #driver: Driver
   readonly #client: Client
@@ -60,8 +60,8 @@ export class Cluster {
   }
 
   /**
-   * `datacenter`: whose members alone are spoken to. Without one it waits for one member alone, and serves to ask about the cluster. Rejects
-   * with UNSUPPORTED where the driver is not installed.
+   * Connects to the servers in `datacenter`. Without a datacenter, waits for just one server, which is enough to
+   * inspect the cluster. Rejects with UNSUPPORTED if the driver is not installed.
    */
   static async connect(url: CassandraUrl, datacenter?: string): Promise<Cluster> {
     const driver = await cassandraDriver()
@@ -79,12 +79,15 @@ export class Cluster {
     return [...new Set(this.#client.hosts.values().map(host => host.datacenter))].sort()
   }
 
-  /** It has carried out a write of this node, so its URL is right: whatever it refuses from now on is waited for. */
+  /** Records that a write has succeeded, which proves that the URL is valid. Later errors are treated as transient. */
   serves(): void {
     this.#isServing = true
   }
 
-  /** `serial`: a read that first settles a conditional write whose end is open. `everywhere`: a conditional write that all datacenters agree on. */
+  /**
+   * Runs a statement and returns all rows. `serial` makes a read complete any in-progress conditional write first.
+   * `everywhere` makes a conditional write use a quorum across all datacenters.
+   */
   async rows<Row>({ query, params }: Statement, how?: 'serial' | 'everywhere'): Promise<Row[]> {
     // Partitions are small, so one page is enough unless the server ends it early.
     const options = { ...this.#options, prepare: true, fetchSize: 2 ** 31 - 1 }
@@ -93,13 +96,16 @@ export class Cluster {
     return this.#allRows(query, params.map(parameterOf), options)
   }
 
-  /** Of a statement with IF: whether its condition held. */
+  /** Runs a conditional statement and returns whether its condition held. */
   async isApplied(statement: Statement): Promise<boolean> {
     const [row] = await this.rows<{ '[applied]': boolean }>(statement)
     return row?.['[applied]'] === true
   }
 
-  /** Statements about one partition: all or none. `stamp`: of two writes to a cell the one with the higher counts; without one, the time. */
+  /**
+   * Applies statements to one partition atomically. `stamp` is the write timestamp and defaults to the current time.
+   * The highest timestamp wins for each cell.
+   */
   async write(statements: readonly Statement[], stamp?: bigint): Promise<void> {
     let bytes = 0
     for (const { params } of statements)
@@ -111,7 +117,10 @@ export class Cluster {
     await this.#carryOut(() => this.#client.batch(batch, options))
   }
 
-  /** Lets only so many run at a time. When one finds no server, those that wait are not sent: each would wait as long. */
+  /**
+   * Runs `work` within the concurrency limit. A failure also rejects all queued work, which would otherwise hit the
+   * same timeout.
+   */
   async limited<T>(work: () => Promise<T>): Promise<T> {
     if (this.#underWay < UNDER_WAY_MAX) this.#underWay++
     else await new Promise<void>((resolve, reject) => this.#waiting.push({ resolve, reject }))
@@ -127,13 +136,16 @@ export class Cluster {
     }
   }
 
-  /** A statement of a start, which is made once: about the schema, or a table that each member has for itself. */
+  /** Runs a one-off startup statement that concerns the schema or a server-local table. */
   async setUp<Row>(query: string, params: readonly string[] = []): Promise<Row[]> {
     const options = { consistency: this.#driver.types.consistencies.one, readTimeout: SETUP_MS }
     return this.#allRows(query, [...params], options)
   }
 
-  /** The rows of each member of the datacenter that answers, by its address; none if they refuse. Rejects if none says either. */
+  /**
+   * Queries every server in the datacenter and returns the rows by server address. Servers that fail or deny the query
+   * are omitted. Rejects only if no server responds.
+   */
   async askEach<Row>(datacenter: string, query: string): Promise<Map<string, Row[]>> {
     const answers = new Map<string, Row[]>()
     const consistency = this.#driver.types.consistencies.one
@@ -174,7 +186,10 @@ export class Cluster {
     }
   }
 
-  /** Without a `cause`: errors of the driver have the statement's values, which are tasks. */
+  /**
+   * Converts a driver error. `cause` is omitted, because driver errors include statement values, which contain task
+   * data.
+   */
   #translate(failure: unknown): CarillonError {
     const { errors } = this.#driver
     const inner: unknown[] =
@@ -187,11 +202,11 @@ export class Cluster {
     const isNone = failure instanceof errors.NoHostAvailableError && error === failure
     const text = `Storage error at ${this.name}: ${isNone ? 'no Cassandra node is responding' : message}`
     if (error instanceof errors.OperationTimedOutError) return new SilentServer('STORE_UNREACHABLE', text)
-    // A table that another node has just made may not have reached each member.
+    // A table that another node has just created may not have reached every server yet.
     if (this.#isServing || /table (?:\S+\.)?carillon_\w+ does not exist/i.test(message))
       return new CarillonError('STORE_UNREACHABLE', text)
     if (typeof code === 'number' && code >= FIRST_REFUSAL) return new StartRefusal('STORE_FAILED', text)
-    // A member that can't read its roles just now refuses each password, with other words.
+    // A server that temporarily cannot read its roles also fails authentication, but with a different message.
     const isPassword =
       (error instanceof errors.AuthenticationError || code === BAD_CREDENTIALS) &&
       !/unable to perform|consistency/i.test(message)
@@ -215,7 +230,7 @@ function optionsOf(
   return {
     contactPoints: [...url.hosts],
     protocolOptions: { port: url.port, maxVersion: PROTOCOL },
-    // The driver's types lack them.
+    // The driver's type definitions omit these options.
     ...{ applicationName: 'carillon', monitorReporting: { enabled: false } },
     ...(url.credentials && { credentials: url.credentials }),
     ...(url.tls && { sslOptions: url.tls }),
@@ -230,7 +245,7 @@ function optionsOf(
     },
     isMetadataSyncEnabled: !isAsking,
     prepareOnAllHosts: false,
-    // A connection that has left a statement without an answer is replaced: a router may have forgotten it.
+    // Replace a connection after one timeout, because a router may have dropped it silently.
     socketOptions: { readTimeout: SILENT_MS, connectTimeout: SILENT_MS, defunctReadTimeoutThreshold: 1 },
     pooling: { warmup: !isAsking, heartBeatInterval: 5000 },
   }

@@ -1,6 +1,6 @@
 /**
- * Cassandra as a store needs it. Leases, and what a mesh shares, are records that light-weight transactions set (records/slots.ts); the entries of a slot
- * need none (entries.ts).
+ * The Cassandra backend. Leases and shared mesh state are records updated with lightweight transactions
+ * (records/slots.ts). A slot's entries are written without them (entries.ts).
  */
 
 import { CopyBuffers, plainBytes } from '../../../../lib/bytes.ts'
@@ -16,11 +16,11 @@ import { CassandraMessages } from './messages.ts'
 import { CassandraPartitions } from './partitions.ts'
 import { readUrl } from './url.ts'
 
-/** Leases that are read in one go. Each is a partition: conditional writes to the same one would wait for each other. */
+/** Number of leases read per query. Each lease has its own partition, so that conditional writes do not contend. */
 const LEASES = 4
-/** Of no holder: whoever gets it raises the epoch. */
+/** A mark that matches no write. It makes the caller raise the epoch and fence the slot again. */
 const NO_MARK = '?'
-/** With `commitlog_sync: periodic`, whose period is 10 s. */
+/** Time by which a write is on disk with `commitlog_sync: periodic`, which syncs every 10 s. */
 const SYNCED_MS = 15_000
 const RECORD = 'kind = ? and id = ?'
 
@@ -63,7 +63,7 @@ class CassandraRecords implements Records {
     return row && versionedOf(row)
   }
 
-  /** Slots are taken in their order. */
+  /** Reads all leases. Slots are allocated in order, so reading stops at the first incomplete page. */
   async leases(): Promise<ReadonlyMap<number, Versioned>> {
     const query = "select id, version, body from carillon_records where kind = 'lease' and id in ?"
     const leases = new Map<number, Versioned>()
@@ -132,7 +132,7 @@ class CassandraEntries implements SlotEntries<Change> {
     return { range, bytes: gte.length + lt.length, sync: this.syncedMs === undefined }
   }
 
-  /** The write before is there, or the term of the entries is over. */
+  /** There is no need to check the previous mark, because a lost write ends the FencedEntries term. */
   async carryOut({ statement, mark }: Step<Change>): Promise<Outcome | undefined> {
     this.#holding.lease.check()
     if ('ops' in statement) return (await this.#entries.write(statement.ops, mark)) ? 'done' : undefined
@@ -155,7 +155,7 @@ class CassandraEntries implements SlotEntries<Change> {
     for (;;) {
       const mark = await this.#entries.begin(lease.epoch)
       if (mark !== undefined) return mark
-      // The lease says whether the fence is a later holder's, or has itself gone back.
+      // Either another node holds the slot, in which case this throws, or the lease was rolled back.
       await lease.raiseEpoch()
     }
   }

@@ -1,8 +1,9 @@
 /**
- * The directory of a slot: which keys are in which bucket. A bucket is a partition with the keys from its own first one up to that of the next bucket, all
- * with the same first byte, so that journal, index and history never share one.
+ * Maps a slot's keys to buckets. A bucket is a partition that holds the keys from its start key up to the next bucket's
+ * start key. All keys in a bucket have the same first byte, so the journal, index and history never share a bucket.
  *
- * It is kept in partition 0, a row for each number that a bucket ever had. Rows are overwritten and numbers used again: the directory has no tombstones.
+ * The directory is stored in partition 0, with one row per bucket ID. Rows are overwritten and IDs are reused, so the
+ * directory has no tombstones.
  */
 
 import type { KeyRange, StoreOp } from '../../../../ports/store.ts'
@@ -11,25 +12,25 @@ import type { Entry } from '../database-store.ts'
 export const DIRECTORY = 0
 
 export interface Bucket {
-  /** Of its partition, from 1. */
+  /** The partition number, starting at 1. */
   readonly id: number
   readonly from: Uint8Array
-  /** How much more may be written to it, in rows and KB, and how many more rows deleted. */
+  /** The remaining write budget, in rows plus KB. `deletions` is the remaining deletion budget. */
   readonly room: number
   readonly deletions: number
 }
 
-/** The rest of both is stored in such steps, rounded down: so few writes change the directory. */
+/** Budgets are stored rounded down to these steps, so that few writes need to update the directory. */
 const ROOM_STEP = 256
 const DELETIONS_STEP = 64
-/** So many free numbers rest: the rows of a dropped partition slow its reads until they are compacted away. */
+/** Number of freed IDs held back from reuse. A dropped partition is slow to read until compaction removes its rows. */
 const RESTING = 256
 const FREE = new Uint8Array(0)
 
 export class Directory {
-  /** In the order of their keys. */
+  /** Buckets sorted by start key. */
   #buckets: Bucket[] = []
-  /** The one that is free for longest first. */
+  /** Unused bucket IDs, in the order in which they were freed. */
   readonly #free = new Set<number>()
   #idMax = 0
 
@@ -51,19 +52,19 @@ export class Directory {
     this.#buckets.sort(inOrder)
   }
 
-  /** Undefined: there is none, and no such key. */
+  /** Returns the bucket that covers the key. If there is none, the key does not exist. */
   of(key: Uint8Array): Bucket | undefined {
     const bucket = this.#buckets[this.#after(key) - 1]
     return bucket?.from[0] === key[0] ? bucket : undefined
   }
 
-  /** The next one with the same first byte. */
+  /** Returns the next bucket with the same first key byte. */
   behind({ from }: Pick<Bucket, 'from'>): Bucket | undefined {
     const bucket = this.#buckets[this.#after(from)]
     return bucket?.from[0] === from[0] ? bucket : undefined
   }
 
-  /** Those that may have keys of the range, in its order or against it. */
+  /** Yields the buckets that overlap the range, in ascending or descending key order. */
   *within({ gte, lt }: KeyRange, reverse = false): Generator<Bucket> {
     if (Buffer.compare(gte, lt) >= 0) return
     const first = this.#after(gte) - (this.of(gte) === undefined ? 0 : 1)
@@ -72,7 +73,7 @@ export class Directory {
     for (let at = first; at < end; at++) yield this.#buckets[reverse ? end - 1 - (at - first) : at] as Bucket
   }
 
-  /** Numbers for new buckets. They stay free until `change` names them. */
+  /** Yields IDs for new buckets. An ID stays free until it is passed to `change`. */
   *freeIds(): Generator<number, never> {
     let left = this.#free.size
     for (const id of this.#free) {
@@ -82,7 +83,7 @@ export class Directory {
     for (let id = this.#idMax + 1; ; id++) yield id
   }
 
-  /** The changes of partition 0 that `change` stands for. */
+  /** Returns the writes to partition 0 that persist the corresponding `change` call. */
   rowsOf(set: readonly Bucket[], dropped: readonly Bucket[]): StoreOp[] {
     const changed = set.filter(bucket => {
       const before = this.of(bucket.from)
@@ -108,7 +109,7 @@ export class Directory {
     }
   }
 
-  /** The place of the first bucket that begins behind the key. */
+  /** Returns the index of the first bucket that starts after the key. */
   #after(key: Uint8Array): number {
     let [low, high] = [0, this.#buckets.length]
     while (low < high) {

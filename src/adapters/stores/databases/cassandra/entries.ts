@@ -1,13 +1,18 @@
 /**
- * The entries of a slot on Cassandra, which has no transaction over partitions, and whose conditional writes take four rounds. It needs neither.
+ * Atomic, fenced writes to a slot on Cassandra. Cassandra has no multi-partition transactions and its conditional
+ * writes take four round trips, so this uses the scheme of Disk Paxos (Gafni and Lamport).
  *
- * The rule: a write counts once its intent is in the head of the slot, and the fence there was still its holder's afterwards. A new holder does it the
- * other way round: it sets the fence, and then reads the intent. Quorums overlap, so one of the two sees the other: what was acknowledged is found, and
- * carried out again. The new holder writes that intent as its own first, which hides any that comes later, from itself and from all after it.
+ * A writer stores an intent, which describes the whole write, in the slot's head partition. It then reads the fence,
+ * which holds the newest epoch. The write is committed if that epoch is still its own. A new holder does the reverse:
+ * it sets the fence and then reads the intent. Quorums overlap, so at least one of them sees the other, and every
+ * acknowledged write is found and reapplied. The new holder first rewrites the intent under its own epoch, which hides
+ * any older intent that arrives late.
  *
- * Each statement has a stamp of its epoch and its number, and the highest counts. A statement that comes late is of three kinds, and none changes anything:
- * an intent, which is hidden; a part of a write that counts, which its successor has made again with a higher stamp; a copy into a free partition, which is
- * dropped before it is used. (The scheme is that of Gafni and Lamport's Disk Paxos.)
+ * Each statement's timestamp combines its epoch and a sequence number, and the highest timestamp wins. Delayed
+ * statements are therefore harmless:
+ * - A delayed intent is hidden by the newer intent.
+ * - A delayed part of a committed write has already been reapplied with a higher timestamp.
+ * - A delayed copy goes to a free partition, which is dropped before it is reused.
  */
 
 import { META_KEY } from '../../../../engine/store/keys.ts'
@@ -20,25 +25,34 @@ import { addTo, BUCKET_SIZES, type BucketSizes, type Plan, Planner } from './buc
 import { type Bucket, DIRECTORY, Directory } from './directory.ts'
 import type { Partitions } from './partitions.ts'
 
-/** The partition with these three keys. The intent has the mark as well: a read of one row may bring it to a replica that lacks the other. */
+/**
+ * The partition that holds the next three keys. The intent repeats the mark, because read repair can copy one row to a
+ * replica without the other.
+ */
 const HEAD = -1
 const FENCE = fromLatin1('fence')
 const MARK = fromLatin1('mark')
 const INTENT = fromLatin1('intent')
-/** The partition with a copy of the keys that other nodes read, which know no directory. */
+/** The partition that mirrors the keys that other nodes read, because those nodes do not load this slot's directory. */
 const SHOWN = -2
 const SHOWN_KEYS = [META_KEY, MESH_KEY]
-/** Of a stamp, below the epoch. Each write takes two: a partition is dropped, and then filled. */
+/**
+ * The low bits of a timestamp hold the sequence number. Each write uses two numbers: one to drop partitions and one to
+ * fill them.
+ */
 const NUMBER_BITS = 40n
 const INTENT_VERSION = 1
 
 interface Intent {
   readonly mark: string
-  /** By partition; none: it is dropped. */
+  /** Operations by partition. An empty list drops the partition. */
   readonly parts: ReadonlyMap<number, readonly StoreOp[]>
 }
 
-/** The entries that a read has found, with the mark of the last write. Undefined: it does not count, and the holder has to begin anew, if it still is one. */
+/**
+ * The result of a read, with the mark of the last write. Undefined means that the read is invalid and the holder must
+ * call `begin` with a new epoch.
+ */
 export type Found<T> = { readonly mark: string; readonly found: T } | undefined
 
 interface Term {
@@ -46,17 +60,17 @@ interface Term {
   readonly losses: number
   readonly directory: Directory
   stamp: bigint
-  /** A write has failed: nobody knows whether its intent is there. */
+  /** Set during a write and left set if it fails, because its intent may or may not have been stored. */
   isOver: boolean
 }
 
-/** `begin`, `write` and `clear` are called one after the other; reads at any time. */
+/** Calls to `begin`, `write` and `clear` must be sequential. Reads may be called at any time. */
 export class FencedEntries {
   readonly #partitions: Partitions
   readonly #sizes: BucketSizes
   #term: Term | undefined
   readonly #reads = new Set<Promise<unknown>>()
-  /** While buckets are changed: reads wait for it, as it has waited for those before. It does not reject. */
+  /** The exclusive operation in progress, which new reads wait for. It never rejects. */
   #changing: Promise<void> | undefined
 
   constructor(partitions: Partitions, sizes = BUCKET_SIZES) {
@@ -64,14 +78,17 @@ export class FencedEntries {
     this.#sizes = sizes
   }
 
-  /** Once for an epoch, whether it succeeds or not. From here on no statement of an earlier one has an effect. Resolves to the mark; to undefined if there is a later epoch, or was this one. */
+  /**
+   * Fences out earlier epochs and resolves to the mark of the last write. Resolves to undefined if this epoch or a
+   * later one has already set the fence. Call this only once per epoch, even if it fails.
+   */
   begin(epoch: string): Promise<string | undefined> {
     return this.#alone(async () => {
       const partitions = this.#partitions
       const { losses } = partitions
       this.#term = undefined
       const stamp = BigInt(epoch) << NUMBER_BITS
-      // A lease that has gone back with a server would have stamps used twice.
+      // If the lease was rolled back, reusing its epoch would reuse timestamps.
       const [fence] = await valuesOf(partitions, HEAD, [FENCE])
       if (fence !== undefined && BigInt(toLatin1(fence)) >= BigInt(epoch)) return undefined
       await partitions.change(HEAD, [{ type: 'put', key: FENCE, value: fromLatin1(epoch) }], stamp)
@@ -86,13 +103,16 @@ export class FencedEntries {
     })
   }
 
-  /** The bytes of `ops` are never changed. False, like a rejection: it may count or not, which the mark tells after the next `begin`. */
+  /**
+   * Writes a batch, whose buffers must never be modified. After false or a rejection, the outcome is unknown until the
+   * next `begin` returns the mark.
+   */
   async write(ops: readonly StoreOp[], mark: string): Promise<boolean> {
     const shown = SHOWN_KEYS.flatMap(key => ops.findLast(op => Buffer.compare(op.key, key) === 0) ?? [])
     return (await this.#change(planner => planner.write(ops), shown, mark)) !== undefined
   }
 
-  /** Whether the range is empty now; undefined is as false of `write`. */
+  /** Clears part of a range and returns whether it is now empty. Returns undefined if the outcome is unknown. */
   async clear(range: KeyRange, mark: string): Promise<boolean | undefined> {
     const within = SHOWN_KEYS.filter(
       key => Buffer.compare(range.gte, key) <= 0 && Buffer.compare(key, range.lt) < 0,
@@ -105,7 +125,7 @@ export class FencedEntries {
     return this.#read(directory => valuesIn(this.#partitions, directory, keys))
   }
 
-  /** Fewer than `max` where they are large; none only if there is none. */
+  /** Reads up to `max` entries, or fewer if they are large. The page is empty only if the range is empty. */
   page(range: CursorOptions, max: number): Promise<Found<Entry[]>> {
     return this.#read(async directory => {
       let entries: Entry[] = []
@@ -150,7 +170,7 @@ export class FencedEntries {
     if (!this.#holds(term)) return undefined
     if (!(await this.#commit(term.epoch, { mark, parts }, stamp)) || !this.#holds(term)) return undefined
     term.isOver = false
-    // Its caller need not wait for the parts: if they fail, the next `begin` makes them.
+    // The write is committed, so apply it in the background. If that fails, the next `begin` reapplies it.
     void this.#alone(async () => {
       this.#term = undefined
       await this.#carryOut({ mark, parts }, stamp)
@@ -161,7 +181,7 @@ export class FencedEntries {
     return plan
   }
 
-  /** False: a server may have lost what the directory in memory stands for. */
+  /** Returns false if a server may have lost writes that the cached directory reflects. */
   #holds(term: Term): boolean {
     return term.losses === this.#partitions.losses
   }
@@ -175,7 +195,7 @@ export class FencedEntries {
     return (await this.#markUnder(epoch)) !== undefined
   }
 
-  /** Undefined: the fence is of another epoch. */
+  /** Returns the mark of the last write, or undefined if the fence has another epoch. */
   async #markUnder(epoch: string): Promise<string | undefined> {
     const [fence, mark] = (await valuesOf(this.#partitions, HEAD, [FENCE, MARK])).map(
       value => value && toLatin1(value),
@@ -191,7 +211,7 @@ export class FencedEntries {
     )
   }
 
-  /** The fence is read afterwards: a later holder drops buckets, and uses their numbers again. */
+  /** Checks the fence after reading, because a newer holder may have dropped buckets and reused their IDs. */
   async #read<T>(read: (directory: Directory) => Promise<T>): Promise<Found<T>> {
     while (this.#changing !== undefined) await this.#changing
     const term = this.#term
@@ -215,7 +235,7 @@ export class FencedEntries {
   }
 }
 
-/** The id of a slot's store, or that of its mesh, for any node. */
+/** Reads a slot's member ID or mesh ID record without holding the slot. */
 export async function shownValue(partitions: Partitions, key: Uint8Array): Promise<Uint8Array | undefined> {
   return (await valuesOf(partitions, SHOWN, [key]))[0]
 }
@@ -246,7 +266,10 @@ function byKeys(entries: readonly Entry[], keys: readonly Uint8Array[]): Array<U
   return keys.map(key => values.get(toLatin1(key)))
 }
 
-/** u8 version, the mark; for each partition its number, counted from SHOWN, and how many operations; for each of these u8 whether it is a put, the key, and then the value. */
+/**
+ * Encodes a u8 version and the mark. Each partition follows with its number (relative to MIRROR_PARTITION) and its
+ * operation count. Each operation is a u8 put flag, the key and, for a put, the value.
+ */
 function encodeIntent({ mark, parts }: Intent): Uint8Array {
   const out = new ByteWriter()
   out.u8(INTENT_VERSION)

@@ -1,8 +1,9 @@
 /**
- * The keyspace of a URL: it is refused where it would lose tasks, and gets its tables. Its owner makes it, as only that one knows where copies belong.
+ * Validates a keyspace's durability settings and creates its tables. The operator must create the keyspace, because
+ * replica placement depends on the deployment.
  *
- * Local quorums of two datacenters have no member in common: nodes in each would both hold the same slot. So the keyspace says which quorum its nodes use,
- * and a node with another one is refused.
+ * Local quorums in two datacenters do not overlap, so a node in each could hold the same slot. The keyspace therefore
+ * records which quorum its nodes use, and nodes with another setting are rejected.
  */
 
 import { createHash } from 'node:crypto'
@@ -11,7 +12,10 @@ import type { DatabaseStoreOptions } from '../database-store.ts'
 import { Cluster } from './cluster.ts'
 import type { CassandraUrl } from './url.ts'
 
-/** Conditional writes and those with stamps are never in one table: each has its own idea of time. */
+/**
+ * Conditional writes and explicitly timestamped writes use separate tables, because their timestamps are not
+ * comparable.
+ */
 const TABLES = {
   carillon_records: '(kind text, id int, version text, body blob, primary key ((kind, id))) with',
   carillon_entries: `(slot int, bucket int, piece int, key blob, value blob, pieces int, primary key ((slot, bucket), piece, key))
@@ -20,14 +24,14 @@ const TABLES = {
     with default_time_to_live = 60 and gc_grace_seconds = 60 and`,
 }
 
-/** Above the largest write to a partition (buckets.ts, partitions.ts). */
+/** The required max_mutation_size. It exceeds the largest write to one partition (see buckets.ts and partitions.ts). */
 const MUTATION_KIB_MIN = 12 * 1024
 
 export interface Keyspace {
   readonly cluster: Cluster
-  /** The names of cluster and keyspace: a dump that is restored under others is a copy. */
+  /** The cluster and keyspace names. A dump that is restored under other names is detected as a copy. */
   readonly home: string
-  /** Their `commitlog_sync` by the addresses of members. Hosted clusters, and versions before 4, don't tell. */
+  /** Each server's `commitlog_sync` setting, by address. Hosted clusters and versions before 4 do not expose it. */
   readonly syncs: ReadonlyMap<string, string | null>
 }
 
@@ -43,7 +47,7 @@ export async function openKeyspace(url: CassandraUrl): Promise<Keyspace> {
   }
   const cluster = await Cluster.connect(url, datacenter)
   try {
-    // Not before: only this client has a connection to each member.
+    // This check needs the second client, which is connected to every server.
     const syncs = await checkMembers(cluster, datacenter)
     await checkQuorum(cluster, url.isLocal ? `datacenter=${datacenter}` : 'consistency=quorum')
     const [local] = await cluster.setUp<{ cluster_name: string }>('select cluster_name from system.local')
@@ -132,7 +136,7 @@ async function makeTables(cluster: Cluster, keyspace: string): Promise<void> {
   )
   for (const [table, definition] of Object.entries(TABLES)) {
     if (there.some(({ table_name }) => table_name === table)) continue
-    // Two members that make a table at the same time give it different ids, and one of them loses what was written to it.
+    // Use a deterministic table ID. Otherwise, concurrent creation assigns two IDs and the writes to one are lost.
     const id = createHash('sha256')
       .update(`${keyspace}.${table}`)
       .digest('hex')

@@ -1,10 +1,14 @@
 /**
- * Messages between nodes on Cassandra. Nothing is deleted, and nothing read twice: rows end by their time to live, in partitions that nobody comes back to.
+ * Mailboxes on Cassandra. To avoid scanning tombstones, rows are never deleted or reread. They expire by TTL in
+ * partitions that are no longer queried.
  *
- * A sender numbers the rows that it writes to a box, and then notes there how far it has come. The receiver polls these notes alone.
+ * A sender numbers the rows that it writes to a mailbox and then updates its progress row. The receiver polls only the
+ * progress rows.
  *
- *   page ''                    key: a sender     body: the number behind its last row
- *   page 'sender number/64'    key: the number   body: u8 FIRST and LAST; a piece of the messages of one call, each after its length
+ *   page ''                    key: sender       body: the sender's next row number
+ *   page 'sender number/64'    key: row number   body: u8 FIRST and LAST flags, then a chunk of the batch
+ *
+ * A batch contains the length-prefixed messages of one `send` call.
  */
 
 import { ByteReader, ByteWriter, readable } from '../../../../lib/bytes.ts'
@@ -15,7 +19,7 @@ const PAGE_ROWS = 64
 const PIECE_BYTES = 256 * 1024
 const FIRST = 1
 const LAST = 2
-/** The interval of polls grows from the first to the last. Lower: more statements; higher: calls wait longer. */
+/** The poll interval grows from the minimum to the maximum while idle. It trades database load against latency. */
 const POLL_MS_MIN = 10
 const POLL_MS_MAX = 200
 const POLL_GROWTH = 1.2
@@ -28,16 +32,16 @@ interface Row {
 }
 
 interface Sender {
-  /** The number of the first row that was not read. */
+  /** The number of the first unread row. */
   next: number
-  /** Of a call whose last one has not come; undefined: there is none, or it lacks one. */
+  /** The chunks of a partly received batch. Undefined if no batch is in progress or a chunk was lost. */
   pieces: Buffer[] | undefined
 }
 
 export class CassandraMessages implements MessageBox {
   readonly #cluster: Cluster
   readonly #box: string
-  /** By box: the numbers that are used. Those of a call that failed are not used again. */
+  /** The next row number for each recipient. Numbers from a failed send are not reused. */
   readonly #numbers = new Map<string, number>()
   readonly #senders = new Map<string, Sender>()
   #sending: Promise<unknown> = Promise.resolve()
@@ -57,7 +61,7 @@ export class CassandraMessages implements MessageBox {
     )
     this.#sending = Promise.allSettled([before, ...sent]).then(() => undefined)
     await Promise.all(sent)
-    // An answer may come soon.
+    // Poll quickly, because a response is likely to follow.
     this.#pollMs = POLL_MS_MIN
     this.#wake()
   }
@@ -65,7 +69,7 @@ export class CassandraMessages implements MessageBox {
   async receive(): Promise<readonly Message[]> {
     while (!this.#isClosed) {
       const notes = await this.#cluster.rows<Row>({ query: READ, params: [this.#box, ''] })
-      // All are read before any counts as read: one of the reads may fail.
+      // Fetch from all senders before advancing any position, because one of the reads may fail.
       const unread = await Promise.all(notes.map(({ key, body }) => this.#unread(key, Number(String(body)))))
       const messages = unread.flatMap(take => take?.() ?? [])
       if (messages.length > 0) {
@@ -77,7 +81,7 @@ export class CassandraMessages implements MessageBox {
     return []
   }
 
-  /** They go by themselves. */
+  /** Does nothing, because messages expire by TTL. */
   async clear(): Promise<void> {}
 
   async close(): Promise<void> {
@@ -107,7 +111,7 @@ export class CassandraMessages implements MessageBox {
     )
   }
 
-  /** Reads the next rows of a sender, if it has written any. What it returns takes them for read. */
+  /** Fetches a sender's unread rows, if any. The returned function marks them as read and returns their messages. */
   async #unread(from: string, written: number): Promise<(() => Message[]) | undefined> {
     const sender = this.#senders.get(from) ?? { next: 0, pieces: undefined }
     const end = Math.min(written, (Math.floor(sender.next / PAGE_ROWS) + 1) * PAGE_ROWS)
@@ -136,7 +140,7 @@ export class CassandraMessages implements MessageBox {
   }
 }
 
-/** The messages that are whole with it. */
+/** Adds a row to the sender's batch. Returns the batch's messages if the row completes it. */
 function takeRow(sender: Sender, { key, body }: Row): Uint8Array[] {
   const flags = body[0] as number
   if (flags & FIRST) sender.pieces = []

@@ -1,6 +1,6 @@
 /**
- * The partitions of a slot in `carillon_entries`: ordered maps by number. Of all changes of a key the one with the highest stamp counts, in whatever order
- * they come.
+ * Exposes a slot's partitions in `carillon_entries` as numbered, ordered maps. For each key, the change with the
+ * highest timestamp wins, regardless of arrival order.
  */
 
 import { CarillonError } from '../../../../errors.ts'
@@ -16,26 +16,26 @@ export interface Slice {
   readonly values?: boolean
 }
 
-/** A call that rejects may have been carried out, or may yet be. */
+/** Access to a slot's partitions. A call that rejects may have been applied, or may still be applied later. */
 export interface Partitions {
-  /** Of the database, as errors show it. */
+  /** The database name for error messages. */
   readonly name: string
-  /** How often a server was gone that may have come back without its last writes. */
+  /** The number of server outages that may have lost recent writes. */
   readonly losses: number
-  /** All or none. No key is named twice. */
+  /** Applies the operations atomically. Each key may appear only once. */
   change(partition: number, ops: readonly StoreOp[], stamp: bigint): Promise<void>
-  /** For a partition that nobody reads yet: not atomic, and values may have any size. */
+  /** Populates a partition that is not being read yet. The write is not atomic, and values may have any size. */
   fill(partition: number, entries: readonly Entry[], stamp: bigint): Promise<void>
-  /** Deletes all of it, by one tombstone. */
+  /** Deletes the whole partition with a single tombstone. */
   drop(partition: number, stamp: bigint): Promise<void>
-  /** Those of the keys that are there, in any order. */
+  /** Returns the entries that exist for the keys, in any order. */
   get(partition: number, keys: readonly Uint8Array[]): Promise<Entry[]>
   page(partition: number, slice: Slice, max?: number): Promise<Entry[]>
 }
 
-/** Of a row, and about that of a write of `fill`: far below what Cassandra takes at once, which is 16 MB. */
+/** Maximum value size per row, and the approximate batch size of `fill`. Cassandra's own limit is 16 MB. */
 const PIECE_BYTES = 1024 * 1024
-/** Of one read. Operators may forbid more. */
+/** Maximum keys per query. Cluster guardrails may reject longer lists. */
 const KEYS_MAX = 20
 const ROW = 'slot = ? and bucket = ? and piece = ?'
 const PUT = 'insert into carillon_entries (slot, bucket, piece, key, value, pieces) values (?, ?, ?, ?, ?, ?)'
@@ -45,7 +45,10 @@ const DROP = 'delete from carillon_entries where slot = ? and bucket = ?'
 interface Row {
   readonly key: Buffer
   readonly value?: Buffer | null
-  /** Of the value: the first is this row's, the others lie behind all first ones of the partition. */
+  /**
+   * The value's chunk count. This row has the first chunk, and further chunks sort after all first chunks in the
+   * partition.
+   */
   readonly pieces?: number
 }
 
@@ -54,7 +57,7 @@ export class CassandraPartitions implements Partitions {
   readonly #slot: number
   readonly #isLax: boolean
 
-  /** `isLax`: members answer before they sync. */
+  /** `isLax` means that servers may acknowledge writes before syncing them. */
   constructor(cluster: Cluster, slot: number, isLax: boolean) {
     this.#cluster = cluster
     this.#slot = slot

@@ -1,21 +1,24 @@
-/** `cassandra://user:password@host:9042,other/keyspace?datacenter=…`. No refusal shows the password, or a part of the URL that may be one. */
+/**
+ * Parses `cassandra://user:password@host:9042,other/keyspace?datacenter=…`. Errors never quote a part of the URL that
+ * could be the password.
+ */
 
 import { readFileSync } from 'node:fs'
 import type { ConnectionOptions } from 'node:tls'
 import { CarillonError } from '../../../../errors.ts'
 
 export interface CassandraUrl {
-  /** Of the database, as errors show it. */
+  /** The database name for error messages. */
   readonly name: string
-  /** With their ports, if the URL has these. */
+  /** The contact points, with ports if the URL specifies them. */
   readonly hosts: readonly string[]
-  /** Of the members that the URL does not name. */
+  /** The port of servers that the URL does not list. */
   readonly port: number
   readonly keyspace: string
   readonly credentials: { readonly username: string; readonly password: string } | undefined
-  /** Undefined: the only one of the cluster. */
+  /** The local datacenter. It may be omitted if the cluster has only one. */
   readonly datacenter: string | undefined
-  /** A quorum is one of the replicas in that datacenter, not of all. */
+  /** Whether to use LOCAL_QUORUM instead of QUORUM. */
   readonly isLocal: boolean
   readonly tls: ConnectionOptions | undefined
 }
@@ -26,7 +29,7 @@ const HOST = /^(?:[\w.-]+|\[[\da-f:.]+\])(?::(\d{1,5}))?$/i
 const FILES = { sslrootcert: 'ca', sslcert: 'cert', sslkey: 'key' } as const
 const PARAMETERS = ['datacenter', 'consistency', 'sslmode', ...Object.keys(FILES)]
 
-/** Throws INVALID. */
+/** Throws INVALID if the URL is malformed. */
 export function readUrl(url: string): CassandraUrl {
   const [, user, password = '', list = '', keyspace, query] = FORM.exec(url) ?? []
   const hosts = list.split(',')
@@ -72,7 +75,7 @@ function tlsOf(parameters: URLSearchParams): ConnectionOptions | undefined {
     try {
       tls[option] = readFileSync(parameters.get(name) as string, 'utf8')
     } catch (cause) {
-      // Its value is not shown: it may be the key in place of its file.
+      // Do not quote the value, which may be a private key that was passed instead of a path.
       throw invalid(`cannot read the ${name} file: ${(cause as { code?: string }).code}`)
     }
   }

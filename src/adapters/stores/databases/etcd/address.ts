@@ -1,4 +1,7 @@
-/** `etcd://user:password@one:2379,two:2379/prefix`; with TLS `etcds://…?cacert=FILE&cert=FILE&key=FILE`, the names of etcdctl's flags. */
+/**
+ * Parses `etcd://user:password@one:2379,two:2379/prefix`. TLS uses `etcds://…?cacert=FILE&cert=FILE&key=FILE`, with
+ * parameters named after etcdctl's flags.
+ */
 
 import { readFileSync } from 'node:fs'
 import { CarillonError } from '../../../../errors.ts'
@@ -11,20 +14,20 @@ export interface Tls {
 }
 
 export interface Address {
-  /** As errors show it. */
+  /** The database name for error messages. */
   readonly name: string
   /** `https://host:port` of each member. */
   readonly origins: readonly string[]
-  /** Of all keys: it begins and ends with a slash. */
+  /** The prefix of all keys. It begins and ends with a slash. */
   readonly prefix: string
   readonly user: { readonly name: string; readonly password: string } | undefined
-  /** Reads the files anew, as certificates are replaced. */
+  /** Rereads the TLS files on each call, so that rotated certificates take effect. */
   readonly tls: () => Tls
 }
 
 const PORT = 2379
 const PREFIX = '/carillon'
-/** Each key of a request has it. */
+/** The prefix is limited because every key in a request repeats it. */
 export const PREFIX_LENGTH_MAX = 100
 const FILES = new Map([
   ['cacert', 'ca'],
@@ -32,7 +35,9 @@ const FILES = new Map([
   ['key', 'key'],
 ])
 
-/** Throws INVALID. A URL that can't be taken apart is not shown: any part of it may be the password. */
+/**
+ * Throws INVALID if the URL is malformed. An unparsable URL is never quoted, because any part could be the password.
+ */
 export function addressOf(url: string): Address {
   const [, secure, who, hosts = '', path = '', query] =
     /^etcd(s)?:\/\/(?:([^/?#]*)@)?([^/?#@]*)(\/[^?#@]*)?(?:\?([^#@]*))?$/i.exec(url) ?? []
@@ -60,7 +65,7 @@ export function addressOf(url: string): Address {
     try {
       return readFileSync(file)
     } catch (error) {
-      // Its value is not shown: it may be the key in place of its file.
+      // Do not quote the value, which may be a private key that was passed instead of a path.
       throw invalid(`cannot read the ${parameter} file of ${name}: ${(error as { code?: string }).code}`)
     }
   }

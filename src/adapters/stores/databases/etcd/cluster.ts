@@ -1,9 +1,9 @@
 /**
- * The members of an etcd as one: calls go to one of them, and to the next when that one fails. Any member passes a write on to the leader, and asks it
- * before it answers a read.
+ * Sends calls to one etcd member and fails over to the next. Any member will do, because members forward writes to the
+ * leader and confirm reads with it.
  *
- * A call is repeated without knowing whether it was carried out, which the contract of drivers allows (../records/driver.ts). It has to be: a write
- * that was passed on to a leader who dies gets no answer.
+ * A write that was forwarded to a dying leader gets no response, so calls are retried even if they may have been
+ * applied. The driver contract allows this (../records/driver.ts).
  */
 
 import { get as getHttp } from 'node:http'
@@ -17,11 +17,14 @@ import type { Address } from './address.ts'
 import { Connection, FRAME_BYTES, NoAnswer, Refusal } from './connection.ts'
 import { encode, type Field, Message } from './protobuf.ts'
 
-/** For one member's answer; a call has twice as long. Less: a slow member is left for the next. More: a dead leader costs a lease. */
+/**
+ * Timeout for one member. A whole call may take twice as long. A shorter timeout would abandon slow members, and a
+ * longer one would let a lease expire when the leader dies.
+ */
 const ANSWER_MS = 2000
-/** Between two tries, while a leader is elected. */
+/** Retry delay during a leader election. */
 const PAUSE_MS = 100
-/** Of gRPC: no leader, a new one, or a member that stops. */
+/** The gRPC status for a missing leader, a leader change or a member that is shutting down. */
 const UNAVAILABLE = 14
 /** Rejections that concern only the member that was asked. Since etcd 3.5 their status is FAILED_PRECONDITION. */
 const WRONG_MEMBER = /not supported for learner|not leader|not capable/
@@ -29,7 +32,7 @@ const STALE_TOKEN = /invalid auth token|revision (?:of auth store|in header) is 
 
 export class Cluster {
   readonly #address: Address
-  /** Of the member that gets the calls. */
+  /** The index of the member that currently receives calls. */
   #index = 0
   #connection: Connection | undefined
   #token: Promise<string | undefined> | undefined
@@ -41,12 +44,12 @@ export class Cluster {
     this.#address = address
   }
 
-  /** It has carried out a write of this node, so its URL is right: whatever it refuses from now on is waited for. */
+  /** Records that a write has succeeded, which proves that the URL is valid. Later errors are treated as transient. */
   serves(): void {
     this.#isServing = true
   }
 
-  /** `method`: 'KV/Range'. */
+  /** Calls a gRPC method such as 'KV/Range', with retries and failover. */
   async call(method: string, fields: readonly Field[]): Promise<Message> {
     const request = encode(fields, FRAME_BYTES)
     const { name, origins, user } = this.#address
@@ -72,9 +75,9 @@ export class Cluster {
         if (error instanceof Refusal && error.status !== UNAVAILABLE && !WRONG_MEMBER.test(error.message))
           throw this.#translate(error)
         const isLate = error instanceof NoAnswer
-        // A member that has answered other calls meanwhile lives.
+        // After a timeout, stay with the member if it has recently responded to other calls.
         if (!isLate || connection.heardAt < sentAt + answerMs / 2) this.#leave(connection)
-        // One more than there are members: the first connection may have been lost long ago.
+        // Allow one more attempt than there are members, because the first connection may have died while idle.
         if (!isLate && !(error instanceof Refusal) && ++failures > origins.length)
           throw this.#translate(error)
         const now = performance.now()
@@ -88,7 +91,7 @@ export class Cluster {
     }
   }
 
-  /** Of the member that gets the calls, in the text format of Prometheus; undefined: it does not tell. */
+  /** Fetches the current member's Prometheus metrics. Returns undefined if they are unavailable. */
   metrics(): Promise<string | undefined> {
     const { origins, tls } = this.#address
     const url = `${origins[this.#index]}/metrics`
@@ -125,7 +128,7 @@ export class Cluster {
     this.#index = (this.#index + 1) % this.#address.origins.length
   }
 
-  /** A token is good at every member, until it expires or they restart. */
+  /** Obtains an auth token, which is valid on all members until it expires or they restart. */
   async #logIn(connection: Connection, timeoutMs: number): Promise<string | undefined> {
     const { user } = this.#address
     if (user === undefined) return undefined
@@ -140,7 +143,7 @@ export class Cluster {
       const answer = new Message(await connection.call('Auth/Authenticate', request, undefined, timeoutMs))
       return new TextDecoder().decode(answer.bytes(2))
     } catch (error) {
-      // Users get their passwords before it is switched on.
+      // Credentials are often deployed before authentication is enabled.
       if (/authentication is not enabled/.test((error as Error).message)) return undefined
       throw error
     }
@@ -163,7 +166,7 @@ export class Cluster {
       : new StartRefusal(errorCode, line, { cause })
   }
 
-  /** A server that expects the other protocol, or a certificate, may only end the connection. */
+  /** Suggests a TLS fix. On a protocol mismatch or a missing certificate, the server may just close the connection. */
   #hintAtTls(code: string): string | undefined {
     if (!/^(?:|ECONNRESET|EPIPE|ERR_HTTP2_\w+|ERR_SSL_\w+)$/.test(code)) return undefined
     return this.#address.origins[0]?.startsWith('https:')
@@ -174,7 +177,7 @@ export class Cluster {
 
 const TO_FREE = 'To make etcd accept writes again, run etcdctl compact, defrag and alarm disarm'
 
-/** Refusals that end a start, as they won't pass, with what to do. */
+/** Configuration errors that fail startup, with the remedy for each. */
 const SETTINGS: ReadonlyArray<readonly [words: RegExp, code: ErrorCode, advice: string]> = [
   [/authentication failed/, 'STORE_UNREACHABLE', 'Check the user and the password'],
   [

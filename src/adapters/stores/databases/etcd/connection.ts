@@ -1,8 +1,8 @@
 /**
- * A connection to one member of an etcd: gRPC calls with one answer each, over Node's own HTTP/2.
+ * Makes unary gRPC calls to one etcd member over node:http2.
  *
- * The package etcd3 would bring a whole gRPC for three calls. etcd's JSON gateway needs no package either, but may be switched off, refuses a
- * client certificate that names a user, and needs a connection for each call under way.
+ * The etcd3 package would add a full gRPC stack for just three methods. etcd's JSON gateway can be disabled, rejects
+ * client certificates that name a user, and needs one connection per concurrent call.
  */
 
 import { type ClientHttp2Session, connect, constants, type IncomingHttpHeaders } from 'node:http2'
@@ -10,7 +10,7 @@ import { connect as connectTcp, isIP, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import type { Tls } from './address.ts'
 
-/** The member has answered with a status of gRPC. */
+/** The member responded with a gRPC error status. */
 export class Refusal extends Error {
   readonly status: number
 
@@ -22,20 +22,22 @@ export class Refusal extends Error {
 
 export class NoAnswer extends Error {}
 
-/** Before each message: whether it is compressed, and its length. */
+/** Size of the gRPC message prefix: a compression flag and the length. */
 export const FRAME_BYTES = 5
-/** The default of 64 KB would cost a round trip for as much of an answer. */
+/** The HTTP/2 flow control window. The default would cost one round trip per 64 KB of response. */
 const WINDOW_BYTES = 8 * 1024 * 1024
-/** Above it Node refuses answers; the default of 10 is less than a few pages. */
+/** The session memory limit, above which Node rejects responses. A few pages exceed the default of 10 MB. */
 const MEMORY_MB = 1024
 
 export class Connection {
-  /** A session that is destroyed would wait until its socket has sent all, which to a silent member takes minutes. */
+  /**
+   * Kept so that `close` can destroy it. The session alone would wait minutes to flush data to an unresponsive member.
+   */
   readonly #socket: Socket
   readonly #session: ClientHttp2Session
-  /** Calls only learn that they were cancelled. */
+  /** The session's error. Individual streams report only that they were cancelled. */
   #trouble: Error | undefined
-  /** Monotonic ms. */
+  /** When the last response arrived, in monotonic milliseconds. */
   heardAt = Number.NEGATIVE_INFINITY
 
   constructor(origin: string, tls: Tls) {
@@ -54,13 +56,16 @@ export class Connection {
     return !this.#session.closed && !this.#session.destroyed
   }
 
-  /** `request`: with FRAME_BYTES free before it. Rejects with a Refusal, with NoAnswer, or with why the connection has ended. */
+  /**
+   * `request` must start with FRAME_BYTES reserved bytes. Rejects with a GrpcError, a ResponseTimeout or the
+   * connection's error.
+   */
   call(method: string, request: Buffer, token: string | undefined, timeoutMs: number): Promise<Uint8Array> {
     return new Promise((resolve, reject) => {
       const stream = this.#session.request({
         ...{ ':method': 'POST', ':path': `/etcdserverpb.${method}` },
         ...{ 'content-type': 'application/grpc', te: 'trailers' },
-        // A member that is cut off from the others says so at once.
+        // Makes a member without a leader fail the call immediately.
         hasleader: 'true',
         ...(token === undefined ? {} : { token }),
       })
@@ -94,7 +99,7 @@ export class Connection {
     })
   }
 
-  /** Calls under way reject. */
+  /** Closes the connection and rejects in-flight calls. */
   close(): void {
     this.#session.destroy()
     this.#socket.destroy()
@@ -108,7 +113,7 @@ function socketTo(url: URL, tls: Tls): Socket {
   return connectTls({ host, port: Number(url.port || 443), ALPNProtocols: ['h2'], ...named, ...tls })
 }
 
-/** Undefined: it has not come whole. */
+/** Returns the response body or its error, or undefined if the response is incomplete. */
 function answerOf(headers: IncomingHttpHeaders, chunks: readonly Buffer[]): Uint8Array | Error | undefined {
   const { ':status': http = 200, 'grpc-status': status, 'grpc-message': words = '' } = headers
   if (status === undefined) return Number(http) === 200 ? undefined : new Error(`HTTP status ${http}`)

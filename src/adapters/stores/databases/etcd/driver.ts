@@ -1,8 +1,9 @@
 /**
- * Records and entries in an etcd, version 3.4 or newer. A swap with its parts is one transaction, so no part comes late.
+ * The RecordDriver for etcd 3.4 or later. A swap and its entry changes form one transaction.
  *
- * Keys: `PREFIX/@lease/1/version` and `…/body` of a record, which are two as etcd compares only whole values; `PREFIX/@1/data/KEY` of an entry. No
- * prefix has an @, so one may lie within another. The numbers of fields are those of etcd's rpc.proto and kv.proto.
+ * A record uses two keys, such as `PREFIX/@lease/1/version` and `…/body`, because etcd can compare only whole values.
+ * An entry uses `PREFIX/@1/data/KEY`. Prefixes cannot contain @, so nested prefixes never collide. Field numbers come
+ * from etcd's rpc.proto and kv.proto.
  */
 
 import { CarillonError } from '../../../../errors.ts'
@@ -13,14 +14,20 @@ import { addressOf } from './address.ts'
 import { Cluster } from './cluster.ts'
 import type { Field, Message } from './protobuf.ts'
 
-/** Of a transaction, by default. The list of one within it counts, and not their sum: 16 of 64 are allowed. */
+/**
+ * etcd's default limit on operations per transaction. Nested transactions are not summed, so 16 groups of 64 are
+ * allowed.
+ */
 const OPERATIONS_MAX = 128
 const GROUP = 64
-/** A request has 1.5 MB by default, prefixes included. More parts: the other users of the cluster wait longer for one write. */
+/**
+ * etcd limits a request to 1.5 MB by default, including key prefixes. More operations per write would delay the
+ * cluster's other clients.
+ */
 const LIMITS: Limits = { valueBytes: 128 * 1024, parts: 16 * GROUP, bytes: 1024 * 1024 }
-/** etcd bounds an answer by its entries alone: 32 MB, if all are as large as they may be. */
+/** Maximum entries per page. etcd cannot limit a response by size, so this bounds it to 32 MB. */
 const PAGE_MAX = 256
-/** A node that has little space asks with each call. */
+/** How long free space is cached. A node that is low on space checks it on every call. */
 const SPACE_MS = 2000
 const UNBOUNDED: Space = { freeBytes: Number.POSITIVE_INFINITY, totalBytes: Number.POSITIVE_INFINITY }
 
@@ -35,7 +42,10 @@ const HEADER_REVISION = 3
 
 const decoder = new TextDecoder()
 
-/** Rejects with INVALID if the URL can't be read, with STORE_UNREACHABLE, and with STORE_FAILED if a right is missing. */
+/**
+ * Rejects with INVALID for a malformed URL, STORE_UNREACHABLE if connecting fails, or STORE_FAILED for a missing
+ * permission.
+ */
 export async function connect(url: string): Promise<RecordDriver> {
   const address = addressOf(url)
   const driver = new EtcdDriver(address.name, address.prefix, new Cluster(address))
@@ -78,7 +88,7 @@ class EtcdDriver implements RecordDriver {
     parts: readonly Part[] = [],
   ): Promise<boolean> {
     const at = `${this.#prefix}${kind}/${id}/`
-    // A key that is not there has been written 0 times.
+    // In etcd, a missing key has version 0.
     const condition: Field[] =
       before === undefined
         ? [[COMPARE.version, 0]]
@@ -98,7 +108,7 @@ class EtcdDriver implements RecordDriver {
   }
 
   async apply(slot: number, parts: readonly Part[]): Promise<void> {
-    // The head is not written, and etcd counts against its quota only the puts of the outermost list.
+    // Do not nest transactions here. etcd's quota check sees only top-level puts, and this call writes no head record.
     for (const some of chunks(parts, OPERATIONS_MAX))
       await this.#cluster.call(
         'KV/Txn',
@@ -107,7 +117,7 @@ class EtcdDriver implements RecordDriver {
   }
 
   async get(slot: number, area: Area, keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>> {
-    // Not one within another: etcd would take it for a write.
+    // Do not nest transactions, because etcd would treat the read as a write.
     const answers = await Promise.all(
       chunks(keys, OPERATIONS_MAX).map(some =>
         this.#cluster.call(
@@ -133,13 +143,13 @@ class EtcdDriver implements RecordDriver {
     return entries.map(([whole, value]) => [whole.subarray(key.length - range.gte.length), value])
   }
 
-  /** A snapshot that is restored at other members has another id of its cluster. */
+  /** Identifies the database by cluster ID, which changes when a snapshot is restored on other members. */
   async home(): Promise<string> {
     const answer = await this.#cluster.call('KV/Range', [[RANGE.key, this.#prefix]])
     return `${answer.message(ANSWER.header).number(1)} ${this.#prefix}`
   }
 
-  /** The rest of the quota: a node stops to take work before the cluster refuses the writes of all its users. */
+  /** Returns the remaining quota, so that the node rejects new work before etcd blocks writes for all its clients. */
   space(): Promise<Space> {
     const now = performance.now()
     if (now - this.#spaceAt >= SPACE_MS) {
@@ -154,13 +164,13 @@ class EtcdDriver implements RecordDriver {
     this.#cluster.close()
   }
 
-  /** By their ids. `folder`: of one record, or of all of a kind. */
+  /** Returns records by ID. `folder` selects one record or all records of a kind. */
   async #records(folder: string): Promise<ReadonlyMap<number, Versioned>> {
     const entries = await this.#wholeRange(`${this.#prefix}${folder}/`, `${this.#prefix}${folder}0`)
     const records = new Map<number, Versioned>()
     for (const [i, [key, value]] of entries.entries()) {
       const [id, what] = decoder.decode(key).split('/').slice(-2)
-      // Its body comes right before it.
+      // The `body` key sorts directly before the `version` key.
       const body = entries[i - 1]?.[1] ?? new Uint8Array(0)
       if (what === 'version') records.set(Number(id), { version: decoder.decode(value), body })
     }
@@ -216,7 +226,7 @@ class EtcdDriver implements RecordDriver {
   }
 }
 
-/** `second`: the value of a put; the end of what is deleted, empty for one key. */
+/** For a put, `second` is the value. For a delete, it is the end of the range, or empty to delete one key. */
 function operation(type: 'put' | 'delete', key: string | Uint8Array, second: string | Uint8Array): Field {
   const request: Field[] = [
     [1, key],
@@ -233,7 +243,9 @@ function chunks<T>(all: readonly T[], size: number): T[][] {
   return Array.from({ length: Math.ceil(all.length / size) }, (_, i) => all.slice(i * size, (i + 1) * size))
 }
 
-/** Pages of its file that are free are used again; but a file that has reached the quota takes nothing. */
+/**
+ * Computes free space from the metrics. etcd reuses free pages, but rejects all writes once its file reaches the quota.
+ */
 function spaceIn(metrics: string): Space | undefined {
   const [quota = 0, file = 0, used = 0] = [
     'server_quota_backend_bytes',

@@ -1,6 +1,6 @@
-/** As much of Protocol Buffers as etcd's calls need: whole numbers, bytes, and messages in messages. */
+/** A minimal Protocol Buffers codec for etcd calls. It supports integers, bytes and nested messages. */
 
-/** By its number. A list is a message. */
+/** A field number and its value. An array value is a nested message. */
 export type Field = readonly [number: number, value: number | string | Uint8Array | readonly Field[]]
 
 const VARINT = 0
@@ -8,7 +8,7 @@ const FIXED_64 = 1
 const BYTES = 2
 const FIXED_32 = 5
 
-/** Leaves so many bytes free before it. */
+/** Encodes a message, reserving `before` bytes at the start of the buffer. */
 export function encode(fields: readonly Field[], before = 0): Buffer {
   const out = Buffer.alloc(before + sizeOf(fields))
   let at = before
@@ -58,11 +58,11 @@ function varintSize(value: number): number {
 
 const NOTHING = new Uint8Array(0)
 
-/** A message that was received. A field that is missing is zero, or empty. */
+/** A decoded message. Missing fields read as zero or empty. */
 export class Message {
   readonly #fields: Array<readonly [number, number | Uint8Array]> = []
 
-  /** Throws a RangeError if it is none. What it returns are views of the bytes. */
+  /** Throws a RangeError if the message is malformed. Accessors return views into `bytes`, not copies. */
   constructor(bytes: Uint8Array) {
     let at = 0
     const varint = (): number => {
@@ -103,7 +103,7 @@ export class Message {
     return new Message(this.bytes(field))
   }
 
-  /** Of a field that is repeated. */
+  /** Returns all messages in a repeated field. */
   messages(field: number): Message[] {
     return this.#fields.flatMap(([number, value]) =>
       number === field && typeof value === 'object' ? [new Message(value)] : [],

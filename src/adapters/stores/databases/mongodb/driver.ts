@@ -1,14 +1,16 @@
 /**
- * Records and entries on MongoDB (../records/driver.ts): documents of one collection, which needs no index but that of `_id`.
+ * The RecordDriver for MongoDB (../records/driver.ts). It uses one collection and only the `_id` index.
  *
- *   _id 'lease 1', 'head 1', 'mesh 1'   a record: `version`, `value`
- *   _id '1 data 6a00…'                  an entry of a slot: `value`. Keys are in hex, as MongoDB sorts bytes by their length first
+ *   _id 'lease 1', 'head 1', 'mesh 1'   a record, with `version` and `value`
+ *   _id '1 data 6a00…'                  an entry of a slot, with `value`
  *
- * A record with parts is a transaction: one command that sets the record and puts, one that deletes if there is something to delete, and the commit,
- * which alone waits for the disks of a majority. So it needs a replica set.
+ * Keys are hex strings, because MongoDB sorts binary values by length first.
  *
- * The transaction of a node that has died, or stands still, keeps the head locked until the server ends it, a minute later. So a head names the session
- * in which its holder's transactions run, and whoever has to wait for the head kills that session.
+ * A swap with entry changes is a transaction, so a replica set is required. It consists of one update command, an
+ * optional delete command and the commit. Only the commit waits for a majority to sync.
+ *
+ * The open transaction of a dead or suspended node would lock the slot's head record for a minute. The head therefore
+ * stores its holder's session ID, and a blocked writer kills that session.
  */
 
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -20,25 +22,28 @@ import { type ClientSession, type Connected, Server, type Stored } from './serve
 
 const MAJORITY = { w: 'majority', j: true } as const
 const PRIMARY_ALONE = { w: 1 } as const
-/** Whatever the URL says. */
+/** These transaction options override the URL. */
 const TRANSACTION = {
   writeConcern: { w: 'majority', journal: true },
   readConcern: { level: 'local' },
   readPreference: 'primary',
 } as const
-/** A head that is not set after so long may be locked. Less: a slow server is asked in vain more often. More: a take-over waits longer. */
+/**
+ * A head update that takes this long may be blocked by a lock. A shorter time causes needless checks on a slow server,
+ * and a longer time delays takeover.
+ */
 const LOCKED_MS = 200
-/** How often, and after how long, a transaction is begun again that has met another one. */
+/** The retry limit and delay for a transaction that hits a write conflict. */
 const CONFLICT_TRIES = 100
 const CONFLICT_MS = 20
-/** A part takes the server as long as so many bytes take a slow line. */
+/** The server's cost per operation, expressed in bytes for the timeout calculation. */
 const PART_BYTES = 1000
 
 const NAMESPACE_EXISTS = 48
 const WRITE_CONFLICT = 112
 const DUPLICATE_KEY = 11_000
 
-/** Rejects with UNSUPPORTED for a server that is of no replica set. */
+/** Rejects with UNSUPPORTED if the server is not part of a replica set. */
 export async function connect(url: string): Promise<RecordDriver> {
   const server = await Server.of(url)
   try {
@@ -57,12 +62,12 @@ export async function connect(url: string): Promise<RecordDriver> {
 }
 
 class MongoDriver implements RecordDriver {
-  /** A command has 16 MB at most, and keys are twice as long there. */
+  /** MongoDB limits a command to 16 MB, and hex encoding doubles the size of keys. */
   readonly limits = { valueBytes: 4 * 1024 * 1024, bytes: 6 * 1024 * 1024, parts: 10_000 }
-  /** A transaction has to fit into the server's cache. */
+  /** Range deletes are unbounded, but a transaction must fit into the server's cache. */
   readonly clearsRanges = false
   readonly #server: Server
-  /** By slot: the session that its head names, while it is not in use. It goes with its client. */
+  /** Idle sessions by client and slot. Each is the session that the slot's head record names. */
   readonly #sessions = new WeakMap<Connected, Map<number, ClientSession>>()
 
   constructor(server: Server) {
@@ -154,7 +159,7 @@ class MongoDriver implements RecordDriver {
     ])
   }
 
-  /** The id of the collection, which members of a replica set share, and a dump that is restored does not. */
+  /** Identifies the database by collection UUID. Replica set members share it, but a restored dump gets a new one. */
   home(): Promise<string> {
     return this.#server.run(async ({ db, collection }) => {
       const [found] = await db
@@ -168,7 +173,10 @@ class MongoDriver implements RecordDriver {
     return this.#server.close()
   }
 
-  /** After a failure the frame sets the head without parts, and so names the next session before any transaction runs in it. */
+  /**
+   * Swaps a head record. After a failure, the caller first swaps without entry changes, which records the new session
+   * before any transaction uses it.
+   */
   async #swapHead(connected: Connected, change: Change): Promise<boolean> {
     const slot = change.name.id
     const sessions = this.#sessions.get(connected) ?? new Map<number, ClientSession>()
@@ -179,7 +187,7 @@ class MongoDriver implements RecordDriver {
     let isSet = false
     try {
       const update = updateOf(change, { session: session.id })
-      // With a new client the head names a session of the old one.
+      // After a reconnect, the head still names a session of the old client.
       if (change.parts.length > 0 && kept === undefined && change.before !== undefined)
         await nameSession(connected, change, session)
       isSet = await (change.parts.length === 0
@@ -188,7 +196,7 @@ class MongoDriver implements RecordDriver {
       return isSet
     } finally {
       if (isSet && !sessions.has(slot)) sessions.set(slot, session)
-      // That aborts its transaction.
+      // Ending the session aborts its transaction.
       else session.endSession().catch(() => undefined)
     }
   }
@@ -205,7 +213,7 @@ interface Change {
 
 type Command = { readonly updates?: readonly object[] } & Record<string, unknown>
 
-/** A record that is there already is a duplicate key. */
+/** Builds the conditional update. Creating a record that already exists fails with a duplicate key error. */
 function updateOf({ name, before, next }: Change, more = {}): object {
   const q = { _id: idOf(name), version: before ?? { $exists: false } }
   return { q, u: { version: next.version, value: next.body, ...more }, upsert: before === undefined }
@@ -230,7 +238,7 @@ function commandsOf(
   return commands
 }
 
-/** False: a record has another version. */
+/** Runs a write command. Returns false if the record's version does not match. */
 async function write({ db }: Connected, command: Command, session?: ClientSession): Promise<boolean> {
   const { n, writeErrors, writeConcernError } = await db.command(command, session && { session })
   const refusal = writeErrors?.[0] ?? writeConcernError
@@ -272,7 +280,10 @@ async function nameSession(connected: Connected, change: Change, session: Client
   await unlocking(connected, change, setAlone(connected, update, PRIMARY_ALONE))
 }
 
-/** While `set` waits, the session of the version that it replaces is killed. Another user's can't be: that one ends by itself. */
+/**
+ * Awaits `set` and kills the previous holder's session if it blocks. A session of another database user cannot be
+ * killed and must time out.
+ */
 async function unlocking(
   { client, collection }: Connected,
   { name, before }: Change,

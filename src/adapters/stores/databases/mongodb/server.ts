@@ -1,8 +1,9 @@
 /**
- * A MongoDB replica set by its URL: the only file that imports `mongodb`, which its user installs.
+ * Connects to a MongoDB replica set. This is the only file that imports the optional `mongodb` package.
  *
- * The client finds the primary, and the next one after an election. A command without an answer may or may not have been carried out. It is given up
- * when the primary is silent, or has forgotten the connection (../database-server.ts), and a new client takes the place of the one that waits for it.
+ * The client follows the primary across elections. A command without a response may or may not have been applied. If
+ * the primary is unresponsive or the connection was dropped (../database-server.ts), the command is abandoned and the
+ * client is replaced.
  */
 
 import type { ClientSession, Collection, Db, MongoClient, MongoClientOptions } from 'mongodb'
@@ -12,9 +13,12 @@ import { databaseName, installCommand, SilenceWatch, SilentServer, StartRefusal 
 export type { ClientSession }
 
 const COLLECTION = 'carillon'
-/** Where the URL names none. */
+/** The database to use if the URL does not name one. */
 const DATABASE = 'carillon'
-/** Unless the URL says otherwise. A primary is waited for less long than a silent one, so that the error says why there is none. */
+/**
+ * Client options that the URL can override. Server selection times out before the liveness probe, so that the error
+ * explains why there is no primary.
+ */
 const DEFAULTS = {
   appName: 'carillon',
   serverSelectionTimeoutMS: 2500,
@@ -33,17 +37,17 @@ const FIXED = {
 } satisfies MongoClientOptions
 /** A write that waits for a lock must leave connections free to renew the lease and to end the session that holds the lock. */
 const POOL_SIZE_MIN = 4
-/** A server that is silent does not hold up the end. */
+/** Timeout for closing, so that an unresponsive server cannot block shutdown. */
 const CLOSE_MS = 1000
-/** After so long a command is slow, and a question on the connections of the pool is put on a new one too. */
+/** The threshold for a slow command. A probe that takes this long on the pool is repeated on a new connection. */
 const SLOW_MS = 300
 
 export interface Stored {
   readonly _id: string
   readonly value: Uint8Array
-  /** Of a record. */
+  /** Set only on records. */
   readonly version?: string
-  /** Of a head: the session in which its holder's transactions run. */
+  /** Set only on head records: the session that runs the holder's transactions. */
   readonly session?: unknown
 }
 
@@ -56,7 +60,7 @@ export interface Connected {
 type Driver = typeof import('mongodb')
 
 export class Server {
-  /** As errors name it: without what is secret. */
+  /** The database name for error messages, without secrets. */
   readonly name: string
   readonly #url: string
   readonly #driver: Driver
@@ -77,12 +81,12 @@ export class Server {
         return new Set((await isBusy) ? [this] : [])
       },
       gaveUp: () => void this.#disconnect(),
-      // A transaction is several commands: on a busy machine it may be slow though the server shows none that is.
+      // A transaction spans several commands, so it can be slow on a busy machine although no single command is.
       patienceMs: 15_000,
     })
   }
 
-  /** Rejects with UNSUPPORTED where `mongodb` is not installed. */
+  /** Rejects with UNSUPPORTED if `mongodb` is not installed. */
   static async of(url: string): Promise<Server> {
     const driver = await import('mongodb').catch((cause: unknown) => {
       const message = `MongoDB storage needs the package mongodb. Install it with: ${installCommand('mongodb')}`
@@ -91,12 +95,12 @@ export class Server {
     return new Server(url, driver)
   }
 
-  /** It has carried out a write of this node, so its URL is right: whatever it refuses from now on is waited for. */
+  /** Records that a write has succeeded, which proves that the URL is valid. Later errors are treated as transient. */
   serves(): void {
     this.#isServing = true
   }
 
-  /** `bytes`: of what it brings. Rejects with INVALID if the URL can't be read. */
+  /** Runs `work` with stall detection. `bytes` is the request size. Rejects with INVALID if the URL is malformed. */
   async run<T>(work: (connected: Connected) => Promise<T>, bytes = 0): Promise<T> {
     let isConnected = false
     const answer = this.#connect().then(connected => {
@@ -120,14 +124,17 @@ export class Server {
     await endsWithin(CLOSE_MS, this.#disconnect())
   }
 
-  /** A new client is dear, and so is asked only if the connections of the pool say nothing: a router may have forgotten all of them. */
+  /**
+   * Probes whether the server is still working. A router may have dropped all pooled connections, so a slow probe is
+   * repeated on a new client, which is expensive.
+   */
   async #isBusy(): Promise<boolean> {
     const pooled = this.#connect().then(({ client }) => hasSlowCommand(client))
     if (await endsWithin(SLOW_MS, pooled)) return pooled
     const anew = this.#newClient().then(({ client }) =>
       hasSlowCommand(client).finally(() => void client.close().catch(() => undefined)),
     )
-    // A pool that is slow to answer is not lost.
+    // A late response still proves that the pool is connected.
     return Promise.race([pooled.then(() => true), anew])
   }
 
@@ -137,7 +144,7 @@ export class Server {
     if (this.#connected !== undefined) return this.#connected
     const connected = this.#newClient()
     this.#connected = connected
-    // A client that has never found its server does not look again.
+    // A client whose first connection failed never retries, so discard it.
     connected.catch(() => {
       if (this.#connected === connected) this.#connected = undefined
     })
@@ -156,7 +163,7 @@ export class Server {
     try {
       client = new this.#driver.MongoClient(this.#url, { ...options, ...FIXED })
     } catch (error) {
-      // Its other messages repeat the URL, or a part that may be of the password.
+      // Show only known messages, because other driver messages can quote the URL or part of the password.
       const { message } = error as Error
       const isShown =
         /^(?:options? |connection string contains )[\w,: ]+$|^\w+ contains unescaped characters$/.test(
@@ -171,7 +178,7 @@ export class Server {
       client.close().catch(() => undefined)
       throw error
     }
-    // Whatever the URL says: a secondary lacks the latest writes.
+    // Override the URL's read preference, because secondaries may lack the latest writes.
     const db = client.db(path ? undefined : DATABASE, {
       readPreference: 'primary',
       readConcern: new this.#driver.ReadConcern('local'),
@@ -186,7 +193,9 @@ export class Server {
   }
 }
 
-/** Whether the primary is at work on a command of some node, and has been for a while. False too if it does not tell. */
+/**
+ * Returns whether the primary is running a slow command from any node. Returns false if the server denies the query.
+ */
 async function hasSlowCommand(client: MongoClient): Promise<boolean> {
   const slow = {
     ...{
@@ -195,7 +204,7 @@ async function hasSlowCommand(client: MongoClient): Promise<boolean> {
       appName: client.options.appName,
       microsecs_running: { $gt: SLOW_MS * 1000 },
     },
-    // Not those with which clients wait for news of the replica set.
+    // Exclude the long polls that clients use to monitor the topology.
     'command.topologyVersion': { $exists: false },
   }
   try {
@@ -207,7 +216,7 @@ async function hasSlowCommand(client: MongoClient): Promise<boolean> {
   }
 }
 
-/** Rejects as the work does. */
+/** Returns whether `work` resolves within `ms`. Rejects if `work` rejects. */
 async function endsWithin(ms: number, work: Promise<unknown>): Promise<boolean> {
   const { promise, resolve } = Promise.withResolvers<boolean>()
   const timer = setTimeout(resolve, ms, false)
@@ -219,12 +228,15 @@ async function endsWithin(ms: number, work: Promise<unknown>): Promise<boolean> 
 }
 
 const FULL = /no space left|out of disk space|OutOfDiskSpace|space quota|quota exceeded/i
-/** Refusals that end a start, as they won't pass: a password, a right, a name. */
+/** Configuration errors that fail startup: a wrong password, a missing permission or an invalid name. */
 const PASSWORD = /authentication failed|bad auth|requires authentication/i
 const SETTING =
   /not authorized|not allowed to do action|invalid (?:database name|namespace)|database names cannot|wire version/i
 
-/** An error of the server or of its client as one of ours (../database-server.ts). `isServing`: it has carried out a write of this node. */
+/**
+ * Converts a MongoDB error to a CarillonError (see ../database-server.ts). `hasWritten` is true after the first
+ * successful write.
+ */
 export function serverError(cause: Error, name: string, isServing: boolean): CarillonError {
   const { message } = cause
   const text = `Storage error at ${name}: ${message}`

@@ -1,12 +1,12 @@
 /**
- * One connection to PostgreSQL, for one piece of work at a time, in the order of the calls. It is made when it is needed, and made again after it was
- * lost: never while the one before is open, so that a process can say how many it has.
+ * A lazy PostgreSQL connection that runs operations one at a time, in FIFO order. It reconnects only after the previous
+ * session has closed, so a process has a fixed maximum number of connections.
  */
 
-/** A server that does not answer a goodbye is not waited for any longer. */
+/** Timeout for a graceful disconnect. */
 const END_MS = 1000
 
-/** A client of the driver, as far as its life goes. */
+/** The lifecycle methods of a `pg` client. */
 interface DriverClient {
   readonly connection: { readonly stream: { destroy(): unknown } }
   connect(): Promise<unknown>
@@ -18,18 +18,18 @@ interface ConnectionParts<Client> {
   readonly newClient: () => Client
   /** Prepares a new session, before any work. */
   readonly prepare?: (client: Client) => Promise<void>
-  /** The session has ended, with whatever was prepared in it. */
+  /** Called when a session ends and its state is lost. */
   readonly ended?: () => void
 }
 
 export class Connection<Client extends DriverClient> {
   readonly #parts: ConnectionParts<Client>
   #client: Client | undefined
-  /** The last work that was called. */
+  /** The tail of the operation queue. */
   #last: Promise<unknown> = Promise.resolve()
-  /** Of the work under way. */
+  /** The operation in progress. */
   #turn: Turn | undefined
-  /** When the server last answered here, monotonic ms. */
+  /** When the last response arrived, in monotonic milliseconds. */
   heardAt = Number.NEGATIVE_INFINITY
 
   constructor(parts: ConnectionParts<Client>) {
@@ -40,7 +40,10 @@ export class Connection<Client extends DriverClient> {
     return this.#turn !== undefined
   }
 
-  /** After an error the session is not used again, as an answer may be under way. Work that is given up before its turn does not begin. */
+  /**
+   * Queues an operation. An error discards the session, because a response may still be in flight. An operation that is
+   * abandoned while queued never starts.
+   */
   use<T>(work: (client: Client) => Promise<T>): {
     readonly answer: Promise<T>
     readonly giveUp: () => void
@@ -55,18 +58,18 @@ export class Connection<Client extends DriverClient> {
     return { answer, giveUp }
   }
 
-  /** Ends the session at once, also one that is being made: the work under way fails, and the next makes a new one. */
+  /** Destroys the session, even while it is connecting. The current operation fails, and the next one reconnects. */
   drop(): void {
     const client = this.#client
     if (client === undefined) return
     this.#turn?.fail(new Error('a connection was dropped silently'))
     this.#forget(client)
-    // Its goodbye is written first, if it has nothing under way: else the server logs a lost connection.
+    // An idle client sends its Terminate message first, which keeps the server from logging a lost connection.
     client.end().catch(() => undefined)
     client.connection.stream.destroy()
   }
 
-  /** Waits for the work that was called. */
+  /** Waits for queued operations and then disconnects. */
   async close(): Promise<void> {
     await this.#last
     const timer = setTimeout(() => this.drop(), END_MS)
@@ -96,7 +99,7 @@ export class Connection<Client extends DriverClient> {
   async #connect(): Promise<Client> {
     const client = this.#parts.newClient()
     this.#client = client
-    // The statement under way tells why; without one the next makes a new session.
+    // An in-flight statement reports the error itself. The next statement reconnects.
     client.on('error', () => this.#forget(client))
     client.on('end', () => this.#forget(client))
     await client.connect()

@@ -1,15 +1,15 @@
 /**
- * A PostgreSQL database by its URL: the only file that imports `pg`, which its user installs.
+ * Connects to a PostgreSQL database through the optional `pg` package.
  *
- * Every statement is whole in itself, without a name, and leaves nothing behind in its session: so a pooler may give each of
- * them another one (PgBouncer in transaction mode). LISTEN is the exception, and nothing relies on it.
+ * Statements are unnamed and leave no session state, so they work through PgBouncer in transaction mode. LISTEN is the
+ * exception, but it is only an optimization.
  *
- * A process has three connections, whatever it does and however many slots it holds: one for writes, one for reads, and one for control. That one has only
- * short statements that wait for no disk and may be repeated (leases, messages, the question whether the server lives), so that no work of a store makes its
- * node look dead.
+ * A process uses three connections for all of its slots: one for writes, one for reads and one for control. The control
+ * connection carries short, repeatable statements that never wait for the disk: leases, messages and liveness probes.
+ * Heavy storage work therefore cannot make the node look dead.
  *
- * A statement without an answer may or may not have been carried out. It is given up when the server is silent, or has forgotten its connection
- * (adapters/stores/databases/database-server.ts), and at the latest after a time that grows with what it brings.
+ * A statement without a response may or may not have been applied. It is abandoned if the server is unresponsive or the
+ * connection was dropped (adapters/stores/databases/database-server.ts), or after a timeout that grows with its size.
  */
 
 import type pg from 'pg'
@@ -28,26 +28,26 @@ export type Values = ReadonlyArray<Uint8Array | string | number | readonly strin
 export type Row = readonly unknown[]
 type Query = (text: string, values: Values) => Promise<Row[]>
 
-/** The control connection is replaced when a question has had no answer there for so long. */
+/** The control connection is replaced if a probe gets no response within this time. */
 const CONTROL_MS = 1000
-/** Lower: a server that is merely busy counts as away; a silent one is noticed before. */
+/** A generous connection timeout for busy servers. The probe detects a dead server sooner. */
 const CONNECT_MS = 10_000
 const KEEP_ALIVE_MS = 10_000
-/** Longer than any small statement of ours takes on a server that is well. */
+/** The base query timeout, which exceeds the duration of any small statement on a healthy server. */
 const ANSWER_MS = 20_000
-/** And so much more for what a statement brings. */
+/** Assumed minimum throughput, which extends the timeout of large statements. */
 const BYTES_PER_MS = 50
-/** The server keeps 1,024 bytes of each statement that it tells of. */
+/** Length of the query prefix to compare. pg_stat_activity truncates queries at 1,024 bytes. */
 const TEXT_SHOWN = 900
 
-/** The sessions of this role: whether each works on a statement, on which, and for how long, ms. */
+/** Lists this role's sessions: the PID, whether a statement is running, its text and its duration in milliseconds. */
 const SESSIONS = `select pid, state = 'active' and wait_event_type is distinct from 'Client', left(query, ${TEXT_SHOWN}),
     extract(epoch from clock_timestamp() - query_start) * 1000
   from pg_stat_activity where usename = session_user`
-/** A statement of the same words that began this much later is another one. */
+/** A statement with the same text counts as a different statement if it started this much later. */
 const SAME_MS = 500
 
-/** A statement under way. */
+/** An in-flight statement. */
 interface Session {
   readonly client: pg.Client
   readonly text: string
@@ -55,7 +55,7 @@ interface Session {
 }
 
 export class Database {
-  /** As errors name it: without what is secret. */
+  /** The database name for error messages, without secrets. */
   readonly name: string
   readonly #writer: Connection<pg.Client>
   readonly #reader: Connection<pg.Client>
@@ -63,9 +63,9 @@ export class Database {
   readonly #silence: SilenceWatch<Session>
   readonly #controlTimeout = new GrowingTimeout(CONTROL_MS)
   readonly #channels = new Map<string, () => void>()
-  /** Notifications are known to come. Whoever misses one says that they don't. */
+  /** Whether LISTEN notifications are known to arrive. A listener resets this when it misses one. */
   isNotifying = false
-  /** Connections that had no answer since then may be lost. */
+  /** Connections with no response since this time may have been dropped. */
   #lostSince = Number.NEGATIVE_INFINITY
   #isServing = false
   #closed: Promise<void> | undefined
@@ -77,7 +77,7 @@ export class Database {
         connectionString: url,
         fallback_application_name: 'carillon',
         connectionTimeoutMillis: CONNECT_MS,
-        // Routers forget a connection that is quiet.
+        // Routers drop idle connections.
         keepAlive: true,
         keepAliveInitialDelayMillis: KEEP_ALIVE_MS,
       })
@@ -97,11 +97,11 @@ export class Database {
         try {
           const askedAt = performance.now()
           const rows = await this.#sessions(timeoutMs)
-          // One that waited for its connection has hardly begun.
+          // A statement that was queued for its connection may have only just started.
           return new Set(late.filter(each => askedAt - each.since < CONTROL_MS || isWorking(each, rows)))
         } catch (error) {
           if (!isAnswer(error)) throw error
-          // It lives, and does not tell.
+          // The server is alive but denied the query, so assume that all statements are still running.
           return new Set(late)
         }
       },
@@ -111,11 +111,14 @@ export class Database {
     })
   }
 
-  /** Nothing is connected yet. Rejects with UNSUPPORTED where `pg` is not installed, with INVALID if the URL can't be read. */
+  /**
+   * Creates the database without connecting. Rejects with UNSUPPORTED if `pg` is missing, or INVALID if the URL is
+   * malformed.
+   */
   static async of(url: string): Promise<Database> {
     const driver = await postgresDriver('the store')
     try {
-      // It reads the URL, and the files that this names.
+      // The constructor validates the URL and reads the certificate files that it names.
       new driver.Client(url)
       return new Database(url, driver)
     } catch (cause) {
@@ -126,15 +129,18 @@ export class Database {
     }
   }
 
-  /** It has carried out a write of this node, so its URL is right: whatever it refuses from now on is waited for. */
+  /** Records that a write has succeeded, which proves that the URL is valid. Later errors are treated as transient. */
   serves(): void {
     this.#isServing = true
   }
 
-  /** Calls back at each notification of the channel, and whenever one may have been missed. Behind a pooler in transaction mode none may ever come. */
+  /**
+   * Calls `onNotify` for each notification, and whenever one may have been missed. Notifications may never arrive
+   * through a pooler in transaction mode.
+   */
   async listen(channel: string, heard: () => void): Promise<void> {
     this.#channels.set(channel, heard)
-    // After an error the next session listens.
+    // If this fails, the next session subscribes when it connects.
     await this.control(`listen "${channel}"`, []).catch(() => undefined)
   }
 
@@ -142,12 +148,12 @@ export class Database {
     if (this.#channels.delete(channel)) await this.control(`unlisten "${channel}"`, []).catch(() => undefined)
   }
 
-  /** One at a time. */
+  /** Runs a statement on the write connection. */
   write(text: string, values: Values): Promise<Row[]> {
     return this.#carryOut(this.#writer, bytesOf(values), query => query(text, values))
   }
 
-  /** All in one transaction, which is rolled back where one of them gives no row. */
+  /** Runs the statements in one transaction. Rolls back and returns false if any statement returns no rows. */
   async writeAll(
     statements: ReadonlyArray<{ readonly text: string; readonly values: Values }>,
   ): Promise<boolean> {
@@ -164,23 +170,27 @@ export class Database {
     })
   }
 
-  /** One at a time, beside writes. */
+  /** Runs a statement on the read connection, concurrently with writes. */
   query(text: string, values: Values): Promise<Row[]> {
     return this.#carryOut(this.#reader, bytesOf(values), query => query(text, values))
   }
 
-  /** Beside reads and writes. The statement is short, waits for no sync, and may be given up for a question to the server. */
+  /**
+   * Runs a statement on the control connection. It must be short and must not wait for a sync, because a probe may
+   * abort it.
+   */
   async control(text: string, values: Values): Promise<Row[]> {
     try {
       return await this.#carryOut(this.#control, bytesOf(values), query => query(text, values))
     } catch (error) {
-      // Others may have taken the place of a connection that was lost: that must not cost a lease.
+      // Reconnecting can hit the server's connection limit. Fall back to the read connection, so that the lease
+      // survives.
       if (reasonOf((error as Error).cause ?? error).code !== TOO_MANY_CONNECTIONS) throw error
       return this.query(text, values)
     }
   }
 
-  /** Several statements without values, in one transaction. */
+  /** Runs a script of parameterless statements in one transaction. */
   async define(text: string): Promise<void> {
     try {
       await this.#writer.use(client => client.query(text)).answer
@@ -189,7 +199,7 @@ export class Database {
     }
   }
 
-  /** Waits for statements under way. Safe to call twice. */
+  /** Waits for in-flight statements and disconnects. Safe to call twice. */
   close(): Promise<void> {
     const all = [this.#writer, this.#reader, this.#control]
     this.#closed ??= Promise.all(all.map(each => each.close())).then(() => this.#silence.stop())
@@ -203,7 +213,7 @@ export class Database {
   ): Promise<T> {
     if (this.#closed !== undefined)
       throw new CarillonError('CLOSED', `The connection to ${this.name} is closed.`)
-    // It may be lost with others.
+    // Replace an idle connection that may have been dropped together with another one.
     if (!connection.isBusy && connection.heardAt < this.#lostSince) connection.drop()
     let session: Session | undefined
     const query_timeout = ANSWER_MS + Math.ceil(bytes / BYTES_PER_MS)
@@ -222,7 +232,10 @@ export class Database {
     }
   }
 
-  /** Rejects if the server says nothing for so long, on the control connection and on another one in its place. */
+  /**
+   * Lists the sessions as a liveness probe. Rejects if neither the control connection nor its replacement responds in
+   * time.
+   */
   async #sessions(timeoutMs: number): Promise<readonly Row[]> {
     const control = this.#control
     const askedAt = performance.now()
@@ -248,7 +261,7 @@ export class Database {
         return Promise.race([asked.answer, tooLong])
       })
       if (isReplaced) {
-        // The server lives: that connection was slow, or it was lost, and others with it.
+        // The server is alive, so the old connection was slow or dropped. Other connections may have been dropped too.
         this.#controlTimeout.gaveUp()
         this.#lostSince = Math.max(this.#lostSince, askedAt)
       }
@@ -261,7 +274,8 @@ export class Database {
 
   async #listenAt(client: pg.Client): Promise<void> {
     client.on('notification', ({ channel }) => {
-      // During a statement a pooler passes on what comes to the session that it has lent by chance.
+      // A notification during a statement proves nothing, because a pooler may have assigned the listening session by
+      // chance.
       this.isNotifying ||= !this.#control.isBusy
       this.#channels.get(channel)?.()
     })
@@ -276,7 +290,7 @@ export class Database {
   }
 }
 
-/** A timer that lets answers come first which arrived while this thread was busy. Returns what cancels it. */
+/** Sets a timeout that first processes responses that arrived while the thread was busy. Returns a cancel function. */
 function afterInput(ms: number, act: () => void): () => void {
   let next: NodeJS.Immediate | undefined
   const timer = setTimeout(() => {
@@ -288,7 +302,10 @@ function afterInput(ms: number, act: () => void): () => void {
   }
 }
 
-/** By the process that serves it; behind a pooler, which gives another number, by the words. */
+/**
+ * Returns whether the server is running the statement. Matches by backend PID, or by query text if a pooler hides the
+ * PID.
+ */
 function isWorking({ client, text, since }: Session, rows: readonly Row[]): boolean {
   const { processID } = client as unknown as { readonly processID?: number | null }
   const own = rows.find(([pid]) => pid === processID)
@@ -309,15 +326,12 @@ function bytesOf(values: Values): number {
 const BYTEA_OID = 17
 const HEADER_BYTES = 20
 
-/**
- * A value for a parameter of type `bytea[]`, in its binary form: the driver writes a list as text, which is twice as long and
- * takes both sides more time.
- */
+/** Encodes a `bytea[]` parameter in binary format. The driver's text format is twice as large and slower to process. */
 export function byteaArray(items: readonly Uint8Array[]): Buffer {
   let bytes = HEADER_BYTES
   for (const item of items) bytes += 4 + item.length
   const out = Buffer.allocUnsafe(bytes)
-  // One dimension, no nulls; its length, and the number of its first item.
+  // The header holds the dimension count, the null flag, the element type, the length and the lower bound.
   const header = [items.length === 0 ? 0 : 1, 0, BYTEA_OID, items.length, 1]
   for (const [i, word] of header.entries()) out.writeInt32BE(word, 4 * i)
   if (items.length === 0) return out.subarray(0, 12)
@@ -336,22 +350,22 @@ const DISK_FULL = '53100'
 const TOO_MANY_CONNECTIONS = '53300'
 const NO_SPACE = /no space left on device|disk quota exceeded/i
 
-/** Refusals that end a start, as they won't pass, by the beginning of their code. */
+/** Configuration errors that fail startup, by SQLSTATE class. */
 const SETTINGS: ReadonlyArray<readonly [prefix: string, code: ErrorCode]> = [
-  ['28', 'STORE_UNREACHABLE'], // no login
+  ['28', 'STORE_UNREACHABLE'], // authentication failed
   ['3D', 'STORE_FAILED'], // no such database
   ['3F', 'STORE_FAILED'], // no such schema
-  ['42', 'STORE_FAILED'], // no right, no such table
-  ['0A', 'STORE_FAILED'], // what this server can't do
+  ['42', 'STORE_FAILED'], // missing permission or table
+  ['0A', 'STORE_FAILED'], // unsupported feature
 ]
-/** Poolers have one code for all that they say, and the driver has none. */
+/** Matches configuration errors by message, because poolers use one code for everything and driver errors have none. */
 const SETTINGS_TEXT =
   /authentication failed|no such (?:database|user)|(?:tenant|user|database)\b.* (?:not found|does not exist)|^SASL|certificate|support SSL/i
 
 /**
- * An error of PostgreSQL, of a pooler in front of it, or of the connection to it, as an error of ours
- * (adapters/stores/databases/database-server.ts). The codes: https://www.postgresql.org/docs/current/errcodes-appendix.html.
- * `isServing`: the server has carried out a write of this node.
+ * Converts a PostgreSQL, pooler or connection error to a CarillonError (see
+ * adapters/stores/databases/database-server.ts). `hasWritten` is true after the first successful write. The codes are
+ * listed at https://www.postgresql.org/docs/current/errcodes-appendix.html.
  */
 export function databaseError(error: unknown, name: string, isServing: boolean): CarillonError {
   if (error instanceof CarillonError) return error
@@ -366,7 +380,7 @@ export function databaseError(error: unknown, name: string, isServing: boolean):
   return new CarillonError('STORE_UNREACHABLE', text, options)
 }
 
-/** The server itself has refused something: it lives. */
+/** Returns whether the server itself sent the error, which proves that it is alive. */
 function isAnswer(error: unknown): boolean {
   return isSqlState(reasonOf(error).code)
 }
@@ -375,14 +389,14 @@ function isSqlState(code: string): boolean {
   return /^[0-9A-Z]{5}$/.test(code) && !/^E[A-Z]+$/.test(code)
 }
 
-/** Of several addresses that were tried, the first says why. */
+/** Extracts an error's code and message. If several addresses failed, uses the first error. */
 function reasonOf(error: unknown): { readonly code: string; readonly message: string } {
   const first = error instanceof AggregateError && error.message === '' ? error.errors[0] : error
   const { code = '', message = String(first) } = first as { code?: string; message?: string }
   return { code: String(code), message }
 }
 
-/** Rejects with UNSUPPORTED where it is not installed. `what`: 'the store'. */
+/** Imports `pg`, or rejects with UNSUPPORTED. `what` names the purpose in the error, such as 'the store'. */
 export async function postgresDriver(what: string): Promise<typeof pg> {
   const { default: driver } = await import('pg').catch((cause: unknown) => {
     const message = `Using PostgreSQL as ${what} needs the package pg. Install it with: ${installCommand('pg')}`

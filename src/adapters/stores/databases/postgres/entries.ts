@@ -1,12 +1,13 @@
 /**
- * The entries of a slot on PostgreSQL (slots.ts, schema.ts).
+ * Reads and writes a slot's entries on PostgreSQL (see slots.ts and schema.ts).
  *
- * - A write is one statement, and so a transaction: it sees in itself that this node still has its slot, and that the write before is there
- *   (adapters/stores/databases/lease.ts). It names the last operation of each key only, as a statement changes a row once.
- * - Unsynced writes are `synchronous_commit = off` for their transaction alone. The server's log is one: a later synced write takes them along, as it is
- *   carried out only where they are.
- * - An answer that was lost says nothing of its write. Before the next one the epoch is raised, so that the lost write has happened or never will;
- *   where it has not it is made again.
+ * - A write is one atomic statement, which also checks the epoch and the previous write's mark
+ *   (adapters/stores/databases/lease.ts). It includes only the last operation per key, because a statement can change a
+ *   row only once.
+ * - An unsynced write sets `synchronous_commit = off` for its transaction. The WAL is sequential, so a later synced
+ *   write also makes it durable.
+ * - After a lost response, the epoch is raised, so the write has either been applied or never will be. It is then
+ *   replayed if necessary.
  */
 
 import { plainBytes, toLatin1 } from '../../../../lib/bytes.ts'
@@ -25,18 +26,21 @@ import { byteaArray, Database, type Row, type Values } from './database.ts'
 import { prepareSchema } from './schema.ts'
 import { PostgresSlots } from './slots.ts'
 
-/** Reads of one turn are one statement, up to so many values, or keys alone. More: other reads wait longer for it. */
+/** Maximum values, or keys without values, per batched read. Larger batches would delay other reads. */
 const GATHERED_VALUES_MAX = 2000
 const GATHERED_KEYS_MAX = 20_000
-/** So many keys are deleted by one statement. */
+/** Maximum keys deleted per statement. */
 const CLEARED_MAX = 10_000
 
-/** No key of a store is empty: at that one lies the mark of its last write. */
+/** The empty key stores the mark of the last write. Real keys are never empty. */
 const NO_KEY = new Uint8Array(0)
 const MARK_KEY = `''::bytea`
 
 const SYNC = `case current_setting('synchronous_commit') when 'off' then 'on' else current_setting('synchronous_commit') end`
-/** $3: the mark of the write before; $4: that of this one (adapters/stores/databases/recent-writes.ts). */
+/**
+ * A CTE that returns a row only if the epoch is $2 and the last mark is $3. The new mark is $4 (see
+ * adapters/stores/databases/recent-writes.ts).
+ */
 const mine = (sync: boolean): string =>
   `with mine as materialized (
      select set_config('synchronous_commit', ${sync ? SYNC : `'off'`}, true)
@@ -49,10 +53,10 @@ const next = (sync: boolean): string =>
 const PUT = `insert into carillon.entries (place, key, value)`
 const REPLACE = 'on conflict (place, key) do update set value = excluded.value'
 
-/** By what they do, and whether they are synced. Each gives a row if it was carried out. */
+/** The write statements, by operation and sync mode. Each returns a row only if it was applied. */
 const STATEMENTS = {
   nothing: both(sync => `${next(sync)} select 1 from next`),
-  // The commonest one, and so without a part of its own for the mark.
+  // A single put is the most common write, so it updates the mark in the same INSERT.
   put: both(
     sync => `${mine(sync)} ${PUT} select $1, key, value
       from mine, (values (${MARK_KEY}, $4::bytea), ($5, $6)) as given (key, value) ${REPLACE} returning 1`,
@@ -76,7 +80,7 @@ const STATEMENTS = {
 
 interface Change extends Statement {
   readonly does: keyof typeof STATEMENTS
-  /** Not changed by their caller any more. */
+  /** The statement's parameters, copied from the caller's buffers. */
   readonly values: readonly Uint8Array[]
 }
 
@@ -84,7 +88,7 @@ interface KeysPage extends KeyRange {
   readonly max: number
 }
 
-/** A server that went back to before the first write has no mark. */
+/** Creates the mark's row if it is missing, as in a new slot or after a rollback, and returns the mark. */
 const FIRST = `${PUT} values ($1, ${MARK_KEY}, '') on conflict (place, key) do update set value = entries.value returning null, value`
 
 export function postgresDatabase(url: string): Connect {
@@ -211,7 +215,7 @@ class PostgresEntries implements SlotEntries<Change> {
     return found
   }
 
-  /** Of a statement whose first row has the mark of the last write. */
+  /** Runs a query whose first row contains the mark of the last write, and returns the other rows. */
   #read(text: string, values: Values): Promise<readonly Row[]> {
     const { lease, read } = this.#holding
     return read(async () => {
@@ -233,7 +237,7 @@ function changeOf(does: Change['does'], sync: boolean, values: readonly Uint8Arr
   return { does, sync, values, bytes: values.reduce((sum, { length }) => sum + length, 0) }
 }
 
-/** None before the first write of all. */
+/** Returns the row's mark, which is empty before the slot's first write. */
 function markIn(row: Row | undefined): string {
   return row?.[1] == null ? '' : String(row[1])
 }
@@ -242,7 +246,7 @@ function both(text: (sync: boolean) => string): { readonly true: string; readonl
   return { true: text(true), false: text(false) }
 }
 
-/** The mark, then values of up to PAGE_BYTES together, and the first in any case. */
+/** Builds a query for the mark, followed by about PAGE_BYTES of entries. The first entry is always included. */
 function pageStatement(reverse: boolean): string {
   const order = `key ${reverse ? 'desc' : 'asc'}`
   return `select key, value from (

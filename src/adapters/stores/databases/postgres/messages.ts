@@ -1,6 +1,6 @@
 /**
- * Messages between nodes on PostgreSQL: rows of `carillon.messages`. A notification says that there are some. Behind a pooler that passes none on,
- * the table is looked at again and again: at short intervals while there is something, else at long ones.
+ * Mailboxes on PostgreSQL, stored in `carillon.messages`. NOTIFY wakes the receiver. If a pooler drops notifications,
+ * the receiver polls at an adaptive interval.
  */
 
 import { plainBytes } from '../../../../lib/bytes.ts'
@@ -9,24 +9,24 @@ import { MessageWait } from '../message-wait.ts'
 import { byteaArray, type Database, type Row } from './database.ts'
 
 const CHANNEL = 'carillon_'
-/** Messages that are read at once. */
+/** Maximum messages per read. */
 const READ_MAX = 200
-/** With notifications only to be sure. */
+/** The fallback poll interval while notifications work. */
 const LISTENING_MS = 5000
-/** Until one has come a node sends itself notifications, at intervals that double from the first to the last. */
+/** A node sends itself test notifications until one arrives. The interval doubles from the minimum to the maximum. */
 const PROOF_MS_MIN = 100
 const PROOF_MS_MAX = 60_000
 
 export class PostgresMessages implements MessageBox {
   readonly #database: Database
   readonly #box: string
-  /** Ids of those that were read. */
+  /** IDs of delivered messages, which the next read deletes. */
   #read: string[] = []
   readonly #poll = new MessageWait()
   #listening: Promise<void> | undefined
   #proofMs = PROOF_MS_MIN
   #proofAt = Number.NEGATIVE_INFINITY
-  /** There may be messages that were not read. */
+  /** Whether there may be unread messages. */
   #isNotified = true
   #isClosed = false
 
@@ -88,12 +88,12 @@ export class PostgresMessages implements MessageBox {
     ])
   }
 
-  /** Deletes what was read before, and reads on. */
+  /** Deletes the previous batch and reads the next one. */
   async #next(): Promise<readonly Row[]> {
     this.#isNotified = false
     try {
       const rows = await this.#database.control(
-        // A statement does not see what it deletes itself, hence the second condition.
+        // The SELECT still sees the rows that its own statement deletes, so it must exclude them.
         `with gone as (delete from carillon.messages where receiver = $1 and id = any($2::bigint[]))
          select m.id::text, sender, body from carillon.messages m
          where receiver = $1 and m.id <> all($2::bigint[]) order by m.id limit ${READ_MAX}`,
@@ -108,7 +108,7 @@ export class PostgresMessages implements MessageBox {
     }
   }
 
-  /** For a notification, or until it is time to look without one. */
+  /** Waits for a notification or the next poll. */
   #wait(): Promise<void> {
     const { isNotifying } = this.#database
     if (isNotifying) this.#proofMs = PROOF_MS_MIN

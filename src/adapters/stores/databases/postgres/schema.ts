@@ -1,16 +1,14 @@
 /**
- * The tables of Carillon, in a schema of their own, made at the first start. Each step of STEPS makes the next version; none is
- * changed once it was released.
+ * Creates and migrates the `carillon` schema at startup. Each entry in STEPS produces the next version and must never
+ * change after release.
  *
- * A role that may make no schema is enough where somebody else has made it; one that only reads and writes rows, where the
- * tables are there.
+ * The role needs permission to create the schema or its tables only if they do not exist yet.
  *
- * - `places`: what a data directory is on a disk. One node at a time holds a slot (slots.ts). `epoch` says since when: each
- *   write names it, and that of an earlier holder changes nothing.
- *   `addresses`: where others can dial the node that holds it; null for one that is in no mesh by this database.
- * - `mesh`: one row, the secret of the mesh whose nodes find each other here. `awaited_until`: nodes wait until it is founded.
- * - `messages`: between nodes that can't dial each other (messages.ts), until they are read.
- * - `entries`: the keys and values of each slot, in the order of their bytes.
+ * - `places` has one row per slot (slots.ts). `epoch` fences out writes from earlier holders. `addresses` lists the
+ *   holder's addresses, or is null if the holder does not use the database for discovery.
+ * - `mesh` has a single row with the mesh secret. `awaited_until` signals that nodes are waiting for bootstrap.
+ * - `messages` holds unread messages between nodes that cannot dial each other (messages.ts).
+ * - `entries` holds each slot's keys and values in byte order.
  */
 
 import { CarillonError } from '../../../../errors.ts'
@@ -40,7 +38,7 @@ const STEPS: readonly string[] = [
      access jsonb not null
    );`,
   `alter table carillon.mesh alter column access drop not null, add column awaited_until timestamptz;`,
-  // Unlogged: what a crash of the server takes is sent again by its nodes, and nobody waits for a sync.
+  // The table is unlogged to avoid syncs. Nodes resend messages that a server crash loses.
   `create unlogged table carillon.messages (
      id bigint generated always as identity,
      receiver text not null,
@@ -51,10 +49,10 @@ const STEPS: readonly string[] = [
    alter table carillon.messages alter column body set storage external;`,
 ]
 
-/** Of two nodes that start at once, one makes the tables: the other waits for this number. Any will do. */
+/** An arbitrary advisory lock ID that serializes migrations when nodes start concurrently. */
 const LOCK = 7_235_416_902
 
-/** Rejects with STORE_FORMAT if a later version made it, with STORE_FAILED if the role may not. */
+/** Rejects with STORE_FORMAT if the schema is from a newer release, or STORE_FAILED if the role lacks permission. */
 export async function prepareSchema(database: Database): Promise<void> {
   const version = await versionOf(database)
   if (version === STEPS.length) return
@@ -64,7 +62,7 @@ export async function prepareSchema(database: Database): Promise<void> {
       `The schema carillon in ${database.name} has version ${version}, but this Carillon version supports only up to ${STEPS.length}. Upgrade Carillon.`,
     )
   try {
-    // One message is one transaction.
+    // Statements sent in one query run in one transaction.
     await database.define(`select pg_advisory_xact_lock(${LOCK}); ${MIGRATION}`)
   } catch (error) {
     const cause = (error as Error).cause as { code?: string } | undefined
@@ -84,7 +82,7 @@ async function versionOf(database: Database): Promise<number> {
   return Number(version)
 }
 
-/** From whatever version is there by the time the lock is had. */
+/** Applies the missing steps. It rereads the version under the lock, because another node may have migrated first. */
 const MIGRATION = `do $migration$
   declare
     reached integer;

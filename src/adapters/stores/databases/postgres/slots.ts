@@ -1,8 +1,8 @@
 /**
- * Slots on PostgreSQL: rows of `carillon.places`, on the clock of the server.
+ * Stores slots as rows of `carillon.places`. Leases use the server's clock.
  *
- * Every write reads the row's epoch in its own statement and locks it as a key (`for key share`); whoever takes the slot raises the
- * epoch, which waits for writes under way and turns away all later ones.
+ * Every write checks the row's epoch under a `for key share` lock. Taking a slot raises the epoch, which waits for
+ * in-flight writes and blocks the old holder's later writes.
  */
 
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -30,9 +30,12 @@ const UNTIL = `clock_timestamp() + ${LEASE}`
 const IS_OVER = `greatest(held_until, pg_postmaster_start_time() + ${LEASE}) < clock_timestamp()`
 const SILENT_MS = `extract(epoch from clock_timestamp() - held_until) * 1000 + ${LEASE_MS}`
 const HELD = `place, epoch, token, holder, held_until::text, ${SILENT_MS}, addresses, ${IS_OVER}`
-/** $1: the key of a store's id. */
+/** The columns of a KnownSlot. $1 is the key of the metadata record, which contains the member ID. */
 const KNOWN = `${HELD}, (select value from carillon.entries e where e.place = p.place and key = $1)`
-/** A row is locked for long only by a node that stands still, or a commit that waits for a standby. Other slots use the same connection. */
+/**
+ * A suspended node or a commit that waits for a standby can hold a row lock for a long time. Time out, because other
+ * slots share the connection.
+ */
 const IMPATIENT = `set_config('lock_timeout', '500ms', true)`
 
 export class PostgresSlots implements DatabaseSlots {
@@ -62,7 +65,7 @@ export class PostgresSlots implements DatabaseSlots {
   }
 
   async take(slot: number, { token, holder, dead, asMesh }: Taker): Promise<string | undefined> {
-    // Apart: an upsert names one unique index, and of two nodes that make the row at once one would fail at the other index.
+    // Insert separately. An upsert handles only one unique index, so concurrent inserts could fail on the other index.
     if (holder.isStandIn !== true)
       await this.#database.write(
         'insert into carillon.places (place, epoch) values ($1, 0) on conflict do nothing',
@@ -79,7 +82,7 @@ export class PostgresSlots implements DatabaseSlots {
   }
 
   async renew(slot: number, token: string, withSlots: boolean): Promise<Renewal | undefined> {
-    // It is not synced: after a crash of the server each holder has a lease to come back anyway.
+    // Renewals are not synced, because every holder gets a full lease period after a server restart.
     const rows = await this.#database.control(
       `with renewed as (update carillon.places set held_until = ${UNTIL}
          from ${IMPATIENT} locks, set_config('synchronous_commit', 'off', true) syncs
@@ -124,7 +127,7 @@ export class PostgresSlots implements DatabaseSlots {
   }
 
   async isFounded(slots: 'all' | 'held'): Promise<boolean> {
-    // A look at one key of each slot, however many entries there are.
+    // The lateral join looks up one key per slot instead of scanning the entries.
     const [row] = await this.#database.query(
       `select 1 from carillon.places p, lateral (
          select 1 from carillon.entries where place = p.place and key = $1 limit 1) found
@@ -155,7 +158,7 @@ export class PostgresSlots implements DatabaseSlots {
     if (kept === undefined) return undefined
     const here = keptAtHome(kept, await homeOf(this.#database))
     if (here === undefined) return kept
-    // Until then the nodes of the original seem to hold their slots.
+    // Wait for the leases that were copied from the original database to expire.
     if (isOfCopy(here)) await sleep(LEASE_MS)
     await this.#database.query('update carillon.mesh set access = $1::jsonb where access::text = $2', [
       here,
@@ -167,7 +170,7 @@ export class PostgresSlots implements DatabaseSlots {
   async isCopy(): Promise<boolean> {
     const kept = await this.access()
     if (kept !== undefined) return isOfCopy(kept)
-    // Its nodes were given a secret: only the home is kept.
+    // No secret is stored if the nodes have a configured one, so record only the database's identity.
     await this.keepAccess(JSON.stringify({ home: await homeOf(this.#database) }))
     return false
   }
@@ -219,17 +222,16 @@ function heldIn([slot, epoch, token, holder, until, silentMs, addresses, isOver]
   }
 }
 
-// --- Where a database is, so that a copy of it is known for one. A dump that is tried out elsewhere has the addresses
-// of the nodes that use the original, and their secret: nodes of the copy must not join those. So they dial only whom
-// the copy knows (network/addresses.ts).
+// --- Copy detection. A restored dump contains the addresses and secret of the original nodes, but its own nodes must
+// not join them. Nodes of a copy therefore dial only the addresses that the copy lists as live (network/addresses.ts).
 //
-// A database that has moved by a dump counts as a copy too: its nodes find each other there as before. A copy of the
-// server's files has the home of the original (docs/databases/postgresql.md).
+// A database that was migrated by a dump also counts as a copy, which is harmless. A file-level copy keeps the
+// original's identity and is not detected (docs/databases/postgresql.md).
 
 const OIDS = `(select oid::text from pg_database where datname = current_database())
   || '/' || 'carillon.places'::regclass::oid`
 
-/** Changes with each database and restored table, and not with a new version of the server. */
+/** Returns an identity that changes when a dump is restored, but not when the server is upgraded. */
 async function homeOf(database: Database): Promise<string> {
   const [[oids] = []] = await database.query(`select ${OIDS}`, [])
   return String(oids)

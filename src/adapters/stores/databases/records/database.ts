@@ -1,4 +1,4 @@
-/** A database without scripts (driver.ts) as a store needs it. */
+/** Builds a database backend from a RecordDriver (see driver.ts). */
 
 import type { Connect } from '../database-store.ts'
 import type { RecordDriver } from './driver.ts'

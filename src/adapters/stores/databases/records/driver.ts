@@ -1,13 +1,14 @@
 /**
- * The driver of a database without scripts, which makes it a store: records that are compared and set one at a time, and ordered entries, of which some
- * can be changed in the same step. Slots, leases, batches and values of any size, and messages are made of these by the other files here.
+ * The driver interface for databases without server-side scripts. A driver provides compare-and-set on single records,
+ * and ordered entries that can change atomically with a record. The other files in this folder build slots, leases,
+ * messages, and batches and values of any size on top of that.
  *
  * Contract, checked by test/conformance/record-driver.ts:
- * - A `swap` that has resolved is on the disks of a majority, and each later read shows it, from any process.
- * - A call that rejects may have been carried out, or may yet be, however late. A driver may repeat a call by itself.
- * - Each call settles within some seconds. Errors are CarillonErrors (../database-server.ts): STORE_FULL, a StartRefusal, else STORE_UNREACHABLE, which
- *   is a SilentServer if time has run out.
- * - Bytes that are passed are not changed by either side. Those that are returned are the caller's.
+ * - A resolved `swap` is durable on a majority and visible to all later reads from any process.
+ * - A call that rejects may have been applied, or may be applied at any later time. A driver may retry calls.
+ * - Every call settles within seconds. Errors are CarillonErrors (../database-server.ts): STORE_FULL, a
+ *   DatabaseConfigError, or STORE_UNREACHABLE. A timeout is a DatabaseTimeoutError.
+ * - Neither side modifies buffers passed as arguments. The caller owns returned buffers.
  */
 
 import type { CursorOptions, KeyRange, Space } from '../../../../ports/store.ts'
@@ -16,89 +17,103 @@ import type { Entry } from '../database-store.ts'
 export type { Entry }
 
 /**
- * `lease`: who holds a slot, set once or twice a second. `head`: the last write of a slot, set by each write. `mesh`: what all nodes share, seldom set.
- * Records are never deleted.
+ * The kinds of record, none of which is ever deleted:
+ * - `lease` identifies a slot's holder and changes once or twice a second.
+ * - `head` identifies a slot's last write and changes with every write.
+ * - `mesh` holds state that all nodes share and rarely changes.
  */
 export type RecordKind = 'lease' | 'head' | 'mesh'
 
 export interface RecordName {
   readonly kind: RecordKind
-  /** From 1; of a lease and a head, the slot. */
+  /** A number starting at 1. For leases and heads, it is the slot number. */
   readonly id: number
 }
 
 export interface Versioned {
-  /** ASCII, short, and never the same again for this record. */
+  /** A short ASCII string that is never reused for this record. */
   readonly version: string
-  /** Small, and may be empty. */
+  /** A small payload, which may be empty. */
   readonly body: Uint8Array
-  /** Of a `swap`: it need not wait for a disk or a majority. */
+  /** If true, `swap` need not wait for a sync or a majority. */
   readonly mayBeLost?: boolean
 }
 
-/** All that slots and their leases need (slots.ts). */
+/** The subset of the driver that slots and leases need (see slots.ts). */
 export interface Records {
-  /** Of the database, as errors show it: `databaseName(url)`. */
+  /** The database name for error messages, from `databaseName(url)`. */
   readonly name: string
   record(name: RecordName): Promise<Versioned | undefined>
-  /** All leases by their slots, in any order. It may miss a `swap` that has not resolved. */
+  /** Returns all leases by slot number, in any order. The result may miss a `swap` that has not resolved. */
   leases(): Promise<ReadonlyMap<number, Versioned>>
   /**
-   * Sets the record if it has the version `before` (undefined: if there is none), as one step among all processes. False: it has another one, which may
-   * be `next` if the driver has repeated the call.
+   * Atomically sets the record if its version is `before`, where undefined means that it must not exist. Returns false
+   * on a mismatch, which can also happen if the driver retried a call that had succeeded.
    */
   swap(name: RecordName, before: string | undefined, next: Versioned): Promise<boolean>
-  /** Changes where a dump is restored, so that nodes of a copy don't join those of the original. */
+  /**
+   * Returns an identity that changes when a dump is restored, so that nodes of a copy do not join the original mesh.
+   */
   home?(): Promise<string>
 }
 
 /**
- * Each slot has these ordered maps. `data` has the keys of the store as they are (engine/store/keys.ts), `pieces` the rest of large values, `intent` a batch
- * that is too large for one step, and `messages` what waits for the slot's holder.
+ * The ordered maps of a slot:
+ * - `data` holds the store's keys unchanged (engine/store/keys.ts).
+ * - `pieces` holds the chunks of large values.
+ * - `intent` stages a batch that is too large for one call.
+ * - `messages` holds messages for the slot's holder.
  */
 export type Area = 'data' | 'pieces' | 'intent' | 'messages'
 
-/** No key or value is empty; a bound of a range may be. No key is named by two parts of one call, so their order is free. */
+/**
+ * One operation on a slot's entries. Keys and values are never empty, but range bounds may be. The operations of one
+ * call never share a key, so they can be applied in any order.
+ */
 export type Part =
   | { readonly type: 'put'; readonly area: Area; readonly key: Uint8Array; readonly value: Uint8Array }
   | { readonly type: 'del'; readonly area: Area; readonly key: Uint8Array }
   | ({ readonly type: 'clear'; readonly area: Area } & KeyRange)
 
 export interface Limits {
-  /** Of one value. */
+  /** Maximum size of one value. */
   readonly valueBytes: number
-  /** Of the parts of one call, and of the keys of one `get`. */
+  /** Maximum operations per call, and maximum keys per `get`. */
   readonly parts: number
-  /** Of the keys and values of one call together. More than `valueBytes`, by the longest key. */
+  /** Maximum total size of the keys and values in one call. It must exceed `valueBytes` by the longest key. */
   readonly bytes: number
 }
 
 export interface RecordDriver extends Records {
   readonly limits: Limits
-  /** False: it gets no part of the type `clear`, but the keys one by one. */
+  /** Whether the driver supports `clear` operations. If not, keys are deleted individually. */
   readonly clearsRanges: boolean
 
-  /** `parts` come with a head alone, and are of its slot. They are carried out in the same step, or not at all. */
+  /** For a head record, `parts` are applied to the slot's entries atomically with the swap. */
   swap(
     name: RecordName,
     before: string | undefined,
     next: Versioned,
     parts?: readonly Part[],
   ): Promise<boolean>
-  /** Of the area `messages`: without a condition, and neither atomic nor durable. */
+  /** Applies operations to the `messages` area unconditionally. The call need not be atomic or durable. */
   apply(slot: number, parts: readonly Part[]): Promise<void>
-  /** In the order of the keys, among which one may be twice. */
+  /** Returns the values in the order of `keys`, which may contain duplicates. */
   get(slot: number, area: Area, keys: readonly Uint8Array[]): Promise<Array<Uint8Array | undefined>>
   /**
-   * The first entries of a range that is not empty, or with `reverse` its last: `max` at most, fewer where they are large, and none only if there is
-   * none. Keys compare as unsigned bytes. Without `values` they may come with empty ones.
+   * Returns up to `max` entries from the start of a non-empty range, or from its end with `reverse`. Large entries may
+   * shorten the page, but it is empty only if no entry exists. Keys compare as unsigned bytes. If `values` is false,
+   * values may be empty.
    */
   page(slot: number, area: Area, range: Required<CursorOptions>, max: number): Promise<Entry[]>
 
-  /** Calls `wake` when a message may have come for the slot, until the returned function is called. Without it the area is polled more often. */
+  /**
+   * Calls `wake` when a message may have arrived, and returns an unsubscribe function. Drivers without this method are
+   * polled more often.
+   */
   watchMessages?(slot: number, wake: () => void): () => void
-  /** Where the database has a bound. */
+  /** Returns the free space, for databases with a quota. */
   space?(): Promise<Space>
-  /** Calls under way may reject. */
+  /** Disconnects. In-flight calls may reject. */
   close(): Promise<void>
 }

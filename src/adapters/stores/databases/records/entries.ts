@@ -1,11 +1,12 @@
 /**
- * The entries of a slot in a database without scripts. Writes go through the slot's head (head.ts).
+ * Reads and writes a slot's entries through a RecordDriver. Every write updates the slot's head record (head.ts).
  *
- * The rule: no read shows a part of a batch. Only the holder reads its slot, so its reads and its batches take turns here. Each read then asks for the
- * head, and counts only if that is still this holder's: the next one may be in the middle of a batch.
+ * A read must never see a partial batch. Only the holder reads its slot, so reads and batches exclude each other in
+ * memory. Each read then verifies that the head is still this holder's, because a new holder could be in the middle of
+ * a batch.
  *
- * A value is stored after the byte 0. One that is too large for the database is the byte 1, u32 its length and u32 the number of its pieces, which
- * lie in an area of their own, each at u32 its number (big endian) and the key.
+ * A value is stored with the prefix byte 0. An oversized value is stored as the byte 1, its u32 length and its u32
+ * chunk count. The chunks are in the `pieces` area, keyed by a big-endian u32 index followed by the value's key.
  */
 
 import { CarillonError, isCarillonError } from '../../../../errors.ts'
@@ -18,10 +19,10 @@ import type { Part, RecordDriver } from './driver.ts'
 import { Head } from './head.ts'
 import { bytesOf, keysIn, piecesOf, valuesOf } from './parts.ts'
 
-/** Reads of one turn ask once for the head, up to so many values or pages. More: other reads and batches wait longer for them. */
+/** Maximum values or pages in a batch of reads that shares one head check. Larger batches would delay other work. */
 const GATHERED_VALUES_MAX = 2000
 const GATHERED_PAGES_MAX = 64
-/** Of no holder: whoever gets it takes the head again. */
+/** A mark that matches no write. It makes the caller fence the slot again. */
 const NO_MARK = '?'
 const WHOLE = 0
 const IN_PIECES = 1
@@ -39,9 +40,9 @@ export class RecordEntries implements SlotEntries<Change> {
   readonly #holding: Holding
   readonly #slot: number
   readonly #head: Head
-  /** The number of pieces by key, of the values that have some. */
+  /** The chunk count of each chunked value, by key. */
   readonly #large = new Map<string, number>()
-  /** False: a batch may be there in part, or may yet come. */
+  /** False while a batch may be partly applied or still in flight. */
   #isWhole = false
   #batch: Promise<unknown> | undefined
   readonly #reads = new Set<Promise<unknown>>()
@@ -69,7 +70,7 @@ export class RecordEntries implements SlotEntries<Change> {
     return entries
   }
 
-  /** Each write is synced. */
+  /** Builds a write statement. This backend syncs every write. */
   writing(ops: readonly StoreOp[]): Change {
     const last = ops.length === 1 ? ops : new Map(ops.map(op => [toLatin1(op.key), op])).values()
     const parts: Part[] = []
@@ -94,7 +95,7 @@ export class RecordEntries implements SlotEntries<Change> {
     const given = 'parts' in statement ? statement.parts : await this.#clearingParts(statement.range)
     const parts = this.#withOldPieces(given)
     const write = (): Promise<boolean> => this.#head.write(mark, parts)
-    // Reads go on beside a journal blob.
+    // A single operation, such as a journal commit, is atomic and need not block reads.
     const isDone = await (parts.length <= 1 ? write() : this.#alone(write))
     if (!isDone) return undefined
     return 'range' in statement && given[0]?.type === 'del' ? 'more' : 'done'
@@ -128,7 +129,10 @@ export class RecordEntries implements SlotEntries<Change> {
     return this.#pages.ask({ range, max })
   }
 
-  /** While no read is under way. Unless it resolves to true, none is let through until the head is taken again. */
+  /**
+   * Runs `work` while no read is in flight. Unless it resolves to true, reads are invalid until the slot is fenced
+   * again.
+   */
   #alone(work: () => Promise<boolean>): Promise<boolean> {
     const done = Promise.allSettled(this.#reads)
       .then(async () => {
@@ -152,7 +156,7 @@ export class RecordEntries implements SlotEntries<Change> {
     return page.map(([key]) => ({ type: 'del', area, key }))
   }
 
-  /** With the deletion of the pieces that no value has afterwards. */
+  /** Adds deletions for the chunks that the operations would orphan. */
   #withOldPieces(parts: readonly Part[]): readonly Part[] {
     const before = new Map<string, number>()
     for (const part of this.#large.size === 0 ? [] : parts) {
@@ -163,7 +167,7 @@ export class RecordEntries implements SlotEntries<Change> {
         this.#large.delete(name)
       }
     }
-    // If the write fails they are counted anew, as the head is taken again.
+    // If the write fails, `fence` rebuilds these counts.
     for (const part of parts) if (part.type === 'put' && part.area === 'pieces') this.#count(part.key)
     const old: Part[] = []
     for (const [name, count] of before)
@@ -232,7 +236,7 @@ export class RecordEntries implements SlotEntries<Change> {
   }
 }
 
-/** Undefined: it is in pieces. */
+/** Returns the inline value, or undefined if the value is stored in chunks. */
 export function wholeValue(stored: Uint8Array): Uint8Array | undefined {
   return stored[0] === WHOLE ? plainBytes(stored).subarray(1) : undefined
 }

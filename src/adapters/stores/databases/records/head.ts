@@ -1,13 +1,15 @@
 /**
- * The head of a slot: the one record that each write sets, from the version that its holder knows. Whoever takes the slot sets it as well, so no
- * write of an earlier holder happens after that.
+ * A slot's head is the record that every write updates with compare-and-set. A new holder also updates it, which fences
+ * out the previous holder's writes.
  *
- * A batch that is too large for one step is an intent first: it is staged in pieces, and has happened once the head names them. Its parts follow, and
- * whoever finds an intent finishes it. Each of these steps sets the head too. So a holder that stood still in the middle, while the next one finished
- * that intent and went on, changes nothing with the parts that it had left.
+ * A batch that is too large for one call is first staged in chunks as an intent. It commits when the head references
+ * the intent. Its operations are then applied, and a new holder completes any intent that it finds. Each step updates
+ * the head, so a suspended holder cannot resume a batch after another holder has taken over.
  *
- *   version   the epoch, the number of the step and the mark of the last write, with a space between them
- *   body      empty, or the number of staged pieces, in digits; each piece has its number for a key, and together they are the parts (parts.ts)
+ *   version   the epoch, the step number and the mark of the last write, separated by spaces
+ *   body      empty, or the number of staged chunks in decimal
+ *
+ * Chunks are keyed by index. Together they contain the encoded operations (parts.ts).
  */
 
 import { CarillonError } from '../../../../errors.ts'
@@ -19,7 +21,7 @@ import { callsOf, decodeParts, encodeParts, keysIn, piecesOf, valuesOf } from '.
 const NO_INTENT = new Uint8Array(0)
 
 interface Version {
-  /** Undefined: there is no head yet. */
+  /** The stored version string, or undefined if the head does not exist yet. */
   readonly text: string | undefined
   readonly epoch: number
   readonly step: number
@@ -30,7 +32,7 @@ export class Head {
   readonly #driver: RecordDriver
   readonly #lease: Lease
   readonly #name: RecordName
-  /** As this holder has set it. */
+  /** The version that this holder last wrote. */
   #version = versionIn(undefined)
 
   constructor(driver: RecordDriver, lease: Lease) {
@@ -43,25 +45,28 @@ export class Head {
     return this.#version.mark
   }
 
-  /** The mark that the database has; undefined: it has lost what this holder did, or another one has come. */
+  /** Returns the stored mark, or undefined if the database lost this holder's writes or there is a newer holder. */
   async markThere(): Promise<string | undefined> {
     const { step } = this.#version
     const there = versionIn((await this.#driver.record(this.#name))?.version)
     return there.step >= step && there.epoch <= Number(this.#lease.epoch) ? there.mark : undefined
   }
 
-  /** From here on nothing that was sent before has an effect, and no batch is there in part. Rejects with STORE_LOCKED if another has the slot. */
+  /** Fences out in-flight writes and completes any partial batch. Rejects with STORE_LOCKED if the slot was lost. */
   async take(): Promise<void> {
     for (;;) {
       const found = await this.#driver.record(this.#name)
       const version = versionIn(found?.version)
-      // The lease says whether that is a later holder's, or has itself gone back.
+      // A higher epoch means either a newer holder, in which case raiseEpoch throws, or a rolled-back lease.
       if (version.epoch > Number(this.#lease.epoch)) await this.#lease.raiseEpoch()
       else if (await this.#takeFrom(version, found?.body ?? NO_INTENT)) return
     }
   }
 
-  /** False: the head is another one. The batch may have happened, and may be there in part. */
+  /**
+   * Writes a batch. Returns false if the head changed unexpectedly, in which case the batch may be committed or partly
+   * applied.
+   */
   async write(mark: string, parts: readonly Part[]): Promise<boolean> {
     const { limits } = this.#driver
     if (callsOf(parts, limits).length <= 1) return this.#set(mark, NO_INTENT, parts)
@@ -86,7 +91,10 @@ export class Head {
     return this.#sweep(await keysIn(this.#driver, this.#name.id, 'intent'))
   }
 
-  /** Undefined: the head is another one, whose holder may have deleted the pieces, or staged others. */
+  /**
+   * Reads the staged operations. Returns undefined if the head has changed, because a new holder may have replaced the
+   * chunks.
+   */
   async #partsOf(intent: Uint8Array): Promise<Part[] | undefined> {
     const keys = Array.from({ length: Number(toLatin1(intent)) }, (_, at) => digitsOf(at))
     const pieces = await valuesOf(this.#driver, this.#name.id, 'intent', keys)
@@ -100,7 +108,7 @@ export class Head {
     )
   }
 
-  /** The intent goes with the first of its pieces. */
+  /** Deletes the staged chunks. The first deletion also removes the head's reference to the intent. */
   #sweep(keys: readonly Uint8Array[]): Promise<boolean> {
     return this.#carryOut(
       keys.map(key => ({ type: 'del', area: 'intent', key })),
@@ -108,7 +116,7 @@ export class Head {
     )
   }
 
-  /** `intent`: what the head names meanwhile. */
+  /** Applies the operations in as many calls as needed, keeping `intent` as the head's body. */
   async #carryOut(parts: readonly Part[], intent: Uint8Array): Promise<boolean> {
     for (const call of callsOf(parts, this.#driver.limits))
       if (!(await this.#set(this.mark, intent, call))) return false
@@ -122,7 +130,7 @@ export class Head {
     before = this.#version,
   ): Promise<boolean> {
     const { epoch } = this.#lease
-    // Also above those that a server has lost.
+    // Never reuse a step number, even one that the server has lost.
     const step = Math.max(before.step, this.#version.step) + 1
     const text = `${epoch} ${step} ${mark}`
     if (!(await this.#driver.swap(this.#name, before.text, { version: text, body }, parts))) return false

@@ -1,10 +1,11 @@
 /**
- * Messages between nodes in a database without scripts: entries in the slot of their receiver, who deletes what it has read.
+ * Mailboxes for a RecordDriver. Messages are entries in the receiver's slot, and the receiver deletes them after
+ * reading.
  *
- * The messages of one call to one box are one parcel, each after its length, and a parcel is sent in pieces, one after the other.
+ * The length-prefixed messages of one call to one mailbox form a batch, which is sent as sequential chunks.
  *
- *   key     the box, that of the sender, the number of the parcel and that of the piece in 12 digits each, with a space between them
- *   value   u8 1 if it is the last piece, else 0; the piece
+ *   key     receiver, sender, batch number and chunk number (12 digits each), separated by spaces
+ *   value   u8 1 for the last chunk and 0 otherwise, followed by the chunk
  */
 
 import { ByteReader, ByteWriter, fromLatin1, readable, toLatin1 } from '../../../../lib/bytes.ts'
@@ -15,9 +16,9 @@ import { callsOf, keysIn, piecesOf } from './parts.ts'
 import type { Boxes } from './slots.ts'
 
 const AREA = 'messages'
-/** Pieces that are read at once. */
+/** Maximum chunks per read. */
 const READ_MAX = 200
-/** Where the driver tells of messages, only to be sure. */
+/** The fallback poll interval for drivers with push notifications. */
 const WATCHING_MS = 1000
 
 export class RecordMessages implements MessageBox {
@@ -27,11 +28,11 @@ export class RecordMessages implements MessageBox {
   readonly #look: () => Promise<Boxes>
   #boxes: Boxes
   #parcels = 0
-  /** By sender: the parcel of which some pieces have come. */
+  /** The partly received batch of each sender. */
   readonly #begun = new Map<string, { readonly parcel: string; readonly pieces: Uint8Array[] }>()
   #read: Uint8Array[] = []
   readonly #poll = new MessageWait()
-  /** There may be messages that were not read. */
+  /** Whether there may be unread messages. */
   #isWoken = true
   readonly #unwatch: (() => void) | undefined
   #isClosed = false
@@ -41,7 +42,7 @@ export class RecordMessages implements MessageBox {
     this.#box = box
     this.#look = look
     this.#boxes = boxes
-    // Nobody sends to a holder that has lost its slot.
+    // A holder that has lost its slot reads slot 0, which never receives messages.
     this.#slot = boxes.get(box) ?? 0
     this.#unwatch = driver.watchMessages?.(this.#slot, () => {
       this.#isWoken = true
@@ -51,7 +52,7 @@ export class RecordMessages implements MessageBox {
 
   static async open(driver: RecordDriver, box: string, look: () => Promise<Boxes>): Promise<RecordMessages> {
     const messages = new RecordMessages(driver, box, look, await look())
-    // Leftovers take only space.
+    // A failed cleanup only wastes space.
     messages.clear().catch(() => undefined)
     return messages
   }
@@ -71,10 +72,10 @@ export class RecordMessages implements MessageBox {
         await this.#driver.apply(slot, [{ type: 'put', area: AREA, key, value }])
       }
     })
-    // All have ended before the call is repeated.
+    // Wait for all sends before rejecting, so that a retry cannot overlap with them.
     await Promise.allSettled(sent)
     await Promise.all(sent)
-    // An answer may come soon.
+    // Poll quickly, because a response is likely to follow.
     this.#poll.shorten()
     if (this.#unwatch === undefined) this.#poll.wake()
   }
@@ -94,7 +95,7 @@ export class RecordMessages implements MessageBox {
       this.#isWoken = false
       const page = await this.#driver.page(this.#slot, AREA, range, READ_MAX)
       if (page.length === 0) continue
-      // A page may end early.
+      // Read again immediately, because even a short page may be followed by more entries.
       this.#isWoken = true
       this.#poll.shorten()
       this.#read = page.map(([key]) => key)
@@ -104,11 +105,11 @@ export class RecordMessages implements MessageBox {
     return []
   }
 
-  /** Each holder does so for its own slot. */
+  /** Deletes messages for previous holders of this slot. */
   async clear(): Promise<void> {
     const keys = await keysIn(this.#driver, this.#slot, AREA)
     if (keys.length === 0) return
-    // After the keys: a box that has come since has none among them.
+    // List the mailboxes after the keys, so that a new mailbox's messages are never deleted.
     const boxes = await this.#look()
     await this.#delete(keys.filter(key => !boxes.has(toLatin1(key).split(' ')[0] as string)))
   }
@@ -121,7 +122,7 @@ export class RecordMessages implements MessageBox {
     await this.#delete(this.#read).catch(() => undefined)
   }
 
-  /** None until a parcel is whole. One whose sending has failed is sent again under a later number. */
+  /** Adds a chunk and returns the batch's messages if it is complete. A failed batch is resent with a higher number. */
   #messagesWith(key: Uint8Array, value: Uint8Array): Message[] {
     const [, from = '', parcel = '', index] = toLatin1(key).split(' ')
     let begun = this.#begun.get(from)

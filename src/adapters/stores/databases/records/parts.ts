@@ -1,17 +1,17 @@
-/** The parts of a batch: cut to the limits of a driver, and as the bytes of an intent (head.ts). */
+/** Splits a batch's operations to fit a driver's limits, and encodes them as an intent (see head.ts). */
 
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../../lib/bytes.ts'
 import type { KeyRange } from '../../../../ports/store.ts'
 import { keyAfter } from '../database-store.ts'
 import type { Area, Limits, Part, RecordDriver } from './driver.ts'
 
-/** Stored by their places here. */
+/** The array indexes are stored in intents, so the order must not change. */
 const TYPES = ['put', 'del', 'clear'] as const
 const AREAS = ['data', 'pieces'] as const
-/** Of a part in an intent, beside its keys and value. */
+/** Encoding overhead of one operation in an intent. */
 const PART_BYTES = 12
 
-/** All keys of an area but `data`: none of them begins with 255. */
+/** Covers every key of an area other than `data`. None of those keys starts with byte 255. */
 const WHOLE_AREA: KeyRange = { gte: Uint8Array.of(0), lt: Uint8Array.of(255) }
 
 export function bytesOf(part: Part): number {
@@ -19,7 +19,7 @@ export function bytesOf(part: Part): number {
   return part.key.length + (part.type === 'put' ? part.value.length : 0)
 }
 
-/** In their order, as many as one call takes. */
+/** Splits the operations, in order, into groups that each fit into one driver call. */
 export function callsOf(parts: readonly Part[], limits: Limits): Part[][] {
   const calls: Part[][] = []
   let call: Part[] = []
@@ -36,14 +36,14 @@ export function callsOf(parts: readonly Part[], limits: Limits): Part[][] {
   return calls
 }
 
-/** Views of at most `size` bytes. */
+/** Splits a buffer into views of at most `size` bytes. */
 export function piecesOf(bytes: Uint8Array, size: number): Uint8Array[] {
   return Array.from({ length: Math.ceil(bytes.length / size) }, (_, at) =>
     bytes.subarray(at * size, (at + 1) * size),
   )
 }
 
-/** Any number of them. */
+/** Reads any number of keys, using as many driver calls as needed. */
 export async function valuesOf(
   driver: RecordDriver,
   slot: number,
@@ -51,7 +51,7 @@ export async function valuesOf(
   keys: readonly Uint8Array[],
 ): Promise<Array<Uint8Array | undefined>> {
   const { parts, bytes, valueBytes } = driver.limits
-  // Values of the other areas are as large as they may be.
+  // Outside `data`, values are full-size chunks, so the byte limit applies too.
   const count = area === 'data' ? parts : Math.min(parts, Math.floor(bytes / valueBytes))
   const calls = Array.from({ length: Math.ceil(keys.length / count) }, (_, at) =>
     keys.slice(at * count, (at + 1) * count),
@@ -62,7 +62,7 @@ export async function valuesOf(
   return values
 }
 
-/** All keys of an area but `data`. */
+/** Lists all keys of an area other than `data`. */
 export async function keysIn(driver: RecordDriver, slot: number, area: Area): Promise<Uint8Array[]> {
   const keys: Uint8Array[] = []
   for (let { gte } = WHOLE_AREA; ; ) {
@@ -74,7 +74,7 @@ export async function keysIn(driver: RecordDriver, slot: number, area: Area): Pr
   }
 }
 
-/** For each: u8 type, u8 area, then its key and value, or its bounds, each after its length. */
+/** Encodes each operation as a u8 type and a u8 area, followed by its length-prefixed key and value or range bounds. */
 export function encodeParts(parts: readonly Part[]): Uint8Array {
   const out = new ByteWriter(parts.reduce((sum, part) => sum + bytesOf(part) + PART_BYTES, PART_BYTES))
   for (const part of parts) {
@@ -86,7 +86,7 @@ export function encodeParts(parts: readonly Part[]): Uint8Array {
   return out.view()
 }
 
-/** Throws CorruptBytes. */
+/** Throws CorruptBytes if the intent is malformed. */
 export function decodeParts(bytes: Uint8Array): Part[] {
   const reader = new ByteReader(bytes)
   const next = (): Uint8Array => reader.lenBytes(bytes.length)

@@ -1,9 +1,10 @@
 /**
- * Slots in a database without scripts: for each a record of JSON that says who holds it.
+ * Slots for databases without server-side scripts. Each slot has a JSON lease record that identifies its holder.
  *
- * No clock is compared with another one. A lease is over for a process that has seen it unrenewed for its whole length, on its own monotonic clock,
- * while the database answered. So a process that has just started waits for one lease, however long the holder has been dead. A wrong judgement costs
- * a holder its slot and no data: writes are turned away by their epoch.
+ * Clocks are never compared. A process considers a lease expired after observing no renewal for a full lease period on
+ * its own monotonic clock, while the database was responsive. A new process therefore always waits one period, even for
+ * a long-dead holder. A wrong decision costs the holder its slot but loses no data, because the epoch fences its
+ * writes.
  */
 
 import { randomUUID } from 'node:crypto'
@@ -28,26 +29,28 @@ import {
 import type { RecordName, Records, Versioned } from './driver.ts'
 
 const ACCESS: RecordName = { kind: 'mesh', id: 1 }
-/** Set again and again while a node waits for a mesh. */
+/** A record that nodes update repeatedly while they wait for the mesh to bootstrap. */
 const AWAITED: RecordName = { kind: 'mesh', id: 2 }
-/** After an answer that took longer every holder has one lease to come back, as after an error: its renewals may have waited too. */
+/**
+ * A response this slow restarts all lease timers, as an error does, because other holders' renewals may be delayed too.
+ */
 const SLOW_MS = 2000
 
 interface LeaseRecord {
   readonly epoch: number
-  /** Missing: it was released. */
+  /** The holder's token, which is absent after the slot is released. */
   readonly token?: string | undefined
   readonly holder: Holder
-  /** Another one with each renewal. */
+  /** A random value that changes with each renewal. */
   readonly until: string
   readonly addresses?: readonly string[] | undefined
 }
 
-/** The slot of each box of messages. */
+/** Slot numbers by mailbox name. */
 export type Boxes = ReadonlyMap<string, number>
 
 interface SlotContents {
-  /** The value at a key of the store in any slot. */
+  /** Reads a key from any slot, without holding it. */
   value(slot: number, key: Uint8Array): Promise<Uint8Array | undefined>
   messages(box: string, boxes: () => Promise<Boxes>): Promise<MessageBox>
 }
@@ -57,10 +60,10 @@ type Ids = Pick<KnownSlot, 'store' | 'key'>
 export class RecordSlots implements DatabaseSlots {
   readonly #driver: Records
   readonly #contents: SlotContents
-  /** By slot: since when (monotonic ms) its lease is known to be unrenewed. */
+  /** For each slot, the last observed renewal and when it was first seen (monotonic milliseconds). */
   readonly #seen = new Map<number, { readonly until: string; readonly since: number }>()
   #troubleAt = Number.NEGATIVE_INFINITY
-  /** By slot: the lease as this process has set it, which saves a renewal the read. */
+  /** The lease records that this process last wrote, by slot. They save a read on each renewal. */
   readonly #own = new Map<number, Versioned>()
   readonly #ids = new Map<number, { readonly epoch: number; readonly at: number; readonly ids: Ids }>()
   #awaited: { readonly version: string | undefined; readonly changedAt: number } | undefined
@@ -84,7 +87,7 @@ export class RecordSlots implements DatabaseSlots {
 
   async take(slot: number, { token, holder, dead, asMesh }: Taker): Promise<string | undefined> {
     const taken = await this.#change(slot, (lease, askedAt) => {
-      // Its own token: the answer was lost.
+      // Finding our own token means that an earlier attempt succeeded but its response was lost.
       const isFree =
         lease?.token === undefined ||
         lease.token === token ||
@@ -105,7 +108,7 @@ export class RecordSlots implements DatabaseSlots {
   async renew(slot: number, token: string, withSlots: boolean): Promise<Renewal | undefined> {
     const renewal = (lease: LeaseRecord | undefined): LeaseRecord | undefined =>
       lease?.token === token ? { ...lease, until: randomUUID() } : undefined
-    // It is not synced: slow disks would hold up the next one, while others read at once that none has come.
+    // Renewals are not synced. A slow disk would delay the next renewal and make this node look dead.
     const renewed = await this.#change(slot, renewal, true)
     return renewed && { mark: undefined, slots: withSlots ? await this.#all(LEASE_MS) : undefined }
   }
@@ -140,7 +143,7 @@ export class RecordSlots implements DatabaseSlots {
   }
 
   async awaitMesh(): Promise<void> {
-    // If another node was faster, that one has said it.
+    // A failed swap is fine, because it means that another waiting node has updated the record.
     await this.#ask(async () =>
       this.#driver.swap(AWAITED, (await this.#driver.record(AWAITED))?.version, recordOf('')),
     )
@@ -161,7 +164,7 @@ export class RecordSlots implements DatabaseSlots {
     const here = home === undefined ? undefined : keptAtHome(kept, home)
     if (here === undefined) return kept
     if (isOfCopy(here)) {
-      // Until then the nodes of the original seem to hold their slots.
+      // Wait for the leases that were copied from the original database to expire.
       await this.#look()
       await sleep(LEASE_MS)
     }
@@ -172,7 +175,7 @@ export class RecordSlots implements DatabaseSlots {
   async isCopy(): Promise<boolean> {
     const kept = await this.access()
     if (kept !== undefined) return isOfCopy(kept)
-    // Its nodes were given a secret: only the home is kept.
+    // No secret is stored if the nodes have a configured one, so record only the database's identity.
     await this.keepAccess(JSON.stringify({ home: await this.#home() }))
     return false
   }
@@ -195,7 +198,7 @@ export class RecordSlots implements DatabaseSlots {
     return this.#contents.messages(token, boxes)
   }
 
-  /** `agedMs`: how old the id of a store may be. It seldom changes while one holder has the slot. */
+  /** Lists all slots. Member IDs rarely change within an epoch, so they are cached for `maxAgeMs`. */
   async #all(agedMs: number): Promise<KnownSlot[]> {
     const known = (await this.#look()).map(async ({ slot, lease: { epoch, holder }, held }) => {
       const at = performance.now()
@@ -228,7 +231,7 @@ export class RecordSlots implements DatabaseSlots {
     })
   }
 
-  /** Of a lease that was just read, and asked for at `askedAt`. */
+  /** Returns how long a lease has gone unrenewed, according to a read that started at `queriedAt`. */
   #silentMs(slot: number, { until }: LeaseRecord, askedAt: number): number {
     let seen = this.#seen.get(slot)
     if (seen?.until !== until) {
@@ -246,7 +249,7 @@ export class RecordSlots implements DatabaseSlots {
     return this.#change(slot, lease => (lease?.token === token ? { ...lease, ...change(lease) } : undefined))
   }
 
-  /** Resolves to what was set; to undefined if `change` leaves what is there. */
+  /** Updates a lease in a compare-and-set loop. Resolves to the new record, or to undefined if `change` declines. */
   #change(
     slot: number,
     change: (lease: LeaseRecord | undefined, askedAt: number) => LeaseRecord | undefined,

@@ -1,8 +1,10 @@
 /**
- * The entries of a slot on Redis (slots.ts). A write is one script, which Redis carries out and logs as a whole.
+ * Reads and writes a slot's entries on Redis (see slots.ts). Each write is one script, which Redis executes and logs
+ * atomically.
  *
- * An acknowledged write is as durable as the server's own log: with `appendfsync always` like a synced write, with `everysec` without the last
- * second. So a node that is to sync refuses a server that does not. Without its log, or if it may evict keys, a server is refused in any case.
+ * Durability depends on the append-only file. `appendfsync always` is equivalent to a synced write. `everysec` can lose
+ * the last second, so it is accepted only with relaxed durability. A server that has no append-only file or may evict
+ * keys is always rejected.
  */
 
 import { CarillonError } from '../../../../errors.ts'
@@ -22,14 +24,16 @@ import { CLEAR, PAGE, WRITE } from './scripts.ts'
 import { type Argument, Server } from './server.ts'
 import { holderKey, RedisSlots, valuesKey } from './slots.ts'
 
-/** So many keys are deleted by one script: the server does nothing else meanwhile. */
+/** Maximum keys deleted per script, because a script blocks the server. */
 const CLEARED_MAX = 1000
-/** With `appendfsync everysec` a write waits for a sync that takes longer than two seconds. */
+/**
+ * Time by which a write is on disk with `appendfsync everysec`. Redis blocks writes if a sync takes over two seconds.
+ */
 const SYNCED_MS = 3000
 
 interface Change extends Statement {
   readonly script: string
-  /** Not changed by their caller any more. */
+  /** The script's arguments, copied from the caller's buffers. */
   readonly args: readonly Argument[]
 }
 
@@ -51,7 +55,7 @@ class RedisEntries implements SlotEntries<Change> {
   readonly syncedMs: number | undefined
   readonly #server: Server
   readonly #holding: Holding
-  /** Of every script: the set of keys, the values, the holder. */
+  /** The KEYS of every script: the sorted set of keys, the hash of values and the holder's hash. */
   readonly #keys: readonly [string, string, string]
 
   constructor(server: Server, holding: Holding, base: string) {
@@ -111,7 +115,7 @@ class RedisEntries implements SlotEntries<Change> {
     return entries
   }
 
-  /** Of an answer that begins with the mark of the last write. */
+  /** Runs a read whose response starts with the mark of the last write, and returns the remaining items. */
   #read<T extends Buffer | null>(read: () => Promise<T[]>): Promise<T[]> {
     return this.#holding.read(async () => {
       const [mark, ...found] = await read()
@@ -133,7 +137,7 @@ async function markOf(server: Server, slot: number): Promise<string> {
   return String((await server.command<Buffer | null>('HGET', [valuesKey(slot), ''])) ?? '')
 }
 
-/** Copies all of them into one piece of memory. */
+/** Returns a function that copies the operations' keys and values into one shared allocation. */
 function copier(ops: readonly StoreOp[]): (bytes: Uint8Array) => Buffer {
   let size = 0
   for (const op of ops) size += op.key.length + (op.type === 'put' ? op.value.length : 0)
@@ -181,7 +185,7 @@ async function checkServer(server: Server, isLax: boolean): Promise<void> {
     refuse('it does not sync while rewriting its append-only file. Set no-appendfsync-on-rewrite to no')
 }
 
-/** Undefined: hosted servers don't tell. What they promise is theirs to say. */
+/** Returns a server setting, or undefined if CONFIG is forbidden. Hosted servers are then trusted to be durable. */
 async function settingOf(server: Server, name: string): Promise<string | undefined> {
   const answer = await server.asked<unknown>('CONFIG', ['GET', name])
   return answer === undefined ? undefined : pairsOf(answer).get(name)
@@ -194,7 +198,7 @@ async function infoOf(server: Server, section: string): Promise<ReadonlyMap<stri
   )
 }
 
-/** A list of names and values in turns, or what stands for a map in a later protocol. */
+/** Converts a flat RESP2 list of names and values, or a RESP3 map, to a Map. */
 function pairsOf(answer: unknown): ReadonlyMap<string, string> {
   if (answer instanceof Map) return new Map([...answer].map(([name, value]) => [String(name), String(value)]))
   const list = Array.isArray(answer) ? answer : Object.entries(answer as object).flat()

@@ -1,26 +1,29 @@
 /**
- * Messages between nodes on Redis: a stream for each box. One connection waits for all boxes of a process. The stream of a node that is gone ends
- * by itself.
+ * Mailboxes on Redis, with one stream each. One blocking connection serves all mailboxes of a process. The stream of a
+ * stopped node expires automatically.
  */
 
 import { plainBytes } from '../../../../lib/bytes.ts'
 import type { Message, MessageBox, OutgoingMessage } from '../../../network/database/messages.ts'
 import type { Server } from './server.ts'
 
-/** Messages that are read at once. */
+/** Maximum messages per read. */
 const READ_MAX = 200
-/** Less than the time after which a server that says nothing is asked whether it lives (adapters/stores/databases/database-server.ts). */
+/**
+ * The XREAD block time. It is short enough not to trigger a liveness probe
+ * (adapters/stores/databases/database-server.ts).
+ */
 const WAIT_MS = 800
-/** How long a stream is kept that nobody writes to. Lower: a node that halts for so long loses its connections. */
+/** A stream expires this long after its last write. A node that is suspended for longer loses its connections. */
 const KEPT_MS = 30_000
 
-/** KEYS: the stream. ARGV: how long it is kept, the sender, the message. */
+/** KEYS: the stream. ARGV: the TTL, the sender and the message. */
 const SEND = `redis.call('xadd', KEYS[1], '*', 'from', ARGV[2], 'body', ARGV[3])
 redis.call('pexpire', KEYS[1], ARGV[1])`
 
 type Entry = [id: Buffer, fields: [Buffer, from: Buffer, Buffer, body: Buffer]]
 
-/** By their names: a list of pairs before the third version of the protocol. */
+/** Entries by stream name: a list of pairs in RESP2, or a map in RESP3. */
 type Streams = Array<[Buffer, Entry[]]> | Record<string, Entry[]>
 
 export class RedisMessages implements MessageBox {
@@ -53,7 +56,7 @@ export class RedisMessages implements MessageBox {
     return stream.messages.splice(0)
   }
 
-  /** They go by themselves. */
+  /** Does nothing, because abandoned streams expire. */
   async clear(): Promise<void> {}
 
   async close(): Promise<void> {
@@ -70,7 +73,7 @@ interface Stream {
   wake: () => void
 }
 
-/** Reads the streams of all boxes of a process with one command. */
+/** Reads all of a process's mailbox streams with one command. */
 class StreamReader {
   static readonly #all = new WeakMap<Server, StreamReader>()
   readonly #server: Server
@@ -90,7 +93,7 @@ class StreamReader {
   add(key: string): Stream {
     const stream: Stream = { last: '0', messages: [], isClosed: false, wake: () => undefined }
     this.#streams.set(key, stream)
-    // The command under way does not wait for this one: an empty entry ends it.
+    // The in-flight XREAD does not include the new stream, so unblock it with an empty entry.
     const [awaited] = this.#reading?.keys ?? []
     if (awaited !== undefined) this.#server.run(SEND, [awaited], [KEPT_MS, '', '']).catch(() => undefined)
     return stream
@@ -104,7 +107,7 @@ class StreamReader {
     stream.wake()
   }
 
-  /** Resolves when messages have come for one of the streams, or after a while. */
+  /** Resolves when any stream receives messages or the block time expires. */
   read(): Promise<void> {
     if (this.#reading !== undefined) return this.#reading.done
     const keys = [...this.#streams.keys()]
@@ -132,7 +135,7 @@ class StreamReader {
   }
 }
 
-/** The braces keep it beside the other keys of the mesh. */
+/** Returns a mailbox's key. The hash tag groups it with the other mesh keys. */
 function streamOf(box: string): string {
   return `{carillon:mesh}:to:${box}`
 }

@@ -1,17 +1,17 @@
 /**
- * The scripts of the store. Redis carries each out, and writes it to its log, as a whole.
+ * The store's Lua scripts. Redis executes and logs each script atomically.
  *
- * KEYS: the set of keys, in the order of their bytes; the hash of values; the hash that says who holds the slot. ARGV of each change
- * begins with the epoch of the holder, and the marks of the write before and of this one (adapters/stores/databases/recent-writes.ts). Under another epoch, and where the
- * write before is missing, the script changes nothing, and returns -1.
+ * A write script's KEYS are the sorted set of keys, the hash of values and the holder's hash. Its ARGV starts with the
+ * holder's epoch, the previous write's mark and the new mark (adapters/stores/databases/recent-writes.ts). If the epoch
+ * or the previous mark does not match, the script changes nothing and returns -1.
  */
 
-/** Where the mark of the last write lies among the values: no key of a store is empty. */
+/** Checks the epoch and advances the mark. The mark is stored under the empty key, which real entries never use. */
 const NEXT = `if redis.call('hget', KEYS[3], 'epoch') ~= ARGV[1] then return -1 end
 if (redis.call('hget', KEYS[2], '') or '') ~= ARGV[2] then return -1 end
 redis.call('hset', KEYS[2], '', ARGV[3])`
 
-/** ARGV from 4 on: 'p', key, value, or 'd', key. */
+/** Applies a batch. From ARGV[4], each put is 'p', key, value and each delete is 'd', key. */
 export const WRITE = `${NEXT}
 local i = 4
 while i <= #ARGV do
@@ -26,7 +26,9 @@ while i <= #ARGV do
 end
 return 0`
 
-/** ARGV from 4 on: from, to, most keys. Returns how many went. */
+/**
+ * Clears a range. From ARGV[4]: the lower bound, the upper bound and the key limit. Returns the number of deleted keys.
+ */
 export const CLEAR = `${NEXT}
 local keys = redis.call('zrangebylex', KEYS[1], ARGV[4], ARGV[5], 'limit', 0, ARGV[6])
 for _, key in ipairs(keys) do
@@ -35,7 +37,10 @@ for _, key in ipairs(keys) do
 end
 return #keys`
 
-/** ARGV: from, to, most keys, bytes at which the page ends, 'reverse' or ''. Returns the mark, then keys and values in turns. */
+/**
+ * Reads a page. ARGV: the lower bound, the upper bound, the key limit, the byte limit, and 'reverse' or ''. Returns the
+ * mark, followed by alternating keys and values.
+ */
 export const PAGE = `local keys
 if ARGV[5] == 'reverse' then keys = redis.call('zrevrangebylex', KEYS[1], ARGV[2], ARGV[1], 'limit', 0, ARGV[3])
 else keys = redis.call('zrangebylex', KEYS[1], ARGV[1], ARGV[2], 'limit', 0, ARGV[3]) end
@@ -49,7 +54,10 @@ for _, key in ipairs(keys) do
 end
 return page`
 
-/** ARGV[1] of each is the length of a lease, ms. After a start of the server every holder has one lease to come back. */
+/**
+ * The prelude of the lease scripts, whose ARGV[1] is the lease duration in milliseconds. After a server restart, every
+ * holder gets one lease period to reconnect.
+ */
 const NOW = `local time = redis.call('time')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local isHeld = function(token, till)
@@ -60,9 +68,10 @@ local isHeld = function(token, till)
 end`
 
 /**
- * KEYS: the holder's hash, the hash of values. ARGV: lease, the key that each store of a mesh has, that of a store's id. Returns whether the slot is
- * held, whether its store is of a mesh, its epoch, who holds it, until when, the holder's addresses and token, the ms since its lease was renewed, and
- * the store's id; false if nobody ever had it.
+ * Reads a slot. KEYS: the holder's hash and the hash of values. ARGV: the lease duration, MESH_KEY and META_KEY.
+ *
+ * Returns false if the slot was never used. Otherwise returns whether it is held, whether it belongs to a mesh, the
+ * epoch, the holder, the expiry time, the addresses, the token, the milliseconds since renewal and the metadata record.
  */
 export const LOOK = `${NOW}
 local held = redis.call('hmget', KEYS[1], 'epoch', 'token', 'holder', 'until', 'addresses')
@@ -71,8 +80,8 @@ return { isHeld(held[2], held[4]) and 1 or 0, redis.call('hexists', KEYS[2], ARG
   now - (tonumber(held[4]) or 0) + ARGV[1], redis.call('hget', KEYS[2], ARGV[3]) }`
 
 /**
- * KEYS: the holder's hash. ARGV: lease, token, who it is, the epoch of a holder that is known to have ended, its addresses. Returns the epoch,
- * or false if another has the slot.
+ * Acquires a slot. KEYS: the holder's hash. ARGV: the lease duration, the token, the holder's identity, the epoch of a
+ * holder known to be dead, and the addresses. Returns the new epoch, or false if the slot is held.
  */
 export const TAKE = `${NOW}
 local held = redis.call('hmget', KEYS[1], 'epoch', 'token', 'until')
@@ -80,18 +89,21 @@ if held[1] ~= ARGV[4] and isHeld(held[2], held[3]) then return false end
 redis.call('hset', KEYS[1], 'token', ARGV[2], 'holder', ARGV[3], 'until', now + ARGV[1], 'addresses', ARGV[5])
 return tostring(redis.call('hincrby', KEYS[1], 'epoch', 1))`
 
-/** KEYS: the holder's hash, the hash of values. ARGV: lease, token, 'raise' or ''. Returns the epoch and the mark, or false if another has the slot. */
+/**
+ * Renews a lease. KEYS: the holder's hash and the hash of values. ARGV: the lease duration, the token, and 'raise' or
+ * ''. Returns the epoch and the mark, or false if the slot was lost.
+ */
 export const RENEW = `${NOW}
 if redis.call('hget', KEYS[1], 'token') ~= ARGV[2] then return false end
 redis.call('hset', KEYS[1], 'until', now + ARGV[1])
 if ARGV[3] == 'raise' then redis.call('hincrby', KEYS[1], 'epoch', 1) end
 return { redis.call('hget', KEYS[1], 'epoch'), redis.call('hget', KEYS[2], '') or '' }`
 
-/** KEYS: the holder's hash. ARGV: epoch, what is said of the holder. */
+/** Updates the holder's description. KEYS: the holder's hash. ARGV: the epoch and the description as JSON. */
 export const DESCRIBE = `if redis.call('hget', KEYS[1], 'epoch') == ARGV[1] then redis.call('hset', KEYS[1], 'holder', ARGV[2]) end`
 
-/** KEYS: the holder's hash. ARGV: token, its addresses. */
+/** Publishes the holder's addresses. KEYS: the holder's hash. ARGV: the token and the addresses. */
 export const ANNOUNCE = `if redis.call('hget', KEYS[1], 'token') == ARGV[1] then redis.call('hset', KEYS[1], 'addresses', ARGV[2]) end`
 
-/** KEYS: the holder's hash. ARGV: token. */
+/** Releases a slot. KEYS: the holder's hash. ARGV: the token. */
 export const RELEASE = `if redis.call('hget', KEYS[1], 'token') == ARGV[1] then redis.call('hset', KEYS[1], 'token', '', 'addresses', '') end`

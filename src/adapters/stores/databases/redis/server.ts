@@ -1,10 +1,11 @@
 /**
- * A Redis server by its URL: the only file that imports `redis`, which its user installs.
+ * Connects to a Redis server. This is the only file that imports the optional `redis` package.
  *
- * A command without an answer may or may not have been carried out. It is given up when the server is silent, or has forgotten the connection
- * (adapters/stores/databases/database-server.ts). The client connects again by itself; commands wait for that a little.
+ * A command without a response may or may not have been applied. It is abandoned if the server is unresponsive or the
+ * connection was dropped (adapters/stores/databases/database-server.ts). The client reconnects automatically, and
+ * commands wait briefly for that.
  *
- * A process has one connection for commands, one that waits for messages, and for moments one that asks whether the server lives.
+ * A process uses one connection for commands, one for blocking message reads and a temporary one for liveness probes.
  */
 
 import type { RedisClientType } from 'redis'
@@ -16,25 +17,25 @@ import { databaseName, installCommand, SilenceWatch, StartRefusal } from '../dat
 export type Argument = Uint8Array | string | number
 
 const CONNECT_MS = 5000
-/** How long a command waits for a connection that was lost a moment ago. */
+/** How long a command waits for the client to reconnect. */
 const READY_MS = 1000
-/** From a connection to its first answers: the client itself would wait for ever. */
+/** Timeout for the handshake on a new connection. The client itself has none. */
 const GREETING_MS = 10_000
 const LOOK_MS = 20
 const RECONNECT = { firstMs: 50, mostMs: 1000 }
 const BLOB_STRING = 36
 
 export class Server {
-  /** As errors name it: without what is secret. */
+  /** The database name for error messages, without secrets. */
   readonly name: string
-  /** Of a `waiter`: the one that it belongs to. */
+  /** Set only on the blocking connection, where it refers to the main connection. */
   readonly #main: Server | undefined
   #waiter: Server | undefined
   #asking: Promise<void> | undefined
   #client: RedisClientType
   readonly #silence: SilenceWatch<RedisClientType>
   #greeting: NodeJS.Timeout | undefined
-  /** Why there is no connection: commands only learn that there is none. */
+  /** The last connection error. Commands report only that the client is offline. */
   #trouble: unknown
   #isServing = false
   #isClosed = false
@@ -48,14 +49,17 @@ export class Server {
       name: this.name,
       ask: async timeoutMs => {
         await (this.#main ?? this).#askOnce(timeoutMs)
-        // It carries out one command after the other: those of before are done.
+        // Redis runs commands sequentially, so a successful probe means that no earlier command is still running.
         return new Set()
       },
       gaveUp: () => this.#renew(),
     })
   }
 
-  /** Rejects with UNSUPPORTED where `redis` is not installed, with INVALID if the URL can't be read, with STORE_UNREACHABLE. */
+  /**
+   * Rejects with UNSUPPORTED if `redis` is missing, INVALID if the URL is malformed, or STORE_UNREACHABLE if connecting
+   * fails.
+   */
   static async connect(url: string): Promise<Server> {
     const name = databaseName(url)
     const { createClient } = await redisDriver('the store')
@@ -83,12 +87,12 @@ export class Server {
     return server
   }
 
-  /** It has carried out a write of this node, so its URL is right: whatever it refuses from now on is waited for. */
+  /** Records that a write has succeeded, which proves that the URL is valid. Later errors are treated as transient. */
   serves(): void {
     this.#isServing = true
   }
 
-  /** The connection for commands that wait. */
+  /** The connection for blocking commands, created on first use. */
   get waiter(): Server {
     if (this.#isClosed) return this
     if (this.#waiter !== undefined) return this.#waiter
@@ -98,14 +102,14 @@ export class Server {
     return this.#waiter
   }
 
-  /** Strings come as Buffers. */
+  /** Sends a command. Strings in the response are returned as Buffers. */
   command<T>(name: string, args: readonly Argument[]): Promise<T> {
     return this.#carryOut([args], client =>
       client.sendCommand<T>([name, ...args.map(argumentOf)], { typeMapping: { [BLOB_STRING]: Buffer } }),
     )
   }
 
-  /** The same; undefined if the server refuses it, as hosted ones do with what is not for their users. */
+  /** Like `command`, but returns undefined on an error reply. Hosted servers often forbid administrative commands. */
   async asked<T>(name: string, args: readonly Argument[]): Promise<T | undefined> {
     try {
       return await this.command<T>(name, args)
@@ -115,12 +119,12 @@ export class Server {
     }
   }
 
-  /** Carries a script out (scripts.ts). */
+  /** Runs a Lua script (see scripts.ts). */
   run<T>(script: string, keys: readonly string[], args: readonly Argument[]): Promise<T> {
     return this.command<T>('EVAL', [script, keys.length, ...keys, ...args])
   }
 
-  /** Carries scripts out one after the other, in one transaction. What follows one that fails is carried out all the same. */
+  /** Runs scripts sequentially in one MULTI transaction. A failing script does not stop later ones. */
   runAll<T>(
     calls: ReadonlyArray<readonly [script: string, keys: readonly string[], args: readonly Argument[]]>,
   ): Promise<T[]> {
@@ -164,7 +168,7 @@ export class Server {
     }
   }
 
-  /** Resolves once there is a connection, and in any case after a while. */
+  /** Waits until the client is connected, or for READY_MS at most. */
   async #ready(): Promise<void> {
     const isReady = (): boolean => this.#client.isReady || this.#isClosed
     await waitUntil(REAL_TIME, isReady, { pauseMs: LOOK_MS, forMs: READY_MS })
@@ -186,7 +190,7 @@ export class Server {
     })
   }
 
-  /** Gives the connection up: what is under way on it fails. */
+  /** Replaces the connection. In-flight commands fail. */
   #renew(): void {
     if (this.#isClosed) return
     const old = this.#client
@@ -222,7 +226,7 @@ export class Server {
     if (failure instanceof CarillonError) return failure
     const error = isRefusal(failure) ? failure : (this.#trouble ?? failure)
     if (isRefusal(error)) return serverError(error, this.name, this.#isServing)
-    // Errors of the client itself mean that there is no connection, or no answer in time.
+    // Any other error comes from the client and means a lost connection or a timeout.
     const message = error instanceof Error ? error.message : String(error)
     return new CarillonError('STORE_UNREACHABLE', `Storage error at ${this.name}: ${message}`, {
       cause: error,
@@ -235,10 +239,13 @@ function argumentOf(value: Argument): string | Buffer {
   return Buffer.isBuffer(value) ? value : Buffer.from(value.buffer, value.byteOffset, value.length)
 }
 
-/** Anywhere in a refusal: before version 7 that of a script has other words around it. MISCONF: its last save to disk has failed. */
+/**
+ * Matches out-of-space errors anywhere in a message, because Redis before version 7 wraps script errors. MISCONF means
+ * that the last save failed.
+ */
 const FULL = /\bOOM\b|out of memory|no space left|\bMISCONF\b/i
 
-/** Refusals that end a start, as they won't pass: a password, a right, a setting of the server. */
+/** Configuration errors that fail startup: a wrong password, a missing permission or an unsupported server setting. */
 const SETTINGS: ReadonlyArray<readonly [words: RegExp, code: ErrorCode]> = [
   [/\b(?:NOAUTH|WRONGPASS)\b/, 'STORE_UNREACHABLE'],
   [
@@ -248,8 +255,8 @@ const SETTINGS: ReadonlyArray<readonly [words: RegExp, code: ErrorCode]> = [
 ]
 
 /**
- * A refusal of Redis, of what speaks like it, or of a proxy in front of it, as an error of ours
- * (adapters/stores/databases/database-server.ts). `isServing`: the server has carried out a write of this node.
+ * Converts an error reply from Redis, a compatible server or a proxy to a CarillonError (see
+ * adapters/stores/databases/database-server.ts). `hasWritten` is true after the first successful write.
  */
 export function serverError(refusal: Error, name: string, isServing: boolean): CarillonError {
   const { message } = refusal
@@ -275,17 +282,17 @@ function adviceFor(rejection: string): string {
   return ''
 }
 
-/** The server itself has refused something: its refusals begin with a code in capitals. Not every version of the client gives their class away. */
+/** Recognizes a server's error reply by its uppercase code, because not all client versions export the error class. */
 function isRefusal(error: unknown): error is Error {
   return error instanceof Error && /^[A-Z]+ /.test(error.message)
 }
 
-/** The server became a replica: where its name leads now another one may answer. */
+/** Returns whether the server has become a replica. Reconnecting to the same name may reach the new primary. */
 function isDemoted(error: unknown): boolean {
   return /\bREADONLY\b/.test(String(error))
 }
 
-/** Rejects with UNSUPPORTED where it is not installed. `what`: 'the store'. */
+/** Imports `redis`, or rejects with UNSUPPORTED. `what` names the purpose in the error, such as 'the store'. */
 export function redisDriver(what: string): Promise<typeof import('redis')> {
   return import('redis').catch((cause: unknown) => {
     const message = `Using Redis as ${what} needs the package redis. Install it with: ${installCommand('redis')}`

@@ -1,6 +1,6 @@
 /**
- * Slots on Redis: for each a hash that says who holds it, on the clock of the server. Slots are taken in their order, so the last one is
- * before the first that has no hash.
+ * Stores each slot's lease in a Redis hash, using the server's clock. Slots are allocated in order, so the first
+ * missing hash marks the end of the list.
  */
 
 import { META_KEY } from '../../../../engine/store/keys.ts'
@@ -22,7 +22,7 @@ import { RedisMessages } from './messages.ts'
 import { ANNOUNCE, DESCRIBE, LOOK, RELEASE, RENEW, TAKE } from './scripts.ts'
 import type { Server } from './server.ts'
 
-/** Slots that are read in one go. */
+/** Number of slots read per round trip. */
 const PAGE = 4
 const ACCESS = '{carillon:mesh}:access'
 const AWAITED = '{carillon:mesh}:awaited'
@@ -114,7 +114,7 @@ export class RedisSlots implements DatabaseSlots {
     return access === null ? undefined : String(access)
   }
 
-  /** A Redis has no home by which a copy could be known: whoever starts one says so (docs/databases/redis.md). */
+  /** Redis has no identity that reveals a copy, so the operator must mark one (see docs/databases/redis.md). */
   async isCopy(): Promise<boolean> {
     const kept = await this.access()
     return kept !== undefined && isOfCopy(kept)
@@ -159,7 +159,7 @@ export class RedisSlots implements DatabaseSlots {
   }
 }
 
-/** Undefined: the slot was released. */
+/** Returns undefined if the slot was released. */
 function heldIn(
   [isHeld, , epoch, holder, until, addresses, token, silentMs]: Looked,
   slot: number,
@@ -177,7 +177,7 @@ function heldIn(
   }
 }
 
-/** The braces keep all keys of a slot together in a cluster. */
+/** Returns the key of a slot's lease. The hash tag keeps all of the slot's keys on one cluster shard. */
 export function holderKey(slot: number): string {
   return `{carillon:${slot}}:holder`
 }
