@@ -1,15 +1,15 @@
 /**
- * ByteWriter and ByteReader, used by every codec. They run some million times a second, so a write allocates nothing, and
- * strings are written in the way that measured fastest: short ones by a loop over the characters, long ones through Node's
- * native writers (a loop costs 2 ns a character, the native call 35 ns at once).
+ * ByteWriter and ByteReader, the basis of every codec. They are called millions of times per second, so writes do not
+ * allocate. Short strings are written by a loop (2 ns per character), and long strings by Node's native writers (35 ns
+ * per call).
  *
- * Errors of the writer are bugs of the program (RangeError); the reader's bytes may come from a damaged disk or a peer, so
- * it checks every length before it reads, and throws CorruptBytes.
+ * A writer error is a programming error and throws RangeError. The reader's input may come from a damaged disk or a
+ * peer, so the reader checks every length and throws CorruptBytes.
  */
 
 import { GENERATED_ID_LENGTH } from './id-generator.ts'
 
-/** Bytes that no codec of Carillon wrote. */
+/** Thrown when bytes cannot be decoded. */
 export class CorruptBytes extends Error {
   override readonly name = 'CorruptBytes'
 }
@@ -24,11 +24,11 @@ export function readable<T>(read: () => T): T | undefined {
   }
 }
 
-/** A buffer that has grown beyond this size is replaced by a small one, bytes (see {@link ByteWriter.reset}). */
+/** {@link ByteWriter.reset} shrinks a mostly unused buffer to this size. */
 const RETAINED_BYTES = 1 << 20
 /** Up to this length a loop writes a string faster than a native call. */
 const LOOP_LENGTH_MAX = 16
-/** From this length on a string's bytes are counted first, instead of reserving three for each character. */
+/** Strings of at least this length are measured exactly, instead of reserving three bytes per character. */
 const COUNT_LENGTH_MIN = 1024
 
 const PAST_ASCII = 'holds a character that is not ASCII'
@@ -42,8 +42,8 @@ interface NativeStrings {
 const native = Buffer.prototype as unknown as NativeStrings
 
 /**
- * Copies small byte arrays into shared buffers, as a buffer for each costs more than the copy. A copy keeps its whole buffer
- * alive. Larger buffers: fewer of them, but more memory if only a few copies are kept.
+ * Copies small byte arrays into shared buffers, because allocating a buffer costs more than the copy itself. Each copy
+ * keeps its whole buffer alive, so larger buffers waste more memory when only a few copies are retained.
  */
 export class CopyBuffers {
   readonly #sharedBytes: number
@@ -72,7 +72,7 @@ export class CopyBuffers {
 export class ByteWriter {
   readonly #initialBytes: number
   #bytes: Buffer
-  /** That of `#bytes`, whose getter is a call into V8. */
+  /** Caches `#bytes.buffer`, because that getter is a call into V8. */
   #buffer: ArrayBuffer
   #data: DataView
   #position = 0
@@ -89,7 +89,7 @@ export class ByteWriter {
     return this.#position
   }
 
-  /** Starts again at 0; earlier views become invalid. A large buffer that was hardly used is released. */
+  /** Empties the writer and invalidates earlier views. Releases a large buffer that was mostly unused. */
   reset(): void {
     const size = this.#bytes.length
     const keep = Math.max(RETAINED_BYTES, this.#initialBytes)
@@ -150,7 +150,7 @@ export class ByteWriter {
     this.#position += bytes.length
   }
 
-  /** Bytes [start, end) of `source`. */
+  /** Writes bytes [start, end) of `source`. */
   slice(source: Uint8Array, start: number, end: number): void {
     if (!(start >= 0 && start <= end && end <= source.length)) {
       throw new RangeError(`The slice ${start} to ${end} is out of range for ${source.length} bytes.`)
@@ -158,7 +158,7 @@ export class ByteWriter {
     this.bytes(source.subarray(start, end))
   }
 
-  /** varuint length, then the bytes. */
+  /** Writes a varuint length followed by the bytes. */
   lenBytes(bytes: Uint8Array): void {
     this.#reserve(8 + bytes.length)
     this.#varuint(bytes.length)
@@ -166,7 +166,10 @@ export class ByteWriter {
     this.#position += bytes.length
   }
 
-  /** u8 length, then the characters: at most 255, all ASCII, or a RangeError (and nothing was written). */
+  /**
+   * Writes a u8 length followed by the characters. Throws RangeError and writes nothing if the string exceeds 255
+   * characters or is not ASCII.
+   */
   ascii(text: string): void {
     const length = text.length
     if (length > 255) throw new RangeError(`A string of ${length} characters exceeds the limit of 255.`)
@@ -191,7 +194,8 @@ export class ByteWriter {
       this.#position += native.utf8Write.call(this.#bytes, text, this.#position)
       return
     }
-    // The length comes first but is known last: room is reserved for that of an ASCII text.
+    // The byte length precedes the string but is known only after encoding. Assume ASCII, and shift the bytes if the
+    // prefix needs more space.
     this.#reserve(2 + 3 * length)
     const head = this.#position
     const width = length < 128 ? 1 : 2
@@ -209,13 +213,13 @@ export class ByteWriter {
     this.#position += this.#writeUtf8(text, this.#position)
   }
 
-  /** Needs 3 bytes of room for each character, or the exact number of bytes. */
+  /** The caller must have reserved the exact byte length, or 3 bytes per character. */
   #writeUtf8(text: string, at: number): number {
     if (text.length <= LOOP_LENGTH_MAX && this.#asciiLoop(text, at)) return text.length
     return native.utf8Write.call(this.#bytes, text, at)
   }
 
-  /** False if the text is not ASCII; the written bytes are useless then. */
+  /** Returns false if the string is not ASCII. The written bytes are then invalid. */
   #asciiLoop(text: string, at: number): boolean {
     const bytes = this.#bytes
     let seen = 0
@@ -227,7 +231,7 @@ export class ByteWriter {
     return seen < 128
   }
 
-  /** Needs 8 bytes of room. */
+  /** The caller must have reserved 8 bytes. */
   #varuint(value: number): void {
     const bytes = this.#bytes
     let at = this.#position
@@ -288,7 +292,7 @@ export class ByteReader {
     return this.#position
   }
 
-  /** Goes to a position, which must lie in the bytes or at their end. */
+  /** Seeks to a position from 0 to `end`. */
   set position(position: number) {
     if (!(position >= 0 && position <= this.end))
       throw new CorruptBytes(`position ${position} is out of bounds for ${this.end} bytes`)
@@ -313,7 +317,7 @@ export class ByteReader {
 
   f64(): number {
     const at = this.#advance(8)
-    // A view of the source would cost more: most messages have one or two such numbers.
+    // Copying is cheaper than creating a DataView of the source, because most messages contain only one or two floats.
     for (let i = 0; i < 8; i++) numberBytes[i] = this.source[at + i] as number
     return numberView.getFloat64(0, true)
   }
@@ -346,7 +350,10 @@ export class ByteReader {
     return this.source.subarray(start, start + byteCount)
   }
 
-  /** Counterpart of {@link ByteWriter.lenBytes}; a view. Longer than `maxLength` is corrupt. */
+  /**
+   * Reads what {@link ByteWriter.lenBytes} wrote, without copying. Throws CorruptBytes if the length exceeds
+   * `maxLength`.
+   */
   lenBytes(maxLength: number): Uint8Array {
     return this.bytes(this.#length(maxLength))
   }
@@ -363,7 +370,7 @@ export class ByteReader {
     return native.latin1Slice.call(source, start, start + length)
   }
 
-  /** The same, but returns `known` itself if the text equals it. */
+  /** Like `ascii()`, but avoids an allocation by returning `known` if the string equals it. */
   asciiLike(known: string): string {
     const { length } = known
     const start = this.#position
@@ -374,7 +381,7 @@ export class ByteReader {
     return known
   }
 
-  /** Counterpart of {@link ByteWriter.utf8}; bytes that are not UTF-8 are corrupt, as is more than `maxLength`. */
+  /** Reads what {@link ByteWriter.utf8} wrote. Throws CorruptBytes for invalid UTF-8 or more than `maxLength` bytes. */
   utf8(maxLength: number): string {
     const length = this.#length(maxLength)
     const start = this.#advance(length)
@@ -387,7 +394,7 @@ export class ByteReader {
     return length
   }
 
-  /** Moves on, and returns the position before. */
+  /** Advances the position and returns the previous position. */
   #advance(byteCount: number): number {
     const start = this.#position
     // Not `byteCount > remaining`, so that NaN fails as well.
@@ -415,7 +422,9 @@ function sameBytes(bytes: Uint8Array, source: Uint8Array, start: number, end: nu
   return bytes.length === end - start && Buffer.compare(bytes, source.subarray(start, end)) === 0
 }
 
-/** The length of generated ids: one call of fromCharCode is twice as fast as a native slice, and hashes faster. */
+/**
+ * Fast path for generated IDs. One fromCharCode call is twice as fast as a native slice, and the result hashes faster.
+ */
 function textOf22(b: Uint8Array, i: number): string {
   // biome-ignore format: a table
   return String.fromCharCode(
@@ -426,7 +435,7 @@ function textOf22(b: Uint8Array, i: number): string {
   )
 }
 
-/** Up to 12 characters: V8 joins such short strings flat. */
+/** Fast path for up to 12 characters. V8 concatenates such short strings without building a rope. */
 function textOfShort(b: Uint8Array, start: number, length: number): string {
   let text = ''
   let i = start
@@ -459,8 +468,7 @@ export function hexOf(bytes: Uint8Array): string {
 }
 
 /**
- * Writes the bytes of a text from {@link hexOf}. A text of another length or with other characters is a bug of the program
- * (RangeError).
+ * Writes a hex string from {@link hexOf} as `length` bytes. Throws RangeError for a wrong length or an invalid digit.
  */
 export function writeHex(out: ByteWriter, text: string, length: number): void {
   if (text.length !== length * 2) throw new RangeError(`"${text}" is not ${length} bytes in hex`)
@@ -471,7 +479,7 @@ export function writeHex(out: ByteWriter, text: string, length: number): void {
   }
 }
 
-/** NaN for a character that is no digit. */
+/** Returns NaN if the character is not a lower-case hex digit. */
 function digit(code: number): number {
   if (code >= 48 && code <= 57) return code - 48
   return code >= 97 && code <= 102 ? code - 87 : Number.NaN
@@ -491,10 +499,10 @@ export function fromBase64(text: string): Uint8Array {
   return new Uint8Array(Buffer.from(text, 'base64'))
 }
 
-// --- Numbers in the store's binary keys: their bytes sort as the numbers do, when compared as unsigned. `getF64` reads bytes that
-// may come from a damaged disk, and throws CorruptBytes.
+// --- Order-preserving number encoding for store keys. Comparing the bytes as unsigned values gives the numeric order.
+// `getF64` throws CorruptBytes, because its input may come from a damaged disk.
 
-/** Writes 8 bytes at a position, and returns the next one. Any number but NaN, also negative and infinite ones; -0 counts as 0. */
+/** Writes 8 bytes at `at` and returns the next position. Accepts any number except NaN, and encodes -0 as 0. */
 export function putF64(out: Uint8Array, at: number, value: number): number {
   if (Number.isNaN(value)) throw new RangeError('Cannot encode NaN as a sort key.')
   scratch.setFloat64(0, value + 0) // -0 + 0 is 0
@@ -538,9 +546,9 @@ function getWord(bytes: Uint8Array, at: number): number {
   return top * 0x100_0000 + rest
 }
 
-// --- Bytes as text with one character each: such texts sort like the bytes, and can be keys.
+// --- Bytes as Latin-1 strings, which sort like the bytes and can be used as map keys.
 
-/** Missing in @types/node; it accepts any bytes. */
+/** This method is missing from @types/node. It works on any Uint8Array. */
 const { latin1Slice } = Buffer.prototype as unknown as { latin1Slice(start: number, end: number): string }
 
 export function toLatin1(bytes: Uint8Array): string {
@@ -554,7 +562,7 @@ export function fromLatin1(text: string): Uint8Array {
   return bytes
 }
 
-/** The same bytes, not copied, as a plain Uint8Array: a Buffer's slice() doesn't copy, and whoever reads them expects that it does. */
+/** Returns a plain Uint8Array view of the bytes. Callers expect slice() to copy, but Buffer's slice() does not. */
 export function plainBytes(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 }

@@ -1,6 +1,7 @@
 /**
- * Small values of the store, mostly JSON, with a checksum before the text, since damaged digits would still be valid JSON.
- * Layout: u32 crc32 of the rest (little endian), then JSON in UTF-8.
+ * Adds and verifies checksums on small stored values. JSON needs a checksum too, because corrupted digits would still
+ * parse.
+ * Layout: u32 CRC-32 of the payload (little endian), then the payload (raw bytes or UTF-8 JSON).
  */
 
 import { crc32 as zlibCrc32 } from 'node:zlib'
@@ -13,7 +14,7 @@ export function sealJson(value: unknown): Uint8Array {
   return sealBytes(Buffer.from(JSON.stringify(value)))
 }
 
-/** The same for bytes that are no JSON. */
+/** Prefixes the bytes with their checksum. */
 export function sealBytes(bytes: Uint8Array): Uint8Array {
   const sealed = Buffer.allocUnsafeSlow(SUM_BYTES + bytes.length)
   sealed.writeUInt32LE(crc32(bytes))
@@ -21,7 +22,7 @@ export function sealBytes(bytes: Uint8Array): Uint8Array {
   return sealed
 }
 
-/** Throws CorruptBytes. */
+/** Returns the payload. Throws CorruptBytes if the checksum does not match. */
 export function openBytes(sealed: Uint8Array): Uint8Array {
   const sum = new ByteReader(sealed).u32le()
   const bytes = sealed.subarray(SUM_BYTES)
@@ -29,7 +30,9 @@ export function openBytes(sealed: Uint8Array): Uint8Array {
   return bytes
 }
 
-/** The result of `read` for the value; any error is STORE_CORRUPT, with `what` as the place. */
+/**
+ * Verifies and parses the JSON, then passes it to `read`. Failures throw STORE_CORRUPT, with `what` naming the value.
+ */
 export function openJson<T>(bytes: Uint8Array, what: string, read: (value: unknown) => T): T {
   try {
     return read(JSON.parse(utf8Of(openBytes(bytes), 0)))

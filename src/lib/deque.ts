@@ -1,12 +1,11 @@
 /**
- * Deque: a first-in-first-out queue on a ring buffer. An array's shift() moves every item once the array is long; this one
- * never does. When it is full, push returns false and the caller decides.
+ * A FIFO queue on a ring buffer, optionally bounded. It replaces Array.shift(), which moves every item of a long array.
  */
 
 const CAPACITY_MIN = 16
 
 export class Deque<T> implements Iterable<T> {
-  /** The most items it holds. */
+  /** Maximum number of items. */
   readonly max: number
   #ring: Array<T | undefined> = new Array(CAPACITY_MIN).fill(undefined)
   #head = 0
@@ -21,7 +20,7 @@ export class Deque<T> implements Iterable<T> {
     return this.#length
   }
 
-  /** Adds at the end; false, and nothing is added, when it is full. */
+  /** Appends the item. Returns false without adding it if the queue is full. */
   push(item: T): boolean {
     if (this.#length >= this.max) return false
     if (this.#length === this.#ring.length) this.#resize(this.#length * 2)
@@ -30,7 +29,7 @@ export class Deque<T> implements Iterable<T> {
     return true
   }
 
-  /** Adds at the front, for items that were taken out and have to go back. False when it is full. */
+  /** Prepends the item, typically to requeue it. Returns false if the queue is full. */
   unshift(item: T): boolean {
     if (this.#length >= this.max) return false
     if (this.#length === this.#ring.length) this.#resize(this.#length * 2)
@@ -62,7 +61,7 @@ export class Deque<T> implements Iterable<T> {
     this.#length = 0
   }
 
-  /** First to last. The queue must not be changed meanwhile. */
+  /** Iterates from first to last. The queue must not change during iteration. */
   *[Symbol.iterator](): IterableIterator<T> {
     for (let i = 0; i < this.#length; i++) yield this.#ring[(this.#head + i) & (this.#ring.length - 1)] as T
   }

@@ -1,11 +1,11 @@
 /**
- * One timer for an object with many due times. The earliest time wins; a time that is no longer needed costs one
- * needless call.
+ * A single timer for an object with many deadlines. It fires at the earliest deadline. An obsolete deadline causes one
+ * spurious callback.
  */
 
 import type { Clock, Timer } from '../ports/clock.ts'
 
-/** Timers fire up to this much early; the callback then checks again. */
+/** Added to each delay, because Node timers can fire this much early. */
 const EARLY_MS = 1
 
 export class EarliestTimer {
@@ -15,13 +15,13 @@ export class EarliestTimer {
   #at = Number.POSITIVE_INFINITY
   #isStopped = false
 
-  /** `ring` gets the instant that the timer was set for. */
+  /** `onFire` receives the time for which the timer was set. */
   constructor(clock: Pick<Clock, 'monotonic' | 'setTimer'>, ring: (at: number) => void) {
     this.#clock = clock
     this.#ring = ring
   }
 
-  /** The time it is set for, monotonic ms; Infinity: not set. */
+  /** The current deadline in monotonic ms, or Infinity if the timer is not set. */
   get at(): number {
     return this.#at
   }
@@ -31,7 +31,7 @@ export class EarliestTimer {
     if (at < this.#at) this.set(at)
   }
 
-  /** Sets the timer, also to a later time. */
+  /** Sets the timer, even if that postpones it. */
   set(at: number): void {
     if (this.#isStopped) return
     this.cancel()
@@ -56,14 +56,14 @@ export class EarliestTimer {
   }
 }
 
-// --- Whole seconds of the monotonic clock. Periodic checks without an instant of their own run at these, so that an idle
-// process wakes up once for all of them: a wake-up costs more than a check.
+// --- Timer coalescing. Periodic checks run on whole seconds of the monotonic clock, so an idle process wakes once for
+// all of them. A wake-up costs more than a check.
 
 const SECOND_MS = 1000
 /** Timers fire up to this much early. */
 const SECOND_MARGIN_MS = 2
 
-/** The last whole second that is at most `ms` away, or exactly that far if there is none; monotonic ms. */
+/** Returns the last whole second within the next `ms`, or `now + ms` if there is none. Times are monotonic ms. */
 export function wholeSecondWithin(ms: number, now: number): number {
   const whole = Math.floor((now + ms + SECOND_MARGIN_MS) / SECOND_MS) * SECOND_MS
   return whole > now + SECOND_MARGIN_MS ? whole : now + ms

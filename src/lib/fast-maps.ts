@@ -1,6 +1,9 @@
-/** Maps for what is done 100,000 times a second. */
+/** Specialized maps for hot paths that run about 100,000 times per second. */
 
-/** A Map that knows its latest answer: consecutive tasks mostly have the same handler and caller, and who asks for a key often goes on to change it. */
+/**
+ * A Map that caches its last lookup. Consecutive tasks usually have the same handler and caller, and a key that is read
+ * is often updated next.
+ */
 export class RecentMap<K, V> extends Map<K, V> {
   #key: K | undefined
   #value: V | undefined
@@ -32,9 +35,12 @@ export class RecentMap<K, V> extends Map<K, V> {
 }
 
 /**
- * For values that come and go. V8 gives a Map a new table whenever its deleted entries have filled it. The table before keeps its values, and
- * points to the next one. Once one of that chain is in the old generation, each value that any of them ever held survives the collections of the
- * young one. So here the Map has only places, and the values lie in an array that is cleared as they go.
+ * A map for short-lived values that keeps them out of the old generation.
+ *
+ * V8 replaces a Map's table when deleted entries fill it. The old table retains its values and points to the new table.
+ * Once one table in that chain is promoted, the values of all later tables survive young-generation collections. This
+ * class therefore stores only slot numbers in the Map, and keeps the values in an array whose slots are cleared on
+ * deletion.
  */
 export class ChurnMap<K, V> {
   readonly #places = new RecentMap<K, number>()
@@ -42,7 +48,8 @@ export class ChurnMap<K, V> {
   #free: number[] = []
 
   constructor() {
-    // V8 would take both lists for constants, and compile all users anew after the first burst.
+    // Reassign both arrays now. Otherwise V8 treats the fields as constants and deoptimizes all callers after the first
+    // burst.
     this.#shrink()
   }
 
@@ -83,7 +90,7 @@ export class ChurnMap<K, V> {
     this.#shrink()
   }
 
-  /** In the order in which they were added. It may be changed meanwhile, as a Map may. */
+  /** Iterates in insertion order. As with a Map, changes during iteration are allowed. */
   keys(): IterableIterator<K> {
     return this.#places.keys()
   }
@@ -92,7 +99,7 @@ export class ChurnMap<K, V> {
     for (const place of this.#places.values()) yield this.#values[place] as V
   }
 
-  /** Gives back the room of a burst. */
+  /** Compacts the value array to release memory after a burst. */
   #shrink(): void {
     const values: V[] = []
     for (const [key, place] of this.#places) this.#places.set(key, values.push(this.#values[place] as V) - 1)
@@ -101,10 +108,13 @@ export class ChurnMap<K, V> {
   }
 }
 
-/** So many free places stay, however few are taken: the ups and downs of a steady load cost nothing. */
+/** This many free slots never trigger compaction, so fluctuations of a steady load cost nothing. */
 const FREE_MAX = 16_384
 
-/** Finds the items of a list by id. A new id is mostly above all others: so the list is indexed only once another one is asked for. */
+/**
+ * Looks up the items of a list by ID. Most lookups are for a new ID above all existing IDs, so the index is built only
+ * when a lower ID is requested.
+ */
 export class LazyIndex<T extends { readonly id: string }> {
   readonly #items: () => Iterable<T>
   #byId: ChurnMap<string, T> | undefined
@@ -139,9 +149,9 @@ export class LazyIndex<T extends { readonly id: string }> {
 }
 
 /**
- * For whole numbers that are given out one after the other, and mostly go soon. A Map would make a new table every few of them, and at
- * each one that leaves it empty. Here each lies at the place of its low bits, and only one that stays until a later one needs that place
- * moves to a Map.
+ * A map for sequential integer keys with short-lived entries. A Map would reallocate its table every few entries and
+ * whenever it becomes empty. Here, the key's low bits select an array slot. An entry moves to an overflow Map only if a
+ * later key needs its slot.
  */
 export class HandleMap<V> {
   #handles: number[] = []
@@ -186,14 +196,14 @@ export class HandleMap<V> {
     for (const handle of this.keys()) this.delete(handle)
   }
 
-  /** As they are now, the least first. */
+  /** Returns a snapshot of the keys in ascending order. */
   keys(): number[] {
     if (this.size === 0) return []
     const placed = this.#handles.filter(handle => handle !== NO_HANDLE)
     return [...placed, ...this.#displaced.keys()].sort((a, b) => a - b)
   }
 
-  /** Of those keys, but for the ones that go meanwhile. */
+  /** Iterates in key order, skipping entries that are deleted during iteration. */
   *values(): IterableIterator<V> {
     for (const handle of this.keys()) {
       const value = this.get(handle)
@@ -212,6 +222,9 @@ export class HandleMap<V> {
 }
 
 const NO_HANDLE = -1
-/** Powers of two. It has as many places as it ever had entries; more: fewer are displaced, more memory after a burst. */
+/**
+ * Bounds of the slot array, as powers of two. The array never shrinks, so a higher maximum displaces fewer entries but
+ * retains more memory after a burst.
+ */
 const PLACES_MIN = 16
 const PLACES_MAX = 16_384

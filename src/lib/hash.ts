@@ -1,15 +1,15 @@
 /**
- * The hash of ids: MurmurHash3 (x86, 32 bits; Appleby, public domain), of the bytes of an ASCII string. It gives a task's
- * range, which is on disk, so the function can never change: the tests pin published vectors. It is no protection: chosen
- * ids can all fall into one range.
+ * Hash functions. Task IDs use MurmurHash3 (x86, 32 bits; Appleby, public domain). The hash determines a task's range,
+ * which is persisted, so it must never change. Tests pin it to published vectors. It is not cryptographic: crafted IDs
+ * can all fall into one range.
  */
 
 import { GENERATED_ID_LENGTH, rangePartOf } from './id-generator.ts'
 
-/** Stands between the id of a task and the rest of the id of a notice to it. Users' ids have no slash. */
+/** Separator in a notice ID, after the ID of the target task. User-supplied IDs cannot contain a slash. */
 export const NOTICE_MARK = '/>'
 
-/** The hash of the text from a character on, 0 to 2^32-1. Meant for ASCII; of other characters only the low 8 bits count. */
+/** Hashes `text` from index `from` to an unsigned 32-bit integer. Only the low 8 bits of each character are used. */
 export function hash32(text: string, seed = 0, from = 0): number {
   const end = text.length
   const length = end - from
@@ -36,12 +36,12 @@ export function hash32(text: string, seed = 0, from = 0): number {
   return (h ^ (h >>> 16)) >>> 0
 }
 
-/** The greatest number of ranges: {@link rangeOf} has no more bits, and stores have two bytes for one. */
+/** Maximum number of ranges. Stores encode a range number in two bytes. */
 export const RANGES_MAX = 65_536
 
 /**
- * The range of an id: the hash space is cut into `ranges` equal parts, at most 65,536, by the top bits of the hash. Of
- * generated ids only the group counts. A notice to a task lies in the range of that task (model/task/notices.ts).
+ * Returns the range of an ID by dividing the hash space into `ranges` equal parts. For a generated ID, only the group
+ * and caller are hashed. A notice belongs to the range of its target task (model/task/notices.ts).
  */
 export function rangeOf(id: string, ranges: number): number {
   const mark = id.length > GENERATED_ID_LENGTH ? id.indexOf(NOTICE_MARK) : -1
@@ -54,9 +54,9 @@ function scrambled(word: number): number {
   return Math.imul((k << 15) | (k >>> 17), 0x1b873593)
 }
 
-// --- The 64-bit hash: MurmurHash3 x86_128 (Appleby, public domain), its first two 32-bit lanes. That variant uses only 32-bit
-// words, so it runs on plain numbers; the x64 one and xxh64 would need BigInt or halves. It gives places on the ring and ids
-// of views, which must be equal on all nodes of a mesh, so it can never change. It is no protection against chosen input.
+// --- 64-bit hash: the first two lanes of MurmurHash3 x86_128 (Appleby, public domain). This variant needs only 32-bit
+// arithmetic, unlike the x64 variant and xxh64. It determines ring positions and view IDs, which all nodes must agree
+// on, so it must never change. It is not cryptographic.
 
 export interface Hash64 {
   /** The upper 32 bits, 0 to 2^32-1. */
@@ -65,7 +65,7 @@ export interface Hash64 {
   readonly lo: number
 }
 
-/** The hash of bytes, or of a text's UTF-8. */
+/** Hashes bytes, or a string encoded as UTF-8. */
 export function hash64(input: Uint8Array | string, seed = 0): Hash64 {
   const [hi, lo] = hash128(input, seed)
   return { hi, lo }

@@ -1,3 +1,3 @@
-/** A binary heap: `pop` gives the least by the order that it is made with. */
+/** A binary min-heap. `pop` returns the smallest item according to the comparator. */
 
 export { default as Heap } from 'tinyqueue'

@@ -25,7 +25,7 @@ export class Histogram {
     return this.#max
   }
 
-  /** How many values are as great, or greater. */
+  /** Counts the recorded values that are at least `value`, to bucket precision. */
   countFrom(value: number): number {
     return this.#counts.subarray(bucketOf(value)).reduce((sum, count) => sum + count, 0)
   }
@@ -46,7 +46,7 @@ const bits = new DataView(new ArrayBuffer(8))
 
 function bucketOf(value: number): number {
   if (!(value >= 2 ** EXPONENT_MIN)) return 0
-  // The first bits of a number are its exponent, and where it lies between two powers.
+  // The float's exponent selects the power of two, and its top mantissa bits select the bucket within it.
   bits.setFloat64(0, value)
   const high = bits.getUint32(0)
   const exponent = (high >>> 20) - 1023 - EXPONENT_MIN
@@ -58,13 +58,13 @@ function upperOf(bucket: number): number {
   return 2 ** (exponent + EXPONENT_MIN) * (1 + ((bucket % SUB) + 1) / SUB)
 }
 
-// --- A histogram with few buckets, for metrics that are read by other programs: it counts how many values are at most each bound,
-// and their sum. Most values are small, so the search begins with the least bound.
+// --- A histogram with fixed bounds, for exported metrics. Most values are small, so a linear search from the lowest
+// bound is fast.
 
 export class Buckets {
-  /** Ascending. */
+  /** Inclusive upper bounds of the buckets, in ascending order. */
   readonly bounds: readonly number[]
-  /** The values above the bound before and up to this one; the last count is of those above all bounds. */
+  /** Count per bucket, not cumulative. The extra last bucket counts values above all bounds. */
   readonly counts: Float64Array
   #sum = 0
 

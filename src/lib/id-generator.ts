@@ -1,35 +1,40 @@
 /**
- * The ids that the library generates, and everything about their form:
+ * Generates task IDs, and defines their format:
  *
  *     0mwzfgccv 000 _ 000 5ewlky
  *     time    count mark group caller
  *
- * - They sort by the time of their creation, and are unique by time, count and caller, without asking any node.
- * - Only the part behind the mark gives the range (hash.ts). Tasks that are scheduled together share ranges in groups, so
- *   that they are sent, journaled and replicated in larger pieces; the next group falls into another range.
- * - A task that is scheduled by itself gets a range that the asked node owns, if that is known: it needs no other node, so none that
- *   restarts keeps its caller waiting, and several such tasks share one range.
- * - Of a list the first group of a turn has one id, and each further group one more, up to 32. A node runs the tasks of its
- *   own ranges while its handlers have room, so 30 long tasks in one range would all run on one node while the others are
- *   idle.
- * - A long list fills the handlers of any node, so that runs go on to others. It is cut into 16 groups: more would cost each
- *   store its work for a range more often, and in a large mesh messages to more nodes. In a flood of lists groups grow further: it
- *   spreads over all nodes by their number.
+ * - IDs sort by creation time. Time, count and caller make them unique without coordination.
+ * - Only the suffix after the mark determines the range (hash.ts), so all IDs of a group share a range. Tasks that are
+ *   scheduled together can then be sent, journaled and replicated in batches.
+ * - A single task gets a range that the receiving node owns, if known. The call is not forwarded, so it cannot be
+ *   delayed by another owner's restart.
+ * - For a list of tasks, group sizes start at 1 in each event-loop turn and grow by 1, up to 32. A node runs the tasks
+ *   of its own ranges while it has capacity, so 30 slow tasks in one range would leave the other nodes idle.
+ * - A long list saturates a node, so its runs spread to other nodes anyway. It is split into 16 groups, because more
+ *   groups would add per-range overhead and messages. In a burst of lists, groups grow further, since the number of
+ *   lists spreads the load.
  *
- * Stores may have ids of a former form, 18 letters and digits without a mark: for these, as for users' own ids, the whole id
- * gives the range. A user's id in the generated form is treated as a generated one, which does no harm; the leading zero
+ * Stores may contain legacy IDs of 18 letters and digits without a mark. Legacy and user-supplied IDs are hashed whole.
+ * A user-supplied ID that matches the generated format is treated as generated. That is harmless, and the leading zero
  * makes it rare.
  */
 
-/** The first character of every generated id, as long as nine digits hold the time: until 2059. */
+/** First character of every generated ID, until the time needs all nine digits in 2059. */
 export const GENERATED_ID_FIRST = '0'
 export const GENERATED_ID_LENGTH = 22
-/** The most ids of a group, but in a long list. Higher: larger pieces, and a bulk is spread over fewer nodes. Lower: more and smaller pieces. */
+/**
+ * Maximum IDs per group, except in a long list. A higher value gives larger batches but spreads a list over fewer
+ * nodes.
+ */
 export const GROUP_IDS_MAX = 32
-/** A list is long if so many groups of it are larger than others. It has more of them where they would exceed the greatest size. */
+/** Number of groups for a long list. More groups are used if a group would exceed LIST_GROUP_IDS_MAX. */
 const LIST_GROUPS = 16
 const LIST_GROUP_IDS_MAX = 128
-/** The ids of the last FLOOD_MS make so many groups, if these are larger than those of a list; up to about that size. */
+/**
+ * During a burst of long lists, groups grow until the IDs of the last BURST_MS fill this many groups, up to about
+ * BURST_GROUP_IDS_MAX each.
+ */
 const FLOOD_GROUPS = 64
 const FLOOD_MS = 2000
 const FLOOD_GROUP_IDS_MAX = 1024
@@ -47,15 +52,18 @@ const FIRST_CODE = GENERATED_ID_FIRST.charCodeAt(0)
 const MARK_CODE = MARK.charCodeAt(0)
 const LETTERS = '0123456789abcdefghijklmnopqrstuvwxyz'
 const PAIRS = Array.from({ length: 36 * 36 }, (_, i) => letterOf(Math.floor(i / 36)) + letterOf(i % 36))
-/** Three letters: 46,656 ids a millisecond, and as many groups before the first comes again. */
+/** Three base-36 digits allow 46,656 IDs per millisecond, and as many groups before the group number wraps. */
 const COUNTS = 36 ** 3
 
-/** The time part of an id, which is below every id generated from then on. Epoch ms. */
+/** Returns the ID prefix for a time in epoch ms. The prefix sorts before every ID generated at or after that time. */
 export function idHeadOf(ms: number): string {
   return Math.floor(ms).toString(36).padStart(TIME_LENGTH, '0')
 }
 
-/** The index from which on an id gives its range. It is needed many times for each task, so it does not check the rest. */
+/**
+ * Returns the index of the first character that determines the ID's range. This is a hot path, so it does not validate
+ * the whole format.
+ */
 export function rangePartOf(id: string): number {
   const isMade =
     id.length === GENERATED_ID_LENGTH &&
@@ -64,7 +72,7 @@ export function rangePartOf(id: string): number {
   return isMade ? MARK_AT + 1 : 0
 }
 
-/** Whether one caller generated both ids: a node or client from its start to its end. */
+/** Returns true if the same node or client instance generated both IDs. */
 export function isOfOneCaller(a: string, b: string): boolean {
   return a.slice(CALLER_AT) === b.slice(CALLER_AT)
 }
@@ -77,19 +85,19 @@ export class IdGenerator {
   #head = ''
   #count = 0
   #group = 0
-  /** The number of ids that the group may have, and that it has. */
+  /** Capacity and current size of the current group. */
   #groupRoom = 1
   #groupCount = 0
-  /** The room of each group of a long list; 0: these ids are of none. */
+  /** Group capacity for the current long list, or 0 outside a long list. */
   #listRoom = 0
-  /** The ids of recent long lists, which count less as they age; and when the last list began. */
+  /** Exponentially decaying count of the IDs in recent long lists, and the time of its last update. */
   #flood = 0
   #floodAt = Number.NEGATIVE_INFINITY
-  /** Mark, group and caller. */
+  /** The current ID suffix: mark, group and caller. */
   #tail: string
   #isNear: ((id: string) => boolean) | undefined
   #nearTail = ''
-  /** By place. */
+  /** Cached ID suffix for each `place` passed to `nextAt`. */
   readonly #tails = new Map<number, string>()
   #nearCount = 0
   #nearUntil = Number.NEGATIVE_INFINITY
@@ -101,13 +109,13 @@ export class IdGenerator {
     this.#tail = MARK + threeOf(0) + this.#caller
   }
 
-  /** Which ids are in ranges that the engine owns; undefined: unknown. */
+  /** Sets the predicate that identifies IDs in ranges that the engine owns. Pass undefined if ownership is unknown. */
   setNear(isNear: ((id: string) => boolean) | undefined): void {
     this.#isNear = isNear
     this.#nearUntil = Number.NEGATIVE_INFINITY
   }
 
-  /** The next ids are for a list of so many tasks. */
+  /** Sizes the next groups for a list of `length` tasks. */
   beginList(length: number): void {
     const isLong = length > LIST_GROUPS * GROUP_IDS_MAX
     if (!isLong && this.#listRoom === 0) return
@@ -123,7 +131,7 @@ export class IdGenerator {
       Math.min(length / LIST_GROUPS, LIST_GROUP_IDS_MAX),
       Math.min(this.#flood / FLOOD_GROUPS, FLOOD_GROUP_IDS_MAX),
     )
-    // Groups of one size: a small rest would cost as much as a whole one.
+    // Use equal group sizes, because a small remainder would cost as much as a full group.
     return Math.ceil(length / Math.max(1, Math.round(length / room)))
   }
 
@@ -135,7 +143,7 @@ export class IdGenerator {
     return idOf(this.#head, this.#count++, this.#tail)
   }
 
-  /** An id in a range that the engine owns, if these are known. */
+  /** Returns an ID in a range that the engine owns, if ownership is known. */
   nextNear(): string {
     if (this.#isNear === undefined) return this.next()
     this.#tick()
@@ -144,7 +152,7 @@ export class IdGenerator {
     return idOf(this.#head, this.#count++, this.#nearTail)
   }
 
-  /** An id at a place that `isThere` knows: all of these are in one group. */
+  /** Returns an ID that satisfies `isThere`. All IDs for the same `place` share one group, and therefore one range. */
   nextAt(place: number, isThere: (id: string) => boolean): string {
     this.#tick()
     let tail = this.#tails.get(place)
@@ -171,7 +179,7 @@ export class IdGenerator {
     else if (this.#count === COUNTS) this.#setTime(this.#ms + 1)
   }
 
-  /** Ids generated from now on belong to another turn. */
+  /** Ends the event-loop turn, which resets the group size to 1. */
   endTurn(): void {
     this.beginList(0)
     if (this.#groupCount > 0) this.#nextGroup(1)
@@ -183,7 +191,7 @@ export class IdGenerator {
     this.#tail = this.#nextTail()
   }
 
-  /** The tail of a new group. */
+  /** Returns the ID suffix of a new group. */
   #nextTail(): string {
     this.#group = (this.#group + 1) % COUNTS
     return MARK + threeOf(this.#group) + this.#caller
@@ -196,7 +204,9 @@ export class IdGenerator {
   }
 }
 
-/** In one piece: V8 keeps a sum of texts in its parts, and the first write has to join them. */
+/**
+ * Builds the ID as a flat string. Concatenation would create a V8 rope, which the first write would have to flatten.
+ */
 function idOf(head: string, count: number, tail: string): string {
   if (head.length !== TIME_LENGTH) return head + threeOf(count) + tail
   const pair = PAIRS[Math.floor(count / 36)] as string

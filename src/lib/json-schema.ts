@@ -1,6 +1,7 @@
 /**
- * Builds JSON Schemas, and checks values by them. It knows the keywords that our schemas have: a checker of all of them is half as large as the
- * rest that a user's thread loads. Noticed if it errs: by test/lib/json-schema.test.ts, which compares the two.
+ * Builds JSON Schemas and validates values against them. It supports only the keywords that Carillon uses, because a
+ * complete validator would add 50% to the code that the application thread loads. test/lib/json-schema.test.ts compares
+ * it with a complete validator.
  */
 
 import { isObject } from './json.ts'
@@ -21,7 +22,10 @@ export interface OptionalSchema<T = unknown> extends Schema<T> {
 export type Static<S> = S extends Schema<infer T> ? T : never
 
 export type Properties = Readonly<Record<string, Schema>>
-/** A schema for each field of T, and for no other: `{ ... } satisfies Fields<T>` holds a schema to a type that is written by hand. */
+/**
+ * Requires exactly one schema per field of T. Use `{ ... } satisfies Fields<T>` to keep a schema in sync with a
+ * hand-written type.
+ */
 export type Fields<T> = { readonly [K in keyof T]-?: Schema }
 export type ObjectSchema<P> = Schema<ObjectOf<P>> & { readonly properties: P }
 
@@ -47,7 +51,7 @@ interface Keywords {
   readonly additionalProperties?: boolean
 }
 
-/** A text stands for `{ description }`. */
+/** A string is shorthand for `{ description }`. */
 type About = Keywords | string | undefined
 
 export const Type = {
@@ -57,12 +61,12 @@ export const Type = {
   Number: (about?: About): Schema<number> => made({ type: 'number' }, about),
   Integer: (about?: About): Schema<number> => made({ type: 'integer' }, about),
   String: (about?: About): Schema<string> => made({ type: 'string' }, about),
-  /** One of the given texts. */
+  /** One of the given strings. */
   Enum: <const V extends string>(values: readonly V[], about?: About): Schema<V> =>
     made({ type: 'string', enum: [...values] }, about),
   /** Any object. */
   Any: <T extends object>(about?: About): Schema<T> => made({ type: 'object' }, about),
-  /** An object that only a program can pass: a description of JSON leaves it out. */
+  /** An object that cannot be passed as JSON. Published JSON schemas omit it. */
   Instance: <T extends object>(): Schema<T> => made({ type: 'object', [NO_JSON]: true }),
   Array: <T>(items: Schema<T>, about?: About): Schema<readonly T[]> => made({ type: 'array', items }, about),
   Union: <S extends readonly Schema[]>(anyOf: readonly [...S], about?: About): Schema<Static<S[number]>> =>
@@ -72,7 +76,7 @@ export const Type = {
     const required = Object.keys(properties).filter(key => !(OPTIONAL in (properties[key] as object)))
     return made({ type: 'object', required, properties }, about)
   },
-  /** An object that may have no other properties, as input is. */
+  /** An object that allows no additional properties. Used for input. */
   Closed: <P extends Properties>(properties: P, description?: string): ObjectSchema<P> =>
     Type.Object(properties, { additionalProperties: false, ...(description && { description }) }),
 }
@@ -81,7 +85,7 @@ function made<S extends Schema>(schema: object, about?: About): S {
   return Object.assign(schema, typeof about === 'string' ? { description: about } : about) as S
 }
 
-/** Whether such a value can come as JSON. */
+/** Returns true if values of this schema can be passed as JSON. */
 export function isOfJson(schema: unknown): boolean {
   return typeof schema !== 'object' || schema === null || !(NO_JSON in schema)
 }
@@ -90,7 +94,7 @@ export function isOfJson(schema: unknown): boolean {
 interface Complaint {
   /** A JSON pointer to the part. */
   readonly path: string
-  /** The names that the object there has, and may not have; the first of them, if there are many. */
+  /** The object's unexpected property names, up to UNKNOWN_MAX. */
   readonly unknown?: readonly string[]
 }
 
@@ -100,16 +104,19 @@ interface Checker {
   complaints(value: unknown): readonly Complaint[]
 }
 
-/** Nobody reads more, and each of a million wrong names would cost. */
+/** Limits the cost of reporting an object with a huge number of unknown properties. */
 const UNKNOWN_MAX = 100
 
-/** Whether the value fits. With `found` it goes on after a fault, and adds each. */
+/**
+ * Returns true if the value is valid. If `found` is given, collects all violations in it instead of stopping at the
+ * first.
+ */
 type Rule = (value: unknown, found?: Complaint[], path?: string) => boolean
 
 export function compile(schema: Schema): Checker {
   let compiled: Rule | undefined
   const rule: Rule = (value, found) => {
-    // Most schemas of a program are never used.
+    // Compile lazily, because most schemas are never used in a given process.
     compiled ??= ruleOf(schema)
     return compiled(value, found)
   }
@@ -152,7 +159,7 @@ function ruleOf(schema: Schema): Rule {
   }
 }
 
-/** Of the value as a whole. */
+/** Validates the value itself, ignoring its properties and items. */
 function ownRule(schema: Rules): Rule {
   const { type, minimum, maximum, minLength = 0, maxLength = Infinity } = schema
   const pattern = schema.pattern === undefined ? undefined : new RegExp(schema.pattern, 'u')
@@ -181,13 +188,13 @@ function isOfType(value: unknown, type: string): boolean {
   return typeof value === type
 }
 
-/** Other objects may have names that can't be listed, such as getters of their class. */
+/** Only plain objects can use the fast path. Class instances may have non-enumerable properties, such as getters. */
 function isPlain(value: object): boolean {
   const parent: unknown = Object.getPrototypeOf(value)
   return parent === Object.prototype || parent === null
 }
 
-/** In letters, of which some are two characters. */
+/** Checks the length in code points, which take one or two UTF-16 units. */
 function hasLength(text: string, least: number, most: number): boolean {
   const { length } = text
   if (length >= 2 * least && length <= most) return true
@@ -199,7 +206,7 @@ function hasLength(text: string, least: number, most: number): boolean {
 function propertiesRule({ required = [], additionalProperties }: Rules, properties: Properties): Rule {
   const rules = new Map(Object.entries(properties).map(([name, schema]) => [name, ruleOf(schema)]))
   const isOpen = additionalProperties !== false
-  /** Few of the possible names are there, and only those are looked at. */
+  /** Fast path that checks only the properties that are present, which are usually few. */
   const fitsAtOnce = (value: Record<string, unknown>): boolean => {
     for (const name in value) {
       const rule = rules.get(name)
@@ -223,7 +230,7 @@ function propertiesRule({ required = [], additionalProperties }: Rules, properti
   }
 }
 
-/** The items of a list that is too long are not looked at. */
+/** Skips the items if the array's length is already invalid. */
 function itemsRule({ minItems = 0, maxItems = Infinity }: Rules, rule: Rule): Rule {
   return (value, found, path = '') => {
     if (!Array.isArray(value)) return true

@@ -1,14 +1,14 @@
 /**
- * Parses JSON from users and other programs. JSON.parse silently rounds a number that a double cannot hold, such as the id
- * of a chat or of a row beyond 2^53: here it is refused (RFC 8259, 6). A double with more digits than needed, as C prints
- * 0.1 with 17 of them, is accepted.
+ * Parses external JSON. JSON.parse silently rounds numbers that a double cannot represent, such as IDs above 2^53. This
+ * parser rejects them (RFC 8259, section 6). It accepts a double with redundant digits, such as 0.1 printed with 17
+ * digits.
  */
 
 import { CarillonError } from '../errors.ts'
 
 /**
- * The value. Throws INVALID for invalid JSON, with `what` as its field ('the body'), and for a number whose digits would
- * change, with its path ('payload.chat', '[3].id').
+ * Parses `text`. Throws INVALID for malformed JSON, with `what` ('the body') as the error's field. Also throws INVALID
+ * for a number that would lose precision, with its path ('payload.chat', '[3].id') as the field.
  */
 export function readJson(text: string, what: string): unknown {
   let value: unknown
@@ -24,7 +24,7 @@ export function readJson(text: string, what: string): unknown {
   return value
 }
 
-/** A number that is long or has an exponent, in the place of a value; text within a string may match, too. */
+/** Matches a numeric value that is long or has an exponent. It may also match inside a string. */
 const LONG_NUMBER = /(?<![^\s:,[])-?(?=[\d.]{16}|[\d.]+[eE])\d[\d.]*(?:[eE][+-]?\d+)?(?![^\s,\]}])/g
 
 function hasChanged(text: string): boolean {
@@ -34,7 +34,7 @@ function hasChanged(text: string): boolean {
 
 type Reviver = (this: unknown, key: string, value: unknown, context: { readonly source?: string }) => unknown
 
-/** Parses again with the digits of each number, which takes several times as long. */
+/** Parses again with a reviver to locate the imprecise number. This is several times slower than a plain parse. */
 function refuseChanged(text: string, what: string): void {
   let found: { holder: unknown; key: string; written: string } | undefined
   const look: Reviver = function (key, value, { source }) {
@@ -65,13 +65,12 @@ export function isHeld(written: string): boolean {
   return length >= 1 && length <= DOUBLE_DIGITS && decimalOf(value.toPrecision(length)) === wanted
 }
 
-/** So many digits tell any two doubles apart, and no program prints a double with more. */
+/** 17 significant digits are enough to distinguish any two doubles. */
 const DOUBLE_DIGITS = 17
 
 /**
- * The same text for each form of a number: its digits without zeros at either end, and the power of ten of the last one.
- * Zeros are counted by a loop: a regular expression for trailing ones starts again at each zero, and takes minutes for a
- * hundred thousand.
+ * Normalizes a number literal to its significant digits and an exponent. Zeros are trimmed by a loop, because a regular
+ * expression for trailing zeros is quadratic and takes minutes on 100,000 digits.
  */
 function decimalOf(written: string): string {
   const [, whole = '', part = '', exponent = '0'] =
@@ -100,7 +99,7 @@ function pathTo(root: unknown, holder: unknown, key: string): string {
   return ''
 }
 
-// --- JSON merge patches (RFC 7396): an object changes the fields that it names, and removes those that it has as null.
+// --- JSON merge patch (RFC 7396). The patch overwrites the fields that it contains, and null removes a field.
 
 export function mergePatched(target: unknown, patch: unknown): unknown {
   if (!isObject(patch)) return patch
@@ -112,7 +111,7 @@ export function mergePatched(target: unknown, patch: unknown): unknown {
   return Object.fromEntries(fields)
 }
 
-/** Neither a list nor null. */
+/** Excludes arrays and null. */
 export function isObject(value: unknown): value is Record<string, unknown> {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }

@@ -1,8 +1,8 @@
 /**
- * A layout says once how a value stands in bytes, and gives its type, its writer, its reader and its limits. It is for what is sent or
- * stored rarely: a field costs some 20 ns more than in a hand-written codec, so what comes with each task, change or frame has one of those.
+ * Declarative binary codecs. One layout defines a value's type, writer, reader and limits. A field costs about 20 ns
+ * more than in a hand-written codec, so data that accompanies every task, change or frame uses hand-written codecs.
  *
- * Readers check each length and count before they use it, and throw nothing but CorruptBytes. Writers trust the program: they check no limit.
+ * Readers validate every length and count, and throw only CorruptBytes. Writers do not check limits.
  */
 
 import { ByteReader, ByteWriter, CorruptBytes, readHex, writeHex } from './bytes.ts'
@@ -17,7 +17,7 @@ export type ValueOf<L> = L extends Layout<infer T> ? T : never
 const shared = new ByteWriter()
 
 export function encode<T>(layout: Layout<T>, value: NoInfer<T>): Uint8Array {
-  // A layout may encode a part of itself meanwhile.
+  // Calls can be nested, because a layout may call `encode` for one of its parts.
   const start = shared.position
   try {
     layout.write(shared, value)
@@ -28,7 +28,7 @@ export function encode<T>(layout: Layout<T>, value: NoInfer<T>): Uint8Array {
   }
 }
 
-/** The value has to end where the bytes end. */
+/** Decodes one value. Throws CorruptBytes if any bytes remain after it. */
 export function decode<T>(layout: Layout<T>, from: Uint8Array | ByteReader): T {
   const reader = from instanceof ByteReader ? from : new ByteReader(from)
   const value = layout.read(reader)
@@ -44,7 +44,7 @@ export const f64: Layout<number> = { write: (out, n) => out.f64(n), read: reader
 export const varuint: Layout<number> = { write: (out, n) => out.varuint(n), read: reader => reader.varuint() }
 export const ascii: Layout<string> = { write: (out, text) => out.ascii(text), read: reader => reader.ascii() }
 export const bool: Layout<boolean> = oneOf([false, true])
-/** Any byte but 1 is false. */
+/** A boolean that reads any byte other than 1 as false. */
 export const isOne: Layout<boolean> = mapped(u8, byte => byte === 1, Number)
 /** All bytes up to the end, as a view. */
 export const rest: Layout<Uint8Array> = {
@@ -56,22 +56,22 @@ export function utf8(bytesMax: number): Layout<string> {
   return { write: (out, text) => out.utf8(text), read: reader => reader.utf8(bytesMax) }
 }
 
-/** So many bytes, as hex digits. */
+/** A fixed number of bytes, represented as a hex string. */
 export function hex<T extends string = string>(length: number): Layout<T> {
   return { write: (out, text) => writeHex(out, text, length), read: reader => readHex(reader, length) as T }
 }
 
-/** So many bytes, as a copy. */
+/** A fixed number of bytes. Reading copies them. */
 export function bytes(length: number): Layout<Uint8Array> {
   return { write: rest.write, read: reader => new Uint8Array(reader.bytes(length)) }
 }
 
-/** Bytes behind their length, as a copy. */
+/** Length-prefixed bytes. Reading copies them. */
 export function lenBytes(max: number): Layout<Uint8Array> {
   return { write: (out, all) => out.lenBytes(all), read: reader => new Uint8Array(reader.lenBytes(max)) }
 }
 
-/** A byte: the position of the value. */
+/** An enum, encoded as a one-byte index into `values`. */
 export function oneOf<const T>(values: readonly T[]): Layout<T> {
   return mapped(
     upTo(values.length - 1, u8),
@@ -80,13 +80,13 @@ export function oneOf<const T>(values: readonly T[]): Layout<T> {
   )
 }
 
-// --- Limits and other forms.
+// --- Validation and conversion.
 
 export function mapped<W, T>(layout: Layout<W>, from: (written: W) => T, to: (value: T) => W): Layout<T> {
   return { write: (out, value) => layout.write(out, to(value)), read: reader => from(layout.read(reader)) }
 }
 
-/** A value that does not fit is corrupt: `fault` says as what. */
+/** Adds validation on read. If `fits` returns false, throws CorruptBytes with `fault` as the message. */
 export function checked<T>(
   layout: Layout<T>,
   fits: (value: T) => boolean,
@@ -108,14 +108,14 @@ export function upTo(max: number, number = varuint, what = 'a number'): Layout<n
   )
 }
 
-/** The writer leaves out what `clip` does. */
+/** Applies `clip` to the value before writing it. */
 export function clipped<T>(layout: Layout<T>, clip: (value: T) => T): Layout<T> {
   return mapped(layout, value => value, clip)
 }
 
-// --- Values of values.
+// --- Composite values.
 
-/** Items behind their count. The list grows as they are read, so a false count allocates nothing. */
+/** A count-prefixed list. The array grows as items are read, so a corrupt count cannot cause a large allocation. */
 export function list<T>(item: Layout<T>, max: number, count = varuint): Layout<readonly T[]> {
   const length = upTo(max, count, 'a list')
   return {
@@ -141,7 +141,7 @@ export function optional<T>(layout: Layout<T>, isThere = bool): Layout<T | undef
   }
 }
 
-/** Fields by their names, or a layout that gives some fields. */
+/** Part of a struct: either named field layouts, or an object layout whose fields are merged in. */
 type Part = Layout<object> | Readonly<Record<string, Layout<unknown>>>
 type FieldsOf<P> = P extends Layout<infer T> ? T : { readonly [K in keyof P]: ValueOf<P[K]> }
 type AllFieldsOf<P> = P extends [infer First, ...infer Rest] ? FieldsOf<First> & AllFieldsOf<Rest> : unknown
@@ -169,7 +169,7 @@ export function struct<P extends Part[]>(...parts: P): Layout<Flat<AllFieldsOf<P
   }
 }
 
-/** A part of a struct without fields: bytes that are always the same. `what` names them in the error. */
+/** Fixed bytes within a struct, such as a version number. `what` names them in the error for a mismatch. */
 export function constant(what: string, ...expected: number[]): Layout<object> {
   return {
     write: out => out.bytes(Uint8Array.from(expected)),
@@ -181,13 +181,13 @@ export function constant(what: string, ...expected: number[]): Layout<object> {
   }
 }
 
-/** A bit that is true when it is set; or a bit, with what it means when it is set and when not. */
+/** A bit mask for a boolean field, or a mask with the field's values for a set and a clear bit. */
 type Bit = number | readonly [bit: number, set: unknown, clear: unknown]
 type FlagsOf<B> = {
   readonly [K in keyof B]: B[K] extends readonly [number, ...infer V] ? V[number] : boolean
 }
 
-/** Fields in the bits of one byte. A byte above their sum is corrupt. */
+/** Packs fields into the bits of one byte. A byte greater than the sum of the masks is corrupt. */
 export function flags<const B extends Readonly<Record<string, Bit>>>(bits: B): Layout<FlagsOf<B>> {
   const all = Object.entries(bits).map(([name, each]) => {
     const [bit, set, clear] = typeof each === 'number' ? [each, true, false] : each
@@ -207,8 +207,8 @@ export function flags<const B extends Readonly<Record<string, Bit>>>(bits: B): L
 type CaseOf<K extends string, C, S> = { [N in keyof C]: Flat<Record<K, N> & S & FieldsOf<C[N]>> }[keyof C]
 
 /**
- * One of several objects, whose field `key` names the case: a byte, the `head` that all cases have, the fields of the case. The byte is the
- * position of the case, unless `tags` has another for it: so a new case goes at the end.
+ * A union discriminated by the field `key`. It is encoded as a tag byte, the common `head` fields, and the fields of
+ * the case. The tag is the case's position unless `tags` overrides it, so add new cases at the end.
  */
 export function union<K extends string, C extends Readonly<Record<string, Part>>, S extends object = object>(
   key: K,

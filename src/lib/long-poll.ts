@@ -1,8 +1,8 @@
-/** Long polls: questions of clients that stay open until there is news for them. */
+/** Long polling: holds client requests open until a relevant update arrives. */
 
 import type { Clock } from '../ports/clock.ts'
 
-/** The longest time for which a question stays open, ms: below the deadline of calls. */
+/** Maximum time that a request stays open. It must be shorter than the call deadline. */
 const WAIT_MS_MAX = 5000
 
 export class LongPolls<News = void> {
@@ -17,7 +17,7 @@ export class LongPolls<News = void> {
     return this.#open.size
   }
 
-  /** `answer` is called once: at the first news that `isAwaited`, or after `waitMs`. */
+  /** Resolves with the result of `respond` at the first update that satisfies `isAwaited`, or after `waitMs`. */
   wait<A>(waitMs: number, isAwaited: (news: News) => boolean, answer: () => A): Promise<A> {
     return new Promise(resolve => {
       const end = (): void => {

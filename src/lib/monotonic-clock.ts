@@ -1,39 +1,44 @@
 /**
- * A monotonic clock that includes the time in which the machine was suspended. Linux's own leaves it out: after
- * a night's sleep nothing that is measured by it would be late. Two other clocks show a suspend: the wall clock has jumped,
- * and the machine's uptime, which counts it, has grown by as much against the running clock. If only the wall clock has
- * jumped, it was set.
+ * A monotonic clock that includes the time during which the machine was suspended. Linux's monotonic clock excludes
+ * that time, so no deadline would expire during a suspension.
  *
- * Each reading compares the two cheap clocks; the uptime is read only after a jump of the wall clock. If it can't be read, a
- * jump counts as sleep: a needless question whether others have taken over costs a moment, a missing one runs tasks again
- * that others have run.
+ * A suspension shows as a jump of both the wall clock and the uptime relative to the system's monotonic clock. If only
+ * the wall clock jumped, it was adjusted. Reading the uptime is expensive, so it happens only after a wall clock jump.
  *
- * A suspend that no clock of the machine shows goes unnoticed: a virtual machine that its host has stopped may find all
- * clocks unchanged.
+ * If the uptime is unavailable, every jump counts as a suspension. A false positive only causes a brief ownership
+ * check, whereas a missed suspension could repeat tasks that other nodes have run.
+ *
+ * A suspension is undetectable if it stops all clocks, as can happen in a paused virtual machine.
  */
 
 /** The machine's clocks, ms. */
 interface MachineClocks {
   /** The wall clock, which may be set. */
   wall(): number
-  /** The running clock, which may stand still while the machine is suspended. */
+  /** The system's monotonic clock, which may stop while the machine is suspended. */
   running(): number
-  /** Never stands still, and can't be set; may be precise to the second only. Undefined: it can't be read. */
+  /**
+   * The uptime, which includes suspensions and cannot be adjusted. It may have one-second resolution. Returns undefined
+   * if unavailable.
+   */
   uptime(): number | undefined
 }
 
-/** Smaller jumps of the wall clock are ignored: other nodes take over after seconds. */
+/** Smaller wall clock jumps are ignored, because failover takes several seconds. */
 const JUMP_MS = 1000
 /** The possible error of an uptime in whole seconds. */
 const GRAIN_MS = 1000
-/** The wall clock has whole milliseconds. One too many would put this clock ahead of it, and start tasks early. */
+/**
+ * Subtracted from each suspension to allow for rounding. Overestimating would put this clock ahead of the wall clock
+ * and start tasks early.
+ */
 const WALL_GRAIN_MS = 1
 
 export class MonotonicClock {
   readonly #clocks: MachineClocks
   /** The wall clock minus the running one, at the last reading. */
   #offset: number
-  /** The uptime minus the running clock, without later suspends. */
+  /** The uptime minus the running clock at construction. */
   readonly #lead: number | undefined
   #sleptMs = 0
 
@@ -45,7 +50,7 @@ export class MonotonicClock {
     this.#lead = uptime === undefined ? undefined : uptime - running
   }
 
-  /** Never goes back. */
+  /** Returns the time in ms. The value never decreases. */
   now(): number {
     const running = this.#clocks.running()
     const offset = this.#clocks.wall() - running
@@ -55,12 +60,12 @@ export class MonotonicClock {
     return running + this.#sleptMs
   }
 
-  /** The same without a look at the other clocks: cheaper, and correct within one turn. */
+  /** A cheaper `now()` that skips suspension detection. Valid in the same event-loop turn as a `now()` call. */
   again(): number {
     return this.#clocks.running() + this.#sleptMs
   }
 
-  /** How much of a jump of the wall clock the machine was suspended. */
+  /** Returns the part of a wall clock jump that was caused by a suspension. */
   sleptIn(jumpMs: number, running: number): number {
     const uptime = this.#clocks.uptime()
     if (uptime === undefined || this.#lead === undefined) return jumpMs

@@ -12,7 +12,7 @@ export function nearest(word: string, known: readonly string[]): string | undefi
   return best
 }
 
-/** Edits from one word to the other (Levenshtein). */
+/** Levenshtein edit distance. */
 function distance(a: string, b: string): number {
   let row = Array.from({ length: b.length + 1 }, (_, i) => i)
   for (let i = 1; i <= a.length; i++) {

@@ -16,7 +16,7 @@ const chunkLengthMax = 512
 interface Chunk<V> {
   readonly keys: string[]
   readonly values: V[]
-  /** The epoch of the map in which this chunk was made: snapshots of later epochs may hold it. */
+  /** The map's epoch when this chunk was created. Snapshots taken since then may share the chunk. */
   readonly epoch: number
 }
 
@@ -80,7 +80,7 @@ export class OrderedMap<V> {
 
   /** Deletes every key of [gte, lt). */
   deleteRange(gte: string, lt: string): void {
-    // By chunk, since a chunk that is wholly in the range is dropped at once.
+    // Work chunk by chunk, so that a chunk entirely inside the range is removed in one step.
     while (gte < lt) {
       const index = Math.max(chunkIndex(this.#chunks, gte), 0)
       let at = index
@@ -102,7 +102,7 @@ export class OrderedMap<V> {
     }
   }
 
-  /** The current state of the map, unaffected by later changes; it has to be closed, as changes copy chunks until then. */
+  /** Returns an immutable snapshot. The caller must close it, because writes copy chunks while it is open. */
   snapshot(): OrderedMapSnapshot<V> {
     this.#epoch++
     this.#snapshots++
@@ -133,14 +133,14 @@ export class OrderedMap<V> {
   }
 
   #split(index: number, chunk: Chunk<V>, insertedAt: number): void {
-    // Keys in ascending order leave full chunks behind, not half-full ones.
+    // Split at the end after an append, so ascending inserts produce full chunks rather than half-full ones.
     const appended = insertedAt === chunk.keys.length - 1
     const half = appended ? chunk.keys.length - 1 : chunk.keys.length >> 1
     const right = { keys: chunk.keys.splice(half), values: chunk.values.splice(half), epoch: this.#epoch }
     this.#list().splice(index + 1, 0, right)
   }
 
-  /** Drops a chunk with few keys, or joins it to its neighbour. */
+  /** Removes an empty chunk, or merges a small chunk with the next one. */
   #shrink(index: number, chunk: Chunk<V>): void {
     if (chunk.keys.length === 0) {
       this.#list().splice(index, 1)

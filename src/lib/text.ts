@@ -1,6 +1,6 @@
 /**
- * Decodes text from outside. Replacing invalid bytes by U+FFFD would silently change a name or a path: such text is refused
- * here, with the position of the first invalid byte.
+ * String utilities. External text is decoded strictly, because replacing invalid bytes with U+FFFD would silently
+ * change a name or a path. The error gives the position of the first invalid byte.
  */
 
 import { CarillonError } from '../errors.ts'
@@ -26,14 +26,14 @@ function refused(what: string, why: string): CarillonError {
   })
 }
 
-/** The same of a file, which may also be in UTF-16: PowerShell and Excel write it, and its bytes are clear. */
+/** Decodes a file as UTF-8 or UTF-16. PowerShell and Excel write UTF-16. */
 export function textOfFile(bytes: Uint8Array, what: string): string {
   return utf16Text(bytes, what) ?? textOfBytes(bytes, what)
 }
 
 /**
- * The text of a file whose lines stand for themselves. One that is not UTF-8 has {@link wrongByte} for each byte that is no ASCII, so that
- * who needs the line can refuse it.
+ * Decodes a file of independent lines. In a line that is not valid UTF-8, each non-ASCII byte becomes a lone surrogate.
+ * Callers can then reject only that line, using {@link firstInvalidByte}.
  */
 export function linesOfFile(bytes: Uint8Array, what: string): string {
   const text = utf16Text(bytes, what)
@@ -60,10 +60,10 @@ function lineOf(bytes: Uint8Array): string {
   }
 }
 
-/** Surrogates that stand alone: no text has them. */
+/** Invalid bytes are mapped to lone surrogates, which never occur in valid text. */
 const WRONG = 0xdc00
 
-/** The first byte that was no UTF-8, in hexadecimal; undefined: all were. */
+/** Returns the first undecodable byte of a line in hexadecimal, or undefined if the line was valid UTF-8. */
 export function wrongByte(line: string): string | undefined {
   const found = /(?<![\ud800-\udbff])[\udc80-\udcff]/.exec(line)?.[0]
   return found === undefined ? undefined : (found.charCodeAt(0) - WRONG).toString(16).toUpperCase()
@@ -79,7 +79,7 @@ function utf16Text(bytes: Uint8Array, what: string): string | undefined {
   }
 }
 
-/** By its byte order mark, or by the zero beside its first letter. */
+/** Detects UTF-16 from the byte order mark, or from a zero byte in the first character. */
 function utf16In([first, second]: Uint8Array): 'utf-16le' | 'utf-16be' | undefined {
   if (first === undefined || second === undefined) return undefined
   if ((first === 0xff && second === 0xfe) || second === 0) return 'utf-16le'
@@ -87,7 +87,7 @@ function utf16In([first, second]: Uint8Array): 'utf-16le' | 'utf-16be' | undefin
 }
 
 function placeOfWrong(bytes: Uint8Array): string {
-  // Bisects for the shortest invalid beginning; a letter that is cut in two is not invalid.
+  // Binary search for the shortest invalid prefix. A prefix that ends in the middle of a character counts as valid.
   let right = 0
   let wrong = bytes.length
   while (wrong - right > 1) {
@@ -101,7 +101,10 @@ function placeOfWrong(bytes: Uint8Array): string {
   return `byte ${(bytes[at] as number).toString(16).toUpperCase().padStart(2, '0')} in line ${line}`
 }
 
-/** The start of the letter that is cut off at `end`, if there is one: in Latin-1 text the byte before it is the invalid one. */
+/**
+ * Returns the start of a multi-byte sequence that is incomplete at `end`, or else `end`. In Latin-1 input, that lead
+ * byte is the invalid one.
+ */
 function startOfLetter(bytes: Uint8Array, end: number): number {
   for (let at = end - 1; at >= Math.max(0, end - 3); at--) {
     const byte = bytes[at] as number
@@ -121,15 +124,18 @@ function beginsWell(bytes: Uint8Array): boolean {
   }
 }
 
-// --- Shortens a long text to its first and last parts: the beginning and the end of a log or an error tell most.
+// --- Truncation in the middle, because the start and end of a log or error are the most informative parts.
 
 const GAP = '\n[...]\n'
 
-/** At most `bytesMax` bytes as JSON in UTF-8, quotes included; '' if no part would fit. */
+/**
+ * Truncates the string so that its JSON encoding, including quotes, fits in `bytesMax` UTF-8 bytes. Returns '' if
+ * nothing fits.
+ */
 export function bothEnds(text: string, bytesMax: number): string {
   let cut = text
   let bytes = jsonBytes(cut)
-  // Characters differ in size, so a text that is still too long is cut again, in proportion.
+  // Characters differ in byte size, so repeat the proportional truncation until the string fits.
   for (let length = text.length; bytes > bytesMax; bytes = jsonBytes(cut)) {
     length = Math.floor((length * bytesMax) / bytes) - GAP.length
     if (length < 2) return ''
@@ -144,17 +150,20 @@ export function jsonBytes(text: string): number {
 }
 
 /**
- * The short name of a node for people: the end of its id, by which nodes differ. One that is alone has the id of its store, 32 hex digits,
- * and is known by their beginning. Commands take either.
+ * Abbreviates a node ID for display. Mesh node IDs share a prefix, so their end is used. A standalone node has a store
+ * ID of 32 hex digits, whose start is used. CLI commands accept both forms.
  */
 export function shortNode(node: string): string {
   return /^[0-9a-f]{32}$/.test(node) ? node.slice(0, 8) : node.slice(-8)
 }
 
-/** What people call a node: its host, or its dyno. */
+/** A valid display name for a node, usually its host or dyno name. */
 export const NODE_NAME = /^[\w.:-]{1,64}$/
 
-/** Of nodes by their ids, the names that tell them apart. A name that all have says nothing; one that some share gets the id beside it. */
+/**
+ * Maps node IDs to unambiguous display names by appending the short ID to duplicates. Returns an empty map if all nodes
+ * share one name.
+ */
 export function distinctNames(names: ReadonlyMap<string, string>): ReadonlyMap<string, string> {
   const byName = Map.groupBy(names, ([, name]) => name)
   if (byName.size === 1 && names.size > 1) return new Map()
@@ -169,7 +178,10 @@ export interface NamedNode {
   readonly name?: string | undefined
 }
 
-/** How a node is called in texts. `worker`: the process that ran an attempt there; in a database another host may have had the node then. */
+/**
+ * Returns a node's display name. `worker` is the process that ran an attempt. If its host differs from the node's
+ * current name, which is possible with a database store, the short ID is used.
+ */
 export type NodeNamer = (node: string, worker?: string) => string
 
 export function nodeText({ node, name }: NamedNode): string {
@@ -184,8 +196,8 @@ export function nodeNamer(nodes: readonly NamedNode[] = []): NodeNamer {
   }
 }
 
-// --- Shows control characters, and those that change the direction of a line, as escapes: texts of handlers and users must not
-// control the terminal.
+// --- Escaping of control and bidirectional characters, so that text from handlers and users cannot manipulate the
+// terminal.
 
 /** C0, DEL, C1, line and paragraph separators, and the marks that change direction. */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: those are what is looked for
@@ -200,7 +212,7 @@ export function printable(text: string): string {
     .replace(UNPRINTABLE, char => SHORT[char] ?? `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`)
 }
 
-/** An instant in the messages of an engine, to the millisecond. */
+/** Formats a timestamp for engine messages, with millisecond precision. */
 export function iso(at: number): string {
   return new Date(Math.round(at)).toISOString()
 }

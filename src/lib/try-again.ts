@@ -1,4 +1,4 @@
-/** Trying again, and waiting for something: the loops and pauses of all rooms. The retries of runs are in model/task/retry.ts. */
+/** General helpers for retrying, polling and sleeping. The retry policy for runs is in model/task/retry.ts. */
 
 import type { Clock } from '../ports/clock.ts'
 
@@ -9,12 +9,15 @@ export interface Backoff {
   readonly mostMs: number
 }
 
-/** The pause after so many earlier ones. `chance`, in [0, 1), takes up to half of it off, so that many do not come back at once. */
+/**
+ * Returns the exponential backoff after `pauses` earlier delays. `jitter`, in [0, 1), reduces it by up to half so that
+ * callers do not retry simultaneously.
+ */
 export function backoffMs({ firstMs, mostMs }: Backoff, pauses: number, chance = 1): number {
   return Math.min(mostMs, firstMs * 2 ** pauses) * (0.5 + chance / 2)
 }
 
-/** Resolves after that time, or as soon as the signal aborts. */
+/** Resolves after `ms`, or as soon as the signal aborts. */
 export function sleep(clock: Pick<Clock, 'setTimer'>, ms: number, signal?: AbortSignal): Promise<void> {
   return new Promise(resolve => {
     if (signal?.aborted === true) return resolve()
@@ -30,11 +33,11 @@ export function sleep(clock: Pick<Clock, 'setTimer'>, ms: number, signal?: Abort
 
 interface Patience {
   readonly pauseMs: number
-  /** Default: for ever. */
+  /** Total time limit. Unlimited by default. */
   readonly forMs?: number
 }
 
-/** Looks now and after each pause, until it is done or the time is over. */
+/** Polls `isDone` until it returns true, the time limit expires or the signal aborts. */
 export async function waitUntil(
   clock: Timers,
   isDone: () => boolean | Promise<boolean>,
@@ -46,13 +49,16 @@ export async function waitUntil(
 }
 
 interface Tries extends Patience {
-  /** Whether another try may end otherwise. Default: after each error. */
+  /** Returns true if the error is worth retrying. By default, every error is retried. */
   readonly mayPass?: (error: unknown) => boolean
-  /** Is told once, of the first error that is waited out. */
+  /** Called once, with the first error that is retried. */
   readonly waits?: (error: Error) => void
 }
 
-/** Rejects with an error that does not pass, or with the last one, `forMs` after the first. */
+/**
+ * Retries `work` until it succeeds. Rejects on a non-transient error, or with the latest error `forMs` after the first
+ * failure.
+ */
 export async function tryAgain<T>(
   clock: Timers,
   work: () => Promise<T>,

@@ -26,7 +26,7 @@ export interface Clock {
 }
 
 /**
- * Clocks that differ by less count as equal, ms: as much may be the way of the message by which they were compared, on a busy machine or
- * a long line.
+ * Smaller clock skew is ignored. On a busy machine or a slow link, the message that compares the clocks can take this
+ * long.
  */
 export const CLOCKS_APART_MS = 500

@@ -1,30 +1,35 @@
 /**
- * Network: frames between the nodes of a mesh, on a few planes per peer. The real adapter (libp2p) and the simulated one
- * keep the same contract, checked by one conformance suite. A node that is alone has none.
+ * Network: sends frames between mesh nodes, over several channels per peer. One conformance suite checks the libp2p
+ * adapter and the simulated network. A standalone node has no network.
  *
  * Contract:
- * - A peer is named by its node id, which the adapter has proven. An address only says where to dial.
- * - `connect` keeps trying to hold a connection with the node at the address, with a backoff of its own, until `forget`. Two
- *   nodes have at most one connection, dialled by either; `connected` and `disconnected` alternate. Each failed dial is
- *   reported, too.
- * - Planes `replication`, `bulk` and `calls`: frames arrive whole, once, and in the order they were sent, or the connection
+ * - A peer is identified by its node ID, which the adapter has authenticated. An address is used only for dialing.
+ * - `connect` maintains a connection to the address, redialing with backoff, until `forget`. Two nodes have at most one
+ *   connection, dialed by either side. `connected` and `disconnected` alternate. Every failed dial is reported.
+ * - On the `replication`, `bulk` and `calls` channels, frames arrive complete, once and in order, or the connection
  *   closes. After a close, frames in flight may or may not have arrived.
- * - Plane `liveness`: best effort. A frame may be lost, late, duplicated or out of order.
- * - All planes share one way: a frame that is held up on it holds up the later ones of every plane. So a connection on which
- *   nothing gets on is a silent one, and ends.
- * - `send` never blocks. It returns false, and has not taken the frame, if there is no connection or the plane's credit is
- *   used up; in the latter case `drained` is called once there is room again.
- * - A frame is 1 to `frameBytesMax` bytes; sending a longer one is an invariant failure, and receiving one closes the
- *   connection. The receiver of an event owns its frame.
- * - Events are never called inside a call of this interface, nor after `stop` has resolved.
+ * - The `liveness` channel is best effort. A frame may be lost, delayed, duplicated or reordered.
+ * - All channels share one connection, so a stalled frame blocks later frames on every channel. A stalled connection
+ *   therefore appears silent and is closed.
+ * - `send` never blocks. It returns false without accepting the frame if there is no connection or the channel's credit
+ *   is exhausted. In the second case, `drained` is called when credit is available again.
+ * - A frame has 1 to `frameBytesMax` bytes. Sending a longer frame violates an invariant, and receiving one closes the
+ *   connection. The event handler owns a received frame.
+ * - Events never fire during a call to this interface, or after `stop` has resolved.
  */
 
 export type Plane = 'liveness' | 'replication' | 'bulk' | 'calls'
 
-/** `reset`: the peer's process is gone, or closed the connection; `timeout`: it no longer answers. */
+/**
+ * `reset` means that the peer's process exited or closed the connection. `timeout` means that the peer stopped
+ * responding.
+ */
 export type DisconnectReason = 'closed' | 'reset' | 'timeout'
 
-/** `refused`: a machine answered that no process listens there; `rejected`: a process listens, but did not admit this node. */
+/**
+ * `refused` means that the host has no listener at the address. `rejected` means that a listener denied this node
+ * access.
+ */
 export type DialFailure = 'refused' | 'unreachable' | 'timeout' | 'rejected'
 
 export interface NetworkEvents {
@@ -42,7 +47,7 @@ export interface Network {
   /** The addresses at which others can dial this node; empty if it does not listen. Known once start() has resolved. */
   readonly addresses: readonly string[]
   readonly frameBytesMax: Readonly<Record<Plane, number>>
-  /** Topics over the same connections. */
+  /** Publish/subscribe over the same connections. */
   readonly topics?: Topics | undefined
   start(events: NetworkEvents): Promise<void>
   /** Holds a connection to the address until `forget`. Safe to call twice. */
@@ -50,8 +55,8 @@ export interface Network {
   /** Stops dialling the address. An open connection stays. */
   forget(address: string): void
   /**
-   * True from `connect` until the node at the address was reached once, or the dial was refused. A timeout proves neither:
-   * the peer may be slow.
+   * Returns true from `connect` until the address is first reached or refuses the connection. A timeout is
+   * inconclusive, because the peer may be slow.
    */
   isSought(address: string): boolean
   /** Ends the connection with a peer, if there is one. */
@@ -60,19 +65,19 @@ export interface Network {
   stop(): Promise<void>
 }
 
-// --- Topics: short messages from one node to all others that want them. The real adapter (gossipsub) and the simulated one keep the same
-// contract, checked by one conformance suite.
+// --- Topics: publish/subscribe for short messages. One conformance suite checks the gossipsub adapter and the
+// simulated one.
 //
 // Contract:
-// - Nodes know each other's subscriptions over the connections of the Network. While no other node is subscribed to a topic,
-// `isHeard` is false, and `publish` sends nothing.
-// - A message is best effort: it may be lost, late, or overtaken by a later one; a subscriber gets it at most once. What a node publishes
-// does not come back to it.
-// - `publish` never blocks. A subscriber that is too slow loses messages, and the others get them all the same.
-// - Events are never called inside a call of this interface.
+// - Nodes exchange subscriptions over the Network's connections. While no other node subscribes to a topic,
+//   `hasSubscribers` returns false and `publish` sends nothing.
+// - Delivery is best effort and at most once. A message may be lost, delayed or reordered. A node does not receive its
+//   own messages.
+// - `publish` never blocks. A slow subscriber loses messages without affecting other subscribers.
+// - Events never fire during a call to this interface.
 
 export interface TopicEvents {
-  /** Another node is subscribed now, or none is any more. */
+  /** Called when the topic gains its first remote subscriber or loses its last. */
   heard(topic: string, isHeard: boolean): void
   message(topic: string, bytes: Uint8Array): void
 }
@@ -83,11 +88,11 @@ export interface Topics {
   /** Safe to call twice. */
   subscribe(topic: string): void
   unsubscribe(topic: string): void
-  /** Another node is subscribed, as far as this one has heard. */
+  /** Returns true if another node is known to subscribe to the topic. */
   isHeard(topic: string): boolean
   /** At most `TOPIC_BYTES_MAX` bytes. */
   publish(topic: string, bytes: Uint8Array): void
 }
 
-/** Longest message. */
+/** Maximum size of a published message. */
 export const TOPIC_BYTES_MAX = 64 * 1024

@@ -1,22 +1,27 @@
 /**
- * Store: an ordered map from binary keys to binary values, on one disk or in a database. Keys compare as unsigned bytes.
+ * Store: an ordered map from binary keys to binary values, on a disk or in a database. Keys compare as unsigned bytes.
  *
  * Contract, checked by one conformance suite on every adapter:
- * - `write` is atomic: all of its operations or none, also across a crash. Operations apply in order (a later one
- *   of the same key wins). With `sync: true` it resolves only when the batch would survive a power cut; unsynced
- *   writes may be lost with the process, newest first (a lost write means all later unsynced ones are lost too). A synced
- *   write makes all earlier writes durable.
- * - Writes take effect in the order they were called. A read that is called after `write` resolved sees it, and so does the next write: for as long
- *   as the store is open, whatever a server loses meanwhile by a crash, or as another server takes over. What a database has lost its adapter writes again before anything
- *   else, or it fails with `STORE_ROLLED_BACK`. So nobody above has to know of servers that restart: a journal that is deleted after a
- *   synced write was moved for good.
- * - `cursor` shows each entry once, in the order of the keys, and leaves none out that is there from the call until it is passed.
- *   What is written meanwhile may show or not: LevelDB reads a snapshot, a database a page at a time.
- * - The caller must not change keys or values it passed before `write` resolves; what reads return is the caller's.
- * - Errors are CarillonErrors: `STORE_FULL` (no space; nothing of that batch is to be trusted until `reopen`
- *   succeeded, then it may be written again), `STORE_UNREACHABLE` (a database that does not answer: the same),
- *   `STORE_LOCKED` (another node has taken the store), `STORE_ROLLED_BACK` (a database lacks more than the adapter can write
- *   again), `STORE_CORRUPT` (checksum), `STORE_FAILED` (anything else; the adapter is unusable). After an error of a write every further write fails until `reopen` or for ever.
+ * - `write` is atomic, even across a crash. Operations apply in order, so the last one for a key wins.
+ * - With `sync: true`, `write` resolves only when this batch and all earlier writes would survive a power failure. A
+ *   crash may lose unsynced writes. If one is lost, all later ones are lost too.
+ * - Writes take effect in call order. Once `write` resolves, later reads and writes see it for as long as the store is
+ *   open. If a database loses writes in a crash or failover, the adapter first rewrites them or fails with
+ *   `STORE_ROLLED_BACK`. Callers can therefore ignore server restarts, and can safely delete journal entries after a
+ *   synced write.
+ * - `cursor` returns entries once each, in key order. It includes every entry that exists from the call until the
+ *   cursor passes it. Concurrent writes may or may not be visible: LevelDB reads a snapshot, while a database reads
+ *   page by page.
+ * - The caller must not modify keys or values until `write` resolves. The caller owns the results of reads.
+ * - After a failed write, all writes fail until `reopen` succeeds, or permanently.
+ *
+ * Errors are CarillonErrors:
+ * - `STORE_FULL`, `STORE_UNREACHABLE`: the disk is full or the database does not respond. The batch's state is unknown.
+ *   It may be written again after `reopen` succeeds.
+ * - `STORE_LOCKED`: another node has taken over the store.
+ * - `STORE_ROLLED_BACK`: the database lost more data than the adapter can rewrite.
+ * - `STORE_CORRUPT`: a checksum does not match.
+ * - `STORE_FAILED`: any other failure. The adapter is unusable.
  */
 
 export type StoreOp =
@@ -31,7 +36,7 @@ export interface KeyRange {
 export interface CursorOptions extends KeyRange {
   /** Descending order. Default: false. */
   readonly reverse?: boolean
-  /** False: values come back empty, which is cheaper. Default: true. */
+  /** Set to false to read only keys, which is cheaper. Values are then empty. Default: true. */
   readonly values?: boolean
 }
 
@@ -41,11 +46,11 @@ export interface StoreCursor {
    * take 256 KiB or more. The readers of the due index rely on this. Must not be called again before it has resolved.
    */
   next(max: number): Promise<Array<[key: Uint8Array, value: Uint8Array]>>
-  /** Frees what it holds. Safe to call twice. */
+  /** Releases the cursor's resources. Safe to call twice. */
   close(): Promise<void>
 }
 
-/** Infinity where there is no bound. */
+/** Storage capacity. The values are Infinity if there is no limit. */
 export interface Space {
   readonly freeBytes: number
   readonly totalBytes: number
@@ -61,14 +66,14 @@ export interface Store {
   cursor(options: CursorOptions): StoreCursor
   /** Deletes every key of the range; not atomic, not synced (a crash may leave a part). */
   clear(range: KeyRange): Promise<void>
-  /** After STORE_FULL or STORE_UNREACHABLE: opens again. Rejects with the same code while that has not passed. */
+  /** Reopens the store after STORE_FULL or STORE_UNREACHABLE. Rejects with the same code while the problem persists. */
   reopen(): Promise<void>
-  /** Of the disk that the store lies on. */
+  /** Returns the free and total space of the store's disk. */
   space(): Promise<Space>
-  /** The space that it takes, about, where that is known. */
+  /** Returns the approximate size of the store. */
   bytes?(): Promise<number>
-  /** Rids its files of values that were overwritten or deleted, where it can. */
+  /** Purges overwritten and deleted values from the store's files, where possible. */
   compact?(): Promise<void>
-  /** Waits for calls under way. Safe to call twice. */
+  /** Waits for calls in flight, then closes the store. Safe to call twice. */
   close(): Promise<void>
 }

@@ -1,6 +1,7 @@
 /**
- * The way to the epochs from every node: a store asks whoever leads the group, and is answered once that is committed. What has no answer
- * is asked again, of another store if need be; a step that comes twice changes nothing.
+ * Gives every member access to the range epochs. A member sends its request to the Raft leader, which responds after
+ * the commit. Unanswered requests are retried, at another member if necessary. Steps are idempotent, so duplicates are
+ * harmless.
  */
 
 import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
@@ -26,7 +27,10 @@ import { Group, type GroupOptions, type GroupStore } from './group.ts'
 import { GroupDisk } from './group-disk.ts'
 
 export interface EpochServiceOptions extends GroupOptions {
-  /** What has no answer in this time is asked again, ms. Shorter: a lost leader costs less, a slow one is asked twice. */
+  /**
+   * Time after which an unanswered request is resent. A shorter time recovers faster from a lost leader, but sends
+   * duplicates to a slow one.
+   */
   readonly askAgainMs: number
 }
 
@@ -56,7 +60,7 @@ interface Asker {
 
 const STEPS_BYTES_MAX = 4 * 1024 * 1024
 
-/** Whether a leader is known is told by the length of the message. */
+/** The leader field has no presence flag. It is present if the message has bytes left. */
 const isKnown: Layout<boolean> = { write: () => undefined, read: reader => reader.remaining > 0 }
 
 export const EPOCH_MESSAGE = union('kind', {
@@ -73,13 +77,13 @@ export class EpochService {
   readonly #options: EpochServiceOptions
   readonly #earliestTimer: EarliestTimer
   #number = 0
-  /** Questions of this store, by their numbers. */
+  /** This member's unanswered requests, by request number. */
   readonly #asked = new Map<number, Asked>()
-  /** Askers that wait for an entry to be applied, or for a read. */
+  /** Requests that this member serves as the leader, by log index and by read number. */
   readonly #proposed = new Map<number, Asker>()
   readonly #reads = new Map<number, Asker>()
   #leader: string | undefined
-  /** The next store to ask, where no leader is known. */
+  /** Round-robin position for choosing a member to ask while the leader is unknown. */
   #turn = 0
   #isStopped = false
 
@@ -103,12 +107,12 @@ export class EpochService {
     )
   }
 
-  /** The store that leads the group, as far as is known here. */
+  /** The last known leader of the Raft group. */
   get leader(): string | undefined {
     return this.group.leader ?? this.#leader
   }
 
-  /** Calls back once the steps are committed, however long that takes; with their answers, in the same order. */
+  /** Calls `done` with one result per step once the steps are committed. There is no timeout. */
   ask(steps: readonly EpochStep[], done: (answers: readonly EpochAnswer[]) => void): void {
     if (this.#isStopped) return
     const number = ++this.#number
@@ -123,7 +127,10 @@ export class EpochService {
     if (leader !== undefined && !this.#isLive(leader)) this.#ledBy(undefined)
   }
 
-  /** Of another store of the mesh. What can't be read is of a version that this one does not know, and is left alone. */
+  /**
+   * Handles a message from another member. Undecodable messages are assumed to come from a newer version and are
+   * ignored.
+   */
   receive(from: string, bytes: Uint8Array): void {
     try {
       this.#receive(from, EPOCH_MESSAGE.read(new ByteReader(bytes)))
@@ -156,7 +163,7 @@ export class EpochService {
     this.group.stop()
   }
 
-  // --- the asking side
+  // --- Requesting side
 
   #isLive(id: string): boolean {
     return this.#parts.stores().some(({ store, isLive }) => isLive && store === id)
@@ -172,7 +179,7 @@ export class EpochService {
     if (to !== undefined) this.#tell(to, { kind: 'ask', number, steps: asked.steps })
   }
 
-  /** The voters first: they know who leads. */
+  /** Picks the next live member to ask. Voters come first, because they know the leader. */
   #next(): string | undefined {
     const { self, stores } = this.#parts
     const voters = this.group.voters
@@ -202,13 +209,13 @@ export class EpochService {
     asked.done(answers)
   }
 
-  // --- the leader's side
+  // --- Leader side
 
   #serve(asker: Asker): void {
     const { group } = this
     group.wake()
     const isRead = asker.steps.every(({ kind }) => kind === 'look')
-    // Both may answer at once, so the asker has to be known before.
+    // A read or proposal can complete synchronously, so its callback registers the request first.
     if (!group.mayAct) return this.#elsewhere(asker)
     if (isRead) group.read(read => this.#reads.set(read, asker))
     else group.propose(encode(STEPS, asker.steps), index => this.#proposed.set(index, asker))
@@ -224,7 +231,7 @@ export class EpochService {
     this.#tell(store, { kind: 'told', number, answers })
   }
 
-  /** A store that waits for its own answer asks again by itself. */
+  /** Redirects a remote requester to the leader. Local requests are resent by the retry timer. */
   #elsewhere({ store, number }: Asker): void {
     if (store !== this.#parts.self)
       this.#tell(store, { kind: 'elsewhere', number, leader: this.group.leader })

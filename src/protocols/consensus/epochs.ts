@@ -1,13 +1,13 @@
 /**
- * Epochs: what the stores of a mesh agree on about strict tasks, by one Raft log. Each range has an epoch, held by one start of one
- * store: it alone acts for the strict tasks of the range. And it has marks: how far the changes of each actor are committed. The changes
- * themselves travel as ever, by the replication.
+ * The state machine that the Raft log replicates for strict (at-most-once and exactly-once) tasks. Each range has an
+ * epoch, whose holder is the only process that may change the range's strict tasks. Each range also has commit marks,
+ * which record how many of each actor's changes are committed. The changes themselves use normal replication.
  *
- * - A change counts once enough stores have it, and a mark above it was accepted under the epoch at hand. So what a former holder
- *   could not mark has never counted: no run was begun by it, and no caller was told.
- * - A new holder begins once it has everything up to the marks. So it knows of each run that was begun, of each end and each cancel.
+ * - A change is committed once a write quorum has it and a mark that covers it is accepted under the current epoch. A
+ *   change that a former holder failed to mark never started a run and was never acknowledged.
+ * - A new holder starts only after catching up to the marks, so it knows every committed start, end and cancellation.
  *
- * All members apply the same entries, from this state alone. An entry of thousands of changes names each range once.
+ * Applying an entry is deterministic. An entry lists each range once, even if it commits thousands of changes.
  */
 
 import { RANGES_MAX } from '../../lib/hash.ts'
@@ -28,14 +28,16 @@ import {
   varuint,
 } from '../../lib/layout.ts'
 
-/** The rules that an entry is applied by: a later version's entries say another number. */
+/** Version of the rules for applying an entry. Every entry includes it. */
 const RULES = 1
 const ACTORS_MAX = 100_000
 
-/** How far the changes of an actor are committed; actors by their start ids. */
+/** The last committed change number of each actor, by the actor's start ID. */
 export type Marks = ReadonlyMap<string, number>
 
-/** The actors of the value that is being written or read, which names each once, in a table before it; the number 0 is nobody. */
+/**
+ * Actor table of the value being encoded or decoded. The value refers to actors by index, and index 0 means no actor.
+ */
 const numbers = new Map<string, number>()
 let names: readonly string[] = []
 
@@ -56,10 +58,10 @@ const marks = mapped(
 
 export const STEPS = ofRanges(
   union('kind', {
-    /** Only if the range is at the epoch `after`, as a late repetition must take nothing from its holder. */
+    /** Succeeds only if the range's epoch equals `after`, so a delayed duplicate cannot depose the current holder. */
     acquire: { range, after: varuint, holder: actor },
     commit: { range, epoch: varuint, marks },
-    /** Changes nothing: is the epoch still held? */
+    /** A read-only check that the epoch is still current. */
     look: { range, epoch: varuint },
   }),
 )
@@ -68,11 +70,11 @@ export type EpochStep = ValueOf<typeof STEPS>[number]
 export const ANSWERS = ofRanges(
   struct({
     range,
-    /** The step was carried out, or had been; the epoch is held. */
+    /** True if the step succeeded, now or earlier, and the requester holds the epoch. */
     ok: isOne,
-    /** At which the range is now. */
+    /** The range's current epoch. */
     epoch: varuint,
-    /** Of a range that was acquired: all that its new holder has to have. */
+    /** After a successful `acquire`, the commit marks to which the new holder must catch up. */
     marks,
   }),
 )
@@ -91,12 +93,12 @@ const NO_MARKS: Marks = new Map()
 export class Epochs {
   readonly #ranges = new Map<number, RangeEpoch>()
 
-  /** Ranges that have had an epoch. */
+  /** Number of ranges that have an epoch. */
   get size(): number {
     return this.#ranges.size
   }
 
-  /** Carries out the steps of an entry, in their order. */
+  /** Applies the steps of one log entry in order. */
   apply(steps: readonly EpochStep[]): EpochAnswer[] {
     return steps.map(step => this.#step(step))
   }
@@ -125,7 +127,7 @@ export class Epochs {
     return { range, ok, epoch: at.epoch, marks: ok ? new Map(at.marks) : NO_MARKS }
   }
 
-  /** Nobody holds an epoch any more, and the next ones are far above: some of them may have been lost. */
+  /** Revokes all epochs and advances them by `by`. Recovery uses this to skip epoch numbers that may have been lost. */
   renew(by: number): void {
     for (const at of this.#ranges.values()) {
       at.epoch += by
@@ -149,7 +151,7 @@ export class Epochs {
   }
 }
 
-/** The rules, the table of actors, and an item for each range. */
+/** Layout with the rules version, the actor table and one item per range. */
 function ofRanges<T>(item: Layout<T>): Layout<readonly T[]> {
   const head = struct(constant('rules', RULES), { table: list(hex(8), ACTORS_MAX) })
   const items = list(item, RANGES_MAX)

@@ -1,12 +1,12 @@
 /**
- * The disk of a group, under the letter `g` of the store (engine/store/keys.ts):
+ * Persists the Raft group's state under the store's key prefix `g` (engine/store/keys.ts):
  *
- *   gs           the store that wrote all this, the generation of the group, term and vote
- *   gb           the state as of an entry, which stands for all entries up to it
- *   ge<index>    an entry behind it
+ *   gs           the writing member's ID, the group's generation, the term and the vote
+ *   gb           the snapshot, which replaces all entries up to the log's base
+ *   ge<index>    a log entry after the snapshot
  *
- * Each value is sealed. Entries, term and vote are synced before anybody hears of them; a new base only has to come before what is
- * written after it.
+ * Every value has a checksum. Entries, term and vote are synced before they are acknowledged. A compaction needs no
+ * sync, because it only has to precede later writes.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -18,7 +18,10 @@ import { ENTRY, type Entry, LOG_BASE, type LogBase } from './raft/messages.ts'
 import type { HardState, RaftOutput } from './raft/output.ts'
 
 export const GENERATION_BYTES = 8
-/** A group that lost most of its voters is begun anew from one of them: the greater generation wins. Its id is random, as two may be begun at once. */
+/**
+ * Recovery from the loss of a voter majority starts a new generation of the group. The higher generation wins. The
+ * random ID breaks ties between concurrent recoveries.
+ */
 export const GENERATION = struct({ number: varuint, id: hex(GENERATION_BYTES) })
 export type Generation = ValueOf<typeof GENERATION>
 
@@ -33,7 +36,7 @@ interface KeptGroup {
   readonly generation: Generation
   readonly hard: HardState
   readonly base: LogBase | undefined
-  /** As of the base. */
+  /** The snapshot at `base`. */
   readonly state: Uint8Array | undefined
   readonly entries: readonly Entry[]
 }
@@ -50,7 +53,7 @@ export class GroupDisk {
   readonly #store: Pick<Store, 'getMany' | 'cursor' | 'write'>
   readonly #self: string
   #generation = FIRST_GENERATION
-  /** The entries that are there lie behind the one, up to the other. */
+  /** The stored entries have indexes in (#base, #last]. */
   #base = 0
   #last = 0
 
@@ -59,7 +62,7 @@ export class GroupDisk {
     this.#self = self
   }
 
-  /** Undefined: this store has taken no part. What it wrote under another id is not its own. */
+  /** Returns undefined if this member has no Raft state. State that was written under another member ID is deleted. */
   async load(): Promise<KeptGroup | undefined> {
     const [state, base] = await this.#store.getMany([STATE_KEY, BASE_KEY])
     if (state === undefined) return undefined
@@ -104,10 +107,11 @@ export class GroupDisk {
     }
   }
 
-  /** Writes what a turn of the group has brought, synced. */
+  /** Writes and syncs the term, vote and new entries of one Raft output. */
   write(generation: Generation, hard: HardState, { from, entries }: RaftOutput): Promise<void> {
     const ops: StoreOp[] = [this.#hardOp(generation, hard)]
-    // Else a crash before the state of the new generation comes would make that of the former one a part of it.
+    // Delete the old generation's log. Otherwise, a crash before the new snapshot arrives would make it part of the new
+    // generation.
     if (compareGenerations(generation, this.#generation) !== 0) {
       ops.push({ type: 'del', key: BASE_KEY }, ...this.#deletions(this.#last))
       this.#generation = generation
@@ -124,7 +128,7 @@ export class GroupDisk {
     return this.#store.write(ops, { sync: true })
   }
 
-  /** The state stands for all entries up to the base. */
+  /** Replaces all entries up to `base` with the snapshot `state`. */
   async compact(base: LogBase, state: Uint8Array): Promise<void> {
     const ops: StoreOp[] = [baseOp(base, state), ...this.#deletions(base.index)]
     this.#base = base.index

@@ -1,9 +1,9 @@
 /**
- * A store's part in the Raft group of its mesh: the rules of raft/ over disk, network and time. What is committed is applied to the epochs,
- * in order; the log behind them is dropped now and then.
+ * Connects the Raft algorithm in raft/ to this member's disk, network and clock. It applies committed entries to the
+ * epochs in order, and periodically compacts the log.
  *
- * The group is there from the founding of the mesh on, so that its voters follow the stores that there are, and the loss of a founder loses
- * nothing. As long as nobody needs it, it rests (protocols/consensus/raft/raft.ts), and costs a few messages a minute.
+ * The group exists from bootstrap, so its voters track membership changes and losing a founder is harmless. An unused
+ * group goes idle (protocols/consensus/raft/raft.ts) and sends only a few messages per minute.
  */
 
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts'
@@ -27,9 +27,12 @@ import type { HardState, RaftOutput } from './raft/output.ts'
 import { Raft, type RaftOptions } from './raft/raft.ts'
 
 export interface GroupOptions extends RaftOptions {
-  /** So many applied entries stay in the log. More: a member that was away longer needs no copy of the state, and a start takes longer. */
+  /**
+   * Number of applied entries that triggers compaction. A higher value lets more members catch up without a snapshot,
+   * but slows startup.
+   */
   readonly logMax: number
-  /** A copy of the state that is not confirmed in this time is sent again, ms. */
+  /** Time after which an unacknowledged snapshot is resent. */
   readonly copyMs: number
 }
 
@@ -37,27 +40,30 @@ interface GroupParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   readonly random: Random
   readonly disk: GroupDisk
-  /** This store. */
+  /** This member's ID. */
   readonly self: string
-  /** The stores of the mesh that are not gone. */
+  /** The mesh members that are not `gone`. */
   readonly stores: () => readonly GroupStore[]
-  /** Copies that tasks of the mesh have. */
+  /** The number of replicas per range. */
   readonly copies: () => number
-  /** By the founding of the mesh, which each of its stores knows alike. */
+  /** The initial voters. All members derive the same list from the bootstrap decision. */
   readonly firstVoters: () => readonly string[]
   readonly send: (store: string, bytes: Uint8Array) => void
-  /** An entry that this member had proposed under the number was applied; undefined: another one took its place. */
+  /**
+   * Called when this member's proposal at `index` is applied. `answers` is undefined if the entry was overwritten or
+   * leadership was lost.
+   */
   readonly applied: (index: number, answers: readonly EpochAnswer[] | undefined) => void
-  /** This member still led when the read was asked for. */
+  /** Called when a quorum has confirmed that this member was still the leader when the read began. */
   readonly confirmed: (read: number) => void
-  /** Another one leads, or nobody does. */
+  /** Called when the leader changes, with undefined if there is no leader. */
   readonly ledBy: (store: string | undefined) => void
   readonly failed: (error: unknown) => void
 }
 
 const STATE_BYTES_MAX = 64 * 1024 * 1024
 export const COPY = struct({ term: varuint, base: LOG_BASE, state: lenBytes(STATE_BYTES_MAX) })
-/** Of epochs, when a group is begun anew: some of the last may be lost. */
+/** Recovery advances every epoch by this amount, because the latest epochs may have been lost. */
 const RENEWAL = 1000
 
 export class Group {
@@ -70,14 +76,14 @@ export class Group {
   #hard: HardState = { term: 0, vote: undefined }
   #applied = 0
   #leader: string | undefined
-  /** By index: the term in which this member proposed the entry. */
+  /** The term of each of this member's pending proposals, by log index. */
   readonly #proposed = new Map<number, number>()
-  /** Reads that wait until all up to the index is applied. */
+  /** Confirmed reads that wait until the log is applied up to `index`. */
   #reads: Array<{ readonly read: number; readonly index: number }> = []
-  /** Members that get a copy of the state, and since when. */
+  /** Send time of each unacknowledged snapshot, by member. */
   readonly #copying = new Map<string, number>()
   #told: KnownVoters | undefined
-  /** The disk was read. */
+  /** True once the persisted state is loaded. */
   #isOpen = false
   #opening: Promise<void> | undefined
   #isWanted = false
@@ -91,7 +97,7 @@ export class Group {
     this.#earliestTimer = new EarliestTimer(parts.clock, () => this.#tick())
   }
 
-  /** Goes on where the store was. Before that nothing may be said. */
+  /** Loads the persisted state. No message may be sent until this completes. */
   open(): Promise<void> {
     this.#opening ??= this.#open()
     return this.#opening
@@ -113,7 +119,10 @@ export class Group {
     this.#begin(new RaftLog(base, kept.entries))
   }
 
-  /** Somebody in the mesh has had strict tasks, as far as this member knows: after a start also by what is in its log, not yet committed anew. */
+  /**
+   * True if the mesh is known to have used strict tasks. Unapplied entries count too, because after a restart they are
+   * not yet known to be committed.
+   */
   get isUsed(): boolean {
     return (
       this.#epochs.size > 0 ||
@@ -121,7 +130,7 @@ export class Group {
     )
   }
 
-  /** As far as is known here. */
+  /** The leader, if this member knows it. */
   get leader(): string | undefined {
     return this.#raft?.leader
   }
@@ -134,7 +143,7 @@ export class Group {
     return this.known.voters
   }
 
-  /** A store that is no member hears from others who votes. */
+  /** The latest known voters. Includes reports from peers, which are the only source for members outside the group. */
   get known(): KnownVoters {
     const log = this.#raft?.log ?? new RaftLog(this.#firstBase())
     const entryAt = (index: number) => ({
@@ -152,7 +161,10 @@ export class Group {
     this.#told = this.#told === undefined ? told : merged(this.#told, told)
   }
 
-  /** The voters that are away, if the others are too few to elect a leader; and those others. */
+  /**
+   * If too few voters are live to elect a leader, lists the unreachable (`away`) and live (`left`) voters. Otherwise
+   * undefined.
+   */
   get missed(): { readonly away: readonly string[]; readonly left: readonly string[] } | undefined {
     const { voters, proposed } = this.known
     const live = new Set(this.#parts.stores().flatMap(({ store, isLive }) => (isLive ? store : [])))
@@ -165,7 +177,7 @@ export class Group {
     return this.voters.includes(this.#parts.self)
   }
 
-  /** Somebody needs the group, or may: a store begins with it as soon as it belongs to a mesh. */
+  /** Starts the group or ends its idle mode. Called for each request, and when the member joins a mesh. */
   wake(): void {
     if (this.#isStopped) return
     if (this.#raft !== undefined) {
@@ -181,7 +193,10 @@ export class Group {
     this.#begin(new RaftLog(this.#firstBase()))
   }
 
-  /** `taken` gets the index under which `applied` tells of it; it is not called if this member does not lead, or hands over. */
+  /**
+   * Proposes an entry. `onAccepted` receives the log index that `applied` will report. It is not called if this member
+   * is not the leader or is transferring leadership.
+   */
   propose(steps: Uint8Array, taken: (index: number) => void): void {
     const raft = this.#raftNow()
     if (raft === undefined || !raft.mayAct) return
@@ -192,7 +207,10 @@ export class Group {
     this.#turn()
   }
 
-  /** `taken` gets the number under which `confirmed` tells of it; it is not called if this member does not lead. */
+  /**
+   * Starts a linearizable read. `onAccepted` receives the number that `confirmed` will report. It is not called if this
+   * member is not the leader.
+   */
   read(taken: (read: number) => void): void {
     const read = this.#raftNow()?.read()
     if (read === undefined) return
@@ -200,23 +218,23 @@ export class Group {
     this.#turn()
   }
 
-  /** As of what is applied here. */
+  /** Evaluates read-only steps against the locally applied state. */
   answer(steps: readonly EpochStep[]): EpochAnswer[] {
     return this.#epochs.apply(steps.filter(({ kind }) => kind === 'look'))
   }
 
-  /** Other stores live than before, or more of them know of the group. */
+  /** Call when the set of live members, or of members that support Raft, changes. */
   viewChanged(): void {
     const raft = this.#raftNow()
     if (raft === undefined || this.#isStopped) return
     for (const { store, isLive } of this.#parts.stores()) if (!isLive) raft.gone(store)
-    // Nobody leads, and those who can be asked now could not before.
+    // If there is no leader, campaign soon, because more voters may now be reachable.
     raft.gone(undefined)
     if (raft.role === 'leader') this.#steer(raft)
     this.#turn()
   }
 
-  /** The rules, as of now. */
+  /** Returns the Raft instance after advancing its clock. */
   #raftNow(): Raft | undefined {
     this.#raft?.passTime(this.#parts.clock.monotonic())
     return this.#raft
@@ -224,7 +242,7 @@ export class Group {
 
   receive(from: string, bytes: Uint8Array): void {
     if (this.#isStopped) return
-    // What is missed comes again.
+    // Dropping the message is safe, because the sender retransmits.
     if (!this.#isOpen) return this.wake()
     const reader = new ByteReader(bytes)
     const generation = GENERATION.read(reader)
@@ -245,8 +263,8 @@ export class Group {
   }
 
   /**
-   * Begins the group anew from what this store has, with it as the only voter: most of the voters are lost. All others learn from it. What
-   * only the lost ones knew was never done, as far as the mesh is concerned.
+   * Recovers from the loss of a voter majority. Starts a new generation from this member's state, with this member as
+   * the only voter. Entries that only the lost voters had are discarded.
    */
   async renew(): Promise<void> {
     await this.open()
@@ -254,14 +272,14 @@ export class Group {
     const generation = { number: this.#generation.number + 1, id: id.toString('hex') }
     const epochs = Epochs.decode(this.#epochs.encode())
     const log = this.#raft?.log
-    // Entries that are not known to be committed may be.
+    // Apply the remaining entries too, because they may have been committed without this member's knowledge.
     for (const entry of log?.from(this.#applied + 1) ?? [])
       if (entry.kind === 'data') epochs.apply(decode(STEPS, entry.data))
     epochs.renew(RENEWAL)
     const voters = { voters: [this.#parts.self], learners: [] }
     const base = { index: (log?.last ?? 0) + 1, term: this.#hard.term + 1, voters }
     const hard = { term: base.term, vote: undefined }
-    // Nothing is said meanwhile.
+    // Stop handling messages until the new state is on disk.
     this.#raft = undefined
     this.#isOpen = false
     await this.#parts.disk.replace(generation, hard, base, epochs.encode())
@@ -273,7 +291,7 @@ export class Group {
     this.#begin(new RaftLog(base))
   }
 
-  // --- the rules
+  // --- Driving the Raft state machine
 
   #firstBase(): LogBase {
     const { firstVoters } = this.#parts
@@ -286,14 +304,14 @@ export class Group {
     const known = { log, state: this.#hard, applied: this.#applied, now: clock.monotonic() }
     const raft = new Raft(self, known, this.#options, random)
     this.#tickedAt = known.now
-    // Nothing was heard yet: whoever leads is not disturbed by a question.
+    // No leader is known yet, so campaign soon. The pre-vote does not disrupt an existing leader.
     raft.gone(undefined)
     this.#raft = raft
     this.#arm()
     return raft
   }
 
-  /** A newer generation: what is here counts no longer. */
+  /** Discards the local state and joins a newer generation. */
   #forget(generation: Generation): void {
     this.#generation = generation
     this.#hard = { term: 0, vote: undefined }
@@ -320,7 +338,7 @@ export class Group {
     this.#turn()
   }
 
-  /** Brings the voters in line with the stores that there are. */
+  /** Adjusts the voters to the current mesh membership. */
   #steer(raft: Raft): void {
     if (!raft.mayAct) return
     const { self, stores, copies } = this.#parts
@@ -334,13 +352,16 @@ export class Group {
     if (next !== undefined) raft.changeVoters(next)
   }
 
-  /** Looks at the clock often enough that a sleep of this process is told from a silent leader. */
+  /** Schedules ticks often enough to distinguish a suspension of this process from a silent leader. */
   #arm(): void {
     if (this.#raft === undefined || this.#isStopped) return
     this.#earliestTimer.set(Math.min(this.#raft.nextAt, this.#tickedAt + this.#raft.patienceMs * 0.4))
   }
 
-  /** One write at a time: what comes meanwhile goes into the next. */
+  /**
+   * Sends and persists Raft's pending output. Only one write is in flight, and later output is batched into the next
+   * write.
+   */
   #turn(): void {
     const raft = this.#raft
     if (raft === undefined || this.#isBusy || this.#isStopped) return
@@ -365,7 +386,10 @@ export class Group {
     )
   }
 
-  /** What is told here may ask for more, which waits until all of the turn is applied. */
+  /**
+   * Completes an output after its sync. Callbacks may submit new requests, which wait until the whole output is
+   * applied.
+   */
   #synced(raft: Raft, output: RaftOutput): void {
     this.#isBusy = true
     for (const { to, message } of output.afterSync) this.#send(to, RAFT_MESSAGE, message)
@@ -404,7 +428,7 @@ export class Group {
   #tellLeader(leader: string | undefined): void {
     if (leader === this.#leader) return
     this.#leader = leader
-    // Whether what was proposed here has counted is known to the next leader.
+    // Only the next leader knows whether the pending proposals were committed, so requesters must retry there.
     if (leader !== this.#parts.self) this.#refuseProposed()
     this.#parts.ledBy(leader)
   }
@@ -414,9 +438,9 @@ export class Group {
     this.#proposed.clear()
   }
 
-  // --- messages
+  // --- Messages
 
-  /** The generation, whether it is a copy, and the body. */
+  /** A message consists of the generation, a flag that marks snapshots, and the body. */
   #send<T>(to: string, layout: Layout<T>, body: T): void {
     const out = new ByteWriter(256)
     GENERATION.write(out, this.#generation)
@@ -430,11 +454,11 @@ export class Group {
     this.#send(to, COPY, { term: raft.term, base: this.#baseNow(raft), state: this.#epochs.encode() })
   }
 
-  /** It counts once it is on the disk. */
+  /** Installs a snapshot. It takes effect only after it is synced. */
   #receiveCopy(from: string, { term, base, state }: ValueOf<typeof COPY>): void {
     const epochs = Epochs.decode(state)
     const raft = this.#raft ?? this.#begin(new RaftLog(this.#firstBase()))
-    // The next copy comes in a while.
+    // Dropping the snapshot is safe, because the leader resends it after a timeout.
     if (this.#isBusy || term < raft.term) return
     if (base.index <= raft.commit) {
       raft.restore(from, term, base)
@@ -459,7 +483,10 @@ export class Group {
   }
 }
 
-/** A proposed change is over once its place in the log is passed, or a leader of a later term has committed something. */
+/**
+ * Merges two voter reports. A proposed change is dropped once its index has been applied, or an entry of a later term
+ * has been committed.
+ */
 function merged(a: KnownVoters, b: KnownVoters): KnownVoters {
   if (a.generation !== b.generation) return a.generation > b.generation ? a : b
   const newer = b.index > a.index ? b : a
@@ -470,13 +497,14 @@ function merged(a: KnownVoters, b: KnownVoters): KnownVoters {
   return { ...newer, proposed }
 }
 
-/** Three of the founders, or the one: each store makes the same choice. */
+/** Deterministically picks three founders as voters, or one if there are fewer than three. */
 export function firstVotersOf(founders: readonly string[]): readonly string[] {
   return [...founders].sort().slice(0, founders.length >= 3 ? 3 : 1)
 }
 
-// --- Which stores of a mesh vote in its group, and the next step there. Three do where there are three (five, if tasks have five copies), else
-// one: of two voters neither could go. A successor first gets all that the others have; then the voter that is lost goes, and it comes.
+// --- Voter selection. A group has three voters, or five with at least five members and replicas. Smaller meshes have
+// one, because two voters would tolerate no failure. A replacement first catches up as a learner. The lost voter is
+// then removed, and the learner is promoted.
 
 export interface GroupStore {
   readonly store: string
@@ -485,14 +513,14 @@ export interface GroupStore {
 
 interface VotersNow extends Voters {
   readonly self: string
-  /** How far each other member has the log. */
+  /** The last log index that each follower is known to have. */
   readonly matches: ReadonlyMap<string, number>
   readonly commit: number
 }
 
 /**
- * The voters and learners that the leader should ask for; undefined: all is as it should be, or has to wait. `stores`: those of the mesh
- * that are not gone.
+ * Returns the next configuration for the leader to propose, or undefined if no change is needed or possible yet.
+ * `stores` lists the members that are not `gone`.
  */
 function nextVoters(now: VotersNow, stores: readonly GroupStore[], copies: number): Voters | undefined {
   const { voters, learners, self } = now
@@ -503,7 +531,7 @@ function nextVoters(now: VotersNow, stores: readonly GroupStore[], copies: numbe
   const wanted = stores
     .filter(({ store, isLive }) => isLive && !voters.includes(store))
     .map(({ store }) => store)
-    // Stores that learn already come first.
+    // Prefer existing learners.
     .sort((a, b) => Number(learners.includes(b)) - Number(learners.includes(a)) || (a < b ? -1 : 1))
     .slice(0, Math.max(0, size - kept.length))
   if (wanted.length !== learners.length || wanted.some(id => !learners.includes(id)))
@@ -517,7 +545,7 @@ function nextVoters(now: VotersNow, stores: readonly GroupStore[], copies: numbe
     return { voters: voters.filter(id => id !== leaves), learners }
   }
   if (wanted.length === 0) return undefined
-  // One becomes three in one go.
+  // A sole voter promotes all learners in one step, to avoid a configuration with two voters.
   const coming = voters.length === 1 ? wanted : wanted.slice(0, 1)
   return { voters: [...voters, ...coming], learners: learners.filter(id => !coming.includes(id)) }
 }

@@ -30,11 +30,11 @@ interface StrictRangesParts {
   /** The number of ranges in the mesh. */
   readonly rangeCount: number
   readonly owns: (range: number) => boolean
-  /** The unreachable voters, if the others are no majority. Otherwise empty. */
+  /** The unreachable voters if the remaining voters are not a majority, or else an empty list. */
   readonly missed: () => readonly string[]
   /** This node sees every member of the mesh as live. */
   readonly seesAll: () => boolean
-  /** A node that is no voter learns of new voters only by asking. */
+  /** Polls peers for the current voters. A node outside the Raft group is not notified of changes. */
   readonly askForVoters: () => void
   readonly requestTurnEnd: () => void
 }
@@ -68,7 +68,7 @@ interface EpochCheck {
   readonly done: (isHeld: boolean) => void
 }
 
-/** Commit entries in flight at the same time. More: shorter waits, more Raft entries. */
+/** Maximum commit entries in flight. A higher value shortens waits but produces more Raft entries. */
 const IN_FLIGHT_MAX = 2
 /**
  * The delay before a node takes back an epoch that it has lost, ms. It keeps two owners from taking the epoch from each other in a loop. It
@@ -190,7 +190,7 @@ export class StrictRanges {
     this.#parts.requestTurnEnd()
   }
 
-  /** The end of a turn. */
+  /** Sends the requests that were collected during this event-loop turn. */
   flush(): void {
     if (this.#isStopped) return
     this.#beginTenures()
@@ -204,7 +204,7 @@ export class StrictRanges {
     this.#earliestTimer.stop()
   }
 
-  /** Otherwise the first call in each range would be rejected and repeated. */
+  /** Requests the epochs of all owned ranges. Otherwise, the first call in each range would be rejected and retried. */
   #wantAll(): void {
     for (let range = 0; range < this.#parts.rangeCount; range++) this.#want(range)
   }
@@ -322,7 +322,7 @@ export class StrictRanges {
     })
   }
 
-  /** The range is at another epoch than this node assumed. */
+  /** Handles the discovery that the range's epoch differs from the one that this node assumed. */
   #lost(range: number, epoch: number): void {
     const { clock, seesAll } = this.#parts
     const known = this.#ranges.get(range) as StrictRange

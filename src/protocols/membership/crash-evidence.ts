@@ -1,22 +1,23 @@
 /**
- * CrashEvidence: tells a crash from silence. When a process dies, its machine resets the connection and refuses the redial.
- * With two witnesses of that (or as many as there can be) the member is away within a second, without a suspicion.
+ * Fast crash detection. When a process dies, its host resets the connection and refuses the redial. A node that sees
+ * this is a witness and casts a crash vote. With two witnesses (or as many as are possible), the member is marked
+ * `away` within a second, without a suspicion period.
  *
- * Invariant: a single witness never ends a member while others could have seen the crash as well: a middlebox can reset a
- * connection, and the refused address may be one of several. Members that this node has seen crash are not among those
- * others. A node that hears the member again withdraws its vote. Votes name a boot, and expire.
+ * Invariant: one witness is not enough if other members could have seen the crash. A middlebox can reset a connection,
+ * and the member may have other addresses. Members that this node saw crash do not count as possible witnesses. A node
+ * withdraws its vote when it receives anything from the member. Votes apply to one boot, and expire.
  *
- * A node that had no connection saw no reset: its refused dial is a vote once another node has voted. A refusal without any
- * reset is none: after a power cut all nodes start at different times.
+ * A node without a connection sees no reset, so its refused dial counts once another node has voted. A refusal alone is
+ * not evidence, because nodes start at different times after a power failure.
  */
 
 import type { StoreId } from './view.ts'
 
 interface Case {
   readonly boot: number
-  /** When the connection with it was reset; undefined if it was not. */
+  /** Time of the last connection reset, if any. */
   resetAt: number | undefined
-  /** When a dial to it was last refused. */
+  /** Time of the last refused dial, if any. */
   refusedAt: number | undefined
   readonly votes: Map<StoreId, number>
 }
@@ -31,12 +32,12 @@ export class CrashEvidence {
     this.#staleMs = staleMs
   }
 
-  /** The connection with the store was reset. */
+  /** Records that the connection to the member was reset. */
   reset(store: StoreId, boot: number, now: number): void {
     this.#case(store, boot).resetAt = now
   }
 
-  /** A dial was refused. True if that makes this node a witness. */
+  /** Records a refused dial. Returns true if this node has just become a witness. */
   refused(store: StoreId, boot: number, now: number): boolean {
     const found = this.#case(store, boot)
     if (found.boot !== boot) return false
@@ -52,7 +53,7 @@ export class CrashEvidence {
     return this.#cast(found, now)
   }
 
-  /** The store was heard, or is connected again: this node's own vote is void. */
+  /** Withdraws this node's own evidence, because the member has sent a frame or reconnected. */
   heard(store: StoreId): void {
     const found = this.#cases.get(store)
     if (found === undefined) return
@@ -70,12 +71,12 @@ export class CrashEvidence {
     return count
   }
 
-  /** The stores whose crash this node has witnessed. */
+  /** Returns the members whose crash this node has witnessed. */
   seen(now: number): StoreId[] {
     return [...this.#cases].flatMap(([store, found]) => (this.#fresh(found, this.#self, now) ? store : []))
   }
 
-  /** True while a refused redial would be a vote. */
+  /** Returns true if a refused redial would now make this node a witness. */
   waits(store: StoreId, now: number): boolean {
     const found = this.#cases.get(store)
     return (
@@ -87,7 +88,7 @@ export class CrashEvidence {
     this.#cases.delete(store)
   }
 
-  /** Drops expired cases; there are never more cases than members. */
+  /** Drops expired evidence. There is at most one entry per member. */
   prune(now: number): void {
     for (const [store, found] of this.#cases) {
       const newest = Math.max(

@@ -1,19 +1,17 @@
 /**
- * Detector: finds members that no longer answer. SWIM's probing (direct, then through other members), with Lifeguard's
- * suspicion and local health. It has no timers and no await: the coordinator calls `beat` often, and reports the frames that
- * arrive.
+ * Failure detector: SWIM's direct and indirect probes, with Lifeguard's suspicion timeouts and local health. It is
+ * synchronous and has no timers. `Membership` calls `tick` frequently and reports incoming frames.
  *
  * Invariants
- * - D1 A suspicion makes a member `away` only if this node has heard nothing of it since the suspicion began here. One-way
- *   loss would break this (its answers arrive, ours do not, or other members hear nothing): so any frame from the member
- *   withdraws this node's confirmation, and a suspicion that runs out over a member that was heard is dropped.
- * - D2 Time in which this node did not listen counts against no member: a late beat moves every deadline, and raises local
- *   health before any member is suspected. After a sleep every suspicion ends, and a new one takes its full time, as the
- *   members may be back. Otherwise a node whose network comes up late would take itself for the only one left, and run the
- *   tasks of the others.
- * - D3 A member is away only after this node has probed it in vain, more than once and through others: a refutation may be
- *   lost on its way to this node alone, and in a partition it queues behind the news about all other suspects.
- * - D4 A suspicion of an older (boot, incarnation) than the record's has no effect.
+ * - D1 A suspect becomes `away` only if this node has received nothing from it since the suspicion began here. To
+ *   tolerate one-way packet loss, any frame from the suspect withdraws this node's confirmation, and the suspicion then
+ *   expires without effect.
+ * - D2 Local pauses do not count against peers. A late tick worsens local health and extends every deadline before any
+ *   member is suspected. After a suspension, all suspicions are cleared and must run their full time again. Otherwise,
+ *   a node whose network resumes late would consider itself the only survivor and run the other members' tasks.
+ * - D3 A member becomes `away` only after this node has repeatedly failed to reach it, including through other members.
+ *   A refutation may be lost on its way to this node, or be queued behind other gossip during a partition.
+ * - D4 A suspicion about an older boot or incarnation than the member's record is ignored.
  */
 
 import type { Random } from '../../ports/random.ts'
@@ -21,38 +19,40 @@ import { Suspicion } from './suspicion.ts'
 import { stretched, type Timings } from './timings.ts'
 import type { MemberRecord, StoreId } from './view.ts'
 
-/** Further confirmations change nothing. */
+/** Maximum confirmations tracked per suspicion. More would not shorten its timeout. */
 const CONFIRMATIONS_MAX = 16
-/** Extra probes of suspects: so many times in a probe interval, and so many suspects at a time. */
+/** Rounds of extra probes per probe interval, and the maximum number of suspects probed per round. */
 const EXTRA_PROBES = 4
 const EXTRA_PROBED_MAX = 3
-/** In the last probe intervals of a suspicion the member is also probed if only other members suspect it. */
+/**
+ * During this many final probe intervals of a suspicion, the suspect is probed even if only other members suspect it.
+ */
 const LAST_INTERVALS = 2
-/** Rounds of indirect probes before a member may be away. */
+/** Rounds of indirect probes required before a member can be marked `away`. */
 const INDIRECT_ROUNDS_MIN = 3
 /**
- * A beat that is this late means that the machine slept, ms. At most `asleepMs` of the replication, after which a node asks
- * the others before it acts.
+ * A tick that is this late indicates a suspension. It must not exceed replication's `asleepMs`, after which a node
+ * activates its ranges again.
  */
 const ASLEEP_MS = 3000
 
-/** Calls of the detector, made inside its methods. */
+/** Callbacks that the detector invokes synchronously. */
 export interface DetectorActions {
-  /** The record of a store in the roster. */
+  /** Returns the member's roster record. */
   record(store: StoreId): MemberRecord | undefined
-  /** Live members, this one included. */
+  /** Returns the number of live members, including this one. */
   liveCount(): number
-  /** Live members other than the store: they can probe it for this node. */
+  /** Returns the live members that could probe `store` on this node's behalf. */
   helpers(store: StoreId): readonly StoreId[]
   ping(store: StoreId, seq: number): void
   pingThrough(helper: StoreId, store: StoreId, seq: number): void
   nack(asker: string, seq: number): void
   ackIndirectly(asker: string, seq: number): void
-  /** This node suspects the member itself: to be spread. */
+  /** Called when this node itself suspects the member. The suspicion must be gossiped. */
   confirmed(record: MemberRecord): void
-  /** The suspicion ran out without an answer: the member has failed. */
+  /** Called when a suspicion times out, so the member is considered failed. */
   failed(record: MemberRecord): void
-  /** A suspicion ended, and the member lives. */
+  /** Called when a suspicion ends without this node declaring a failure. */
   cleared(store: StoreId): void
 }
 
@@ -64,11 +64,11 @@ interface Probe {
   helpers: number
   nacks: number
   indirect: boolean
-  /** An extra probe of a suspect: no answer to it means nothing new. */
+  /** True for an extra probe of a suspect. Its failure has no effect. */
   readonly isExtra: boolean
 }
 
-/** A probe on behalf of another node, the asker. */
+/** A probe on behalf of another node (`asker`). */
 interface IndirectProbe {
   readonly asker: string
   readonly seq: number
@@ -80,9 +80,9 @@ interface IndirectProbe {
 interface DetectorOptions {
   readonly self: StoreId
   readonly timings: Timings
-  /** Probes on behalf of other nodes at one time; further requests are dropped. */
+  /** Maximum concurrent probes on behalf of other nodes. Further requests are dropped. */
   readonly indirectProbesMax: number
-  /** The least time between two probes while nobody is suspected, ms. Default: none. */
+  /** Returns the minimum time between probes while no member is suspected. There is no minimum by default. */
   readonly restMs?: (() => number) | undefined
 }
 
@@ -106,7 +106,7 @@ export class Detector {
     this.#actions = actions
     this.#health = new LocalHealth(options.timings.healthMax)
     this.#order = new ProbeOrder(ports.random)
-    // Nodes that start together must not probe in step.
+    // Add jitter, so nodes that start together do not probe in lockstep.
     this.#nextProbeAt = now + ports.random.float() * options.timings.probeMs
   }
 
@@ -122,7 +122,7 @@ export class Detector {
     return this.#suspicions.keys()
   }
 
-  /** The record of a member is new or has changed. */
+  /** Call when a member's record is added or changed. */
   changed(record: MemberRecord): void {
     if (record.store === this.#options.self) return
     if (record.state === 'live') this.#order.add(record.store)
@@ -141,14 +141,14 @@ export class Detector {
     if (this.#suspicions.has(store)) this.#clearSuspicion(store)
   }
 
-  /** Any frame came straight from the store. */
+  /** Records that a frame arrived directly from the member. */
   markAlive(store: StoreId, now: number): void {
     this.#heardAt.set(store, now)
     const suspicion = this.#suspicions.get(store)
     if (suspicion?.withdraw(this.#options.self) === true) this.#clearSuspicion(store)
   }
 
-  /** Another member suspects the store. True if that is a new confirmation. */
+  /** Records that `voter` suspects the member. Returns true if this is a new confirmation. */
   suspected(store: StoreId, boot: number, incarnation: number, voter: StoreId, now: number): boolean {
     const record = this.#actions.record(store)
     if (record === undefined || record.state !== 'live') return false
@@ -156,12 +156,12 @@ export class Detector {
     return this.#suspicion(record, now).confirm(voter, CONFIRMATIONS_MAX)
   }
 
-  /** This node had to refute a suspicion. */
+  /** Records that this node had to refute a suspicion, which worsens its local health. */
   refuted(): void {
     this.#health.refuted()
   }
 
-  /** An answer to a probe, direct or through a helper: the store lives either way. */
+  /** Handles the acknowledgement of a direct or indirect probe. */
   answered(seq: number, now: number): void {
     const probeFor = this.#indirectProbes.get(seq)
     if (probeFor !== undefined) {
@@ -181,7 +181,7 @@ export class Detector {
     if (probe !== undefined) probe.nacks = Math.min(probe.helpers, probe.nacks + 1)
   }
 
-  /** Probes the store on behalf of another node. */
+  /** Probes a member on behalf of another node. */
   probeFor(asker: string, seq: number, store: StoreId, now: number): void {
     if (this.#indirectProbes.size >= this.#options.indirectProbesMax) return
     const { ackMs } = this.#options.timings
@@ -196,7 +196,7 @@ export class Detector {
     this.#actions.ping(store, own)
   }
 
-  /** A probe or a suspicion is under way. */
+  /** True while any probe or suspicion is pending. */
   get isWaiting(): boolean {
     return this.#probes.size > 0 || this.#suspicions.size > 0 || this.#indirectProbes.size > 0
   }
@@ -206,7 +206,7 @@ export class Detector {
     return this.#nextProbeAt
   }
 
-  /** To be called every `beatMs` while `isWaiting`, otherwise when a probe is due; `lateMs`: by how much this call is late. */
+  /** Call every `beatMs` while `isWaiting`, and otherwise when a probe is due. `lateMs` is how late this call is. */
   beat(now: number, lateMs: number): void {
     const { timings } = this.#options
     if (lateMs > timings.lateMsMax) {
@@ -253,8 +253,8 @@ export class Detector {
   }
 
   /**
-   * Helpers that may reach the store come first: those that do not suspect it, are no suspects, and were not asked before.
-   * So where a partition splits the mesh, the few members that reach both sides are found.
+   * Chooses members for an indirect probe. It prefers members that are neither accusers nor suspects and have not been
+   * asked yet. In a partial partition, this finds the few members that reach both sides.
    */
   #helpersFor(store: StoreId): StoreId[] {
     const { indirectProbeCount } = this.#options.timings
@@ -274,14 +274,14 @@ export class Detector {
     this.#health.probeFailed(probe.helpers, probe.helpers - probe.nacks)
     const record = this.#actions.record(probe.store)
     if (record === undefined || record.state !== 'live') return
-    // It did not answer the probe, but it sent something: a lost packet, no failure.
+    // The member sent another frame during the probe, so the missing acknowledgement was only packet loss.
     if ((this.#heardAt.get(probe.store) ?? -Infinity) >= probe.startedAt) return
     if (this.#suspicion(record, now).confirmOwn(this.#options.self, now)) this.#actions.confirmed(record)
   }
 
   /**
-   * Probes the members that this node suspects, and those whose suspicion ends soon: any answer ends it, and the probe tells
-   * them of it.
+   * Probes this node's own suspects, and suspects that are about to time out. The probe carries the suspicion, so the
+   * member can refute it.
    */
   #probeSuspects(now: number): void {
     const { timings } = this.#options
@@ -293,8 +293,8 @@ export class Detector {
     }
     for (const [store, suspicion] of sample(asked, EXTRA_PROBED_MAX, this.#random)) {
       this.#actions.ping(store, this.#nextSeq())
-      // If only this node is cut off from the member, and loses packets to the helpers as well, then its own probes prove
-      // nothing. With few helpers each lost packet costs an answer: they are asked throughout the suspicion.
+      // Direct probes prove nothing if only this node's link to the suspect is down. With few helpers, packet loss can
+      // easily defeat an indirect probe, so repeat it throughout the suspicion.
       const areFew = this.#actions.helpers(store).length < timings.indirectProbeCount
       if (!areFew && this.#endsAt(suspicion, now) > soon) continue
       suspicion.askedThrough(now)
@@ -358,7 +358,7 @@ export class Detector {
     this.#actions.cleared(store)
   }
 
-  /** After a sleep, answers to earlier probes may be lost. */
+  /** Discards all probes and suspicions after a suspension, because responses may have been lost. */
   #forgetProbes(): void {
     this.#probes.clear()
     this.#indirectProbes.clear()
@@ -383,9 +383,8 @@ export class Detector {
   }
 }
 
-// --- LocalHealth: how badly this node itself seems to be doing, from 0 (well) to `max` (Lifeguard's local health multiplier). A
-// node that gets few answers, whose timers are late, or that has to refute suspicions is likely to be at fault itself: its
-// probes wait longer before they fail.
+// --- Lifeguard's local health multiplier, from 0 (healthy) to `max`. Missing responses, late timers and refutations
+// suggest that this node is at fault, so its probes get longer timeouts.
 
 export class LocalHealth {
   readonly #max: number
@@ -414,7 +413,7 @@ export class LocalHealth {
     this.#add(1)
   }
 
-  /** A timer was late, by `times` times the time that an answer may take. */
+  /** A timer fired late. `times` is the delay as a multiple of the probe timeout. */
   late(times: number): void {
     this.#add(Math.max(1, Math.floor(times)))
   }
@@ -424,8 +423,8 @@ export class LocalHealth {
   }
 }
 
-// --- ProbeOrder: the member to probe next. Members are shuffled and then taken in turn (SWIM, section 4.3): each comes once a
-// round, so a failed one is certainly probed within two rounds. A new member gets a random place in the round.
+// --- Round-robin probing in shuffled order (SWIM, section 4.3). Each member is probed once per round, so a failure is
+// found within two rounds. A new member is inserted at a random position.
 
 export class ProbeOrder<T> {
   readonly #random: Random

@@ -1,10 +1,10 @@
 /**
- * Founder: decides when a fresh store takes part in the founding, and when it proposes. The consensus itself is in
- * founding.ts.
+ * Decides when a new member participates in bootstrapping a mesh, and when it proposes. The Paxos protocol itself is in
+ * founding.ts. A "fresh" member is one that belongs to no mesh yet.
  *
- * It proposes when all of `expect` stores are connected, or a majority after the wait. The first by store id proposes at
- * once, the others later, each with jitter. It takes no part before it has looked for a founded mesh, nor while it sees one
- *: it asks to join instead.
+ * A member proposes when all `expect` members are connected, or after a wait if a majority is connected. The lowest
+ * member ID proposes first, and the others follow with jitter. A member first searches for an existing mesh. If it
+ * finds one, it asks to join instead.
  */
 
 import type { Network } from '../../ports/network.ts'
@@ -46,7 +46,10 @@ interface FounderOptions {
   readonly replicas: number
   readonly isAdoptable?: boolean | undefined
   readonly timings: Timings
-  /** There are `join` addresses, where a mesh may be: `expect: 1` then does not found at once. */
+  /**
+   * True if `join` addresses are configured. They may lead to an existing mesh, so even `expect: 1` waits before
+   * bootstrapping.
+   */
   readonly seeded: boolean
 }
 
@@ -55,7 +58,7 @@ export class Founder {
   readonly #parts: FounderParts
   readonly #actions: FounderActions
   readonly #founding: Founding
-  /** Addresses of fresh stores that other stores have told of. */
+  /** Addresses of the fresh members learned from hellos. */
   readonly #addresses = new Map<StoreId, readonly string[]>()
   readonly #startedAt: number
   #changedAt: number
@@ -81,17 +84,17 @@ export class Founder {
     return this.#options.expect
   }
 
-  /** Fresh stores that could found the mesh now, this one included. */
+  /** Number of connected fresh members, including this one. */
   get here(): number {
     return this.#freshPeers().length + 1
   }
 
-  /** True once this store has promised: it may then join only the mesh of that founding. */
+  /** True once this member has made a Paxos promise. It may then join only a mesh with the same `expect`. */
   get bound(): boolean {
     return this.#founding.bound
   }
 
-  /** It has promised nothing, and knows no other fresh store. */
+  /** True if this member has made no promise and knows no other fresh member. */
   get isAlone(): boolean {
     return !this.bound && this.#founding.seen.size === 1
   }
@@ -100,19 +103,19 @@ export class Founder {
     return this.#stopped || this.#founding.overfull
   }
 
-  /** Known fresh stores, for the hello. */
+  /** Returns the other known fresh members, for the hello message. */
   fresh(): FreshPeer[] {
     return [...this.#founding.seen]
       .filter(store => store !== this.#options.self)
       .map(store => ({ store, addresses: this.#addresses.get(store) ?? [] }))
   }
 
-  /** Addresses of known fresh stores, to dial. */
+  /** Addresses of the known fresh members, for dialing. */
   get addresses(): string[] {
     return [...this.#addresses.values()].flat()
   }
 
-  /** A fresh store said hello. */
+  /** Handles a hello from a fresh member. */
   met(hello: MemberHello, now: number): void {
     if (hello.expect !== this.#options.expect) return
     this.#meet(hello.record.store, hello.record.addresses, now)
@@ -120,7 +123,7 @@ export class Founder {
     this.#checkRoom()
   }
 
-  /** Another store saw more fresh stores than may take part. */
+  /** Stops participating, because more than `expect` fresh members were seen. */
   stop(line: string): void {
     if (this.#stopped) return
     this.#stopped = true
@@ -129,7 +132,7 @@ export class Founder {
 
   receive(from: StoreId, message: FoundingMessage, now: number): void {
     if (this.#stopped) return
-    // Without an answer the sender asks again.
+    // It is safe not to respond yet, because the proposer retries.
     const takesPart = this.#parts.search.mayFound(now)
     this.#run(takesPart ? this.#founding.receive(from, message) : this.#founding.overhear(from, message))
     this.#checkRoom()
@@ -155,7 +158,7 @@ export class Founder {
     const rank = peers.filter(peer => peer.store < this.#options.self).length
     this.#proposeAt ??= now + (rank + this.#parts.random.float() * 0.5) * timings.helloMs
     if (now < this.#proposeAt) return
-    // The next try repeats what was lost; jitter keeps two proposers from outvoting each other for ever.
+    // Schedule a retry in case messages are lost. Jitter keeps two proposers from preempting each other forever.
     this.#proposeAt = now + (2 + this.#parts.random.float() * 2 * expect) * timings.helloMs
     this.#run(this.#founding.propose(this.#valueOf(peers)))
   }
@@ -181,7 +184,7 @@ export class Founder {
     )
   }
 
-  /** Fresh stores of the same `expect` that are connected. */
+  /** Returns the connected fresh members that have the same `expect`. */
   #freshPeers(): MemberRecord[] {
     const fresh: MemberRecord[] = []
     for (const { hello, meshId } of this.#parts.peers.all) {
@@ -196,7 +199,10 @@ export class Founder {
     if (peer !== undefined) this.#parts.send(peer.node, message)
   }
 
-  /** The state is synced before its effects are carried out; later effects wait, as commits end in order. */
+  /**
+   * Executes the effects, first syncing the state if it changed. Commits complete in order, so effects that wait for a
+   * sync stay ordered.
+   */
   #run(effects: readonly FoundingEffect[]): void {
     const persists = effects.some(effect => effect.type === 'persist')
     if (!persists) return this.#act(effects)
@@ -221,13 +227,13 @@ function meshIdOf(random: Random): string {
   return Buffer.from(random.bytes(16)).toString('hex')
 }
 
-// --- LoneFounder: founds a mesh of one for a fresh store that has `join` addresses, if all others that could be there would
-// find this store (`foundsAlone` of the options). That may change while it waits.
+// --- Bootstraps a one-member mesh despite `join` addresses, if discovery has designated this member (the `foundsAlone`
+// option). The designation can change while the member waits.
 //
-// Invariant F6: it founds only after it has looked for a mesh, and after `foundsAlone` has held for so long
-// that every live node had the time to find it. Once it has seen a founded mesh it never founds: that mesh may come back.
+// Invariant F6: the member first searches for a mesh, and must stay designated long enough for every live node to find
+// it. It never bootstraps after seeing an existing mesh, because that mesh may return.
 
-/** The mesh of a store without `join` addresses. */
+/** Returns the bootstrap decision for a mesh with this member as its only founder. */
 export function foundedAlone(
   random: Random,
   own: MemberRecord,
@@ -244,7 +250,7 @@ interface LoneFounderOptions {
 export class LoneFounder {
   readonly #search: Pick<MeshSearch, 'mayFound' | 'seesMesh'>
   readonly #options: LoneFounderOptions
-  /** Since when `foundsAlone` has held. */
+  /** The time since which `foundsAlone` has been continuously true. */
   #since: number | undefined
   #hasSeenMesh = false
 
@@ -253,7 +259,7 @@ export class LoneFounder {
     this.#options = options
   }
 
-  /** To be called at each beat: a change between two calls goes unseen. */
+  /** Returns true when it is time to bootstrap. Call this on every tick, because changes between calls are missed. */
   isTime(now: number): boolean {
     const { foundsAlone, timings } = this.#options
     this.#hasSeenMesh ||= this.#search.seesMesh
@@ -266,15 +272,13 @@ export class LoneFounder {
   }
 }
 
-// --- MeshSearch: decides whether a new store may take part in a founding yet. Only the `join` addresses can lead to a mesh that exists
-// already, so each of them gets the chance to answer before this store helps to found another one.
+// --- Searches the `join` addresses for an existing mesh before this member helps to bootstrap a new one.
 //
-// Invariant F5: a store proposes, promises and accepts nothing before it has looked for a mesh, nor while it sees one. It
-// has looked when each address was reached and its node has said hello, or the dial failed; at the latest after
-// `foundingLookMs`, so that a machine that never answers stops no founding. The trade: a mesh that takes longer to answer is
-// missed, and a second one may be founded.
+// Invariant F5: a member does not propose, promise or accept until the search ends, or while it sees a mesh. The search
+// ends when every address has sent a hello or failed to connect. It also ends after `foundingLookMs`, so a silent host
+// cannot block bootstrap. The trade-off is that a slower mesh is missed, and a second mesh may form.
 
-/** A peer may take as long as this many hellos to send its own. Clients never send one. */
+/** Number of hello intervals to wait for a connected peer's hello. Clients never send one. */
 const HELLOS = 3
 
 interface MeshSearchParts {
@@ -291,10 +295,10 @@ export class MeshSearch {
   readonly #parts: MeshSearchParts
   readonly #options: MeshSearchOptions
   readonly #startedAt: number
-  /** Stays true: later dials go to addresses that were found since. */
+  /** Once true, this stays true. Later dials do not reopen the search. */
   #hasLooked = false
 
-  /** To be made just before the addresses are dialled. */
+  /** Create the search just before dialing the `join` addresses. */
   constructor(parts: MeshSearchParts, options: MeshSearchOptions, now: number) {
     this.#parts = parts
     this.#options = options
@@ -316,7 +320,7 @@ export class MeshSearch {
     return true
   }
 
-  /** A member of a founded mesh is connected: it could admit this store. */
+  /** True if a member of an existing mesh is connected and could admit this member. */
   get seesMesh(): boolean {
     for (const peer of this.#parts.peers.all)
       if (peer.meshId !== undefined && peer.hello?.admitted) return true

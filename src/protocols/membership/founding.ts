@@ -1,20 +1,21 @@
 /**
- * The founding: single-decree Paxos (L. Lamport, Paxos Made Simple, 2001) among fresh stores, at most `expect` of them. The
- * value is the mesh: its random id, its founders, the number of ranges Q and of replicas R. A majority is one of `expect`,
- * never of the stores that happen to be up, so two sides of a partition cannot both found a mesh.
+ * Bootstraps a mesh with single-decree Paxos (L. Lamport, Paxos Made Simple, 2001) among up to `expect` fresh members,
+ * which belong to no mesh yet. They decide a random mesh ID, the founders, the range count Q and the replica count R.
+ * The majority is computed from `expect` rather than from the reachable members, so two sides of a partition cannot
+ * both bootstrap.
  *
  * Invariants
- * - F1 At most one value is decided. A forgotten promise or acceptance would break this: so both are synced before they are
- *   sent, and a store's own promise before its own prepare (a ballot never stands for two values).
- * - F2 A majority of `expect` counts fresh stores, each once; a wiped store counts as another one.
- * - F3 A store that knows more than `expect` fresh stores takes no further part. Each message has the fresh stores seen so
- *   far, and they are on disk beside the promise, so that a restart does not admit one more.
- * - F4 All stores take part under the same `expect`.
- * - F5 A store that has not yet looked for a founded mesh, or sees one, takes no part (founder.ts). A store may stop taking
- *   part at any time.
+ * - F1 At most one value is decided. Promises and acceptances are synced before they are sent. A proposer syncs its own
+ *   promise before sending a prepare, so a ballot is never reused for another value.
+ * - F2 Each fresh member counts once towards the majority. A wiped store counts as a different member.
+ * - F3 A member that knows more than `expect` fresh members stops participating. The known members are included in
+ *   messages and persisted with the promise, so a restart cannot make room for another.
+ * - F4 All participants use the same `expect`.
+ * - F5 A member does not participate before searching for an existing mesh, or while it sees one (founder.ts). It is
+ *   always safe to stop participating.
  *
- * Synchronous and without time: the coordinator decides when to propose. Effects are in order: the state is synced at
- * `persist`, before the sends that follow.
+ * This class is synchronous and has no timers, so the caller decides when to propose. Effects are ordered: a `persist`
+ * must be synced before the following sends.
  */
 
 import { invariant } from '../../errors.ts'
@@ -32,12 +33,12 @@ export interface FoundingValue {
   readonly expect: number
   readonly ranges: number
   readonly replicas: number
-  /** Each range is in one store, whose place another node takes over when its own is gone. `replicas` is 1. */
+  /** True if ranges are not replicated (`replicas` is 1), because another node takes over a failed node's store. */
   readonly isKeptOnce?: true | undefined
   readonly founders: readonly MemberRecord[]
 }
 
-/** A mesh of stores that others take over, and that keep each range once. */
+/** Sets `isKeptOnce` if the stores support failover and `replicas` is 1. */
 export function keptOnceIf(isAdoptable: boolean | undefined, value: FoundingValue): FoundingValue {
   return isAdoptable === true && value.replicas === 1 ? { ...value, isKeptOnce: true } : value
 }
@@ -47,10 +48,10 @@ export interface Accepted {
   readonly value: FoundingValue
 }
 
-/** The acceptor's state, on disk. */
+/** The Paxos acceptor's persistent state. */
 export interface FoundingState {
   readonly expect: number
-  /** Fresh stores that took part or were ready to, this one included. */
+  /** The known fresh members, including this one. */
   readonly seen: readonly StoreId[]
   readonly promised: Ballot | undefined
   readonly accepted: Accepted | undefined
@@ -76,13 +77,13 @@ export type FoundingMessage =
       readonly seen: readonly StoreId[]
     }
   | { readonly type: 'accepted'; readonly ballot: Ballot }
-  /** The answer to a ballot that is below the promised one. */
+  /** Rejects a ballot that is lower than the promised ballot. */
   | { readonly type: 'outvoted'; readonly ballot: Ballot; readonly promised: Ballot }
 
 export type FoundingEffect =
   | { readonly type: 'persist' }
   | { readonly type: 'send'; readonly to: StoreId; readonly message: FoundingMessage }
-  /** To every known fresh store but this one. */
+  /** Sends the message to all other known fresh members. */
   | { readonly type: 'broadcast'; readonly message: FoundingMessage }
   | { readonly type: 'decided'; readonly value: FoundingValue }
 
@@ -123,7 +124,7 @@ export class Founding {
     }
   }
 
-  /** True once this store has promised. */
+  /** True once this member has made a promise. */
   get bound(): boolean {
     return this.#promised !== undefined
   }
@@ -132,19 +133,19 @@ export class Founding {
     return this.#seen
   }
 
-  /** More fresh stores are known than may take part. */
+  /** True if more than `expect` fresh members are known. */
   get overfull(): boolean {
     return this.#seen.size > this.#expect
   }
 
-  /** Adds a fresh store; true if it was not known. Keeps at most one more than may take part. */
+  /** Adds a fresh member, and returns true if it was added. At most `expect` + 1 members are tracked. */
   meet(store: StoreId): boolean {
     if (this.#seen.has(store) || this.overfull) return false
     this.#seen.add(store)
     return true
   }
 
-  /** Asks for promises, under a ballot above all known ones. */
+  /** Starts Paxos phase 1 with a ballot above all known ballots. */
   propose(ours: FoundingValue): FoundingEffect[] {
     invariant(ours.founders.length >= foundingQuorum(this.#expect), 'the founders are at least a quorum')
     if (this.overfull) return []
@@ -162,7 +163,7 @@ export class Founding {
     return [{ type: 'persist' }, { type: 'broadcast', message }, ...this.#choose(proposal)]
   }
 
-  /** Takes no part in the message, but counts the stores it names (F3). */
+  /** Records the members that the message names (F3), without otherwise acting on it. */
   overhear(from: StoreId, message: FoundingMessage): FoundingEffect[] {
     this.meet(from)
     if ('seen' in message) for (const store of message.seen) this.meet(store)
@@ -210,7 +211,10 @@ export class Founding {
     return this.#choose(proposal)
   }
 
-  /** With a majority of promises, chooses the accepted value of the highest ballot, or this store's own if there is none. */
+  /**
+   * Starts phase 2 once a majority has promised. Proposes the accepted value with the highest ballot, or else this
+   * member's own value.
+   */
   #choose(proposal: Proposal): FoundingEffect[] {
     if (proposal.promises.size < foundingQuorum(this.#expect)) return []
     if (compareBallots(proposal.ballot, this.#promised as Ballot) !== 0) return []
@@ -251,7 +255,10 @@ export class Founding {
     return [{ type: 'decided', value: proposal.value }]
   }
 
-  /** Gives the proposal up; the next one has a higher ballot. To promise more than was asked is always safe. */
+  /**
+   * Abandons the proposal and adopts the higher ballot, so the next proposal exceeds it. Raising a promise is always
+   * safe.
+   */
   #onOutvoted(ballot: Ballot, promised: Ballot): FoundingEffect[] {
     const proposal = this.#proposal
     if (proposal === undefined || compareBallots(proposal.ballot, ballot) !== 0) return []

@@ -1,7 +1,7 @@
 /**
- * GossipQueue: news to be spread, each under a key, so that later news of the same kind replaces it. News that was sent
- * least goes first (SWIM, section 4.1), and leaves the queue after a multiple of log N sends. Bounded: a full queue drops
- * what was sent most; the push-pull reaches members that missed it.
+ * A bounded queue of gossip updates. A new update replaces an earlier one with the same key. The least-sent updates go
+ * first (SWIM, section 4.1), and each is removed after O(log N) sends. A full queue drops the most-sent update. Members
+ * that missed it catch up in a full state exchange.
  */
 
 interface Item {
@@ -12,11 +12,11 @@ interface Item {
 export class GossipQueue {
   readonly #itemsMax: number
   readonly #came: () => void
-  /** By how often it was sent, each in order of arrival. */
+  /** Updates grouped by send count. Each group is in insertion order. */
   readonly #rounds: Map<string, Item>[] = []
   readonly #places = new Map<string, number>()
 
-  /** `came`: called for each piece that is added. */
+  /** `onAdded` is called for every added update. */
   constructor(itemsMax: number, came: () => void = () => {}) {
     this.#itemsMax = itemsMax
     this.#came = came
@@ -41,7 +41,7 @@ export class GossipQueue {
     this.#places.delete(key)
   }
 
-  /** Takes news for one frame, up to `bytesMax`, and counts it as sent. */
+  /** Returns the updates for one frame, up to `bytesMax`, and increments their send counts. */
   take(bytesMax: number, countMax: number, transmissionsMax: number): Uint8Array[] {
     const taken: [string, Item][] = []
     let left = bytesMax

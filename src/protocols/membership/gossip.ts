@@ -1,10 +1,10 @@
 /**
- * Gossip: sends and receives the frames between members: probes, news, full states. The handshake decides which peers are
- * members. Every frame that comes directly from a member proves that it lives.
+ * Sends and receives membership frames: probes, gossip updates and full states. The handshake determines which peers
+ * are members. Any frame received directly from a member proves that it is alive.
  *
- * Each ping and ack has the sender's view id. If it differs from this node's while no news is on its way, the two push-pull:
- * they send each other their full states, each node at most once a second. So a quiet mesh sends no states. Under constant
- * news a node that has agreed with no member for long push-pulls all the same.
+ * Pings and acks carry the sender's view ID. If the IDs still differ after a quiet period, the two members exchange
+ * their full states (push-pull), at most once a second. A mesh with matching views sends no states. If updates never
+ * stop, a member that has long disagreed with all peers exchanges states anyway.
  */
 
 import { CorruptBytes } from '../../lib/bytes.ts'
@@ -42,7 +42,7 @@ export interface ExchangeContext {
   founder(): Founder | undefined
 }
 
-/** Settling times without agreement with any member, after which a push-pull does not wait for quiet. */
+/** After this many settling periods without a matching view, a state exchange no longer waits for a quiet period. */
 const SETTLE_TIMES_MAX = 5
 
 type MemberMessage = Extract<
@@ -54,9 +54,9 @@ export class Gossip {
   readonly #context: ExchangeContext
   readonly #chunkBytes: number
   #stateAt = 0
-  /** When a member last had the same view. */
+  /** The last time at which a peer reported the same view as this member. */
   #agreedAt = 0
-  /** Nodes that are known to have the mark of this store's removal. */
+  /** Nodes that have confirmed this member's removal marker. */
   readonly leaveHeard = new Set<string>()
 
   constructor(context: ExchangeContext) {
@@ -69,7 +69,7 @@ export class Gossip {
   send(node: string, message: OutgoingMessage): void {
     const { network, self } = this.#context
     const frame = encodeMessage(this.#context.meshId(), self.startId, message)
-    // A frame that the network does not take counts as lost.
+    // The liveness channel is best effort, so a rejected frame is treated as packet loss.
     network.send(node, 'liveness', frame)
   }
 
@@ -97,7 +97,7 @@ export class Gossip {
     this.send(peer.node, { type: 'ping', seq, target: store, viewId, journalSeq: self.journalSeq(), news })
   }
 
-  /** Pings a connected member that counts as away: it may not know that it has to refute that. */
+  /** Pings one connected member that is not marked as live. It may not know that it needs to refute that state. */
   pingAway(): void {
     const { members, peers, random } = this.#context
     const away: StoreId[] = []
@@ -119,7 +119,7 @@ export class Gossip {
     this.send(peer.node, { type: 'ping-req', seq, target: store, news: this.#newsFor(helper) })
   }
 
-  /** Sends queued news to some members. */
+  /** Sends queued updates to a few random members. */
   gossip(): void {
     const members = this.#context.members()
     for (const peer of this.somePeers(this.#context.timings.gossipFanout)) {
@@ -132,7 +132,7 @@ export class Gossip {
     for (const peer of this.somePeers(count)) this.send(peer.node, { type: 'news', news: [news] })
   }
 
-  /** Sends the full state; `want`: and asks for the peer's. */
+  /** Sends the full state. If `want` is true, also requests the peer's state. */
   sendState(peer: ConnectedPeer, want: boolean, now: number): void {
     if (want) {
       if (now < this.#stateAt) return
@@ -160,7 +160,7 @@ export class Gossip {
     const { message } = envelope
     if (message.type === 'hello') return handshake.onHello(peer, envelope, message, now)
     if (message.type === 'refuse') return handshake.onRefuse(envelope, message)
-    // The peer has not said hello, or has restarted since.
+    // The peer has sent no hello, or has restarted since its last hello.
     if (peer.hello === undefined || peer.hello.record.startId !== envelope.startId) {
       if (now >= peer.nextHelloAt) handshake.sendHello(peer, now)
       return
@@ -176,7 +176,7 @@ export class Gossip {
       case 'accept':
       case 'accepted':
       case 'outvoted':
-        // The hello of a founded mesh makes the peer ask to join.
+        // The mesh already exists. This member's hello will make the peer ask to join.
         if (this.#context.meshId() !== undefined) return handshake.sendHello(peer, now)
         if (peer.meshId === undefined && peer.hello.role === 'node')
           this.#context.founder()?.receive(store, message, now)
@@ -192,7 +192,7 @@ export class Gossip {
     const members = this.#context.members()
     const handshake = this.#context.handshake()
     if (members.roster.isRemoved(store)) {
-      // A state may be the removal mark itself, with a question whether it has arrived.
+      // Accept `state` frames from a removed member, because a leaving member uses them to get its removal confirmed.
       if (message.type !== 'state' && now >= peer.nextHelloAt) handshake.refuseRemoved(peer, now)
       if (message.type !== 'state') return
     } else if (members.roster.has(store)) {

@@ -1,17 +1,18 @@
 /**
- * Handshake: identifies the peer at the other end of a connection, and decides what follows. Both send hellos until each
- * knows that the other has its own. Then a member merges the peer's record, a fresh store asks a member to admit it, and two
- * fresh stores count each other for the founding.
+ * Identifies the peer on a new connection. Both sides send hellos until each has confirmed the other's. Two members
+ * then merge each other's records. A fresh member, which has no mesh yet, asks to be admitted. Two fresh members count
+ * each other for bootstrap.
  *
  * Invariants
- * - H1 Two meshes never merge: nothing is merged from a peer with another mesh id (OTHER_MESH).
- * - H2 Only an admitted member admits others, and the newcomer's record is on the member's disk before the welcome is sent.
- * - H3 A store that promised in a founding joins no mesh but one that was founded under the same `expect`: its vote may have
- *   been the decisive one.
- * - H4 A refusal names the start that it is meant for, so a late one has no effect on another start.
- * - H5 A newcomer's first view is complete: it takes none before it has each part of a member's (state-transfer.ts). With a part
- *   only it could take itself for a majority, and own ranges that other stores keep.
- * - H6 A store that nobody would take over joins no mesh that keeps each range once: its ranges would wait for it for ever.
+ * - H1 Two meshes never merge. No state is accepted from a peer with a different mesh ID (OTHER_MESH).
+ * - H2 Only an admitted member admits others. It syncs the new member's record before sending the welcome.
+ * - H3 A member that made a promise during bootstrap joins only a mesh with the same `expect`, because its vote may
+ *   have been decisive.
+ * - H4 A rejection names the start to which it applies, so a delayed rejection cannot affect a later start.
+ * - H5 A new member waits for all chunks of a view (state-transfer.ts). With a partial view, it could mistake itself
+ *   for a majority and claim other members' ranges.
+ * - H6 A member whose store does not support failover cannot join an unreplicated mesh. If it failed, its ranges would
+ *   be unavailable forever.
  */
 
 import type { Founder } from './founder.ts'
@@ -33,7 +34,7 @@ import { stateChunks, Welcome } from './state-transfer.ts'
 import type { Timings } from './timings.ts'
 import type { MemberRecord, StoreId } from './view.ts'
 
-/** The coordinator, as the handshake uses it. */
+/** The parts of `Membership` that the handshake uses. */
 export interface HandshakeContext {
   readonly self: MembershipSelf
   readonly options: MembershipOptions
@@ -43,15 +44,15 @@ export interface HandshakeContext {
   founder(): Founder | undefined
   mesh(): FoundingValue | undefined
   isAdmitted(): boolean
-  /** This store is neither removed nor rolled back. */
+  /** Returns true unless this member was removed or rolled back. */
   mayEnter(): boolean
   viewId(): string
   send(node: string, message: OutgoingMessage): void
-  /** Syncs what was put, then calls `after`. */
+  /** Syncs the pending writes, then calls `after`. */
   commit(after: () => void): void
-  /** Sends the full state; `want`: and asks for the peer's. */
+  /** Sends the full state. If `want` is true, also requests the peer's state. */
   sendState(peer: ConnectedPeer, want: boolean, now: number): void
-  /** This store belongs to the mesh from now on. */
+  /** Makes this member part of the given mesh. */
   adopt(mesh: FoundingValue, records: readonly MemberRecord[]): void
   refusedBy(code: RefusalCode, line: string): void
 }
@@ -60,7 +61,7 @@ export class Handshake {
   readonly #context: HandshakeContext
   readonly #members: Members
   readonly #starts: readonly OwnStart[]
-  /** The journal's synced sequence at this start. */
+  /** The journal's synced sequence number when this process started. */
   readonly #startSeq: number
   readonly #welcome: Welcome
 
@@ -72,7 +73,7 @@ export class Handshake {
     this.#welcome = new Welcome(context.options.limits.membersMax)
   }
 
-  /** `want`: asks for an answer even if both have said hello, as the peer's state may have changed. */
+  /** Set `want` to request a reply even after the handshake is complete, in case the peer's state has changed. */
   sendHello(peer: ConnectedPeer, now: number, want = false): void {
     const { self, options, timings } = this.#context
     const founder = this.#context.founder()
@@ -97,7 +98,7 @@ export class Handshake {
     })
   }
 
-  /** Sends hellos and joins again that had no answer. */
+  /** Resends unanswered hellos and join requests. */
   beat(now: number): void {
     const { peers, options } = this.#context
     const asks = !this.#context.isAdmitted() && this.#context.mayEnter() && options.role === 'node'
@@ -124,7 +125,7 @@ export class Handshake {
     const known = peer.hello?.record.startId === record.startId
     if (!known && !this.#members.roster.has(record.store)) {
       const strangers = peers.strangers(store => this.#members.roster.has(store))
-      // The peer says hello again, and is let in once one of these strangers is admitted or gone.
+      // Too many non-members are connected. The peer repeats its hello until one of them is admitted or disconnects.
       if (strangers >= this.#context.options.limits.strangersMax) return
     }
     peers.introduced(peer, hello, envelope.meshId)
@@ -150,13 +151,13 @@ export class Handshake {
     const { self } = this.#context
     if (message.store !== self.store || message.startId !== self.startId) return
     const mesh = this.#context.mesh()
-    // Only this store's own mesh can remove it or call it rolled back.
+    // Only this member's own mesh can declare it removed or rolled back.
     const fatal = message.code === 'STORE_ROLLED_BACK' || message.code === 'REMOVED'
     if (fatal && mesh !== undefined && envelope.meshId !== mesh.meshId) return
     this.#context.refusedBy(message.code, message.line)
   }
 
-  /** A fresh store asks for admission. */
+  /** Handles a request for admission. */
   onJoin(peer: ConnectedPeer, store: StoreId, now: number): void {
     const { options, self } = this.#context
     const { hello } = peer
@@ -232,7 +233,7 @@ export class Handshake {
     const mesh = this.#context.mesh()
     peer.nextJoinAt = now + 2 * timings.helloMs
     if (peer.hello === undefined) return
-    // The peer's last hello may be outdated, and the peer a member by now.
+    // The peer may have become a member since its last hello, so request a new one.
     if (peer.meshId === undefined || !peer.hello.admitted) return this.sendHello(peer, now, true)
     if (mesh !== undefined && mesh.meshId !== peer.meshId) return
     if (peer.hello.isKeptOnce === true && this.#context.options.isAdoptable !== true)
@@ -247,11 +248,11 @@ export class Handshake {
     this.#members.judge(record.store, claimOf(hello))
     this.#members.heard(record.store, now)
     this.#endFormerStores(record)
-    // The peer holds this store for away, or has another view: they push-pull at once.
+    // The views differ, for example because the peer considers this member `away`. Exchange states immediately.
     if (hello.viewId !== this.#context.viewId()) this.#context.sendState(peer, true, now)
   }
 
-  /** A node has one store: another live store of the same node has no process any more. */
+  /** A node runs only one member, so any other live member with the same node ID must have stopped. */
   #endFormerStores(record: MemberRecord): void {
     for (const store of [...this.#members.roster.at(record.node)]) {
       const other = this.#members.roster.get(store)

@@ -1,4 +1,4 @@
-/** Members on the wire: the full record (some hundred bytes) and single news (twenty to fifty bytes). */
+/** Wire formats for a full member record (a few hundred bytes) and for a gossip update (20 to 50 bytes). */
 
 import {
   ascii,
@@ -21,7 +21,9 @@ export const ZONE_LENGTH_MAX = 64
 export const ADDRESS_LENGTH_MAX = 200
 export const ADDRESSES_MAX = 4
 export const WEIGHT_MAX = 1000
-/** For boots, incarnations and ballots: far above any real one, and low enough for exact sums. */
+/**
+ * Upper bound for boots, incarnations and ballots. It is far above real values, and low enough for exact arithmetic.
+ */
 export const COUNTER_MAX = 2 ** 40
 
 export const store = hex<StoreId>(16)
@@ -44,7 +46,7 @@ export const record: Layout<MemberRecord> = struct({
 
 export const NEWS = union('kind', {
   record: { record },
-  /** A new state of a boot whose record the receiver has; without effect if it has not. */
+  /** A state change. The receiver ignores it unless it has the member's record for that boot. */
   state: { store, boot: counter, incarnation: counter, state },
   suspect: { store, boot: counter, incarnation: counter, voter: store },
   /** The voter saw a reset and a refused redial. */
@@ -52,7 +54,7 @@ export const NEWS = union('kind', {
   removed: { store },
 })
 
-/** One piece of news, as pings, acks and news frames carry it. */
+/** One gossip update, as carried in the `news` field of a frame. */
 export type News = ValueOf<typeof NEWS>
 
 export function encodeNews(news: News): Uint8Array {

@@ -1,13 +1,13 @@
 /**
- * Members: all that is known of the stores of the mesh, and the only place where it changes: roster, suspicions, crash
- * votes, memories of starts, news to spread, and their copy on disk. Synchronous; its effects go through its actions.
+ * Owns and persists all state about the mesh's members: the roster, suspicions, crash votes, known starts and pending
+ * gossip. It is synchronous, and produces side effects through `MembersActions`.
  *
  * Invariants
- * - M1 Each change is a join (a record, a removal mark), so the order of messages does not matter.
- * - M2 This node's own statements (its start, an admission, a removal) are on its disk before they are spread. News from
- *   others may be spread before it is on this disk.
- * - M3 Only this node raises its own incarnation, above that of the suspicion. News of a later boot of this store, or of
- *   another start of this boot, means that this disk went back in time.
+ * - M1 Every change is a conflict-free merge of a record or removal marker, so message order does not matter.
+ * - M2 This node syncs its own start, admissions and removals before gossiping them. Updates from other members may be
+ *   forwarded earlier.
+ * - M3 Only this node increases its own incarnation, which it does to refute a suspicion. An update that shows a later
+ *   boot of this member, or another start of this boot, means that its data was rolled back.
  */
 
 import { invariant } from '../../errors.ts'
@@ -26,18 +26,18 @@ import type { MemberRecord, StoreId } from './view.ts'
 
 interface MembersActions
   extends Pick<DetectorActions, 'helpers' | 'ping' | 'pingThrough' | 'nack' | 'ackIndirectly'> {
-  /** Monotonic. */
+  /** Returns the monotonic time in ms. */
   now(): number
   /** The view may have changed. */
   changed(): void
-  /** There is news to spread. */
+  /** Called when a gossip update is queued. */
   newsCame(): void
   suspected(store: StoreId): void
   refuted(store: StoreId): void
   rolledBack(line: string): void
-  /** This store was removed, by its own leave or by a forget. */
+  /** Called when this member is removed, by `leave` or `forget`. */
   removed(): void
-  /** Sends this node's crash vote to some members at once, ahead of the queued news. */
+  /** Sends this node's crash vote to a few members immediately, bypassing the gossip queue. */
   urgent(news: Uint8Array): void
 }
 
@@ -59,9 +59,9 @@ export class Members {
   readonly #actions: MembersActions
   readonly #news: GossipQueue
   readonly #memories = new Map<StoreId, StoreMemory>()
-  /** Records and memories that changed since they were written, and that nothing waits for. */
+  /** Members with unsaved changes that can wait for the next periodic flush. */
   readonly #dirty = new Set<StoreId>()
-  /** Since when a member is known to be away. */
+  /** The time at which this node first saw each member as `away`. */
   readonly #awaySince = new Map<StoreId, number>()
   #own: MemberRecord
   #changedAt: number
@@ -98,7 +98,7 @@ export class Members {
     )
   }
 
-  /** This store's record, also before it is in the roster. */
+  /** This member's record. It is available even before admission. */
   get own(): MemberRecord {
     return this.#own
   }
@@ -112,13 +112,14 @@ export class Members {
     return this.#news.size > 0
   }
 
-  /** Takes over what was on disk; none of it is news. */
+  /** Restores the persisted members without gossiping them. */
   load(members: ReadonlyMap<StoreId, KeptMember>, now: number): void {
     for (const [store, { record, memory, removed }] of members) {
       if (removed) this.roster.remove(store)
       if (memory !== undefined) this.#memories.set(store, memory)
       if (record === undefined || removed) continue
-      // This node's former store has stopped. Its last boot may be unknown to the members, who would take it for a restart.
+      // Mark this node's previous member as `away`. Peers may not know its last boot, and would mistake a live record
+      // for a restart.
       const isFormer = record.node === this.#own.node && store !== this.#own.store
       const loaded: MemberRecord = isFormer && record.state === 'live' ? { ...record, state: 'away' } : record
       this.roster.merge(loaded)
@@ -127,7 +128,7 @@ export class Members {
     }
   }
 
-  /** Enters this store into the roster; its record is on disk before it is spread. */
+  /** Adds this member to the roster. Its record is synced before it is gossiped. */
   enter(): void {
     this.roster.merge(this.#own)
     const merged = this.roster.get(this.#own.store)
@@ -137,7 +138,7 @@ export class Members {
     this.#viewChanged()
   }
 
-  /** Takes this store out of all preference lists before it leaves. As it says so itself, no member has to detect it. */
+  /** Marks this member as `gone` before it leaves, which removes it from all replica sets without failure detection. */
   withdraw(): void {
     if (this.isWithdrawn) return
     this.#own = { ...this.#own, state: 'gone' }
@@ -173,7 +174,10 @@ export class Members {
     return true
   }
 
-  /** Removes a store for good; `then` is called when the mark is on disk. True if it was not removed before. */
+  /**
+   * Removes a member permanently, and calls `then` once the marker is synced. Returns false if the member was already
+   * removed.
+   */
   remove(store: StoreId, then?: () => void): boolean {
     if (!this.roster.remove(store)) {
       if (then !== undefined) this.#deps.disk.commit(then)
@@ -199,13 +203,16 @@ export class Members {
     for (const item of news) this.#receiveOne(item, now)
   }
 
-  /** A frame came directly from this store. */
+  /** Records that a frame arrived directly from the member. */
   heard(store: StoreId, now: number): void {
     this.detector.markAlive(store, now)
     this.crash.heard(store)
   }
 
-  /** Checks a claimed start against all that is known of its store; a string says why it is refused. */
+  /**
+   * Checks a member's claimed start for signs of a rollback. Returns the reason for rejection, or undefined if the
+   * start is valid.
+   */
   judge(store: StoreId, claim: StartClaim): string | undefined {
     const record = this.roster.get(store)
     if (record !== undefined && claim.boot < record.boot)
@@ -215,12 +222,12 @@ export class Members {
     }
     const verdict = checkRollback(this.#memories.get(store), claim)
     if (!verdict.ok) return verdict.why
-    // Only members are remembered: a stranger costs no memory.
+    // Track only roster members, so unknown peers cannot consume memory.
     if (record !== undefined && verdict.changed) this.#remember(store, verdict.memory)
     return undefined
   }
 
-  /** A journal sequence from a frame of the store's current start. */
+  /** Records the journal sequence number that a member reported for its current boot. */
   sequence(store: StoreId, boot: number, journalSeq: number): void {
     const memory = this.#memories.get(store)
     if (memory === undefined) return
@@ -230,13 +237,16 @@ export class Members {
     this.#dirty.add(store)
   }
 
-  /** The connection with a member was reset. */
+  /** Records a connection reset as crash evidence. */
   reset(store: StoreId, now: number): void {
     const record = this.roster.get(store)
     if (record?.state === 'live') this.crash.reset(store, record.boot, now)
   }
 
-  /** A dial was refused. A member at that address that is connected all the same has another address. */
+  /**
+   * Records a refused dial as crash evidence against the members at that address. A member that is still connected uses
+   * another address, and is skipped.
+   */
   dialRefused(address: string, isConnected: (node: string) => boolean, now: number): void {
     for (const { store, node, state, addresses } of this.roster.records) {
       const isThere = state === 'live' && addresses.includes(address) && store !== this.#deps.self.store
@@ -244,19 +254,22 @@ export class Members {
     }
   }
 
-  /** A dial of a member that is not connected was refused. */
+  /** Records a refused dial to a disconnected member. */
   refused(store: StoreId, now: number): void {
     const record = this.roster.get(store)
     if (record === undefined || record.state !== 'live') return
     if (this.crash.refused(store, record.boot, now)) this.#witness(record, now)
   }
 
-  /** The store's node has another store now: the process of this one is certainly gone. */
+  /** Marks a member as `away` because its node now runs a different member. */
   replaced(record: MemberRecord): void {
     this.#end(record)
   }
 
-  /** News for a frame to `target`. News against the target comes first, so that it can refute it. */
+  /**
+   * Returns the updates for a frame to `target`. Any accusation against the target comes first, so that it can refute
+   * it.
+   */
   take(target: StoreId | undefined, bytes: number): Uint8Array[] {
     const first: Uint8Array[] = []
     const record = target === undefined ? undefined : this.roster.get(target)
@@ -271,13 +284,16 @@ export class Members {
     return [...first, ...this.#news.take(bytes, NEWS_MAX - first.length, limit)]
   }
 
-  /** News that this node stops, so that no member has to detect it. */
+  /** Returns the update that announces this node's shutdown, which spares peers the failure detection. */
   awayNews(): Uint8Array {
     const { store, boot, incarnation } = this.#own
     return encodeNews({ kind: 'state', store, boot, incarnation, state: 'away' })
   }
 
-  /** Infrequent work: members that were away for `goneAfterMs` are gone, and expired votes are dropped. */
+  /**
+   * Periodic maintenance: drops expired crash votes, and marks members as `gone` after they have been `away` for
+   * `goneAfterMs`.
+   */
   slowBeat(now: number, goneAfterMs: number): void {
     this.crash.prune(now)
     for (const [store, since] of this.#awaySince) {
@@ -288,7 +304,7 @@ export class Members {
     }
   }
 
-  /** The store's node is live with another store: this store does not come back. */
+  /** Returns true if the member's node is live with a different store, so the member will not return. */
   #isSucceeded({ store, node }: MemberRecord): boolean {
     for (const other of this.roster.at(node))
       if (other !== store && this.roster.get(other)?.state === 'live') return true
@@ -331,14 +347,14 @@ export class Members {
     }
   }
 
-  /** This node is a witness of a crash: other members must know at once, as one witness is not enough. */
+  /** Announces this node's crash vote immediately, because a second witness is usually required. */
   #witness(record: MemberRecord, now: number): void {
     const { store, boot } = record
     const voter = this.#deps.self.store
     const news = encodeNews({ kind: 'crash', store, boot, voter })
     this.#actions.urgent(news)
     this.#news.put(crashKey(store, voter), news)
-    // This crash may leave no further witness for those that this node saw before.
+    // This crash removes a potential witness, so earlier crashes may now have enough votes.
     for (const seen of this.crash.seen(now)) {
       const each = this.roster.get(seen)
       if (each?.state === 'live') this.#countWitnesses(each, now)
@@ -354,7 +370,7 @@ export class Members {
     if (this.crash.witnesses(store, boot, now) >= wanted) this.#end(record)
   }
 
-  /** The member is away, as far as we can tell. */
+  /** Marks the member as `away`, unless it has refuted or restarted since `record`. */
   #end(record: MemberRecord): void {
     const now = this.roster.get(record.store)
     if (now === undefined || now.state !== 'live') return
@@ -370,7 +386,7 @@ export class Members {
     this.#news.put(suspectKey(store, voter), encodeNews({ kind: 'suspect', store, boot, incarnation, voter }))
   }
 
-  /** News about this store. */
+  /** Handles an update about this member by refuting it or detecting a rollback. */
   #onOwn(record: MemberRecord): boolean {
     const own = this.#own
     if (record.boot < own.boot) return false
@@ -391,7 +407,8 @@ export class Members {
   #refute(boot: number, incarnation: number): boolean {
     if (boot !== this.#own.boot || incarnation >= COUNTER_MAX || this.isWithdrawn) return false
     if (incarnation < this.#own.incarnation) {
-      // That member lacks the refutation: news is sent a limited number of times, and each may have been lost.
+      // The sender missed the earlier refutation, so repeat it. Updates are sent a limited number of times, and all
+      // copies can be lost.
       if (this.roster.has(this.#own.store)) this.#queueNews(this.#own, false)
       return false
     }
@@ -421,7 +438,7 @@ export class Members {
     this.#deps.disk.commit()
   }
 
-  /** To be followed by a commit or a flush. */
+  /** Buffers the member's state for writing. The caller must commit or flush afterwards. */
   #save(store: StoreId): void {
     this.#dirty.delete(store)
     if (this.roster.isRemoved(store)) return

@@ -1,9 +1,9 @@
 /**
- * Membership: which stores belong to the mesh, and which of them are live. It connects the parts (founding, handshake,
- * roster, detector, news) to the ports, has the only timer, and makes the view. It uses the liveness plane only, and relies
- * only on frames arriving whole.
+ * Tracks which members belong to the mesh and which are live. It connects bootstrap, the handshake, the roster, the
+ * failure detector and gossip to the ports. It owns their only timer and produces the view. It uses only the liveness
+ * channel, and assumes only that frames arrive intact.
  *
- * The assembler starts the network with `membership.events` (or passes these calls on), and then calls `start`. See
+ * The caller starts the network with `membership.events` (or forwards those events), and then calls `start`. See
  * docs/internals/membership.md.
  */
 
@@ -84,7 +84,7 @@ export class Membership {
     })
   }
 
-  /** For the network. Before `start`, connections are remembered and frames are dropped. */
+  /** Network event handlers. Before `start`, connections are recorded and frames are dropped. */
   readonly events: NetworkEvents = {
     connected: (node, address) => this.#guard(() => this.#onConnected(node, address)),
     disconnected: (node, why) => this.#guard(() => this.#onDisconnected(node, why)),
@@ -96,7 +96,7 @@ export class Membership {
     drained: () => {},
   }
 
-  /** Reads the disk, syncs this start, and begins. */
+  /** Loads the persisted state, syncs a record of this start, and starts the protocol. */
   async start(): Promise<void> {
     invariant(this.#state === 'new', 'membership is started once')
     const kept = await this.#disk.load()
@@ -124,7 +124,7 @@ export class Membership {
     this.#heartbeat.start()
   }
 
-  /** Tells the others that this node stops, so that they need not detect it, and writes what is not yet on disk. */
+  /** Announces the shutdown, so that peers need not detect it, and flushes pending writes. */
   async stop(): Promise<void> {
     const ran = this.#state === 'running'
     if (ran && this.#admitted) this.#gossip.urgent(this.#loaded().awayNews(), AWAY_NEWS_COUNT)
@@ -135,13 +135,15 @@ export class Membership {
     this.#calls.end()
   }
 
-  /** Takes this store out of all preference lists before it leaves, so that others copy what it holds. Cannot be undone. */
+  /** Removes this member from all replica sets before it leaves, so that peers copy its data. This cannot be undone. */
   withdraw(): void {
     this.#assertMember()
     this.#loaded().withdraw()
   }
 
-  /** Removes this store from the mesh for good. Resolves when another member knows of it, or after some seconds. */
+  /**
+   * Removes this member from the mesh permanently. Resolves when a peer confirms the removal, or after `LEAVE_MS_MAX`.
+   */
   async leave(): Promise<void> {
     this.#assertMember()
     this.#leaving = true
@@ -154,7 +156,7 @@ export class Membership {
     })
   }
 
-  /** Removes a store whose node is gone, for good. Resolves when the mark is on this disk. */
+  /** Permanently removes a member that is not live. Resolves when the removal marker is synced locally. */
   async forget(store: StoreId): Promise<void> {
     this.#assertMember()
     return forgetStore(store, this.#loaded())
@@ -176,7 +178,7 @@ export class Membership {
     return this.#mesh?.meshId
   }
 
-  /** While a mesh is being founded: how many stores it takes, and how many are connected. */
+  /** During bootstrap, the number of expected members and of connected members (`here`). */
   get founding(): { readonly expect: number; readonly here: number } | undefined {
     return this.#founder && { expect: this.#founder.expect, here: this.#founder.here }
   }
@@ -185,20 +187,20 @@ export class Membership {
     return this.#admitted
   }
 
-  /** The stores by which the mesh was founded; each of its stores knows the same. */
+  /** The members that bootstrapped the mesh. The list is the same on every member. */
   get founders(): readonly StoreId[] {
     return this.#mesh?.founders.map(({ store }) => store) ?? []
   }
 
-  /** This store was there when the mesh began: its first ranges had nothing to copy. */
+  /** True if this member helped to bootstrap the mesh, so its initial ranges had no data to copy. */
   get isFounder(): boolean {
     return this.founders.includes(this.#self.store)
   }
 
-  /** W: copies that make a change acknowledged. Infinity before there is a mesh, and for a store that is no longer a member. */
+  /** The write quorum W. It is Infinity unless this member is currently admitted to a mesh. */
   get quorum(): number {
     if (!this.#admitted || this.#mesh === undefined || this.#members === undefined) return Infinity
-    // A store that leaves no longer counts.
+    // A leaving member does not count itself.
     const size = this.#members.roster.size - (this.#members.isWithdrawn ? 1 : 0)
     return quorumOf(this.#mesh.replicas, size)
   }
@@ -208,25 +210,28 @@ export class Membership {
     return [...(this.#members?.detector.suspects ?? [])]
   }
 
-  /** A frame of another plane came from the node: it lives. Returns its store, if it has said hello. */
+  /**
+   * Records a frame on another channel as proof that the node is alive. Returns the node's member ID if its hello has
+   * arrived.
+   */
   heard(node: string): StoreId | undefined {
     const store = this.#peers.get(node)?.hello?.record.store
     if (store !== undefined) this.#members?.heard(store, this.#now())
     return store
   }
 
-  /** The store has left or was forgotten. Its node can only return with a new store. */
+  /** Returns true if the member has left or was forgotten. Its node can return only with a new member ID. */
   isRemoved(store: StoreId): boolean {
     return this.#members?.roster.isRemoved(store) === true
   }
 
-  /** The store has another view, as a message showed: both send each other their full states. */
+  /** Exchanges full states with a member whose messages show a different view. */
   exchangeViews(store: StoreId): void {
     const peer = this.#state === 'running' && this.#admitted ? this.#peers.of(store) : undefined
     if (peer !== undefined) this.#gossip.sendState(peer, true, this.#now())
   }
 
-  /** Sends a connected node the reason for its rejection. Every release reports this refusal to its operator. */
+  /** Sends a connected node the reason for its rejection. Every release reports this code to its operator. */
   reject(node: string, reason: string): void {
     const record = this.#peers.get(node)?.hello?.record
     if (record !== undefined) this.#handshake?.refuse(node, record, 'NOT_ADMITTED', reason)
@@ -251,7 +256,7 @@ export class Membership {
     this.#loaded().dialRefused(address, node => this.#peers.get(node) !== undefined, this.#now())
   }
 
-  /** Something is waited for: a founding, a hello, an answer, or news for a connected peer. */
+  /** True if frequent ticks are needed because admission, a hello, a probe or gossip is pending. */
   get #isBusy(): boolean {
     if (!this.#admitted || this.#founder !== undefined || this.#loneFounder !== undefined) return true
     const { detector, newsWaiting } = this.#loaded()
@@ -335,7 +340,7 @@ export class Membership {
     })
   }
 
-  /** The callbacks of the handshake and the exchange. */
+  /** Builds the context for `Handshake` and `Gossip`. */
   #context(): ExchangeContext & HandshakeContext {
     return {
       network: this.#ports.network,
@@ -361,15 +366,16 @@ export class Membership {
   }
 
   /**
-   * A fresh store without `join` founds alone; with `expect` it takes part in a founding; with `join` only it waits to be
-   * admitted. Where `foundsAlone` holds, and nobody is there, it founds alone all the same.
+   * Chooses how a member without a mesh starts. With `expect`, it participates in a bootstrap. With only `join`, it
+   * waits for admission. With neither, it bootstraps by itself. It also does so if `foundsAlone` is true and it finds
+   * no peer.
    */
   #makeFounder(state: FoundingState | undefined, now: number): void {
     if (this.#mesh !== undefined || this.#shutOut !== undefined || this.#options.role !== 'node') return
     const { join, ranges, replicas, isAdoptable, foundsAlone } = this.#options
     const [members, timings, context] = [this.#loaded(), this.#timings, this.#context()]
     const search = new MeshSearch(context, { join, timings }, now)
-    // A promise still binds a store that is started without `expect`.
+    // A persisted promise still applies if the node restarts without `expect`.
     const expect = this.#options.expect ?? state?.expect
     if (expect === undefined && join.length === 0) return this.#foundAlone()
     if (foundsAlone !== undefined) {
@@ -395,20 +401,20 @@ export class Membership {
   }
 
   #foundAlone(): void {
-    // From here on it promises nothing to others.
+    // Stop participating in any other bootstrap.
     this.#founder = this.#loneFounder = undefined
     const mesh = foundedAlone(this.#ports.random, this.#loaded().own, this.#options)
     this.#adopt(mesh, mesh.founders)
   }
 
   /**
-   * This store belongs to the mesh from now on. The mesh and its members are on disk, in one batch, before it acts as a
+   * Joins the given mesh. The bootstrap decision and the roster are synced in one batch before this node acts as a
    * member.
    */
   #adopt(mesh: FoundingValue, records: readonly MemberRecord[]): void {
     if (this.#admitted || this.#adopting || this.#shutOut !== undefined) return
     const members = this.#loaded()
-    // The founding may have left this store out: the founders will admit it.
+    // If this member is not among the founders, it asks them for admission later.
     const within = records.some(({ store }) => store === this.#self.store)
     this.#adopting = true
     this.#disk.putMesh(mesh)
@@ -421,7 +427,7 @@ export class Membership {
       if (!within || this.#shutOut !== undefined) return
       this.#admitted = true
       this.#announce()
-      // The hello tells waiting peers of the mesh, so that they can join.
+      // The hello announces the mesh to waiting peers, so that they can join.
       for (const peer of this.#peers.all) this.#handshake?.sendHello(peer, this.#now())
     })
   }
@@ -439,7 +445,7 @@ export class Membership {
     else this.#calls.refused(code, line)
   }
 
-  /** This store is no longer a member: it owns nothing, and starts again only with a new store id. */
+  /** Ends this node's membership. It gives up all ownership, and can return only with a new member ID. */
   #shut(code: 'REMOVED' | 'STORE_ROLLED_BACK', line: string): void {
     if (this.#shutOut !== undefined) return
     this.#shutOut = code
@@ -467,7 +473,7 @@ export class Membership {
     return isKeptOnce === true ? { ...view, isKeptOnce } : view
   }
 
-  /** A failed invariant ends membership, and the host is told. */
+  /** Runs `act`. If it throws, stops the membership protocol and notifies the host. */
   #guard(act: () => void): void {
     try {
       act()
@@ -500,12 +506,12 @@ export class Membership {
   }
 }
 
-// --- Departure: a store leaves the roster for good, by its own wish (leave) or an operator's (forget). The removal mark is on
-// this disk before anything is sent; a leaver then waits until another member has the mark, since its own disk goes.
+// --- Permanent removal of a member, by itself (leave) or by an operator (forget). The removal marker is synced before
+// it is sent. A leaving member also waits until a peer has the marker, because its own disk is about to disappear.
 
-/** How long a leave waits for another member to confirm the mark. */
+/** How long `leave` waits for a peer to confirm the removal marker. */
 const LEAVE_MS_MAX = 5000
-/** How many members are sent the mark at a time. */
+/** Number of peers that are sent the removal marker in each attempt. */
 const TOLD = 3
 
 interface DepartureContext {
@@ -517,8 +523,8 @@ interface DepartureContext {
 }
 
 /**
- * Resolves when another member has the mark, when no member is connected, or after `LEAVE_MS_MAX`: only this disk has the
- * mark then.
+ * Resolves when a peer confirms the removal marker. Also resolves if no member is connected or `LEAVE_MS_MAX` passes,
+ * in which case the marker may exist only locally.
  */
 async function leaveMesh(self: StoreId, context: DepartureContext): Promise<void> {
   const { clock, members, gossip } = context
@@ -533,7 +539,7 @@ async function leaveMesh(self: StoreId, context: DepartureContext): Promise<void
   await waitUntil(clock, isTold, { pauseMs: context.retryMs, forMs: LEAVE_MS_MAX })
 }
 
-/** Resolves when the mark is on this disk; it spreads from there. */
+/** Resolves when the removal marker is synced locally. Gossip then spreads it. */
 async function forgetStore(store: StoreId, members: Members): Promise<void> {
   if (members.roster.isRemoved(store)) return
   const record = members.roster.get(store)

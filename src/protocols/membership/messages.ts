@@ -1,6 +1,6 @@
 /**
- * Frames of the liveness plane, of at most 64 KiB. Each is complete in itself: it may be lost, late, duplicated or out of order. It has to end
- * where its fields end.
+ * Frames of the liveness channel, up to 64 KiB each. Every frame is self-contained, because it may be lost, delayed,
+ * duplicated or reordered. Trailing bytes make a frame invalid.
  */
 
 import { CorruptBytes } from '../../lib/bytes.ts'
@@ -31,7 +31,7 @@ import type { Ballot, FoundingValue } from './founding.ts'
 import { ADDRESSES_MAX, addresses, counter, NEWS, record, startId, store } from './member-codec.ts'
 
 export const FRAME_BYTES_MAX = 64 * 1024
-/** So small that a founding with the longest records fits into a frame. */
+/** Maximum `mesh.expect`. A bootstrap decision with this many maximum-size records fits in one frame. */
 export const EXPECT_MAX = 48
 export const STARTS_MAX = 16
 export const NEWS_MAX = 64
@@ -42,7 +42,10 @@ const REPLICAS_MAX = 16
 const NO_MESH = '0'.repeat(32)
 const VERSION = 1
 
-/** Why a store is refused, or has to stop. Stable: operators and callers branch on it. */
+/**
+ * Reasons for rejecting or stopping a member. These codes must stay stable, because operators and callers depend on
+ * them.
+ */
 export const REFUSALS = [
   'OTHER_MESH',
   'STORE_ROLLED_BACK',
@@ -60,7 +63,9 @@ const records = list(record, RECORDS_MAX)
 const seen = list(store, EXPECT_MAX + 1)
 const ballot: Layout<Ballot> = struct({ counter, store })
 
-/** A mesh that keeps each range once has 0 replicas on the wire, which versions that know no such mesh refuse. */
+/**
+ * An unreplicated mesh (`isKeptOnce`) is encoded with 0 replicas, so versions that do not support it reject the frame.
+ */
 const founding = mapped(
   struct({
     meshId: checked(meshId, id => id !== NO_MESH, 'a mesh configuration without a mesh id'),
@@ -78,12 +83,12 @@ const FRESH_PEER = struct({ store, addresses: clipped(addresses, all => all.slic
 const HELLO = struct(
   flags({
     role: [1, 'client', 'node'],
-    /** The sender asks for an answer: it does not know whether its own hello has arrived. */
+    /** The sender requests a hello in reply, for example to confirm that this one arrived. */
     want: 2,
     admitted: 4,
     /** The sender has the receiver's hello. */
     seen: 8,
-    /** The sender's mesh keeps each range once: only a store that others take over may join. */
+    /** The sender's mesh is unreplicated, so only members whose store supports failover may join. */
     isKeptOnce: [16, true, undefined],
   }),
   {
@@ -91,10 +96,10 @@ const HELLO = struct(
     startSeq: varuint,
     journalSeq: varuint,
     starts: list(struct({ boot: counter, startId }), STARTS_MAX),
-    /** 0: the sender takes part in no founding. */
+    /** The sender's `mesh.expect`, or 0 if it is not participating in a bootstrap. */
     expect,
     viewId,
-    /** Other fresh stores that the sender knows, while there is no mesh. */
+    /** Before bootstrap, the other new members that the sender knows. */
     fresh: list(FRESH_PEER, EXPECT_MAX + 1),
   },
 )
@@ -103,7 +108,7 @@ function frameWith<N>(piece: Layout<N>) {
   const news = list(piece, NEWS_MAX)
   const messages = {
     hello: HELLO,
-    /** `store` and `startId` are those that it is meant for: a late refusal must not stop the next start. */
+    /** `store` and `startId` identify the rejected process, so a delayed rejection cannot stop a later start. */
     refuse: {
       code: oneOf(REFUSALS),
       store,
@@ -111,14 +116,14 @@ function frameWith<N>(piece: Layout<N>) {
       line: clipped(ascii, all => all.slice(0, LINE_LENGTH_MAX)),
     },
     join: { store },
-    /** The sender's view, and how many stores it has: `records` are a part of them, the others come in further frames. */
+    /** Admits the receiver. `records` is one chunk of the view `viewId`, which has `stores` members in total. */
     welcome: { founding, viewId, stores: varuint, records },
     ping: { seq: varuint, target: store, viewId, journalSeq: varuint, news },
     ack: { seq: varuint, viewId, journalSeq: varuint, news },
     'ping-req': { seq: varuint, target: store, news },
     nack: { seq: varuint },
     news: { news },
-    /** A chunk of a full state; `want`: asks for the receiver's. */
+    /** One chunk of a full state, with records and removal markers. `want` requests the receiver's state. */
     state: { want: bool, records, marks: list(store, MARKS_MAX) },
     prepare: { ballot, expect, seen },
     promise: { ballot, accepted: optional(struct({ ballot, value: founding })), seen },
@@ -126,7 +131,7 @@ function frameWith<N>(piece: Layout<N>) {
     accepted: { ballot },
     outvoted: { ballot, promised: ballot },
   }
-  // The sender's start id tells late frames of an earlier start.
+  // The start ID lets the receiver recognize delayed frames from an earlier process.
   const head = struct({ from: struct({ meshId, startId }) })
   return struct(
     constant('a frame that begins with', 0x43, 0x4d),
@@ -136,7 +141,7 @@ function frameWith<N>(piece: Layout<N>) {
 }
 
 const RECEIVED = frameWith(NEWS)
-/** News is encoded once, as one piece goes into many frames. */
+/** Outgoing frames take pre-encoded updates, because each update is sent many times. */
 const SENT = frameWith(rest)
 
 type MessageOf<Frame> = Frame extends unknown ? Omit<Frame, 'from'> : never

@@ -1,4 +1,4 @@
-/** Options, ports and host of membership, with the defaults. */
+/** Options, defaults, ports and host callbacks of the membership protocol. */
 
 import { CarillonError } from '../../errors.ts'
 import type { Clock } from '../../ports/clock.ts'
@@ -11,65 +11,77 @@ import type { TimingProfile } from './timings.ts'
 import type { MemberRecord, MemberView, StoreId } from './view.ts'
 
 interface MembershipLimits {
-  /** Most stores in the roster. Higher: a larger full state, and more connections. Default: 1,024. */
+  /**
+   * Maximum members in the roster. This bounds the size of the full state and the number of connections. Default:
+   * 1,024.
+   */
   readonly membersMax: number
   /**
-   * Most removal marks; beyond, the oldest is dropped, and a store that was cut off since before may come back. Default:
-   * 10,000.
+   * Maximum removal markers. Beyond this, the oldest is dropped, and its member could return after a long partition.
+   * Default: 10,000.
    */
   readonly marksMax: number
   /**
-   * Most queued pieces of news; beyond, the piece that was sent most is dropped, and the push-pull spreads it. Default:
-   * 4,096.
+   * Maximum queued gossip updates. Beyond this, the most-sent update is dropped and left to the full state exchange.
+   * Default: 4,096.
    */
   readonly newsMax: number
-  /** Bytes of news in a ping or an ack. Higher: faster spread under churn, larger frames. Default: 512. */
+  /**
+   * Bytes of gossip per ping or ack. A higher value spreads updates faster under churn, but makes frames larger.
+   * Default: 512.
+   */
   readonly piggybackBytes: number
-  /** Bytes of a frame of news, or of a chunk of a full state. Lower: less is lost with a frame. Default: 16 KiB. */
+  /**
+   * Size of a full-state chunk, which also limits gossip frames. With smaller chunks, a lost frame loses less. Default:
+   * 16 KiB.
+   */
   readonly chunkBytes: number
-  /** Most probes on behalf of other nodes at one time. Default: 64. */
+  /** Maximum concurrent probes on behalf of other nodes. Default: 64. */
   readonly indirectProbesMax: number
-  /** Most peers that said hello and are no members; a further one has to wait. Default: 128. */
+  /** Maximum peers that have sent a hello but are not members. Further peers must wait. Default: 128. */
   readonly strangersMax: number
 }
 
 export interface MembershipOptions {
-  /** Addresses of members. */
+  /** Addresses of existing members to dial. */
   readonly join: readonly string[]
-  /** How many stores found the mesh together. Undefined: without `join` this store founds alone, with `join` it founds none. */
+  /**
+   * Number of members that bootstrap the mesh together. If undefined, this member bootstraps by itself unless `join` is
+   * set.
+   */
   readonly expect: number | undefined
   /**
-   * Asked of a fresh store that has `join`: whether it may found a mesh alone, because all nodes that could be found there would
-   * find this one. With `expect` it may only as long as it has met no other fresh store. Default: it may not.
+   * Returns true if a new member may bootstrap by itself despite `join`, because any other node at those addresses
+   * would find it. With `expect`, this applies only until it meets another new member. Default: false.
    */
   readonly foundsAlone?: (() => boolean) | undefined
   readonly role: MemberRole
   readonly profile: TimingProfile
-  /** The zone of this node: the copies of a range go to distinct zones first. ASCII. Default: ''. */
+  /** This node's zone, in ASCII. A range's replicas are placed in different zones where possible. Default: ''. */
   readonly zone: string
-  /** Share of the ranges, relative to others. Default: 1. */
+  /** This member's share of the ranges, relative to other members. Default: 1. */
   readonly weight: number
-  /** Q, fixed when the mesh is founded; a store that joins takes the mesh's. Default: 256. */
+  /** Number of ranges (Q). It is fixed at bootstrap, and joining members use the mesh's value. Default: 256. */
   readonly ranges: number
-  /** R, likewise. Default: 3. */
+  /** Replicas per range (R). It is fixed at bootstrap, and joining members use the mesh's value. Default: 3. */
   readonly replicas: number
   /**
-   * Other nodes take this store over when its own is gone (adapters/failover/failover.ts). With `replicas: 1` it founds a mesh of such
-   * stores only, where each range is kept once; others may not join that. Default: they don't.
+   * True if another node can take over this store when its node fails (adapters/failover/failover.ts). With `replicas:
+   * 1`, the member bootstraps an unreplicated mesh that only such members may join. Default: false.
    */
   readonly isAdoptable?: boolean | undefined
   /**
-   * Where each range is kept once, and nobody is suspected: the least time between two probes, ms. For a network that sees by other means who is dead, and in
-   * which each message costs. Default: none.
+   * Minimum time between probes in an unreplicated mesh while no member is suspected. This suits a network that has
+   * costly messages and detects failures by other means. Default: no minimum.
    */
   readonly probeRestMs?: number | undefined
   /**
-   * How long a store is away before its ranges are copied to others, ms. Lower: a restart causes copying. Higher: ranges
-   * have fewer copies for longer. Default: 60,000.
+   * How long a member is `away` before its ranges are copied to other members. With a low value, ordinary restarts
+   * cause copying. With a high value, ranges stay under-replicated longer. Default: 60,000.
    */
   readonly goneAfterMs: number
   readonly limits: MembershipLimits
-  /** Whether this member may admit a store. Default: yes. */
+  /** Decides whether to admit a new member. By default, all are admitted. */
   readonly mayAdmit?: ((peer: { readonly node: string; readonly store: StoreId }) => boolean) | undefined
 }
 
@@ -105,7 +117,10 @@ export interface MembershipPorts {
   readonly store: Pick<Store, 'getMany' | 'cursor' | 'write'>
 }
 
-/** This process and its store (engine/store/meta.ts): boot and start id are on disk already. */
+/**
+ * The identity of this process and its store (engine/store/meta.ts). The boot number and start ID are already
+ * persisted.
+ */
 export interface MembershipSelf {
   readonly node: string
   readonly store: StoreId
@@ -116,7 +131,7 @@ export interface MembershipSelf {
   readonly journalSeq: () => number
 }
 
-/** The record of this store at its start. */
+/** Returns this member's initial record for the current boot. */
 export function ownRecord(
   { store, node, boot, startId }: MembershipSelf,
   { zone, weight }: MembershipOptions,
@@ -125,20 +140,25 @@ export function ownRecord(
   return { store, node, zone, weight, addresses, boot, startId, incarnation: 0, state: 'live' }
 }
 
-/** Calls from membership, never made inside a call of membership. */
+/** Callbacks from the membership protocol. They are always deferred, so they never run inside a `Membership` call. */
 export interface MembershipHost {
   viewChanged(view: MemberView): void
   /** A live member is under suspicion, by this node or another. */
   suspected(store: StoreId): void
-  /** A suspicion ended and the member lives, or this node refuted one of itself. */
+  /** A suspicion about the member was cleared, or this node refuted a suspicion about itself. */
   refuted(store: StoreId): void
-  /** This store belongs to a mesh from now on; called at each start. */
+  /** Called once per start, as soon as this member belongs to a mesh. */
   founded(mesh: { readonly meshId: string; readonly ranges: number; readonly replicas: number }): void
-  /** Another node refuses this store, or this store had to stop; `line` is for the operator. Once for each reason. */
+  /**
+   * A peer rejected this member, or this member had to stop. Called once per distinct `reason`, which is a message for
+   * the operator.
+   */
   refused(code: RefusalCode, line: string): void
-  /** This store went back in time: it owns nothing any more, and has to be started with a new store id. */
+  /**
+   * This member's data is an outdated copy. The member has lost all ownership and must restart with a new member ID.
+   */
   rolledBack(line: string): void
-  /** The disk failed, or an invariant is broken: membership has stopped. */
+  /** The protocol has stopped because of a disk failure or a violated invariant. */
   failed(error: unknown): void
 }
 
@@ -170,9 +190,9 @@ function invalid(field: string, allowed: string, value: unknown): CarillonError 
   return new CarillonError('INVALID', `${field} must be ${allowed}, got ${JSON.stringify(value)}`, { field })
 }
 
-// --- HostCalls: calls of the host, each deferred until membership has returned, and none after membership has stopped. Changes
-// of one turn are reported as one view. Each refusal is reported once, and only so many different ones, as their texts come
-// from other nodes.
+// --- Defers host callbacks, and suppresses them after the protocol stops. All changes of one turn are reported as one
+// view. Each rejection is reported once. The number of distinct rejections is capped, because their messages come from
+// peers.
 
 const REFUSALS_TOLD_MAX = 100
 
@@ -189,7 +209,7 @@ export class HostCalls {
     this.#host = host
   }
 
-  /** No further calls but `failed`, if there is an error. */
+  /** Suppresses further callbacks. If `error` is given, reports it through `failed`. */
   end(error?: unknown): void {
     if (this.#over) return
     this.#over = true
@@ -209,7 +229,10 @@ export class HostCalls {
     this.later(host => host.refused(code, line))
   }
 
-  /** The view may have changed: `current` is asked at the end of the turn, and gives undefined if there is no mesh. */
+  /**
+   * Calls `current` at the end of the turn, and notifies the host if the view changed. `current` returns undefined if
+   * there is no mesh.
+   */
   viewMayHaveChanged(
     current: () => { readonly view: MemberView; readonly admitted: boolean } | undefined,
   ): void {

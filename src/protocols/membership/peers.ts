@@ -1,7 +1,7 @@
 /**
- * Peers: the connected nodes with their stores, and the addresses to dial. Of two nodes the one with the lower id dials. The
- * other one dials if there has been no connection for a while, or to find out whether a
- * reset was a crash. `join` addresses are always dialled, so that the sides of a partition find each other again.
+ * Tracks connected nodes and decides which addresses to dial. In each pair, the node with the lower ID dials. The other
+ * node dials only after a period without a connection, or to check whether a reset was a crash. `join` addresses are
+ * always dialed, so the sides of a partition can reconnect.
  */
 
 import type { Network } from '../../ports/network.ts'
@@ -10,16 +10,16 @@ import type { MemberRecord, StoreId } from './view.ts'
 
 /** How long an address of another mesh is not dialled. */
 const FOREIGN_MS = 600_000
-/** Most such addresses, and most nodes with the time they were lost; those beyond are dialled sooner. */
+/** Maximum tracked addresses of other meshes, and maximum tracked disconnection times. */
 const KEPT_MAX = 4096
 
 export interface ConnectedPeer {
   readonly node: string
   readonly address: string | undefined
   readonly since: number
-  /** The peer's last hello; undefined before it has come. */
+  /** The peer's latest hello, or undefined until one arrives. */
   hello: MemberHello | undefined
-  /** The peer's mesh, as of that hello. */
+  /** The mesh ID from the peer's latest hello. */
   meshId: string | undefined
   /** The peer has this node's hello. */
   confirmed: boolean
@@ -32,7 +32,7 @@ export class Peers {
   readonly #network: Pick<Network, 'self' | 'connect' | 'forget'>
   readonly #byNode = new Map<string, ConnectedPeer>()
   readonly #byStore = new Map<StoreId, ConnectedPeer>()
-  /** Peers with whom the exchange of hellos may be incomplete; `unmet` removes those with whom it is complete. */
+  /** Peers whose handshake may be incomplete. The `handshaking` getter removes the completed ones lazily. */
   readonly #unmet = new Set<ConnectedPeer>()
   readonly #dialled = new Set<string>()
   /** Addresses of another mesh, and until when they are not dialled. They expire, as addresses move. */
@@ -55,7 +55,7 @@ export class Peers {
     return this.#byNode.values()
   }
 
-  /** Peers with whom the exchange of hellos is incomplete: mostly none, so a beat does not look at each peer. */
+  /** Peers whose handshake is incomplete. The set is usually empty, which saves scanning all peers on every tick. */
   get unmet(): Iterable<ConnectedPeer> {
     for (const peer of this.#unmet) if (peer.confirmed && peer.hello !== undefined) this.#unmet.delete(peer)
     return this.#unmet
@@ -89,13 +89,13 @@ export class Peers {
     return peer
   }
 
-  /** Returns the peer's store, if it has said hello. */
+  /** Removes the peer, and returns its member ID if its hello had arrived. */
   disconnected(node: string, now: number): StoreId | undefined {
     const peer = this.#byNode.get(node)
     if (peer === undefined) return undefined
     this.#byNode.delete(node)
     this.#unmet.delete(peer)
-    // Clients come and go under new ids, never say hello, and are not dialled.
+    // Skip clients. They use new IDs all the time, send no hello and are never dialed.
     if (peer.hello !== undefined && this.#lostAt.size < KEPT_MAX) this.#lostAt.set(node, now)
     const store = peer.hello?.record.store
     if (store !== undefined && this.#byStore.get(store) === peer) this.#byStore.delete(store)
@@ -110,12 +110,12 @@ export class Peers {
     this.#byStore.set(hello.record.store, peer)
   }
 
-  /** The address belongs to another mesh: it is not dialled for a while. */
+  /** Stops dialing an address for a while, because it belongs to another mesh. */
   foreign(address: string, now: number): void {
     if (this.#foreign.size < KEPT_MAX) this.#foreign.set(address, now + FOREIGN_MS)
   }
 
-  /** The number of peers that said hello and are no members. It is bounded by `strangersMax`. */
+  /** Counts the peers that have sent a hello but are not members. `strangersMax` limits this number. */
   strangers(isMember: (store: StoreId) => boolean): number {
     let count = 0
     for (const { hello } of this.#byNode.values())
@@ -168,6 +168,6 @@ export interface DialWish {
   readonly own: readonly string[]
   readonly members: Iterable<MemberRecord>
   readonly fallbackMs: number
-  /** True if a refused dial of this store would be a crash vote. */
+  /** Returns true if a refused dial to this member would count as a crash vote. */
   crashWaits(store: StoreId): boolean
 }

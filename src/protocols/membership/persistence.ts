@@ -1,13 +1,13 @@
 /**
- * The data of membership on disk, under the letter `v` of the store (engine/store/keys.ts):
+ * Persists membership state under the store's key prefix `v` (engine/store/keys.ts):
  *
- *   vm              the founding value of this store's mesh
- *   vf              the founding's acceptor: promise, acceptance, fresh stores seen
- *   vs              this store's own starts: (store, boot, start id), the latest ones
- *   vr<store>       a member: its record and the memory of its starts; or the mark of a removed one
+ *   vm              the mesh's bootstrap decision
+ *   vf              the Paxos acceptor state: promise, accepted value and known new members
+ *   vs              this member's latest starts: (store, boot, start ID)
+ *   vr<store>       a member's record and known starts, or its removal marker
  *
- * Each value is sealed JSON. Writes are gathered while one is under way (group commit). A message that must not be sent
- * before its data is on disk is sent in the callback of the commit. A failed write ends membership.
+ * Each value is checksummed JSON. Writes are batched while another write is in flight (group commit). A message that
+ * depends on a write is sent from the commit's callback. A failed write stops the membership protocol.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -25,7 +25,10 @@ export interface OwnStart {
   readonly startId: string
 }
 
-/** Under `vr`. A record may have no memory (gossip), and a memory no record (a store that asked to join). */
+/**
+ * The value of a `vr` key. A member known only from gossip has no `memory` of starts, and one that only asked to join
+ * has no `record`.
+ */
 export interface KeptMember {
   readonly record: MemberRecord | undefined
   readonly memory: StoreMemory | undefined
@@ -40,7 +43,7 @@ interface Kept {
 }
 
 const V = 0x76
-/** Every store that was let into a mesh has it, for ever. */
+/** Key of the bootstrap decision. It exists permanently in every store that has joined a mesh. */
 export const MESH_KEY = Uint8Array.of(V, 0x6d)
 const FOUNDING_KEY = Uint8Array.of(V, 0x66)
 const STARTS_KEY = Uint8Array.of(V, 0x73)
@@ -54,10 +57,10 @@ export class MembershipDisk {
   #writing = false
   #closed = false
   #idle: Array<() => void> = []
-  /** Of the callers of `synced`; emptied when all commits are done. */
+  /** Reject functions of the pending `synced()` promises. Cleared when all commits are complete. */
   #rejects: Array<(error: unknown) => void> = []
 
-  /** `failed`: called when a write fails; nothing more is written then. */
+  /** `failed` is called if a write fails. Nothing is written after that. */
   constructor(store: Pick<Store, 'getMany' | 'cursor' | 'write'>, failed: (error: unknown) => void) {
     this.#store = store
     this.#failed = failed
@@ -111,14 +114,14 @@ export class MembershipDisk {
     this.#put(memberKey(store), kept)
   }
 
-  /** Syncs what was put so far, then calls `after`. */
+  /** Syncs the buffered writes, then calls `after`. */
   commit(after?: () => void): void {
     if (this.#closed) return
     if (after !== undefined) this.#after.push(after)
     void this.#write()
   }
 
-  /** Resolves when what was put so far is synced. */
+  /** Resolves when the buffered writes are synced. */
   synced(): Promise<void> {
     return new Promise((resolve, reject) => {
       if (this.#closed) return reject(new CarillonError('CLOSED', 'The node has stopped.'))
@@ -127,7 +130,7 @@ export class MembershipDisk {
     })
   }
 
-  /** Writes what was put so far, if anything. */
+  /** Starts writing any buffered changes. */
   flush(): void {
     if (!this.#closed && this.#ops.length > 0) void this.#write()
   }
@@ -147,13 +150,13 @@ export class MembershipDisk {
     this.#writing = true
     try {
       while (this.#ops.length > 0 || this.#after.length > 0) {
-        // The changes of one turn go into one batch, all or nothing.
+        // Yield first, so that all changes of this turn go into one atomic batch.
         await Promise.resolve()
         const ops = this.#ops
         const after = this.#after
         this.#ops = []
         this.#after = []
-        // Without ops there is nothing to wait for: an earlier commit has covered them.
+        // If there are no operations, an earlier batch has already synced the data that these callbacks wait for.
         if (ops.length > 0) await this.#store.write(ops, { sync: true })
         if (!this.#closed) for (const callback of after) callback()
         if (this.#after.length === 0) this.#rejects = []
@@ -169,7 +172,7 @@ export class MembershipDisk {
   }
 }
 
-/** This store's starts including the given one, the latest last. */
+/** Returns this member's most recent starts, oldest first, with the given start appended. */
 export function startsWith(kept: readonly OwnStart[], { store, boot, startId }: OwnStart): OwnStart[] {
   const own = kept.filter(start => start.store === store && start.boot !== boot)
   return [...own, { store, boot, startId }].slice(-STARTS_MAX)

@@ -1,14 +1,13 @@
 /**
- * The rollback check: peers remember of each store, to detect one that has lost its latest data, the highest boot with its start
- * id, and the highest synced journal sequence. A restored disk image starts with a boot that was used before, or with a
- * shorter journal than the store had: its dots would name two changes.
+ * Detects a member whose data was restored from an old copy. Such a member would reuse dots for different changes.
+ * Peers remember each member's highest boot, its start ID and its highest synced journal sequence number. A restored
+ * member reuses a boot number or has a shorter journal.
  *
- * Invariant: of two starts of one data directory under the same boot, or a start behind what its store had synced, no peer
- * accepts both.
+ * Invariant: no peer accepts two starts with the same boot number, or a start behind the journal position that it
+ * remembers.
  *
- * The sequence is compared as of the *start*, as a restored store that goes on for a while outgrows the remembered one. A
- * start names the starts before it, as a restored store may start once without being seen, and then has a boot that no peer
- * knows.
+ * The check uses the journal position at startup, because a restored member eventually passes the remembered position.
+ * A member also lists its earlier starts, because it could reach an unused boot number by restarting in isolation.
  */
 
 export interface StoreMemory {
@@ -23,9 +22,9 @@ export interface StartClaim {
   readonly startId: string
   /** The journal's synced sequence when this boot began. */
   readonly startSeq: number
-  /** The current one. */
+  /** The journal's current synced sequence number. */
   readonly journalSeq: number
-  /** Earlier starts, the latest ones. */
+  /** The member's most recent earlier starts. */
   readonly starts: readonly { readonly boot: number; readonly startId: string }[]
 }
 
@@ -33,7 +32,7 @@ type StartVerdict =
   | { readonly ok: true; readonly memory: StoreMemory; readonly changed: boolean }
   | { readonly ok: false; readonly why: string }
 
-/** Checks a start against the memory, and gives the new memory. */
+/** Checks a claimed start against the member's known history. If it is valid, returns the updated history. */
 export function checkRollback(memory: StoreMemory | undefined, claim: StartClaim): StartVerdict {
   const { boot, startId, startSeq, journalSeq } = claim
   if (memory === undefined) return { ok: true, memory: { boot, startId, journalSeq }, changed: true }
@@ -69,7 +68,7 @@ export function checkRollback(memory: StoreMemory | undefined, claim: StartClaim
   }
 }
 
-/** Takes the journal sequence of a ping: it can only raise that of the same boot. */
+/** Updates the history with the sequence number from a ping. Lower numbers and other boots are ignored. */
 export function withSequence(memory: StoreMemory, boot: number, journalSeq: number): StoreMemory {
   return boot !== memory.boot || journalSeq <= memory.journalSeq ? memory : { ...memory, journalSeq }
 }

@@ -1,9 +1,10 @@
 /**
- * Roster: the admitted stores with the latest record of each, and the marks of removed stores. It is a set that merges: the
- * union of the records (each a join, view.ts) without the marked ones. Marks stay, as store ids are never used again. Only
- * leave and forget remove a store; a failed or cut-off member stays, and W counts it.
+ * The roster holds the latest record of every admitted member, and a marker (tombstone) for every removed member.
+ * Records are merged as defined in view.ts, and a marker overrides them. Markers can be permanent because member IDs
+ * are never reused. Only `leave` and `forget` remove a member. A failed or unreachable member stays, and counts towards
+ * the write quorum size.
  *
- * Rule: the roster depends only on the records and marks that arrived, not on their order or number.
+ * Invariant: the roster does not depend on the order or repetition of records and markers.
  */
 
 import { invariant } from '../../errors.ts'
@@ -18,9 +19,9 @@ import {
 } from './view.ts'
 
 interface RosterLimits {
-  /** Most members; further ones are refused. */
+  /** Maximum number of members. Records of further members are rejected. */
   readonly membersMax: number
-  /** Most removal marks; beyond, the oldest is dropped, and a partition from before that removal may bring the store back. */
+  /** Maximum removal markers. Beyond this, the oldest is dropped, and a stale roster could restore its member. */
   readonly marksMax: number
 }
 
@@ -28,7 +29,7 @@ export class Roster {
   readonly #limits: RosterLimits
   readonly #records = new Map<StoreId, MemberRecord>()
   readonly #marks = new Set<StoreId>()
-  /** The stores that a node has or had: mostly one. */
+  /** The current and previous member IDs of each node. Usually there is only one. */
   readonly #byNode = new Map<string, Set<StoreId>>()
   readonly #hasher = new ViewHasher()
   #liveCount = 0
@@ -41,7 +42,7 @@ export class Roster {
     return this.#records.size
   }
 
-  /** Live members; a suspect counts as live. */
+  /** Number of live members, including suspects. */
   get liveCount(): number {
     return this.#liveCount
   }
@@ -66,12 +67,12 @@ export class Roster {
     return this.#marks.values()
   }
 
-  /** The record before, if this one changed it; false if it changed nothing. */
+  /** Merges a record. Returns false if nothing changed, and otherwise the previous record. */
   merge(record: MemberRecord): { readonly before: MemberRecord | undefined } | false {
     if (this.#marks.has(record.store)) return false
     const before = this.#records.get(record.store)
     if (before === undefined && this.#records.size >= this.#limits.membersMax) return false
-    // Most records that arrive are known.
+    // Fast path: most incoming records are already known.
     if (before !== undefined && sameRecord(record, before)) return false
     const after = before === undefined ? record : joinRecords(before, record)
     if (after === before) return false
@@ -79,7 +80,7 @@ export class Roster {
     return { before }
   }
 
-  /** Marks the store as removed. False if it was marked before. */
+  /** Adds a removal marker. Returns false if the member was already removed. */
   remove(store: StoreId): boolean {
     if (this.#marks.has(store)) return false
     if (this.#marks.size >= this.#limits.marksMax) {
@@ -100,17 +101,17 @@ export class Roster {
     return true
   }
 
-  /** The stores that this node has or had. */
+  /** Returns the node's current and previous member IDs. */
   at(node: string): Iterable<StoreId> {
     return this.#byNode.get(node) ?? []
   }
 
-  /** A hash of the content that does not depend on its order; see view.ts. */
+  /** Returns the view ID, an order-independent hash of the roster (view.ts). */
   hash(ranges: number, replicas: number): ViewHash {
     return this.#hasher.id(ranges, replicas)
   }
 
-  /** Sorted by store id. */
+  /** Returns the members, sorted by ID. */
   stores(): ViewStore[] {
     return [...this.#records.values()].map(viewStoreOf).sort((a, b) => (a.store < b.store ? -1 : 1))
   }

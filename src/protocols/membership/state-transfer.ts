@@ -1,6 +1,6 @@
 /**
- * Full states in several frames. Between members each frame is complete in itself: records and marks are joins, so a lost one
- * only costs time. A newcomer uses nothing before its first view is whole (Welcome).
+ * Splits a full membership state into frames. Existing members merge each frame independently, so a lost frame only
+ * delays convergence. A new member must first assemble a complete view (`WelcomeAssembler`).
  */
 
 import { MARKS_MAX, type MembershipMessage, RECORDS_MAX } from './messages.ts'
@@ -11,7 +11,10 @@ interface StateChunk {
   readonly marks: readonly StoreId[]
 }
 
-/** At least one chunk, each of at most `bytesMax` bytes without the frame's head (or with a single record). */
+/**
+ * Returns at least one chunk. Each has at most `bytesMax` bytes, excluding the frame header, unless a record alone
+ * exceeds that.
+ */
 export function stateChunks(
   records: Iterable<MemberRecord>,
   marks: Iterable<StoreId>,
@@ -37,30 +40,30 @@ export function stateChunks(
   return chunks
 }
 
-/** At least as many bytes as member-codec.ts writes. */
+/** Returns an upper bound for the record's encoded size (member-codec.ts). */
 function bytesOf({ node, zone, addresses }: MemberRecord): number {
   return 64 + node.length + zone.length + addresses.reduce((sum, address) => sum + 1 + address.length, 0)
 }
 
 type WelcomePart = Pick<Extract<MembershipMessage, { type: 'welcome' }>, 'viewId' | 'stores' | 'records'>
 
-/** Members that welcome a newcomer at the same time may each have another view. */
+/** Maximum partial views retained. Several members with different views may welcome a new member concurrently. */
 const VIEWS_MAX = 8
 
 /**
- * Joins the first view of a newcomer. Each part names its view and how many stores that has. Equal ids are equal views, so parts
- * from several members complete each other. Only the latest views are kept, each of at most as many stores as a mesh may have.
+ * Assembles a new member's first view from `welcome` frames. Each frame has a view ID and a member count. Equal IDs
+ * mean equal views, so frames from different senders can be combined. The number and size of partial views are bounded.
  */
 export class Welcome {
   readonly #storesMax: number
-  /** By view id, the latest last. */
+  /** Partial views by ID, with the most recently updated last. */
   readonly #views = new Map<string, Map<StoreId, MemberRecord>>()
 
   constructor(storesMax: number) {
     this.#storesMax = storesMax
   }
 
-  /** The complete view that the part belongs to, once all of it has come. */
+  /** Adds a chunk. Returns the view's records once they are complete, and undefined until then. */
   take({ viewId, stores, records }: WelcomePart): readonly MemberRecord[] | undefined {
     const known = this.#views.get(viewId) ?? new Map<StoreId, MemberRecord>()
     this.#views.delete(viewId)

@@ -1,7 +1,8 @@
 /**
- * Suspicion of one member (memberlist's suspicion, Lifeguard). It begins with one member's failed probe and a long timeout,
- * which gets shorter with each further member that confirms it. It names the suspected (boot, incarnation): a refutation has
- * a higher incarnation, and ends it. A member that hears the suspect withdraws its own confirmation.
+ * A suspicion that one member has failed, as in Lifeguard and memberlist. It starts with a failed probe and a long
+ * timeout, which shrinks with each confirmation by another member. It applies to one boot and incarnation, so a
+ * refutation with a higher incarnation ends it. A member that receives a frame from the suspect withdraws its own
+ * confirmation.
  */
 
 import {
@@ -25,11 +26,11 @@ export class Suspicion {
   readonly incarnation: number
   readonly #confirmations = new Set<StoreId>()
   #startedAt: number
-  /** Members that were asked to probe it for this node. */
+  /** Members that this node has asked to probe the suspect. */
   readonly #helpers = new Set<StoreId>()
-  /** When it was probed through others, near the end of the suspicion. */
+  /** Times of the extra indirect probes of the suspect. */
   #indirectAts: number[] = []
-  /** When this node began to suspect it; undefined if it does not. */
+  /** When this node's own probe failed, or undefined if only other members suspect the member. */
   #ownAt: number | undefined
 
   constructor(options: SuspicionOptions) {
@@ -46,7 +47,7 @@ export class Suspicion {
     return this.#ownAt !== undefined
   }
 
-  /** True if this confirmation is new. Those beyond what can shorten the timeout are not kept. */
+  /** Adds a confirmation. Returns false if it is a duplicate or the limit is reached. */
   confirm(voter: StoreId, confirmationsMax: number): boolean {
     if (this.#confirmations.has(voter) || this.#confirmations.size >= confirmationsMax) return false
     this.#confirmations.add(voter)
@@ -60,7 +61,7 @@ export class Suspicion {
     return true
   }
 
-  /** This node heard the suspect. True if no confirmation is left. */
+  /** Withdraws this node's confirmation. Returns true if no confirmation remains. */
   withdraw(self: StoreId): boolean {
     this.#ownAt = undefined
     this.#confirmations.delete(self)
@@ -71,7 +72,7 @@ export class Suspicion {
     this.#indirectAts.push(now)
   }
 
-  /** It was probed through others this many times, the last time long enough ago for an answer. */
+  /** Returns true if `times` indirect probes were sent and have had time to be acknowledged. */
   hadAnswers(times: number, now: number, ackMs: number): boolean {
     const at = this.#indirectAts[times - 1]
     return at !== undefined && now >= at + ackMs
@@ -81,19 +82,19 @@ export class Suspicion {
     this.#helpers.add(helper)
   }
 
-  /** The store does not suspect the member, and was not asked to probe it yet: its probe may show something new. */
+  /** Returns true if `store` is a promising helper, because it is not an accuser and has not been asked yet. */
   mayHelp(store: StoreId): boolean {
     return !this.#confirmations.has(store) && !this.#helpers.has(store)
   }
 
-  /** This node did not listen for `ms`: deadlines move by as much. */
+  /** Extends all deadlines after a local pause of `ms`. */
   postpone(ms: number): void {
     this.#startedAt += ms
     if (this.#ownAt !== undefined) this.#ownAt += ms
     this.#indirectAts = this.#indirectAts.map(at => at + ms)
   }
 
-  /** When the suspicion runs out, as things stand, among `count` live members. */
+  /** Returns the time at which the suspicion expires, given the current confirmations and `count` live members. */
   endsAt(now: number, count: number, timings: Timings): number {
     let confirmations = Math.max(0, this.#confirmations.size - 1)
     if (ownFailuresCount(count) && this.#ownAt !== undefined) {

@@ -1,63 +1,63 @@
 /**
- * The times of membership, and every formula that makes one, as pure functions. SWIM (A. Das et al., 2002) with the parts of
- * Lifeguard (A. Dadgar et al., 2018) that keep a slow node from suspecting healthy ones. Times are milliseconds.
+ * Timing parameters and formulas of the membership protocol, in milliseconds. They follow SWIM (A. Das et al., 2002)
+ * and the parts of Lifeguard (A. Dadgar et al., 2018) that keep a slow node from suspecting healthy ones.
  *
- * The trade is the same everywhere: shorter times detect failures sooner, and take more short silences for failures.
+ * In general, shorter times detect failures sooner but cause more false positives.
  */
 
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 export interface Timings {
-  /** One member is probed this often. Lower: more traffic, in proportion. */
+  /** Probe interval. One member is probed per interval, so traffic is inversely proportional to it. */
   readonly probeMs: number
-  /** How long a direct answer may take before other members are asked. Not below a round trip. */
+  /** Timeout of a direct probe, after which indirect probes start. It must exceed the round-trip time. */
   readonly ackMs: number
   /** How many members are asked for an indirect probe. */
   readonly indirectProbeCount: number
-  /** The shortest suspicion, in probe intervals, for up to ten members; see {@link suspicionMsMin}. */
+  /** Minimum suspicion timeout in probe intervals, for up to ten members. See {@link suspicionMsMin}. */
   readonly suspicionMultiplier: number
-  /** The longest suspicion, in shortest ones: with one confirmation only. */
+  /** Maximum suspicion timeout as a multiple of the minimum. It applies while there is only one accuser. */
   readonly suspicionFactorMax: number
-  /** Queued news is sent this often, to `gossipFanout` members. */
+  /** Interval at which queued updates are sent to `gossipFanout` members. */
   readonly gossipMs: number
   readonly gossipFanout: number
-  /** How often one piece of news is sent, times log10(N + 1). */
+  /** Each gossip update is sent this many times, multiplied by log10(N + 1). */
   readonly retransmitMultiplier: number
-  /** Local health goes from 0 to this; the probe interval is stretched by 1 + health. */
+  /** Worst local health score. The probe interval is multiplied by 1 + the score. */
   readonly healthMax: number
-  /** Interval of the beats: the precision of all other times, and what lateness is measured by. */
+  /** Tick interval. It is the resolution of all other timings and of pause detection. */
   readonly beatMs: number
-  /** A beat later than this means that this node did not listen: deadlines move, and local health is worse. */
+  /** A tick that is later than this counts as a local pause, which extends deadlines and worsens local health. */
   readonly lateMsMax: number
-  /** An unanswered hello, join or founding message is sent again after this. */
+  /** Base retry interval for hello, join and bootstrap messages. */
   readonly helloMs: number
-  /** After this time without a connection the higher node id dials as well. */
+  /** After this time without a connection, the node with the higher ID also dials. */
   readonly dialFallbackMs: number
-  /** A node that sees other views sends its full state at most this often. */
+  /** Minimum interval between full state exchanges that this node starts. */
   readonly pushPullMs: number
-  /** How long a crash vote counts: the reset, the refused redial and the votes of two witnesses must fall into it. */
+  /** Lifetime of crash evidence. The reset, the refused redial and both witnesses' votes must fall within it. */
   readonly crashVoteMs: number
-  /** How long a founder waits for all of `expect` before a majority will do. */
+  /** How long bootstrap waits for all `expect` members before it proceeds with a majority. */
   readonly foundingWaitMs: number
-  /** How long a fresh store waits for answers at its `join` addresses. Not below a few dials. */
+  /** How long a new member searches its `join` addresses for an existing mesh. It must allow for several dials. */
   readonly foundingLookMs: number
   /**
-   * How long `foundsAlone` must hold before a store founds alone. Lower: a second mesh where a busy process comes later;
-   * each dials once a second (adapters/network/addresses.ts).
+   * How long `foundsAlone` must stay true before a member bootstraps by itself. Peers dial once a second
+   * (adapters/network/addresses.ts). If this is too short, a busy peer arrives late and a second mesh forms.
    */
   readonly foundingAloneMs: number
-  /** How long the set of fresh stores must not have changed before one of them proposes. */
+  /** How long the set of new members must be stable before one of them proposes a bootstrap. */
   readonly foundingSettleMs: number
 }
 
-/** Infrequent work. */
+/** Intervals of infrequent maintenance. */
 export const SLOW = {
-  /** Dials, and members that are gone. */
+  /** Interval for updating dial targets and marking members as `gone`. */
   beatMs: 500,
-  /** In a quiet mesh this work waits so long for the next probe, to share its timer. */
+  /** In an idle mesh, maintenance may be delayed this long to share a wake-up with the next probe. */
   slackMs: 1000,
-  /** Records of members that have changed are written this often. */
+  /** Interval for writing changed member records. */
   flushMs: 5000,
 } as const
 
@@ -107,7 +107,7 @@ export const TIMINGS: Readonly<Record<TimingProfile, Timings>> = {
   },
 }
 
-/** The shortest suspicion among `count` live members, this one included. */
+/** Returns the minimum suspicion timeout for `count` live members, including this one. */
 export function suspicionMsMin(timings: Timings, count: number): number {
   return timings.suspicionMultiplier * Math.max(1, Math.log10(Math.max(1, count))) * timings.probeMs
 }
@@ -117,80 +117,88 @@ export function suspicionMsMax(timings: Timings, count: number): number {
 }
 
 /**
- * Among up to three members there is one other to confirm at most, so this node's own further failed probes count as
- * confirmations.
+ * Returns true if this node's repeated probe failures count as confirmations. With three or fewer members, at most one
+ * other member can confirm.
  */
 export function ownFailuresCount(count: number): boolean {
   return count <= 3
 }
 
 /**
- * How many confirmations bring a suspicion down to its shortest: three, or as many as there can be. Among up to three
- * members eight, one for each probe interval without a sign of life, so that a lost packet does not decide.
+ * Returns the number of confirmations that reduce a suspicion to its minimum timeout. This is normally three, if enough
+ * members exist. With three or fewer members it is eight silent probe intervals, so one lost packet is not decisive.
  */
 export function confirmationsWanted(count: number): number {
   return ownFailuresCount(count) ? 8 : Math.min(3, count - 2)
 }
 
-/** How long a suspicion lasts after so many confirmations: from `maxMs` down to `minMs`, along a logarithm. */
+/** Returns the suspicion timeout, which falls logarithmically from `maxMs` to `minMs` as confirmations arrive. */
 export function suspicionMs(confirmations: number, wanted: number, minMs: number, maxMs: number): number {
   if (wanted < 1) return minMs
   const share = Math.log(Math.min(confirmations, wanted) + 1) / Math.log(wanted + 1)
   return Math.max(minMs, maxMs - share * (maxMs - minMs))
 }
 
-/** Stretches probe intervals and answer times by the local health. */
+/** Scales a probe interval or timeout by the local health score. */
 export function stretched(ms: number, health: number): number {
   return ms * (1 + health)
 }
 
-/** How often a member sends one piece of news before it counts as known. */
+/** Returns how many times a member sends each gossip update. */
 export function transmissionsMax(timings: Timings, count: number): number {
   return Math.ceil(timings.retransmitMultiplier * Math.log10(count + 1))
 }
 
-/** How long this node's view must have been unchanged before another view id leads to a push-pull: news may be on its way. */
+/**
+ * Returns how long the view must be stable before a differing view ID triggers a full state exchange. Until then,
+ * gossip may still resolve the difference.
+ */
 export function settleMs(timings: Timings, count: number): number {
   return timings.gossipMs * (2 + transmissionsMax(timings, count))
 }
 
 /**
- * How long a store whose node has another store may still refute that it is away, in case two processes have the same
- * identity.
+ * Grace period for a member whose node has appeared with a new member ID. It lets the old member refute, in case two
+ * processes share a node identity.
  */
 const SUCCEEDED_MS = 2000
 
-/** How long a store is away before it is gone and its ranges move. If its node has another store, it does not come back. */
+/**
+ * Returns how long a member stays `away` before it is `gone` and its ranges move. A replaced member will not return, so
+ * its wait is short.
+ */
 export function goneAfter(goneAfterMs: number, isSucceeded: boolean): number {
   return isSucceeded ? Math.min(goneAfterMs, SUCCEEDED_MS) : goneAfterMs
 }
 
-/** Two witnesses of a crash, or as many as there can be; `live` counts the crashed member and this one. */
+/**
+ * Returns the number of witnesses needed to confirm a crash: two, if possible. `live` includes the crashed member and
+ * this one.
+ */
 export function crashWitnessesWanted(live: number): number {
   return Math.max(1, Math.min(2, live - 1))
 }
 
-/** W: a majority of min(R, stores in the roster), never of the stores that happen to be up. */
+/** Returns the write quorum W, a majority of min(R, roster size). It never depends on how many members are live. */
 export function quorumOf(replicas: number, rosterSize: number): number {
   return Math.floor(Math.min(replicas, rosterSize) / 2) + 1
 }
 
-/** A majority of the fresh stores that may take part in a founding. */
+/** Returns the Paxos majority for a bootstrap of `expect` members. */
 export function foundingQuorum(expect: number): number {
   return Math.floor(expect / 2) + 1
 }
 
-// --- Heartbeat: when membership looks at the clock. While something is waited for (an answer to a probe, the end of a
-// suspicion, a hello, news to spread, a founding) that is every `beatMs`: a late beat then shows that this node did not
-// listen (D2). Otherwise the next beat is when something is due. `retime` is called after every event, and moves the next
-// beat to either side.
+// --- Schedules the membership protocol's ticks. While a probe, suspicion, hello, gossip update or bootstrap is
+// pending, it ticks every `beatMs`, so a late tick reveals a local pause (D2). Otherwise, it sleeps until the next
+// deadline. `reschedule` runs after every event, and may move the next tick earlier or later.
 
 interface HeartbeatHost {
-  /** Something is waited for. */
+  /** Returns true while pending work requires frequent ticks. */
   isBusy(): boolean
-  /** When something is due if no event comes before, monotonic ms. */
+  /** Returns the next deadline in monotonic ms. */
   nextAt(): number
-  /** `lateMs`: how much later than planned the beat comes. */
+  /** `lateMs` is how much later than scheduled the tick fired. */
   beat(now: number, lateMs: number): void
 }
 
@@ -218,10 +226,10 @@ export class Heartbeat {
     this.#earliestTimer.cancel()
   }
 
-  /** `isBusy` or `nextAt` may have changed. */
+  /** Call when `isBusy` or `nextAt` may have changed. */
   retime(): void {
     const now = this.#clock.monotonic()
-    // A beat that is already late must show that this node did not listen.
+    // Do not move an overdue tick, because its lateness is the evidence of a local pause.
     if (!this.#isRunning || this.#earliestTimer.at <= now) return
     const soonest = now + this.#beatMs
     const next = this.#host.isBusy() ? soonest : Math.max(soonest, this.#host.nextAt())

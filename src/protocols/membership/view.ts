@@ -1,9 +1,9 @@
 /**
- * The record of a member, and how two records of it merge. The merge is a join: the higher boot wins, then the higher
- * incarnation, then the worse state; so any order of exchange ends in the same view. Only the member itself raises its boot
- * and incarnation; every node may report a worse state.
+ * Member records and their conflict-free merge. The higher boot wins, then the higher incarnation, then the worse
+ * state, so any order of exchange produces the same view. Only a member itself increases its boot and incarnation. Any
+ * node may report a worse state.
  *
- * A suspicion is no state (suspicion.ts): a suspect counts as live until it ends.
+ * Suspicion is not a state (suspicion.ts). A suspect counts as live until the suspicion times out.
  */
 
 import { type Hash64, hash64, hash64Hex } from '../../lib/hash.ts'
@@ -12,30 +12,30 @@ export type StoreId = string & { readonly __brand: 'StoreId' }
 
 export type MemberState = 'live' | 'away' | 'gone'
 
-/** From better to worse; the index is also the byte on the wire. */
+/** Member states from best to worst. The index is also the wire encoding. */
 export const MEMBER_STATES: readonly MemberState[] = ['live', 'away', 'gone']
 
 export interface MemberRecord {
-  /** 32 hex digits. */
+  /** The member ID, as 32 hex digits. */
   readonly store: StoreId
-  /** The node id that the network proves. */
+  /** The node ID, authenticated by the network. */
   readonly node: string
   readonly zone: string
   readonly weight: number
   readonly addresses: readonly string[]
   readonly boot: number
-  /** 16 hex digits; fixed for a boot. */
+  /** Random ID of this boot, as 16 hex digits. */
   readonly startId: string
   readonly incarnation: number
   readonly state: MemberState
 }
 
-/** A store as the ring and the operator see it. */
+/** The member information that range placement and operators see. */
 export interface ViewStore {
   readonly store: StoreId
   readonly node: string
   readonly boot: number
-  /** 16 hex digits: names the boot's changes. */
+  /** Identifies the changes written during this boot, as 16 hex digits. */
   readonly startId: string
   readonly state: MemberState
   readonly zone: string
@@ -43,17 +43,17 @@ export interface ViewStore {
   readonly addresses: readonly string[]
 }
 
-/** The roster with the state of each store; immutable. */
+/** An immutable snapshot of the roster, with each member's state. */
 export interface MemberView {
-  /** 16 hex digits; equal for equal content, without any order. */
+  /** A hash of the view's content, as 16 hex digits. View IDs are not ordered. */
   readonly id: string
-  /** 32 hex digits; undefined before the founding. */
+  /** The mesh ID, as 32 hex digits. Undefined before bootstrap. */
   readonly meshId: string | undefined
   readonly ranges: number
   readonly replicas: number
-  /** Each range is in one store, and waits for it while that is away. */
+  /** True if each range has only one replica, and is unavailable while that member is `away`. */
   readonly isKeptOnce?: true | undefined
-  /** Sorted by store id. */
+  /** The members, sorted by ID. */
   readonly stores: readonly ViewStore[]
 }
 
@@ -71,12 +71,14 @@ function compareRecords(a: MemberRecord, b: MemberRecord): number {
   )
 }
 
-/** The later record of one store. */
+/** Returns the later of two records of the same member. */
 export function joinRecords(a: MemberRecord, b: MemberRecord): MemberRecord {
   return compareRecords(a, b) >= 0 ? a : b
 }
 
-/** Details are fixed for a boot. If two records differ all the same, every node chooses the same one. */
+/**
+ * A deterministic tie-breaker. These fields should not change within a boot, but all nodes must agree even if they do.
+ */
 function compareDetails(a: MemberRecord, b: MemberRecord): number {
   const left = detailsOf(a)
   const right = detailsOf(b)
@@ -92,12 +94,12 @@ export function viewStoreOf(record: MemberRecord): ViewStore {
   return { store, node, boot, startId, state, zone, weight, addresses }
 }
 
-// --- The id of a view: 64 bits of its content, (node, store, boot, state, weight, zone) of each store, Q and R. Ids are equal
-// for equal content, and have no order, so neither side of a partition has the lower one.
+// --- The view ID is a 64-bit hash of Q, R and each member's node, store, boot, state, weight and zone. IDs are not
+// ordered, so neither side of a partition outranks the other.
 //
-// It is a hash of the sum of the stores' hashes: a change subtracts the old hash of one store and adds its new one. Hashing
-// the sorted list would cost a hundred kilobytes for each change in a mesh of a thousand. It is no protection: chosen ids
-// could make two views look alike.
+// The members' hashes are summed, so an update subtracts one hash and adds another. Rehashing the sorted list would
+// process 100 kB per change in a mesh of 1,000 members. The hash is not cryptographic, so crafted IDs could cause a
+// collision.
 
 export type ViewHash = string
 

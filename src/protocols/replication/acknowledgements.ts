@@ -1,14 +1,15 @@
 /**
- * A change is acknowledged once enough stores of the range's list have synced it, the writer included; the list and W are those
- * at the time of the acknowledgement (docs/internals/replication.md, rules 1 and 16). W follows from the roster, never from the stores that are live: a store
- * that sees only itself acknowledges nothing (trace 3).
+ * Decides when a change is acknowledged (docs/internals/replication.md, rules 1 and 16). Enough members of the current
+ * replica set, which may include the writer, must have synced it. The write quorum W is computed from the roster rather
+ * than from live members, so an isolated member cannot form a quorum (trace 3).
  *
- * `majority` needs W stores, `any` one, `up` every live store of the list, `all` every store of the list and of each former list
- * that is not retired: that makes a cancel firm. A copy in memory only counts for `any` and `up`; `all` needs every store's copy,
- * and W of them on disk.
+ * - `majority` requires W replicas with persistent storage.
+ * - `any` requires one replica, and `up` requires every live replica. In-memory replicas count for both.
+ * - `all` requires every member of the current and unretired former replica sets, including W with persistent storage.
+ *   This makes a cancellation firm.
  *
- * Waiting changes are queued by actor and required copies, in the order of n. How far the stores have an actor's changes tells
- * how many of a queue are acknowledged, so changes that go on waiting cost nothing.
+ * Waiting changes are queued by actor and level, in sequence order. The replicas' progress determines which prefix of a
+ * queue is acknowledged, so the remaining changes are not examined.
  */
 
 import type { Dot } from '../../model/task/versions.ts'
@@ -17,10 +18,10 @@ import type { VersionVector } from './version-vector.ts'
 
 export type RequiredCopies = 'any' | 'up' | 'majority' | 'all'
 
-/** Called with the number of stores of the list that have the change. */
+/** Called with the number of replicas that have the change. */
 export type Acknowledged = (copies: number) => void
 
-/** The default: a majority; of two stores both, unless one is down. */
+/** Returns the default acknowledgement level. A mesh of two uses `up`, so it keeps working when one member is down. */
 export function defaultCopies(rosterSize: number): RequiredCopies {
   return rosterSize === 2 ? 'up' : 'majority'
 }
@@ -28,12 +29,12 @@ export function defaultCopies(rosterSize: number): RequiredCopies {
 export interface AckView {
   readonly list: readonly string[]
   readonly quorum: number
-  /** Members of lists that are not retired. */
+  /** Members of former replica sets that are not retired. */
   readonly former: ReadonlySet<string>
   isLive(store: string): boolean
-  /** The version vector that a store has synced. */
+  /** Returns the version vector that a member has synced. */
   confirmed(store: string): VersionVector
-  /** The store has a disk. */
+  /** Returns true if the member counts as having persistent storage. */
   isDurable(store: string): boolean
 }
 
@@ -45,7 +46,7 @@ interface WaitingChange extends Dot {
 interface AckQueue {
   readonly actor: number
   readonly copies: RequiredCopies
-  /** Sorted by n; equal ones in order of arrival. */
+  /** Sorted by sequence number, then by arrival. */
   waiting: WaitingChange[]
 }
 
@@ -83,7 +84,7 @@ export class Acknowledgements {
     if (line.waiting.length === 0) this.#lines.delete(key)
   }
 
-  /** Calls back for every change that now has its copies. */
+  /** Invokes the callback of every change that has reached its acknowledgement level. */
   settle(view: AckView): void {
     if (this.#length === 0) return
     const told: Array<() => void> = []
@@ -92,7 +93,7 @@ export class Acknowledgements {
       if (end === 0) continue
       const kept: WaitingChange[] = []
       for (const each of line.waiting.slice(0, end)) {
-        // Holes may remain below that n.
+        // Check each change individually, because a replica may have holes below its highest sequence number.
         const copies = this.copiesOf(each, view)
         if (copies === undefined) kept.push(each)
         else told.push(() => each.done(copies))
@@ -104,7 +105,9 @@ export class Acknowledgements {
     for (const tell of told) tell()
   }
 
-  /** The number of stores that have the change; undefined while it has too few copies. */
+  /**
+   * Returns the number of replicas that have the change, or undefined if its acknowledgement level is not reached yet.
+   */
   copiesOf(waiting: Dot & { readonly copies: RequiredCopies }, view: AckView): number | undefined {
     const { copies } = waiting
     const count = countOf(waiting, view)
@@ -118,7 +121,7 @@ export class Acknowledgements {
     return count
   }
 
-  /** Callers of waiting changes get no answer from here. */
+  /** Discards all waiting changes without invoking their callbacks. */
   clear(): void {
     this.#lines.clear()
     this.#length = 0
@@ -126,7 +129,7 @@ export class Acknowledgements {
 }
 
 export function ackViewOf(replica: Replica): AckView {
-  // If no store of the list has a disk, copies in memory count.
+  // If no replica has persistent storage, in-memory replicas count as durable.
   const hasDisks = replica.list.some(store => replica.isDurable(store))
   const former = new Set<string>()
   for (const { members } of replica.lists.open) for (const store of members) former.add(store)
@@ -141,8 +144,8 @@ export function ackViewOf(replica: Replica): AckView {
 }
 
 /**
- * True if the change is on W disks and at the range's present owner, or if too few stores of the list are live for that. An owner
- * that lacks the change would start again what ended here.
+ * Returns true if the change is on W disks and at the current owner, or if too few replicas are live for a quorum. An
+ * owner without the change would repeat a run that finished here.
  */
 export function isChangeReplicated(replica: Replica, acks: Acknowledgements, { actor, n }: Dot): boolean {
   if (n === 0) return true
@@ -154,7 +157,9 @@ export function isChangeReplicated(replica: Replica, acks: Acknowledgements, { a
   return replica.list.filter(store => view.isLive(store)).length < view.quorum
 }
 
-/** True if everything that the version vector covers has the default number of copies, disk or not. */
+/**
+ * Returns true if all changes in `vector` have reached the default acknowledgement level, counting in-memory replicas.
+ */
 export function hasCopies(replica: Replica, vector: VersionVector): boolean {
   const { list, parts } = replica
   const view = parts.view()
@@ -163,7 +168,7 @@ export function hasCopies(replica: Replica, vector: VersionVector): boolean {
   return having.length >= 1 && list.every(store => !view.isLive(store) || having.includes(store))
 }
 
-/** The number of stores of the list that have the change and count for `copies`. */
+/** Counts the replicas that have the change and qualify for its acknowledgement level. */
 export function countOf(
   { actor, n, copies }: Dot & { readonly copies: RequiredCopies },
   view: AckView,
@@ -176,7 +181,7 @@ function liveOf({ list, isLive }: AckView): readonly string[] {
   return list.filter(isLive)
 }
 
-/** The n up to which the queue's changes have their copies, except for holes. */
+/** Returns the highest sequence number that has reached the queue's acknowledgement level, ignoring holes. */
 function confirmedUpTo({ actor, copies }: AckQueue, view: AckView): number {
   const reached = (store: string): number => view.confirmed(store).of(actor)
   const furthest = (): number => Math.max(0, ...view.list.map(reached))
@@ -187,7 +192,7 @@ function confirmedUpTo({ actor, copies }: AckQueue, view: AckView): number {
   return copies === 'majority' ? most : Math.min(most, ...[...view.list, ...view.former].map(reached))
 }
 
-/** The index after the last entry with at most this n. */
+/** Returns the index of the first entry whose sequence number exceeds `n`. */
 function endOf(waiting: readonly WaitingChange[], n: number): number {
   let [from, to] = [0, waiting.length]
   if (to > 0 && (waiting[to - 1] as WaitingChange).n <= n) return to

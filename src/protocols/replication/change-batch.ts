@@ -1,39 +1,43 @@
 /**
- * A batch: consecutive changes of one actor in one piece. The changes of one turn are mostly one batch, and remain one in the
- * log, on the wire, and in the journals and memories of other stores, each of which handles the batch as a whole. Its bytes are
- * the changes, each after its length (varuint).
+ * A batch holds consecutive changes of one actor, usually all changes from one event-loop turn. It is handled as a unit
+ * in the send log, on the wire and in replicas' journals. Its bytes are the changes, each prefixed with a varuint
+ * length.
  */
 
 import { ByteReader, CorruptBytes } from '../../lib/bytes.ts'
 import type { Dot } from '../../model/task/versions.ts'
 
-/** `n` is that of the first change. */
+/** `n` is the sequence number of the batch's first change. */
 export interface ChangeBatch extends Dot {
   readonly count: number
   /**
-   * Other actors' changes that the writer had applied since its change n - 1. Further changes of the batch have no such causes.
+   * Causal dependencies of the first change: the other actors' changes that the writer applied since its change n - 1.
+   * The remaining changes add no dependencies.
    */
   readonly after: readonly Dot[]
   readonly bytes: Uint8Array
-  /** For own changes: a peer gets the next batch in the same message. */
+  /** True if the next batch must be sent in the same message. Set only on locally written batches. */
   readonly goesOn?: boolean
 }
 
 /** Enough for a definition with the steps of the largest run (model/task/steps/entries.ts). Released versions take 1 MiB. */
 export const CHANGE_BYTES_MAX = 48 * 1024 * 1024
-/** A longer batch of own changes is continued in another: batches are sent, confirmed and dropped whole. */
+/** Size at which a new local batch is started. Batches are sent, confirmed and dropped as a whole. */
 const OWN_BYTES_MAX = 48 * 1024
-/** Batches of own changes share buffers of this size. Larger: longer batches, more memory while one of them is kept. */
+/**
+ * Local batches share buffers of this size. A larger buffer allows longer batches, but one retained batch keeps all of
+ * it alive.
+ */
 const SHARED_BYTES = 64 * 1024
 const LENGTH_BYTES_MAX = 4
-/** The longest batch is one long change. */
+/** The largest possible batch consists of one maximum-size change. */
 export const BATCH_BYTES_MAX = Math.max(CHANGE_BYTES_MAX, OWN_BYTES_MAX) + LENGTH_BYTES_MAX
 
 export function lastOf({ n, count }: ChangeBatch): number {
   return n + count - 1
 }
 
-/** Throws CorruptBytes if the bytes are not so many changes; all later readers rely on that. */
+/** Throws CorruptBytes unless the bytes contain exactly `count` changes. Later readers rely on this check. */
 export function checkBatch({ count, bytes }: ChangeBatch): void {
   const reader = new ByteReader(bytes)
   let changes = 0
@@ -45,7 +49,7 @@ export function checkBatch({ count, bytes }: ChangeBatch): void {
   if (changes !== count || count === 0) throw new CorruptBytes(`${count} changes that are ${changes}`)
 }
 
-/** The changes in order, as views. */
+/** Iterates over the batch's changes without copying them. */
 export function* changesOf({
   actor,
   n,
@@ -88,7 +92,7 @@ export class OpenBatch implements ChangeBatch {
   }
 }
 
-/** Writes own changes into batches, as long as they follow each other. */
+/** Packs consecutive local changes into batches. */
 export class BatchWriter {
   readonly #sharedBytes: number
   #buffer = new Uint8Array(0)
@@ -98,7 +102,7 @@ export class BatchWriter {
     this.#sharedBytes = sharedBytes
   }
 
-  /** Adds the change to `open` if it follows there. Returns the batch that has it. */
+  /** Appends the change to `open` if possible, or starts a new batch. Returns the batch that contains the change. */
   write(open: OpenBatch | undefined, dot: Dot, after: readonly Dot[], bytes: Uint8Array): OpenBatch {
     const room = this.#buffer.length - this.#position
     if (bytes.length + LENGTH_BYTES_MAX > room) {

@@ -1,12 +1,14 @@
 /**
- * Follow-ups of another range (docs/internals/replication.md, rule 11). They are records of the range of the run that created them, journaled before its
- * completion, so every store that has the completion has them too. That range's owner delivers each to the owner of its own range,
- * with "create if absent", until it is acknowledged there, and then ends its record. It does so when the completion has its
- * copies, and repeats it; a new owner finds the records, and goes on. Ids are `runId/k`, so a follow-up that is delivered twice is
- * created once.
+ * Delivers follow-up tasks that belong to a different range than the run that created them
+ * (docs/internals/replication.md, rule 11). A follow-up is journaled in an outbox in the run's range before the
+ * completion, so every replica that has the completion also has the follow-up.
  *
- * Invariant: no follow-up is delivered before the completion has its copies. If that were lost, the run would start again, and
- * might end otherwise.
+ * The source range's owner sends it to the target range's owner until it is acknowledged, and then ends the outbox
+ * record. A new owner resumes from the outbox. IDs have the form `runId/k` and are created only if absent, so duplicate
+ * deliveries are harmless.
+ *
+ * Invariant: a follow-up is delivered only after the completion is replicated. If the completion were lost, the run
+ * would restart and could end differently.
  */
 
 import { hasCopies } from './acknowledgements.ts'
@@ -24,7 +26,10 @@ export class FollowUpDelivery {
   readonly #replicaOf: (range: number) => Replica | undefined
   #sentAt = Number.NEGATIVE_INFINITY
   #hasAny = true
-  /** By id: the range's version vector when a tick first found the follow-up; it covers the run's completion. */
+  /**
+   * For each follow-up ID, the range's version vector when a tick first saw it. This vector covers the run's
+   * completion.
+   */
   #found: ReadonlyMap<string, VersionVector> = new Map()
   #hold: { readonly except: ReadonlySet<string>; readonly held: Map<string, FollowUp> } | undefined
 
@@ -56,7 +61,10 @@ export class FollowUpDelivery {
     this.#hasAny = found.size > 0
   }
 
-  /** When a follow-up may have to be delivered again. New ones are delivered at once, and found at any later tick. */
+  /**
+   * Time of the next delivery retry. New follow-ups are sent immediately, and a later tick finds them if they need a
+   * retry.
+   */
   get nextAt(): number {
     return this.#hasAny ? this.#sentAt + this.#retryMs : Number.POSITIVE_INFINITY
   }
@@ -104,7 +112,7 @@ export class FollowUpDelivery {
         this.#host.transport.send(origin, { type: 'relayed', range, source, id }),
       )
     }
-    // A store outside of the list does not know which of its stores are ready; one in the list does.
+    // Forward the follow-up to the owner. A sender outside the replica set does not know which replicas are ready.
     const to = replica?.owner()
     if (to !== undefined && to !== this.#self && hops > 0)
       this.#host.transport.send(to, { ...message, hops: hops - 1 })

@@ -1,27 +1,28 @@
 /**
- * Former lists of a range: the stores that kept it under earlier views, and may have an acknowledged change that the present list
- * lacks. An activating owner asks enough stores of each (protocols/replication/range/activation.ts) until the list is retired. They are on disk, are sent
- * with every tail, and are merged on arrival.
+ * Former replica sets of a range. Their members stored the range under earlier views, and may have acknowledged changes
+ * that the current replicas lack. A new owner queries enough members of each set until it is retired
+ * (protocols/replication/range/activation.ts). The sets are persisted, included in every `tail` message and merged on
+ * receipt.
  *
- * The merge is a join: for each list the latest time at which it became former, and the latest such time at which it was retired;
- * at equal times retired wins. Clocks only order the times of one list, and a store always takes a later time than the known one.
+ * For each set, the merge keeps the latest replacement time and the latest retirement. Retirement wins a tie.
+ * Timestamps only order the events of one set, and a member always chooses a later timestamp than the one it knows.
  *
- * Each list keeps the W that it had. With the W of a roster that has grown since, too few of its stores would be asked: with R=5,
- * three stores acknowledged with two, and by the W of three of a roster of five one answer would do.
+ * Each set keeps its original write quorum W. For example, with R=5, a mesh of three acknowledges with two members.
+ * After it grows to five, the new W of three would wrongly make one response from that set sufficient.
  */
 
 export interface FormerList {
   readonly members: readonly string[]
   readonly quorum: number
   readonly formerAt: number
-  /** The greatest `formerAt` at which it was retired; -Infinity: never. */
+  /** The latest `formerAt` for which the set was retired, or -Infinity if it was never retired. */
   readonly retiredAt: number
 }
 
 export class FormerLists {
   static readonly NONE = new FormerLists([])
 
-  /** Sorted by key. */
+  /** All sets, including retired ones, sorted by their member IDs. */
   readonly all: readonly FormerList[]
   #byKey: ReadonlyMap<string, FormerList> | undefined
 
@@ -29,19 +30,19 @@ export class FormerLists {
     this.all = all
   }
 
-  /** The lists that activation still has to ask. */
+  /** The unretired sets, which a new owner must still query. */
   get open(): readonly FormerList[] {
     return this.all.length === 0 ? this.all : this.all.filter(isOpen)
   }
 
-  /** With a list that has just been replaced. */
+  /** Returns a copy that includes a replica set that has just been replaced. */
   add(members: readonly string[], quorum: number, now: number): FormerLists {
     const before = this.all.find(list => keyOf(list.members) === keyOf(members))
     const formerAt = Math.max(now, (before?.formerAt ?? now - 1) + 1)
     return this.join(new FormerLists([{ members, quorum, formerAt, retiredAt: Number.NEGATIVE_INFINITY }]))
   }
 
-  /** Retires the lists for which `isOver` is true. */
+  /** Returns a copy in which the sets that satisfy `canRetire` are retired. */
   retire(isOver: (list: FormerList) => boolean): FormerLists {
     if (!this.all.some(list => isOpen(list) && isOver(list))) return this
     return new FormerLists(
@@ -49,7 +50,10 @@ export class FormerLists {
     )
   }
 
-  /** Without lists that were retired before an instant: no store mentions them any more. */
+  /**
+   * Returns a copy without the retired sets that were replaced before the given time. By then, all members know of the
+   * retirement.
+   */
   forget(before: number): FormerLists {
     const kept = this.all.filter(list => isOpen(list) || list.formerAt >= before)
     return kept.length === this.all.length ? this : new FormerLists(kept)
@@ -58,7 +62,7 @@ export class FormerLists {
   join(other: FormerLists): FormerLists {
     if (other.all.length === 0 || other === this) return this
     this.#byKey ??= new Map(this.all.map(list => [keyOf(list.members), list]))
-    // Most tails bring nothing new.
+    // Copy lazily, because most merges change nothing.
     let lists: Map<string, FormerList> | undefined
     for (const list of other.all) {
       const key = keyOf(list.members)
@@ -72,7 +76,7 @@ export class FormerLists {
     return new FormerLists([...lists].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, list]) => list))
   }
 
-  /** Received lists: in any order, with repetitions. */
+  /** Builds an instance from received sets, which may be unsorted or contain duplicates. */
   static from(lists: readonly FormerList[]): FormerLists {
     const keys = lists.map(list => keyOf(list.members))
     if (keys.every((key, i) => i === 0 || (keys[i - 1] as string) < key)) return new FormerLists(lists)
@@ -80,7 +84,7 @@ export class FormerLists {
   }
 }
 
-/** The live stores of a list except this one; the same array while list and view are the same. */
+/** Computes the other live members of a replica set, and caches the result until the set or the view changes. */
 export class LivePeers {
   readonly #self: string
   #list: readonly string[] = []
@@ -100,7 +104,7 @@ export class LivePeers {
   }
 }
 
-/** Immutable: a new view is a new object. */
+/** Views are immutable, so they can be compared by identity. */
 interface LiveView {
   isLive(store: string): boolean
 }
@@ -116,13 +120,13 @@ function isOpen(list: FormerList): boolean {
 function joinOf(a: FormerList, b: FormerList): FormerList {
   const formerAt = Math.max(a.formerAt, b.formerAt)
   const retiredAt = Math.max(a.retiredAt, b.retiredAt)
-  // The lesser W is safer: more stores have to be asked.
+  // The lower W is the safe choice, because it requires responses from more members.
   const quorum = Math.min(a.quorum, b.quorum)
   if (formerAt === a.formerAt && retiredAt === a.retiredAt && quorum === a.quorum) return a
   return { members: a.members, quorum, formerAt, retiredAt }
 }
 
-/** Lists are immutable, and their keys often needed. */
+/** Caches the key of each member array. The arrays are immutable. */
 const KEYS = new WeakMap<readonly string[], string>()
 
 function keyOf(members: readonly string[]): string {

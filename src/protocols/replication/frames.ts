@@ -1,8 +1,9 @@
 /**
- * Frames of the planes `replication` and `bulk`: messages of many ranges to one peer. Layout: u8 'C', u8 'R', u8 version, u8
- * kind, 16 bytes mesh id; then messages, each with its u32 length. A message longer than a frame is sent in parts: u32 length of
- * the message, u32 offset of the part, the part. Parts arrive in order, as frames do; a part that does not follow the previous
- * one throws CorruptBytes, and the connection has to be closed.
+ * Framing for the `replication` and `bulk` channels. One frame carries messages of many ranges to one peer.
+ *
+ * Layout: u8 'C', u8 'R', u8 version, u8 kind, 16-byte mesh ID, then messages with a u32 length each. A message that
+ * exceeds a frame is split into parts: u32 message length, u32 offset, then the part's bytes. An out-of-order part
+ * throws CorruptBytes, and the connection must be closed.
  */
 
 import { ByteReader, ByteWriter, CorruptBytes, hexOf } from '../../lib/bytes.ts'
@@ -17,15 +18,15 @@ const WHOLE = 0
 const PART = 1
 const MESH_BYTES = 16
 const FRAME_HEADER_BYTES = 4 + MESH_BYTES
-/** Longest message: the longest batch or list of requests, and room for the other fields. */
+/** Maximum message size: the largest batch or request log, plus space for the other fields. */
 const MESSAGE_BYTES_MAX = BATCH_BYTES_MAX + EXTRAS_BYTES_MAX
 
-/** Messages of the plane for large data. */
+/** Returns true if the message is sent on the `bulk` channel. */
 export function isBulk({ type }: ReplicationMessage): boolean {
   return type === 'append' || type === 'copy-chunk'
 }
 
-/** Collects the messages of a turn to one peer and plane in as few frames as possible. */
+/** Packs one turn's messages for one peer and channel into as few frames as possible. */
 export class FrameWriter {
   readonly #mesh: Uint8Array
   readonly #names: ActorNames
@@ -87,7 +88,7 @@ export class FrameWriter {
   }
 }
 
-/** Decodes the frames of one peer and plane. */
+/** Decodes the frames of one peer and channel. */
 export class FrameReader {
   readonly #mesh: Buffer
   readonly #names: ActorNames
@@ -100,7 +101,7 @@ export class FrameReader {
     this.#names = names
   }
 
-  /** Throws CorruptBytes; then no message of the frame counts. */
+  /** Returns the frame's messages. Throws CorruptBytes, discarding all of them, if any part is invalid. */
   read(frame: Uint8Array): ReplicationMessage[] {
     const reader = new ByteReader(frame)
     if (reader.u8() !== MAGIC_C || reader.u8() !== MAGIC_R) throw new CorruptBytes('not a replication frame')

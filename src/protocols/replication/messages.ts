@@ -1,9 +1,9 @@
 /**
- * Messages of the replication plane, each of one range; many go in one frame (frames.ts). The connection identifies the sender.
- * Every answer is sent after the sync that covers what it says.
+ * Replication messages. Each concerns one range, and many share a frame (frames.ts). The connection identifies the
+ * sender. A response is sent only after the state that it reports is synced.
  *
- * A numbered exchange of tails serves as question, answer, offer after a start, and wish for what is missing (docs/internals/replication.md,
- * rule 3).
+ * A `tail` message carries a replica's state. It serves as a query, a response, a startup announcement and a request
+ * for missing changes (docs/internals/replication.md, rule 3).
  */
 
 import { type ByteReader, type ByteWriter, readCount } from '../../lib/bytes.ts'
@@ -41,7 +41,7 @@ import {
 } from './state-codec.ts'
 import type { VersionVector } from './version-vector.ts'
 
-/** Parts of a range, so that a repair copies only those that differ. */
+/** Number of hash buckets per range. A repair copies only the buckets that differ. */
 export const BUCKETS = 64
 export const EXTRAS_BYTES_MAX = 4 * 1024 * 1024
 const BATCHES_MAX = 100_000
@@ -54,21 +54,22 @@ const range = upTo(RANGES_MAX - 1)
 const noRange = upTo(0)
 const viewId = hex(8)
 const hash = hex(8)
-/** The sender is ready; it owns the range; it has a disk. */
+/** Flags that state whether the sender is ready, owns the range (`active`) and has persistent storage. */
 const STATE = { ready: 1, active: 2, durable: [MEMORY_ONLY, false, true] } as const
-/** The count of a tree's sums is not written. */
+/** The bucket count is fixed, so it is not encoded. */
 const ALL_BUCKETS: Layout<number> = { write: () => undefined, read: () => BUCKETS }
 
-/** The positions of the messages are numbers on the wire, fixed with the version of the frame. */
+/** A message's position in this union is its wire tag, so the order is fixed for a frame version. */
 const layoutOf = naming((vector, names) =>
   union('type', {
     /** Changes in causal order. */
     append: appendOf(names),
-    /** The receiver has changes: this is everything that it has synced of the range. */
+    /** Confirms received changes with the version vector that the sender has synced. */
     have: haveOf(vector),
     /**
-     * The version vector that the sender has synced. `ask`: an answer is wanted, with the same number. The receiver sends what the sender
-     * lacks, and asks for what it lacks itself. `knowsAllLists`: all that the range has had (range/activation.ts).
+     * The sender's synced version vector and state. The receiver sends the changes that the sender lacks, and requests
+     * those that it lacks itself. `ask` requests an `answer` with the same number, and `tell` is unsolicited.
+     * `knowsAllLists` means that the sender knows all former replica sets (range/activation.ts).
      */
     tail: struct(
       { range, kind: oneOf(['ask', 'answer', 'tell']), number: varuint, viewId },
@@ -76,15 +77,18 @@ const layoutOf = naming((vector, names) =>
       { vector, lists },
     ),
     /**
-     * Gossip: a hash of the sender's version vector, and the state number of the last digest that it received from the receiver, or 0.
-     * `wantsAnswer`: the sender does not know that both are in sync.
+     * Anti-entropy digest with a hash of the sender's version vector. `receivedState` echoes the state number of the
+     * receiver's last digest, or is 0. `wantsAnswer` is set unless the sender knows that both are in sync.
      */
     digest: struct({ range }, flags({ ...STATE, wantsAnswer: 4 }), { receivedState: u32le, hash }),
-    /** The sender no longer has the changes that the receiver lacks: the receiver should copy the records. */
+    /** Invites the receiver to copy the range, because the changes that it lacks have left the send log. */
     'copy-offer': { range },
-    /** Asks for a chunk of a copy; everything before it is synced. `buckets`: the parts of the range to copy; empty: all. */
+    /**
+     * Requests the next chunk of a copy after the earlier ones are synced. An empty `buckets` list requests the whole
+     * range.
+     */
     'copy-want': { range, copy: varuint, chunk: varuint, buckets: list(upTo(BUCKETS - 1, u8), BUCKETS) },
-    /** All records that the sender has after `after` up to `upTo`, in the order of ids. */
+    /** All of the sender's records with IDs in (`after`, `upTo`], in ID order. */
     'copy-chunk': checked(
       struct({
         range,
@@ -101,39 +105,42 @@ const layoutOf = naming((vector, names) =>
       chunk => chunk.upTo === undefined || chunk.upTo >= chunk.after,
       'a chunk that ends before it begins',
     ),
-    /** The sender has no longer the range, or not this copy: nothing more of it may be joined. */
+    /**
+     * Aborts a copy, because the sender has deleted the range or does not know the copy. The receiver must discard
+     * further chunks.
+     */
     'copy-end': { range, copy: varuint },
-    /** Hashes over (id, dots) of the sender's live records, at a version vector with the hash `at`. */
+    /** Per-bucket hashes of the IDs and dots of the sender's active records. `at` is the hash of its version vector. */
     tree: { range, at: hash, buckets: list(u32le, BUCKETS, ALL_BUCKETS) },
-    /** A graceful change of owner: the sender has sealed the range, and this is its version vector. */
+    /** Graceful handover. The sender has sealed the range, and the receiver takes over once it has applied `vector`. */
     activate: { range, number: varuint, vector },
     activated: { range, number: varuint },
-    /** An occurrence of that task is overdue. */
+    /** Asks the expected owner about a task with an overdue occurrence. */
     overdue: { range, viewId, id: ascii },
-    /** The sender does not own the range by this view. */
+    /** The response to `overdue` if the sender does not own the range in its view. */
     disown: { range, viewId },
-    /** A follow-up as the caller's library defined it: create it if it does not exist. */
+    /** Delivers a follow-up task, which the receiver creates unless it already exists. */
     relay: {
-      /** The range of its id. */
+      /** The target range, determined by the follow-up's ID. */
       range,
       source: range,
       id: ascii,
-      /** The store that waits for the answer. */
+      /** The member that awaits the `relayed` response. */
       origin: store,
-      /** How many stores that are not the owner may still forward it. */
+      /** Remaining number of times that a non-owner may forward the message. */
       hops: upTo(HOPS_MAX, u8),
       definition: lenBytes(DEFINITION_BYTES_MAX),
     },
-    /** The follow-up is acknowledged: it exists, or has existed. */
+    /** Confirms that the follow-up was created, now or earlier. */
     relayed: { range, source: range, id: ascii },
     /**
-     * Every store of the list has synced `vector`, without a hole; and everything that any of them had when it said so is in `upTo`,
-     * which the sender has. No former list is open in the sender's view.
+     * Announces that every replica has synced `vector` without holes. `upTo` is the sender's vector, which includes
+     * everything that the replicas had when they confirmed. Sent only while no former replica set is open.
      */
     stable: { range, viewId, vector, upTo: vector },
-    /** For the ranges in which the sender holds the receiver for in sync (sync-summary.ts): their number, and a sum over both states. */
+    /** The count and a checksum of the ranges that the sender considers in sync with the receiver (sync-summary.ts). */
     'sync-summary': { range: noRange, count: varuint, sum: u32le },
-    /** Between stores that agree on the epochs of strict tasks (protocols/consensus/epoch-client.ts). */
+    /** Carries a Raft or epoch message (protocols/consensus/epoch-client.ts). */
     group: { range: noRange, bytes: lenBytes(GROUP_BYTES_MAX) },
   }),
 )
@@ -157,12 +164,12 @@ export function writeMessage(out: ByteWriter, message: ReplicationMessage, names
   layoutOf(names).write(out, message)
 }
 
-/** Reads a message that fills the reader. Throws CorruptBytes. */
+/** Reads one message, which must consume all of the reader's bytes. Throws CorruptBytes. */
 export function readMessage(reader: ByteReader, names: ActorNames): ReplicationMessage {
   return decode(layoutOf(names), reader)
 }
 
-// --- The messages that each commit sends are written by hand.
+// --- Every commit sends these messages, so their codecs are hand-written for speed.
 
 function appendOf(names: ActorNames): Layout<{ range: number; batches: readonly ChangeBatch[] }> {
   return {
@@ -186,7 +193,7 @@ function readBatches(reader: ByteReader, names: ActorNames): ChangeBatch[] {
     const { actor, n } = readDot(reader, names)
     const after = readDots(reader, names)
     const count = reader.varuint()
-    // Views of the frame: the log drops all its changes at about the same time.
+    // Reference the frame instead of copying, because its changes leave the send log at about the same time.
     const bytes = reader.lenBytes(BATCH_BYTES_MAX)
     const batch = { actor, n, count, after, bytes }
     checkBatch(batch)
@@ -195,7 +202,7 @@ function readBatches(reader: ByteReader, names: ActorNames): ChangeBatch[] {
   return batches
 }
 
-/** `durable`: the sender has a disk. */
+/** Layout of the `have` message. `durable` is true if the sender has persistent storage. */
 function haveOf(
   vector: Layout<VersionVector>,
 ): Layout<{ range: number; durable: boolean; vector: VersionVector }> {

@@ -1,64 +1,77 @@
-/** Options of replication; engine/config.ts has the values. All durations in ms. */
+/** Replication options and their defaults (see also engine/config.ts). All durations are in ms. */
 
 import type { ChangeLogOptions } from './range/change-log.ts'
 import type { InboxOptions } from './range/inbox.ts'
 import type { CopyOptions } from './range/range-copy.ts'
 
 export interface ReplicationOptions {
-  /** Interval of ticks while something is under way; other events are handled at most this much later. Shorter: more wake-ups. */
+  /**
+   * Tick interval while work is pending, and thus the maximum delay of timed work. A shorter interval causes more
+   * wake-ups.
+   */
   readonly tickMs: number
   readonly log: ChangeLogOptions
   readonly copy: CopyOptions
   readonly inbox: InboxOptions
-  /** How long a new owner waits for enough answers before it goes on unsure. Longer: surer, but later fires. */
+  /**
+   * How long a new owner waits for a quorum of responses before it takes over unconfirmed. A longer wait is safer but
+   * delays runs.
+   */
   readonly unsureAfterMs: number
   /**
-   * The same wait for a live store that owns the range, or may, until it says that it does not; and, for a store that has nothing
-   * of the range yet, for any live store. Longer: a busy machine does not start completed runs again, but runs of a store that
-   * hangs unnoticed fire later.
+   * How long a new owner waits for a live member that may still own the range. A new owner without a copy waits this
+   * long for any live member. A longer wait avoids repeated runs when a peer is slow, but delays runs when a peer hangs
+   * undetected.
    */
   readonly unsureWhenActsMs: number
   /**
-   * The same wait of a store that has nothing of the range yet, for a live and connected store. It seldom matters: a hanging
-   * store is noticed long before. Shorter: a very busy machine starts completed runs again.
+   * How long a new owner without a copy of the range waits for a live, connected member. A hung member is normally
+   * detected much earlier. With a shorter wait, a very slow peer can cause completed runs to repeat.
    */
   readonly unsureWhenNewMs: number
-  /** The same wait, from this process's start on, if no store has owned the range since: the others may be starting as well. */
+  /**
+   * Minimum time from process start until an unconfirmed takeover, unless another owner has been seen. The other
+   * members may be starting too.
+   */
   readonly unsureAfterStartMs: number
-  /** Unanswered questions are repeated after this time. Shorter: faster over a bad network, more messages. */
+  /** Retry interval for unanswered queries. A shorter interval recovers faster from loss but sends more messages. */
   readonly askMs: number
   /** Unconfirmed changes are sent again after this time. */
   readonly resendMs: number
-  /** Between two digests of a range to a peer that is not in sync. Shorter: faster convergence, more gossip. */
+  /**
+   * Interval between digests to a peer that is out of sync. A shorter interval converges faster but sends more
+   * messages.
+   */
   readonly digestMs: number
-  /** Between two summaries to a peer that is in sync. Shorter: unexplained differences are found sooner. */
+  /** Interval between summaries to a peer that is in sync. A shorter interval finds unexpected differences sooner. */
   readonly digestIdleMs: number
   /**
-   * Between two comparisons of a range's records at equal version vectors, which find unexplained differences. Shorter: these are found
-   * sooner, and all records are read from disk more often, three times in each interval.
+   * Interval between comparisons of a range's record hashes, which find differences that version vectors miss. Each
+   * replica reads all records from disk three times per interval.
    */
   readonly treeMs: number
   /**
-   * After a task was created that may have ended here, the range's records are compared this much later, once all stores are in
-   * sync.
+   * Delay before an extra record comparison, after a peer creates a task that may have already finished here. The
+   * comparison waits until all replicas are in sync.
    */
   readonly doubtMs: number
   /**
-   * Between two messages of an owner about what all stores have. Longer: ended records stay in memory for longer, fewer messages.
+   * Interval between the owner's `stable` messages. A longer interval saves messages but keeps finished records in
+   * memory longer.
    */
   readonly stableMs: number
-  /** Most bytes of changes in one append. */
+  /** Maximum bytes of changes per `append` message. */
   readonly appendBytesMax: number
-  /** How late an occurrence is before a replica asks its owner. */
+  /** How late an occurrence must be before a replica queries the owner. */
   readonly overdueMs: number
   /**
-   * A process that slept for longer asks the other stores before it goes on: another one may own its ranges, and tasks may have
-   * changed. Less than the time after which others take over. Shorter: a busy machine asks more often.
+   * After a suspension of this length, the process activates its ranges again, because another member may have taken
+   * over. It must be shorter than the failover time. A lower value causes more needless activations on a busy machine.
    */
   readonly asleepMs: number
-  /** How long a sealed range waits for its next owner. */
+  /** How long a handover waits for the next owner's confirmation. */
   readonly sealMs: number
-  /** How long a store is gone before its former lists are retired without it. */
+  /** How long a member must be `gone` before former replica sets are retired without its response. */
   readonly goneRetireMs: number
 }
 

@@ -1,10 +1,11 @@
 /**
- * The surroundings of replication: the view as a value, the records of the store with their journal, and the node around them. A message that must be
- * preceded by a sync goes through `afterSync`; the journal is ordered, so a sync covers everything given before.
+ * The interfaces that replication requires from its host: the view, the records with their journal, and the rest of the
+ * node. A message that depends on a sync is sent from `afterSync`. The journal is ordered, so a sync covers all earlier
+ * writes.
  *
- * Most records are on disk. `load` and `page` bring the ones that a call needs into memory, where they stay until the call back
- * returns; everything else is synchronous, and works on records in memory. Other events come in between, so results of earlier
- * reads are not relied on.
+ * Most records are on disk. `load` and `page` bring them into memory, where they stay until the callback returns. All
+ * other methods are synchronous and work on loaded records. Other events can run during a read, so callers must not
+ * rely on earlier results.
  */
 
 import type { Dot } from '../../model/task/versions.ts'
@@ -15,54 +16,61 @@ import type { RangeState } from './state-codec.ts'
 import type { VersionVector } from './version-vector.ts'
 
 export interface ReplicationView {
-  /** 16 hex digits; equal for equal content. */
+  /** A hash of the view's content, as 16 hex digits. */
   readonly id: string
-  /** W; Infinity for a store that is neither founded nor admitted. */
+  /** The write quorum W, or Infinity if this member is not admitted to a mesh. */
   readonly quorum: number
-  /** Each range is in one store, which others take over: what it had is never given up. */
+  /**
+   * True if ranges are unreplicated and a failed node's store is taken over instead. Its data is then never abandoned.
+   */
   readonly isKeptOnce?: boolean | undefined
-  /** The preference list of a range, stand-ins included. */
+  /** Returns the range's replica set in preference order, including temporary replicas. */
   list(range: number): readonly string[]
   isLive(store: string): boolean
-  /** All stores admitted and not removed, whatever their state. */
+  /** Returns all admitted members that were not removed, in any state. */
   roster(): readonly string[]
   live(): Iterable<string>
-  /** When a store was found gone, epoch ms; undefined: it is not gone. */
+  /** Returns when the member became `gone`, in epoch ms, or undefined if it is not gone. */
   goneSince(store: string): number | undefined
 }
 
 export type { RangeState }
 
-/** A record as an exchange needs it. */
+/** The metadata of a record that is needed for copying and comparing. */
 export interface RecordHead {
   readonly id: string
   readonly dots: readonly Dot[]
   /**
-   * The change that brought its definition. A store that has this change, and no such record, has seen the task's end, whatever
-   * ran elsewhere since. Undefined: not known.
+   * The change that defined the task, if known. A member that has this change but not the record has seen the task end,
+   * regardless of later runs elsewhere.
    */
   readonly definedBy: Dot | undefined
-  /** Ended records are kept until the whole list has confirmed the end; hashes leave them out. */
+  /**
+   * True if the task has finished. Its record is retained until all replicas confirm this, but is excluded from hashes.
+   */
   readonly ended: boolean
 }
 
-/** The store (engine/store/mesh-records.ts). */
+/** Access to the task records (engine/store/mesh-records.ts). */
 export interface ReplicaRecords {
   nameOf(actor: number): string
-  /** The last writes wait for others to be written with, as no caller waits for them. */
+  /** True if no caller awaits the pending writes, so they are delayed to be batched with later ones. */
   readonly isLazy: boolean
   /** Calls back once everything journaled so far is synced. */
   afterSync(done: () => void): void
 
-  /** The actor under which this process writes a range: its own, or a fresh one if the range was deleted here since. */
+  /**
+   * Returns the actor under which this process writes to the range. It is a new actor if this process has deleted the
+   * range before.
+   */
   mintActor(range: number): number
-  /** The id of a change's task. Throws CorruptBytes, only where `apply` does. */
+  /** Returns the ID of a change's task. Throws CorruptBytes only for changes that `apply` would also reject. */
   idOf(bytes: Uint8Array): string
-  /** Brings records into memory, as far as they exist. Calls back in the same call if nothing has to be read. */
+  /** Loads those records that exist. Calls `done` synchronously if no read is needed. */
   load(range: number, ids: readonly string[], done: () => void): void
   /**
-   * Records after an id, in the order of ids, at most `limit`; `isLast`: none follow. They are as of the call back, and in memory
-   * then. A page may be shorter, but is empty only if no record follows.
+   * Loads up to `limit` records after the ID `after`, in ID order. They are current and in memory during the callback.
+   * `isLast` is true if no records follow. A page may be short, but is empty only at the end.
    */
   page(
     range: number,
@@ -71,100 +79,108 @@ export interface ReplicaRecords {
     done: (heads: readonly RecordHead[], isLast: boolean) => void,
   ): void
 
-  /** Journals another store's change, and applies it to its record, which is loaded. Throws CorruptBytes. */
+  /** Journals a remote change and applies it to its record, which must be loaded. Throws CorruptBytes. */
   apply(range: number, actor: number, n: number, bytes: Uint8Array): void
   /**
-   * Journals other stores' changes, and applies them later: soon, and before any record of the range is loaded or paged. Only for
-   * ranges that this store does not own.
+   * Journals remote changes without applying them. They are applied soon, and always before a record of the range is
+   * read. Use this only for ranges that this member does not own.
    */
   defer(range: number, batch: ChangeBatch): void
   /** False if deferred changes take too much memory. */
   mayDefer(): boolean
-  /** Changes of the range are not applied yet; `load`, also without ids, applies them. */
+  /** Returns true if the range has deferred changes. `load` applies them, even with an empty ID list. */
   hasDeferred(range: number): boolean
-  /** Journals a copied record, and merges it with the one that is here, which is loaded. Throws CorruptBytes. */
+  /** Journals a copied record and merges it with the local record, which must be loaded. Throws CorruptBytes. */
   adopt(range: number, bytes: Uint8Array, copy?: CopyVectors): void
   /**
-   * True once after another store has created a task by a request that had already created it here, where its record is gone: the
-   * task may have ended.
+   * Returns and clears a flag that signals a possible divergence. It is set when a peer creates a task from a request
+   * that was already executed here, and the local record is gone.
    */
   takeRecreated(range: number): boolean
-  /** A record of the page has ended, and all stores have its end: deletes it. This is no change, and is not sent. */
+  /**
+   * Deletes a loaded record whose task has finished on the other replicas. The deletion is local and is not replicated.
+   */
   drop(range: number, id: string): void
-  /** Journals the range's state; it counts once a sync covers it. */
+  /** Journals the range's state. It is durable after the next sync. */
   saveState(range: number, state: RangeState): void
-  /** Journals that the range's state is deleted; its records go with deleteRecords. */
+  /** Journals the deletion of the range's state. `deleteRecords` deletes the records. */
   deleteState(range: number): void
   deleteRecords(range: number): void
 
-  /** A record of the page as bytes that every store reads alike; undefined if it is gone. */
+  /** Encodes a loaded record in a form that any member can read. Returns undefined if the record no longer exists. */
   encodeRecord(range: number, id: string): Uint8Array | undefined
-  /** The head of a copied record. Throws CorruptBytes. */
+  /** Decodes the metadata of a copied record. Throws CorruptBytes. */
   headOf(range: number, bytes: Uint8Array): RecordHead
-  /** A loaded record of that id exists. */
+  /** Returns true if the record exists. The ID must have been loaded. */
   hasRecord(range: number, id: string): boolean
-  /** The remembered requestIds, which a copy brings besides records. */
+  /** Encodes the range's request log, which is sent with the last chunk of a copy. */
   encodeExtras(range: number): Uint8Array
   adoptExtras(range: number, bytes: Uint8Array): void
 
-  /** All stores have what the version vector covers: ended records and ended runs whose dots are all in it may be dropped. */
+  /**
+   * Reports that all replicas have the changes in `vector`. Finished records and runs that it fully covers may be
+   * dropped.
+   */
   stable(range: number, vector: VersionVector): void
 }
 
 export interface ReplicaHost {
-  /** Its wall clock orders the times of one list, nothing else. */
+  /** The wall clock is used only for timestamping and retiring former replica sets. */
   readonly clock: Pick<Clock, 'now' | 'monotonic'>
   readonly records: ReplicaRecords
   readonly transport: {
-    /** The store's process can be asked: it may be slow, but is not known to be gone. */
+    /** Returns true if there is a connection to the member, even if it responds slowly. */
     isConnected(store: string): boolean
-    /** Best effort: lost messages are sent again. */
+    /** Sends a message on a best-effort basis. The protocol retransmits lost messages. */
     send(store: string, message: ReplicationMessage): void
   }
   readonly runs: {
-    /** A run of the range is under way here: its end is written here, before the range is deleted. */
+    /**
+     * Returns true if a run from the range is executing here. Its outcome must be written before the range is deleted.
+     */
     isBusy(range: number): boolean
-    /** The id of a task with an overdue occurrence of which no attempt is known here. */
+    /** Returns the ID of a task that has an overdue occurrence with no known attempt. */
     overdue(range: number, beforeMs: number): string | undefined
   }
   readonly followUps: FollowUpHost
   /**
-   * True if this node's clock was compared with other members' since the start, if there are any, and living members do not shut
-   * this node out. A wrong clock would start runs early; members that shut this node out own its ranges.
+   * Returns true if this node may take ownership of ranges. Its clock must have been compared with any other members'
+   * clocks, because a wrong clock would start runs early. No live member may be denying it access, because such a
+   * member would own the same ranges.
    */
   mayBegin(): boolean
-  /** This store owns the range from now on. `unsure`: it may lack acknowledged changes. */
+  /** Called when this member becomes the owner. `unsure` is true if it may lack acknowledged changes. */
   acquire(range: number, unsure: boolean): void
-  /** This store no longer owns the range, and starts no more runs of it. */
+  /** Called when this member stops owning the range. The host must start no more of its runs. */
   release(range: number): void
-  /** Exchanges views with a store whose view differs. */
+  /** Exchanges views with a member whose view differs. */
   exchangeViews(store: string): void
-  /** The next tick is due earlier than announced. */
+  /** Called when `nextTickAt` has moved to an earlier time. */
   awake(): void
-  /** A change of the range can't be read here. */
+  /** Reports a change that cannot be decoded. */
   hole(range: number, actor: number, n: number): void
 }
 
 export interface FollowUpHost {
-  /** Follow-ups of the range's runs that belong to other ranges and are not acknowledged there yet. */
+  /** Returns the follow-ups that this range's runs created for other ranges and that are not acknowledged yet. */
   outbox(range: number): readonly FollowUp[]
   /** Creates a follow-up if it does not exist; calls `done` once that is acknowledged. */
   deliverFollowUp(followUp: FollowUp, done: () => void): void
-  /** The follow-up is acknowledged in its own range, and needs no more delivery. */
+  /** Called when the target range has acknowledged the follow-up, so it can leave the outbox. */
   followUpDelivered(source: number, id: string): void
 }
 
-/** A task that a run has created, while it waits in the range of that run. */
+/** A task that a run has created, and that waits for delivery in the outbox of the run's range. */
 export interface FollowUp {
-  /** The range of the run. */
+  /** The range of the run that created the follow-up. */
   readonly source: number
-  /** The range of its own id. */
+  /** The target range, determined by the follow-up's ID. */
   readonly range: number
   readonly id: string
   readonly definition: Uint8Array
 }
 
-/** The changes that the two stores had applied before a record was copied from one to the other. */
+/** The changes that each member had applied before a record was copied between them. */
 export interface CopyVectors {
   readonly sender: VersionVector
   readonly receiver: VersionVector

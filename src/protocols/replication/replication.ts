@@ -1,7 +1,7 @@
 /**
- * Replication of all ranges on one store. It has a RangeReplica for each range whose list has the store, or of which anything is
- * stored here; it passes messages and ticks on, and collects the results of a turn: one sync for all, and after it all answers.
- * It delivers follow-ups to other ranges (follow-up-delivery.ts).
+ * Manages replication for all ranges on one member. It has a RangeReplica for every range that the member replicates or
+ * still stores, and routes messages and ticks to them. At the end of each turn, all ranges share one sync and then send
+ * their responses. It also delivers follow-ups to other ranges (follow-up-delivery.ts).
  */
 
 import { invariant } from '../../errors.ts'
@@ -22,18 +22,18 @@ import { TickSchedule } from './tick-schedule.ts'
 interface ReplicationStart {
   readonly self: string
   readonly ranges: number
-  /** A random number, so that an answer to an earlier process is none to this one. */
+  /** Random start of the exchange numbers, so responses meant for an earlier process are ignored. */
   readonly firstNumber: number
-  /** From disk. Ranges with records and without a state were being deleted, or copied. */
+  /** The persisted range states. A range with records but no state was being deleted or copied. */
   readonly states: ReadonlyMap<number, RangeState>
   readonly withRecords: ReadonlySet<number>
-  /** The store has a disk. */
+  /** True if this member has persistent storage. */
   readonly durable: boolean
-  /** The store is a founder: its lists begin with nothing to copy. */
+  /** True if this member helped to bootstrap the mesh, so its initial ranges have no data to copy. */
   readonly isFounder: boolean
 }
 
-/** A tick later than this shows that the process was asleep. */
+/** A tick that is later than this indicates that the process was paused. */
 const LATE_TICK_MS = 200
 
 export class Replication {
@@ -42,19 +42,21 @@ export class Replication {
   readonly #parts: Parts
   readonly #replicas = new RecentMap<number, RangeReplica>()
   readonly #touched = new Set<Replica>()
-  /** It is among the touched ones, and awake: changes of a range come in runs. */
+  /**
+   * The most recently touched replica. Consecutive changes usually go to the same range, so this saves set operations.
+   */
   #lastTouched: Replica | undefined
   readonly #schedule = new TickSchedule<Replica>()
   readonly #followUpDelivery: FollowUpDelivery
   #view: ReplicationView | undefined
   #number: number
   #isLeaving = false
-  /** This node's clock is wrong. */
+  /** True while this node avoids ownership because its clock is wrong. */
   #isAside = false
   readonly #syncSummaries: SyncSummaries
   #overdueCheckAt = Number.NEGATIVE_INFINITY
   #nextTickAt: number
-  /** The sum of what ticks were late beyond LATE_TICK_MS. */
+  /** Total pause time, measured as the ticks' lateness beyond LATE_TICK_MS. */
   #lateMs = 0
   #wokeAt = Number.NEGATIVE_INFINITY
 
@@ -105,7 +107,7 @@ export class Replication {
     return this.#replicas.values()
   }
 
-  /** The state of each saved range; the same objects while unchanged. */
+  /** Iterates over the state of each persisted range. A state keeps its object identity until it changes. */
   *states(): Generator<[number, RangeState]> {
     for (const [range, replica] of this.#replicas) {
       const state = replica.saved.now()
@@ -113,7 +115,7 @@ export class Replication {
     }
   }
 
-  /** The owner of a range by this store's view. */
+  /** Returns the range's owner according to this member's view. */
   owner(range: number): string | undefined {
     const known = this.#replicas.get(range)
     if (known !== undefined) return known.owner()
@@ -151,8 +153,8 @@ export class Replication {
   }
 
   /**
-   * `before`: the previous view. Its list may have acknowledged changes that this store, which had nothing of the range, does not
-   * know of.
+   * Creates a replica. The replica set of the previous view (`before`) is recorded, because it may have acknowledged
+   * changes that this member lacks.
    */
   #make(range: number, fromDisk: boolean, before: ReplicationView | undefined): RangeReplica {
     const { states, withRecords } = this.#start
@@ -174,14 +176,15 @@ export class Replication {
     if (message.type === 'sync-summary') return this.#syncSummaries.receive(from, message)
     let replica = this.#replicas.get(range)
     if (replica === undefined) {
-      // Changes and copies are accepted from any member; a question gets an answer even if nothing is stored here.
+      // Create the replica on demand. Changes and copies are accepted from any member, and queries need a response even
+      // if nothing is stored.
       replica = this.#make(range, false, this.#view)
       replica.viewChanged(this.#host.clock.monotonic())
     }
     replica.receive(from, message, this.#host.clock.monotonic())
   }
 
-  /** Changes of the range that `write` makes reach each peer all together, or not at all. */
+  /** Replicates the changes that `write` makes to the range atomically: each peer receives all of them or none. */
   together(range: number, write: () => void): void {
     this.writerOf(range).log.together(write)
   }
@@ -190,7 +193,7 @@ export class Replication {
     return this.#followUpDelivery.hold(except)
   }
 
-  /** Delivers follow-ups whose completion has its copies. */
+  /** Delivers follow-ups. The completion of the run that created them must already be replicated. */
   deliverFollowUps(followUps: readonly FollowUp[]): void {
     for (const each of followUps) {
       const source = this.#replicas.get(each.source)
@@ -198,20 +201,23 @@ export class Replication {
     }
   }
 
-  /** Calls back once, when the change has its copies. Returns a function that stops waiting. */
+  /**
+   * Calls `done` once, when the change reaches the given acknowledgement level. Returns a function that cancels the
+   * wait.
+   */
   acknowledge(range: number, dot: Dot, copies: RequiredCopies, done: Acknowledged): () => void {
-    // The range may have gone from here since the caller first waited: nobody tells this store of its copies any more.
+    // The range may have been deleted here since the caller first waited. No confirmation will arrive in that case.
     return this.#replicas.get(range)?.acknowledge(dot, copies, done) ?? (() => undefined)
   }
 
-  /** Takes the changes that the host journals. */
+  /** Returns the replica to which the host reports its journaled changes. */
   writerOf(range: number): RangeReplica {
     const replica = this.#replicas.get(range)
     if (replica === undefined) invariant(false, `range ${range} is held here`)
     return replica
   }
 
-  /** Everything that this process wrote has its copies, as far as stores are live for it: the process may exit. */
+  /** True if all of this process's writes are replicated as far as live members allow, so it may exit. */
   get isReplicated(): boolean {
     return [...this.#replicas.values()].every(replica => {
       if (!replica.takesEnds) return true
@@ -220,8 +226,8 @@ export class Replication {
   }
 
   /**
-   * Hands over every range that this store owns, and takes none over from now on. True while handovers are under way: to be
-   * called until it is false.
+   * Hands over all owned ranges and stops taking over others. Returns true while handovers are in progress. Call it
+   * repeatedly until it returns false.
    */
   handOver(): boolean {
     const now = this.#host.clock.monotonic()
@@ -240,8 +246,8 @@ export class Replication {
   }
 
   /**
-   * This node's clock is wrong, or right again. While it is wrong, other stores own its ranges: each is handed over, and this
-   * store is passed over like one that is leaving. It remains owner where no other store is ready.
+   * Sets whether this node's clock is wrong. While it is, the member hands over its ranges and is skipped as an owner,
+   * like a leaving member. It keeps ranges that have no other ready replica.
    */
   stepDown(isAside: boolean): void {
     if (this.#isAside === isAside) return
@@ -262,22 +268,22 @@ export class Replication {
         this.#parts.touch(replica)
   }
 
-  /** Activates every owned range anew: it asks the other stores before it goes on. */
+  /** Repeats activation for every owned range, so that it queries its peers before continuing. */
   revalidateOwnership(): void {
-    // Stores that were away may be back, and own ranges.
+    // Skip only if the roster has no other member. Members last seen as `away` may have returned and taken over ranges.
     if (this.#view === undefined || this.#view.roster().length === 1) return
     const now = this.#host.clock.monotonic()
     for (const replica of this.#replicas.values()) replica.reactivate(now)
   }
 
-  /** When `tick` is due, monotonic ms; `awake` announces an earlier time. */
+  /** When `tick` is next due, in monotonic ms. The host's `awake` is called if this moves earlier. */
   get nextTickAt(): number {
     return this.#nextTickAt
   }
 
   /**
-   * To be called before any other event. After a long sleep of this process other stores may own its ranges, so it starts no run
-   * and accepts no call before it has asked them.
+   * Call this before handling any event. After a long suspension, other members may own this member's ranges, so it
+   * must query them before starting runs or accepting calls.
    */
   noticeSleep(): void {
     const now = this.#host.clock.monotonic()
@@ -289,7 +295,7 @@ export class Replication {
     this.revalidateOwnership()
   }
 
-  /** Does what is due; a late call shows that the process was asleep. */
+  /** Performs the work that is due. A late call counts as a pause of the process. */
   tick(): void {
     const now = this.#host.clock.monotonic()
     const { tickMs, overdueMs } = this.#parts.options
@@ -318,7 +324,7 @@ export class Replication {
 
   #wake(replica: Replica): void {
     replica.quietUntil = Number.NEGATIVE_INFINITY
-    // The tick for one that is awake is set already.
+    // If the replica was already awake, a tick is already scheduled.
     if (!this.#schedule.wake(replica)) return
     const at = this.#host.clock.monotonic() + this.#parts.options.tickMs
     if (at >= this.#nextTickAt) return
@@ -326,16 +332,16 @@ export class Replication {
     this.#host.awake()
   }
 
-  /** Removes the replica of a range of which nothing is stored or under way. */
+  /** Removes the replica if it has no stored data and no work in progress. */
   #forget(replica: Replica): void {
     if (replica.role !== 'none' || replica.holds || replica.isReceiving) return
     if (this.#replicas.get(replica.range) === replica) this.#replicas.delete(replica.range)
     this.#schedule.delete(replica)
   }
 
-  /** Ends a turn. */
+  /** Ends a turn by sending new changes and requesting one sync for all touched ranges. */
   flush(): void {
-    // Lazy writes wait for others to be written with.
+    // Do not force a sync for writes that no caller awaits. They are batched with later writes.
     if (this.#touched.size === 0 || this.#host.records.isLazy) return
     const now = this.#host.clock.monotonic()
     const done = [...this.#touched].map(replica => replica.flush(now))

@@ -1,6 +1,7 @@
 /**
- * Version vectors, former lists and range states as bytes, on the wire and on disk. Actors are named by their start ids, which every
- * store knows alike; a reader learns unknown ones. Dots and vectors come with each batch of changes, so they are written by hand.
+ * Wire and disk encoding of version vectors, former replica sets and range states. Actors are encoded as start IDs,
+ * which are the same on every member. Dots and vectors accompany every batch, so their codecs are hand-written for
+ * speed.
  */
 
 import {
@@ -31,7 +32,7 @@ import { FormerLists } from './former-lists.ts'
 import { VersionVector } from './version-vector.ts'
 
 export interface ActorNames {
-  /** By start id; an unknown one gets a number. */
+  /** Encodes actors as start IDs. Reading an unknown start ID assigns it a new local number. */
   readonly learning: ActorCodec
 }
 
@@ -88,7 +89,10 @@ function readVector(reader: ByteReader, names: ActorNames): VersionVector {
   return vector
 }
 
-/** Every tail brings the same few lists: each becomes one array, so that former-lists.ts finds its key again. */
+/**
+ * Interns decoded member lists. Every `tail` message repeats the same few lists, and former-lists.ts caches their keys
+ * by array identity.
+ */
 const READ = new Map<string, readonly string[]>()
 const READ_MAX = 2000
 
@@ -109,7 +113,7 @@ function readStores(reader: ByteReader): readonly string[] {
 
 export const store = hex(STORE_BYTES)
 const stores: Layout<readonly string[]> = { write: list(store, MEMBERS_MAX).write, read: readStores }
-/** 0: a store that is not admitted, which acknowledges nothing. */
+/** The infinite quorum of a member that is not admitted is encoded as 0. */
 const quorum = mapped(
   upTo(QUORUM_MAX),
   n => (n === 0 ? Number.POSITIVE_INFINITY : n),
@@ -126,7 +130,7 @@ export const lists = mapped(
   ({ all }) => all,
 )
 
-/** A layout that names actors, made once for each table of them. */
+/** Memoizes a layout that encodes actors, creating one instance per actor table. */
 export function naming<T>(
   make: (vector: Layout<VersionVector>, names: ActorNames) => Layout<T>,
 ): (names: ActorNames) => Layout<T> {
@@ -145,19 +149,21 @@ export function naming<T>(
 
 const stateOf = naming(vector =>
   struct(constant('state format', STATE_FORMAT), {
-    /** The store has joined a copy since it came into the list, or was there at the founding. */
+    /** True if this member has caught up since it entered the replica set, or has been in it since bootstrap. */
     ready: bool,
     vector,
     lists,
-    /** The list and its W when this was written: it becomes a former list if the view at a start has another. */
+    /**
+     * The replica set and its W at the time of writing. It becomes a former set if the view differs after a restart.
+     */
     list: stores,
     quorum,
   }),
 )
-/** The data of a range besides its records. */
+/** A range's persistent replication state, excluding its records. */
 export type RangeState = ValueOf<ReturnType<typeof stateOf>>
 
-/** A range's state as an entry of the journal and in the index. */
+/** Encodes a range's state for the journal and the index. */
 export function encodeState(state: RangeState, names: ActorNames): Uint8Array {
   return encode(stateOf(names), state)
 }

@@ -1,15 +1,15 @@
 /**
- * Summaries between stores that are in sync (docs/internals/replication.md, rule 12): now and then one message for all ranges that two stores share,
- * with a sum over both stores' state in each. The protocol does not rely on it: changes are sent until they are confirmed. It
- * finds differences that the protocol does not explain, such as two stores that each wrongly hold the other for equal. If the
- * sums differ twice in a row (once may be a change under way) digests of all these ranges are sent.
+ * Periodically sends each peer one checksum over all shared ranges that are considered in sync
+ * (docs/internals/replication.md, rule 12). This is only a safety net, because changes are retransmitted until
+ * confirmed. It catches replicas that wrongly believe that they are in sync. One mismatch may be a change in flight, so
+ * digests for all those ranges are sent only after two consecutive mismatches.
  */
 
 import type { SyncSummary } from './messages.ts'
 import type { RangeReplica } from './range/range-replica.ts'
 import type { Parts } from './range/replica.ts'
 
-/** Over the ranges in which the other store is in sync, as far as is known here. */
+/** The count and checksum of the ranges that this member considers in sync with one peer. */
 interface Sum {
   count: number
   sum: number
@@ -18,7 +18,7 @@ interface Sum {
 export class SyncSummaries {
   readonly #parts: Parts
   readonly #replicas: () => Iterable<RangeReplica>
-  /** Stores whose last summary differed. */
+  /** Members whose last summary did not match. */
   readonly #differing = new Set<string>()
   nextAt = Number.NEGATIVE_INFINITY
 
@@ -59,7 +59,7 @@ export class SyncSummaries {
     else for (const { digestExchange } of shared) digestExchange.sendDigest(from)
   }
 
-  /** Live stores that keep the range and are in sync. */
+  /** Returns the range's other live replicas that are in sync. */
   #others({ others, role, digestExchange }: RangeReplica): readonly string[] {
     if (role === 'none' || role === 'outside' || role === 'deleting') return []
     return others.filter(store => digestExchange.isInSync(store))
@@ -71,7 +71,7 @@ function add(to: Sum, number: number): void {
   to.sum = (to.sum + number) >>> 0
 }
 
-/** The states of sender and receiver as one number. */
+/** Hashes a range number and both members' state numbers into one number. */
 function pairOf(range: number, speaker: number, hearer: number): number {
   let mixed = Math.imul((range + 1) ^ speaker, 0x9e3779b1)
   mixed = Math.imul(mixed ^ (mixed >>> 15) ^ hearer, 0x85ebca6b)

@@ -1,6 +1,6 @@
 /**
- * The replicas that a tick has to look at: those with something under way, and those whose time has come. Idle ones cost nothing.
- * A replica may be looked at in vain if its time has moved.
+ * Selects the replicas that a tick must visit: those with work in progress and those with an expired deadline. Idle
+ * replicas cost nothing. A replica whose deadline has moved may get a spurious visit.
  */
 
 const GRAIN_MS = 100
@@ -10,10 +10,10 @@ export class TickSchedule<T> {
   readonly #awake = new Set<T>()
   readonly #later = new Map<number, Set<T>>()
   #passed = Number.NaN
-  /** No later slot comes before this one. */
+  /** The earliest slot in `#later`. */
   #first = Number.POSITIVE_INFINITY
 
-  /** False if it was awake. */
+  /** Includes the item in the next tick. Returns false if it was already included. */
   wake(each: T): boolean {
     const { size } = this.#awake
     return this.#awake.add(each).size > size
@@ -23,12 +23,12 @@ export class TickSchedule<T> {
     this.#awake.delete(each)
   }
 
-  /** When `tick` is due; -Infinity: at once. It may be in vain. */
+  /** When `tick` is next due, or -Infinity if it is due immediately. That tick may find no work. */
   get nextAt(): number {
     return this.#awake.size > 0 ? Number.NEGATIVE_INFINITY : this.#first * GRAIN_MS
   }
 
-  /** `look` returns when it has to be called again. */
+  /** Calls `visit` for each due item. `visit` returns the time of the item's next visit. */
   tick(now: number, look: (each: T) => number): void {
     this.#wakeUntil(Math.floor(now / GRAIN_MS))
     for (const each of this.#awake) {
@@ -57,7 +57,7 @@ export class TickSchedule<T> {
   #wakeSlots(slot: number): void {
     const count = slot - this.#passed
     this.#passed = slot
-    // After a long sleep most slots are empty.
+    // After a long pause, scan the occupied slots instead of stepping through many empty ones.
     if (!(count <= STEPS_MAX)) {
       for (const each of [...this.#later.keys()]) if (each <= slot) this.#wakeAll(each)
       return

@@ -1,12 +1,12 @@
 /**
- * The version vector of a range says which changes are applied: for each actor the n up to which all are, and holes (changes below it
- * that could not be read). A change that is covered while its record is missing has ended, and was dropped (docs/internals/replication.md, rule 9).
+ * A version vector records which of a range's changes are applied. It holds each actor's highest sequence number `n`,
+ * and the holes, which are missing or unreadable changes up to that number. If a change is covered but its record is
+ * missing, the task has finished and was dropped (docs/internals/replication.md, rule 9).
  *
- * A version vector is immutable, so what is applied here, what is synced, and what each peer has confirmed may be one object in the many
- * idle ranges.
+ * Vectors are immutable, so an idle range can share one object for its applied, synced and confirmed state.
  *
- * `life` is the greatest life of a dropped record: an id that is created again starts above it, though the id itself is
- * forgotten. Comparisons ignore it.
+ * `life` is the highest generation of any dropped record. A recreated task ID starts above it, even though the ID
+ * itself was forgotten. Comparisons ignore `life`.
  */
 
 import { invariant } from '../../errors.ts'
@@ -18,7 +18,7 @@ const NO_HOLES: readonly Dot[] = []
 export class VersionVector {
   static readonly EMPTY = new VersionVector([], [], [], Number.NEGATIVE_INFINITY)
 
-  /** Ascending; numbers of this process's actor table. */
+  /** Actor numbers from this process's actor table, in ascending order. `ns` has the matching sequence numbers. */
   readonly actors: readonly number[]
   readonly ns: readonly number[]
   readonly holes: readonly Dot[]
@@ -55,13 +55,13 @@ export class VersionVector {
     return total
   }
 
-  /** The n up to which all of the actor's changes are applied, except for holes. */
+  /** Returns the actor's highest sequence number, ignoring holes. */
   of(actor: number): number {
     const i = this.actors.indexOf(actor)
     return i < 0 ? 0 : (this.ns[i] as number)
   }
 
-  /** The n up to which the actor's changes have no hole. */
+  /** Returns the actor's highest sequence number before its first hole. */
   cleanOf(actor: number): number {
     let n = this.of(actor)
     for (const hole of this.holes) if (hole.actor === actor && hole.n <= n) n = hole.n - 1
@@ -90,7 +90,9 @@ export class VersionVector {
     return this === other || (this.contains(other) && other.contains(this))
   }
 
-  /** With changes n to `last` of the actor, which follow the ones it has. */
+  /**
+   * Returns a vector that also covers the actor's changes `n` to `last`. `n` must be the actor's next sequence number.
+   */
   advance(actor: number, n: number, last = n): VersionVector {
     const i = this.actors.indexOf(actor)
     if (i < 0) {
@@ -103,19 +105,22 @@ export class VersionVector {
     return new VersionVector(this.actors, ns, this.holes, this.life)
   }
 
-  /** With the actor's next change as a hole: it could not be read. */
+  /** Returns a vector with the actor's next change added as a hole. */
   withHole(actor: number, n: number): VersionVector {
     const { actors, ns, holes, life } = this.advance(actor, n)
     return new VersionVector(actors, ns, [...holes, { actor, n }], life)
   }
 
-  /** With a covered change turned into a hole: it could not be read after all. */
+  /** Returns a vector in which a covered change has become a hole, because it proved unreadable. */
   withHoleAt(actor: number, n: number): VersionVector {
     if (!this.covers(actor, n)) return this
     return new VersionVector(this.actors, this.ns, [...this.holes, { actor, n }], this.life)
   }
 
-  /** With a change whose predecessors may be missing: these become holes. The change may itself be a hole. */
+  /**
+   * Returns a vector that also covers this one change, filling its hole if it was one. Missing predecessors become
+   * holes.
+   */
   withAlone(actor: number, n: number): VersionVector {
     if (this.of(actor) >= n) {
       const holes = this.holes.filter(hole => hole.actor !== actor || hole.n !== n)
@@ -130,7 +135,7 @@ export class VersionVector {
     return life <= this.life ? this : new VersionVector(this.actors, this.ns, this.holes, life)
   }
 
-  /** Only what the other version vector covers as well; holes of both stay. */
+  /** Returns the intersection of the two vectors, preserving the holes of both. */
   within(other: VersionVector): VersionVector {
     if (other.contains(this)) return this
     const dots = [...this.dots()].map(({ actor, n }) => ({ actor, n: Math.min(n, other.of(actor)) }))
@@ -142,7 +147,7 @@ export class VersionVector {
     return other.holes.reduce<VersionVector>((vector, { actor, n }) => vector.withHoleAt(actor, n), common)
   }
 
-  /** Everything that either version vector covers. */
+  /** Returns the union of the two vectors. */
   join(other: VersionVector): VersionVector {
     const life = Math.max(this.life, other.life)
     if (this.contains(other)) return this.withLife(life)
@@ -163,7 +168,7 @@ export class VersionVector {
     )
   }
 
-  /** Everything that all of the version vectors cover, up to the first hole. */
+  /** Returns the intersection of all vectors, stopping at each actor's first hole. */
   static meet(vectors: readonly VersionVector[]): VersionVector {
     const [first, ...rest] = vectors
     if (first === undefined) return VersionVector.EMPTY
@@ -180,15 +185,16 @@ export class VersionVector {
     return new VersionVector(actors, ns, NO_HOLES, Number.NEGATIVE_INFINITY)
   }
 
-  /** In ascending order of actors. */
+  /** Iterates over each actor's highest dot, in ascending actor order. */
   *dots(): Generator<Dot> {
     for (let i = 0; i < this.actors.length; i++)
       yield { actor: this.actors[i] as number, n: this.ns[i] as number }
   }
 
   /**
-   * The dots up to the first hole of each actor. A change after a hole is never named as a cause: a store with the same hole
-   * could not tell that it has the change. A store that lacks it gets a copy, not changes.
+   * Iterates over each actor's last dot before its first hole. A change after a hole is never listed as a dependency,
+   * because a replica with the same hole could not satisfy it. A replica that lacks the change receives a range copy
+   * instead.
    */
   *cleanDots(): Generator<Dot> {
     for (const actor of this.actors) {
@@ -197,7 +203,10 @@ export class VersionVector {
     }
   }
 
-  /** Equal for equal version vectors on every store: a sum, so the order of actors does not matter. */
+  /**
+   * Returns a hash that is the same on every member. It sums per-actor hashes, so the local actor order does not
+   * matter.
+   */
   hash(nameOf: (actor: number) => string): string {
     if (this.#hash !== undefined) return this.#hash
     let [a, b] = [0, 0]

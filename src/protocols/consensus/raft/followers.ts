@@ -21,17 +21,17 @@ interface FollowersOptions {
   readonly entriesMax: number
 }
 
-/** What a leader knows of another member. */
+/** The leader's replication state for one follower. */
 interface Progress {
-  /** It has all up to here. */
+  /** The last index that the follower is known to have. */
   match: number
   /** The next entry to send. */
   next: number
-  /** One message at a time, until it is known where the logs agree. */
+  /** While true, the leader sends one message at a time to find where the logs match. */
   isProbing: boolean
-  /** Such a message has no answer yet. */
+  /** True while a probe is unanswered. */
   isAsked: boolean
-  /** It is getting a snapshot. */
+  /** True while the follower is receiving a snapshot. */
   isRestoring: boolean
   heardAt: number
   round: number
@@ -65,7 +65,7 @@ export class Followers {
     return { peers, round: this.#round, reads: this.#reads }
   }
 
-  /** The last index that the follower is known to have. Undefined: the follower is not tracked. */
+  /** Returns the last index that the follower is known to have, or undefined if the follower is not tracked. */
   matchOf(id: string): number | undefined {
     return this.#peers.get(id)?.match
   }
@@ -74,7 +74,7 @@ export class Followers {
     return new Map([...this.#peers].map(([id, { match }]) => [id, match]))
   }
 
-  /** The last entry that others may have: an unsynced change of voters waits, and so does what follows. */
+  /** The last index that may be sent. A voter change and all later entries are withheld until that change is synced. */
   get sendable(): number {
     const { last, changedAt } = this.#log
     return changedAt > this.#output.syncedIndex ? changedAt - 1 : last
@@ -132,7 +132,7 @@ export class Followers {
   heartbeat(): void {
     for (const id of this.ids()) {
       const progress = this.#progressOf(id)
-      // What was sent since the last heartbeat may be lost.
+      // Resend unacknowledged entries, which may have been lost.
       if (progress.match + 1 < progress.next && !progress.isProbing) {
         progress.next = progress.match + 1
         progress.isProbing = progress.match === 0
@@ -174,7 +174,7 @@ export class Followers {
       this.#countReads()
     }
     if (!ok) {
-      // An answer to what has been answered since.
+      // Ignore a stale rejection.
       if (index <= progress.match || (progress.isProbing && index !== progress.next - 1)) return
       progress.isProbing = true
       progress.next = Math.max(progress.match + 1, Math.min(index, hint + 1))
@@ -195,7 +195,7 @@ export class Followers {
     if (isWhole) progress.next = Math.max(progress.next, this.#log.base.index + 1)
   }
 
-  /** The members that count for a leader. */
+  /** The configuration that the leader uses. It excludes an unsynced voter change. */
   get #members(): Voters {
     return this.#log.votersAt(this.sendable)
   }
@@ -203,7 +203,7 @@ export class Followers {
   #progressOf(id: string): Progress {
     let progress = this.#peers.get(id)
     if (progress === undefined) {
-      // Whoever is new gets the last entry first.
+      // Probe a new follower with the last entry.
       const next = Math.max(1, this.#log.last)
       const state = { isProbing: true, isAsked: false, isRestoring: false }
       progress = { match: 0, next, ...state, heardAt: this.#leader.now, round: 0 }

@@ -1,9 +1,9 @@
-/** The log of a group. */
+/** The in-memory Raft log. */
 
 import { invariant } from '../../../errors.ts'
 import type { Entry, LogBase, Voters } from './messages.ts'
 
-/** At one store: entries behind a base, which stands for all that was dropped. */
+/** Holds the entries after the base, which is the last entry that was compacted into a snapshot. */
 export class RaftLog {
   #base: LogBase
   #entries: Entry[]
@@ -32,7 +32,7 @@ export class RaftLog {
     return this.#entries.at(-1)?.term ?? this.#base.term
   }
 
-  /** Undefined: the entry was dropped, or is not there. */
+  /** Returns undefined if the entry was compacted or does not exist. */
   termAt(index: number): number | undefined {
     if (index === this.#base.index) return this.#base.term
     return this.#entries[index - this.#base.index - 1]?.term
@@ -51,14 +51,14 @@ export class RaftLog {
     return this.last
   }
 
-  /** Drops the entry at the index, and all behind it. */
+  /** Removes the entry at `index` and all later entries. */
   cut(index: number): void {
     invariant(index > this.#base.index, 'what the base stands for is committed')
     this.#entries.length = index - this.#base.index - 1
     if (index <= this.#changedAt) this.#changedAt = this.#lastChange()
   }
 
-  /** The base stands for all up to the index. */
+  /** Discards the entries up to `index`, which becomes the new base. */
   drop(index: number): void {
     if (index <= this.#base.index) return
     const term = this.termAt(index)
@@ -69,7 +69,7 @@ export class RaftLog {
     this.#changedAt = Math.max(this.#changedAt, index)
   }
 
-  /** Begins anew behind a snapshot; entries behind it stay if they follow from it. */
+  /** Resets the log to a snapshot. Later entries are retained if the log matches the snapshot's last entry. */
   restore(base: LogBase): void {
     const isKnown = base.index >= this.#base.index && this.termAt(base.index) === base.term
     this.#entries = isKnown ? this.#entries.slice(base.index - this.#base.index) : []
@@ -77,7 +77,7 @@ export class RaftLog {
     this.#changedAt = this.#lastChange()
   }
 
-  /** The voters as of the index: a change counts once it is in the log. */
+  /** Returns the configuration at `index`. A change takes effect when it is appended, not when it is committed. */
   votersAt(index: number): Voters {
     for (let i = Math.min(index, this.#changedAt) - this.#base.index - 1; i >= 0; i--) {
       const entry = this.#entries[i] as Entry
@@ -90,7 +90,7 @@ export class RaftLog {
     return this.votersAt(this.last)
   }
 
-  /** Index of the last change of voters; that of the base if there is none behind it. */
+  /** Index of the last voter change, or the base index if no later entry changes the voters. */
   get changedAt(): number {
     return this.#changedAt
   }
@@ -100,7 +100,7 @@ export class RaftLog {
     return this.#base.index + at + 1
   }
 
-  /** The last index up to the given one whose term is at most `term`: where two logs may agree at best. */
+  /** Returns the last index up to `index` whose term is at most `term`. The two logs cannot match beyond it. */
   agreesAt(index: number, term: number): number {
     let at = Math.min(index, this.last)
     while (at > this.#base.index && (this.termAt(at) as number) > term) at--

@@ -1,4 +1,4 @@
-/** Entries of a group's log, and what its members say to each other, on disk and on the wire. Members are stores, by their ids. */
+/** Binary layouts of Raft log entries and messages. Members are identified by their store IDs. */
 
 import {
   flags,
@@ -14,14 +14,14 @@ import {
 
 const MEMBERS_MAX = 1000
 const ENTRIES_MAX = 100_000
-/** Longest entry. */
+/** Maximum size of an entry's data. */
 const DATA_BYTES_MAX = 4 * 1024 * 1024
 
 const head = struct({ term: varuint })
 const members = list(hex(16), MEMBERS_MAX)
 const voters = struct({ voters: members, learners: members })
 
-/** `start`: the first entry of a leader. */
+/** A log entry. `start` is the no-op entry that a new leader appends. */
 export const ENTRY = union(
   'kind',
   { start: {}, voters: { to: voters }, data: { data: lenBytes(DATA_BYTES_MAX) } },
@@ -33,11 +33,17 @@ export const LOG_BASE = struct({ index: varuint, term: varuint, voters })
 export const RAFT_MESSAGE = union(
   'type',
   {
-    /** May I lead in this term? `trial`: nobody changes its term yet. `handed`: the leader wants it. `last` and `lastTerm` are of the log's last entry. */
+    /**
+     * RequestVote. `trial` marks a pre-vote, and `handed` a leadership transfer. `last` and `lastTerm` identify the
+     * candidate's last entry.
+     */
     ask: struct(flags({ trial: 1, handed: 2 }), { last: varuint, lastTerm: varuint }),
-    /** The answer. */
+    /** The response to RequestVote. */
     vote: flags({ trial: 1, granted: 2 }),
-    /** The entries behind `index`, whose entry has the term `before`; without entries a heartbeat. `round` counts those that confirm that the sender still leads. */
+    /**
+     * AppendEntries, or a heartbeat if `entries` is empty. `index` and `before` are the previous entry's index and
+     * term. `round` numbers the heartbeats that confirm reads.
+     */
     append: {
       index: varuint,
       before: varuint,
@@ -45,21 +51,24 @@ export const RAFT_MESSAGE = union(
       round: varuint,
       entries: list(ENTRY, ENTRIES_MAX),
     },
-    /** All up to `index` is on the disk; or, not `ok`, the log differs at `index`, and may agree at `hint`. */
+    /**
+     * The response to AppendEntries. If `ok`, the log is synced up to `index`. Otherwise, it differs at `index` and may
+     * match at `hint`.
+     */
     ack: { ok: isOne, index: varuint, hint: varuint, round: varuint },
-    /** The receiver is to campaign at once. */
+    /** TimeoutNow: the receiver must start an election immediately. */
     now: {},
-    /** The receiver's term is old. */
+    /** Notifies the receiver that its term is outdated. */
     newer: {},
-    /** All that the log has is committed, up to `index`, and nothing is to come for now. It is answered like entries. */
+    /** Idle heartbeat: the whole log, up to `index`, is committed. The receiver responds with an `ack`. */
     rest: { index: varuint },
   },
   { head },
 )
 
-/** Who decides, and who only gets the log. */
+/** A group configuration. Learners receive the log but do not vote. */
 export type Voters = ValueOf<typeof voters>
 export type Entry = ValueOf<typeof ENTRY>
-/** The last entry that was dropped, and the voters as of it. */
+/** The last compacted entry, and the configuration at that entry. */
 export type LogBase = ValueOf<typeof LOG_BASE>
 export type RaftMessage = ValueOf<typeof RAFT_MESSAGE>

@@ -6,7 +6,9 @@
 import type { RaftLog } from './log.ts'
 import type { Entry, LogBase, RaftMessage } from './messages.ts'
 
-/** Term and vote: on the disk before anybody hears of them. */
+/**
+ * Raft's persistent term and vote. They must be synced before a vote or acknowledgement that depends on them is sent.
+ */
 export interface HardState {
   readonly term: number
   readonly vote: string | undefined
@@ -17,24 +19,24 @@ interface Addressed {
   readonly message: RaftMessage
 }
 
-/** The result of a turn. `synced(number)` is to be called once the state and the entries are on the disk. */
+/** A batch of work for the host. The host must call `synced(number)` once the state and the entries are on disk. */
 export interface RaftOutput {
   readonly number: number
-  /** Undefined: as before. */
+  /** The new term and vote, or undefined if they are unchanged. */
   readonly state: HardState | undefined
-  /** To be written from this index on; what was there and behind no longer counts. */
+  /** Index of the first of `entries`. They replace all stored entries from this index on. */
   readonly from: number
   readonly entries: readonly Entry[]
-  /** May go at once. */
+  /** Messages that may be sent immediately. */
   readonly messages: readonly Addressed[]
-  /** Go once all of this turn is on the disk. */
+  /** Messages that may be sent only after this output is synced. */
   readonly afterSync: readonly Addressed[]
-  /** Committed and on this disk, in order, from this index on. */
+  /** Index of the first of `committed`, the entries that are ready to be applied. */
   readonly committedFrom: number
   readonly committed: readonly Entry[]
-  /** Reads that may be answered, once all up to the index is applied. */
+  /** Confirmed reads. Each may be served once the log is applied up to its `index`. */
   readonly reads: ReadonlyArray<{ readonly read: number; readonly index: number }>
-  /** Members that need a snapshot, since the log no longer has what they lack. */
+  /** Followers that need a snapshot, because the entries they lack were compacted. */
   readonly snapshots: readonly string[]
 }
 

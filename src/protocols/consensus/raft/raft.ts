@@ -1,21 +1,23 @@
 /**
- * One member of a Raft group, as pure rules: messages and time come in, and each turn gives out what to write, what to send and what is
- * committed. No disk, network, clock or chance but what it is given.
+ * One member of a Raft group, as a pure state machine. It consumes messages and time, and outputs entries to write,
+ * messages to send and committed entries. It performs no I/O.
  *
- * By Ongaro's thesis (chapters 3, 4, 6, 9.6 and 10): votes after a trial (9.6), a leader that hears no majority steps down (6.2), one voter
- * changes at a time and never before an entry of the own term is committed (his note of 2015), leadership is handed over (3.10), reads are
- * confirmed by a round of heartbeats (6.4). Besides:
+ * It follows Ongaro's thesis (chapters 3, 4, 6, 9.6 and 10), including pre-vote (9.6, the `trial` role), stepping down
+ * without a quorum (6.2), leadership transfer (3.10) and reads confirmed by heartbeats (6.4). Voters change one at a
+ * time, and only after an entry of the current term is committed (his 2015 correction). In addition:
  *
- * - A change of voters counts once it is in the log. A voter that an uncommitted change leaves out still campaigns, since it may have the
- *   longest log; a learner that is asked votes, since it may not know yet that it is a voter.
- * - A message of an old term is answered with the newer one: else a member that was away with a higher term ignores its leader for ever.
- * - One voter becomes several in one go: whoever counts by the new list has its entry, and so all that the one had committed.
- * - A change of voters is sent, and counts for its leader, once it is on the leader's disk; other entries are sent at once. Else a sole voter
- *   that crashes meanwhile elects itself by the former list, without what the others have elected or committed by the new one.
- * - Time in which this member did not listen counts for no election.
- * - A group that has nothing to do rests: its leader gives a sign every `restMs` only, and nobody campaigns for want of more. Whatever is
- *   asked of a member wakes it, and a trial wakes all whom it reaches, the leader too. So a leader that is lost unseen is missed as soon
- *   as somebody needs it, and a healthy one is not disturbed.
+ * - A voter change takes effect when it is appended. A voter that an uncommitted change removes still campaigns,
+ *   because it may have the longest log. A learner grants votes, because it may not know yet that it was promoted.
+ * - A message with an old term is answered with the newer term. Otherwise, a member that returns with a higher term
+ *   would ignore the leader forever.
+ * - A sole voter may add several voters in one step. Any member that uses the new configuration has its entry, and
+ *   therefore all earlier commits.
+ * - A leader syncs a voter change before sending or using it. Other entries are sent immediately. Otherwise, a sole
+ *   voter could crash and elect itself under the old configuration, unaware of elections and commits under the new one.
+ * - Time during which this process was suspended does not count towards election timeouts.
+ * - A group without work goes idle. The leader then sends a heartbeat only every `restMs`, and followers extend their
+ *   timeouts. A request wakes the receiving member, and a pre-vote wakes all members, including the leader. A dead
+ *   leader is thus detected when the group is needed, and a healthy leader is not disrupted.
  */
 
 import { invariant } from '../../../errors.ts'
@@ -26,15 +28,21 @@ import type { Entry, LogBase, RaftMessage, Voters } from './messages.ts'
 import { type HardState, OutputBuffer, type RaftOutput } from './output.ts'
 
 export interface RaftOptions {
-  /** Without a word of a leader for so long, up to twice that, a voter campaigns, ms. Less: a dead leader is replaced sooner, a slow one for nothing. */
+  /**
+   * Election timeout, randomized up to twice this value. A lower value replaces a dead leader sooner, but may depose a
+   * slow one.
+   */
   readonly electionMs: number
-  /** A leader is heard this often at least, ms. */
+  /** Interval between the leader's heartbeats. */
   readonly heartbeatMs: number
-  /** Most entries of one message. */
+  /** Maximum number of entries per message. */
   readonly entriesMax: number
-  /** So long after it had something to do last a group rests, ms; twice `electionMs` or more. Less: fewer heartbeats, more waking. */
+  /**
+   * Time without work after which the group goes idle. It must be at least twice `electionMs`. A lower value saves
+   * heartbeats but causes more wake-ups.
+   */
   readonly restAfterMs: number
-  /** A leader is heard this often at rest, ms. Less: more messages of an idle group. More: one that is lost unseen is missed later. */
+  /** Heartbeat interval in idle mode. A higher value saves messages but detects a dead leader later. */
   readonly restMs: number
 }
 
@@ -53,23 +61,23 @@ export class Raft {
   #leader: string | undefined
   #commit: number
   #now: number
-  /** When the leader was heard last. */
+  /** Time of the last message from the leader. */
   #heardAt = Number.NEGATIVE_INFINITY
-  /** When a leader that is said to be gone is held for it. */
+  /** Time from which a leader that was reported unreachable is considered lost. */
   #missedAt = Number.POSITIVE_INFINITY
   #electionAt = 0
   #heartbeatAt = 0
   #votes = new Map<string, boolean>()
-  /** The first entry of the own term. */
+  /** Index of the first entry of this leader's term. */
   #startedAt = 0
   #heir: { readonly id: string; readonly until: number } | undefined
   #isAtRest = false
-  /** When a leader had something to do last. */
+  /** Time of the leader's last activity, which determines when it goes idle. */
   #busyAt = 0
-  /** The turn that writes the vote for itself, while it is not on the disk. */
+  /** This member's vote for itself while it is unsynced, with the number of the output that writes it. */
   #ownVote: { readonly term: number; number: number } | undefined
 
-  /** `applied`: entries up to here need not be given out again. */
+  /** Entries up to `applied` are not delivered to the host again. */
   constructor(
     id: string,
     known: {
@@ -102,7 +110,7 @@ export class Raft {
     return this.#term
   }
 
-  /** As far as this member knows. */
+  /** The current leader, if known. */
   get leader(): string | undefined {
     return this.#leader
   }
@@ -116,32 +124,32 @@ export class Raft {
     return this.#now
   }
 
-  /** It leads, and what earlier leaders have committed is known: it may act. */
+  /** True if this member is the leader and has committed an entry of its own term, so it knows all earlier commits. */
   get mayAct(): boolean {
     return this.#role === 'leader' && this.#commit >= this.#startedAt
   }
 
-  /** Nothing is to be done, and its leader is heard now and then only. */
+  /** True in idle mode, in which heartbeats are infrequent. */
   get isAtRest(): boolean {
     return this.#isAtRest
   }
 
-  /** Without a word of a leader for so long it is missed. */
+  /** Time without a heartbeat after which the leader is considered lost. */
   get patienceMs(): number {
     return this.#isAtRest ? 3 * this.#options.restMs : this.#options.electionMs
   }
 
-  /** When `tick` has something to do. */
+  /** The time at which `tick` should next be called. */
   get nextAt(): number {
     return this.#role === 'leader' ? this.#heartbeatAt : this.#electionAt
   }
 
-  /** How far each other member has the log; of a leader. */
+  /** Returns each follower's match index. Meaningful only on the leader. */
   matches(): ReadonlyMap<string, number> {
     return this.#followers.matches()
   }
 
-  /** All that decides what it does next, but for its clock: for bug reports, and to tell states apart. */
+  /** Returns the member's state without timestamps, for bug reports and for comparing states. */
   describe(): object {
     const { id, log } = this
     const state = { id, term: this.#term, vote: this.#vote, role: this.#role, leader: this.#leader }
@@ -150,9 +158,9 @@ export class Raft {
     return { ...state, votes: [...this.#votes], ...entries, ...leads, ...this.#followers.describe() }
   }
 
-  // --- what the host asks for
+  // --- Requests from the host
 
-  /** Somebody needs the group: from now on a lost leader is missed soon. */
+  /** Leaves idle mode, so that a dead leader is detected within the normal election timeout. */
   wake(): void {
     if (!this.#isAtRest) return
     this.#isAtRest = false
@@ -163,13 +171,16 @@ export class Raft {
     this.#resetElectionTimer()
   }
 
-  /** Appends an entry; undefined: this member does not lead, or hands over. Returns its index. */
+  /**
+   * Appends an entry and returns its index. Returns undefined if this member is not the leader or is transferring
+   * leadership.
+   */
   propose(data: Uint8Array): number | undefined {
     if (this.#role !== 'leader' || this.#heir !== undefined) return undefined
     return this.#append({ term: this.#term, kind: 'data', data })
   }
 
-  /** Why the voters can't be changed so now; undefined: the change is in the log. */
+  /** Appends a configuration change. Returns undefined on success, or the reason why the change is not allowed now. */
   changeVoters(to: Voters): string | undefined {
     if (!this.mayAct || this.#heir !== undefined)
       return 'this node is not the Raft leader, or was only just elected'
@@ -185,14 +196,17 @@ export class Raft {
     return undefined
   }
 
-  /** Confirms that this member still leads: the read is in a later output. Undefined: it may not act. */
+  /**
+   * Starts a linearizable read and returns its number, which a later output confirms. Returns undefined unless this
+   * member is a ready leader.
+   */
   read(): number | undefined {
     if (!this.mayAct) return undefined
     this.#markBusy()
     return this.#followers.read()
   }
 
-  /** Has that voter lead. What is proposed meanwhile is refused. */
+  /** Transfers leadership to another voter. Proposals are rejected during the transfer. */
   handOver(to: string): void {
     const match = this.#followers.matchOf(to)
     if (this.#role !== 'leader' || match === undefined || !this.log.voters.voters.includes(to)) return
@@ -203,29 +217,26 @@ export class Raft {
   }
 
   /**
-   * The leader is said to be gone, or none was heard of yet: it is missed as soon as its next sign of life fails to come. Those who say so
-   * may have been cut off themselves.
+   * Shortens the election timeout if `id` is the leader. Pass undefined to do so only if no leader is known. The member
+   * still waits for one missed heartbeat, because the report may come from an isolated node.
    */
   gone(id: string | undefined): void {
     if (this.#leader !== id || this.#role === 'leader') return
     this.wake()
     const { heartbeatMs } = this.#options
     this.#missedAt = this.#heardAt + heartbeatMs
-    // The others miss it about then, too. One campaigns after the other, or their votes are split.
+    // All followers time out at about the same time, so stagger their campaigns to avoid a split vote.
     const from = id === undefined ? this.#now : Math.max(this.#now, this.#missedAt + heartbeatMs / 5)
     const others = this.log.voters.voters.filter(each => each !== id)
     this.#electionAt = from + Math.max(0, others.indexOf(this.id)) * (heartbeatMs / 2)
   }
 
-  /** The snapshot for the member has arrived whole, or not. */
+  /** Reports whether a snapshot transfer to the follower succeeded. */
   restored(id: string, isWhole: boolean): void {
     this.#followers.restored(id, isWhole)
   }
 
-  /**
-   * This member has a whole snapshot on its disk, in the place of all entries. While that was written its term may have ended, and more may
-   * have been committed.
-   */
+  /** Installs a snapshot that the host has synced. The term and the commit index may have advanced during the write. */
   restore(from: string, term: number, base: LogBase): void {
     if (term >= this.#term) this.#follow(term, from)
     if (base.index > this.#output.deliveredIndex) {
@@ -236,18 +247,18 @@ export class Raft {
     this.#output.sendAfterSync(from, this.#ack(true, this.#commit, 0))
   }
 
-  /** Entries up to here are in the records: the log may forget them. */
+  /** Compacts the log up to `index`, which the host's snapshot now covers. */
   applied(index: number): void {
     this.log.drop(Math.min(index, this.#output.deliveredIndex))
   }
 
-  // --- time and messages
+  // --- Time and messages
 
-  /** To be called before anything else that comes in, where it does not tick. */
+  /** Advances the clock. The host must call this before any input other than `tick`. */
   passTime(now: number): void {
     const passed = now - this.#now
     this.#now = now
-    // This process stood still: what came meanwhile has not been heard yet.
+    // A long gap means that this process was suspended. Extend the timeouts, because messages may still be queued.
     if (passed <= this.patienceMs / 2) return
     this.#electionAt += passed
     this.#heardAt += passed
@@ -267,7 +278,7 @@ export class Raft {
     const { term, type } = message
     if (type === 'ask') this.wake()
     if (term > this.#term) {
-      // Whoever campaigns leads no more.
+      // A member that requests votes is no longer the leader.
       if (type === 'ask' && this.#leader === from) this.#leader = undefined
       if (type === 'ask' && !message.handed && this.#hearsLeader) return
       const isTrial =
@@ -286,7 +297,7 @@ export class Raft {
     else if (type === 'now' && this.#mayCampaign && this.#role !== 'leader') this.#campaign(false, true)
   }
 
-  // --- elections
+  // --- Elections
 
   get #hearsLeader(): boolean {
     if (this.#role === 'leader') return true
@@ -311,7 +322,7 @@ export class Raft {
     this.#role = trial ? 'trial' : 'candidate'
     this.#leader = undefined
     this.#resetElectionTimer()
-    // The own vote counts once it is on the disk.
+    // A candidate's vote for itself counts only after it is synced.
     this.#votes = new Map(trial ? [[this.id, true]] : [])
     const { last, lastTerm } = this.log
     const term = trial ? this.#term + 1 : this.#term
@@ -384,7 +395,7 @@ export class Raft {
     this.#electionAt = this.#now + this.patienceMs * (1 + this.#random.float())
   }
 
-  // --- the log
+  // --- Log replication
 
   #appended(from: string, message: RaftMessage & { readonly type: 'append' }): void {
     invariant(this.#role !== 'leader', 'a term has one leader')
@@ -414,7 +425,7 @@ export class Raft {
     this.#output.sendAfterSync(from, this.#ack(true, last, round))
   }
 
-  /** One that lacks something says so, and the leader goes on. */
+  /** A follower that is not fully caught up rejects the idle heartbeat, which wakes the leader. */
   #rested(from: string, index: number): void {
     this.#follow(this.#term, from)
     const hasAll = index === this.log.last && index === this.#commit
@@ -435,7 +446,7 @@ export class Raft {
     return index
   }
 
-  // --- leading
+  // --- Leader
 
   #markBusy(): void {
     this.wake()
@@ -453,7 +464,10 @@ export class Raft {
     this.#followers.catchUp(from)
   }
 
-  /** Commits what most voters have on their disks, if the last of it is of the own term (figure 8 of the paper). */
+  /**
+   * Commits the entries that a majority has synced, but only if the last one is from the current term (Raft paper,
+   * figure 8).
+   */
   #advance(): void {
     if (this.#role !== 'leader') return
     const index = this.#followers.quorumIndex
@@ -470,7 +484,7 @@ export class Raft {
     this.#followers.heartbeat()
   }
 
-  /** Nothing is under way, and each member that answers has everything. */
+  /** True if there is no recent or pending work, and every responsive follower has caught up. */
   get #mayRest(): boolean {
     if (!this.mayAct || this.#heir !== undefined) return false
     if (this.#busyAt + this.#options.restAfterMs > this.#now || this.#commit < this.log.last) return false
@@ -484,15 +498,15 @@ export class Raft {
       this.#output.send(id, { type: 'rest', term: this.#term, index: this.log.last })
   }
 
-  // --- turns
+  // --- Output
 
-  /** All that the turn has brought; undefined: nothing. */
+  /** Returns the output collected since the last call, or undefined if there is none. */
   take(): RaftOutput | undefined {
     this.#advance()
     return this.#output.take(this.#term, this.#vote, this.#commit)
   }
 
-  /** That output and all before it are on the disk. */
+  /** Reports that the given output and all earlier outputs are on disk. */
   synced(number: number): void {
     const sendable = this.#followers.sendable
     this.#output.synced(number)

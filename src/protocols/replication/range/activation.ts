@@ -1,12 +1,15 @@
 /**
- * Activation (docs/internals/replication.md, rule 4): a store that becomes owner of a range, by a view, after a restart or as a stand-in, first exchanges
- * tails with enough stores of the range's list and of each former list that is not retired, so that every acknowledged change is
- * applied here; this may take a copy. Until then it starts no run. Without enough answers it becomes owner after a while, unsure,
- * and reports that. It goes on asking, and retires former lists all of whose stores have answered.
+ * Activation is the process of becoming a range's owner after a view change, after a restart, or as a temporary owner
+ * (docs/internals/replication.md, rule 4). The member exchanges `tail` messages with enough members of the current and
+ * unretired former replica sets to obtain every acknowledged change. This may require a copy, and no run starts
+ * meanwhile.
  *
- * Enough answers tell what was acknowledged, not what runs, or has just ended, at an earlier owner. So activation also waits
- * until every live store of these lists has said, under the same view, that it does not own the range, and until what it had is
- * applied here. The longest wait is for a store that may still own the range; stores without a connection can't be asked.
+ * If too few members respond in time, the member takes over as an unconfirmed ("unsure") owner and reports this. It
+ * keeps querying, and retires each former set once all of its members have responded.
+ *
+ * A quorum reveals acknowledged changes, but not runs that a previous owner has just started or finished. Activation
+ * therefore also waits until every live member of those sets has denied ownership under the same view, and its changes
+ * are applied. It waits longer for a connected member that may still be the owner.
  */
 
 import { invariant } from '../../../errors.ts'
@@ -15,10 +18,10 @@ import type { Replica } from './replica.ts'
 
 export class Activation {
   readonly #replica: Replica
-  /** When activation began, in awake time. */
+  /** When activation began, on the `awakeMs` clock. */
   #since = 0
   #hasSeenOtherOwner = false
-  /** The process has just woken from a long sleep: another store may own the range now, even one that can't be reached yet. */
+  /** True just after a long suspension. Another member may own the range now, even one that is not reachable yet. */
   #hasJustWoken = false
 
   constructor(replica: Replica) {
@@ -26,19 +29,19 @@ export class Activation {
   }
 
   /**
-   * The interval between questions without an answer: short at first, as the range has no owner meanwhile; shorter still if a
-   * store has answered under another view, which it is about to leave.
+   * Retry interval for unanswered queries. It is short at first, because the range has no owner. It is even shorter if
+   * a member responded under a different view, because views converge quickly.
    */
   get askEveryMs(): number {
     const { role, parts, round, ready } = this.#replica
     const { askMs, resendMs, unsureAfterMs, digestIdleMs } = parts.options
-    // A ready replica that only lacks the lists can wait: a store that learns them sends them.
+    // A ready replica that only lacks the former sets can poll slowly, because the member that learns them sends them.
     if (role === 'replica' && ready) return hasOtherView(round) ? resendMs : digestIdleMs
     if (role !== 'activating' || parts.awakeMs() - this.#since >= unsureAfterMs) return resendMs
     return hasOtherView(round) ? askMs / 4 : askMs
   }
 
-  /** When unanswered stores are asked again; Infinity: none is asked. */
+  /** Time of the next query retry, or Infinity if no round is in progress. */
   get nextAt(): number {
     const { round } = this.#replica
     return round === undefined ? Number.POSITIVE_INFINITY : round.askedAt + this.askEveryMs
@@ -52,7 +55,7 @@ export class Activation {
     this.restartRound(now)
   }
 
-  /** Answers to earlier questions no longer count. */
+  /** Starts a new round of queries, which invalidates all earlier responses. */
   restartRound(now: number): void {
     this.#replica.round = this.newRound(now)
     this.#replica.outgoing.ask(now)
@@ -63,7 +66,7 @@ export class Activation {
     return new QuorumRound(parts.nextNumber(), parts.view().id, now)
   }
 
-  /** True if everything acknowledged under the list or a former one is applied here. */
+  /** Returns true if every change acknowledged by the current or a former replica set is applied here. */
   isSure(round: QuorumRound): boolean {
     const { list, quorum, lists, parts, applied } = this.#replica
     const all = [{ members: list, quorum }, ...lists.open]
@@ -72,13 +75,14 @@ export class Activation {
   }
 
   /**
-   * True if this store knows every list that the range has had, or if the stores without an answer are too few to have
-   * acknowledged anything under an unknown list.
+   * Returns true if this member knows all of the range's replica sets, or if the members that have not responded are
+   * too few to form a write quorum.
    */
   #hasAllLists(round: QuorumRound): boolean {
     const { knowsAllLists, isOnlyReplica, parts, applied } = this.#replica
     const view = parts.view()
-    // Nobody else owns a range that is kept once before this store has said, and synced, that it has released it.
+    // An unreplicated range gets a new owner only after this member has synced its release, so there can be no unknown
+    // set.
     if (knowsAllLists || (view.isKeptOnce === true && isOnlyReplica)) return true
     let unheard = 0
     for (const store of view.roster()) {
@@ -88,7 +92,7 @@ export class Activation {
     return unheard < view.quorum
   }
 
-  /** Sends the lists to the other stores, which may lack them. */
+  /** Records that the former replica sets are fully known, and sends them to the other replicas. */
   #learnedAllLists(): void {
     const replica = this.#replica
     if (replica.knowsAllLists) return
@@ -101,20 +105,20 @@ export class Activation {
     for (const store of others) outgoing.sendTail(store, 'tell', 0)
   }
 
-  /** Makes this store the owner once its answers, or its wait, allow that. */
+  /** Takes ownership once enough members have responded or the wait has expired. */
   check(now: number): void {
     const replica = this.#replica
     const { self, host, options, startedAt } = replica.parts
     const { round, range } = replica
     invariant(round !== undefined, 'who activates has asked')
     const sure = this.isSure(round)
-    // The store that has the range comes back, and nobody else knows anything of it.
+    // Never take over an unreplicated range unconfirmed. Only one store has its data, and that store will return.
     if (!sure && replica.parts.view().isKeptOnce === true) return
     const waitMs = this.#waitMs(round, sure)
     const startMs = this.#hasSeenOtherOwner ? 0 : options.unsureAfterStartMs
     const deadline = Math.max(this.#since + waitMs, startedAt + startMs)
     if ((waitMs > 0 || !sure) && replica.parts.awakeMs() < deadline) return
-    // The rest of a copy may say that a task of its first chunks has ended.
+    // Wait for the copy to complete. Its remainder may show that a task from an earlier chunk has finished.
     if (!replica.ready && replica.activeCopies.isComing) return
     if (!replica.remoteChanges.hasAllRecords() || !host.mayBegin()) return
     invariant(replica.list.includes(self), 'who acts for a range is in its list')
@@ -127,7 +131,7 @@ export class Activation {
     this.checkExchanged(now)
   }
 
-  /** As owner: becomes sure, and retires former lists, once enough stores have answered. */
+  /** Confirms this owner and retires former replica sets once enough members have responded. */
   checkExchanged(now: number): void {
     const replica = this.#replica
     const { round, parts, range } = replica
@@ -142,22 +146,25 @@ export class Activation {
     else if (round.viewId !== parts.view().id) replica.round = this.newRound(now)
   }
 
-  /** True if the store does not own the range under this view, and all that it had when it said so is applied here. */
+  /**
+   * Returns true if the member has denied ownership under this view, and all changes that it reported then are applied
+   * here.
+   */
   hasReleased(round: QuorumRound, store: string): boolean {
     const { parts, applied } = this.#replica
     const answer = round.answers.get(store)
     if (answer === undefined || answer.active || answer.viewId !== round.viewId) return false
-    // It may have become owner since.
+    // The member may have become the owner since it responded.
     if (this.#replica.peers.get(store)?.active === true) return false
     return round.isAnswerApplied(store, parts.self, applied)
   }
 
-  /** Another store has said that it owns the range. */
+  /** Records that another member has claimed ownership of the range. */
   sawOtherOwner(): void {
     this.#hasSeenOtherOwner = true
   }
 
-  /** Asks a store that has reported its state, if activation still waits for it. */
+  /** Queries a member that has just sent its state, if activation is still waiting for it. */
   askUnlessReleased(store: string): void {
     const { role, round, outgoing } = this.#replica
     if (role === 'activating' && round !== undefined && !this.hasReleased(round, store))
@@ -165,8 +172,9 @@ export class Activation {
   }
 
   /**
-   * The stores to ask: the list and former lists. All live stores if this store has nothing yet and no ready store has answered,
-   * since the whole list may be as new, and not know which store kept the range; or if former lists may be unknown.
+   * Returns the members to query, normally those of the current and former replica sets. All live members are added if
+   * a former set may be unknown. They are also added if neither this member nor any respondent is ready, because an
+   * entirely new replica set may not know where the data is.
    */
   storesToAsk(round: QuorumRound): Set<string> {
     const { list, lists, ready, parts, applied } = this.#replica
@@ -179,12 +187,12 @@ export class Activation {
     return stores
   }
 
-  /** How long to wait, at most, for live stores without a sufficient answer; 0: there are none. */
+  /** Returns the maximum wait for live members that have not released the range, or 0 if no wait is needed. */
   #waitMs(round: QuorumRound, sure: boolean): number {
     const { parts } = this.#replica
     const view = parts.view()
     const live = [...this.storesToAsk(round)].filter(store => store !== parts.self && view.isLive(store))
-    // With no live store to ask, waiting helps only if the view may be old.
+    // With no live member to query, waiting helps only if the view may be stale after a suspension.
     let waitMs = sure || (live.length === 0 && !this.#hasJustWoken) ? 0 : parts.options.unsureAfterMs
     for (const store of live)
       if (!this.hasReleased(round, store)) waitMs = Math.max(waitMs, this.#waitMsFor(round, store, sure))
@@ -192,8 +200,8 @@ export class Activation {
   }
 
   /**
-   * A store that has joined no copy yet knows only what others send it. A process that slept does not know what it missed: it
-   * goes on once enough stores have answered, or the view shows no other live store.
+   * Returns the maximum wait for one member (see the table in rule 4). The wait is longest if this member has no copy
+   * yet or was just suspended, because it then depends entirely on its peers.
    */
   #waitMsFor(round: QuorumRound, store: string, sure: boolean): number {
     const { ready, parts, peers, applied } = this.#replica
@@ -207,7 +215,7 @@ export class Activation {
     return (isConnected && mayAct) || !ready ? unsureWhenActsMs : unsureAfterMs
   }
 
-  /** The store has left the mesh, or is gone for so long that activation ignores it. */
+  /** Returns true if the member was removed, or has been `gone` long enough to be ignored. */
   #isGone(store: string): boolean {
     const { host, options, view } = this.#replica.parts
     const since = view().goneSince(store)
@@ -218,21 +226,22 @@ export class Activation {
     const replica = this.#replica
     const { self, host, options } = replica.parts
     const isGone = (store: string): boolean => this.#isGone(store)
-    // Not by what is applied: the tail that tells of it has to name all that these stores had, and it names what is synced (trace 78).
+    // Use `synced` rather than `applied`. The tail that announces the retirement carries the synced vector, and it must
+    // cover the retired set's changes (trace 78).
     const retired = replica.lists.retire(list => isExchanged(round, list, self, replica.synced, isGone))
-    // Retired lists are forgotten in a later step: a store that has not heard of the retirement would bring them back.
+    // Retain retired sets for a while. Otherwise, a member that missed the retirement would reintroduce them.
     const isNews = retired !== replica.lists
     const lists = isNews ? retired : retired.forget(host.clock.now() - 2 * options.goneRetireMs)
     if (lists === replica.lists) return
     replica.lists = lists
     replica.save()
     if (!isNews) return
-    // Other stores wait for the members of an open list before they drop ended records.
+    // Announce the retirement, because an open set keeps other replicas from dropping finished records.
     this.#sendLists()
   }
 }
 
-/** A store has answered under another view than it was asked under. */
+/** Returns true if any member responded under a different view than the round's. */
 function hasOtherView(round: QuorumRound | undefined): boolean {
   return round !== undefined && [...round.answers.values()].some(({ viewId }) => viewId !== round.viewId)
 }

@@ -1,4 +1,7 @@
-/** The copies of one range under way: at most one comes in, and one goes out to each store that asks. */
+/**
+ * Manages a range's record transfers (copies) and hash comparisons. There is at most one incoming copy, and one
+ * outgoing copy per requesting member.
+ */
 
 import type { Dot } from '../../../model/task/versions.ts'
 import type { CopyChunk, CopyEnd, CopyOffer, CopyWant, Tree } from '../messages.ts'
@@ -10,10 +13,10 @@ export class ActiveCopies {
   readonly #replica: Replica
   readonly #out = new Map<string, CopySender>()
   #in: CopyReceiver | undefined
-  /** When the records' hashes are compared next. */
+  /** Time of the next comparison of record hashes. */
   #treeAt = Number.NaN
   #readsTree = false
-  /** When an early comparison is considered; NaN: there is no reason for one. */
+  /** When to attempt an extra comparison because a difference is suspected, or NaN if none is suspected. */
   #doubtAt = Number.NaN
   /** The hash of the version vector at which a comparison last found a difference. */
   #differedAt: Tree['at'] | undefined
@@ -22,12 +25,11 @@ export class ActiveCopies {
     this.#replica = replica
   }
 
-  /** The copy that comes in. */
   get incoming(): CopyReceiver | undefined {
     return this.#in
   }
 
-  /** A copy of the whole range, not a repair, comes in. */
+  /** True while the whole range is being received. A repair does not count. */
   get isComing(): boolean {
     return this.#in?.isRepair === false
   }
@@ -41,15 +43,16 @@ export class ActiveCopies {
   }
 
   /**
-   * The incoming copy includes this change, or the end of its task, so the change is not applied beside it. A record made by the
-   * change would stay, and later changes of it would be covered by the version vector that is joined at the end.
+   * Returns true if the incoming copy covers this change, in which case it must not be applied separately. If the task
+   * has finished on the sender, the change would create a record that stays forever, because the copy's version vector
+   * covers the later changes.
    */
   brings({ actor, n }: Dot): boolean {
     const copy = this.#in
     return copy !== undefined && copy.buckets.length === 0 && copy.vector?.covers(actor, n) === true
   }
 
-  /** The copy has not ended: its chunks are still applied. */
+  /** Returns true if the copy is still in progress, so its chunks may be applied. */
   isCurrent(copy: CopyReceiver): boolean {
     return this.#in === copy
   }
@@ -93,8 +96,8 @@ export class ActiveCopies {
     if (sender?.copy !== message.copy) return host.transport.send(from, end)
     let isLate = false
     sender.chunk(message.chunk, host.records, options.copy, now, chunk => {
-      // Before the chunk is sent, the range may be deleted. And the chunk may include a change that is not synced yet: a crash
-      // would undo it.
+      // Send only after a sync, because the chunk may include changes that a crash would undo. The range may be deleted
+      // in the meantime.
       const give = (): void => {
         if (this.#out.get(from) === sender) host.transport.send(from, chunk ?? end)
       }
@@ -111,7 +114,7 @@ export class ActiveCopies {
     return this.#in === undefined && synced.contains(applied)
   }
 
-  /** Applies the chunk if it is the expected one; calls back once it is applied or refused. */
+  /** Applies the chunk if it is the expected one. Calls `done` once it is applied or rejected. */
   chunk(from: string, message: CopyChunk, now: number, done: () => void): void {
     const copy = this.#in
     const replica = this.#replica
@@ -141,7 +144,7 @@ export class ActiveCopies {
     })
   }
 
-  /** The chunk is synced: asks for the next, or joins the version vector after the last. */
+  /** Requests the next chunk, or merges the sender's version vector after the last one. */
   #synced(copy: CopyReceiver, message: CopyChunk): void {
     if (!this.isCurrent(copy)) return
     const now = this.#replica.parts.host.clock.monotonic()
@@ -150,7 +153,7 @@ export class ActiveCopies {
     copy.chunk++
     if (message.upTo !== undefined) return this.#ask(now)
     this.#in = undefined
-    // A repair copies some buckets only: its version vector does not cover the others.
+    // A repair copies only some buckets, so its version vector must not be merged.
     if (copy.buckets.length > 0) return
     this.#replica.joined(message.vector, now)
     this.#replica.outgoing.sendTail(copy.from, 'tell', 0)
@@ -163,13 +166,14 @@ export class ActiveCopies {
       const buckets = differing(mine, message.buckets)
       if (buckets.length === 0) return
       this.begin(from, buckets, now)
-      // A repair only fetches records. The sender may be the store that lacks one, so it receives this store's sums once.
+      // A repair only pulls records. The sender may be the one that lacks a record, so send it this member's hashes
+      // once.
       if (this.#differedAt !== message.at) this.#doubtAt = now + parts.options.doubtMs
       this.#differedAt = message.at
     })
   }
 
-  /** Sums the records at the present version vector; gives up if that changes while they are read. */
+  /** Computes the bucket hashes. Does not call `done` if the version vector changes while the records are read. */
   #readTree(done: (sums: readonly number[]) => void): void {
     const replica = this.#replica
     const { applied, parts, range } = replica
@@ -194,7 +198,7 @@ export class ActiveCopies {
     this.#tickTree(now)
   }
 
-  /** When `tick` has something to do, if nothing else happens. */
+  /** The time at which `tick` should next be called. */
   get nextAt(): number {
     const { retryMs, patienceMs } = this.#replica.parts.options.copy
     let next = Number.isNaN(this.#treeAt) ? Number.NEGATIVE_INFINITY : this.#treeAt
@@ -212,8 +216,8 @@ export class ActiveCopies {
     if (Number.isNaN(this.#treeAt)) this.#treeAt = slotAfter(now, options.treeMs, range)
     if (host.records.takeRecreated(range)) this.#doubtAt = now + options.doubtMs
     if (now >= this.#doubtAt) {
-      // A task may exist at one store and have ended at another under equal version vectors. A comparison needs all stores at one
-      // version vector.
+      // A task can be active on one replica and finished on another despite equal version vectors. Comparing hashes
+      // requires all replicas to be in sync.
       const isInStep = this.#replica.others.every(store => this.#replica.digestExchange.isInSync(store))
       this.#doubtAt = isInStep ? Number.NaN : now + options.doubtMs
       if (isInStep) this.#treeAt = now
@@ -227,7 +231,7 @@ export class ActiveCopies {
     })
   }
 
-  /** The range is deleted: ends its copies in both directions. */
+  /** Aborts all incoming and outgoing copies when the range is deleted. */
   end(): void {
     const { parts, range } = this.#replica
     for (const [store, { copy }] of this.#out)

@@ -1,11 +1,11 @@
 /**
- * Changes of a range that are kept for sending, in the order in which they were applied here. The log is a cache: what it no
- * longer has is copied as records (range-copy.ts). It is bounded, trimmed once the whole list has confirmed, and empty after a start.
+ * The send log holds a range's recent changes, in the order in which they were applied. It is a bounded in-memory cache
+ * that is trimmed once all replicas have confirmed. A peer that needs older changes copies records instead
+ * (range-copy.ts).
  *
- * Changes are kept in batches (change-batch.ts). Each names the changes of other actors that its writer had applied since its own
- * previous change (`after`), and a receiver applies it only when it has these: logs of two actors have no order between them, and
- * the end of a task that came before its creation would be lost. The log is in causal order, so changes sent in that order are
- * never refused.
+ * Changes are stored in batches (change-batch.ts). Each batch lists its causal dependencies (`after`), which a receiver
+ * must apply first. Otherwise, the end of a task could arrive before its creation by another actor, and be lost. The
+ * log is in causal order, so sending it in order satisfies the dependencies.
  */
 
 import type { Dot } from '../../../model/task/versions.ts'
@@ -13,19 +13,21 @@ import { BatchWriter, type ChangeBatch, lastOf, OpenBatch } from '../change-batc
 import type { VersionVector } from '../version-vector.ts'
 
 export interface ChangeLogOptions {
-  /** Changes of one range kept for sending. More: fewer copies after a short absence, more memory. */
+  /**
+   * Maximum changes retained per range. A higher value uses more memory but avoids range copies after short outages.
+   */
   readonly changesMax: number
   readonly bytesMax: number
   /**
-   * The same of the last seconds, and while all stores go on confirming: one large step is more than `bytesMax`, and to drop it unsent costs a
-   * copy of the range. Default: the same.
+   * A higher byte limit for the last few seconds of changes, and for as long as all replicas keep confirming. One large
+   * step can exceed `bytesMax`, and dropping it unsent would force a range copy. Defaults to `bytesMax`.
    */
   readonly burstBytesMax?: number
 }
 
 /**
- * Batches that are views of received frames hold the whole frame. Most leave the log within this time, ms; the others are copied
- * then.
+ * A received batch references its frame and keeps all of it in memory. The few batches that stay longer than this are
+ * copied out.
  */
 const VIEWS_MS = 2000
 
@@ -33,16 +35,19 @@ export class ChangeLog {
   readonly #options: ChangeLogOptions
   readonly #writer: BatchWriter
   #batches: ChangeBatch[] = []
-  /** The last batch, while it may grow: it was not sent yet. */
+  /** The last batch, as long as it is unsent and can still grow. */
   #open: OpenBatch | undefined
   #isTogether = false
   #length = 0
   #bytes = 0
-  /** When batches were last copied out of frames, how many there were then, and how many of the first ones are copied. */
+  /**
+   * Time of the last sweep, the number of batches at that time, and the number of leading batches already copied out of
+   * their frames.
+   */
   #lookedAt = Number.NEGATIVE_INFINITY
   #looked = 0
   #own = 0
-  /** All stores have confirmed more since then: they will get the rest, too. */
+  /** True if the log was trimmed since the last sweep, which shows that all replicas are making progress. */
   #isTrimmed = false
 
   constructor(options: ChangeLogOptions, writer = new BatchWriter()) {
@@ -55,7 +60,7 @@ export class ChangeLog {
     return this.#length
   }
 
-  /** Adds a change of this store. */
+  /** Adds a locally written change. */
   write(dot: Dot, after: readonly Dot[], bytes: Uint8Array): void {
     const end = this.#open?.end ?? 0
     const batch = this.#writer.write(this.#open, dot, after, bytes)
@@ -69,7 +74,7 @@ export class ChangeLog {
     }
   }
 
-  /** Changes that `write` makes go to each peer in one message, however long it is. */
+  /** Sends all changes made by `write` to each peer in one message, regardless of size. */
   together(write: () => void): void {
     if (this.#isTogether) return write()
     this.#isTogether = true
@@ -82,7 +87,7 @@ export class ChangeLog {
     }
   }
 
-  /** Adds changes of another store. */
+  /** Adds a complete batch, typically from another member. */
   push(batch: ChangeBatch): void {
     this.#open = undefined
     this.#batches.push(batch)
@@ -92,11 +97,11 @@ export class ChangeLog {
     this.#dropBeyond(burstBytesMax, this.#batches.length)
   }
 
-  /** Drops at most `most` batches. */
+  /** Drops up to `maxBatches` of the oldest batches to get back within the limits. */
   #dropBeyond(bytesMax: number, most: number): void {
     const { changesMax } = this.#options
     let over = 0
-    // In steps: moving the rest down for each dropped change would be quadratic.
+    // Allow 25% slack and drop in bulk. Shifting the array for every change would take quadratic time.
     if (this.#length > changesMax * 1.25 || this.#bytes > bytesMax * 1.25) {
       let [length, bytes] = [this.#length, this.#bytes]
       while (over < most && (length > changesMax || bytes > bytesMax)) {
@@ -109,17 +114,17 @@ export class ChangeLog {
     }
   }
 
-  /** The last batch may be sent: it no longer grows. */
+  /** Closes the last batch, because it may have been sent. */
   seal(): void {
     this.#open = undefined
   }
 
-  /** When frames may be released; Infinity: the log holds none. */
+  /** Time of the next sweep, or Infinity if no batch still references a frame. */
   get nextAt(): number {
     return this.#own < this.#batches.length ? this.#lookedAt + VIEWS_MS : Number.POSITIVE_INFINITY
   }
 
-  /** Copies batches that have stayed for long out of their frames, which hold changes of other ranges too. */
+  /** Copies long-lived batches out of their frames, so the frames can be garbage collected. */
   tick(now: number): void {
     if (now - this.#lookedAt < VIEWS_MS) return
     this.#lookedAt = now
@@ -134,7 +139,7 @@ export class ChangeLog {
     this.#looked = this.#batches.length
   }
 
-  /** Drops what all stores have. */
+  /** Drops the batches that all replicas have confirmed. */
   trim(confirmed: VersionVector): void {
     let covered = 0
     while (covered < this.#batches.length) {
@@ -152,8 +157,8 @@ export class ChangeLog {
   }
 
   /**
-   * The batches that a peer lacks to have all that `applied` covers, up to `bytesMax` and those that belong to the last one;
-   * undefined if the log no longer has them all. A batch that the peer has in part is sent whole.
+   * Returns the batches that bring a peer from `has` towards `applied`, or undefined if the log no longer has them all.
+   * Stops at `bytesMax`, except to complete a group that must be sent together. Batches are never split.
    */
   lacking(applied: VersionVector, has: VersionVector, bytesMax: number): ChangeBatch[] | undefined {
     const wanted = new Map<number, number>()
@@ -162,7 +167,7 @@ export class ChangeLog {
       if (from < (applied.ns[i] as number)) wanted.set(actor, from + 1)
     }
     for (const { actor, n } of has.holes) if (applied.covers(actor, n)) return undefined
-    // Most peers lack only the last few.
+    // Search from the end, because most peers lack only the last few batches.
     let at = this.#batches.length
     for (let left = wanted.size; left > 0; ) {
       const batch = this.#batches[--at]

@@ -1,8 +1,8 @@
 /**
- * Digests of one range to the other stores of its list (docs/internals/replication.md, rule 12). A digest has the sender's state, and the last state that
- * it received from the receiver. Two stores are in sync when each is at the same version vector and knows that the other received its
- * state; then no digest is sent (sync-summary.ts covers such ranges). Otherwise one is sent each digestMs, and asks for an
- * answer, so a lost digest is made good whichever side lost it.
+ * Exchanges anti-entropy digests with a range's other replicas (docs/internals/replication.md, rule 12). A digest
+ * contains the sender's state and echoes the receiver's last state. Two replicas are in sync when their version vectors
+ * match and each knows that the other has its state. They then send no digests, only summaries (sync-summary.ts).
+ * Otherwise, a digest that requests a reply is sent every `digestMs`, which recovers from loss in either direction.
  */
 
 import { hash32 } from '../../../lib/hash.ts'
@@ -23,7 +23,7 @@ export class DigestExchange {
     this.#parts = replica.parts
   }
 
-  /** This store's state as a number, which changes with every change of the state. */
+  /** Returns a hash of this replica's synced version vector, readiness and ownership. */
   stateNumber(): number {
     const { synced, isReady, isOpen } = this.#replica
     if (this.#vector !== synced || this.#ready !== isReady || this.#active !== isOpen) {
@@ -40,13 +40,14 @@ export class DigestExchange {
   }
 
   isInSync(store: string): boolean {
-    // No peer has heard of a state beyond the one that was numbered last: so a busy range is hashed for digests only.
+    // If the vector has advanced since it was last hashed, no peer can know it. This shortcut avoids rehashing a busy
+    // range on every check.
     if (this.#vector?.contains(this.#replica.synced) === false) return false
     const peer = this.#replica.peers.get(store)
     return peer !== undefined && peer.receivedState === this.stateNumber() && peer.vectorHash === this.#hash()
   }
 
-  /** The state number of the peer's last digest; 0: none came. */
+  /** Returns the state number from the peer's last digest, or 0 if none has arrived. */
   peerStateNumber(store: string): number {
     return this.#replica.peers.get(store)?.stateNumber ?? 0
   }
@@ -54,7 +55,7 @@ export class DigestExchange {
   sendDigest(to: string): void {
     const peer = this.#replica.peer(to)
     const [ready, active] = [this.#replica.isReady, this.#replica.isOpen]
-    // The peer is about to hear of this state.
+    // Refresh the cached state, because the peer is about to learn it.
     this.stateNumber()
     const wantsAnswer = !this.isInSync(to)
     peer.digestAt = this.#parts.host.clock.monotonic()
@@ -68,7 +69,7 @@ export class DigestExchange {
     for (const store of this.#replica.list) if (store !== this.#parts.self) this.sendDigest(store)
   }
 
-  /** True if the digest repeats what is known of its sender, which is in sync. */
+  /** Returns true if the sender is in sync and the digest contains nothing new. */
   isRedundant(from: string, digest: Digest): boolean {
     const peer = this.#replica.peers.get(from)
     if (peer === undefined || digest.wantsAnswer || peer.receivedState !== digest.receivedState) return false
@@ -77,7 +78,7 @@ export class DigestExchange {
     return peer.reported === this.#replica.synced && this.isInSync(from)
   }
 
-  /** True if the sender is at the same version vector. */
+  /** Processes a digest. Returns true if the sender has the same version vector. */
   receive(from: string, { hash, ready, active, durable, receivedState, wantsAnswer }: Digest): boolean {
     const peer = this.#replica.peer(from)
     peer.stateNumber = numberOf(hash, ready, active)
@@ -90,7 +91,7 @@ export class DigestExchange {
     return isSame
   }
 
-  /** When a digest has to be sent, if nothing else happens. */
+  /** The time at which the next digest is due. */
   get nextAt(): number {
     let next = Number.POSITIVE_INFINITY
     for (const store of this.#replica.others) next = Math.min(next, this.#dueAt(store))
@@ -98,8 +99,8 @@ export class DigestExchange {
   }
 
   /**
-   * The earliest time for the next digest, in sync or not: in a busy range computing the state is expensive. A peer that had none
-   * gets one at once.
+   * Returns the earliest time for the next digest, without the sync check that is expensive in a busy range. The first
+   * digest is due immediately.
    */
   #soonestAt(store: string): number {
     const at = this.#replica.peers.get(store)?.digestAt ?? Number.NEGATIVE_INFINITY
@@ -108,7 +109,7 @@ export class DigestExchange {
 
   #dueAt(store: string): number {
     const at = this.#soonestAt(store)
-    // A peer that has had no digest may have a wrong state of this store.
+    // Always send the first digest, because the peer's information about this replica may be stale.
     return at === Number.NEGATIVE_INFINITY || !this.isInSync(store) ? at : Number.POSITIVE_INFINITY
   }
 
@@ -122,7 +123,9 @@ function numberOf(hash: string, ready: boolean, active: boolean): number {
   return hash32(`${hash} ${ready} ${active}`, 6)
 }
 
-/** The range's next slot: one in each period, spread over it by range. */
+/**
+ * Returns the next time for a periodic job. Each range has its own offset within the period, which spreads the load.
+ */
 export function slotAfter(at: number, periodMs: number, range: number): number {
   const phase = ((Math.imul(range + 1, 0x9e3779b1) >>> 0) / 2 ** 32) * periodMs
   return (Math.floor((at - phase) / periodMs) + 1) * periodMs + phase

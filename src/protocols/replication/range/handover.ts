@@ -1,15 +1,16 @@
 /**
- * A graceful change of owner (docs/internals/replication.md, rule 13). The owner seals the range: it starts no run, and writes wait. It sends its last
- * changes, and asks the next store of the list to become owner. That store has every acknowledged change once it has applied
- * these; it becomes owner at once, and answers. The former owner then counts as not ready, and is passed over. If no answer comes
- * in time it releases the range all the same: the next store may be owner, and its answer late (trace 70). A range is sealed for
- * changes only, never for a copy (trace 7).
+ * Graceful transfer of ownership (docs/internals/replication.md, rule 13). The owner seals the range, which stops new
+ * runs and delays writes. It sends its final changes and asks the next ready replica to take over. Once that successor
+ * has applied them, it has every acknowledged change, so it becomes the owner immediately and confirms.
+ *
+ * The previous owner then counts as not ready. It also releases the range if the confirmation times out, because the
+ * successor may already have taken over (trace 70). A range is never sealed for the duration of a copy (trace 7).
  */
 
 import type { VersionVector } from '../version-vector.ts'
 import type { Replica } from './replica.ts'
 
-/** At the present owner. */
+/** The state of a handover on the current owner. */
 interface Seal {
   readonly number: number
   readonly to: string
@@ -17,7 +18,7 @@ interface Seal {
   askedAt: number
 }
 
-/** At the next owner, which takes the range once it has this version vector. */
+/** The state of a handover on the successor, which takes over once it has applied `vector`. */
 interface Grant {
   readonly from: string
   readonly number: number
@@ -37,7 +38,7 @@ export class Handover {
     return this.#seal !== undefined
   }
 
-  /** Seals the range for the next ready store of its list; false if there is none. */
+  /** Starts a handover to the next ready replica. Returns false if no handover can start. */
   begin(now: number): boolean {
     const { role, others, parts, range, outgoing } = this.#replica
     if (role !== 'owner' || this.#seal !== undefined) return false
@@ -52,7 +53,7 @@ export class Handover {
     return true
   }
 
-  /** The view has made another store the owner. */
+  /** Cancels the handover, because this member has lost ownership in another way. */
   cancel(): void {
     this.#seal = undefined
   }
@@ -63,7 +64,7 @@ export class Handover {
     const { parts, range, unsure, applied } = this.#replica
     const { host, options } = parts
     if (!this.#replica.isReadyAt(seal.to)) {
-      // The next store is leaving itself, and has not taken the range.
+      // The successor is leaving too and has not taken over, so resume ownership.
       this.#seal = undefined
       host.acquire(range, unsure)
     } else if (now >= seal.endsAt) this.#release(now)
@@ -75,15 +76,16 @@ export class Handover {
 
   granted(grant: Grant): void {
     const { host, options, wokeAt } = this.#replica.parts
-    // The request may be old, and another store own the range by now: its sender waits no longer than sealMs.
+    // Ignore requests just after a suspension. The sender waits only `sealMs`, so another member may own the range by
+    // now.
     if (host.clock.monotonic() - wokeAt() < options.sealMs) return
-    // A store that is leaving declines at once.
+    // A leaving member declines immediately, with a digest that shows it as not ready.
     if (this.#replica.role === 'replica' && !this.#replica.isReady)
       this.#replica.digestExchange.sendDigest(grant.from)
     else this.#grant = grant
   }
 
-  /** Becomes owner once everything that the former owner had is applied here. */
+  /** Takes ownership once all of the previous owner's changes are applied. */
   take(): void {
     const grant = this.#grant
     const replica = this.#replica
@@ -115,12 +117,15 @@ export class Handover {
     if (this.#seal?.number === number && this.#seal.to === from) this.#release(now)
   }
 
-  /** The next store is owner, or may be: its answer can be late. If it is not, the view makes it one. */
+  /**
+   * Gives up ownership after the confirmation or its timeout. If the successor has not taken over, it will do so by
+   * normal activation.
+   */
   #release(now: number): void {
     const replica = this.#replica
     // The host released the range when it was sealed.
     this.#seal = undefined
-    // Its clock may be right again by now: then it activates anew.
+    // If this node stepped down because of clock skew that has since been fixed, it may activate again.
     replica.handedOver = replica.parts.isLeaving()
     replica.remoteChanges.ownershipReleased()
     replica.role = 'replica'

@@ -1,15 +1,15 @@
 /**
- * Messages to one range are handled one after the other. A change or a copied record needs the record that is here, which is
- * mostly read from disk first; messages that arrive meanwhile wait. Successive appends are read for together.
+ * Processes a range's messages sequentially. Applying a change or a copied record usually requires reading the local
+ * record from disk, and later messages wait for that read. Consecutive appends share one read.
  *
- * The inbox is bounded, and drops messages beyond its limits, as senders repeat everything. When the range is deleted, waiting
- * messages are dropped, and those being read for are not applied.
+ * The inbox is bounded. It drops excess messages, which senders retransmit. Deleting the range discards both the queued
+ * messages and those that wait for a read.
  */
 
 import type { Append, ReplicationMessage } from '../messages.ts'
 
 export interface InboxOptions {
-  /** Messages of one range that wait for the disk. More: fewer are sent again, more memory. */
+  /** Maximum queued messages per range. A higher value uses more memory but causes fewer retransmissions. */
   readonly messagesMax: number
   readonly bytesMax: number
 }
@@ -20,10 +20,10 @@ export interface Received<M extends ReplicationMessage = ReplicationMessage> {
 }
 
 export interface InboxHandler {
-  /** Handles them in order; calls back when done, maybe in the same call. */
+  /** Handles the appends in order, then calls `done`, possibly synchronously. */
   handleAppends(appends: readonly Received<Append>[], done: () => void): void
   handle(received: Received, done: () => void): void
-  /** Ends a turn that a read began. */
+  /** Flushes output after an asynchronous read has completed. */
   endTurn(): void
 }
 
@@ -40,7 +40,7 @@ export class Inbox {
     this.#handler = taker
   }
 
-  /** A message waits for a read. */
+  /** True while a message is waiting for a disk read. */
   get isBusy(): boolean {
     return this.#isBusy
   }

@@ -1,4 +1,4 @@
-/** Incoming messages of one range: changes, tails and digests. */
+/** Handles a range's incoming changes, `tail` state messages and digests. */
 
 import { readable } from '../../../lib/bytes.ts'
 import type { Dot } from '../../../model/task/versions.ts'
@@ -26,7 +26,7 @@ export class IncomingMessages implements InboxHandler {
       replica.received()
       done()
     }
-    // A redundant digest makes no turn: idle ranges get nothing else.
+    // Skip all further work for a redundant digest, so that an idle range stays idle.
     if (message.type === 'digest' && replica.digestExchange.isRedundant(from, message)) return done()
     if (message.type === 'copy-chunk') return replica.activeCopies.chunk(from, message, now, taken)
     if (message.type === 'tail') this.#tail(from, message, now)
@@ -42,8 +42,8 @@ export class IncomingMessages implements InboxHandler {
   }
 
   /**
-   * Reads the records of all changes that are not applied yet, and applies them; also of changes that do not follow yet, as a
-   * copy may be joined meanwhile. Deferred changes need no records.
+   * Loads the records of all unapplied changes, then applies the changes. It also loads records for changes after a
+   * gap, because a copy may close the gap during the read. Deferred changes need no records.
    */
   handleAppends(appends: readonly Received<Append>[], done: () => void): void {
     const { range, generation } = this.#replica
@@ -101,13 +101,16 @@ export class IncomingMessages implements InboxHandler {
     }
   }
 
-  /** The batch is applied in part, or an incoming copy may include some of it. */
+  /**
+   * Returns true if the batch must be handled change by change, because it is partly applied or may overlap an incoming
+   * copy.
+   */
   #isDivided(batch: ChangeBatch): boolean {
     const has = this.#replica.applied.of(batch.actor)
     return (has >= batch.n && has < lastOf(batch)) || this.#replica.activeCopies.isComing
   }
 
-  /** The batch is the next of its actor, and its causes are applied. */
+  /** Returns true if the batch is next in its actor's sequence and its causal dependencies are applied. */
   #follows({ actor, n, after }: ChangeBatch): boolean {
     return this.#replica.applied.of(actor) === n - 1 && this.#replica.applied.coversAll(after)
   }
@@ -122,13 +125,14 @@ export class IncomingMessages implements InboxHandler {
     this.#noteState(from, ready, active, now)
     if (message.kind === 'ask' && number > 0) this.#endStandIn(from, now)
     this.#joinLists(message.lists, now)
-    // A store with another view may have a list that is not known here.
+    // Trust the sender's knowledge only under the same view. A different view may imply a replica set that is unknown
+    // here.
     if (message.knowsAllLists && isSameView) this.#replica.knowsAllLists = true
     if (message.kind === 'tell') this.#replica.activation.askUnlessReleased(from)
     if (message.kind === 'answer')
       this.#replica.round?.addAnswer(from, number, { viewId, vector, ready, active, durable })
     if (this.#replica.role === 'none') this.#replica.settle(now)
-    // A store outside of the list is sent no changes: it would have to delete them again.
+    // Send no changes to a member outside the replica set, because it would only have to delete them.
     const isListed = this.#replica.list.includes(from)
     if (isListed) this.#replica.outgoing.sendChanges(from, now)
     if (message.kind === 'ask')
@@ -143,7 +147,7 @@ export class IncomingMessages implements InboxHandler {
     if (lists === before) return
     this.#replica.lists = lists
     if (this.#replica.list.includes(this.#parts.self) || this.#replica.holds) this.#replica.save()
-    // Stores that were asked before did not know of this list. A retired list is no reason to ask.
+    // Start a new round if an unretired former set has appeared, because earlier responses did not account for it.
     if (this.#replica.role === 'owner' && lists.open.some(list => !before.all.includes(list)))
       this.#replica.round = this.#replica.activation.newRound(now)
   }
@@ -154,18 +158,22 @@ export class IncomingMessages implements InboxHandler {
     const differedBefore = peer.differs
     peer.differs = !this.#replica.digestExchange.receive(from, digest)
     if (!peer.differs || this.#waitsForOwner(from, differedBefore, now)) return
-    // While changes are under way a different version vector is normal. But changes that only the peer has may never be sent, such as
-    // the end of a run at a former owner (trace 77).
+    // Different vectors are normal while changes are in flight. However, changes that only the peer has must be
+    // requested, such as a run that ended on a former owner (trace 77).
     const { appendedAt, resendAt, reported: said } = peer
     const hasMore = said !== undefined && !this.#replica.applied.contains(said)
     if ((now >= resendAt || hasMore) && now - appendedAt >= this.#parts.options.digestMs)
       this.#replica.outgoing.askBack(from, now)
   }
 
-  /** Two replicas mostly differ by changes that are on their way from the owner: an exchange would send these a second time. */
+  /**
+   * Returns true if a difference with another non-owner should be ignored for now. It usually comes from the owner's
+   * changes in flight, which an exchange would transfer twice.
+   */
   #waitsForOwner(from: string, differedBefore: boolean, now: number): boolean {
     const { role, ready, lists } = this.#replica
-    // While a former list is open the owner does not say what all have: only their tails let the replicas trim their logs.
+    // While a former set is open, the owner sends no `stable` messages, so replicas need each other's tails to trim
+    // their logs.
     if (role !== 'replica' || !ready || lists.open.length > 0) return false
     const owner = this.#replica.owner()
     if (owner === undefined || owner === from) return false
@@ -188,14 +196,14 @@ export class IncomingMessages implements InboxHandler {
     this.#replica.settle(now)
   }
 
-  /** Notes when a peer that owned the range, or may have when this store began to activate, says that it does not. */
+  /** Records the time at which a peer that was, or may have been, the owner denies ownership. */
   #noteRelease(from: string): void {
     const peer = this.#replica.peer(from)
     const mayHaveActed = peer.active ?? this.#replica.role === 'activating'
     if (mayHaveActed) peer.noteRelease(this.#parts.awakeMs())
   }
 
-  /** The owner by the view is live, and asks before it activates: this store stops standing in for it. */
+  /** Ends temporary ownership when the view's owner sends an activation query. */
   #endStandIn(from: string, now: number): void {
     if (!this.#replica.standIn || from !== this.#replica.ownerByView()) return
     this.#replica.standIn = false
@@ -210,7 +218,7 @@ export class IncomingMessages implements InboxHandler {
   disowned(from: string, viewId: string, now: number): void {
     const { self, host, options } = this.#parts
     const mine = this.#parts.view().id
-    // A store disowns a range long after it has released it, unless the message is late.
+    // A `disown` normally comes long after the release, so treat the release as recent only during activation.
     if (this.#replica.role === 'activating') this.#noteRelease(from)
     this.#replica.peer(from).active = false
     if (from !== this.#replica.owner() || this.#replica.role !== 'replica') return

@@ -1,36 +1,37 @@
 /**
- * Changes that are known only from a copied record (trace 64). A copy that ends half way, since its source has lost its disk, may
- * leave a record with dots that no version vector covers, and no other store has these changes. A call that waits for copies of one,
- * mostly a repeated creation, would wait for ever.
+ * Resolves orphans, which are changes known only from a copied record (trace 64). If the sender of a copy loses its
+ * disk halfway, the receiver may hold records with dots that no version vector covers. A call that awaits the
+ * replication of such a change, usually a retried creation, would wait forever.
  *
- * So an owner that is asked for a change outside of its version vector searches, after a while, for a record with that dot. If there is
- * one, the change counts as applied: that change alone, with missing predecessors as holes. No log has the change, so the other
- * stores copy the range to get it. If the source comes back, its copy fills the holes.
+ * After a delay, the owner therefore searches for a record with the awaited dot. If it finds one, it marks only that
+ * change as applied, and its missing predecessors as holes. The change is in no send log, so the other replicas copy
+ * the range. If the sender returns, its copy fills the holes.
  *
- * A later generation of the task can replace that record before anybody asks. So the dots of copied records are also remembered in memory.
+ * A later generation of the task can replace the record before the search, so the dots of copied records are also
+ * remembered in memory.
  *
- * A copy can also bring a request without its record. If an owner that has synchronized with a quorum finds no trace of the change, it
- * treats the change as lost, and executes the next retry of the request. This ends as soon as the change arrives. Strict requests are
- * never repeated, because the holder of an epoch has every committed change.
+ * A copy can also deliver a request without its record. If a confirmed owner finds no trace of the change, it treats
+ * the change as lost and executes the request's next retry. This ends as soon as the change arrives. Strict requests
+ * are never repeated, because the holder of an epoch has every committed change.
  */
 
 import type { Dot } from '../../../model/task/versions.ts'
 import { walkPages } from './range-copy.ts'
 import type { Replica } from './replica.ts'
 
-/** With more missing predecessors the change is left as it is. */
+/** An orphan with more missing predecessors than this is not marked as applied. */
 const HOLES_MAX = 256
-/** Most changes searched for at once; further ones are searched for when they are asked for again. */
+/** Maximum changes searched for concurrently. Others are searched for when their callers retry. */
 const WANTED_MAX = 64
-/** Most dots of copied records that are remembered until the version vector covers them. */
+/** Maximum dots of copied records that are remembered until the version vector covers them. */
 const ADOPTED_MAX = 1024
-/** Most lost changes that are remembered. Older ones are searched for again. */
+/** Maximum lost changes that are remembered. Older ones are searched for again. */
 const LOST_MAX = 1024
 const PAGE = 256
 
 export class Orphans {
   readonly #replica: Replica
-  /** `since`: when a caller began to wait for it. */
+  /** Awaited changes that the version vector does not cover. `since` is when the wait began. */
   readonly #wanted = new Map<string, Dot & { readonly since: number }>()
   #adopted: Dot[] = []
   #lost: Dot[] = []
@@ -48,7 +49,7 @@ export class Orphans {
     return has(this.#lost, dot) && !this.#replica.applied.covers(dot.actor, dot.n)
   }
 
-  /** A caller waits for copies of this change. */
+  /** Records that a caller awaits the replication of this change. */
   wants({ actor, n }: Dot): void {
     const { applied, parts } = this.#replica
     if (applied.covers(actor, n) || this.#wanted.size >= WANTED_MAX) return
@@ -56,7 +57,7 @@ export class Orphans {
     if (!this.#wanted.has(key)) this.#wanted.set(key, { actor, n, since: parts.host.clock.monotonic() })
   }
 
-  /** A copy has brought a record with these dots. */
+  /** Remembers the dots of a copied record. */
   adopted(dots: readonly Dot[]): void {
     for (const dot of dots) {
       const missing = dot.n - this.#replica.applied.of(dot.actor)
@@ -73,7 +74,7 @@ export class Orphans {
       this.#wanted.clear()
       this.#lost.length = 0
     }
-    // The end of an incoming copy may cover them.
+    // Do not search during an incoming copy, because its version vector may cover the changes.
     if (this.#wanted.size === 0 || this.#reads || activeCopies.isComing) return
     const late = [...this.#wanted.values()].filter(({ since }) => now - since >= parts.options.resendMs * 2)
     for (const dot of late.toSorted((a, b) => a.n - b.n)) if (has(this.#adopted, dot)) this.#claim(dot)

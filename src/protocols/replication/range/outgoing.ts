@@ -1,19 +1,21 @@
-/** Outgoing messages of one range: missing changes, tails and questions; and what has to be repeated. */
+/** Sends and retransmits a range's changes, confirmations and `tail` state messages. */
 
 import type { Tail } from '../messages.ts'
 import type { Parts, Replica } from './replica.ts'
 
-/** After so many repetitions of the same changes a copy is offered. */
+/** After this many retransmissions of the same changes, a range copy is offered instead. */
 const RESENDS_MAX = 8
 
 export class OutgoingMessages {
   readonly #replica: Replica
   readonly #parts: Parts
 
-  /** The peers that sent changes in this turn, and the turn's list of calls. */
+  /** The peers that sent changes in this turn, and the `afterSync` array that holds their confirmation callback. */
   #senders = new Set<string>()
   #confirmations: Array<() => void> | undefined
-  /** This store has released the range, and its last changes are not synced yet; `answers` wait for that. */
+  /**
+   * Set from the release of the range until its final changes are synced. Responses are queued in `answers` meanwhile.
+   */
   #releasing: { readonly generation: number; readonly answers: Array<() => void> } | undefined
 
   constructor(replica: Replica) {
@@ -21,7 +23,7 @@ export class OutgoingMessages {
     this.#parts = replica.parts
   }
 
-  /** Asks a store for its version vector, at most once each askMs. */
+  /** Requests a member's version vector, at most once per `askMs`. */
   askBack(from: string, now: number): void {
     const peer = this.#replica.peer(from)
     if (now - peer.askedAt < this.#parts.options.askMs) return
@@ -29,7 +31,7 @@ export class OutgoingMessages {
     this.sendTail(from, 'ask', 0)
   }
 
-  /** Sends the changes that a store lacks, or offers a copy. */
+  /** Sends the changes that a member lacks, or offers a range copy if the log no longer has them. */
   sendChanges(to: string, now: number): void {
     const { host, options } = this.#parts
     const peer = this.#replica.peer(to)
@@ -83,7 +85,7 @@ export class OutgoingMessages {
     })
   }
 
-  /** This store has just released the range. */
+  /** Delays responses until the final changes that this member wrote as the owner are synced. */
   ownershipReleased(): void {
     const { generation, afterSync } = this.#replica
     const ceasing = { generation, answers: [] as Array<() => void> }
@@ -96,8 +98,8 @@ export class OutgoingMessages {
   }
 
   /**
-   * Answers with this store's tail. A store that hears that the range was released relies on the version vector of the answer, so an
-   * answer waits until the last changes are synced, such as that a run was started (trace 67).
+   * Responds with this member's tail. After a release, the response waits until the final changes, such as run starts,
+   * are synced. The next owner relies on the response's version vector being complete (trace 67).
    */
   answer(to: string, number: number): void {
     if (this.#releasing?.generation === this.#replica.generation)
@@ -112,11 +114,11 @@ export class OutgoingMessages {
     const { self } = this.#parts
     const view = this.#parts.view()
     const isActivating = this.#replica.role === 'activating'
-    // An owner has to know what former lists had. A store that is about to delete the range needs answers from its list only.
+    // An owner must also query former replica sets. Other roles need responses only from the current set.
     const isOwner = isActivating || this.#replica.role === 'owner'
     const stores = isOwner ? this.#replica.activation.storesToAsk(round) : new Set(this.#replica.list)
-    // An owner needs each store's answer once. Other states ask again, since an earlier answer may say that its sender does not
-    // own the range yet.
+    // An owner needs only one response per member. Other roles keep querying, because an earlier response may predate
+    // its sender's ownership.
     for (const store of stores) {
       if (store === self || !view.isLive(store)) continue
       if (this.#replica.role === 'owner' && round.isAnswerApplied(store, self, this.#replica.applied))
@@ -130,7 +132,7 @@ export class OutgoingMessages {
     return this.#replica.role === 'owner' || this.#replica.role === 'outside'
   }
 
-  /** When unconfirmed changes are sent again; Infinity: no peer lacks changes that this store has to send. */
+  /** Time of the next retransmission, or Infinity if none is needed. */
   get nextAt(): number {
     let next = Number.POSITIVE_INFINITY
     if (!this.#pushes) return next
@@ -152,7 +154,7 @@ export class OutgoingMessages {
       if (peer.confirmed === undefined) this.askBack(store, now)
       else {
         peer.resetSent()
-        // A change may depend on one that only a record still has: that takes a copy.
+        // The peer may lack a dependency that now exists only in a record. Only a copy can deliver it.
         if (++peer.resends > RESENDS_MAX) {
           peer.resends = 0
           this.#parts.host.transport.send(store, { type: 'copy-offer', range: this.#replica.range })

@@ -1,52 +1,55 @@
-/** The progress of another store in one range: the changes that it has synced, and those on their way to it. */
+/** Tracks one peer's replication progress for one range: the changes that it has synced, and those in flight. */
 
 import type { Dot } from '../../../model/task/versions.ts'
 import { type ChangeBatch, lastOf } from '../change-batch.ts'
 import { VersionVector } from '../version-vector.ts'
 
-/** A peer that stays silent for longer is sent everything again, however slow it was. */
+/** Upper limit for the adaptive retransmission timeout. */
 const CONFIRM_TIMEOUT_MS_MAX = 2000
 
 export class PeerProgress {
-  /** The version vector that the peer has synced; undefined: not reported yet. */
+  /** The version vector that the peer has synced, or undefined until it reports one. */
   confirmed: VersionVector | undefined
-  /** The version vector of its last report. */
+  /** The version vector in the peer's latest message. */
   reported: VersionVector | undefined
   /** The peer's version vector once everything sent has arrived. */
   sent: VersionVector = VersionVector.EMPTY
-  /** The peer has joined a copy. True until it says otherwise, if it was in the list before. */
+  /**
+   * True if the peer has caught up and may become the owner. An existing replica is assumed to be ready until it
+   * reports otherwise.
+   */
   ready = true
-  /** The peer owns the range, as it last said; undefined: it has not said. */
+  /** Whether the peer last reported that it owns the range. Undefined until it reports. */
   active: boolean | undefined
-  /** When the peer said that it had released the range, awake ms: its last changes may still be on their way. */
+  /** When the peer reported releasing the range, on the `awakeMs` clock. Its final changes may still be in flight. */
   releasedAt = Number.NEGATIVE_INFINITY
-  /** The peer has a disk. */
+  /** True if the peer has persistent storage. */
   durable = true
   /**
-   * Of the peer's last digest: the hash of its version vector, its state number (0: none came), and the state number that it had
-   * received from here.
+   * Values from the peer's last digest: its version vector hash, its state number (0 before any digest), and the state
+   * number that it echoed.
    */
   vectorHash = ''
   stateNumber = 0
   receivedState = 0
-  /** That digest was of another version vector than this store had. */
+  /** True if the peer's last digest did not match the local version vector. */
   differs = false
-  /** How often the same changes were sent again in vain. */
+  /** Number of retransmissions without progress. */
   resends = 0
   resendAt = Number.NEGATIVE_INFINITY
   askedAt = Number.NEGATIVE_INFINITY
   copyOfferedAt = Number.NEGATIVE_INFINITY
   digestAt = Number.NEGATIVE_INFINITY
-  /** When changes last came from the peer. */
+  /** When changes were last received from the peer. */
   appendedAt = Number.NEGATIVE_INFINITY
-  /** The changes sent up to some time, if not all are confirmed yet; later ones are tracked after them. */
+  /** The unconfirmed send that the retransmission timer is tracking. Later sends are tracked once it is confirmed. */
   #inFlight: { readonly upTo: VersionVector; readonly at: number } | undefined
   /** How long recent confirmations have taken. */
   #latencyMs = 0
 
   /**
-   * The peer has come into the list, and has to report its version vector and that it is ready, whatever it said before: it may have
-   * deleted the range since.
+   * Forgets the progress of a peer that has entered the replica set. It may have deleted the range since its last
+   * report.
    */
   resetProgress(): void {
     this.ready = false
@@ -58,7 +61,7 @@ export class PeerProgress {
     this.receivedState = 0
   }
 
-  /** The peer owned the range, and has released it. */
+  /** Records that the peer has released ownership of the range. */
   noteRelease(awakeMs: number): void {
     this.releasedAt = awakeMs
   }
@@ -68,8 +71,8 @@ export class PeerProgress {
   }
 
   /**
-   * The peer reports its version vector, which counts even if it is less than was known. Changes sent a moment ago may still be on their
-   * way, and are not repeated: a slow peer would get them again with each of its reports.
+   * Replaces the peer's version vector, even with a lower one. Recently sent changes still count as in flight.
+   * Otherwise, a slow peer would receive them again after every report.
    */
   reports(vector: VersionVector, now: number): void {
     if (this.confirmed?.contains(vector) !== true) this.resends = 0
@@ -84,8 +87,9 @@ export class PeerProgress {
   }
 
   /**
-   * The peer has synced more. If that is a part of what is in flight, the rest gets more time; if it is all, what was sent since
-   * is tracked. Other changes extend no time: those of other writers arrive even where this store's are lost (trace 65).
+   * Handles a confirmation. Partial progress on the tracked send extends its timeout, and full progress starts tracking
+   * later sends. Progress on other changes extends nothing, because other writers' changes can arrive while this
+   * member's are lost (trace 65).
    */
   confirms(vector: VersionVector, now: number, resendMs: number): void {
     this.reported = vector
@@ -106,19 +110,19 @@ export class PeerProgress {
     if (!confirmed.contains(this.sent)) this.#trackInFlight(now, resendMs)
   }
 
-  /** How long the peer has to confirm: at least as long as it took before, so that a slow peer is not sent more. */
+  /** Returns the retransmission timeout. It grows with the peer's recent latency, to avoid overloading a slow peer. */
   confirmTimeoutMs(resendMs: number): number {
     return Math.min(CONFIRM_TIMEOUT_MS_MAX, Math.max(resendMs, this.#latencyMs * 2))
   }
 
-  /** The peer did not confirm in time: unconfirmed changes are sent again. */
+  /** Marks unconfirmed changes as unsent after a timeout, so they are retransmitted. */
   resetSent(): void {
     this.#inFlight = undefined
     this.#latencyMs = Math.min(this.#latencyMs * 2, CONFIRM_TIMEOUT_MS_MAX)
     this.sent = this.confirmed ?? VersionVector.EMPTY
   }
 
-  /** False if something in flight is not confirmed yet. */
+  /** Clears the tracked send if it is confirmed. Returns false while it is still unconfirmed. */
   #settleInFlight(now: number): boolean {
     const probe = this.#inFlight
     if (probe === undefined) return true
@@ -134,8 +138,8 @@ export class PeerProgress {
   }
 
   /**
-   * The batches are on their way, and are repeated only after the timeout. It starts when nothing else is in flight: restarted by
-   * each change, it would never expire in a busy range (trace 65).
+   * Records sent batches. The retransmission timer starts only if nothing else is in flight. If every send restarted
+   * it, it would never expire in a busy range (trace 65).
    */
   markSent(batches: readonly ChangeBatch[], now: number, resendMs: number): void {
     const { actors, ns, holes } = this.sent

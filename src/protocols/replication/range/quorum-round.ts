@@ -1,7 +1,7 @@
 /**
- * A round of questions to other stores, and their answers: under which view, with which version vector. Each round has a fresh number,
- * so an answer to an earlier one is ignored. An activating owner, a store about to delete a range, and a store new to a list each
- * hold one round; a range is in one of these states at a time.
+ * One round of state queries to other members, with each response's view and version vector. Every round has a new
+ * number, so responses to earlier rounds are ignored. A member runs a round to become the owner, to become ready or to
+ * delete a range. A range has at most one round at a time.
  */
 
 import type { FormerList } from '../former-lists.ts'
@@ -10,14 +10,14 @@ import type { VersionVector } from '../version-vector.ts'
 
 interface TailAnswer {
   readonly viewId: string
-  /** The version vector that the store had synced when it answered. */
+  /** The version vector that the member had synced when it responded. */
   readonly vector: VersionVector
   readonly ready: boolean
   readonly active: boolean
   readonly durable: boolean
 }
 
-/** A list of which enough stores have to answer. */
+/** A replica set to query, with its write quorum. */
 interface Asked {
   readonly members: readonly string[]
   readonly quorum: number
@@ -42,7 +42,7 @@ export class QuorumRound {
     return true
   }
 
-  /** True if the store has answered, and all that it had is applied here. */
+  /** Returns true if the member has responded and all changes that it reported are applied here. */
   isAnswerApplied(store: string, self: string, applied: VersionVector): boolean {
     if (store === self) return true
     const answer = this.answers.get(store)
@@ -51,16 +51,16 @@ export class QuorumRound {
 }
 
 /**
- * The least number of stores that has one in common with any W of the list, which may have acknowledged a change (docs/internals/replication.md, rule 4).
- * A list shorter than W acknowledged nothing by majority; one store of it is asked all the same.
+ * Returns the number of responses that overlaps every possible write quorum of the set (docs/internals/replication.md,
+ * rule 4). A set smaller than W had no quorum, but still requires one response.
  */
 export function answersNeeded({ members, quorum }: Asked): number {
   return Math.max(1, members.length - quorum + 1)
 }
 
 /**
- * True if everything acknowledged under these lists is applied here; or, if too few stores of a list are left, everything that
- * the remaining ones have.
+ * Returns true if every change acknowledged by these replica sets is applied here. If too many members of a set are
+ * gone, the changes of all remaining members suffice.
  */
 export function isSure(
   round: QuorumRound,
@@ -76,7 +76,10 @@ export function isSure(
   })
 }
 
-/** True if each store of the list has exchanged tails since the list became former, or has been gone for long. */
+/**
+ * Returns true if every member of the former set has either responded with changes that are now applied, or is
+ * permanently gone.
+ */
 export function isExchanged(
   round: QuorumRound,
   list: FormerList,
@@ -87,33 +90,36 @@ export function isExchanged(
   return list.members.every(store => round.isAnswerApplied(store, self, applied) || isGone(store))
 }
 
-// --- A store that holds a range whose list it is not in keeps the range until every store of the list has confirmed all that is
-// applied here (docs/internals/replication.md, rule 7). Only answers to the present round count, given under this store's own view: a store that answered
-// earlier may have deleted the range since.
+// --- Deleting a range (docs/internals/replication.md, rule 7). A member outside the replica set keeps its data until
+// every current replica has confirmed all of it. Only responses from the current round and view count, because an
+// earlier respondent may have deleted the range since.
 //
-// The version vector is deleted first, and synced, then the records: a version vector without records would tell others to drop theirs (trace
-// 6). Every copy of the range ends before that (trace 25). Afterwards the range is written under a new actor: this store's
-// version vector no longer covers its own earlier changes.
+// Copies are aborted first (trace 25). The version vector is then deleted and synced before the records, because a
+// vector without records would make peers drop theirs (trace 6). Later writes use a new actor, because the vector no
+// longer covers this member's earlier changes.
 //
-// Runs under way here must end first, since this store writes their ends. A store with a disk deletes a range only when W others
-// with a disk have it: its copy may be one that an acknowledgement counted, and copies in memory count for none. A store that
-// leaves the mesh for good does not wait for disks: it may have the last one.
+// Local runs must finish first, because this member writes their outcomes. A member with persistent storage also waits
+// for W other persistent replicas, because an acknowledgement may have counted its copy. A member that is leaving the
+// mesh skips that condition, because it may have the last disk.
 
 interface DeletionView {
   readonly viewId: string
   readonly list: readonly string[]
-  /** W of the list. */
+  /** The replica set's write quorum W. */
   readonly quorum: number
   readonly applied: VersionVector
   readonly synced: VersionVector
-  /** A run of the range is under way here. */
+  /** True if a run from the range is executing on this member. */
   readonly isBusy: boolean
-  /** This store has a disk. */
+  /** True if this member has persistent storage. */
   readonly durable: boolean
   readonly leaves: boolean
 }
 
-/** A view that knows withdrawn stores: these are in no list, and are removed once others have what they hold. */
+/**
+ * A view that identifies withdrawn members. They are in no replica set, and are removed once peers have copied their
+ * data.
+ */
 export interface WithdrawalView extends ReplicationView {
   hasWithdrawn(store: string): boolean
 }
@@ -122,7 +128,7 @@ export function hasWithdrawn(view: ReplicationView | WithdrawalView, store: stri
   return 'hasWithdrawn' in view && view.hasWithdrawn(store)
 }
 
-/** True if this store may delete the range. */
+/** Returns true if this member may delete its replica of the range. */
 export function mayDelete(round: QuorumRound, view: DeletionView, self: string): boolean {
   const { viewId, list, quorum, applied, synced, isBusy, durable, leaves } = view
   if (isBusy || list.length === 0 || list.includes(self)) return false

@@ -1,7 +1,7 @@
 /**
- * How other stores' changes are applied. An owner, or a store about to become one, applies each to its record. A replica has them
- * journaled, which is all that its acknowledgement says, and the host makes the records later: for most tasks never, as they have
- * ended everywhere by then.
+ * Applies other members' changes. A current or activating owner applies each change to its record immediately. Other
+ * replicas only journal the change, which is all that a confirmation promises, and build the record later. Most tasks
+ * have finished on all replicas by then, so their records are never built.
  */
 
 import { CorruptBytes } from '../../../lib/bytes.ts'
@@ -15,7 +15,9 @@ export class RemoteChanges {
   readonly #replica: Replica
   readonly #writer: RangeWriter
   readonly #saved: SavedState
-  /** This store has owned the range, and its attempts may go on: they must learn at once what others write. */
+  /**
+   * True if attempts from this member's time as owner may still be running. They must see remote changes immediately.
+   */
   #mayRun = false
   #isMaking = false
 
@@ -25,7 +27,7 @@ export class RemoteChanges {
     this.#saved = saved
   }
 
-  /** True if the range's records are not needed now. */
+  /** True if applying changes can be deferred, because the range's records are not needed now. */
   get defers(): boolean {
     const { role, range, parts } = this.#replica
     if ((role !== 'replica' && role !== 'outside') || !parts.host.records.mayDefer()) return false
@@ -33,12 +35,15 @@ export class RemoteChanges {
     return !this.#mayRun
   }
 
-  /** This store no longer owns the range. */
+  /** Call when this member stops owning the range. */
   ownershipReleased(): void {
     this.#mayRun = true
   }
 
-  /** True if all applied changes are in their records. Else the records are made, and the replica goes on afterwards. */
+  /**
+   * Returns true if no changes are deferred. Otherwise, starts applying them and resumes the replica when that
+   * completes.
+   */
   hasAllRecords(): boolean {
     const { range, generation, parts } = this.#replica
     if (!parts.host.records.hasDeferred(range)) return true
@@ -55,7 +60,9 @@ export class RemoteChanges {
     return !this.#isMaking
   }
 
-  /** Applies changes that follow the applied ones; `defers` as it was when their records were read. */
+  /**
+   * Applies the actor's next batch. `defers` must be the value from when the batch's records were loaded or skipped.
+   */
   apply(batch: ChangeBatch, defers: boolean): void {
     const replica = this.#replica
     const { actor, n } = batch
@@ -100,7 +107,7 @@ export class RemoteChanges {
       if (!bad.has(n)) replica.log.push(batchOf({ actor, n }, n === batch.n ? batch.after : [], bytes))
   }
 
-  /** A deferred change can't be read, as making its record has shown. */
+  /** Turns a deferred change into a hole after it has failed to decode. */
   unreadable(actor: number, n: number): void {
     const replica = this.#replica
     replica.applied = replica.applied.withHoleAt(actor, n)
@@ -112,15 +119,15 @@ export class RemoteChanges {
   }
 }
 
-// --- The writer of one range on this store: its actor there, and the causes that its next change names.
+// --- Tracks this member's writes to one range: its actor, and the causal dependencies ("causes") of its next change.
 
 const NONE: readonly Dot[] = Object.freeze([])
 
 export class RangeWriter {
   actor: number | undefined
-  /** The n of the last change, while the version vector lacks it; else 0. */
+  /** Sequence number of the last change if it is not in the version vector yet, or else 0. */
   #written = 0
-  /** Changes of other actors applied since the last own change. */
+  /** The latest change of each other actor that was applied since the last local change. */
   readonly #causes = new Map<number, number>()
 
   nextN(actor: number, applied: VersionVector): number {
@@ -131,7 +138,7 @@ export class RangeWriter {
     this.#written = n
   }
 
-  /** The version vector with the changes that were written since the last call. */
+  /** Returns `applied` extended by the changes written since the last call. */
   addWritten(applied: VersionVector): VersionVector {
     const n = this.#written
     if (n === 0) return applied
@@ -141,12 +148,12 @@ export class RangeWriter {
     return from <= n ? applied.advance(actor, from, n) : applied
   }
 
-  /** A change of another actor was applied. */
+  /** Records an applied remote change as a dependency of the next local change. */
   addCause(actor: number, n: number): void {
     this.#causes.set(actor, n)
   }
 
-  /** Fewer changes of that actor than noted count as applied. */
+  /** Lowers the dependency on `actor` to at most `n`, after a hole was found. */
   limitCause(actor: number, n: number): void {
     if ((this.#causes.get(actor) ?? 0) <= n) return
     if (n > 0) this.#causes.set(actor, n)
@@ -157,7 +164,7 @@ export class RangeWriter {
     for (const { actor, n } of dots) if (before.of(actor) < n) this.#causes.set(actor, n)
   }
 
-  /** The causes of a change that is written now; the next change names only later ones. */
+  /** Returns the dependencies for the change being written, and clears them. */
   takeCauses(): readonly Dot[] {
     if (this.#causes.size === 0) return NONE
     const causes = [...this.#causes].map(([actor, n]) => ({ actor, n }))
@@ -172,7 +179,7 @@ export class RangeWriter {
   }
 }
 
-// --- The range's state as the disk has it, and whether it has any.
+// --- Persists a range's replication state, and tracks whether any state is stored.
 
 export class SavedState {
   readonly #replica: Replica
@@ -196,7 +203,10 @@ export class SavedState {
     parts.touch(this.#replica)
   }
 
-  /** The state that would be saved now, the same object while unchanged; undefined if nothing is saved of the range. */
+  /**
+   * Returns the current state, or undefined if the range has no stored state. The same object is returned until the
+   * state changes.
+   */
   now(): RangeState | undefined {
     if (!this.#isSaved) return undefined
     const { applied: vector, lists, list, quorum, ready } = this.#replica

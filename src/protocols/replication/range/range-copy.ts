@@ -1,13 +1,16 @@
 /**
- * Copies of a range's records, in chunks with a cursor, while changes go on (docs/internals/replication.md, rule 8). The receiver asks for each chunk once
- * the previous one is synced, so it sets the pace, and lost messages are asked for again.
+ * Copies a range's records in chunks while changes continue (docs/internals/replication.md, rule 8). The receiver
+ * requests each chunk after syncing the previous one, so it controls the pace and retries lost messages.
  *
- * A chunk has all records that the sender has between two ids, and the sender's version vector as of the start of the copy. A record
- * that only the receiver has was ended and dropped if that version vector covers it; else it stays. The version vector is joined after the last
- * chunk is synced: earlier, it would tell other stores that the records still to come had ended. It is the version vector of the start
- * because a change made during the copy may be of a record that the cursor has passed.
+ * A chunk contains all of the sender's records between two IDs, and the sender's version vector from the start of the
+ * copy. If that vector covers a record that only the receiver has, the task has finished on the sender and the record
+ * is dropped.
  *
- * A copy ends when either side deletes the range. Chunks of an ended copy are refused.
+ * The receiver merges the vector only after syncing the last chunk. An earlier merge would signal to peers that the
+ * remaining records had finished. The vector is taken at the start, because a later change may affect a record that was
+ * already sent.
+ *
+ * A copy is aborted when either side deletes the range, and its remaining chunks are rejected.
  */
 
 import { CorruptBytes } from '../../../lib/bytes.ts'
@@ -18,16 +21,16 @@ import type { VersionVector } from '../version-vector.ts'
 
 export interface CopyOptions {
   readonly chunkRecordsMax: number
-  /** A chunk ends with the record that reaches this size; one more record must fit in a frame. */
+  /** A chunk ends with the record that reaches this size, so it can exceed the size by one record. */
   readonly chunkBytesMax: number
-  /** The receiver asks again after this time, ms. */
+  /** Time after which the receiver repeats a chunk request. */
   readonly retryMs: number
-  /** The receiver gives the copy up after this time without a chunk, ms. */
+  /** Time without progress after which a copy is abandoned. */
   readonly patienceMs: number
 }
 
 function bucketOf(id: string): number {
-  // Another seed than that of the ranges: the ids of one range share the top bits of that hash.
+  // Use a different seed than `rangeOf`, because the IDs of one range share the top bits of that hash.
   return hash32(id, 0x5bd1e995) % BUCKETS
 }
 
@@ -49,7 +52,8 @@ export class CopySender {
   }
 
   /**
-   * Gives the next chunk, or the last one again; undefined for any other number. Does nothing while the next chunk is being read.
+   * Passes the next chunk, or a repeat of the last one, to `onChunk`. Passes undefined for any other number. Duplicate
+   * requests are ignored while the chunk is being read.
    */
   chunk(
     number: number,
@@ -106,12 +110,12 @@ export class CopySender {
   }
 }
 
-/** `over`: the copy ended meanwhile. `bad`: a record could not be read. */
+/** `over` means that the copy was aborted in the meantime. `bad` means that a record was invalid. */
 type ChunkOutcome = 'taken' | 'over' | 'bad'
 
 export interface ChunkTarget {
   readonly store: ReplicaRecords
-  /** The present version vector. */
+  /** Returns the receiver's current version vector. */
   applied(): VersionVector
   isOver(): boolean
   adopted(head: RecordHead): void
@@ -126,7 +130,7 @@ export class CopyReceiver {
   chunk = 0
   /** The sender's version vector at the start of the copy; undefined until the first chunk. */
   vector: VersionVector | undefined
-  /** A chunk is being applied or synced; the next is not asked for yet. */
+  /** True while a chunk is being applied or synced, before the next one is requested. */
   syncing = false
   askedAt = Number.NEGATIVE_INFINITY
   heardAt: number
@@ -140,8 +144,8 @@ export class CopyReceiver {
   }
 
   /**
-   * A copy of buckets that differ at equal version vectors: one of the two stores has lost a record, or the end of a task, that its
-   * version vector covers.
+   * True if only differing buckets are copied. Buckets differ at equal version vectors when one replica has lost a
+   * record or the end of a task.
    */
   get isRepair(): boolean {
     return this.buckets.length > 0
@@ -157,10 +161,10 @@ export class CopyReceiver {
   }
 
   /**
-   * Applies the records of a chunk. A record here that lies between the chunk's ends and is not in it is dropped if the sender's
-   * version vector covers it; a record of the chunk that was dropped here, as the own version vector covers it, stays dropped. Both are decided
-   * when the record is at hand, since changes go on while records are read. If `isOver`, nothing more is applied. In a repair a
-   * live record wins over a missing one.
+   * Applies a chunk. A local record in the chunk's ID interval is dropped if the chunk lacks it and the sender's vector
+   * covers it. A copied record is skipped if it is missing locally and the local vector covers it. Both decisions are
+   * made after loading, because changes continue during reads. In a repair, an active record wins over a missing one.
+   * Stops if the copy is aborted.
    */
   take(message: CopyChunk, taker: ChunkTarget, done: (outcome: ChunkOutcome) => void): void {
     const { range, after, upTo } = message
@@ -192,8 +196,9 @@ export class CopyReceiver {
   }
 
   /**
-   * True if a store with this version vector, and without such a record, has seen its end. Of a cancelled and forgotten task a store
-   * that was cut off may have run more since (trace 76).
+   * Returns true if a member that has `vector` but lacks the record must have seen the task end. Covering the defining
+   * change is enough, because an isolated member may have kept running a task that was cancelled and dropped (trace
+   * 76).
    */
   hasEndedAt(vector: VersionVector, { dots, definedBy }: RecordHead): boolean {
     return vector.coversAll(definedBy === undefined ? dots : [definedBy])
@@ -217,7 +222,9 @@ export class CopyReceiver {
     }
   }
 
-  /** Drops what has ended at the sender. True if the page reaches the end of the chunk. */
+  /**
+   * Drops local records that have finished on the sender. Returns true if the page extends past the end of the chunk.
+   */
   #compare(
     { range, upTo, vector }: CopyChunk,
     page: readonly RecordHead[],
@@ -228,7 +235,7 @@ export class CopyReceiver {
       const { id, ended } = head
       if (upTo !== undefined && id > upTo) return true
       if (brought.has(id) || (this.buckets.length > 0 && !this.buckets.includes(bucketOf(id)))) continue
-      // The sender has lost a live record: nothing else explains its absence at equal version vectors.
+      // Keep the active record. At equal version vectors, its absence means that the sender has lost it.
       if (this.isRepair && !ended) continue
       if (this.hasEndedAt(vector, head)) store.drop(range, id)
     }
@@ -236,7 +243,7 @@ export class CopyReceiver {
   }
 }
 
-/** Undefined if a record can't be read or lies outside of the chunk. */
+/** Returns undefined if a record is unreadable or lies beyond the end of the chunk. */
 function headsOf({ range, upTo, records }: CopyChunk, store: ReplicaRecords): RecordHead[] | undefined {
   try {
     const heads = records.map(bytes => store.headOf(range, bytes))
@@ -248,22 +255,27 @@ function headsOf({ range, upTo, records }: CopyChunk, store: ReplicaRecords): Re
 }
 
 const PAGE = 256
-/** Smaller: a chunk of large records ends early, and the rest of its page is read for nothing. */
+/** The sender uses smaller pages, because a chunk of large records fills early and wastes the rest of its page. */
 const SENT_PAGE = 64
 const PAGE_BYTES = 512 * 1024
 const NO_BYTES = new Uint8Array(0)
 
-/** How many to read behind such records. Large ones lie together, as the pieces of a run: a full page for each would read all many times. */
+/**
+ * Chooses a page size from the size of the preceding records. Large records, such as a run's result chunks, are
+ * adjacent, so full pages would read them many times.
+ */
 function pageLike(records: readonly Uint8Array[], most: number): number {
   const bytes = records.reduce((sum, { length }) => sum + length, 0)
   return bytes === 0 ? most : Math.min(most, Math.ceil((PAGE_BYTES * records.length) / bytes))
 }
 
-// --- Anti-entropy (docs/internals/replication.md, rule 12): digests of version vectors find missing changes. Hashes over (id, dots) of the live records, at equal
-// version vectors, find differences that the protocol does not explain (a bad disk, a bug). They are compared only while both stores
-// stay at one version vector. Ended records are left out: each store drops them when it knows that all have their end.
+// --- Anti-entropy (docs/internals/replication.md, rule 12). Hashes of the active records' IDs and dots find
+// differences that version vectors cannot, such as those from disk faults or bugs. They are compared only while both
+// replicas stay at the same vector. Finished records are excluded, because replicas drop them at different times.
 
-/** One sum for each bucket, 0 to 2^32-1; undefined: the records changed meanwhile. */
+/**
+ * Computes an unsigned 32-bit hash for each bucket. Passes undefined to `done` if the records change during the scan.
+ */
 export function treeOf(
   range: number,
   store: ReplicaRecords,
@@ -286,16 +298,16 @@ function addTo(sums: number[], { id, dots }: RecordHead, store: ReplicaRecords):
   sums[bucket] = ((sums[bucket] as number) + sum) >>> 0
 }
 
-/** The buckets whose sums differ. */
+/** Returns the indexes of the buckets whose hashes differ. */
 export function differing(mine: readonly number[], theirs: readonly number[]): number[] {
   const buckets: number[] = []
   for (let i = 0; i < BUCKETS; i++) if (mine[i] !== theirs[i]) buckets.push(i)
   return buckets
 }
 
-// --- Walks over the records of a range page by page. Each page is read anew, and other events come in between.
+// --- Paged iteration over a range's records. It is not a snapshot, because other events run between pages.
 
-/** Calls `take` with each page until it returns false, or no more follow. */
+/** Calls `onPage` with each page until it returns false or the range ends. */
 export function walkPages(
   store: ReplicaRecords,
   range: number,
@@ -305,7 +317,7 @@ export function walkPages(
 ): void {
   let after = start
   const walk = (): void => {
-    // A loop where pages come synchronously: nested calls would fill the stack.
+    // Loop while pages arrive synchronously, because recursion would overflow the stack.
     for (let goesOn = true; goesOn; ) {
       goesOn = false
       let isLate = false

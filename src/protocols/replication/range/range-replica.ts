@@ -1,16 +1,19 @@
 /**
- * One range on one store: what is applied and synced of it, what peers have confirmed, and this store's role. Events come
- * in (a view, a message, a tick, the end of a sync), calls on the host go out; nothing awaits.
+ * The state machine for one range on one member. It tracks applied and synced changes, peer confirmations and this
+ * member's role. Its inputs are views, messages, ticks and completed syncs, and its outputs are host calls. It is
+ * synchronous.
  *
- *   none        not in the list, and nothing is stored
- *   replica     in the list; applies changes, starts no runs
- *   activating  about to be owner: asks for everything that was acknowledged
- *   owner       starts runs, and takes calls
- *   outside     not in the list; keeps its copy until the whole list has confirmed it
- *   deleting    the version vector is deleted; nothing comes in until the records are, too
+ *   none        not in the replica set, and stores nothing
+ *   replica     in the replica set; applies changes but starts no runs
+ *   activating  collects all acknowledged changes before becoming the owner
+ *   owner       starts runs and accepts calls
+ *   outside     not in the replica set; keeps its data until all replicas have confirmed it
+ *   deleting    has deleted the version vector; ignores messages until the records are deleted too
  *
- * Invariants: A2 applied covers only what the host was given. A3 what a message calls synced was synced before. A5 only
- * activation makes a store the owner.
+ * Invariants
+ * - A2 `applied` covers only changes that were passed to the host.
+ * - A3 A message reports changes as synced only after the sync.
+ * - A5 A member becomes the owner only through activation or a handover.
  */
 
 import { invariant } from '../../../errors.ts'
@@ -66,14 +69,14 @@ export class RangeReplica implements Replica {
   readonly orphans = new Orphans(this)
   round: QuorumRound | undefined
   handedOver = false
-  /** This store acts as owner, though the view names another one, which disowns the range. */
+  /** True if this member is a temporary owner, because the owner named by the view denies ownership. */
   standIn = false
   list: readonly string[]
   quorum: number
   generation = 0
-  /** Called after the sync that covers everything so far; a new list each turn. */
+  /** Callbacks to run after the sync that covers this turn's changes. Each turn has a new array. */
   afterSync: Array<() => void> = []
-  /** Records are stored, maybe of a copy whose version vector is not joined yet. */
+  /** True if any records are stored, even if only from an incomplete copy. */
   hasRecords: boolean
 
   constructor(parts: Parts, range: number, state: RangeState | undefined, hasRecords: boolean) {
@@ -101,7 +104,7 @@ export class RangeReplica implements Replica {
     this.#writer.addCauses(this.applied.cleanDots(), VersionVector.EMPTY)
   }
 
-  /** Own changes come in runs, between which nobody asks: one version vector is made for a run of them. */
+  /** Local changes are added lazily, so a burst of writes allocates only one new version vector. */
   get applied(): VersionVector {
     this.#applied = this.#writer.addWritten(this.#applied)
     return this.#applied
@@ -115,19 +118,20 @@ export class RangeReplica implements Replica {
     return this.role === 'owner'
   }
 
-  /** Existing tasks may be changed here. */
+  /** True if this member may change existing tasks: it is the owner and is not handing over. */
   get isOpen(): boolean {
     return this.role === 'owner' && !this.handover.isSealed
   }
 
-  /** The ends of attempts that run here may be written, whichever store is the owner. */
+  /** True if local attempts may write their outcomes here, regardless of which member is the owner. */
   get takesEnds(): boolean {
     return this.role !== 'none' && this.role !== 'deleting'
   }
 
   /**
-   * Ids that the library made may be created here on their first request, as no store can have them. A repeated request waits
-   * like any other: its task may have ended, and only other stores remember the request.
+   * True if a task with a generated ID may be created on its first request. This is safe even during activation,
+   * because no member can have that ID. A retried request must wait, because its task may have finished on other
+   * members.
    */
   get takesMinted(): boolean {
     return this.isOpen || this.role === 'activating'
@@ -137,7 +141,10 @@ export class RangeReplica implements Replica {
     return this.#others.of(this.list, this.parts.view())
   }
 
-  /** This store owns the range, and no other keeps it, or has to be heard about it. One that comes later gets a copy. */
+  /**
+   * True if this member is the owner and only replica, with no open former set. It needs no send log, because a future
+   * replica copies the range.
+   */
   get isUnshared(): boolean {
     return (
       this.list.length === 1 && this.role === 'owner' && this.knowsAllLists && this.lists.open.length === 0
@@ -152,7 +159,7 @@ export class RangeReplica implements Replica {
     return this.inbox.isBusy || this.activeCopies.isBusy
   }
 
-  // --- views and roles
+  // --- Views and roles
 
   viewChanged(now: number): void {
     const { self, host } = this.parts
@@ -163,7 +170,7 @@ export class RangeReplica implements Replica {
     this.standIn = false
     this.round = undefined
     this.#stability.viewChanged()
-    // Also if only the order has changed: the first store is the owner.
+    // Update the list even if only its order changed, because the order determines the owner.
     this.list = [...list]
     if (!sameMembers(before, list)) this.isOnlyReplica = false
     if (!sameMembers(before, list) || this.quorum !== view.quorum) {
@@ -175,14 +182,14 @@ export class RangeReplica implements Replica {
       }
       this.quorum = view.quorum
       this.#forgetPeers()
-      // While the range is being deleted its version vector must not return to the disk.
+      // Saving during deletion would write the version vector back to disk.
       if (this.role !== 'deleting' && (list.includes(self) || this.holds)) this.save()
     }
     if (this.role === 'activating') this.activation.restartRound(now)
     this.settle(now)
   }
 
-  /** Brings the role in line with the view and the peers' readiness. */
+  /** Updates the role to match the view and the peers' readiness. */
   settle(now: number): void {
     if (this.role === 'deleting') return
     const { self } = this.parts
@@ -201,7 +208,7 @@ export class RangeReplica implements Replica {
     this.parts.touch(this)
   }
 
-  /** After a long sleep another store may own the range: this one activates anew. */
+  /** Repeats activation after a long suspension, because another member may have taken over. */
   reactivate(now: number): void {
     if (this.role !== 'owner') return
     this.#stepDown()
@@ -210,12 +217,12 @@ export class RangeReplica implements Replica {
     this.parts.touch(this)
   }
 
-  /** By this store's view: the first live store of the list that is ready, or else the first live one. */
+  /** Returns the owner as this member sees it: the first live and ready replica, or else the first live replica. */
   owner(): string | undefined {
     return this.standIn ? this.parts.self : this.ownerByView()
   }
 
-  /** The same without regard to a stand-in. */
+  /** Like `owner`, but ignores temporary ownership. */
   ownerByView(): string | undefined {
     const { self } = this.parts
     const view = this.parts.view()
@@ -242,7 +249,7 @@ export class RangeReplica implements Replica {
     this.outgoing.ownershipReleased()
   }
 
-  /** Acts on what is applied now, and on the answers so far. */
+  /** Performs any state transitions that the applied changes and received responses now allow. */
   #check(now: number): void {
     const { self, host } = this.parts
     this.handover.take()
@@ -257,7 +264,7 @@ export class RangeReplica implements Replica {
         }
       }
     }
-    // First, as who waits may write once more.
+    // Settle acknowledgements before considering deletion, because their callbacks may write more changes.
     if (this.acks.length > 0) this.acks.settle(ackViewOf(this))
     if (this.role === 'outside' && this.round !== undefined) {
       const viewId = this.parts.view().id
@@ -279,9 +286,9 @@ export class RangeReplica implements Replica {
     }
   }
 
-  // --- changes of this store
+  // --- Local changes
 
-  /** Of this store's changes. */
+  /** The actor under which this member writes to the range. */
   get actor(): number {
     this.#writer.actor ??= this.parts.host.records.mintActor(this.range)
     return this.#writer.actor
@@ -292,8 +299,8 @@ export class RangeReplica implements Replica {
   }
 
   /**
-   * Adds a change of this store, which the host has applied and journaled; `dots` are those of its record. The record may include
-   * changes that only a copy brought: receivers need these as well.
+   * Records a local change that the host has applied and journaled. `dots` are the record's dots. Those that arrived
+   * only in a copied record become dependencies, because receivers need them too.
    */
   wrote(bytes: Uint8Array, dots: readonly Dot[]): void {
     invariant(this.role !== 'deleting', 'nothing is written to a range that is let go')
@@ -307,11 +314,12 @@ export class RangeReplica implements Replica {
     if (!this.isUnshared) this.log.write({ actor, n }, after, bytes)
     else if (this.log.length > 0) this.log.clear()
     this.parts.touch(this)
-    // The end of an attempt that ran on here: no caller waits for it, but the owner must get it.
+    // A non-owner writes only for attempts that it is still running. No caller awaits the change, so register a wait to
+    // get it sent to the owner.
     if (this.role !== 'owner') this.acknowledge({ actor, n }, 'majority', () => undefined)
   }
 
-  /** Calls back when a change has its copies. Returns a function that stops waiting. */
+  /** Calls `done` when the change reaches the given acknowledgement level. Returns a function that cancels the wait. */
   acknowledge(dot: Dot, copies: RequiredCopies, done: Acknowledged): () => void {
     const giveUp = this.acks.wait(dot, copies, done)
     this.orphans.wants(dot)
@@ -328,20 +336,20 @@ export class RangeReplica implements Replica {
     return this.peers.get(store)?.confirmed ?? VersionVector.EMPTY
   }
 
-  /** A record of this life was dropped: an id that is created again starts above it. */
+  /** Records the generation of a dropped task, so that a recreated ID starts at a higher generation. */
   dropped(life: number): void {
     this.#applied = this.#applied.withLife(life)
     this.parts.touch(this)
   }
 
-  /** The least life for a new task of any id. */
+  /** The lowest generation that a new task in this range may have. */
   get lifeMin(): number {
     return this.#applied.life + 1
   }
 
-  // --- messages
+  // --- Messages
 
-  /** Confirmations, and messages that end a copy, are handled at once; the others in order (inbox.ts). */
+  /** Handles confirmations and control messages immediately. Other messages are queued in order (inbox.ts). */
   receive(from: string, message: ReplicationMessage, now: number): void {
     if (this.role === 'deleting') return
     switch (message.type) {
@@ -356,7 +364,7 @@ export class RangeReplica implements Replica {
         this.handover.activated(from, message.number, now)
         break
       case 'overdue':
-        // A store that is about to become owner does not disown the range.
+        // An activating member does not deny ownership.
         if (!this.isActing && this.role !== 'activating') this.incoming.disown(from)
         break
       case 'disown':
@@ -376,18 +384,18 @@ export class RangeReplica implements Replica {
     this.received()
   }
 
-  /** Acts on a message that was handled. */
+  /** Re-evaluates the range's state after a message was handled. */
   received(): void {
     if (this.role === 'deleting') return
     this.#stability.changed()
     const now = this.parts.host.clock.monotonic()
-    // A copy that ended half way leaves records, which have to be kept or deleted.
+    // An aborted copy leaves records behind. Update the role, so that they are retained or deleted properly.
     if (this.role === 'none' && this.holds) this.settle(now)
     this.#check(now)
     this.parts.touch(this)
   }
 
-  /** Does what is due; returns when it has to be called again, if nothing else happens. */
+  /** Performs the work that is due, and returns the time of the next tick. */
   tick(now: number): number {
     if (this.role === 'deleting') return Number.NEGATIVE_INFINITY
     if (now < this.quietUntil) return this.quietUntil
@@ -410,7 +418,7 @@ export class RangeReplica implements Replica {
     return this.quietUntil
   }
 
-  /** When something is due; -Infinity: at any time. */
+  /** Time of the next scheduled work, or -Infinity if the range needs every tick. */
   get #nextAt(): number {
     const acts = this.role === 'owner' || this.role === 'replica'
     if (!acts || this.orphans.isBusy || this.handover.isSealed) return Number.NEGATIVE_INFINITY
@@ -424,9 +432,9 @@ export class RangeReplica implements Replica {
     )
   }
 
-  // --- the end of a turn, and of a sync
+  // --- Flushing and syncing
 
-  /** Sends new changes, and returns what to do once everything so far is synced. */
+  /** Sends new changes. Returns a callback that must run once this turn's changes are synced. */
   flush(now: number): () => void {
     const hasNews = this.role === 'outside' || this.log.length > 0
     const isAwaited = this.role === 'activating' || this.acks.length > 0
@@ -437,9 +445,9 @@ export class RangeReplica implements Replica {
     this.afterSync = []
     return () => {
       if (generation !== this.generation) return
-      // One object for equal version vectors, so that comparing them is cheap.
+      // Reuse the `applied` object where possible, so that comparisons can use identity.
       this.synced = applied.contains(this.synced) ? applied : this.synced.join(applied)
-      // Holes found since.
+      // Carry over holes that were found during the sync.
       for (const { actor, n } of this.applied.holes) this.synced = this.synced.withHoleAt(actor, n)
       this.#stability.changed()
       this.parts.wake(this)
@@ -448,7 +456,7 @@ export class RangeReplica implements Replica {
     }
   }
 
-  /** Joins the version vector that a copy brought. */
+  /** Merges the version vector of a completed copy. */
   joined(vector: VersionVector, now: number): void {
     const before = this.applied
     this.applied = before.join(vector)
@@ -461,13 +469,13 @@ export class RangeReplica implements Replica {
     this.saved.save()
   }
 
-  /** Ends every copy, deletes the version vector, and then the records. */
+  /** Aborts all copies, deletes the version vector, and deletes the records after a sync. */
   deleteRange(): void {
     const { host } = this.parts
     this.activeCopies.end()
     this.saved.delete()
     this.role = 'deleting'
-    // The next view brings its list anew.
+    // The former sets can be discarded. The next view change records the current set again.
     this.lists = FormerLists.NONE
     this.inbox.clear()
     this.#dropAfterSync()
@@ -488,13 +496,13 @@ export class RangeReplica implements Replica {
       this.knowsAllLists = false
       this.round = undefined
       this.role = 'none'
-      // The range may have come into this store's list again meanwhile.
+      // This member may have re-entered the replica set during the sync.
       if (this.list.includes(this.parts.self)) this.save()
       this.settle(host.clock.monotonic())
     })
   }
 
-  /** Calls that wait for a sync are about a range that is no longer here. */
+  /** Cancels the callbacks that wait for a sync, because they refer to the deleted data. */
   #dropAfterSync(): void {
     this.generation++
     this.afterSync = []

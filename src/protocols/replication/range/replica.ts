@@ -1,4 +1,7 @@
-/** The interfaces between a range's replica and its parts. */
+/**
+ * Interfaces between `RangeReplica` and its components. In this folder, `list` is a range's ordered replica set, and
+ * `lists` holds its former replica sets.
+ */
 
 import type { Dot } from '../../../model/task/versions.ts'
 import type { BatchWriter, ChangeBatch } from '../change-batch.ts'
@@ -13,33 +16,33 @@ import type { QuorumRound } from './quorum-round.ts'
 
 export type RangeRole = 'none' | 'replica' | 'activating' | 'owner' | 'outside' | 'deleting'
 
-/** Shared by all ranges of one store. */
+/** Dependencies shared by all ranges of one member. */
 export interface Parts {
   readonly self: string
   readonly host: ReplicaHost
   readonly options: ReplicationOptions
-  /** This store has a disk. */
+  /** True if this member has persistent storage. */
   readonly durable: boolean
   readonly batches: BatchWriter
-  /** Monotonic ms of the process's start. */
+  /** The process's start time in monotonic ms. */
   readonly startedAt: number
   /**
-   * Monotonic ms less the time that the process was asleep, as its late ticks show: messages to it were delayed as well. Waits
-   * for other stores are measured in it.
+   * Returns monotonic ms, excluding pauses of this process as measured by late ticks. Timeouts for peers use this
+   * clock, because a pause also delays their messages.
    */
   awakeMs(): number
-  /** When the process last woke from a long sleep, monotonic ms; -Infinity: never. */
+  /** Returns when the process last resumed from a long suspension, in monotonic ms, or -Infinity if it never has. */
   wokeAt(): number
-  /** This store is leaving: it takes no range over. */
+  /** Returns true if this member must not take over ranges, because it is stopping or its clock is wrong. */
   isLeaving(): boolean
   view(): ReplicationView
-  /** Unique in this process; the first is random. */
+  /** Returns a number that is unique within this process. The sequence starts at a random value. */
   nextNumber(): number
-  /** The replica has something to send or to sync at the end of the turn. */
+  /** Marks the replica for flushing at the end of the turn. */
   touch(replica: Replica): void
-  /** The next tick looks at the replica. Touched ones are woken too. */
+  /** Includes the replica in the next tick. `touch` also does this. */
   wake(replica: Replica): void
-  /** Ends a turn that a finished read began. */
+  /** Flushes output after an asynchronous read has completed. */
   endTurn(): void
 }
 
@@ -50,27 +53,29 @@ export interface Replica {
   readonly peers: ReadonlyMap<string, PeerProgress>
   readonly overdueCheck: OverdueCheck
   readonly list: readonly string[]
-  /** The live stores of the list except this one. */
+  /** The other live members of the replica set. */
   readonly others: readonly string[]
   readonly quorum: number
-  /** This store has joined a copy, and has not handed the range over. */
+  /** True if this member may own the range: it has caught up, and has not handed the range over. */
   readonly isReady: boolean
-  /** Existing tasks may be changed here. */
+  /** True if this member may change existing tasks: it is the owner and is not handing over. */
   readonly isOpen: boolean
   readonly holds: boolean
-  /** Until then nothing has to be done, if nothing else happens. */
+  /** Ticks are skipped until this time, unless an event wakes the replica. */
   quietUntil: number
-  /** A message waits for a read, or a copy comes in. */
+  /** True while a message waits for a disk read, or a copy or hash comparison is in progress. */
   readonly isReceiving: boolean
-  /** Grows when the range is deleted: work that began before no longer counts. */
+  /** Increases when the range is deleted, which invalidates asynchronous work in flight. */
   readonly generation: number
   readonly ready: boolean
   synced: VersionVector
   applied: VersionVector
   lists: FormerLists
-  /** This process knows every list that the range has had. */
+  /** True if this process knows every replica set that the range has had. */
   knowsAllLists: boolean
-  /** On the disk this store is the only one that has the range, and was ready, since when it was opened. */
+  /**
+   * True if the stored state showed this member as the only, ready replica, and the set has not changed since startup.
+   */
   readonly isOnlyReplica: boolean
   role: RangeRole
   unsure: boolean
@@ -122,7 +127,7 @@ export interface Replica {
   owner(): string | undefined
   ownerByView(): string | undefined
   isReadyAt(store: string): boolean
-  /** The version vector that a store has synced, this store included. */
+  /** Returns the version vector that a member, possibly this one, has synced. */
   confirmed(store: string): VersionVector
   isDurable(store: string): boolean
   settle(now: number): void
@@ -135,15 +140,19 @@ export interface Replica {
   flush(now: number): () => void
 }
 
-// --- Overdue occurrences (docs/internals/replication.md, rule 14): a replica that has one, and no attempt of it, asks the owner by its view. A store that is
-// owner by both views is late, or has started it already; one that disowns the range has another view. Views are exchanged; if
-// the range has no owner after that, the replica becomes owner itself (trace 9).
+// --- Overdue occurrences (docs/internals/replication.md, rule 14). A replica that sees an overdue occurrence without
+// an attempt queries the expected owner. A real owner is merely late or has already started the run. A member that
+// denies ownership probably has a different view, so the two exchange views. If the range still has no owner, the
+// replica becomes a temporary owner (trace 9).
 
 export class OverdueCheck {
   #viewId = ''
   #disownedAt = Number.NaN
 
-  /** The owner by this store's view has disowned the range. True if this replica has to become owner. */
+  /**
+   * Records that the expected owner denied ownership. Returns true if the denial has lasted long enough for this
+   * replica to take over.
+   */
   disowned(viewId: string, now: number, patienceMs: number): boolean {
     if (this.#viewId !== viewId || Number.isNaN(this.#disownedAt)) {
       this.#viewId = viewId
@@ -157,7 +166,7 @@ export class OverdueCheck {
     return !Number.isNaN(this.#disownedAt)
   }
 
-  /** The range has an owner. */
+  /** Clears the denial, because the range has an owner. */
   reset(): void {
     this.#disownedAt = Number.NaN
   }

@@ -1,16 +1,17 @@
 /**
- * The stable changes of a range: those that all stores that keep it have. They leave the log, and records that ended with them
- * may be dropped. They are computed anew only after a confirmation, or a change of the list.
+ * Tracks a range's stable changes, which every replica has. Stable changes leave the send log, and the records that
+ * they finished may be dropped. The stable vector is recomputed only after a confirmation or a change of the replica
+ * set.
  *
- * Stores that keep a busy range are seldom at the same version vector. The owner hears from all of them, and sends them the result: what
- * all have, and the version vector that a store must have itself before that counts (trace 60).
+ * Replicas of a busy range rarely have equal version vectors. The owner receives all confirmations, so it sends them
+ * the stable vector. The message includes a vector that a replica must reach before it uses the result (trace 60).
  */
 
 import type { Stable } from '../messages.ts'
 import { VersionVector } from '../version-vector.ts'
 import type { Replica } from './replica.ts'
 
-/** So many new changes are worth a message at once. */
+/** This many newly stable changes justify a `stable` message even if the replicas are in sync. */
 const MUCH = 16
 
 export class Stability {
@@ -18,13 +19,15 @@ export class Stability {
   #hasChanged = true
   /** The version vector last reported to the host. */
   #reported = VersionVector.EMPTY
-  /** The stable version vector by the peers' reports under this view; the one last sent, and when. */
+  /**
+   * The stable vector computed from peer reports under this view, followed by the last vector sent and its send time.
+   */
   #found = VersionVector.EMPTY
   #sent = VersionVector.EMPTY
   #sentAt = Number.NEGATIVE_INFINITY
   /**
-   * A received message that waits for the version vector that it requires. A later one waits behind it, since there is always a later
-   * one.
+   * A `stable` message that waits until its required vector is synced. Newer messages go to `#later`. If they replaced
+   * this one, a busy range might never reach the required vector.
    */
   #received: Stable | undefined
   #later: Stable | undefined
@@ -33,7 +36,7 @@ export class Stability {
     this.replica = replica
   }
 
-  /** A confirmation came, or the list has changed. */
+  /** Requests a recomputation after a confirmation or a change of the replica set. */
   changed(): void {
     this.#hasChanged = true
   }
@@ -58,7 +61,7 @@ export class Stability {
     this.replica.parts.host.records.stable(this.replica.range, stable)
   }
 
-  /** When there is something new to send; Infinity: there is not. */
+  /** Time of the next `stable` message, or Infinity if there is nothing new. */
   get nextAt(): number {
     const { parts, role, lists } = this.replica
     if (role !== 'owner' || lists.open.length > 0 || this.#sent.contains(this.#found))
@@ -70,7 +73,7 @@ export class Stability {
     if (now < this.nextAt) return
     const { parts, range, others, synced: upTo } = this.replica
     const vector = this.#found
-    // Peers that are all at the same version vector find out by themselves, but later.
+    // Replicas with equal vectors eventually compute the result themselves, so small updates can be skipped.
     const isNeeded = vector.total - this.#sent.total >= MUCH || !vector.contains(upTo)
     this.#sent = vector
     this.#sentAt = now
@@ -79,7 +82,7 @@ export class Stability {
       parts.host.transport.send(store, { type: 'stable', range, viewId: parts.view().id, vector, upTo })
   }
 
-  /** The message counts for the view that it names, and while no former list is open here. */
+  /** Queues a `stable` message. It is used only under the same view, and while no former replica set is open. */
   receive(from: string, stable: Stable): void {
     const { parts, list } = this.replica
     if (stable.viewId !== parts.view().id || !list.includes(from)) return
@@ -100,9 +103,9 @@ export class Stability {
   }
 
   /**
-   * The version vector that all stores that keep or kept the range have; empty unless everything they had is here. An ended record whose
-   * end all stores have may still get a change that one of them made before it had the end: if the record were gone, that would
-   * create a new task.
+   * Returns the changes that all current and former replicas have. The result is empty unless this member has
+   * everything that they reported. A peer may have changed a task before it saw the task end, and that change would
+   * recreate a dropped record.
    */
   stable(): VersionVector {
     const { list, lists, synced } = this.replica
@@ -113,7 +116,10 @@ export class Stability {
     return isWhole ? VersionVector.meet(vectors) : VersionVector.EMPTY
   }
 
-  /** False if one of the stores has not reported its version vector, or has changes that are missing here. */
+  /**
+   * Adds the members' reported vectors to `vectors`. Returns false if a member has not reported, or has changes that
+   * are missing here.
+   */
   #addReported(stores: readonly string[], vectors: VersionVector[]): boolean {
     const { parts, peers, synced } = this.replica
     for (const store of stores) {
@@ -125,7 +131,7 @@ export class Stability {
     return true
   }
 
-  /** Under a new view the stores have to report again. */
+  /** Discards the results and messages from the previous view. */
   viewChanged(): void {
     this.#found = VersionVector.EMPTY
     this.#sent = VersionVector.EMPTY
