@@ -1,4 +1,4 @@
-/** Says plainly that Node is too old, before anything is loaded that would fail in a way nobody understands. */
+/** Fails with a clear message on an old Node.js version, before other modules can fail with obscure errors. */
 
 const [major = 0, minor = 0] = process.versions.node.split('.').map(Number)
 if (major < 22 || (major === 22 && minor < 12)) {

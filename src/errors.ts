@@ -248,46 +248,51 @@ const PASSING: ReadonlySet<string> = new Set<ErrorCode>([
   ...(['NOT_OWNER', 'NOT_DURABLE', 'TOO_MANY', 'UNREACHABLE'] as const),
 ])
 
-/** Codes of another node after which the same call may succeed, or tell what became of it. One that ends is no end for who can ask others. */
+/**
+ * Error codes from a remote node that are worth retrying. They include shutdown errors, because another node may
+ * respond.
+ */
 export const PASSING_THERE: ReadonlySet<string> = new Set<string>([
   ...PASSING,
   ...(['ABORTED', 'CLOSED', 'ENGINE_STOPPED'] as const satisfies readonly ErrorCode[]),
 ])
 
-/** True if the same call, at the same node, may succeed in a while, or tell what became of it. */
+/** Returns true if repeating the call on the same node may succeed or reveal the first call's outcome. */
 export function mayPass(error: unknown): error is CarillonError {
   return error instanceof CarillonError && PASSING.has(error.code)
 }
 
-/** True if the store goes on once that is over: what it was to write may be written again. */
+/** Returns true for a storage error that the store can recover from, so that the write can be retried. */
 export function isPassing(error: unknown): error is CarillonError {
   return OF_STORES.some(code => isCarillonError(error, code))
 }
 
 /**
- * The same error, with the stack of where it is thrown now: one that was made of an answer names only who read it. In an async
- * function that is awaited, that of who awaits belongs to it.
+ * Replaces the error's stack with the current async stack. An error decoded from a response would otherwise point only
+ * at the decoder.
  */
 export function located<E>(error: E): E {
   if (error instanceof CarillonError) Error.captureStackTrace(error, located)
   return error
 }
 
-/** The error that stops a store: the cause if it is an error for users already, else STORE_FAILED, whose message begins with `what`. */
+/**
+ * Wraps a fatal storage error as STORE_FAILED, with `what` as the message prefix. A CarillonError is returned
+ * unchanged.
+ */
 export function storeFailed(what: string, cause: unknown): CarillonError {
   if (isCarillonError(cause)) return cause
   return new CarillonError('STORE_FAILED', `${what}: ${String(cause)}`, { cause })
 }
 
-// --- invariant(): what must hold, checked in production. A failed invariant is a bug in Carillon, never the
-// user's; it is not caught and ignored: it stops the engine, since going on with a broken state could lose a
-// task or lie about one.
+// Invariants are checked in production. A violation is always a bug in Carillon. It stops the engine, because
+// continuing with corrupt state could lose or misreport a task.
 
 export class InvariantError extends Error {
   override readonly name = 'InvariantError'
 }
 
-/** Throws an {@link InvariantError} unless `condition` holds. `why` says the rule in words. */
+/** Throws an {@link InvariantError} unless `condition` holds. `why` describes the invariant. */
 export function invariant(condition: unknown, why: string): asserts condition {
   if (!condition) throw new InvariantError(`invariant broken: ${why}`)
 }

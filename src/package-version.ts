@@ -1,3 +1,5 @@
-/** The version of this package, for people: nodes and programs of different ones work together. A test holds it to package.json. */
+/**
+ * The package version, for display only: different versions interoperate. A test checks that it matches package.json.
+ */
 
 export const VERSION = '0.4.0'

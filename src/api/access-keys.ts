@@ -1,9 +1,9 @@
 /**
- * Access keys to the HTTP APIs of a mesh: a shared setting, with the hash of each key. A node follows it only while callers come with
- * keys; then it hears of each change within a second. A key that is not known yet is looked up at once, so a new one works
- * everywhere when its maker has it.
+ * Manages the access keys of the HTTP API. The hash of each key is stored in a mesh-wide setting. A node subscribes to
+ * the setting only while callers use keys, and then receives each change within a second. An unknown key triggers an
+ * immediate reload, so a new key works on every node as soon as it is created.
  *
- * A node that is cut off from the mesh goes on with the keys that it knows.
+ * A node that is partitioned from the mesh keeps using its cached keys.
  */
 
 import { createHash, randomBytes } from 'node:crypto'
@@ -25,17 +25,16 @@ import { type SettingEntries, type SharedSettings, SingleFlight } from './settin
 const SETTING = 'access-keys'
 const KEY_BYTES = 32
 const NAME_PATTERN = /^[A-Za-z0-9_.:@-]{1,100}$/
-/** After so long without a key the setting is no longer followed, ms. */
+/** The node unsubscribes from the setting if no request has used a key for this long. */
 const IDLE_MS = 60_000
-/** Between two questions for keys that nobody knows, ms: whoever sends wrong ones must not keep the mesh busy. */
+/** Minimum time between reloads, so that requests with invalid keys cannot overload the mesh. */
 const ASK_MS = 200
-/** Time for the mesh to tell the keys, ms. */
 const ANSWER_MS = 5000
 
-/** An entry of the setting; its name is that of the key. */
+/** An access key as stored in the setting, under the key's name. */
 interface StoredKey {
   readonly role: Role
-  /** SHA-256, in hex. */
+  /** The SHA-256 hash of the key, in hex. */
   readonly hash: string
   readonly createdAt: number
   readonly endsAt: number | null
@@ -44,7 +43,7 @@ interface StoredKey {
 export class AccessKeys implements AccessKeyCalls {
   readonly #settings: SharedSettings
   readonly #now: () => number
-  /** By hash; as old as the last answer, unless the setting is followed. */
+  /** Access keys by hash. The cache is only as fresh as the last reload, unless this node subscribes to the setting. */
   #known: ReadonlyMap<string, AccessKeyView> = new Map()
   #end: (() => void) | undefined
   #idle: ReturnType<typeof setTimeout> | undefined
@@ -97,7 +96,7 @@ export class AccessKeys implements AccessKeyCalls {
       wasThere = stored !== undefined
       return null
     })
-    // Other nodes hear of it within a second.
+    // Remove the key from the local cache now. Other nodes receive the change within a second.
     this.#known = new Map([...this.#known].filter(([, each]) => each.name !== name))
     return wasThere
   }
@@ -139,13 +138,13 @@ function byHash(entries: SettingEntries): Map<string, AccessKeyView> {
   const keys = new Map<string, AccessKeyView>()
   for (const [name, { value }] of entries) {
     const { hash, role, createdAt, endsAt } = value as StoredKey
-    // A role of a later version is none here.
+    // Ignore keys with a role that only a newer Carillon version knows.
     if (ROLES.includes(role)) keys.set(hash, { name, role, createdAt, endsAt })
   }
   return keys
 }
 
-/** Hashes of tokens are kept in place of them. */
+/** Hashes a token or access key. Only the hash is stored in the mesh. */
 export function tokenHash(key: string): string {
   return createHash('sha256').update(key).digest('hex')
 }

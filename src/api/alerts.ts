@@ -1,4 +1,4 @@
-/** Alerts, as users set them: shared settings of the whole mesh. */
+/** Implements `node.alerts`. Alert definitions are stored in a mesh-wide setting. */
 
 import {
   type AlertOptions,
@@ -18,7 +18,7 @@ export class AlertCalls implements Alerts {
   readonly #settings: SharedSettings
   readonly #deliver: Deliver | undefined
 
-  /** Without `deliver` it is a client, which sends no alerts. */
+  /** Clients omit `deliver`, because only nodes can send alerts. */
   constructor(settings: SharedSettings, deliver?: Deliver) {
     this.#settings = settings
     this.#deliver = deliver
@@ -34,7 +34,7 @@ export class AlertCalls implements Alerts {
   async set(name: string, alert: AlertOptions, options?: CallOptions): Promise<AlertView> {
     const checked = checkAlertName(name)
     const exact = alertOf(alert)
-    // Undefined is no JSON.
+    // The JSON round trip removes undefined properties.
     const value = JSON.parse(JSON.stringify(exact)) as Alert
     await this.#settings.update('alerts', checked, () => value, options)
     return alertView(checked, value)

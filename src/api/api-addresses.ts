@@ -1,9 +1,9 @@
 /**
- * The HTTP addresses of a mesh: a shared setting, in which each store announces where its node's API is called, and the hash of its token.
- * It outlives the node, as a page that it has served still wants to call the others when it is dead, or has left. The token of who is no
- * member any more opens nothing.
+ * Tracks the HTTP API addresses of all mesh members. Each member publishes its URLs and the hash of its token in a
+ * mesh-wide setting. An entry outlives its node, so that a dashboard loaded from a dead or departed node can still call
+ * the other nodes. The token of a departed member is rejected.
  *
- * What is known is read anew when somebody asks, so a mesh whose pages nobody uses has no work with it.
+ * The setting is read on demand, so it costs nothing while nobody uses the dashboard.
  */
 
 import type { RingView, StatusView } from '../model/task/views.ts'
@@ -24,36 +24,34 @@ interface HttpAddressesParts {
 export interface OwnApi {
   readonly urls: readonly string[]
   readonly token: string
-  /** The token opens no other node, and that of another node not this one. */
+  /** If true, other nodes reject this node's token, and this node rejects their tokens. */
   readonly ownTokenOnly: boolean
-  /** Addresses of the loopback are for who is on the same one. */
+  /** Identifies the host. Loopback URLs are listed only by nodes on the same host. */
   readonly machine: string
 }
 
-/** An entry of the setting; its name is the store. */
+/** A member's entry in the setting, stored under its store ID. */
 interface Announced {
   readonly urls: readonly string[]
   readonly machine: string
-  /** SHA-256 of the token, in hex; '': it opens no other node. */
+  /** The SHA-256 hash of the token, in hex. Empty if other nodes must not accept the token. */
   readonly token: string
-  /** Epoch ms. */
+  /** When the entry was published, in epoch ms. */
   readonly at: number
-  /** Since when another node has not seen the store among the members. */
+  /** When another node first noticed that this member had left the mesh. */
   readonly leftAt?: number
 }
 
 const SETTING = 'http-addresses'
-/** Between two questions to the mesh, ms: whoever names strange origins must not keep it busy. */
+/** Minimum time between reloads, so that requests from unknown origins cannot overload the mesh. */
 const ASK_MS = 200
-/** A list that is not older is as good as a new one, ms. */
+/** How long `list()` may return the cached members. */
 const LIST_MS = 1000
-/** What is known longer is asked for again, ms: a token that was replaced opens the others for no longer. */
+/** How long cached tokens and origins are trusted. This limits how long other nodes accept a replaced token. */
 const FRESH_MS = 5000
-/** Time for the mesh to answer, ms. */
 const ANSWER_MS = 3000
-/** Between two tries to announce this node, ms. */
 const AGAIN_MS = 2000
-/** The entry of a store that is no member goes after so long, ms: its pages are still open, or it has just joined. */
+/** How long the entry of a non-member is retained. Its dashboard may still be open, or it may have only just joined. */
 const LEFT_MS = 24 * 3_600_000
 
 interface Known extends MemberApi {
@@ -67,9 +65,9 @@ export class HttpAddresses implements MemberApis {
   #own: OwnApi | undefined
   #store = ''
   #known: readonly Known[] = []
-  /** Where pages come from: members, and who has left not long ago. */
+  /** Allowed dashboard origins: the URLs of current and recently departed members. */
   #pages: readonly string[] = []
-  /** When the mesh gave its last answer, or none in time. */
+  /** When the last reload finished or timed out. */
   #knownAt = Number.NEGATIVE_INFINITY
 
   constructor(parts: HttpAddressesParts) {
@@ -77,7 +75,7 @@ export class HttpAddresses implements MemberApis {
     this.#asked = new SingleFlight(() => this.#ask(), ASK_MS)
   }
 
-  /** The API is open: the mesh is told, as soon as it takes that. */
+  /** Publishes this node's API address in the background, and retries until the mesh accepts the write. */
   announce(own: OwnApi): void {
     this.#own = own
     void this.#announce(own)
@@ -92,7 +90,7 @@ export class HttpAddresses implements MemberApis {
     return this.#known.map(({ token: _, ...member }) => member)
   }
 
-  /** Only who is not known yet has to wait for the mesh: without a token a page gets nothing. */
+  /** A cached origin is accepted without waiting for a reload. This is safe because the request still needs a token. */
   async isPage(origin: string): Promise<boolean> {
     const isKnown = (): boolean => this.#pages.some(url => isSameOrigin(url, origin))
     if (isKnown() && this.#isFresh()) return true
@@ -102,7 +100,7 @@ export class HttpAddresses implements MemberApis {
     return isKnown()
   }
 
-  /** By what the mesh says now: the token may have been replaced, or its node may have left. */
+  /** Reloads a stale cache first, because the token may have been replaced or its node may have left. */
   async isToken(text: string): Promise<boolean> {
     if (this.#own === undefined || this.#own.ownTokenOnly) return false
     const hash = tokenHash(text)
@@ -116,7 +114,7 @@ export class HttpAddresses implements MemberApis {
     return performance.now() - this.#knownAt < FRESH_MS
   }
 
-  /** If the mesh does not answer, what was known stays. */
+  /** Reloads the members' addresses. Keeps the cached addresses if the mesh does not respond. */
   async #ask(): Promise<void> {
     const { settings, ring, status, isAlone } = this.#parts
     const own = this.#own
@@ -159,7 +157,7 @@ export class HttpAddresses implements MemberApis {
         await this.#write(own)
         return void (await this.#asked.answered())
       } catch {
-        // The mesh does not take it now, or does not know such a setting yet.
+        // The mesh is unavailable, or runs an older version that does not support this setting.
         await new Promise<void>(resolve => setTimeout(resolve, AGAIN_MS).unref())
       }
     }
@@ -184,13 +182,13 @@ export class HttpAddresses implements MemberApis {
       const { leftAt, ...entry } = announced as Announced
       if (leftAt !== undefined && leftAt >= at - LEFT_MS) continue
       const changed = leftAt === undefined ? { ...entry, leftAt: at } : null
-      // Another node may have changed it first.
+      // Ignore a conflict, because another node may have updated the entry first.
       await settings.change(SETTING, name, changed, version, { signal }).catch(() => undefined)
     }
   }
 }
 
-/** The names of the loopback mean the same. */
+/** Compares two origins, treating all loopback host names as equal. */
 function isSameOrigin(url: string, origin: string): boolean {
   return url === origin || (isLoopback(origin) && isLoopback(url) && rootOf(url) === rootOf(origin))
 }

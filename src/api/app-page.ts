@@ -1,4 +1,6 @@
-/** node.dashboard(): its options, and the handler that an app mounts. The code of the API is loaded with the first request. */
+/**
+ * Implements `node.dashboard()`, the request handler that an application mounts. The first request loads the HTTP code.
+ */
 
 import { type Fields, Type } from '../lib/json-schema.ts'
 import { checkerOf, invalid, object } from '../model/task/options/schema.ts'
@@ -18,7 +20,7 @@ const checkShape = checkerOf(
   ),
 )
 
-/** `ownToken`: of the node's own API, if that is open. Throws INVALID. */
+/** `ownToken` is the token of the node's own HTTP server, if it has one. Throws INVALID for invalid options. */
 export function pageHandler<AppRequest>(
   options: DashboardOptions<AppRequest>,
   ownToken: string | undefined,
@@ -26,7 +28,7 @@ export function pageHandler<AppRequest>(
 ): DashboardHandler<AppRequest> {
   checkShape(options)
   const { authorize, path = '' } = options
-  // A login that is undefined by mistake must not leave another way in.
+  // If `authorize` is accidentally undefined, fail instead of falling back to token authentication.
   if (Object.hasOwn(options, 'authorize') && typeof authorize !== 'function')
     throw invalid(
       'authorize',

@@ -64,9 +64,9 @@ export interface BaseClientParts {
   readonly random: Random
   readonly clock: WorkerClock
   readonly thread: Thread
-  /** Rejects when the thread has ended. */
+  /** Rejects when the engine thread exits. */
   readonly died: Promise<never>
-  /** Undefined: all handlers are called in this thread. */
+  /** Manages dedicated handler threads and processes. If undefined, all handlers run in this thread. */
   readonly handlerWorkers?: HandlerWorkers | undefined
 }
 
@@ -75,12 +75,15 @@ export interface BaseClientOptions {
   readonly profile: Profile
   readonly concurrency: number
   readonly labels?: readonly string[] | undefined
-  /** Of handlers that state none of their own. */
+  /** Limits by handler name, for handlers without their own `limit` option. */
   readonly limits?: ReadonlyMap<string, HandlerLimit> | undefined
-  /** Of handlers that say nothing else. */
+  /** The default for handlers without their own `capture` option. */
   readonly capture?: 'console' | undefined
   readonly handlers: Handlers
-  /** Its mesh takes work without anybody's help, as in a database: so `close()` waits for calls that wait for that. */
+  /**
+   * True if the mesh bootstraps automatically, as on a shared database. `close()` then waits for calls that are queued
+   * until the mesh is ready.
+   */
   readonly getsReady?: boolean | undefined
 }
 
@@ -88,7 +91,7 @@ const WINDOW = 4000
 const OUTSTANDING_MAX = 200_000
 const GRACE_MS = 10_000
 
-/** The differences between a node and a client. Listeners for an event that is not in `events` are refused. */
+/** The differences between a node and a client. `on()` rejects an event type that is not in `events`. */
 interface ClientKind {
   readonly what: 'node' | 'client'
   readonly events: Readonly<Partial<Record<keyof NodeEvents, true>>>
@@ -104,15 +107,18 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
   readonly #heldCallsPassed: ((ms: number) => Promise<unknown> | undefined) | undefined
   readonly #worker: Worker
   protected readonly listeners = new Listeners()
-  /** What the whole mesh has in common besides its tasks, for what is built on top of nodes and clients. */
+  /** Mesh-wide settings, which store calendars, alerts, access keys and API addresses. */
   readonly settings: SharedSettings
   readonly calendars: CalendarCalls
-  /** The events of the whole mesh, for all who read them in this thread. */
+  /** The mesh's event stream, shared by all readers in this thread. */
   readonly feed: EventFeed
   readonly #defaults: TaskDefaults
   protected readonly childDefinitions: ChildDefinitions
   readonly #handlers: PlacedHandlers
-  /** Resolves once all handlers that it was made with are where they run; rejects with INVALID. Undefined: they are. */
+  /**
+   * Resolves once the initial handlers are loaded and their workers have started, or rejects with INVALID. Undefined if
+   * all handlers were ready immediately.
+   */
   readonly placed: Promise<void> | undefined
   readonly #thread: Thread
   readonly #scheduling: Scheduling
@@ -206,12 +212,12 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     parts.died.catch((error: CarillonError) => this.#died(error))
   }
 
-  /** Handlers of `limits` that this process does not have. */
+  /** Returns the names in the `limits` option that match no handler in this process. */
   protected static handlersMissing(baseClient: BaseClient): readonly string[] {
     return baseClient.#handlers.missing
   }
 
-  /** `tell` gets each recurring task that schedule() makes without an id of the user's. */
+  /** Registers a listener for recurring tasks that are scheduled without an explicit ID. */
   protected tellOfUnnamed(tell: (task: DefinitionInput) => void): void {
     this.#scheduling.onUnnamed = tell
   }
@@ -258,12 +264,15 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     return this.#readyWait.ready(signal)
   }
 
-  /** The reason why the mesh has not taken work yet; undefined if it has, or without a mesh. */
+  /** Why the mesh has not become ready yet. Undefined once it has been ready, and on a standalone node. */
   get waitsFor(): string | undefined {
     return this.#readyWait.isOpen ? undefined : this.#readyWait.missing
   }
 
-  /** Schedules tasks, and resolves with one answer for each. If one is invalid, it rejects with INVALID and sends none. */
+  /**
+   * Schedules tasks and returns one result or error per task. If any task is invalid, rejects with INVALID and sends
+   * nothing.
+   */
   scheduleEach(
     list: readonly TaskOptions[],
     options?: ChangeOptions,
@@ -329,7 +338,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     return this.close()
   }
 
-  /** Closes what a subclass has added; called before the engine is closed, and once more after that (`isLast`). */
+  /** Closes the resources of a subclass. Called before the engine closes, and again afterwards with `isLast` set. */
   protected closeRest(_isLast = true): Promise<void> {
     return Promise.resolve()
   }
@@ -343,7 +352,7 @@ export class BaseClient extends ClientCalls implements Omit<Client, 'schedule' |
     this.#readyWait.stop(closed)
     await this.closeRest(false)
     const ended = new Promise<void>(resolve => this.#thread.once('exit', () => resolve()))
-    // Runs that wait here go back first: an at-most-once run that was not started must not count as lost.
+    // Return prefetched runs first, so that an at-most-once run that never started is not recorded as lost.
     this.#worker.drain()
     if (!this.#kind.isAlone) this.#worker.handOverSteps()
     try {

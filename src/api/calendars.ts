@@ -1,4 +1,6 @@
-/** Calendars, as users set them: shared settings of the whole mesh. The code that reads what people write is loaded when it is needed. */
+/**
+ * Implements `node.calendars`. Calendars are stored in a mesh-wide setting. The calendar parser is loaded on demand.
+ */
 
 import { CarillonError } from '../errors.ts'
 import { invalid } from '../model/task/options/invalid-input.ts'
@@ -19,7 +21,7 @@ interface CalendarCallsParts {
   readonly now: () => number
 }
 
-/** Tasks that a refusal names. */
+/** Maximum number of task IDs listed in the error for removing a calendar that is in use. */
 const NAMED_MAX = 5
 
 export class CalendarCalls implements Calendars {
@@ -43,7 +45,7 @@ export class CalendarCalls implements Calendars {
     return this.keep(name, readCalendar(calendar, this.now()), options)
   }
 
-  /** The same of one that is read. */
+  /** Stores a calendar that has already been parsed. */
   async keep(
     name: string,
     { report, ...value }: ReadCalendar,
@@ -51,14 +53,14 @@ export class CalendarCalls implements Calendars {
   ): Promise<CalendarResult> {
     const { settings } = this.#parts
     checkCalendarName(name)
-    // A program sets it at each start.
+    // Skip the write if nothing changed, because applications typically set their calendars on every start.
     const known = (await settings.read('calendars', options)).get(name)
     if (JSON.stringify(known?.value) !== JSON.stringify(value))
       await settings.update('calendars', name, () => value, options)
     return { ...calendarView(name, value), ...(report !== undefined && { report }) }
   }
 
-  /** A task that is made meanwhile waits until the calendar is there again (engine/runs/exceptions.ts). */
+  /** A task created during the removal waits until its calendar exists again (see engine/runs/exceptions.ts). */
   async remove(name: string, options?: CallOptions): Promise<boolean> {
     const { settings, tasks } = this.#parts
     checkCalendarName(name)

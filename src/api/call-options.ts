@@ -1,6 +1,6 @@
 /**
- * Checks the options of a call, its last argument. A call has few options, so a wrong one mostly belongs to the task, the
- * signal or the handler. If it were ignored, its user would notice too late.
+ * Validates the options object that is the last argument of an API call. An unknown option is usually a misplaced task
+ * option, handler option or signal. Ignoring the option would hide the mistake, so it is rejected.
  */
 
 import { invalid, unknownNames } from '../model/task/options/invalid-input.ts'
@@ -9,8 +9,8 @@ import { TASK_SCHEMA } from '../model/task/options/options.ts'
 const NONE = Object.freeze({})
 
 /**
- * Returns the options, or none for undefined. Throws INVALID for a name that is not `known`, and for an invalid signal.
- * `advice` says what to write instead of a known name of another library.
+ * Returns the options, or an empty object for undefined. Throws INVALID for an unknown option or an invalid signal.
+ * `advice` suggests a replacement for an option name from another library.
  */
 export function optionsOf<T extends object>(
   options: T | undefined,
@@ -34,7 +34,7 @@ export function optionsOf<T extends object>(
   return options
 }
 
-/** Throws INVALID. Signals of other realms are accepted, as test runners have their own. */
+/** Throws INVALID unless the value is an AbortSignal. Accepts signals from other realms, which test runners create. */
 export function checkSignal(signal: unknown): void {
   if (isSignal(signal)) return
   const isController = isSignal((signal as { signal?: unknown } | null)?.signal)
@@ -64,8 +64,8 @@ function adviceForCall(name: string): string | undefined {
 const GRACE_MS_MAX = 86_400_000
 
 /**
- * How long close() waits for handlers; undefined if it was not given. Throws INVALID. As a listener close() gets an event,
- * or a name like 'SIGTERM': that is no option, and no error either.
+ * Returns the `graceMs` option of `close()`, or throws INVALID. When `close` is used as an event listener, its argument
+ * is an event or a string like 'SIGTERM'. Such arguments are ignored.
  */
 export function graceOf(options: { readonly graceMs?: number | undefined } | undefined): number | undefined {
   if (typeof options !== 'object' || options === null || !isWritten(options)) return undefined
@@ -76,14 +76,14 @@ export function graceOf(options: { readonly graceMs?: number | undefined } | und
   throw invalid('graceMs', graceMs, `milliseconds from 0 to ${GRACE_MS_MAX}`)
 }
 
-/** Whether it looks like options: a plain object of values. */
+/** Returns true for a plain object without methods. */
 function isWritten(value: object): boolean {
   const prototype = Object.getPrototypeOf(value) as object | null
   const isPlain = prototype === null || Object.getPrototypeOf(prototype) === null
   return isPlain && Object.values(value).every(each => typeof each !== 'function')
 }
 
-/** It is an option of schedule(). */
+/** Returns true if `name` belongs in the task definition passed to `schedule()`. */
 export function isOfTask(name: string): boolean {
   return Object.hasOwn(TASK_SCHEMA.properties, name) || name === 'data'
 }

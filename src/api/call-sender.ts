@@ -78,7 +78,10 @@ export class CallSender {
   }
 }
 
-/** A client receives no capabilities. A node of version 0.3.0 rejects the backup calls as unknown methods. */
+/**
+ * Explains the "unknown method" error that a 0.3.0 node returns for backup calls. A client cannot check the node's
+ * capabilities in advance.
+ */
 export function rethrowBackupError(error: unknown): never {
   if (!isCarillonError(error, 'INVALID') || error.field !== 'method') throw error
   const why =

@@ -1,8 +1,9 @@
 /**
- * EngineCalls: the calls of this thread to an engine. All tasks that are scheduled in one turn go out as one message, and each
- * caller gets its own answer. Another call in between ends the message, as the engine carries out calls in their order.
- * Every change has a requestId (caller, n), made here once. Each message tells the engine below which n all answers have
- * arrived, so that it can forget those requests.
+ * Sends API calls from this thread to the engine and matches the responses. Tasks scheduled in one event-loop turn are
+ * batched into one message. Any other call ends the batch, because the engine must execute calls in order.
+ *
+ * Every write gets a request ID (caller, n) for deduplication. Each batch reports the n below which all responses have
+ * arrived, so that the engine can discard those IDs.
  */
 
 import { CarillonError, located } from '../errors.ts'
@@ -36,18 +37,18 @@ import type { EngineLink, LinkUser } from './engine-link.ts'
 import { Repeats } from './request-ids.ts'
 
 interface CallerOptions {
-  /** Most tasks that wait for their acknowledgement; beyond it schedule() rejects with TOO_MANY. */
+  /** Maximum number of unacknowledged tasks. Beyond this limit, `schedule()` rejects with TOO_MANY. */
   readonly outstandingMax: number
 }
 
-/** The answer for one scheduled task. */
+/** The outcome of scheduling one task. */
 export type ScheduleAnswer = Exclude<ScheduleStatus, 'error'> | CarillonError
 
-/** The answers for several. */
+/** The outcome of scheduling a list of tasks. */
 export interface ScheduleAnswers {
-  /** Undefined: all were created. */
+  /** One outcome per task, or undefined if every task was created. */
   readonly answers: readonly ScheduleAnswer[] | undefined
-  /** How many stores have synced each of them, at least. */
+  /** Every task has been synced to at least this many replicas. */
   readonly copies: number
 }
 
@@ -59,11 +60,11 @@ interface ScheduleWaiter {
 
 interface Batch {
   firstN: number
-  /** Its requests are those of a user's requestId, of which no other is known. */
+  /** True if the batch uses a `requestId` from the user instead of this caller's request numbers. */
   isNamed: boolean
   count: number
   readonly waiting: ScheduleWaiter[]
-  /** Tasks with an id from the user: these calls may be repeated. */
+  /** The tasks with a user-supplied ID. They are tracked because the user may repeat the call. */
   named: Array<{ readonly index: number; readonly id: string; readonly n: number }> | undefined
 }
 
@@ -73,10 +74,13 @@ interface PendingCall {
   readonly release: () => void
 }
 
-/** Limits of one message of tasks: at most about so many, and none is added beyond so many bytes. */
+/** A batch ends once it reaches this many tasks or bytes. */
 const BATCH_ITEMS = 10_000
 const BATCH_BYTES = 512 * 1024
-/** So many tasks do not wait for the end of the turn: the engine works on them while the next are made. Fewer: more wake-ups and syncs. */
+/**
+ * A batch of this size is sent before the event-loop turn ends, so the engine can work in parallel. A lower value
+ * causes more wake-ups and disk syncs.
+ */
 const AT_ONCE_ITEMS = 500
 
 export class EngineCalls implements LinkUser {
@@ -89,14 +93,14 @@ export class EngineCalls implements LinkUser {
   readonly #ids: IdGenerator
   #n = 0
   #call = 0
-  /** The definitions of the open batch. */
+  /** The encoded task definitions of the current batch. */
   readonly #items = new ByteWriter(16 * 1024)
   #batch: Batch = newBatch(0)
-  /** The messages of this turn, in the order of the calls. */
+  /** The messages waiting for the next flush, in call order. */
   readonly #messages = new ByteWriter(16 * 1024)
   readonly #batches = new Map<number, Batch>()
   readonly #calls = new Map<number, PendingCall>()
-  /** Numbers of unanswered changes other than schedule. */
+  /** Request numbers of in-flight writes other than `schedule()`. */
   readonly #changes = new Set<number>()
   readonly #repeats = new Repeats()
   #outstanding = 0
@@ -117,20 +121,21 @@ export class EngineCalls implements LinkUser {
   }
 
   /**
-   * A new id that sorts by time, and is unique without asking any node. Ids of one turn share ranges, in groups; `isSingle`:
-   * in a range that this engine owns; `place`: in that one (model/task/ids.ts).
+   * Generates a unique, time-ordered task ID without coordination. IDs from one event-loop turn are grouped into shared
+   * ranges. `isSingle` prefers a range that this engine owns, and `place` selects a specific range (see
+   * model/task/ids.ts).
    */
   mintId(isSingle = false, place?: number): string {
     if (place !== undefined) return this.#ids.nextAt(place, id => isAt(place, id))
     return isSingle ? this.#ids.nextNear() : this.#ids.next()
   }
 
-  /** The next ids are for a list of so many tasks. */
+  /** Notifies the ID generator that the next `length` IDs belong to one list of tasks. */
   beginList(length: number): void {
     this.#ids.beginList(length)
   }
 
-  /** Schedules the tasks, in order. Resolves once they are acknowledged, with the answer for each. */
+  /** Schedules the tasks in order. Resolves with their outcomes once the engine acknowledges them. */
   schedule(inputs: readonly DefinitionInput[], signal?: AbortSignal): Promise<ScheduleAnswers> {
     const refusal = this.#refusal(inputs.length, signal)
     if (refusal !== undefined) return Promise.reject(refusal)
@@ -144,7 +149,7 @@ export class EngineCalls implements LinkUser {
     })
   }
 
-  /** Splits a large list into several messages: the first are sent while the last are written. */
+  /** Splits a large list into several messages, so that the first are sent while the rest are being encoded. */
   #parts(inputs: readonly DefinitionInput[]): Promise<ScheduleAnswers> {
     const parts: Array<{ count: number; answers: Promise<ScheduleAnswers> }> = []
     let from = 0
@@ -172,7 +177,7 @@ export class EngineCalls implements LinkUser {
     return answers
   }
 
-  /** Schedules the tasks as requests of their own, which are known wherever and by whomever they are made again. */
+  /** Schedules the tasks under an explicit request ID, so that a repeat from any caller on any node is deduplicated. */
   scheduleAs(
     request: Uint8Array,
     inputs: readonly DefinitionInput[],
@@ -209,7 +214,7 @@ export class EngineCalls implements LinkUser {
     try {
       return await this.#ask(request, signal)
     } catch (error) {
-      // An error of this call only: it gets the stack of its caller. The error that stopped the engine is the same for all.
+      // Attach the caller's stack trace, except to the shutdown error, which is shared by all calls.
       throw error === this.#stopped ? error : located(error)
     }
   }
@@ -237,8 +242,8 @@ export class EngineCalls implements LinkUser {
   }
 
   /**
-   * A call that changes something: it has a requestId of its own, or that of its user (`named`). `isMade`: that was made for one call, which
-   * its user may repeat under another one.
+   * Sends a write with a generated request ID, or with `explicitId` if given. `isAutoKey` means that the user did not
+   * choose the ID, so a retry of the same call may arrive with a different ID.
    */
   async change<M extends MethodOf<'change'>>(
     method: M,
@@ -248,7 +253,7 @@ export class EngineCalls implements LinkUser {
     named?: Uint8Array,
     isMade = named === undefined,
   ): Promise<CallAnswers[M]> {
-    // A change ends the current batch, as the numbers of a batch are consecutive.
+    // End the current batch first, because request numbers within a batch must be consecutive.
     this.#seal()
     if (method === 'cancel') this.#repeats.forget(parseRunId(id)?.taskId ?? id)
     const now = this.#now()
@@ -299,7 +304,7 @@ export class EngineCalls implements LinkUser {
     )
   }
 
-  /** Rejects every waiting and every later call with this error. */
+  /** Rejects all pending and future calls with this error. */
   stop(error: CarillonError): void {
     if (this.#stopped !== undefined) return
     this.#stopped = error
@@ -365,7 +370,7 @@ export class EngineCalls implements LinkUser {
     let least = Math.min(this.#n, this.#repeats.acknowledgedBelow(this.#callerHex, this.#now()))
     for (const batch of this.#batches.values()) {
       least = Math.min(least, batch.firstN)
-      break // answered nearly in order, so the first is the oldest
+      break // Batches are stored in send order, so the first is the oldest.
     }
     for (const n of this.#changes) {
       least = Math.min(least, n)
@@ -394,7 +399,7 @@ export class EngineCalls implements LinkUser {
     }
   }
 
-  /** The answers, with `exists` where a repeated call finds the task that an earlier call had made. */
+  /** Returns the outcomes, replacing `created` with `exists` where an earlier identical call created the task. */
   #repeated({ named = [], count }: Batch, results: ScheduleAnswers['answers']): ScheduleAnswers['answers'] {
     let answers: ScheduleAnswer[] | undefined
     for (const { index, id, n } of named) {
@@ -421,7 +426,7 @@ export class EngineCalls implements LinkUser {
   #refusal(count: number, signal: AbortSignal | undefined): CarillonError | undefined {
     if (this.#stopped !== undefined) {
       const { code, message, cause } = this.#stopped
-      // A new error, with the stack of this call.
+      // Create a new error, so that it has this call's stack trace.
       return new CarillonError(code, message, { cause })
     }
     if (signal?.aborted === true) return abortError(signal)

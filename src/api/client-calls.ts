@@ -59,12 +59,12 @@ export class ClientCalls {
     this.#clock = clock
   }
 
-  /** The reason why the mesh takes no work now; null if it does. */
+  /** Returns the reason why the mesh is not ready, or null if it is ready. */
   async missing(options?: CallOptions): Promise<string | null> {
     return (await this.#sender.ask('ready', { waitMs: 0 }, options)).missing
   }
 
-  /** One page of the tasks that match the filter; with `ranges` of those that the asked node owns (TasksRequest). */
+  /** Returns one page of matching tasks. `ranges` restricts the search to ranges that the queried node owns. */
   async taskPage(
     filter: TaskFilter,
     { after, limit, ranges }: Omit<CallFields<'tasks'>, 'filter'>,
@@ -72,7 +72,7 @@ export class ClientCalls {
   ): Promise<CallAnswers['tasks']> {
     checkFilterShape(filter)
     const { name, key, ...rest } = filter
-    // The key makes the id, so nothing has to be searched.
+    // The task ID is derived from the name and key, so a direct lookup replaces the scan.
     if (name !== undefined && key !== undefined) {
       const found = await Promise.all(idsOfKey(name, key, rest.tenant).map(id => this.task(id, { signal })))
       return {
@@ -83,7 +83,10 @@ export class ClientCalls {
     return await this.#sender.ask('tasks', { filter, after, limit, ranges }, { signal })
   }
 
-  /** The end of a task, of the next run of a recurring one, or of a run; null without `wait` if it has not ended yet. */
+  /**
+   * Returns the finished run for a task or run ID (the next run, for a recurring task). Without `wait`, returns null if
+   * the run has not finished.
+   */
   async end(id: string, { wait, signal }: CallOptions & { readonly wait: boolean }): Promise<RunView | null> {
     return (await this.#sender.ask(wait ? 'result' : 'end', { id }, { signal })).run
   }
@@ -111,7 +114,7 @@ export class ClientCalls {
     return typeof of === 'object' && of !== null ? this.#history(of) : this.#runsOf(of, options)
   }
 
-  /** Past runs of all tasks. Throws INVALID. */
+  /** Queries the run history of all tasks. Throws INVALID for an invalid filter. */
   #history(filter: RunsFilter): RunHistory {
     const { signal, since, until, limit, cursor, ...rest } = filter
     checkRunsFilterShape({ ...rest, since, until, limit, cursor })
@@ -159,7 +162,7 @@ export class ClientCalls {
     const { undo, tz, ...call } = optionsOf(options, ['undo', 'tz', 'signal', 'requestId'])
     if (undo !== undefined && typeof undo !== 'boolean') throw invalid('undo', undo, 'true or false')
     if (tz !== undefined) checkZone(tz)
-    // The owner of the task knows its zone.
+    // Strings are sent unparsed, because only the task's owner knows the task's time zone.
     const instant =
       at === undefined || typeof at === 'string' ? at : readInstant(at, 'at', { now: this.#clock.now() })
     const { instants, nextAt } = await this.#sender.change('skip', { id, at: instant, tz, undo }, call)
@@ -258,7 +261,7 @@ export class ClientCalls {
     await this.#sender.change('restore-inbox', { id, inbox }, options).catch(rethrowBackupError)
   }
 
-  /** A page of all past runs as they are stored, for a backup. */
+  /** Returns one page of the run history in its stored format, for a backup. */
   copyHistory(after: string | undefined, options?: CallOptions): Promise<CopiedRuns> {
     return this.#sender.ask('copy-history', { after }, options)
   }

@@ -1,4 +1,7 @@
-/** createClient with its public types. The class LocalClient is not named here, as its declaration would become public. */
+/**
+ * The public `createClient()` function. Its signature avoids LocalClient, to keep that class out of the published
+ * types.
+ */
 
 import { LocalClient, openClient } from './local-client.ts'
 import { substituteFor } from './node-substitute.ts'

@@ -43,7 +43,7 @@ import { HandlerWorkers, startThread } from './thread.ts'
 import type { Handlers, Node, NoHandlers } from './types.ts'
 import type { Log } from './warnings.ts'
 
-// On import, as a program may use the pool before it has a node.
+// This must run on import, because libuv's pool size is fixed at first use, which may precede `createNode()`.
 widenThreadPool()
 
 /**
@@ -155,7 +155,7 @@ function checkOptions(options: CreateNodeOptions<Handlers>): void {
   checkedLimits(options.limits)
 }
 
-/** Closes the node if a handler can't be where it is to run. */
+/** Waits for the handlers to load. Closes the node if one fails to load. */
 async function placed(node: LocalNode): Promise<void> {
   try {
     await node.placed
@@ -190,7 +190,7 @@ async function openApi(
     const server = await startHttp(node, { ...address, port, token, tls: tlsOf(http), signIn })
     const { url, localUrl } = server
     const close = async (): Promise<void> => {
-      // If the file can't be removed it is as after a kill: readers check whether this process lives.
+      // A stale address file is harmless, because readers check whether this process is still alive.
       if (dataDir !== undefined) await withdrawApi(dataDir).catch(() => undefined)
       await server.close()
     }
@@ -219,7 +219,7 @@ function tlsOf(http: CreateNodeOptions<Handlers>['http']): TlsFiles | undefined 
   )
 }
 
-/** Where warnings without a listener go. */
+/** Returns the function that logs warnings, or undefined if logging is disabled. */
 function logOf({ log }: CreateNodeOptions<Handlers>): Log | undefined {
   if (log === false) return undefined
   if (log === undefined) return line => void process.stderr.write(`carillon: ${redact(line)}\n`)
@@ -227,7 +227,7 @@ function logOf({ log }: CreateNodeOptions<Handlers>): Log | undefined {
   return line => log(redact(line))
 }
 
-/** It starts programs that may start others. */
+/** Returns true if the node starts child processes, which may leave orphaned processes behind. */
 function leavesProcesses({ commands = false, handlers = {} }: CreateNodeOptions<Handlers>): boolean {
   return (
     commands !== false ||

@@ -1,18 +1,20 @@
 /**
- * EngineLink: the user's end of the channel to an engine. It gathers the messages of one turn into one frame, flushed in a
- * microtask (measured: a third faster than setImmediate), and passes received messages to their users.
+ * The application thread's end of the channel to the engine. It batches outgoing messages into one frame and dispatches
+ * incoming messages. Frames are flushed in a microtask, which measured a third faster than setImmediate.
  */
 
 import { ByteReader, ByteWriter, CorruptBytes } from '../lib/bytes.ts'
 import type { WorkerChannel } from '../ports/worker-channel.ts'
 
-/** A user of the link, which takes its own types of message. */
+/** A component that sends and receives its own message types over the link. */
 export interface LinkUser {
-  /** True if it takes messages of this type; the reader is behind the type byte. */
+  /**
+   * Handles a message, or returns false if the type belongs to another component. The type byte has already been read.
+   */
   message(type: number, reader: ByteReader): boolean
-  /** Appends its messages of this turn. */
+  /** Appends this component's pending messages to the outgoing frame. */
   flush(out: ByteWriter): void
-  /** The channel is closed. */
+  /** Called when the channel closes. */
   closed(): void
 }
 
@@ -27,13 +29,13 @@ export class EngineLink {
     this.#channel = channel
   }
 
-  /** Adds all users, and starts the channel; to be called once. */
+  /** Registers the components and starts the channel. Call this only once. */
   start(...users: LinkUser[]): void {
     this.#users.push(...users)
     this.#channel.start({ frame: bytes => this.#frame(bytes), closed: () => this.#closed() })
   }
 
-  /** There is something to send: flushes at the end of this turn. */
+  /** Schedules a flush in a microtask. */
   flushSoon(): void {
     if (this.#flushing || !this.#open) return
     this.#flushing = true
@@ -50,7 +52,7 @@ export class EngineLink {
     this.#closed()
   }
 
-  /** Sends at once; needed only by a user with much to send in one turn. */
+  /** Sends pending messages immediately, for example when a large batch should not wait for the microtask. */
   flush(): void {
     if (!this.#open) return
     for (const user of this.#users) user.flush(this.#out)
@@ -59,7 +61,7 @@ export class EngineLink {
     this.#out.reset()
   }
 
-  /** An unreadable frame closes the link: later ones can't be trusted, and the user's process must live on. */
+  /** A corrupt frame closes the link, because later frames cannot be trusted. It must not crash the application. */
   #frame(bytes: Uint8Array): void {
     if (!this.#open) return
     try {

@@ -34,7 +34,7 @@ export function withEnvironment(options: Options, env: Environment): Options {
   }
 }
 
-/** A join token brings the secret with it, so the variable does not apply then. */
+/** Applies CARILLON_SECRET, unless the options contain a secret or a join token, which provides the secret. */
 export function withMeshSecret(
   { mesh = {}, join = [] }: Pick<Options, 'mesh' | 'join'>,
   env: Environment,
@@ -63,7 +63,7 @@ export function parseKeys(text: string, source: string): NonNullable<Options['en
   return { keys }
 }
 
-/** A warning if the node needs a token and cannot use the one in the environment. */
+/** Returns a warning if the node needs an API token but CARILLON_TOKEN contains an access key. */
 export function unusedTokenWarning({ http }: Options, env: Environment): string | undefined {
   const needsToken = http !== undefined && (typeof http === 'string' || http.token === undefined)
   if (!needsToken || !holdsAccessKey(env)) return undefined

@@ -1,7 +1,7 @@
 /**
- * Event feed: the events of the whole mesh for all who watch them in this thread, a program's loops as well as the clients of the HTTP API.
- * They share one question to the engine, which is open while somebody watches. What is missing shows in the numbers of the events
- * (model/wire/events.ts), and becomes a gap.
+ * Distributes mesh events to `watch()` iterators and HTTP event streams in this thread. All readers share one long poll
+ * to the engine, which runs only while a reader exists. Lost events are detected from sequence numbers (see
+ * model/wire/events.ts) and reported as a `gap` event.
  */
 
 import { CarillonError, isCarillonError } from '../errors.ts'
@@ -25,23 +25,22 @@ interface EventFeedParts {
 }
 
 const WAIT_MS = 5000
-/** A question that failed is asked again after so long, ms. */
 const AGAIN_MS = 500
-/** Between two questions, ms: what comes meanwhile is brought by one answer. */
+/** The pause between polls, which lets events accumulate into one response. */
 const PAUSE_MS = 20
-/** Nodes and topics whose numbers are known; a node that starts again is a new one. */
+/** Maximum number of (node, topic) pairs whose sequence numbers are tracked. A restarted node counts as a new node. */
 const SOURCES_MAX = 10_000
 
 export class EventFeed {
   readonly #parts: EventFeedParts
   readonly #recent = new RecentEvents()
-  /** By start and topic: the number of the next event. */
+  /** The next expected sequence number, keyed by node incarnation and topic. */
   readonly #next = new Map<string, number>()
   readonly #ended = new Set<() => void>()
   #topics: readonly string[] = []
-  /** Where the last answer ended. */
+  /** The cursor from the last response. */
   #after: string | undefined
-  /** Ends the questions for the topics of now; undefined: nobody watches. */
+  /** Aborts the poll loop for the current topics. Undefined while there are no readers. */
   #asking: AbortController | undefined
   #isStopped = false
 
@@ -49,7 +48,7 @@ export class EventFeed {
     this.#parts = parts
   }
 
-  /** `arrived` is called when something has come. */
+  /** Opens a reader. `onEvents` is called whenever new events are available. */
   read(filter: EventFilter, arrived: () => void): EventReader {
     const wanted = new Set([...this.#recent.topics, ...topicsOf(filter)])
     if (wanted.size > WATCHED_TOPICS_MAX)
@@ -68,7 +67,10 @@ export class EventFeed {
     }
   }
 
-  /** Watches from now on, also before the first event is asked for. Ends with the signal, or when the node closes. */
+  /**
+   * Subscribes immediately, even before the first `next()` call. The iterator ends when the signal aborts or the node
+   * closes.
+   */
   watch(filter: EventFilter, signal: AbortSignal | undefined): AsyncIterableIterator<MeshEvent> {
     let wake = (): void => undefined
     const reader = this.read(filter, () => wake())
@@ -103,7 +105,7 @@ export class EventFeed {
       }
       return over
     }
-    // Calls that overlap are answered in their order.
+    // Chain concurrent `next()` calls, so that they resolve in order.
     let last: Promise<unknown> = Promise.resolve()
     return {
       next: () => {
@@ -132,11 +134,11 @@ export class EventFeed {
     const topics = [...wanted]
     if (topics.length === this.#topics.length && topics.every(topic => this.#topics.includes(topic))) return
     this.#topics = topics
-    // While nobody has listened the numbers may have gone on.
+    // Discard the sequence numbers of unwatched topics. Otherwise, subscribing again would report a false gap.
     for (const source of this.#next.keys())
       if (!wanted.has(source.slice(source.indexOf(' ') + 1))) this.#next.delete(source)
     this.#endAsking()
-    // At once: what the program does next has its events here.
+    // Start polling synchronously, so that the reader sees the events caused by the application's next call.
     if (!this.#isStopped && topics.length > 0) void this.#ask(topics)
     else this.#after = undefined
   }
@@ -155,7 +157,7 @@ export class EventFeed {
       try {
         const request = { method: 'watch', topics, after: this.#after, waitMs: WAIT_MS } as const
         const answer = await ask(request, asking.signal)
-        // The question after this one asks from the same place.
+        // A newer poll loop has replaced this one. It uses the same cursor, so this response can be dropped.
         if (this.#asking !== asking) return
         this.#after = answer.after
         for (const text of answer.batches) this.#take(text)
@@ -177,14 +179,14 @@ export class EventFeed {
     try {
       batch = readBatch(text)
     } catch (error) {
-      // The numbers of the next batch show what was in it.
+      // Skip a corrupt batch. The next batch's sequence number will reveal the gap.
       if (error instanceof CorruptBytes) return
       throw error
     }
     const { node, start, topic, at, first, events } = batch
     const source = `${start} ${topic}`
     const expected = this.#next.get(source)
-    // Gossip may bring a batch behind a later one: what it has was told of as missing.
+    // Gossip can reorder batches. Drop a late batch, because its events were already reported as a gap.
     if (expected !== undefined && first < expected) return
     if (this.#next.size >= SOURCES_MAX) this.#next.clear()
     this.#next.set(source, first + events.length)
@@ -194,20 +196,20 @@ export class EventFeed {
   }
 }
 
-/** An event for one reader. */
+/** An event as delivered to a reader. */
 interface TakenEvent {
   readonly event: MeshEvent
-  /** Its JSON, made once for all readers. */
+  /** The event as JSON, serialized once for all readers. */
   readonly json: string
 }
 
 interface EventReader {
-  /** What has come since the last call, and fits; with a limit, the first of it that has so many characters. */
+  /** Returns the matching events since the last call. Stops once their total length reaches `lengthMax` characters. */
   take(lengthMax?: number): TakenEvent[]
   close(): void
 }
 
-/** Limits of what is kept: events, and characters of the batches that they came in. More: readers may be slower, for more memory. */
+/** Buffer limits, in events and in characters. Higher limits tolerate slower readers but use more memory. */
 const EVENTS_MAX = 20_000
 const LENGTH_MAX = 8 * 1024 * 1024
 
@@ -230,22 +232,22 @@ class Kept implements TakenEvent {
 }
 
 /**
- * The events of the mesh that came last, once for all who read them in this thread. A reader has a position in them, so
- * that a slow one costs no memory: what it comes too late for is gone, and it gets a gap instead.
+ * A bounded buffer of recent events, shared by all readers in this thread. Each reader holds only a position, so a slow
+ * reader uses no extra memory. A reader that falls behind the buffer receives a `gap` event.
  */
 export class RecentEvents {
   #kept: Kept[] = []
   #length = 0
-  /** The number of the first that is kept. */
+  /** The absolute position of the oldest buffered event. */
   #first = 0
   readonly #readers = new Set<{ readonly topics: readonly string[]; readonly arrived: () => void }>()
 
-  /** Topics that somebody reads. */
+  /** The topics that have at least one reader. */
   get topics(): Set<string> {
     return new Set([...this.#readers].flatMap(({ topics }) => topics))
   }
 
-  /** `arrived` is called when something has come, to take it then or later. */
+  /** Opens a reader. `onEvents` signals new events, which the reader may take immediately or later. */
   read(filter: EventFilter, arrived: () => void): EventReader {
     const topics = topicsOf(filter)
     const reader = { topics, arrived }
@@ -271,7 +273,7 @@ export class RecentEvents {
     }
   }
 
-  /** `length`: that of the text in which they came. */
+  /** Appends a batch of events. `length` is the size of the encoded batch, in characters. */
   add(topic: string, events: readonly MeshEvent[], length: number): void {
     const each = length / Math.max(1, events.length)
     for (const event of events) this.#kept.push(new Kept(topic, event, each))
@@ -284,7 +286,7 @@ export class RecentEvents {
     return this.#first + this.#kept.length
   }
 
-  /** Not one by one, as each time the rest is copied. */
+  /** Evicts half of a full buffer at a time, because every eviction copies the remaining events. */
   #forget(): void {
     if (this.#kept.length <= EVENTS_MAX && this.#length <= LENGTH_MAX) return
     let over = 0
@@ -295,7 +297,7 @@ export class RecentEvents {
   }
 }
 
-/** This reader was too slow. */
+/** Creates the `gap` event for a reader that fell behind the buffer. */
 function missed(count: number, at = 0): TakenEvent {
   const event: MeshEvent = { type: 'gap', count, at, node: '' }
   return { event, json: JSON.stringify(event) }

@@ -30,18 +30,18 @@ const {
 } = NODE_EVENTS
 export const CLIENT_EVENTS: Readonly<Record<keyof ClientEvents, true>> = ofClients
 
-/** Further events are dropped. After a long time away a start may have that many runs. */
+/** Events beyond this limit are dropped. A node that starts after long downtime can produce this many run events. */
 const HELD_MAX = 10_000
 
 type AnyListener = (event: EngineEvent) => void
 
 export class Listeners {
   readonly #byType = new Map<string, Set<AnyListener>>()
-  /** Events from before the user has the node. */
+  /** Events emitted before `createNode()` has resolved. */
   #held: EngineEvent[] | undefined
   #teller: AnyListener | undefined
 
-  /** Keeps events until `tellHeld`, as the user does not have the node yet. */
+  /** Buffers events until `flushBuffered()`, because the user cannot add listeners before `createNode()` resolves. */
   hold(): void {
     this.#held = []
   }
@@ -56,12 +56,12 @@ export class Listeners {
     return this.#byType.has(type)
   }
 
-  /** `teller` is called for all events, also for those without a listener. */
+  /** Sets an observer that receives every event, even if the event has no listener. */
   tellAlso(teller: AnyListener): void {
     this.#teller = teller
   }
 
-  /** Whether there are, or may yet be, listeners for events of runs, which the engine sends on demand. */
+  /** Whether run events have listeners, or may soon have them. The engine sends run events only on request. */
   get wantRuns(): boolean {
     return this.#held !== undefined || this.#byType.has('run') || this.#byType.has('retry')
   }
@@ -88,7 +88,7 @@ export class Listeners {
   }
 }
 
-/** An exception in a listener is the user's own, and becomes an uncaught one. */
+/** Calls a listener. If it throws, the error becomes an uncaught exception without interrupting the caller. */
 export function callListener<T>(listener: (news: T) => void, news: T): void {
   try {
     listener(news)

@@ -1,4 +1,4 @@
-/** The client as its user gets it: a BaseClient over the thread that is connected to the mesh. */
+/** The object that `createClient()` returns: a BaseClient whose background thread connects to the mesh. */
 
 import { workerName } from '../adapters/system/process-identity.ts'
 import { SystemClock } from '../adapters/system/system-clock.ts'
@@ -26,10 +26,7 @@ export class LocalClient extends BaseClient {
 
 const WAIT_MS = 10_000
 
-/**
- * Checks the options, starts the thread, and returns the client, with its internal calls too. Rejects as createClient
- * does.
- */
+/** Implements `createClient()`, but returns the concrete class, so that callers can use its internal methods. */
 export async function openClient<C extends LocalClient>(
   options: CreateClientOptions<Handlers>,
   Class: new (parts: BaseClientParts, options: BaseClientOptions) => C,

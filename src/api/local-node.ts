@@ -1,4 +1,4 @@
-/** The node as its user gets it: a BaseClient over its engine's thread, with the HTTP API if that is open. */
+/** The object that `createNode()` returns: a BaseClient with an engine thread and an optional HTTP API. */
 
 import { CarillonError } from '../errors.ts'
 import { type EngineEvent, rangesText } from '../model/wire/calls.ts'
@@ -14,16 +14,16 @@ import type { DashboardHandler, DashboardOptions, Node, OpenApi, OpenMonitor } f
 import { DuplicateScheduleCheck, type Log, Warnings } from './warnings.ts'
 import { LeasedRuns } from './workers/leased-runs.ts'
 
-/** Of a node that is alone. */
+/** All ranges of a standalone node. */
 const RANGES = rangesText(Array(256).keys())
 
 interface NodeAddresses {
   readonly slot?: number | undefined
   readonly address?: string | undefined
   readonly monitor?: OpenMonitor | undefined
-  /** Those that alerts may run. */
+  /** The commands that alerts are allowed to run. */
   readonly commands?: boolean | readonly string[] | undefined
-  /** Left out: a node without an address is alone. */
+  /** Defaults to true if the node has no mesh address. */
   readonly isAlone?: boolean | undefined
 }
 
@@ -31,17 +31,17 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
   readonly slot: number | undefined
   readonly address: string | undefined
   readonly monitor: OpenMonitor | undefined
-  /** Of the HTTP APIs of the whole mesh. */
+  /** The mesh-wide access keys for the HTTP API. */
   readonly keys: AccessKeys
-  /** The HTTP APIs themselves. */
+  /** The HTTP API addresses of the mesh members. */
   readonly members: HttpAddresses
   readonly alerts: AlertCalls
-  /** Runs that others fetch over HTTP. */
+  /** Leases runs to workers that poll over HTTP. */
   readonly workers: LeasedRuns
   readonly #isAlone: boolean
   #http: (OpenApi & { readonly server: HttpServer }) | undefined
   #httpClosed: Promise<void> | undefined
-  /** Within servers of the app. */
+  /** The dashboards that are mounted in the application's own servers. */
   readonly #mounted: MountedApi[] = []
   #arePagesClosed = false
   #log: Log | undefined
@@ -106,7 +106,7 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
     for (const api of this.#mounted) api.close()
   }
 
-  /** The user gets the node only after `comesUp`: events from before are kept, and emitted in the next turn after that. */
+  /** Buffers events until the event-loop turn after `startup` settles, so that the user has time to add listeners. */
   async handedOutAfter(comesUp: Promise<void>): Promise<void> {
     this.listeners.hold()
     this.announceListeners()
@@ -120,7 +120,7 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
     }
   }
 
-  /** Problems without a listener are reported to `log`. */
+  /** Logs warnings about problems for which the application has no listener. */
   tell(log: Log): void {
     this.#log = log
     const warnings = new Warnings({
@@ -137,29 +137,29 @@ export class LocalNode extends BaseClient implements Omit<Node, 'schedule' | 'on
     const duplicateScheduleCheck = new DuplicateScheduleCheck({
       log,
       task: id => this.task(id),
-      // Only with ranges does a node that is alone end a page after some thousand tasks, whether it has found any or not.
+      // Passing ranges makes a standalone node stop scanning after a few thousand tasks, even if none matched.
       tasksOf: (name, limit) =>
         this.taskPage({ name }, { after: undefined, limit, ranges: this.#isAlone ? RANGES : undefined }),
     })
     this.tellOfUnnamed(task => duplicateScheduleCheck.made(task))
   }
 
-  /** A caller of the HTTP API has changed something. */
+  /** Emits the audit event for a change made through the HTTP API. */
   changed(change: Omit<Extract<EngineEvent, { type: 'changed' }>, 'type'>): void {
     this.listeners.emit({ type: 'changed', ...change })
   }
 
-  /** The HTTP API is open; it closes with the node. */
+  /** Registers the running HTTP server and publishes its address. The server closes with the node. */
   serve(server: HttpServer, own: OwnApi): void {
     this.#http = { url: server.url, token: own.token, server }
     this.members.announce(own)
   }
 
-  /** Every caller waits for the same close: after close() the port is free. */
+  /** All callers await the same server shutdown, so the port is free once `close()` resolves. */
   protected override async closeRest(isLast = true): Promise<void> {
     this.members.stop()
     this.workers.leave()
-    // They end their runs over HTTP, for which the engine waits.
+    // Keep the server open while HTTP workers have runs, because the engine waits for their outcomes.
     if (!isLast && this.workers.isAtWork) return
     this.closeDashboard()
     this.#httpClosed ??= this.#http?.server.close()

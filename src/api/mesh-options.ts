@@ -1,4 +1,4 @@
-/** The mesh options of a node or a client, checked and with defaults. */
+/** Validates the mesh options of a node or client, and applies their defaults. */
 
 import { checkJoinAddress, DATABASE, isLocal, LOOPBACK, namesPort } from '../adapters/network/addresses.ts'
 import { accessIn, SECRET_LENGTH_MIN } from '../adapters/network/mesh-secret.ts'
@@ -12,15 +12,15 @@ import type { Handlers } from './types.ts'
 
 /** Options that have no meaning without `listen` or `join`. */
 const OF_MESHES = ['mesh', 'advertise', 'network', 'slots'] as const
-/** Less is more likely a number that was meant as seconds. */
+/** A smaller value was probably meant as seconds rather than milliseconds. */
 const FORGET_AFTER_MS_MIN = 60_000
 export const TOKEN_PREFIX = 'crl1.'
 
-/** Undefined: the node is alone. Throws INVALID. */
+/** Returns undefined for a standalone node. Throws INVALID for invalid options. */
 export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings | undefined {
   const { join = [], mesh = {}, network = 'lan' } = options
   const advertise = options.advertise?.trim()
-  // A node that joins on this host only is reached on the loopback.
+  // A node that joins only nodes on the same host listens on the loopback interface by default.
   const isOfHost = join.length > 0 && join.every(each => isLocal(each.trim()))
   const listen = options.listen?.trim() ?? (isOfHost ? LOOPBACK : undefined)
   if (listen === undefined && join.length === 0) {
@@ -38,7 +38,7 @@ export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings
       options.slots,
       'dataDir or store to be set as well, because slots is the number of nodes that share a data directory or a database',
     )
-  // Other nodes have to reach this one to ask for the ranges that it owns.
+  // Other nodes must be able to connect, so that they can forward requests for this node's ranges.
   if (listen === undefined)
     throw new CarillonError(
       'INVALID',
@@ -56,11 +56,11 @@ export function meshSettings(options: CreateNodeOptions<Handlers>): MeshSettings
   return {
     listen,
     advertise,
-    // A named port, or an advertised address, is one that others rely on.
+    // Never switch away from an explicit port or an advertised address, because other nodes rely on it.
     movesPort: !namesPort(listen) && advertise === undefined,
     ...entry,
     expect: mesh.expect,
-    // A database that all nodes reach has the tasks of a dead one, and another node goes on with them there.
+    // One replica is enough on a shared database, because another node can take over a dead node's tasks there.
     replicas: mesh.replicas ?? (options.store !== undefined && join.length === 0 ? 1 : 3),
     ownership: mesh.ownership,
     zone: mesh.zone ?? '',
@@ -81,7 +81,7 @@ function forgetAfterMsOf({ forgetAfter }: MeshOptions): number | undefined {
   )
 }
 
-/** Nodes that can't dial each other are all found in their database. */
+/** Rejects network addresses for nodes that communicate only through their database. */
 function checkDatabaseOnly({ join, advertise }: CreateNodeOptions<Handlers>): void {
   for (const [field, value] of Object.entries({ join, advertise }))
     if (value !== undefined)
@@ -92,7 +92,7 @@ function checkDatabaseOnly({ join, advertise }: CreateNodeOptions<Handlers>): vo
       )
 }
 
-/** How a node or a client joins the mesh: by secret and addresses, or by a token. Throws INVALID. */
+/** Returns the settings for joining a mesh: either addresses and a secret, or a join token. Throws INVALID. */
 export function entrySettings(
   written: readonly string[],
   mesh: Pick<MeshOptions, 'name' | 'secret'>,
@@ -109,8 +109,8 @@ export function entrySettings(
 }
 
 /**
- * Undefined: the data directory's. An explicit undefined or empty secret is an error: it was probably to come from a
- * variable that is not set.
+ * Returns undefined if the secret in the data directory should be used. An explicitly undefined or empty secret is an
+ * error, because it probably comes from an unset environment variable.
  */
 function secretsOf(mesh: object): readonly string[] | undefined {
   const { secret } = mesh as { secret?: string | readonly string[] }
@@ -130,7 +130,7 @@ function withoutLineEnd(secret: string): readonly string[] {
   return bare === secret || bare.length < SECRET_LENGTH_MIN ? [secret] : [secret, bare]
 }
 
-/** Accepts the whole text of a MESH_SECRET file, as `cat` prints it. */
+/** Extracts the secrets if the string is the full content of a MESH_SECRET file. */
 function ofFile(text: string): readonly string[] | undefined {
   if (!text.startsWith('{"mesh":')) return undefined
   try {

@@ -1,4 +1,4 @@
-/** The options of a node, and those that a client shares with it, checked. */
+/** Validates node options, including those that clients also accept. */
 
 import { isIP } from 'node:net'
 import { LoopDelay } from '../adapters/monitoring/loop-delay.ts'
@@ -16,7 +16,7 @@ import { parseDuration } from '../model/task/schedule/duration.ts'
 import { API_URL_TEXT, type CreateNodeOptions } from './options.ts'
 import type { Handlers, NamedLimits } from './types.ts'
 
-/** Throws INVALID. */
+/** Validates the `handlers` option. Throws INVALID. */
 export function checkHandlers(handlers: Handlers | undefined): void {
   if (handlers !== undefined && Object.keys(handlers).length === 0 && !isPlain(handlers))
     throw invalid(
@@ -30,7 +30,7 @@ export function checkHandlers(handlers: Handlers | undefined): void {
   }
 }
 
-/** The limits of a node or a client, by handler. Throws INVALID. */
+/** Parses the `limits` option into a map by handler name. Throws INVALID. */
 export function checkedLimits(limits: NamedLimits | undefined): ReadonlyMap<string, HandlerLimit> {
   if (limits !== undefined && (typeof limits !== 'object' || limits === null || !isPlain(limits)))
     throw invalid('limits', limits, "an object like { mail: { concurrency: 5, rate: '100/m' } }")
@@ -51,14 +51,14 @@ const KINDS = DATABASE_KINDS.map(({ name, schemes }) => `${name} (${schemes[0]}:
 const STORES_ALLOWED = `a database URL like 'postgres://user@host:5432/name'. Supported databases: ${KINDS}`
 
 /**
- * The option `store`: undefined if tasks are kept in the data directory, or in memory. The URL may hold a password: no
- * message shows more of it than its scheme. Throws INVALID.
+ * Validates the `store` option, and returns undefined if the node uses no database. Errors show only the URL's scheme,
+ * because the URL may contain a password. Throws INVALID.
  */
 export function storeUrl(options: CreateNodeOptions<Handlers>): string | undefined {
   const { dataDir } = options
   const store: unknown = options.store
   if (store === undefined) {
-    // It was to come from somewhere: in memory nothing would be kept.
+    // An explicit undefined is probably an unset variable. Falling back to memory would silently lose tasks.
     if (Object.hasOwn(options, 'store') && dataDir === undefined)
       throw refused(
         `undefined. If the value comes from an environment variable, check that the variable is set. Expected ${STORES_ALLOWED}`,
@@ -85,7 +85,7 @@ function refused(what: string): CarillonError {
 const KEY_LENGTH_MIN = 32
 const KEYS_MAX = 8
 
-/** The keys of the option `encryption`; undefined: the store is plain. No message shows one. Throws INVALID. */
+/** Returns the encryption keys, or undefined if encryption is off. Throws INVALID, without revealing any key. */
 export function encryptionKeys({ encryption }: CreateNodeOptions<Handlers>): readonly string[] | undefined {
   if (encryption === undefined) return undefined
   const { keys, ...others } = (encryption ?? {}) as { readonly keys?: unknown }
@@ -104,7 +104,10 @@ export function encryptionKeys({ encryption }: CreateNodeOptions<Handlers>): rea
   })
 }
 
-/** The option `keep`, as far as the user says something; failures are kept at least as long as the others. */
+/**
+ * Converts the `keep` option to run history settings. By default, failed runs are retained at least as long as other
+ * runs.
+ */
 export function keptRuns({ keep }: Pick<CreateNodeOptions<Handlers>, 'keep'>): Partial<PastRunsOptions> {
   if (keep === undefined) return {}
   const { age, failures, runs, bytes } = typeof keep === 'object' ? keep : { age: keep }
@@ -120,7 +123,7 @@ export function keptRuns({ keep }: Pick<CreateNodeOptions<Handlers>, 'keep'>): P
   }
 }
 
-/** The option `monitor`; undefined: the node has no such address. Throws INVALID. */
+/** Parses the `monitor` option. Returns undefined if the option is not set. Throws INVALID. */
 export function monitorSettings({ monitor }: CreateNodeOptions<Handlers>): MonitorSettings | undefined {
   const address = parseListen(monitor, 'monitor')
   if (address === undefined) return undefined
@@ -141,7 +144,7 @@ export function beatFor({ userLoop }: MonitorSettings, closed: Promise<void>): v
 
 const ADDRESS_ALLOWED = "a host and port, like '127.0.0.1:7410' or '[::1]:7410' (port 0 selects a free port)"
 
-/** The address of an option that is one, or has one as `listen`. Throws INVALID. */
+/** Parses an option that is either an address or an object with a `listen` address. Throws INVALID. */
 export function parseListen(
   option: string | { readonly listen: string } | undefined,
   field: string,
@@ -153,7 +156,7 @@ export function parseListen(
   return parseAddress(option.listen, `${field}.listen`)
 }
 
-/** Throws INVALID. */
+/** Parses 'host:port' or '[ipv6]:port'. Throws INVALID. */
 export function parseAddress(text: string, field: string): Endpoint {
   if (text.includes('@')) throw invalid(field, redactUrl(text), ADDRESS_ALLOWED)
   if (/^\[?[0-9a-f:.]*:[0-9a-f:.]*%/i.test(text))
@@ -170,7 +173,7 @@ export function parseAddress(text: string, field: string): Endpoint {
   return { host, port }
 }
 
-/** The address by which others call the HTTP API, as browsers write it; undefined: none was given. Throws INVALID. */
+/** Returns the `http.url` option as a normalized origin, or undefined if it is not set. Throws INVALID. */
 export function checkApiUrl(http: CreateNodeOptions<Handlers>['http']): string | undefined {
   const given = typeof http === 'object' ? http.url : undefined
   if (given === undefined) return undefined
@@ -180,14 +183,14 @@ export function checkApiUrl(http: CreateNodeOptions<Handlers>['http']): string |
   return url.origin
 }
 
-/** The port that was given is that of the first slot. */
+/** Returns the API URL of a slot. The configured port belongs to the first slot. */
 export function urlOfSlot(given: string, slot = 1): string {
   const url = new URL(given)
   if (url.port !== '') url.port = String(portOfSlot(Number(url.port), slot))
   return url.origin
 }
 
-/** Without one: where it listens. `url` is for this machine, and `host` may mean all its interfaces. */
+/** Derives the API's URLs when `http.url` is not set. `url` is the local URL, and `host` may be a wildcard address. */
 export function apiUrls(url: string, host: string): readonly string[] {
   const { protocol, port } = new URL(url)
   const defaultPort = protocol === 'https:' ? 443 : 80

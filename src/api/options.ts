@@ -1,6 +1,7 @@
 /**
- * The options of createNode and createClient: their types with the comments that users read, and their schemas, which the compiler holds
- * to them. Checks and the flags of `carillon up` follow; node-options.ts and mesh-options.ts have the rules between options.
+ * The option types of `createNode()` and `createClient()`, and the schemas that the compiler keeps in sync with them.
+ * Validation and the flags of `carillon up` derive from the schemas. Rules that involve several options are in
+ * node-options.ts and mesh-options.ts.
  */
 
 import { type Fields, Type } from '../lib/json-schema.ts'
@@ -376,7 +377,7 @@ export interface CreateClientOptions<H> {
   readonly signal?: AbortSignal | undefined
 }
 
-// --- What is allowed.
+// --- Validation schemas
 
 export const API_URL_TEXT =
   "the public URL of the API, like 'https://a.example.com:7410', without a path, a user or a password"
@@ -432,7 +433,7 @@ const MESH = {
   forgetAfter: DURATION,
 } satisfies Fields<MeshOptions>
 
-/** Of nodes and clients alike. */
+/** Options that both nodes and clients accept. */
 const WORK = {
   capture: oneOf(['console']),
   handlers: Type.Any('an object of functions by name'),
@@ -448,7 +449,7 @@ const WORK = {
 export const NODE_SCHEMA = object(
   {
     dataDir: Type.String({ minLength: 1, description: 'a path' }),
-    // What is wrong with it is said without its password: node-options.ts.
+    // Validated in node-options.ts, whose errors do not reveal the password.
     store: Type.Unknown(),
     slots: integer(1, 64),
     nodeName: Type.String({
@@ -461,7 +462,7 @@ export const NODE_SCHEMA = object(
     ),
     ...WORK,
     durability: oneOf(['sync', 'interval']),
-    // What is wrong with it is said without the keys: node-options.ts.
+    // Validated in node-options.ts, whose errors do not reveal the keys.
     encryption: Type.Unknown(),
     repair: FLAG,
     signals: FLAG,

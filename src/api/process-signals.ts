@@ -1,28 +1,30 @@
 /**
- * SIGINT and SIGTERM for programs that only run a node: the first signal closes it, a second ends the process at once. A
- * terminal and a process manager often send the same signal twice, so equal ones within 100 ms count once.
+ * Handles SIGINT and SIGTERM. The first signal closes the node gracefully, and a second signal exits immediately. A
+ * terminal and a process manager often both send the same signal, so duplicates within 100 ms are ignored.
  *
- * Hazard: Node delivers signals in the main thread. While a handler blocks it they wait; two that came meanwhile are
- * delivered together, and count once if they are equal.
+ * Node.js delivers signals on the main thread. Two identical signals that arrive while a handler blocks that thread are
+ * delivered together, and therefore count as one.
  */
 
 const SAME_MS = 100
 const SIGNALS = ['SIGINT', 'SIGTERM'] as const
 const EXIT_CODES = { SIGINT: 130, SIGTERM: 143 } as const
 
-/** SIGHUP has several meanings, so only a caller that knows its meaning passes it. */
+/** SIGHUP is not handled automatically, because its meaning varies. A caller may forward it as a stop signal. */
 type StopSignal = (typeof SIGNALS)[number] | 'SIGHUP'
 
 interface SignalOptions {
-  /** How long running handlers may go on after the first signal. Default: that of close(). */
+  /** How long running handlers may continue after the first signal. Defaults to the grace period of `close()`. */
   readonly graceMs?: number | undefined
   /** Called at the first signal, before anything is closed. */
   readonly onStop?: ((signal: StopSignal) => void) | undefined
-  /** Called when all is closed, or an error prevented that; returns the exit code. Default: 0, or 1 after an error. */
+  /** Called when the node has closed or failed to close. Returns the exit code, by default 0 or 1 after an error. */
   readonly onClosed?: ((error: unknown) => number) | undefined
 }
 
-/** Handles the signals until the node is closed. Returns the handler, for signals that arrive in another way. */
+/**
+ * Handles SIGINT and SIGTERM until the node closes. Returns the listener, so that callers can forward other signals.
+ */
 export function closeOnSignals(
   node: {
     readonly closed: Promise<void>
@@ -42,11 +44,11 @@ export function closeOnSignals(
         error => process.exit(onClosed(error)),
       )
     } else if (signal === 'SIGHUP') return
-    // The shell and the system both report a closed terminal, which is no second request.
+    // SIGHUP never forces an exit, because both the shell and the kernel send it when a terminal closes.
     else if (signal !== first.signal || now - first.at > SAME_MS) process.exit(EXIT_CODES[signal])
   }
   for (const signal of SIGNALS) process.on(signal, onSignal)
-  // During the close a second signal must still be handled; only after a close without signals are the handlers removed.
+  // If a signal started the shutdown, keep the listeners so that a second signal can still force an exit.
   const stop = (): void => {
     if (first === undefined) for (const signal of SIGNALS) process.off(signal, onSignal)
   }

@@ -1,15 +1,13 @@
 /**
- * ReadyWait: calls that need the mesh wait here, in the thread of their caller, until the mesh takes work for the first time: a
- * program that starts before the other nodes must not fail for that. From then on calls pass, and the deadlines of
- * the nodes apply.
+ * Queues API calls until the mesh is ready for the first time, so that an application can start before the other nodes.
+ * After that, calls are sent directly and the normal timeouts apply.
  *
- * They wait here and not at the engine for two reasons: a call that was given up must have no effect later, and a request
- * gets its time when it is sent, as engines refuse old ones.
+ * The queue is in the caller's thread for two reasons. An aborted call must not take effect later. Also, requests must
+ * be timestamped when they are sent, because engines reject old requests.
  *
- * Rules
- * - Calls go on in the order in which they came.
- * - A call that is given up here was not sent; its error says so, and says what is missing.
- * - If every node refuses this one, which does not pass by itself, calls are refused with the reason.
+ * - Queued calls are sent in FIFO order.
+ * - A call that is aborted in the queue is never sent. Its error explains why the mesh is not ready.
+ * - If every other node rejects this node, queued calls fail with the reason, because waiting would not help.
  */
 
 import { CarillonError, isCarillonError } from '../errors.ts'
@@ -19,13 +17,13 @@ import { unsupportedVersionText } from '../model/wire/capabilities.ts'
 import type { Clock } from '../ports/clock.ts'
 
 interface ReadyWaitOptions {
-  /** There is no mesh to wait for. */
+  /** True for a standalone node, which has no mesh to wait for. */
   readonly isOpen: boolean
-  /** Most tasks and calls that may wait. */
+  /** Maximum number of queued tasks and calls. */
   readonly heldMax: number
 }
 
-/** Asks the engine, which answers as soon as the mesh takes work, and after `waitMs` in any case. */
+/** Long-polls the engine, which responds when the mesh is ready or after `waitMs`. */
 type AskReadiness = (waitMs: number) => Promise<CallAnswers['ready']>
 
 interface Held {
@@ -34,7 +32,7 @@ interface Held {
   readonly refuse: (error: CarillonError) => void
 }
 
-/** The longest time between two answers about what is missing, ms. */
+/** The duration of each long poll, and therefore the maximum age of `notReadyReason`. */
 const ASK_MS = 500
 
 export class ReadyWait {
@@ -44,7 +42,7 @@ export class ReadyWait {
   #count = 0
   #isOpen: boolean
   #isWatching = false
-  /** The current question, shared by all waiting calls. */
+  /** The in-flight readiness query, shared by all waiting calls. */
   #question: Promise<CallAnswers['ready']> | undefined
   #stopped: CarillonError | undefined
   #missing: string | null = null
@@ -59,14 +57,14 @@ export class ReadyWait {
     return this.#isOpen
   }
 
-  /** To be called once. It watches for the mesh to take work, even if no call comes before that. */
+  /** Starts polling for readiness, even if no call is queued yet. Call this once. */
   look(): void {
     void this.#watch()
   }
 
-  /** Makes the call, at once or when the mesh takes work. `count`: the tasks in it. */
+  /** Calls `act` now if the gate is open, and otherwise queues it. `count` is the number of tasks in the call. */
   pass<T>(act: () => Promise<T>, count: number, signal: AbortSignal | undefined): Promise<T> {
-    // A call that can't succeed reports its own error.
+    // After a stop or an abort, `act` rejects with the appropriate error itself.
     if (this.#isOpen || this.#stopped !== undefined || signal?.aborted === true) return act()
     if (this.#count + count > this.#options.heldMax) return Promise.reject(this.#tooMany())
     return new Promise<T>((resolve, reject) => {
@@ -95,8 +93,8 @@ export class ReadyWait {
   }
 
   /**
-   * Resolves when the mesh takes work now. Rejects with ABORTED, with NOT_OWNER if every node refuses this one, or with the
-   * error that ended the engine.
+   * Resolves once a new query shows that the mesh is ready. Rejects with ABORTED, with NOT_OWNER if every other node
+   * rejects this node, or with the error that stopped the engine.
    */
   async ready(signal: AbortSignal | undefined): Promise<void> {
     const aborted = Promise.withResolvers<never>()
@@ -105,7 +103,7 @@ export class ReadyWait {
     if (signal?.aborted === true) throw givenUp(signal, this.#missing)
     signal?.addEventListener('abort', abort, { once: true })
     try {
-      // The first question is answered at once, so that an early abort has a reason, too.
+      // The first query does not wait, so that even an early abort can report why the mesh is not ready.
       for (let waitMs = 0; ; waitMs = ASK_MS) {
         const answer = await Promise.race([this.#asked(waitMs), aborted.promise])
         if (answer.ready) return
@@ -116,25 +114,25 @@ export class ReadyWait {
     }
   }
 
-  /** The reason why the mesh takes no work, by the last answer. */
+  /** Why the mesh is not ready, according to the last response. */
   get missing(): string {
     return this.#missing ?? 'no node has answered yet'
   }
 
-  /** Resolves once no call waits here, and after `ms` at the latest. Undefined: none does. */
+  /** Resolves when the queue is empty or after `ms`. Returns undefined if the queue is already empty. */
   passed(clock: Pick<Clock, 'monotonic' | 'setTimer'>, ms: number): Promise<unknown> | undefined {
     const isOver = (): boolean => this.#held.size === 0
     return isOver() ? undefined : waitUntil(clock, isOver, { pauseMs: 20, forMs: ms })
   }
 
-  /** The engine ends, or is closed: waiting calls are not sent. */
+  /** Rejects all queued calls, because the engine has stopped or is closing. */
   stop(error: CarillonError): void {
     if (this.#stopped !== undefined) return
     this.#stopped = error
     for (const held of [...this.#held]) held.refuse(error)
   }
 
-  /** Asks until the mesh takes work. If every node refuses this one it stops, and the next call starts it again. */
+  /** Polls until the mesh is ready. If every other node rejects this node, polling stops until the next call. */
   async #watch(): Promise<void> {
     if (this.#isWatching || this.#isOpen) return
     this.#isWatching = true
@@ -146,7 +144,7 @@ export class ReadyWait {
         break
       }
     } catch (error) {
-      // The error that ended the engine ends the waiting calls, too.
+      // Reject the queued calls with the error that stopped the engine.
       const why = isCarillonError(error) ? error : new CarillonError('ENGINE_STOPPED', String(error))
       for (const held of [...this.#held]) held.refuse(why)
     } finally {
@@ -166,7 +164,7 @@ export class ReadyWait {
     try {
       answer = await this.#ask(waitMs)
     } catch (error) {
-      // A client that has lost its node and finds no other for now.
+      // A client that is temporarily disconnected keeps waiting.
       if (isCarillonError(error, 'NOT_CONNECTED'))
         answer = { ready: false, missing: error.message, isShutOut: false }
       else if (isCarillonError(error, 'INVALID') && error.field === 'method')
@@ -180,7 +178,7 @@ export class ReadyWait {
 
   #open(): void {
     if (this.#isOpen) return
-    // In their order, and before any later call.
+    // Send the queued calls in order before any new call can overtake them.
     for (const held of [...this.#held]) held.go()
     this.#isOpen = true
   }

@@ -1,11 +1,10 @@
 /**
- * Repeats: recognizes repeated calls. After an error that leaves the outcome open, users are told to make the call again,
- * with the same id or key. The repeated call sends the same request, in the same bytes, so that a node which has carried it
- * out knows it. Otherwise a node that has not heard of the first request would make a second task, whose run has another id,
- * and no idempotency key would show that both are one.
+ * Deduplicates calls that the user retries after an error with an unknown outcome. A retry with the same task ID or key
+ * resends the identical request, which any node that already executed it recognizes. Without this, a node that missed
+ * the first request would create a second task with a different run ID and idempotency key.
  *
- * Engines remember requests for a minute. A later repetition is a new request with the original instant, so that its run
- * still has the same id.
+ * Engines remember requests for one minute. A later retry is a new request, but keeps the original due time so that the
+ * run ID stays the same.
  */
 
 import { createHash } from 'node:crypto'
@@ -21,23 +20,23 @@ import type { ChangeOptions } from './types.ts'
 /** The request to send for a call. */
 interface PreparedRequest {
   readonly input: DefinitionInput
-  /** The number of the earlier request, if this one repeats it. */
+  /** The original request's number, if this request is a retry. */
   readonly n: number | undefined
-  /** The time from the first call to the task's instant, ms; NaN for a recurring task. */
+  /** The time from the first call until the task is due, or NaN for a recurring task. */
   readonly delayMs: number
 }
 
 interface SentRequest extends PreparedRequest {
   readonly n: number
-  /** A store has written it, as an error said. */
+  /** True if a NOT_DURABLE error indicated that a replica has written the request. */
   isWritten: boolean
-  /** The caller still waits for its answer. */
+  /** True while the caller is still waiting for the response. */
   isAwaited: boolean
 }
 
-/** How long a repeated call is the same request, ms: shorter than engines remember it, by the time it may take to arrive. */
+/** How long a retry reuses the original request ID. This is the engine's one-minute window minus time for delivery. */
 const SAME_MS = 40_000
-/** How long a later call counts as a repetition, ms. */
+/** How long a repeated call is treated as a retry and keeps the original due time. */
 const REPEATED_MS = 15 * 60_000
 const OPEN_MAX = 10_000
 
@@ -50,14 +49,14 @@ const UNKNOWN: ReadonlySet<string> = new Set([
 ])
 
 export class Repeats {
-  /** The latest by task id; only for ids from the user, as generated ones are never repeated. */
+  /** The latest request for each user-supplied task ID. Calls with generated IDs cannot be repeated. */
   readonly #sent = new Map<string, SentRequest>()
-  /** Those whose outcome the caller may not know. */
+  /** Requests whose outcome the caller may not know, by task ID. */
   readonly #open = new Map<string, SentRequest>()
-  /** Of other changes whose outcome is unknown, by what they ask for: a second one would do it twice. */
+  /** Other non-idempotent writes with an unknown outcome, keyed by their method and arguments. */
   readonly #changes = new Map<string, ChangeRequest>()
 
-  /** The request to send for this call. */
+  /** Returns the request to send, which is the earlier request if this call retries it. */
   of(input: DefinitionInput): PreparedRequest {
     const { schedule, madeAt } = input
     const delayMs = schedule.kind === 'at' ? schedule.at - madeAt : Number.NaN
@@ -77,12 +76,12 @@ export class Repeats {
     const isAgain = before?.n === n
     const entry = { input, n, delayMs, isWritten: isAgain && before.isWritten, isAwaited: true }
     this.#sent.set(input.id, entry)
-    // Its number must stay remembered until it has an answer.
+    // Keep the retry unresolved, so that engines remember its request number until it gets a response.
     if (isAgain) this.#open.set(input.id, entry)
     else this.#open.delete(input.id)
   }
 
-  /** The caller no longer waits, and will not see the answer. */
+  /** Records that the caller aborted the call and will not see the response. */
   givenUp(id: string): void {
     const entry = this.#sent.get(id)
     if (entry === undefined) return
@@ -90,7 +89,7 @@ export class Repeats {
     this.#keep(entry)
   }
 
-  /** True if the task existed because an earlier call had made it. */
+  /** Records a response. Returns true if an earlier try of this request had already created the task. */
   answered(id: string, n: number, answer: unknown): boolean {
     const entry = this.#sent.get(id)
     if (entry?.n !== n) return false
@@ -102,13 +101,13 @@ export class Repeats {
     return isWritten && !isCarillonError(answer)
   }
 
-  /** The task was cancelled, or its outcome is known: the next call is a new request. */
+  /** Treats the next call for this task as new, because the task was cancelled or the outcome is known. */
   forget(id: string): void {
     this.#sent.delete(id)
     this.#open.delete(id)
   }
 
-  /** The earlier change that this one repeats, if its outcome is unknown. */
+  /** Returns the request ID of a recent identical write whose outcome is unknown. */
   change(what: string, now: number): ChangeRequest | undefined {
     const stamp = this.#changes.get(what)
     return stamp !== undefined && now - stamp.madeAt <= SAME_MS ? stamp : undefined
@@ -122,7 +121,7 @@ export class Repeats {
     bound(this.#changes)
   }
 
-  /** The least number of this caller that may be sent again: engines may forget those below. */
+  /** Returns the lowest request number that this caller may resend. Engines may discard lower numbers. */
   acknowledgedBelow(caller: string, now: number): number {
     let least = Number.POSITIVE_INFINITY
     for (const { input, n } of this.#open.values()) {
@@ -159,7 +158,7 @@ function bound(map: Map<string, unknown>): string[] {
   return dropped
 }
 
-/** With `ifAbsent` (a key) the id alone decides. */
+/** Returns whether two calls request the same schedule. With `ifAbsent` (set by `key`), a matching ID is enough. */
 function isSameTime({ input: before, delayMs }: SentRequest, input: DefinitionInput, delay: number): boolean {
   if (input.ifAbsent) return true
   if (before.schedule.kind !== 'at' || input.schedule.kind !== 'at')
@@ -176,27 +175,25 @@ function isSame(before: DefinitionInput, input: DefinitionInput): boolean {
   )
 }
 
-// --- Calls with a requestId of the user: the same call made again, at any node and by any process, is the same request
-// to the engines, which carry it out once. What the call is about belongs to the request: two calls about different
-// tasks are never the same.
+// --- User-supplied request IDs. Engines execute such a call once, even if another process repeats it on another node.
+// The method and task IDs are hashed into the request ID, so calls about different tasks never collide.
 
-/** What a header of HTTP can carry. */
+/** Only characters that an HTTP header can carry. */
 const PATTERN = /^[\x20-\x7e]{1,255}$/
 
-/** Throws INVALID. */
 export function checkRequestId(requestId: unknown): void {
   if (typeof requestId === 'string' && PATTERN.test(requestId)) return
   throw invalid('requestId', requestId, '1 to 255 printable ASCII characters')
 }
 
-/** The options of a call that changes something. Throws INVALID. */
+/** Validates the options of a call that changes a task. Throws INVALID. */
 export function changeOf(options: ChangeOptions | undefined): ChangeOptions {
   const call = optionsOf(options, ['signal', 'requestId'])
   if (call.requestId !== undefined) checkRequestId(call.requestId)
   return call
 }
 
-/** The caller's half of the engine's requestId. The other half counts the tasks of the call. */
+/** Derives the `caller` part of the engine's request ID (caller, n). `n` is the task's index within the call. */
 export function requestOf(requestId: string, method: string, ids: readonly string[]): Uint8Array {
   const text = [requestId, method, ...ids].join('\0')
   return createHash('sha256').update(text).digest().subarray(0, CALLER_BYTES)
@@ -206,13 +203,13 @@ function idOf(parts: readonly (string | number)[]): string {
   return `req-${hashText(parts.join('\0'))}`
 }
 
-/** Tasks without an id of their own get one made of the request, so that they have it again when the call is repeated. */
+/** Replaces generated task IDs with IDs derived from `requestId`, so that a repeated call produces the same IDs. */
 export function withIdsOf(requestId: string, inputs: readonly DefinitionInput[]): readonly DefinitionInput[] {
   return inputs.map((input, i) => {
     if (!input.isGenerated) return input
     const parts = [requestId, input.name, i]
     const first = idOf(parts)
-    // The library has made an id where the others of its sequence lie: this one has to be there, too.
+    // An `inOrder` task must stay in the same range as the other tasks of its FIFO queue.
     const isInOrder = input.policyText.includes('"inOrder":true')
     const id = isInOrder ? idAt(placeOfId(input.id), n => (n === 0 ? first : idOf([...parts, n]))) : first
     return { ...input, id, isGenerated: false, ifAbsent: true }

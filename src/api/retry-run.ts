@@ -74,7 +74,7 @@ async function retryWithPayload(
     )
   const changed = changedPayload(task, change)
   const last = await runToRetry(client, id, call)
-  // What may run at most once is never retried by hand: it gets a new run.
+  // An at-most-once run is never resumed. Its task gets a new run instead.
   const hasDone =
     last.steps?.some(({ state }) => state === 'completed') === true &&
     task.policy.guarantee !== 'at-most-once'
@@ -83,10 +83,10 @@ async function retryWithPayload(
     handlers.checkPayload({ name: task.name, payload }, '')
     return (await sender.change('retry', { id, payload, ...steps }, call)).run
   }
-  // A task with a key would stay as it is.
+  // Remove `keyTtl`, because key deduplication would leave the existing task unchanged.
   const { at: _, keyTtl: _ttl, ...same } = exportedTask(task)
   const [answer] = await client.scheduleEach([{ ...same, payload: changed } as TaskOptions], call)
   if (answer instanceof Error) throw answer
-  // Until it has a run the id of the task serves as well.
+  // If the new run does not exist yet, return the task ID, which callers can use in the same way.
   return (await client.runs(task.id, { limit: 1, signal }))[0]?.id ?? task.id
 }

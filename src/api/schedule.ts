@@ -1,4 +1,7 @@
-/** What nodes and clients do to schedule tasks: definitions are made and checked here, and sent once the mesh takes work. */
+/**
+ * Implements `schedule()` and `broadcast()`. It builds and validates task definitions, and sends them once the mesh is
+ * ready.
+ */
 
 import type { TaskOrder } from '../engine/requests/call-order.ts'
 import { CarillonError, isCarillonError, located } from '../errors.ts'
@@ -42,14 +45,14 @@ interface SchedulingParts {
 }
 
 const SCHEDULE = ['signal', 'requestId', 'whenFull'] as const
-/** A process may end before its task comes. */
+/** The default `startWithin` of a broadcast task, whose target process may exit before running it. */
 const BROADCAST_WITHIN = '1m'
-/** Each status waits half a second for a node that is silent. */
+/** Each status query waits half a second for an unresponsive node. */
 const BROADCAST_ASKS_MAX = 10
 
 export class Scheduling {
   readonly #parts: SchedulingParts
-  /** Is called with each recurring task of schedule() that got its id from the library. */
+  /** Called for each recurring task that is scheduled without an explicit ID. */
   onUnnamed: ((task: DefinitionInput) => void) | undefined
 
   constructor(parts: SchedulingParts) {
@@ -73,7 +76,8 @@ export class Scheduling {
     options: ScheduleOptions | undefined,
   ): Promise<unknown> {
     try {
-      // For schedule('mail', data, options), the form of other libraries, the error about the first argument helps most.
+      // For schedule('mail', data, options), as in other libraries, skip the options so that the error names the first
+      // argument.
       const call = typeof tasks === 'object' ? scheduleOf(options) : {}
       if (Array.isArray(tasks)) return this.#scheduleAll(tasks as readonly TaskOptions[], call)
       return this.#scheduleOne(tasks as TaskOptions, call)
@@ -91,7 +95,7 @@ export class Scheduling {
         task[named],
         'id and key to be omitted in a broadcast, because each process gets its own task',
       )
-    // What is wrong with it is said also where nobody has the handler.
+    // Validate the task even if no process has the handler.
     this.#define([task], {}, () => '')
     await this.#parts.readyWait.ready(signal)
     const { processes = [], handlers } = await this.#statusOfAll(signal)
@@ -109,11 +113,11 @@ export class Scheduling {
         { signal, requestId: requestId && `${requestId} ${label}` },
       ),
     )
-    // The types of results are the caller's.
+    // The public signature supplies the result type.
     return (await Promise.all(each)) as Task<never>[]
   }
 
-  /** A status for which each live node has answered: one that is busy is asked again. */
+  /** Returns a status that includes a report from every live node, retrying while a node is too busy to respond. */
   async #statusOfAll(signal: AbortSignal | undefined): Promise<StatusView> {
     for (let asked = 1; ; asked++) {
       const status = await this.#parts.status({ signal })
@@ -127,7 +131,10 @@ export class Scheduling {
     }
   }
 
-  /** Schedules tasks, and resolves with one answer for each. If one is invalid, it rejects with INVALID and sends none. */
+  /**
+   * Schedules tasks and returns one result or error per task. If any task is invalid, rejects with INVALID and sends
+   * nothing.
+   */
   async each(
     list: readonly TaskOptions[],
     options?: ChangeOptions,
@@ -139,7 +146,7 @@ export class Scheduling {
     return this.#sendEach(defined, call, origin)
   }
 
-  /** Tasks of an export, and maybe others among them. */
+  /** Restores the exported tasks in the list, and schedules the other tasks normally. */
   async #import(
     list: readonly TaskOptions[],
     call: ChangeOptions,
@@ -157,7 +164,7 @@ export class Scheduling {
     const parts: ImportParts = {
       engineCalls,
       task: (id, signal) => this.#parts.task(id, { signal }),
-      // In its turn among the calls about its task.
+      // Bypass the per-task call queue, because this import may already be at its head.
       schedule: async input => (await this.#sendEach([input], call, origin, true))[0]!,
     }
     const restored: Array<ScheduledBody | CarillonError> = []
@@ -200,7 +207,7 @@ export class Scheduling {
     return Promise.resolve(order.change(inputs, () => this.#sendPlaced(inputs, call)))
   }
 
-  /** They are dated anew, as that takes a while. */
+  /** Assigns automatic jitter and sends the tasks. That can be slow, so the request timestamps are refreshed. */
   async #sendPlaced(inputs: readonly DefinitionInput[], call: ScheduleOptions): Promise<ScheduleAnswers> {
     const placed = await this.#parts.quietMinutes.place(inputs, call.signal)
     const madeAt = this.#parts.defaults.now()
@@ -239,7 +246,7 @@ export class Scheduling {
     )
   }
 
-  /** Definitions that had to wait for the mesh are dated when they are sent: an engine refuses old ones. */
+  /** Refreshes the timestamps of tasks that had to wait for the mesh, because the engine rejects old requests. */
   #sendOnce(
     inputs: readonly DefinitionInput[],
     { signal, requestId }: ChangeOptions,
@@ -287,7 +294,7 @@ export class Scheduling {
     const { answers, copies } = await this.#send(inputs, call)
     const refused = answers?.find(answer => answer instanceof CarillonError)
     if (refused !== undefined) {
-      // To be looked at by programs: printed it would be as long as the list.
+      // `results` is not enumerable, so that logging the error does not print the whole list.
       throw Object.defineProperty(located(refused), 'results', { value: answers })
     }
     this.#tellOfUnnamed(inputs)
@@ -300,7 +307,10 @@ export class Scheduling {
     for (const input of inputs) if (input.isGenerated && input.schedule.kind !== 'at') this.onUnnamed(input)
   }
 
-  /** What a program schedules stays its own, whoever changes it: its next start puts it back. */
+  /**
+   * Sets `origin` on recurring tasks, except those defined by application code, which will redefine them at its next
+   * start.
+   */
   async #withOrigin(
     inputs: readonly DefinitionInput[],
     origin: Origin,
@@ -309,7 +319,7 @@ export class Scheduling {
     const ofPrograms = new Set<string>()
     const known = inputs.filter(({ schedule, isGenerated }) => schedule.kind !== 'at' && !isGenerated)
     await inParallel(known, async ({ id }) => {
-      // Where that can't be said it is left open; whether it can be scheduled is told by that call.
+      // If the lookup fails, leave the origin unset. The schedule request will report any real problem.
       const task = await this.#parts.task(id, { signal }).catch(() => undefined)
       const isOwn = task === null || task?.origin !== undefined || task?.schedule.kind === 'at'
       if (!isOwn) ofPrograms.add(id)
@@ -339,7 +349,7 @@ export class Scheduling {
   }
 }
 
-/** Throws INVALID. */
+/** Validates the call options of `schedule()`. Throws INVALID. */
 function scheduleOf(options: ScheduleOptions | undefined): ScheduleOptions {
   const call = optionsOf(options, SCHEDULE)
   const { requestId, whenFull } = call
@@ -377,7 +387,10 @@ class ScheduledTask implements Task {
   }
 }
 
-/** The definition as if made at that instant: a one-shot that was not late at the call does not get late by waiting. */
+/**
+ * Sets a new request timestamp. A one-off task that became due in the meantime is moved forward, so that it does not
+ * count as late.
+ */
 function madeThen(input: DefinitionInput, madeAt: number): DefinitionInput {
   const { schedule } = input
   const isLate = schedule.kind === 'at' && schedule.at >= input.madeAt && schedule.at < madeAt
@@ -385,9 +398,8 @@ function madeThen(input: DefinitionInput, madeAt: number): DefinitionInput {
 }
 
 /**
- * The scheduled tasks that are over, by their indices in the list: they have had their `max`, or their `end` is past.
- * An engine answers `exists` for these, as for any task that it leaves unchanged: earlier versions would refuse any
- * other answer. `task` asks the engine, which only tasks with a `max` need.
+ * Returns the indices of recurring tasks that have reached their `max` or `end`. The engine reports these only as
+ * `exists`, because older versions cannot decode a new status. Only tasks with `max` need a lookup.
  */
 async function endedOf(
   inputs: readonly DefinitionInput[],
@@ -401,7 +413,7 @@ async function endedOf(
     if (answers[i] !== 'exists' || schedule.kind === 'at' || ifAbsent) continue
     if (isPast(recurrenceOf(schedule, id), schedule, madeAt)) ended.add(i)
     else if (schedule.max !== undefined) {
-      // The task is scheduled, even if this question fails.
+      // Ignore a failed lookup, because scheduling has already succeeded.
       const found = task(id).then(isOver, () => false)
       asked.push(found.then(isEnded => isEnded && ended.add(i)))
     }
@@ -412,7 +424,7 @@ async function endedOf(
 
 const NONE: ReadonlySet<number> = new Set()
 
-/** A one-shot that has completed is no longer there. */
+/** A missing task counts as finished, because completed tasks may be deleted. */
 function isOver(task: TaskView | null): boolean {
   return task === null || !isAhead(task)
 }
@@ -424,8 +436,8 @@ const ABORTED_WHILE_FULL =
 type Send = (inputs: readonly DefinitionInput[]) => Promise<ScheduleAnswers>
 
 /**
- * Backpressure for callers that say so: tasks that a full queue has refused are sent again, until it takes them. Each
- * is taken once, as a refused one was not made. Rejects with ABORTED when the signal aborts, as a call does.
+ * Implements `whenFull: 'wait'` by resending tasks that were rejected with QUEUE_FULL. This cannot create duplicates,
+ * because a rejected task was not stored. Rejects with ABORTED if the signal aborts.
  */
 async function sendUntilTaken(
   inputs: readonly DefinitionInput[],
@@ -446,7 +458,7 @@ async function sendUntilTaken(
     for (const [at, i] of left.entries()) answers[i] = again.answers?.[at] ?? 'created'
     copies = Math.min(copies, again.copies)
     const refused = refusedOf(again)
-    // Some were taken: there is room from time to time.
+    // Reset the backoff, because the queue accepted some tasks.
     if (refused.length < left.length) pauses = 0
     left = refused.map(at => left[at] as number)
   }

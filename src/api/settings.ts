@@ -1,16 +1,15 @@
 /**
- * Shared settings, as the user's thread has them: entries by their names, the same on every node and client of the mesh, kept and
- * replicated like tasks. model/wire/settings.ts says which settings there are, and what two changes at once make of one.
+ * Reads and writes mesh-wide settings. A setting is a map of named entries that is stored and replicated like a task.
+ * model/wire/settings.ts lists the settings and defines how concurrent changes merge.
  *
- *     const keys = await client.settings.read('access-keys')                           // Map of name -> { value, version }
- *     await client.settings.change('access-keys', 'ci', { role: 'reader' }, null)       // null: there must be none of that name yet
- *     await client.settings.change('access-keys', 'ci', null, keys.get('ci').version)   // removes it; CONFLICT if it was changed meanwhile
- *     await client.settings.update('alerts', 'late', alert => ({ ...alert, on: true })) // reads, changes, and repeats that after a CONFLICT
- *     const end = client.settings.watch('access-keys', keys => ...)                     // now, and within a second of each change
+ *     const keys = await settings.read('access-keys')                          // name -> { value, version }
+ *     await settings.change('access-keys', 'ci', value, null)                  // create only
+ *     await settings.change('access-keys', 'ci', null, keys.get('ci').version) // delete if unchanged
+ *     await settings.update('alerts', 'late', alert => ({ ...alert, url }))    // retries on CONFLICT
+ *     const stop = settings.watch('access-keys', keys => ...)                  // notified within a second
  *
- * `client` is any node or client of the library (LocalNode, LocalClient). An entry is a JSON value, but not null; the entries of one
- * setting may have 256 KiB together. `read` asks the owner, and so knows every change that was answered. Who looks often, as at each
- * request, watches instead, and looks in the map that came last.
+ * An entry is any JSON value except null, and a setting is limited to 256 KiB. `read` queries the setting's owner, so
+ * it sees every acknowledged change. Frequent readers should use `watch` and cache the entries.
  */
 
 import { isCarillonError } from '../errors.ts'
@@ -35,16 +34,14 @@ export type SettingEntries = ReadonlyMap<string, SettingEntry>
 
 interface SharedSettingsParts {
   readonly engineCalls: EngineCalls
-  /** Makes the call when the mesh takes work. */
+  /** Runs `act` once the mesh is ready. */
   readonly pass: <T>(act: () => Promise<T>, signal?: AbortSignal) => Promise<T>
   readonly clock: Pick<WorkerClock, 'setTimer'>
 }
 
-/** A question that waits for the next change is asked anew after so long, ms. */
 const WAIT_MS = 5000
-/** A question that failed is asked again after so long, ms. */
 const AGAIN_MS = 500
-/** Others may change the same entry so often at once. */
+/** How many times `update()` tries while concurrent changes conflict with it. */
 const TRIES_MAX = 100
 
 export class SharedSettings {
@@ -55,7 +52,7 @@ export class SharedSettings {
     this.#parts = parts
   }
 
-  /** The entries of the setting, with every change that was answered before. */
+  /** Returns the setting's entries, including every change that has been acknowledged. */
   async read(name: SettingName, { signal }: CallOptions = {}): Promise<SettingEntries> {
     const { engineCalls, pass } = this.#parts
     const id = settingId(name)
@@ -64,8 +61,8 @@ export class SharedSettings {
   }
 
   /**
-   * Changes an entry, or removes it (`value` null), if it still has the version that was read; null: if there is none. Resolves with
-   * its new version once that is committed. Rejects with CONFLICT if it was changed meanwhile.
+   * Sets an entry by compare-and-swap, or deletes it if `value` is null. A null `version` requires that the entry does
+   * not exist. Resolves with the new version once committed, or rejects with CONFLICT.
    */
   async change(
     name: SettingName,
@@ -86,7 +83,7 @@ export class SharedSettings {
     return answer.version
   }
 
-  /** Makes a new value of the entry from the one that is there, again if another change came between. Null removes it. */
+  /** Applies a read-modify-write update to an entry, retrying on conflict. `make` returns null to delete the entry. */
   async update<T>(
     name: SettingName,
     entry: string,
@@ -105,7 +102,7 @@ export class SharedSettings {
     }
   }
 
-  /** Calls the listener with the entries, once they are known, and at each change. Returns what ends that. */
+  /** Calls the listener with the current entries and after each change. Returns a function that unsubscribes. */
   watch(name: SettingName, listener: (entries: SettingEntries) => void): () => void {
     const ended = new AbortController()
     const signal = AbortSignal.any([ended.signal, this.#stopped.signal])
@@ -113,7 +110,7 @@ export class SharedSettings {
     return () => ended.abort()
   }
 
-  /** The node or client closes. */
+  /** Ends all subscriptions when the node or client closes. */
   stop(): void {
     this.#stopped.abort()
   }
@@ -141,14 +138,14 @@ export class SharedSettings {
 }
 
 /**
- * One question for all who want its answer at about the same time, so that many callers don't keep the mesh busy. Each
- * gets the answer to a question that was asked after its call, as what it looks for may have come just now.
+ * Coalesces concurrent callers into one rate-limited query. Each caller waits for a query that starts after its call,
+ * because a query already in flight could miss a recent change.
  */
 export class SingleFlight {
   readonly #ask: () => Promise<void>
   readonly #everyMs: number
   #askedAt = Number.NEGATIVE_INFINITY
-  /** Not asked yet. */
+  /** The query that is scheduled but has not started yet. */
   #next: Promise<void> | undefined
 
   constructor(ask: () => Promise<void>, everyMs: number) {

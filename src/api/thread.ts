@@ -19,7 +19,7 @@ import { tryAgain } from '../lib/try-again.ts'
 import { rebuiltError } from '../model/wire/frame.ts'
 import type { WorkerChannel } from '../ports/worker-channel.ts'
 
-/** By the file that a thread runs. */
+/** The `workerData` type for each thread entry file. */
 interface ThreadData {
   readonly 'engine-thread': EngineThreadData
   readonly 'client-thread': ClientThreadData
@@ -30,29 +30,29 @@ type NotStarted = EngineThreadReady & { readonly ready: false }
 interface StartedThread {
   readonly channel: WorkerChannel
   readonly thread: Thread
-  /** The slot of the data directory, if it has slots. */
+  /** The slot that the node claimed, if the `slots` option is set. */
   readonly slot: number | undefined
-  /** The address for other nodes. */
+  /** The address at which other nodes reach this node. */
   readonly address: string | undefined
-  /** The address of metrics and health, if it is open. */
+  /** The URL and token of the metrics and health server, if it is enabled. */
   readonly monitor: OpenMonitor | undefined
-  /** Rejects when the thread has ended. */
+  /** Rejects when the thread exits. */
   readonly died: Promise<never>
 }
 
 interface StartOptions {
   readonly signal?: AbortSignal | undefined
-  /** The log of the node: told once why the start waits, and later what its thread has to say. */
+  /** Receives the reason for a delayed startup, and later the thread's log lines. */
   readonly tell?: ((line: string) => void) | undefined
 }
 
-/** A database that is starting, or full, is waited for so long: as long as a call waits for it later. */
+/** How long startup retries while the database is starting or full. Later calls wait for it equally long. */
 const RETRY_MS_MAX = 5000
 const PAUSE_MS = 200
 
 /**
- * Rejects with the reason why it is not up, or with ABORTED; the thread has ended then, or is about to. What may pass is waited for: each try is a
- * thread of its own, so nothing of the one before is left.
+ * Starts the thread, or rejects with the startup error or ABORTED. Transient failures are retried in a new thread, so
+ * no state survives a failed try. After a rejection, the thread has exited or is about to exit.
  */
 export function startThread<File extends keyof ThreadData>(
   file: File,
@@ -81,7 +81,7 @@ async function startOnce<File extends keyof ThreadData>(
 ): Promise<StartedThread | NotStarted> {
   const { port1, port2 } = new MessageChannel()
   const thread = newThread(file, dataWith(port2), port2)
-  // Errors of users are in some, and Node prints them as they are.
+  // Sanitize these messages, because they may contain user-supplied text that Node.js would print verbatim.
   thread.on('message', (said: string | LogLine | object) => {
     if (typeof said === 'string') process.emitWarning(printable(said), 'CarillonWarning')
     // Under `node --watch` Node itself sends a message for each module that the thread loads.
@@ -116,16 +116,19 @@ export function abortError(signal: AbortSignal): CarillonError {
 }
 
 /**
- * The limit for new objects in the thread's heap, MB. It grows to that only under load, and then has to hold the tasks that are under way many
- * times over: else they survive its collections, which costs a third of the CPU.
+ * The size limit of the thread's young generation, which is reached only under load. It must hold the in-flight tasks
+ * many times over. Otherwise, V8 promotes them, which costs a third of the CPU time.
  */
 const YOUNG_MB = 96
-/** Of a node that talks through its database: its messages bound its speed, and such instances are small. It saves 16 MB. */
+/**
+ * A smaller limit for nodes that communicate through their database, which bounds their throughput anyway. It saves 16
+ * MB on small instances.
+ */
 const YOUNG_MB_BY_DATABASE = 3
 
 function newThread(file: string, workerData: ThreadData[keyof ThreadData], port: MessagePort): Thread {
   const entry = entryOf(file)
-  // A thread inherits this process's flags, and that for program text (`node -e`) prevents it from starting from a file.
+  // A thread inherits the process's flags, and `--input-type` (used with `node -e`) prevents it from loading a file.
   const isText = process.execArgv.some(flag => flag.startsWith('--input-type'))
   const { mesh } = workerData
   const isByDatabase = mesh !== undefined && 'listen' in mesh && mesh.listen === DATABASE
@@ -139,7 +142,7 @@ function newThread(file: string, workerData: ThreadData[keyof ThreadData], port:
 }
 
 function entryOf(file: string): URL {
-  // Undefined in some bundles of CommonJS.
+  // `import.meta.url` is undefined in some CommonJS bundles.
   const here = import.meta.url as string | undefined
   const entry = here === undefined ? null : URL.parse(`../adapters/threads/${file}${extname(here)}`, here)
   if (entry !== null && existsSync(entry)) return entry
@@ -150,8 +153,8 @@ function entryOf(file: string): URL {
 }
 
 /**
- * The thread's first message: whether it could start. A thread that could not ends at once, and on a busy machine its exit
- * event comes before that message, which is then still in the port.
+ * Resolves with the thread's startup result. A thread that fails exits immediately, and its exit event can arrive
+ * first. The message is then read directly from the port.
  */
 function ready(port: MessagePort, thread: Thread): Promise<EngineThreadReady> {
   return new Promise(resolve => {
@@ -173,15 +176,17 @@ function threadDied(file: keyof ThreadData, cause: unknown): CarillonError {
   return new CarillonError('ENGINE_STOPPED', `The ${what} crashed: ${why}`, { cause })
 }
 
-/** Workers of a handler that says nothing else: as many as there are CPUs, and no more than this. Each takes memory also at rest. */
+/** By default, a handler gets one worker per CPU up to this limit, because even idle workers use memory. */
 const COUNT_MAX = 4
-/** At the end of the process its engine has so long to write the last lines of runs, ms. */
+/** How long process exit waits for the engine to write pending run logs. */
 const SAVE_MS_MAX = 1000
 
-/** Called when the process ends by itself, as by `process.exit` or an error that nothing caught. */
+/** Callbacks for the process's 'exit' event, such as after `process.exit()` or an uncaught exception. */
 const leaving = new Set<() => void>()
 
-/** Asks the engine's thread for workers of a handler, which live there (adapters/workers). */
+/**
+ * Starts and stops a handler's dedicated threads or processes, which the engine thread manages (see adapters/workers).
+ */
 export class HandlerWorkers {
   readonly #thread: Thread
 
@@ -193,12 +198,15 @@ export class HandlerWorkers {
     return Math.min(COUNT_MAX, availableParallelism())
   }
 
-  /** Resolves once the handler has workers; rejects with why it can't. Those that it had before go on until then. */
+  /** Resolves once the handler's workers have started. Any previous workers keep running until then. */
   start(spec: WorkerSpec): Promise<void> {
     return this.#ask({ name: spec.name, spec })
   }
 
-  /** If the process ends before the returned function is called, what runs have logged is written first. `flush` says it, if there is anything. */
+  /**
+   * Saves run logs when the process exits. `flush` sends pending messages and returns whether there are logs to save.
+   * Returns a function that removes the hook.
+   */
   saveAtExit(flush: () => boolean): () => void {
     const leave = (): void => {
       if (!flush()) return
@@ -214,14 +222,14 @@ export class HandlerWorkers {
     }
   }
 
-  /** A connection with the engine for a worker that this thread speaks for. */
+  /** Opens another channel to the engine, for an HTTP worker that this thread proxies. */
   connect(): WorkerChannel {
     const { port1, port2 } = new MessageChannel()
     this.#thread.postMessage({ attach: port2 } satisfies AttachRequest, [port2])
     return new MessagePortChannel(port1)
   }
 
-  /** The handler has none any more. */
+  /** Stops the handler's dedicated workers. */
   end(name: string): Promise<void> {
     return this.#ask({ name })
   }

@@ -1,6 +1,6 @@
 /**
- * The public types. `createNode({ handlers })` infers payload and result of each name from its handler; a name without a
- * handler stays possible, untyped. None of them names a type of a dependency.
+ * The public types of nodes and clients. Payload and result types are inferred from `handlers`, and other task names
+ * are allowed but untyped. These types must not refer to types from dependencies.
  */
 
 import type { LimitOptions } from '../model/task/limits.ts'
@@ -51,7 +51,7 @@ export type { Register, TaskFor } from './handlers/handler-types.ts'
  * By default, a crash can cause a handler to be called again for the same run. Use `run.idempotencyKey` to
  * deduplicate side effects.
  */
-// biome-ignore lint/suspicious/noExplicitAny: a handler of any payload is a handler
+// biome-ignore lint/suspicious/noExplicitAny: handlers with any payload type must be assignable
 export type Handler<Payload = any, Result = unknown> = (run: Run<Payload, any>) => Result | Promise<Result>
 
 /**
@@ -60,7 +60,7 @@ export type Handler<Payload = any, Result = unknown> = (run: Run<Payload, any>) 
  * Return nothing to complete all runs, or return an array with one result per run. An `Error` in the array
  * fails only the corresponding run. Throwing fails every run in the batch.
  */
-// biome-ignore lint/suspicious/noExplicitAny: a handler of any payload is a handler
+// biome-ignore lint/suspicious/noExplicitAny: handlers with any payload type must be assignable
 export type BatchHandler<Payload = any> = (runs: ReadonlyArray<Run<Payload, any>>) => unknown
 /** The options of a batch handler, which receives several runs in one call. The `batch` option is required. */
 export type BatchHandlerOptions = HandlerOptions & { readonly batch: NonNullable<HandlerOptions['batch']> }
@@ -420,7 +420,7 @@ export interface Node<H = NoHandlers> extends CommonCalls {
    * app.use('/jobs', node.dashboard({ authorize: request => request.user?.isAdmin && 'admin' }))
    * ```
    */
-  // biome-ignore lint/suspicious/noExplicitAny: `authorize` gets the request of any framework, which nothing here can be inferred from
+  // biome-ignore lint/suspicious/noExplicitAny: the framework's request type cannot be inferred
   dashboard<AppRequest = any>(options?: DashboardOptions<AppRequest>): DashboardHandler<AppRequest>
   /** @deprecated Use {@link Node.dashboard}. */
   // biome-ignore lint/suspicious/noExplicitAny: same signature as `dashboard`

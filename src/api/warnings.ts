@@ -1,7 +1,4 @@
-/**
- * Warnings: reports each problem without a listener in one line, once, by default on stderr. Events that have a listener are
- * not reported here.
- */
+/** Logs each operational problem once, by default to stderr. Problems whose event has a listener are not logged. */
 
 import { isDeepStrictEqual } from 'node:util'
 import { isOfOneCaller, rangePartOf } from '../lib/id-generator.ts'
@@ -11,23 +8,25 @@ import { CopiesWatch } from '../model/task/missing-copies.ts'
 import type { StatusView, TaskView } from '../model/task/views.ts'
 import type { CallAnswers, EngineEvent } from '../model/wire/calls.ts'
 
-/** Takes one line, without its end. */
+/** Receives one log line, without a trailing newline. */
 export type Log = (line: string) => void
 
 interface WarningsParts {
   readonly log: Log
   hasListener(type: EngineEvent['type']): boolean
   status(): Promise<StatusView>
-  /** Why the mesh has taken no work yet; undefined if it has, or there is none. */
+  /** Returns why the mesh has not become ready yet, or undefined if it has or the node is standalone. */
   waitsFor(): string | undefined
   /** A timer that does not keep the process alive. */
   later(act: () => void, ms: number): void
 }
 
-/** A handler may be added just after the start, and a restarted node may come back. */
+/**
+ * These warnings are delayed, because a handler may be registered just after startup and a node may only be restarting.
+ */
 export const HANDLER_MS = 3000
 export const COPIES_MS = 30_000
-/** Several nodes that start together take some seconds to become a mesh. */
+/** Nodes that start together need several seconds to form a mesh. */
 export const READY_MS = 10_000
 const TEXT_MAX = 300
 
@@ -35,7 +34,7 @@ const short = (text: string): string => printable(text.slice(0, TEXT_MAX))
 
 export class Warnings {
   readonly #parts: WarningsParts
-  /** Names without a handler, and how many runs wait for each. */
+  /** The number of waiting runs for each handler name that no process has registered. */
   readonly #withoutHandler = new Map<string, number>()
   readonly #refusals = new Set<string>()
   readonly #handlerWarnings = new Set<string>()
@@ -68,10 +67,7 @@ export class Warnings {
       log(`The scheduler engine stopped, so this node runs no more tasks: ${short(event.error.message)}`)
   }
 
-  /**
-   * To be called once, at the start. Calls wait until the mesh takes work, so a user who started too few nodes has to be
-   * told.
-   */
+  /** Call once at startup. Without this warning, calls would wait silently if too few nodes were started. */
   lookForMesh(): void {
     this.#parts.later(() => {
       const missing = this.#parts.waitsFor()
@@ -80,7 +76,7 @@ export class Warnings {
     }, READY_MS)
   }
 
-  /** A wrong name limits nothing, and nothing else tells of it. */
+  /** Warns about `limits` entries without a handler. A misspelled name would otherwise go unnoticed. */
   lookForLimits(missing: () => readonly string[]): void {
     this.#parts.later(() => {
       for (const name of missing())
@@ -165,17 +161,17 @@ function failureText({ run, count }: Extract<EngineEvent, { type: 'failing' }>):
 interface ScheduleCheckParts {
   readonly log: Log
   task(id: string): Promise<TaskView | null>
-  /** The first tasks of a handler. */
+  /** Returns the first page of a handler's tasks. */
   tasksOf(name: string, limit: number): Promise<CallAnswers['tasks']>
 }
 
-/** Of one name. More would tell nothing else. */
+/** Maximum tasks checked per handler name. Checking more would reveal nothing new. */
 const TASKS_MAX = 100
 const NAMES_MAX = 1000
 
 /**
- * Looks for recurring tasks without an id of the user's, which each start of a program adds once more. Nothing fails
- * then, it only runs too often: so a node looks for it, once for each handler name, and says so in its log.
+ * Warns about recurring tasks without an explicit ID, which every application start duplicates. Duplicates cause extra
+ * runs but no error. Each handler name is checked once.
  */
 export class DuplicateScheduleCheck {
   readonly #parts: ScheduleCheckParts
@@ -185,11 +181,11 @@ export class DuplicateScheduleCheck {
     this.#parts = parts
   }
 
-  /** To be called with each recurring task that got its id from the library. Nobody waits for what follows. */
+  /** Starts a background check for a recurring task that has a generated ID. */
   made({ id, name }: { readonly id: string; readonly name: string }): void {
     if (this.#names.has(name) || this.#names.size >= NAMES_MAX) return
     this.#names.add(name)
-    // The task is there, whether this can be told or not.
+    // The check is best-effort, because the task is already scheduled.
     this.#look(id, name).catch(() => undefined)
   }
 
@@ -206,7 +202,10 @@ export class DuplicateScheduleCheck {
   }
 }
 
-/** Whether both came from the same lines of a program. Its other options may have changed from start to start. */
+/**
+ * Returns true if the same code probably scheduled both tasks. Other options are ignored, because they may change
+ * between deploys.
+ */
 function isAlike(task: TaskView, own: TaskView): boolean {
   return rangePartOf(task.id) > 0 && isDeepStrictEqual(definedBy(task), definedBy(own))
 }

@@ -1,6 +1,6 @@
 /**
- * Who calls the API, and what it may do: the token of the node, or of another of its mesh, may do everything, an access key what its role allows. Keys are told
- * apart by the hash of their text, so that neither a node nor its disk has one to lose.
+ * Authenticates and authorizes HTTP requests. The token of any mesh member grants admin access, and an access key
+ * grants its role. Access keys are stored only as hashes, so a node's disk cannot leak them.
  */
 
 import { timingSafeEqual } from 'node:crypto'
@@ -28,7 +28,7 @@ export class Access {
     this.#members = members
   }
 
-  /** The caller with that header `Authorization`; undefined: nobody that is known. */
+  /** Returns the caller for an Authorization header, or undefined if the credentials are missing or invalid. */
   async callerOf(header: string | undefined, signal: AbortSignal): Promise<ApiCaller | undefined> {
     const given = bearerToken(header)
     if (given === undefined) return undefined
@@ -56,7 +56,7 @@ export function unauthorized(header: string | undefined, signIn: SignInKind): Ca
   )
 }
 
-/** Throws FORBIDDEN. `request` names the request in the error. */
+/** Throws FORBIDDEN if the caller lacks the role. `request` names the request in the error. */
 export function checkRole({ name, role }: ApiCaller, needed: Role | 'anyone', request: string): void {
   if (!hasRole(role, needed))
     throw new CarillonError(
@@ -65,19 +65,18 @@ export function checkRole({ name, role }: ApiCaller, needed: Role | 'anyone', re
     )
 }
 
-// --- The HTTP APIs of the members of a mesh, and the pages that may call them (CORS). A browser lets a page that one
-// node has served call another only if that one says so: a node says it to the pages of its mesh, and to nobody else.
+// --- CORS. A dashboard served by one node calls the other nodes, so each node allows only the origins of its mesh's
+// members.
 
 interface CrossOrigin {
   readonly headers: Readonly<Record<string, string>>
-  /** The question of a browser before the call itself: the headers are the answer. */
+  /** True for a preflight request, whose response consists only of these headers. */
   readonly isPreflight: boolean
 }
 
-/** Browsers ask again after so long, s. */
 const PREFLIGHT_S = 600
 
-/** What a browser has to hear about this request; undefined: nothing, as it is none of a page of another member. */
+/** Returns the CORS headers, or undefined unless the request comes from another member's dashboard. */
 export async function crossOriginOf(
   method: string,
   headers: Headers,
@@ -99,7 +98,7 @@ export async function crossOriginOf(
   }
 }
 
-/** Browsers name the origin also where a page calls the node that has served it. */
+/** Browsers also send an Origin header on some same-origin requests. */
 function isOwnPage(origin: string, headers: Headers): boolean {
   return (
     headers.get('sec-fetch-site') === 'same-origin' ||

@@ -1,4 +1,4 @@
-/** A client of the HTTP API: its calls, each refusal a CarillonError. It uses nothing but what browsers have as well. */
+/** The HTTP API client. Error responses become CarillonErrors. It uses only APIs that browsers also provide. */
 
 import { REAL_TIME } from '../adapters/system/real-time.ts'
 import type { AccessKeyCalls, ApiCaller, MemberApi } from '../api/contracts/access.ts'
@@ -48,21 +48,22 @@ import type { Api } from './routes.ts'
 import type { ErrorBody } from './schemas/shared.ts'
 import { type HttpRequest, pause, Transport, type TransportOptions } from './transport.ts'
 
-/** The size of one request of a large bulk, characters: in UTF-8 it is at most three times as long, below the server's limit. */
+/**
+ * Maximum characters per bulk request. At up to 3 UTF-8 bytes per character, this stays below the server's body limit.
+ */
 const CHUNK_LENGTH = 2 * 1024 * 1024
 const PAGE = 500
 const IDS_AT_ONCE = 500
-/** Who watches waits so long for a node that was lost, ms, and asks again after each pause. */
+/** How long `watch()` tries to reconnect after losing its node, and the pause between tries. */
 const WATCH_AGAIN_MS = 30_000
 const WATCH_PAUSE_MS = 500
-/** One request waits so long for an end, ms. */
+/** The duration of one long poll for a run's result. */
 const WAIT_MS = 30_000
-/** Between two questions whether the mesh takes work, ms. */
 const READY_MS = 500
 
 type AnswerOf<At extends keyof Api> = Awaited<ReturnType<Api[At]['handle']>>
 type RequestTo<At extends keyof Api> = Omit<HttpRequest, 'query'> & {
-  /** The part of the path in braces. */
+  /** The value of the path parameter, such as `{id}`. */
   readonly id?: string
   readonly query?: {
     readonly [Name in keyof Static<Api[At]['query']>]: string | number | boolean | undefined
@@ -73,16 +74,16 @@ type RunsOptions = CallOptions & { readonly limit?: number | undefined }
 export class HttpClient implements CommonCalls {
   readonly #transport: Transport
 
-  /** Throws INVALID for a token that can't be sent. */
+  /** Throws INVALID if the token is not a valid header value. */
   constructor(options: TransportOptions | Transport) {
     this.#transport = options instanceof Transport ? options : new Transport(options)
   }
 
-  /** Calls a route. The compiler takes its query and its answer from the route itself, whose code is not loaded. */
+  /** Calls a route. The query and response types are inferred from the route definition without importing its code. */
   async #call<At extends keyof Api>(at: At, { id, ...request }: RequestTo<At> = {}): Promise<AnswerOf<At>> {
     const [method, path] = at.split(' ') as [string, string]
     const filled = path.replace(/\{(\w+)\}/, (_, field: string) => {
-      // URLs resolve these two as paths, even if they are encoded.
+      // URLs treat '.' and '..' as relative path segments, even when they are percent-encoded.
       if (id !== '.' && id !== '..') return encodeURIComponent(String(id))
       throw invalid(
         field,
@@ -94,8 +95,8 @@ export class HttpClient implements CommonCalls {
   }
 
   /**
-   * The answer for each task, in order. Rejects with INVALID if one is not allowed; tasks of earlier chunks are scheduled
-   * then.
+   * Returns one result or error per task, in order. If a task is invalid, rejects with INVALID, but tasks sent in
+   * earlier chunks remain scheduled.
    */
   async scheduleEach(
     tasks: readonly object[],
@@ -116,7 +117,7 @@ export class HttpClient implements CommonCalls {
     return answers
   }
 
-  /** A task for each process that has the handler. */
+  /** Schedules one task for each process that has the handler. */
   async broadcast(task: object, call?: ChangeOptions): Promise<readonly ScheduledBody[]> {
     return (await this.#call('POST /v1/broadcast', { ...call, body: JSON.stringify(task) })).tasks
   }
@@ -252,13 +253,13 @@ export class HttpClient implements CommonCalls {
     }
   }
 
-  /** Gives a run a message; returns the run's id. */
+  /** Sends a message to a run and returns the run's ID. */
   async send(id: string, name: string, value?: unknown, call?: ChangeOptions): Promise<string> {
     const body = `{"name":${JSON.stringify(checkStepName(name, 'name'))},"value":${messageText(value)}}`
     return (await this.#call('POST /v1/tasks/{id}/messages', { ...call, id, body })).run
   }
 
-  /** However long it takes. */
+  /** Waits for the run to finish, with no time limit. */
   async result(id: string, call?: CallOptions): Promise<views.RunView> {
     for (;;) {
       const run = await this.endWithin(id, WAIT_MS, call)
@@ -266,7 +267,7 @@ export class HttpClient implements CommonCalls {
     }
   }
 
-  /** The end of the task or run; null if it does not come within that time (at most a minute). */
+  /** Returns the finished run, or null if it does not finish within `ms` (at most one minute). */
   async endWithin(id: string, ms: number, { signal }: CallOptions = {}): Promise<views.RunView | null> {
     const waitMs = Math.min(Math.max(0, Math.floor(ms)), WAIT_MS_MAX)
     const query = { wait: `${waitMs}ms` }
@@ -331,8 +332,8 @@ export class HttpClient implements CommonCalls {
   }
 
   /**
-   * What happens in the whole mesh from now on. If the node is lost, or closes, it goes on with another one, or the same once that is
-   * back; a `gap` stands for the time between. Rejects if none answers.
+   * Streams new events from the whole mesh. After a disconnect, it reconnects to any available node and yields a `gap`
+   * event. Rejects if no node responds.
    */
   async *watch({ signal, types, ...filter }: WatchFilter = {}): AsyncGenerator<MeshEvent> {
     const request = { query: { ...filter, types: types?.join(',') }, signal }
@@ -433,7 +434,7 @@ function jsonOf(task: object): string {
   }
 }
 
-/** A refusal has the task's index in its chunk: changes it to that in the whole list. */
+/** Converts the task index in an error from a position in its chunk to a position in the whole list. */
 function movedBy(error: unknown, from: number): unknown {
   if (!(error instanceof CarillonError) || error.field === undefined) return error
   const moved = (text: string): string => text.replace(/^\[(\d+)\]/, (_, i) => `[${Number(i) + from}]`)
@@ -443,14 +444,14 @@ function movedBy(error: unknown, from: number): unknown {
   })
 }
 
-/** An event has a few hundred characters; more without an end is something else. */
+/** Real events have a few hundred characters, so a line this long means that the stream is not from Carillon. */
 const EVENT_LENGTH_MAX = 1024 * 1024
-/** A node that has no events writes a comment each 15 s or so; one whose machine is gone ends nothing. */
+/** A node sends a keep-alive about every 15 s. A longer silence means that it died without closing the connection. */
 const SILENCE_MS_MAX = 45_000
 
 /**
- * Reads server-sent events: the data of each, as JSON (https://html.spec.whatwg.org/multipage/server-sent-events.html).
- * Ends with the stream. Rejects with UNREACHABLE if it is cut, falls silent, or is none of events.
+ * Parses server-sent events and yields the JSON data of each. Rejects with UNREACHABLE if the stream is interrupted,
+ * silent or malformed. See https://html.spec.whatwg.org/multipage/server-sent-events.html.
  */
 export async function* eventsOf(
   body: ReadableStream<Uint8Array>,
@@ -481,7 +482,7 @@ export async function* eventsOf(
       }
     }
   } finally {
-    // Whoever stops reading ends the connection.
+    // Close the connection when the consumer stops iterating.
     reader.cancel().catch(() => undefined)
   }
 }

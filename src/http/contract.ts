@@ -2,12 +2,15 @@
 
 import type { Role } from '../api/contracts/access.ts'
 
-/** Tasks in one request. */
+/** Maximum number of tasks in one schedule request. */
 export const TASKS_MAX = 10_000
-/** Ids in one request that changes each of them. */
+/** Maximum number of IDs in one bulk request, such as `POST /v1/each/pause`. */
 export const IDS_MAX = 1000
 
-/** The header by which a client says who schedules: `program`, or an origin of model/task/policy-text.ts. Earlier versions pass over it. */
+/**
+ * Identifies what scheduled a task: `program`, or an origin from model/task/policy-text.ts. Older nodes ignore this
+ * header.
+ */
 export const ORIGIN_HEADER = 'carillon-origin'
 export const PROGRAM = 'program'
 
@@ -17,14 +20,17 @@ export const IMPORT_ROLE: Role = 'operator'
 export const HISTORY_ROLE: Role = 'admin'
 
 /**
- * How one gets into a page, as its server writes into it. By the token in the data directory (`file`), or the one that the node was `given`. Within
- * an app by the token that this gave (`mounted`), or by its login (`app`).
+ * How users sign in to the dashboard. The server embeds this value in the HTML.
+ * - `file`: the token in the node's data directory.
+ * - `given`: the token that was configured for the node.
+ * - `mounted`: the token of a dashboard that is mounted in an application.
+ * - `app`: the application's own login.
  */
 export type SignInKind = 'file' | 'given' | 'mounted' | 'app'
 
 /**
- * The message without what differs from one run to the next: UUIDs, numbers, and long texts of hex or base64 with
- * digits in them. Errors of one handler with the same pattern are one failure.
+ * Removes the variable parts of an error message: UUIDs, numbers and long IDs that contain digits. A handler's failures
+ * are grouped by the resulting pattern.
  */
 export function errorPattern(message: string): string {
   return message

@@ -1,4 +1,6 @@
-/** Errors as answers: today's shape, and problem details (RFC 9457) for clients that name them in `Accept`. */
+/**
+ * Formats error responses, either as `{ error }` or as RFC 9457 problem details if the `Accept` header requests them.
+ */
 
 import { type IncomingMessage, type Server, type ServerResponse, STATUS_CODES } from 'node:http'
 import type { Duplex } from 'node:stream'
@@ -7,7 +9,7 @@ import type { ErrorBody, ProblemBody } from './schemas/shared.ts'
 
 export const PROBLEM_TYPE = 'application/problem+json'
 
-/** An error for the client, without its cause, which is internal. */
+/** Builds an error response body. The cause is omitted, because it is internal. */
 export function errorBody({
   code,
   message,
@@ -16,19 +18,21 @@ export function errorBody({
   return { error: { code, message, ...(field === undefined ? {} : { field }) } }
 }
 
-/** The problem has no `type`: its `code` tells problems apart, as everywhere else. */
+/** Converts an error to problem details. `type` is omitted, because `code` already identifies the problem. */
 export function problemBody({ error }: ErrorBody, status: number): ProblemBody {
   const { code, message, field } = error
   const title = STATUS_CODES[status] ?? 'Error'
   return { title, status, detail: message, code, ...(field === undefined ? {} : { field }) }
 }
 
-/** Only by name: a client that accepts anything gets the shape that it has always got. */
+/**
+ * Returns true only if `Accept` lists the problem type explicitly. Wildcards get the default format, for compatibility.
+ */
 export function wantsProblem(accept: string | undefined): boolean {
   return /(?:^|,)\s*application\/problem\+json\s*(?:;(?!\s*q=0(?:\.0*)?\s*(?:,|$))|,|$)/i.test(accept ?? '')
 }
 
-/** The time for the client to read the answer, ms. */
+/** How long the socket stays open so that the client can read the error response. */
 const READ_MS = 1000
 
 const REFUSALS: Readonly<Record<string, readonly [status: string, why: string]>> = {
@@ -44,18 +48,18 @@ const REFUSALS: Readonly<Record<string, readonly [status: string, why: string]>>
 }
 
 /**
- * Answers requests that Node's HTTP parser refuses. Node would send a status only; here every answer is JSON. The
- * connection is closed, since the start of the next request is unknown.
+ * Sends JSON errors for requests that Node's HTTP parser rejects, instead of a bare status line. The connection is then
+ * closed, because the start of the next request cannot be found.
  */
 export function answerParserErrors(server: Server): void {
   const latest = new WeakMap<Duplex, ServerResponse>()
   const refused = new WeakSet<Duplex>()
   const refuse = (socket: Duplex, status: string, why: string): void => {
-    // Further data after a refusal is an error as well.
+    // More data on a rejected connection raises further parser errors, so respond only once.
     if (refused.has(socket)) return
     refused.add(socket)
     const response = latest.get(socket)
-    // A second answer would be mixed with one that has begun.
+    // Do not write an error into the middle of a response that has already started.
     if (!socket.writable || (response?.headersSent === true && !response.writableFinished)) {
       socket.destroy()
       return
@@ -63,7 +67,7 @@ export function answerParserErrors(server: Server): void {
     const body = `${JSON.stringify(errorBody(new CarillonError('INVALID', why)))}\n`
     const head = `HTTP/1.1 ${status}\r\ncontent-type: application/json\r\ncontent-length: ${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n`
     socket.end(head + body)
-    // Closing at once, with unread data, would reset the connection and lose the answer.
+    // Closing immediately with unread data would reset the connection, and the client would lose the response.
     const timer = setTimeout(() => socket.destroy(), READ_MS)
     socket.once('close', () => clearTimeout(timer))
   }

@@ -1,40 +1,42 @@
 /**
- * Event streams: the clients of `GET /v1/events`, each an open response with server-sent events. They run in the user's thread, beside the
- * handlers of tasks. So they are served in short slices, between which other work of the thread has its turn, and a client that does not read
- * is passed over until it does: what it misses meanwhile is a gap.
+ * Serves the server-sent event streams of `GET /v1/events`. They share the application thread with handlers, so writes
+ * happen in short time slices. A slow client is skipped until its socket drains, and gets a `gap` event for anything it
+ * missed.
  */
 
 import type { Writable } from 'node:stream'
 import { CarillonError } from '../errors.ts'
 import type { EventFilter } from '../model/wire/events.ts'
 
-/** The events of the node, for one client. */
+/** Provides an event reader for each client. */
 export interface EventSource {
   read(
     filter: EventFilter,
     arrived: () => void,
   ): {
-    /** What has come since the last call, up to about so many characters. */
+    /** Returns the events since the last call, up to about `lengthMax` characters. */
     take(lengthMax: number): ReadonlyArray<{ readonly json: string }>
     close(): void
   }
 }
 
-/** Clients at once. More: each event takes longer to reach the last of them, and more of the thread. */
+/** Maximum concurrent streams. More streams would increase event latency and the load on the application thread. */
 export const STREAMS_MAX = 1000
-/** Between two rounds, ms, and for each client. Less: sooner there, and more writes. */
+/**
+ * The interval between write rounds, plus an increment per client. Lower values reduce latency but cause more writes.
+ */
 const ROUND_MS = 50
 const ROUND_MS_EACH = 0.4
-/** So long clients are served before the thread's other events get their turn, ms. */
+/** How long a round writes before it yields to the event loop. */
 const SLICE_MS = 1
-/** Characters of one write; one that is this far behind gets the rest when it has read that. */
+/** Maximum characters per write. A client with a larger backlog gets the rest after its socket drains. */
 const WRITE_MAX = 32 * 1024
-/** A comment is sent where nothing else was for so long, ms: proxies close silent connections, and dead clients are found. */
+/** An idle stream gets a comment line this often, which keeps proxies from closing it and detects dead clients. */
 const QUIET_MS = 15_000
 
 export const STREAM_HEADERS = {
   'content-type': 'text/event-stream',
-  // Nginx would hold the events back until it has some kilobytes, and so would whatever compresses them.
+  // These headers stop nginx and compression middleware from buffering the events.
   'cache-control': 'no-store, no-transform',
   'x-accel-buffering': 'no',
 } as const
@@ -50,12 +52,12 @@ interface Stream {
 export class EventStreams {
   readonly #source: EventSource
   readonly #streams = new Set<Stream>()
-  /** With news, in the order in which they are served. */
+  /** Streams with pending events, in the order in which they will be served. */
   readonly #waiting = new Set<Stream>()
   #round: NodeJS.Timeout | NodeJS.Immediate | undefined
   #roundAt = Number.NEGATIVE_INFINITY
   #quiet: NodeJS.Timeout | undefined
-  /** What was written last: most clients get the same, one after the other. */
+  /** The last encoded write. It is cached because most clients receive the same events. */
   #latest: { readonly events: Taken; readonly bytes: Buffer } | undefined
 
   constructor(source: EventSource) {
@@ -66,7 +68,7 @@ export class EventStreams {
     return this.#streams.size
   }
 
-  /** Answers with the events from now on, until the client leaves. `begin` sends STREAM_HEADERS. Throws TOO_MANY. */
+  /** Streams new events to `response` until the client disconnects. `begin` sends STREAM_HEADERS. Throws TOO_MANY. */
   open(response: Writable, filter: EventFilter, begin?: () => void): void {
     if (this.#streams.size >= STREAMS_MAX)
       throw new CarillonError(
@@ -90,7 +92,7 @@ export class EventStreams {
     this.#quiet.unref()
   }
 
-  /** Ends all of them. */
+  /** Ends all streams. */
   close(): void {
     clearInterval(this.#quiet)
     this.#latest = undefined
@@ -106,7 +108,7 @@ export class EventStreams {
       leftMs <= 0 ? setImmediate(() => this.#serve(true)) : setTimeout(() => this.#serve(true), leftMs)
   }
 
-  /** Serves those that wait, as many as the slice has time for. */
+  /** Writes to the waiting streams until the time slice runs out. */
   #serve(isFirst: boolean): void {
     const from = performance.now()
     if (isFirst) this.#roundAt = from
@@ -129,7 +131,7 @@ export class EventStreams {
     const bytes = this.#bytesOf(events)
     stream.sentAt = performance.now()
     response.write(bytes)
-    // There may be more than it was given; if it is full, it wakes when it has read.
+    // More events may be pending. If the socket is full, its 'drain' event wakes the stream instead.
     if (bytes.length >= WRITE_MAX && !response.writableNeedDrain) this.#wake(stream)
   }
 

@@ -1,7 +1,7 @@
 /**
- * What failed for good, by its errors: ten thousand failed runs mostly have a handful of causes. They come from the history, so those of
- * recurring tasks are among them, and go with the first retry by hand, whatever comes of it. Errors are the same if handler,
- * name, code and message are, where numbers and ids in the message do not count.
+ * Groups permanently failed runs by error, because thousands of failures usually have only a few causes. The runs come
+ * from the run history, including those of recurring tasks. A run is no longer listed once it has been retried
+ * manually. Errors are grouped by handler, name, code and message, ignoring numbers and IDs.
  */
 
 import type { CallOptions, RetryChange } from '../api/contracts/common-calls.ts'
@@ -24,7 +24,7 @@ export const FAILURE_FILTER = {
 }
 export type FailureFilter = ObjectOf<typeof FAILURE_FILTER>
 
-/** Runs that failed by the same error. */
+/** A group of runs that failed with the same error. */
 const FAILURE = Type.Object({
   id: Type.String('identifies this group of errors'),
   name: HANDLER,
@@ -33,7 +33,7 @@ const FAILURE = Type.Object({
     message: Type.String('the error message with numbers and ids removed'),
     code: Type.Optional(Type.String()),
   }),
-  // Missing from nodes of earlier versions.
+  // Optional because older nodes do not send this field.
   message: Type.Optional(Type.String('the original message of the latest failure')),
   count: Type.Integer(),
   firstAt: instant('time of the first failure'),
@@ -72,12 +72,12 @@ export const RETRY_CHANGE = Type.Closed(
   'an object with any of payload, merge, from and ignoreStepChanges',
 )
 
-/** Runs that one answer may be made of. More: it takes longer. */
+/** Maximum number of runs scanned per request, which bounds the response time. */
 const LOOKED_MAX = 100_000
 const PAGE = 500
 const SHOWN_TASKS = 5
 const MESSAGE_LENGTH_MAX = 300
-/** Nobody knows how the others ended, so they count as well. */
+/** Runs with an unknown outcome also count as failures. */
 const FAILED = ['failed', 'unknown'] as const
 
 export async function failuresOf(
@@ -101,11 +101,11 @@ export async function failuresOf(
         continue
       }
       known.count++
-      // Those that nobody knows the end of are read after the others.
+      // Compare the times, because runs with an unknown outcome are scanned after all failed runs.
       if (at > known.lastAt) known.message = wordsOf(run)
       known.firstAt = Math.min(known.firstAt, at)
       known.lastAt = Math.max(known.lastAt, at)
-      // Newest first, as they come.
+      // The history is scanned newest first, so this collects the most recent tasks.
       if (known.tasks.length < SHOWN_TASKS && !known.tasks.includes(run.task))
         known.tasks = [...known.tasks, run.task]
     }
@@ -113,14 +113,14 @@ export async function failuresOf(
   return { failures: sorted(groups.values()), isWhole: true }
 }
 
-/** The most frequent first. */
+/** Sorts the groups by frequency, highest first. */
 function sorted(groups: Iterable<Failure>): Failure[] {
   return [...groups].sort((a, b) => b.count - a.count || b.lastAt - a.lastAt)
 }
 
 /**
- * Retries failed tasks by hand, a page at a time: first those that are dead, then recurring ones whose latest run has failed. What a
- * recurring task has got over since stays as it is: each such run can be retried by its id.
+ * Retries one page of failed tasks. Dead tasks come first, then recurring tasks whose latest run failed. Older failures
+ * of a recurring task are skipped, but can be retried by run ID.
  */
 export async function retryFailures(
   node: Calls,
@@ -151,12 +151,12 @@ export async function retryFailures(
 }
 
 interface FailedPage {
-  /** One of each task. */
+  /** The run to retry for each task. */
   readonly runs: readonly RunView[]
   readonly after: string | null
 }
 
-/** Runs that do not fit their handlers: those that are held, and those that have failed by that. */
+/** Returns a page of runs that are blocked by a replay mismatch, or that failed because of one. */
 async function heldPage(
   node: Calls,
   filter: Omit<FailureFilter, 'since'>,
@@ -194,7 +194,7 @@ async function lastFailures(
   const runs: RunView[] = []
   await inParallel(tasks, async task => {
     const run = await node.end(task.id, { ...options, wait: false }).catch((error: unknown) => {
-      // It was retried, or cancelled, meanwhile.
+      // The task was retried or cancelled after it was listed.
       if (isCarillonError(error, 'NOT_FOUND') || isCarillonError(error, 'NO_RESULT')) return null
       throw error
     })
@@ -216,7 +216,7 @@ async function recurringPage(
   const runs: RunView[] = []
   await inParallel(latest, async run => {
     const task = await node.task(run.task, { signal })
-    // A dead one has been retried already, and has failed again since.
+    // Dead tasks were handled by the earlier pages, so do not retry them twice.
     if (task === null || task.schedule.kind === 'at' || task.state === 'dead') return
     const [last] = await node.runs(run.task, { limit: 1, signal })
     if (last?.id === run.id && isFailed(last)) runs.push(run)

@@ -88,7 +88,7 @@ export interface HttpNode<H = NoHandlers> extends CommonCalls, Pick<Client<H>, '
 
 const TIMEOUT_MS = 15_000
 const REPEAT_MS = 30_000
-/** Nodes remember a request for a minute, and its last repetition has to arrive before that. */
+/** Nodes deduplicate a request for one minute, so the last retry must arrive before then. */
 const REPEAT_MS_MAX = 40_000
 
 /**
@@ -144,7 +144,7 @@ class HttpCalls extends HttpClient {
     return isList ? scheduled : (scheduled[0] as Task)
   }
 
-  /** Tasks that a node could not take just now are sent again with the others, which get the same answer as before. */
+  /** Resends the whole list if any task had a transient error. The request ID deduplicates the tasks that succeeded. */
   async #scheduled(
     tasks: readonly TaskOptions[],
     { signal, requestId = crypto.randomUUID() }: ChangeOptions,
@@ -178,7 +178,7 @@ class HttpCalls extends HttpClient {
   }
 }
 
-/** JSON would drop or change many values in silence. */
+/** Rejects payloads that JSON.stringify would silently drop or change. */
 function checkPayload(task: TaskOptions, prefix: string): void {
   const payload: unknown = task?.payload
   const json = payload === undefined ? undefined : jsonText(payload)
@@ -201,7 +201,7 @@ function errorOf({ error: { code, message, field } }: ErrorBody): CarillonError 
   return new CarillonError(code as CarillonError['code'], message, { field })
 }
 
-/** A single task is sent as a list of one. */
+/** Removes the `[0]` prefix from an error. It appears because a single task is sent as a one-element list. */
 function withoutIndex(error: CarillonError): CarillonError {
   const plain = (text: string): string => text.replace(/^\[0\]\.?/, '')
   const { code, message, field, cause } = error

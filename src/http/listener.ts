@@ -1,4 +1,4 @@
-/** A listening server for the API: its address, the limits of its connections, and TLS by the files of a certificate. */
+/** Opens the HTTP API's listening socket, with connection limits and optional TLS. */
 
 import { unwatchFile, watchFile } from 'node:fs'
 import { readFile } from 'node:fs/promises'
@@ -15,37 +15,37 @@ import { STREAMS_MAX } from './event-streams.ts'
 
 export interface Listening {
   readonly url: string
-  /** Ends idle connections now, and the others when they are answered, but with a limit. */
+  /** Closes idle connections immediately, and active ones after their response or a timeout. */
   close(): Promise<void>
 }
 
 interface ListeningOptions {
   readonly listener: RequestListener
-  /** Connections that watch events. */
+  /** Returns the number of open event streams. */
   readonly streams: () => number
   readonly tls?: TlsFiles | undefined
 }
 
-/** Connections at once; further ones are dropped. */
+/** Maximum concurrent connections, excluding event streams. */
 const CONNECTIONS_MAX = 1000
 /** Requests that are still open this long after close() are aborted, ms. */
 const CLOSE_MS = 2000
 
-/** Rejects with LISTEN_FAILED, and with INVALID for the files of a certificate. */
+/** Starts listening. Rejects with LISTEN_FAILED, or with INVALID if the TLS files are unusable. */
 export async function listenAt(
   address: Endpoint,
   { listener, streams, tls }: ListeningOptions,
 ): Promise<Listening> {
   const options = {
     ...CONNECTION_TIMES,
-    // The listener refuses it with a reason.
+    // The request listener rejects a missing Host header itself, with an explanation.
     requireHostHeader: false,
   }
   const secure =
     tls === undefined ? undefined : createTlsServer({ ...options, ...(await readTls(tls)) }, listener)
   const server = secure ?? createServer(options, listener)
   answerParserErrors(server)
-  // Those that watch events are counted apart: they stay, and must not keep others out.
+  // Event streams have their own quota, because they are long-lived and must not crowd out other requests.
   server.maxConnections = CONNECTIONS_MAX + STREAMS_MAX
   const endIdle = boundConnections(server, CONNECTIONS_MAX, streams)
   await listen(server, address)
@@ -86,7 +86,7 @@ function listen(server: Server, { host, port }: Endpoint): Promise<void> {
       )
     }
     server.once('error', failed)
-    // Otherwise Node's cluster would share one port between all its processes, and pass a call to any of them.
+    // Without `exclusive`, node:cluster would share the port and route requests to any of its processes.
     server.listen({ port, host, exclusive: true }, () => {
       server.off('error', failed)
       resolve()
@@ -94,19 +94,18 @@ function listen(server: Server, { host, port }: Endpoint): Promise<void> {
   })
 }
 
-// --- The certificate of the API and its key, in files that others renew: they are read again when they change. The two
-// are written one after the other, so a pair that does not fit is left alone until the next change; the one in use
-// stays.
+// --- TLS reloading. The certificate and key are reloaded when their files change. A renewal writes the files one at a
+// time, so a mismatched pair is ignored and the current pair stays in use.
 
 interface TlsTexts {
   readonly cert: Buffer
   readonly key: Buffer
 }
 
-/** The files are looked at so often, ms. By their paths: renewed ones are often links to others. */
+/** The files are polled by path, because a renewal often replaces a symbolic link. */
 const LOOK_MS = 2000
 
-/** Rejects with INVALID, naming the file. */
+/** Reads and validates the certificate and key. Rejects with an INVALID error that names the file. */
 async function readTls(files: TlsFiles): Promise<TlsTexts> {
   const [cert, key] = await Promise.all([read(files, 'cert'), read(files, 'key')])
   try {
@@ -122,7 +121,7 @@ async function readTls(files: TlsFiles): Promise<TlsTexts> {
   return { cert, key }
 }
 
-/** Calls `changed` with each new pair that fits. Returns what ends that. */
+/** Calls `onChange` with each new valid certificate and key. Returns a function that stops watching. */
 function watchFiles(files: TlsFiles, changed: (texts: TlsTexts) => void): () => void {
   const look = (): void => {
     readTls(files).then(changed, () => undefined)
@@ -136,7 +135,7 @@ function watchFiles(files: TlsFiles, changed: (texts: TlsTexts) => void): () => 
 
 async function read(files: TlsFiles, field: 'cert' | 'key'): Promise<Buffer> {
   try {
-    // Editors put a byte order mark before the first line, which OpenSSL would not find then.
+    // Strip any byte order mark, which would hide the first PEM line from OpenSSL.
     return Buffer.from(linesOfFile(await readFile(files[field]), field))
   } catch (cause) {
     throw new CarillonError('INVALID', `Cannot read http.${field}: ${(cause as Error).message}`, {

@@ -1,9 +1,9 @@
 /**
- * The page and the API within the server of an app, below a path, and behind the app's login. Frameworks are told apart by what they hand over,
- * so none is imported.
+ * Serves the dashboard and the API from the application's own server, under a path and behind its login. Frameworks are
+ * detected by the shape of their request objects, so none is imported.
  *
- * A browser sends the app's cookies also where another site makes it ask. So the login counts only for requests of the app's own origin, by headers
- * that no script can set: that holds also where the app allows all origins (CORS).
+ * To prevent CSRF, the application's login is accepted only for same-origin requests. The check uses headers that
+ * scripts cannot set, so it works even if the application's CORS policy allows all origins.
  */
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
@@ -15,7 +15,7 @@ import { type ParsedRequest, parsedBody } from './parsed-body.ts'
 import type { NodeCalls } from './route.ts'
 import { apiOf, type Body, listenerOf } from './server.ts'
 
-/** What Fastify has around the objects of node:http, and Hono around a Request. */
+/** Fastify's wrapper around node:http objects, or Hono's wrapper around a Request. */
 interface Wrapped extends ParsedRequest {
   readonly raw?: object
   readonly req?: { readonly raw?: object }
@@ -29,7 +29,7 @@ export function mountApi(
 ): MountedApi {
   const signIn = authorize !== undefined ? 'app' : 'mounted'
   const api = apiOf(node, { token, signIn, takesKeys: authorize === undefined || token !== undefined })
-  /** What went wrong is for the app's log: the caller may be anybody. */
+  /** The details go only to the application's log, because the caller is not authenticated. */
   const failed = (error: unknown): never => {
     log?.(
       `The authorize callback of node.dashboard() failed: ${error instanceof Error ? error.message : String(error)}`,
@@ -54,7 +54,8 @@ export function mountApi(
       const request = given.req?.raw ?? given
       if (!('socket' in request) && !('raw' in request)) {
         const { url, method, headers: all, signal, body } = request as Request
-        // Compression is left to the app: Next.js takes `content-encoding` off a Response, and sends its body as it is.
+        // Leave compression to the application, because Next.js removes `content-encoding` without decompressing the
+        // body.
         const headers = new Headers([...all].filter(([name]) => name !== 'accept-encoding'))
         return answer(given, { url, method, headers, signal }, (body ?? []) as Body)
       }
@@ -63,7 +64,7 @@ export function mountApi(
       const listener = listenerOf(async each => {
         const body = incoming.readableEnded ? parsedBody(given, each.headers) : incoming
         const answered = await answer(given, each, body)
-        // A server that closes would wait for the idle connection of a stream that has ended.
+        // Close the connection when the stream ends. Otherwise, the idle connection would delay the server's shutdown.
         if (incoming.httpVersionMajor === 1 && answered.headers.get('content-type') === 'text/event-stream')
           answered.headers.set('connection', 'close')
         return answered
@@ -87,7 +88,10 @@ async function userOf(
   )
 }
 
-/** Browsers name the site over TLS and on localhost, and elsewhere the origin of whatever can change or read something. Programs name neither. */
+/**
+ * Throws FORBIDDEN for a signed-in cross-origin request. Browsers send Sec-Fetch-Site over TLS and on localhost.
+ * Elsewhere, they send Origin on cross-origin requests that can change or read data. Other clients send neither header.
+ */
 function ofOwnOrigin(caller: ApiCaller | undefined, headers: Headers, host: string): ApiCaller | undefined {
   const site = headers.get('sec-fetch-site')
   const origin = headers.get('origin')

@@ -1,7 +1,4 @@
-/**
- * The description of the API, as OpenAPI 3.1: made from the routes and their schemas, so that it can't differ from what the
- * server does. Other languages generate their clients from it.
- */
+/** Generates the OpenAPI 3.1 document from the route definitions, so that it always matches the server. */
 
 import { isOfJson } from '../lib/json-schema.ts'
 import { TASK_SCHEMA } from '../model/task/options/options.ts'
@@ -10,7 +7,7 @@ import type { Route } from './route.ts'
 import { ERROR, EVENT, PROBLEM, SCHEDULED } from './schemas/shared.ts'
 import { DRAIN, RING, RUN, STATUS, TASK } from './schemas/views.ts'
 
-/** Schemas with a name of their own, in place of copies at each use. */
+/** Schemas that are emitted once as named components and referenced elsewhere. */
 const NAMED: ReadonlyMap<object, string> = new Map<object, string>([
   [TASK_SCHEMA, 'TaskOptions'],
   [TASK, 'Task'],
@@ -133,7 +130,10 @@ function reference(name: string): object {
   return { $ref: `#/components/schemas/${name}` }
 }
 
-/** The schema as JSON; `isWhole`: written out, though it has a name. */
+/**
+ * Converts a schema to JSON, with references to named schemas. `inline` expands the top-level schema even if it is
+ * named.
+ */
 function written(value: unknown, isWhole = false): unknown {
   if (typeof value !== 'object' || value === null) return value
   if (Array.isArray(value)) return value.filter(isOfJson).map(each => written(each))

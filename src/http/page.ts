@@ -1,6 +1,6 @@
 /**
- * The page at `/`: a file that the build makes, the same for everybody, so it needs no token; what it shows does. Its Content-Security-Policy
- * allows the one script and the one style that are in it, and calls to the nodes of the mesh. So no text of a user can become a program.
+ * Serves the dashboard at `/`. The HTML file is static and needs no token, but its API calls do. To prevent XSS, the
+ * Content-Security-Policy allows only the file's own script and style, and connections to mesh members.
  */
 
 import { createHash } from 'node:crypto'
@@ -9,7 +9,7 @@ import { gzip } from 'node:zlib'
 import type { MemberApi } from '../api/contracts/access.ts'
 import type { SignInKind } from './contract.ts'
 
-/** The build's, also for a node that runs from the source. */
+/** The built dashboard, which is used even when the node runs from source. */
 const BUILT = new URL('../../dist/page/index.html', import.meta.url)
 
 interface PageAnswer {
@@ -27,7 +27,7 @@ interface Page {
 
 const latest = new Map<SignInKind, { readonly key: string; readonly page: Promise<Page> }>()
 
-/** A build while the node runs is served from then on. */
+/** Returns the cached dashboard, and reloads it if the file has been rebuilt. */
 async function currentPage(file: URL, signIn: SignInKind): Promise<Page> {
   const key = `${file} ${(await stat(file)).mtimeMs}`
   const known = latest.get(signIn)
@@ -75,17 +75,18 @@ function headersOf(
   { hash, policy }: Page,
   members: readonly Pick<MemberApi, 'urls'>[],
 ): Readonly<Record<string, string>> {
-  // A policy can't name an IPv6 address.
+  // A Content-Security-Policy cannot list IPv6 addresses.
   const urls = members.flatMap(member => member.urls).filter(url => !url.includes('['))
   const callable = ["connect-src 'self'", ...urls.sort()].join(' ')
-  // A browser that has the page needs the policy of today.
+  // Include the allowed URLs in the ETag, so that browsers do not keep an outdated policy.
   const version = hashOf(hash + callable).slice(0, 22)
   return {
     'content-type': 'text/html; charset=utf-8',
     'cache-control': 'no-cache',
     vary: 'accept-encoding',
     etag: `"${version}"`,
-    // The page can read no other header of its own answer, and has to know when it is out of date.
+    // Server-Timing is the only response header that the dashboard can read. It uses the version to detect that it is
+    // outdated.
     'server-timing': `page;desc="${version}"`,
     'content-security-policy': [...policy, callable].join('; '),
     'cross-origin-opener-policy': 'same-origin',

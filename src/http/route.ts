@@ -1,6 +1,5 @@
 /**
- * The form of a route: its call, its input, its answers and who may call it; and what several routes do. The routes
- * themselves are in routes/.
+ * The `route()` helper, which declares a route's schemas, role and handler, and utilities for the routes in routes/.
  */
 
 import type { AccessKeyCalls, ApiCaller, MemberApis, Role } from '../api/contracts/access.ts'
@@ -27,20 +26,23 @@ import type { CopiedRuns } from '../model/wire/history.ts'
 import type { EventSource } from './event-streams.ts'
 import type { Refused } from './schemas/shared.ts'
 
-/** The calls of a node that the API makes. */
+/** The node methods that the HTTP API uses. */
 export interface NodeCalls extends CommonCalls {
   readonly feed: EventSource
   readonly keys: AccessKeyCalls
   readonly members: MemberApis
   readonly alerts: Alerts
   readonly workers: WorkerCalls
-  /** The reason why the mesh has not taken work yet; undefined if it has. */
+  /** Why the mesh has not become ready yet, or undefined once it has been ready. */
   readonly waitsFor: string | undefined
-  /** A caller has changed something. */
+  /** Emits the audit event for a change made through the API. */
   changed(change: Omit<Extract<EngineEvent, { type: 'changed' }>, 'type'>): void
-  /** The reason why the mesh takes no work; null if it does. */
+  /** Returns the reason why the mesh is not ready, or null if it is ready. */
   missing(options?: CallOptions): Promise<string | null>
-  /** The outcome of each task. Rejects with INVALID before any is sent. `origin`: of recurring ones, if it is no program. */
+  /**
+   * Returns one result or error per task, or rejects with INVALID before sending any. `origin` marks recurring tasks
+   * that do not come from application code.
+   */
   scheduleEach(
     tasks: readonly TaskOptions[],
     options?: ChangeOptions,
@@ -58,7 +60,7 @@ export interface NodeCalls extends CommonCalls {
   restoreInbox(id: string, inbox: Inbox, options?: CallOptions): Promise<void>
   copyHistory(after: string | undefined, options?: CallOptions): Promise<CopiedRuns>
   restoreHistory(copy: CopiedRuns, options?: CallOptions): Promise<void>
-  /** The end of a task or run: with `wait` when it comes, otherwise at once, or null if it has none yet. */
+  /** Returns the finished run for a task or run ID. Without `wait`, returns null if the run has not finished. */
   end(id: string, options: CallOptions & { readonly wait: boolean }): Promise<RunView | null>
   send(id: string, name: string, value?: unknown, options?: ChangeOptions): Promise<string>
   preview(spec: OccurrenceSpec, count?: number): readonly number[] | Promise<readonly number[]>
@@ -68,68 +70,73 @@ export interface NodeCalls extends CommonCalls {
 
 /** `Query` and `Body` are checked against the route's schemas. */
 export interface RouteRequest<Query = unknown, Body = unknown> {
-  /** The part of the path in braces. */
+  /** The value of the path parameter, such as `{id}`. */
   readonly id: string
   readonly query: Query
   readonly body: Body
   /** Aborted when the client disconnects, or the server closes. */
   readonly signal: AbortSignal
-  /** Of the header `Idempotency-Key`; for the calls of a route that `isRepeatable`. */
+  /** The `Idempotency-Key` header, which routes with `isRepeatable` pass to the node. */
   readonly requestId: string | undefined
-  /** Who schedules; undefined: a program. */
+  /** What sent the request, such as the CLI. Undefined for application code. */
   readonly origin: Origin | undefined
-  /** Undefined: a route for anyone was called without a token. */
+  /** Undefined if a public route was called without a token. */
   readonly caller: ApiCaller | undefined
 }
 
-/** A route as it is written. `Told` is the type of its schema, `Answer` that of its code, which may say more. */
+/**
+ * A route definition. `Documented` is the type of the response schema, and `Result` is the handler's possibly more
+ * specific type.
+ */
 interface RouteSpec<Query extends Properties, Body, Told, Answer> {
-  /** The least role that may call it; `anyone`: without a token. */
+  /** The minimum role for this route. `anyone` means that no token is needed. */
   readonly role: Role | 'anyone'
   /** A higher role for bodies that have the effect of a more privileged route. `applies` receives the body before validation. */
   readonly elevated?: { readonly role: Role; readonly condition: string; applies(body: unknown): boolean }
   readonly summary: string
   /** Details for the OpenAPI document and the HTTP reference, in Markdown. */
   readonly description?: string
-  /** Workers call it all the time: that is told by no `changed`. */
+  /** Marks a route that workers call constantly. It emits no `changed` audit event. */
   readonly isWork?: true
-  /** It takes the header `Idempotency-Key`: repeated with the same one it is carried out once. */
+  /** The route accepts an `Idempotency-Key` header, so a repeated request takes effect only once. */
   readonly isRepeatable?: true
   readonly query?: Query
-  /** Left out: the route takes no body. */
+  /** The schema of the request body. Omitted if the route takes no body. */
   readonly body?: Schema<Body>
-  /** A request may also have none, which counts as `{}`. */
+  /** Treats a missing body as `{}`. */
   readonly isBodyOptional?: true
-  /** The call of the node checks the body, with its own messages. */
+  /** Skips schema validation, because the node method validates the body with its own messages. */
   readonly isCheckedByCall?: true
-  /** What to write in place of an unknown name in the body. */
+  /** Suggests a replacement for an unknown field in the body. */
   readonly advice?: Advice
-  /** Errors are the same everywhere. */
+  /** The schema of a successful response. All routes share one error schema. */
   readonly answer: Schema<Told>
-  /** The status is 200, but for such answers. */
+  /** The status to use instead of 200 for responses that match `when`. */
   readonly otherStatus?: { readonly status: 202 | 503; when(answer: NoInfer<Told>): boolean }
-  /** The answer goes on: `handle` returns a filter, and `events` describes each event of the mesh that fits it. */
+  /** The schema of each event on a streaming route. For such a route, `handle` returns the event filter. */
   readonly events?: Schema
   handle(node: NodeCalls, request: RouteRequest<ObjectOf<Query>, Body>): Promise<Answer>
 }
 
 type HttpMethod = 'GET' | 'POST' | 'DELETE'
 
-/** A route as the server, the description and the client's types take it. */
+/** A normalized route, as used by the server, the OpenAPI generator and the client's types. */
 export interface Route<At extends string = string, Query = unknown, Answer = object>
   extends Omit<RouteSpec<Properties, unknown, object, Answer>, 'query' | 'handle'> {
   readonly at: At
   readonly method: HttpMethod
-  /** `{id}`: a task id, or a run id if the route allows it; percent-encoded. At most one such part, of any name. */
+  /**
+   * The URL path, with at most one percent-encoded parameter. `{id}` is a task ID, or a run ID if the route allows it.
+   */
   readonly path: string
-  /** The name of the call in the API's description; that of the node's method, if it is one. */
+  /** The OpenAPI operation ID, which matches the node's method name where there is one. */
   readonly call: string
   readonly query: Schema<Query> & { readonly properties: Properties }
-  /** Checks the body; the query is checked. */
+  /** Validates the body and handles the request. The query has already been validated. */
   handle(node: NodeCalls, request: RouteRequest): Promise<Answer>
 }
 
-/** `at`: its method and path. Routes about tasks wait until the mesh takes work. */
+/** Defines a route. `at` is its method and path. Routes that access tasks first wait until the mesh is ready. */
 export function route<
   At extends `${HttpMethod} /v1/${string}`,
   Query extends Properties,
@@ -153,10 +160,10 @@ export function route<
   }
 }
 
-/** Calls that take nothing but an id. */
+/** Operations that take only an ID, and can therefore be applied in bulk. */
 export type EachCall = 'pause' | 'resume' | 'trigger' | 'retry' | 'cancel'
 
-/** Acts on each task, and returns those for which that was refused. */
+/** Calls `act` for each ID, and returns the rejected IDs with their errors. */
 export async function refusedOf(
   ids: readonly string[],
   act: (id: string) => Promise<unknown>,
@@ -167,7 +174,7 @@ export async function refusedOf(
     try {
       await act(id)
     } catch (error) {
-      // Of a node that goes away the rest has to be asked again.
+      // After an abort, such as a node shutdown, fail the whole request so that the client retries it.
       if (!isCarillonError(error) || signal?.aborted === true) throw error
       refused.push({ id, code: error.code, message: error.message })
     }
@@ -175,12 +182,11 @@ export async function refusedOf(
   return refused
 }
 
-/** How long a request waits, ms. */
 const MESH_MS = 10_000
 
 /**
- * Lets requests about tasks wait for a mesh that has taken no work yet, but with a limit: many HTTP clients wait for
- * ever, and would never show the reason. Nothing was done then.
+ * Waits for the mesh to become ready before a request executes. The wait is limited, because many HTTP clients have no
+ * timeout and would never show the reason.
  */
 async function whenReady(node: NodeCalls, signal: AbortSignal): Promise<void> {
   if (node.waitsFor === undefined) return

@@ -1,6 +1,6 @@
 /**
- * The routes of /v1, each declared once with its input, its answers and its code. The server, its checks and the description
- * of the API (openapi.ts), and the types of its client, are made from this list.
+ * The list of all /v1 routes. The server, request validation, the OpenAPI document and the client's types derive from
+ * it.
  */
 
 import { Type } from '../lib/json-schema.ts'
@@ -14,7 +14,7 @@ import { FAILURE_ROUTES, RUN_ROUTES } from './routes/runs.ts'
 import { PREVIEW_ROUTE, TASK_ROUTES } from './routes/tasks.ts'
 import { WORKER_ROUTES } from './routes/workers.ts'
 
-/** In the order of the description. */
+/** The routes appear in this order in the OpenAPI document. */
 const ALL = [
   ...TASK_ROUTES,
   ...RUN_ROUTES,

@@ -1,6 +1,6 @@
 /**
- * The HTTP API of one node: a server over the list of routes. It runs in the user's thread, and answers while that is not
- * blocked. Every answer is JSON; a request costs memory only up to the limits below, and none before its token is checked.
+ * The node's HTTP server. It runs in the application thread, so it cannot respond while that thread is blocked. API
+ * responses are JSON. Request bodies are size-limited, and are read only after authentication.
  */
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
@@ -28,17 +28,17 @@ import type { ErrorBody } from './schemas/shared.ts'
 
 export interface HttpOptions extends Endpoint {
   readonly token: string
-  /** Default: `file`. */
+  /** How users sign in to the dashboard. Defaults to `file`. */
   readonly signIn?: SignInKind | undefined
-  /** Left out: plain HTTP. */
+  /** If omitted, the server uses plain HTTP. */
   readonly tls?: TlsFiles | undefined
 }
 
-/** Bytes of one body. More: larger bulks, and more memory for each of the connections. */
+/** A higher limit would allow larger bulk requests, but each connection could use more memory. */
 const BODY_BYTES_MAX = 8 * 1024 * 1024
-/** The key of an open stream is looked at so often, ms. */
+/** How often the credentials of an open event stream are rechecked. */
 const KEY_MS = 1000
-/** The same for the login of an app, which may ask a database. */
+/** The application's login is rechecked less often, because it may query a database. */
 const LOGIN_MS = 30_000
 
 const STATUS_OF: Readonly<Partial<Record<ErrorCode, number>>> = {
@@ -63,23 +63,23 @@ const STATUS_OF: Readonly<Partial<Record<ErrorCode, number>>> = {
 
 export type Body = AsyncIterable<Uint8Array> | Iterable<Uint8Array>
 
-/** What comes with a request, whose own body is not read. */
+/** Per-request context. The body is read from here instead of from the Request object. */
 interface Bindings {
   readonly body: Body
-  /** Of the node's own server. */
+  /** The raw response. Set only on the node's own server, not when the API is mounted. */
   readonly outgoing?: ServerResponse | undefined
-  /** The caller by the login of an app. */
+  /** Authenticates the caller through the application's login. */
   readonly login?: (() => Promise<ApiCaller | undefined>) | undefined
 }
 
 interface ApiOptions {
   readonly token: string | undefined
   readonly signIn: SignInKind
-  /** False: neither tokens nor access keys let in. */
+  /** If false, tokens and access keys are ignored, and only the application's login grants access. */
   readonly takesKeys: boolean
 }
 
-/** The API without a server. */
+/** The API's request handler, independent of any listening server. */
 interface Api {
   fetch(request: Request, bindings: Bindings): Response | Promise<Response>
   readonly streams: EventStreams
@@ -116,7 +116,7 @@ export async function startHttp(node: NodeCalls, options: HttpOptions): Promise<
   let closed: Promise<void> | undefined
   const main = await open(options, options.tls)
   try {
-    // The certificate has another name than the loopback, which commands of this machine call.
+    // Local CLI commands use a plain loopback port, because the certificate is not valid for the loopback address.
     const local = options.tls === undefined ? main : await open({ host: '127.0.0.1', port: 0 })
     return {
       url: main.url,
@@ -132,11 +132,11 @@ export async function startHttp(node: NodeCalls, options: HttpOptions): Promise<
   }
 }
 
-/** The listener of node:http for what answers a Request. */
+/** Adapts a Fetch API handler to a node:http request listener. */
 export function listenerOf(
   answer: (request: Request, own: HttpBindings) => Response | Promise<Response>,
 ): (incoming: IncomingMessage, outgoing: ServerResponse) => Promise<void> {
-  // The globals of this process belong to the user.
+  // Do not let Hono replace the application's global Request and Response.
   const options = { overrideGlobalObjects: false, errorHandler: answerListenerError }
   return getRequestListener((request, own) => answer(request, own as HttpBindings), options)
 }
@@ -146,7 +146,7 @@ export function apiOf(node: NodeCalls, options: ApiOptions): Api {
   const streams = new EventStreams(node.feed)
   const close = (): void => {
     streams.close()
-    // Waiting requests are answered now.
+    // End pending long polls immediately.
     closing.abort(new CarillonError('CLOSED', 'the node is closing'))
   }
   return { fetch: appOf(node, options, closing.signal, streams).fetch, streams, close }
@@ -166,24 +166,24 @@ function appOf(
   const parts = { node, callerOf, closing, streams }
   app.use(async (context, next) => {
     await next()
-    // A kept connection would only carry refused requests.
+    // Disable keep-alive during shutdown, because further requests would be rejected.
     if (closing.aborted) context.header('connection', 'close')
   })
   app.use('/v1/*', async (context, next) => {
     const { method, raw } = context.req
     const { outgoing } = context.env
-    // Within an app the page calls nobody else.
+    // A mounted dashboard calls only its own origin, so it needs no CORS.
     if (outgoing === undefined) return next()
     const cross = await crossOriginOf(method, raw.headers, node.members)
     if (cross?.isPreflight === true) return context.body(null, 204, cross.headers)
-    // Also of an answer that goes on, which is written past the app.
+    // Set the headers on the raw response, because event streams bypass Hono.
     for (const [name, value] of Object.entries(cross?.headers ?? {})) outgoing.setHeader(name, value)
     return next()
   })
   app.use('/v1/*', async (context, next) => {
     const caller = await callerOf(context)
     if (caller === undefined && isProbe(context) && !closing.aborted) {
-      // Probes send no token, and need no reason.
+      // Health probes send no token, so they get the readiness without the reason.
       const isReady = (await node.missing({ signal: closing })) === null
       return json(context, { ready: isReady }, isReady ? 200 : 503)
     }
@@ -256,20 +256,22 @@ function openStream({ streams, callerOf }: Parts, context: AppContext, filter: E
   const { outgoing } = context.env
   const response = outgoing ?? new PassThrough()
   streams.open(response, filter, () => {
-    // The end of the connection ends the response: chunks would be three writes each.
+    // Disable chunked encoding, which needs three writes per chunk. Closing the connection ends the response instead.
     outgoing?.removeHeader('transfer-encoding')
     outgoing?.writeHead(200, { ...STREAM_HEADERS, connection: 'close' })
   })
   endWithKey(response, context.env.login === undefined ? KEY_MS : LOGIN_MS, () => callerOf(context))
   if (!(response instanceof PassThrough)) return SENT_ALREADY.clone()
-  // Nobody reads the answer of who has left already, nor of a HEAD.
+  // Nobody will read the stream if the client has disconnected or sent a HEAD request.
   if (context.req.raw.signal.aborted || context.req.raw.method === 'HEAD') response.destroy()
   context.req.raw.signal.addEventListener('abort', () => response.destroy())
   const events = Readable.toWeb(response, { strategy: { highWaterMark: 1 } })
   return new Response(events as ReadableStream, { headers: STREAM_HEADERS })
 }
 
-/** Who watches was let in once: it is looked at again, as keys are revoked, and end. */
+/**
+ * Periodically reauthenticates a stream's caller, and ends the stream if the credentials have expired or been revoked.
+ */
 function endWithKey(
   response: Writable,
   everyMs: number,
@@ -278,22 +280,22 @@ function endWithKey(
   const timer = setInterval(() => {
     callerNow().then(
       caller => caller === undefined && response.end(),
-      // The mesh does not answer, which says nothing of the key.
+      // Keep the stream open, because a failed lookup does not mean that the key is invalid.
       () => undefined,
     )
   }, everyMs)
   response.once('close', () => clearInterval(timer))
 }
 
-/** The listener leaves the response to who has begun it. */
+/** Tells Hono that the response is being written directly to the socket. */
 const SENT_ALREADY = new Response(null, { headers: { 'x-hono-already-sent': 'true' } })
 
-/** Whoever may only look changes nothing. */
+/** Returns whether the route emits an audit event. Routes for the `viewer` role never change anything. */
 function isChange({ method, role, isWork }: Route): boolean {
   return method !== 'GET' && role !== 'viewer' && isWork !== true
 }
 
-/** A quoted text by the draft of the IETF (a structured field); most clients leave the quotes out. */
+/** Reads the Idempotency-Key header. The IETF draft requires a quoted string, but most clients omit the quotes. */
 function requestIdOf({ req }: AppContext): string | undefined {
   const given = req.header('idempotency-key')
   if (given === undefined) return undefined
@@ -302,7 +304,7 @@ function requestIdOf({ req }: AppContext): string | undefined {
   throw invalid('Idempotency-Key', given, '1 to 255 printable ASCII characters')
 }
 
-/** Clients of this package say what they are; anybody else may be a person or a script. */
+/** Carillon's own clients identify themselves in a header. Any other caller is recorded as 'http'. */
 function originOf({ req }: AppContext): Origin | undefined {
   const given = req.header(ORIGIN_HEADER)
   return given === PROGRAM ? undefined : given === 'cli' ? given : 'http'
@@ -322,7 +324,7 @@ function isForAnyone({ req }: AppContext): boolean {
   )
 }
 
-/** Ends with a line break, for terminals. */
+/** Sends JSON with a trailing newline, for readable output in terminals. */
 function json(context: AppContext, body: object, status: number, type = 'application/json'): Response {
   context.header('content-type', type)
   return context.body(`${JSON.stringify(body)}\n`, status as 200)
@@ -330,7 +332,7 @@ function json(context: AppContext, body: object, status: number, type = 'applica
 
 const checkers = new Map(ROUTES.map(route => [route, checkerOf(route.query)]))
 
-/** The checked query; integers are converted. */
+/** Validates the query parameters and converts integers from strings. */
 function queryOf(route: Route, context: AppContext): Record<string, unknown> {
   const { properties } = route.query as unknown as { properties: Record<string, { type?: string }> }
   const query: Record<string, unknown> = Object.create(null) as Record<string, unknown>
@@ -361,7 +363,7 @@ async function jsonOf(context: AppContext): Promise<unknown> {
   return readJson(await textOf(context), 'the body')
 }
 
-/** A body for a route without options is refused, as it was meant to have an effect. */
+/** Rejects a body on a route that takes none, because the caller expects the body to have an effect. */
 async function checkNoBody(route: Route, context: AppContext): Promise<void> {
   if (!hasBody(context)) return
   const text = (await textOf(context)).trim()
@@ -373,7 +375,7 @@ async function checkNoBody(route: Route, context: AppContext): Promise<void> {
     )
 }
 
-/** Only HTTP/1 has to announce one. */
+/** Only HTTP/1 must declare a body in its headers, so a mounted API also treats Content-Type as a sign of one. */
 function hasBody({ req, env }: AppContext): boolean {
   const length = req.header('content-length')
   if (length !== undefined) return length !== '0'
@@ -383,7 +385,7 @@ function hasBody({ req, env }: AppContext): boolean {
   )
 }
 
-/** The body, up to the limit, whatever length its header gives. */
+/** Reads the body and enforces the size limit, regardless of Content-Length. */
 async function textOf({ req, env }: AppContext): Promise<string> {
   const tooLong = new HttpError(
     413,
@@ -447,7 +449,7 @@ function refusalOf(error: unknown): { readonly status: number; readonly body: Er
   return { status: 500, body: faultBody(error instanceof Error ? error.message : String(error)) }
 }
 
-/** For requests with an invalid host or path, which the listener refuses before the app. */
+/** Handles requests with an invalid host or path, which are rejected before routing. */
 function answerListenerError(error: unknown): Response {
   const why = error instanceof Error ? error.message : String(error)
   const { status, body } =

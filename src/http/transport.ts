@@ -1,8 +1,9 @@
 /**
- * Requests to nodes of one mesh over `fetch` alone, which serverless functions and browsers have too. If a node gives no answer, or one
- * that says that it can't now, the same request goes to the next one. That is safe, since a change carries an Idempotency-Key: nodes
- * carry it out once. They remember it for a minute, so repetitions end before that. A change whose outcome was not known is the same
- * request when its user makes it again.
+ * Sends requests to the nodes of a mesh using only `fetch`, so it works in browsers and serverless functions. After a
+ * timeout or a transient error, the request fails over to the next node.
+ *
+ * Retries are safe because writes carry an Idempotency-Key, which nodes remember for a minute. If the user repeats a
+ * write whose outcome is unknown, the same key is reused.
  */
 
 import { REAL_TIME } from '../adapters/system/real-time.ts'
@@ -15,12 +16,12 @@ import { ORIGIN_HEADER, type PROGRAM } from './contract.ts'
 import { foreignError } from './foreign-answers.ts'
 
 export interface TransportOptions {
-  /** One node, or several of one mesh. */
+  /** The URL of one node, or the URLs of several nodes in the same mesh. */
   readonly url: string | readonly string[]
   readonly token?: string | undefined
-  /** The time limit of one attempt, ms, in addition to the time that it asks the node to wait. */
+  /** The timeout of one attempt, in addition to the request's long-poll time. */
   readonly timeoutMs: number
-  /** No attempt begins later than so long after the first one, ms. Default: 0, a single attempt. */
+  /** How long to keep retrying, measured from the first attempt. The default of 0 disables retries. */
   readonly repeatMs?: number | undefined
   readonly fetch?: typeof globalThis.fetch | undefined
 }
@@ -30,44 +31,44 @@ export interface HttpRequest {
   readonly body?: string
   readonly waitMs?: number
   readonly signal?: AbortSignal | undefined
-  /** Of a change: without one it is made up. */
+  /** The Idempotency-Key of a write. Generated if omitted. */
   readonly requestId?: string | undefined
-  /** Who schedules. Left out by browsers: each header needs a permission of other nodes. */
+  /** What is scheduling the task. Browsers omit this, because other nodes would have to allow the header in CORS. */
   readonly origin?: Origin | typeof PROGRAM | undefined
-  /** A change that takes no Idempotency-Key: it is not repeated. */
+  /** Disables retries, for a write that does not support an Idempotency-Key. */
   readonly isOnce?: boolean
-  /** Of a status besides 200 and 202 that is an answer too. */
+  /** An HTTP status that counts as success in addition to 200 and 202. */
   readonly alsoAnswers?: number
 }
 
 interface Refusal {
   readonly error: CarillonError
-  /** Another node, or the same one later, may answer. */
+  /** True if a retry may succeed, on this node or another. */
   readonly isPassing: boolean
 }
 
 const TOKEN_PATTERN = /^[\x21-\x7e]+$/
 const REQUEST_ID_PATTERN = /^[\x20-\x7e]{1,255}$/
-/** How long a repeated call is the same request, ms: as long as nodes remember it. */
+/** How long a repeated call reuses its key. This matches the nodes' deduplication window. */
 const SAME_MS = 60_000
-/** Between two attempts once each node was asked, ms: it doubles from the first to the second. */
+/** The exponential backoff that applies after every node has been tried. */
 const PAUSES = { firstMs: 100, mostMs: 2000 }
 
 export class Transport {
   readonly #options: TransportOptions
   #urls: readonly string[]
   readonly #token: string | undefined
-  /** The node that answered last is asked first. */
+  /** The index of the URL to try first, which is the last node that responded. */
   #at = 0
-  /** By what they ask for: the keys of changes whose outcome is not known. */
+  /** The idempotency keys of writes with an unknown outcome, by method, path and body. */
   readonly #open = new Map<string, { readonly requestId: string; readonly madeAt: number }>()
 
-  /** Throws INVALID for a token that can't be sent, and for no address. */
+  /** Throws INVALID for a malformed token or an empty list of URLs. */
   constructor(options: TransportOptions) {
-    // A token has no blanks, so a line break at its end is not part of it (RFC 6750, 2.1).
+    // Trimming is safe, because a bearer token cannot contain whitespace (RFC 6750, section 2.1).
     const token = options.token?.trim()
     if (token !== undefined && !TOKEN_PATTERN.test(token)) {
-      // fetch() would refuse it too, but show it in the error.
+      // fetch() would also reject the token, but would reveal it in the error message.
       throw new CarillonError(
         'INVALID',
         'The token is malformed (its value is not shown). Expected printable ASCII characters without spaces or line breaks.',
@@ -81,7 +82,7 @@ export class Transport {
     this.#urls = urls.map(url => url.replace(/\/+$/, ''))
   }
 
-  /** Nodes come and go: from now on these are asked, the one that answered last before the others. */
+  /** Replaces the node URLs. The current node stays preferred if it is still listed. */
   useUrls(urls: readonly string[]): void {
     if (urls.length === 0) return
     const latest = this.#urls[this.#at]
@@ -89,7 +90,7 @@ export class Transport {
     this.#at = Math.max(0, this.#urls.indexOf(latest ?? ''))
   }
 
-  /** Of the node that is asked first. */
+  /** The URL of the node that is tried first. */
   get url(): string {
     return this.#urls[this.#at] as string
   }
@@ -127,7 +128,7 @@ export class Transport {
     return made
   }
 
-  /** The body of an answer that goes on, of the first node that gives one. Rejects as `request` does. */
+  /** Opens an event stream on the first node that provides one. Rejects with the same errors as `request`. */
   async stream(path: string, request: HttpRequest): Promise<ReadableStream<Uint8Array>> {
     const { signal } = request
     for (let tries = 1; ; tries++) {
@@ -161,7 +162,7 @@ export class Transport {
     }
   }
 
-  /** The next node is asked from now on, unless another call has found that out already. */
+  /** Switches to the next node, unless a concurrent call has already switched. */
   #passOver(at: number): void {
     if (this.#at === at) this.#at = (at + 1) % this.#urls.length
   }
@@ -181,7 +182,7 @@ export class Transport {
     return fetch(`${this.#urls[this.#at]}${path}${search === '' ? '' : `?${search}`}`, {
       method,
       signal: signal === undefined ? over : AbortSignal.any([signal, over]),
-      // Followed, a redirect would send the token to another server.
+      // Following a redirect could send the token to another server.
       redirect: 'manual',
       headers: {
         ...(this.#token === undefined ? {} : { authorization: `Bearer ${this.#token}` }),
@@ -246,7 +247,7 @@ function answerOf<T>(
     if (typeof body === 'object' && body !== null) return { body: body as T }
   }
   return {
-    // A proxy before the node answers so while that is away.
+    // A proxy returns these statuses while it is rate limiting or the node is down.
     isPassing: status === 429 || status >= 500,
     error: foreignError(url, status),
   }
@@ -261,7 +262,7 @@ function aborted(signal: AbortSignal): CarillonError {
   return new CarillonError('ABORTED', message, { cause: signal.reason })
 }
 
-/** Resolves after that time. Rejects with ABORTED. */
+/** Sleeps for `ms`. Rejects with ABORTED if the signal aborts. */
 export async function pause(ms: number, signal: AbortSignal | undefined): Promise<void> {
   await sleep(REAL_TIME, ms, signal)
   if (signal?.aborted === true) throw aborted(signal)

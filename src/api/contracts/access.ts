@@ -16,7 +16,7 @@ export function hasRole(role: Role, needed: Role | 'anyone'): boolean {
 /** The prefix of access keys. */
 export const KEY_HEAD = 'crk_'
 
-/** The name of who has the token of a node. */
+/** The caller name for requests that authenticate with a node's token instead of an access key. */
 export const OWNER = 'token'
 
 /** Manages the access keys of the mesh. */
@@ -32,11 +32,14 @@ export interface AccessKeyCalls {
 }
 
 export interface MemberApis {
-  /** As far as they are known: those of a mesh that does not answer may be missing. */
+  /** Lists the members' API addresses. The list may be incomplete if the mesh does not respond. */
   list(): Promise<readonly MemberApi[]>
-  /** The page of that origin was served by a member. */
+  /** Returns true if a mesh member serves the dashboard from this origin. */
   isPage(origin: string): Promise<boolean>
-  /** The text is the token of a member, which lets in everywhere: it could make itself an access key as well. */
+  /**
+   * Returns true for any member's token. Every node accepts such a token, since its holder could create an access key
+   * anyway.
+   */
   isToken(text: string): Promise<boolean>
 }
 

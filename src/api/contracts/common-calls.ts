@@ -1,6 +1,6 @@
 /**
- * The calls that are the same at a node, at a client, over HTTP and for the command line, with the comments that users read. Each of these
- * extends CommonCalls, so the compiler asks all of them for a call that is added here.
+ * The public methods shared by nodes, clients, the HTTP client and the CLI. Each of them extends CommonCalls, so the
+ * compiler requires all of them to implement a method that is added here.
  */
 
 import type { AlertOptions, AlertView } from '../../engine/alerts/options.ts'

@@ -1,10 +1,12 @@
 /** Constants that a node and its remote callers must agree on. */
 
-/** Runs in one request of a worker. */
+/** Maximum number of runs in one request from an HTTP worker. */
 export const RUNS_MAX = 1000
 
-/** Less than the time limit of common proxies. */
+/** Maximum duration of a long poll, chosen to stay within the timeouts of common proxies. */
 export const WAIT_MS_MAX = 60_000
 
-/** How an Idempotency-Key begins that a client of this package has made for one call: its user may repeat that call under another one. */
+/**
+ * Marks an Idempotency-Key that Carillon's HTTP client generated. If the user repeats the call, the key will differ.
+ */
 export const MADE_KEY = 'made-'

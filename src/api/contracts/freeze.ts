@@ -1,4 +1,4 @@
-/** A freeze, as nodes, clients, the HTTP client and the command line have it in common: its options, and the wait until nothing runs. */
+/** Validates `freeze()` options and waits until no handler is running. Shared by nodes, clients and the CLI. */
 
 import { CarillonError, PASSING_THERE } from '../../errors.ts'
 import { backoffMs, sleep } from '../../lib/try-again.ts'
@@ -14,11 +14,11 @@ import { parseDuration } from '../../model/task/schedule/duration.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { CommonCalls, FreezeOptions } from './common-calls.ts'
 
-/** So long a node has to confirm, ms: one that restarts is back by then. */
+/** How long a node has to confirm the freeze. This is long enough for the node to restart. */
 const SILENT_MS = 10_000
 const PAUSES = { firstMs: 20, mostMs: 250 }
 
-/** Throws INVALID. */
+/** Validates the options of `freeze()`. Throws INVALID. */
 export function checkedFreeze(options: FreezeOptions | undefined): {
   forMs: number
   why: string | undefined
@@ -36,11 +36,14 @@ export function checkedFreeze(options: FreezeOptions | undefined): {
 interface Waiting {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   readonly signal?: AbortSignal | undefined
-  /** Is told of each answer that is waited out. */
+  /** Called after each poll that shows that the freeze is not complete yet. */
   readonly waits?: (progress: FreezeProgress) => Promise<void>
 }
 
-/** Resolves once all nodes are frozen for as long as `wanted` says, and nothing runs. The freeze stays, however this ends. */
+/**
+ * Resolves once all nodes are frozen until at least `wanted.until` and no handler is running. A rejection does not
+ * cancel the freeze.
+ */
 export async function untilStill(
   node: Pick<CommonCalls, 'frozen'>,
   wanted: FreezeView,
@@ -49,7 +52,7 @@ export async function untilStill(
   let wholeAt = clock.monotonic()
   for (let pauses = 0; ; pauses++) {
     const progress = await node.frozen({ signal }).catch((error: unknown) => {
-      // The node that is asked may restart, too.
+      // Tolerate transient errors, because the node being polled may be restarting.
       const mayPass = error instanceof CarillonError && PASSING_THERE.has(error.code)
       if (!mayPass || signal?.aborted === true || clock.monotonic() - wholeAt >= SILENT_MS) throw error
     })

@@ -1,4 +1,4 @@
-/** A retry by hand, as nodes, clients and the HTTP client have it in common: with another payload, from a step on, or only as a plan. */
+/** Helpers for manual retries, shared by nodes and clients: selecting the run, changing the payload and dry runs. */
 
 import { CarillonError } from '../../errors.ts'
 import { mergePatched } from '../../lib/json.ts'
@@ -6,7 +6,7 @@ import { notKept, wereUndone } from '../../model/task/held.ts'
 import type { RunView, TaskView } from '../../model/task/views.ts'
 import type { CallOptions, CommonCalls, PayloadChange, RetryChange, RetryPlan } from './common-calls.ts'
 
-/** The run that a retry of this id means. */
+/** Returns the latest failed, lost or blocked run for a task or run ID. */
 export async function runToRetry(
   node: Pick<CommonCalls, 'runs'>,
   id: string,
@@ -21,7 +21,7 @@ export async function runToRetry(
   )
 }
 
-/** By the rule of model/task/steps/retry.ts. */
+/** Computes which steps a retry would reuse. Must match the engine's logic in model/task/steps/retry.ts. */
 export function retryPlanOf({ id, steps = [] }: RunView, from: string | undefined): RetryPlan {
   const own = steps.filter(({ kind }) => kind !== 'undo')
   const ended = own.filter(({ endedAt }) => endedAt !== null).map(({ name }) => name)
@@ -32,7 +32,7 @@ export function retryPlanOf({ id, steps = [] }: RunView, from: string | undefine
   return { run: id, kept: ended.slice(0, at), again: ended.slice(at) }
 }
 
-/** The payload that the task gets. Throws if it can't get another one. */
+/** Returns the task's new payload. Throws if the task's payload cannot be changed. */
 export function changedPayload(task: TaskView, { payload, merge }: RetryChange): unknown {
   const { id, state, schedule, open } = task
   if (payload !== undefined && merge !== undefined)

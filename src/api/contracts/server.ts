@@ -2,13 +2,13 @@
 
 export interface HttpServer {
   readonly url: string
-  /** For this machine: without TLS. */
+  /** The plain HTTP URL for callers on this machine. */
   readonly localUrl: string
-  /** Takes no more requests, lets current ones end, and closes. Safe to call twice. */
+  /** Stops accepting requests, waits for in-flight requests and closes the server. Safe to call twice. */
   close(): Promise<void>
 }
 
-/** Paths of PEM files. `cert`: with the certificates between it and its root. */
+/** Paths of PEM files. The `cert` file includes any intermediate certificates. */
 export interface TlsFiles {
   readonly cert: string
   readonly key: string
@@ -17,13 +17,13 @@ export interface TlsFiles {
 export interface MountOptions {
   readonly authorize: ((request: object) => unknown) | undefined
   readonly token: string | undefined
-  /** Without a slash at its end. */
+  /** The mount path, without a trailing slash. */
   readonly path: string
 }
 
 export interface MountedApi {
-  /** Returns the answer unless it is written to `response`. */
+  /** Handles a request. Writes to `response` for Node.js-style servers, and otherwise returns a Fetch API Response. */
   answer(request: object, response: object | undefined): Promise<Response | undefined>
-  /** Ends streams and waiting requests; further ones are refused. */
+  /** Ends event streams and long polls, and rejects further requests. */
   close(): void
 }

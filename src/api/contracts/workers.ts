@@ -142,11 +142,11 @@ export type RunEnd = Static<typeof END_BODY>['runs'][number]
 export type OverRun = Static<typeof OVER>['over'][number]
 export type EndAnswer = Static<typeof ENDED>
 
-/** What a node does for workers that fetch their runs. */
+/** The node's side of the protocol for workers that poll for runs over HTTP. */
 export interface WorkerCalls {
-  /** Resolves once there are runs, and without any after `wait`. */
+  /** Resolves as soon as runs are available, or with an empty array after `options.wait`. */
   fetch(options: FetchOptions, signal: AbortSignal): Promise<readonly FetchedRun[]>
-  /** Keeps the leases of these runs. Returns those that no longer count. */
+  /** Renews the leases of these runs. Returns the runs that the worker must stop. */
   heartbeat(runs: readonly HeldRun[]): readonly OverRun[]
   end(runs: readonly RunEnd[]): EndAnswer
 }

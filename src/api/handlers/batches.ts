@@ -1,6 +1,6 @@
 /**
- * Carries out runs of a handler in batches: those that wait are given to it together, up to so many. While it is at its batches no further
- * run comes here, as it might wait for long. Each run has an end of its own.
+ * Groups waiting runs into batches for a batch handler. While all batch slots are busy, the executor accepts no more
+ * runs, because they could wait a long time. Each run in a batch gets its own outcome.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -33,16 +33,16 @@ export interface Batches {
 
 interface BatchParts {
   readonly clock: Pick<Clock, 'defer' | 'setTimer'>
-  /** Batches at a time. */
+  /** Maximum number of concurrent batches. */
   readonly concurrency: number
-  /** It has another capacity than before. */
+  /** Called when the executor's `capacity` changes. */
   readonly changed: () => void
 }
 
 const BATCH_MAX = 1000
 const WAIT_MS_MAX = 60_000
 
-/** Throws INVALID. */
+/** Validates and normalizes the `batch` option. Throws INVALID. */
 export function checkBatch(batch: number | BatchOptions): { readonly max: number; readonly waitMs: number } {
   const { max, wait = 0 } = typeof batch === 'number' ? { max: batch } : (batch ?? {})
   if (!Number.isSafeInteger(max) || max < 1 || max > BATCH_MAX)
@@ -67,9 +67,9 @@ export class BatchExecutor implements Executor {
   readonly #parts: BatchParts
   #waiting: HandlerRun[] = []
   #host: ExecutorHost | undefined
-  /** Of each batch that is under way: how many runs it has. */
+  /** The sizes of the batches in flight. */
   readonly #busy = new Set<{ readonly size: number }>()
-  /** The next batch is about to begin. */
+  /** True if the start of the next batch has been scheduled. */
   #isDue = false
 
   constructor(batches: Batches, parts: BatchParts) {
@@ -77,7 +77,7 @@ export class BatchExecutor implements Executor {
     this.#parts = parts
   }
 
-  /** How many runs it takes, with those that it has. */
+  /** The number of runs that the executor can hold, including those in flight. */
   get capacity(): number {
     let capacity = (this.#parts.concurrency - this.#busy.size) * this.#batches.max
     for (const { size } of this.#busy) capacity += size
@@ -86,7 +86,7 @@ export class BatchExecutor implements Executor {
 
   start(run: HandlerRun, host: ExecutorHost): void {
     this.#host = host
-    // It was on its way when the last batch began: another process may have room.
+    // The run was in transit when the last batch slot filled. Return it, since another process may have capacity.
     if (this.#busy.size >= this.#parts.concurrency) return host.ended(run, 'unstarted', undefined, true)
     this.#waiting.push(run)
     this.#look()
@@ -111,10 +111,10 @@ export class BatchExecutor implements Executor {
     this.#isDue = true
     const begin = (): void => {
       this.#isDue = false
-      // A full one may have begun meanwhile.
+      // Check again, because a full batch may have started in the meantime.
       if (this.#waiting.length > 0 && this.#busy.size < this.#parts.concurrency) void this.#carryOut()
     }
-    // More runs of the same message come in this turn.
+    // Defer even without a wait time, so that the other runs from the same message join the batch.
     if (isFull || waitMs === 0) this.#parts.clock.defer(begin)
     else this.#parts.clock.setTimer(waitMs, begin)
   }
@@ -148,7 +148,7 @@ export class BatchExecutor implements Executor {
     this.#look()
   }
 
-  /** A run whose payload is refused fails alone. */
+  /** Validates a run's payload. An invalid payload fails only that run, not the batch. */
   async #isFit(run: HandlerRun, host: ExecutorHost): Promise<boolean> {
     const { payload } = this.#batches
     if (payload === undefined) return true
@@ -162,7 +162,7 @@ export class BatchExecutor implements Executor {
   }
 }
 
-/** A handler that is left goes on with one run later, and not with a batch. */
+/** Batch handlers cannot use workflow methods, because suspended runs resume individually. */
 const noSteps = (): never => {
   throw new CarillonError(
     'UNSUPPORTED',
@@ -182,7 +182,7 @@ function resultsOf(results: unknown, count: number): readonly unknown[] {
   if (results === undefined) return []
   if (Array.isArray(results) && results.length === count) return results
   const what = Array.isArray(results) ? `${results.length} results` : `a ${typeof results}`
-  // What it did is done: another try would do it again.
+  // Do not retry, because the handler has already done its work.
   const error = new CarillonError(
     'INVALID',
     `The batch handler received ${count} runs but returned ${what}. Return nothing, or an array with one result or Error per run.`,

@@ -1,4 +1,4 @@
-/** The tasks that a handler makes, as definitions: follow-ups, and children that it waits for. Their ids come from its run. */
+/** Encodes the tasks that a handler creates with `run.schedule()` and `run.all()`. Their IDs derive from the run ID. */
 
 import { CarillonError } from '../../errors.ts'
 import { ByteWriter } from '../../lib/bytes.ts'
@@ -20,7 +20,10 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
   readonly #engineCalls: Pick<EngineCalls, 'call'>
   readonly #check: (task: DefinitionInput) => void
 
-  /** `what`: where tasks with other ids are scheduled, a node or a client. `check` throws for a payload that a handler here refuses. */
+  /**
+   * `hostKind` is 'node' or 'client', for error messages. `check` throws if a local handler's schema rejects the
+   * payload.
+   */
   constructor(
     defaults: TaskDefaults,
     what: string,
@@ -33,7 +36,10 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
     this.#engineCalls = engineCalls
   }
 
-  /** Throws UNCONFIRMED: no refusal to answer says that the attempt counts no longer. */
+  /**
+   * Returns whether this attempt is still current. Throws UNCONFIRMED if the query fails, since a failure proves
+   * nothing.
+   */
   async owned({ idempotencyKey: id, attempt, fence }: HandlerRun): Promise<boolean> {
     try {
       return (await this.#engineCalls.call({ method: 'owned', id, attempt, fence })).owned
@@ -83,7 +89,7 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
 
   child(run: HandlerRun, task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array {
     const { message, idempotencyKey } = run
-    // Its key tells it from the others of its run.
+    // Here `key` only distinguishes the child from its siblings. It is not a deduplication key.
     const { key, ...rest } = task ?? {}
     if (rest.id !== undefined)
       throw invalid(
@@ -116,7 +122,7 @@ export class ChildDefinitions implements Pick<RunHost, 'followUp' | 'owned'>, Pi
   }
 }
 
-/** What tasks have that say nothing else, by the profile of a node or a client. */
+/** Returns the default task options for the profile of a node or client. */
 export function defaultsOf(
   profile: Profile,
   parts: Pick<TaskDefaults, 'mintId' | 'idOfKey' | 'now'>,
@@ -125,7 +131,7 @@ export function defaultsOf(
   return { policy, policyText: policyText(policy), ...parts }
 }
 
-/** `run`: whose request it is, and its number among them. */
+/** Encodes a task definition with a deterministic request ID, derived from `run` and `number`. */
 function definitionOf(input: DefinitionInput, run: string, number: number): Uint8Array {
   const out = new ByteWriter(512)
   writeDefinition(out, input, callerOf(run), number)

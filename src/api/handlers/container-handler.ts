@@ -1,6 +1,6 @@
 /**
- * Runs that a program in a container carries out: it reads the payload, writes the result, and logs on stderr. Its exit code says whether it has
- * completed (docs/guides/sandboxed-handlers.md).
+ * Executes runs in containers. The program reads the payload from stdin, writes the result to stdout and logs to
+ * stderr. Its exit code determines the outcome (see docs/guides/sandboxed-handlers.md).
  */
 
 import { execFile } from 'node:child_process'
@@ -13,13 +13,13 @@ import { RESULT_BYTES_MAX } from '../../model/wire/worker-protocol.ts'
 import type { AnyHandler } from './inline-executor.ts'
 import type { HandlerRun } from './run.ts'
 
-/** EX_DATAERR of sysexits.h: the payload is wrong, and will be. */
+/** EX_DATAERR from sysexits.h. The payload is invalid, so a retry cannot succeed. */
 const WRONG_DATA = 65
-/** Of docker and podman: they could not run the container. */
+/** The exit code of Docker and Podman when they cannot start the container. */
 const NOT_RUN = 125
-/** What docker and podman say last, whatever the reason is. */
+/** Matches the generic help line that Docker and Podman print after the actual error. */
 const HINT = /^(?:Run|See) '(?:docker|podman) /
-/** SIGKILL, as shells tell it. */
+/** The exit code that shells report for SIGKILL (128 + 9). */
 const KILLED = 137
 
 export function containerHandler(spec: ContainerSpec, graceMs: number): AnyHandler {
@@ -52,7 +52,7 @@ export function containerHandler(spec: ContainerSpec, graceMs: number): AnyHandl
   }
 }
 
-/** Rejects with INVALID if there is no such program, or no such folder. */
+/** Rejects with INVALID if the container runtime or the runc root file system is missing. */
 export async function checkRuntime({ runtime, image }: ContainerSpec): Promise<void> {
   if (runtime === 'runc' && !existsSync(image))
     throw new CarillonError(

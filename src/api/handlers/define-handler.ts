@@ -1,6 +1,6 @@
 /**
- * A handler together with its options, for places that take functions only: `handlers` of createNode, and files of handlers. It is a function
- * of one run like any other, so tests call it as it is.
+ * Attaches options to a handler function, for the `handlers` option and handler files, which accept only functions. The
+ * result is an ordinary function of one run, so tests can call it directly.
  */
 
 import { handlerLimitOf, type LimitOptions } from '../../model/task/limits.ts'
@@ -76,12 +76,12 @@ export type AnyHandlerOptions<Options extends HandlerOptions> = HandlerOptions e
   ? Options
   : never
 
-/** What stands behind a defined handler. */
+/** The metadata that `defineHandler()` attaches to a function. */
 interface Defined {
   readonly options: HandlerOptions
-  /** What its user wrote; missing from those of an earlier version. */
+  /** The user's original function. Missing if an older version of the package defined the handler. */
   readonly handler?: (of: unknown) => unknown
-  /** Undefined: it takes one run at a time. */
+  /** Undefined unless this is a batch handler. */
   readonly batches: Batches | undefined
 }
 
@@ -94,7 +94,7 @@ type RunArgument<Payload> = Run<Payload> | Pick<Run<Payload>, 'payload'>
 type OneByOne = HandlerOptions & { readonly batch?: undefined }
 type InBatches = HandlerOptions & { readonly batch: number | BatchOptions }
 
-/** Shared by all copies of the package. */
+/** A global symbol, so that all installed copies of the package recognize each other's handlers. */
 const DEFINED = Symbol.for('carillon.handler')
 
 /**
@@ -163,13 +163,16 @@ export function defineHandler(options: HandlerOptions, handler: (of: never) => u
   return defined(handlerOptionsOf(options), handler as (of: unknown) => unknown)
 }
 
-/** The same with options that were checked. Of a handler that has some already, these go before them. */
+/**
+ * Like `defineHandler()`, for options that are already validated. They override options already attached to the
+ * handler.
+ */
 export function defined(options: HandlerOptions, handler: (of: unknown) => unknown): AnyHandler {
   const before = definedIn(handler)
   if (before?.handler !== undefined) return defined({ ...before.options, ...options }, before.handler)
   const { payload, batch } = options
   const batches = batch === undefined ? undefined : batchesOf(batch, { handler, payload })
-  // A function of its own: the user's may be defined twice.
+  // Wrap the user's function instead of modifying it, because it may be defined twice with different options.
   const one =
     batches === undefined
       ? (run: unknown) => handler(run)
@@ -179,12 +182,12 @@ export function defined(options: HandlerOptions, handler: (of: unknown) => unkno
   }) as AnyHandler
 }
 
-/** Undefined: it is a plain function. */
+/** Returns the metadata from `defineHandler()`, or undefined for a plain function. */
 export function definedIn(handler: unknown): Defined | undefined {
   return (handler as { readonly [DEFINED]?: Defined })[DEFINED]
 }
 
-/** The text of what its user wrote: another one has other steps. */
+/** Returns the source code of the user's function, which is used to detect workflow code changes. */
 export function sourceOf(handler: AnyHandler): string {
   return String(definedIn(handler)?.handler ?? handler)
 }
@@ -204,7 +207,7 @@ function onlyOf(results: unknown): unknown {
 
 const KNOWN = ['concurrency', 'limit', 'version', 'capture', 'payload', 'batch', 'broadcast'] as const
 
-/** The options of a handler. Throws INVALID. */
+/** Validates handler options. Throws INVALID. */
 export function handlerOptionsOf(options: HandlerOptions | undefined): HandlerOptions {
   const checked = optionsOf(options, KNOWN, adviceForHandler)
   checkCount('concurrency', checked.concurrency, CONCURRENCY_MAX)
@@ -229,7 +232,7 @@ function checkCount(field: string, value: number | undefined, most: number): voi
   throw invalid(field, value, `a whole number from 1 to ${most}`)
 }
 
-/** The names in BullMQ, Agenda and pg-boss. */
+/** Names of the concurrency option in BullMQ, Agenda and pg-boss. */
 const CONCURRENCY = [
   'teamsize',
   'teamconcurrency',

@@ -1,7 +1,6 @@
 /**
- * A handler that stands elsewhere than in the user's program text: in a file, which is carried out in this thread, in others, or in
- * processes. It is a function like any other handler, and carries with it where a node runs it: so `handlers` takes it, and tests of users
- * call it as it is.
+ * Implements `handlerAt()`, for handlers in a file, a container or an HTTP service. The result is an ordinary function
+ * that tests can call. The function carries a placement, which describes where a node should execute the handler.
  */
 
 import { redactUrl } from '../../lib/redact.ts'
@@ -31,7 +30,7 @@ export type HandlerOf<M> = (M extends { readonly default: infer F } ? F : M) ext
   ? (...run: Args) => Promise<Awaited<Result>>
   : Handler
 
-/** What workers of its own need to know of a handler. */
+/** The configuration of a handler's dedicated threads or processes. */
 export interface WorkersPlace {
   readonly run: 'thread' | 'process'
   readonly file: string
@@ -41,15 +40,15 @@ export interface WorkersPlace {
 
 export interface Place {
   readonly options: HandlerOptions
-  /** The handler for this thread. Rejects with INVALID. */
+  /** Loads the handler into this thread. Rejects with INVALID if loading fails. */
   readonly load: () => Promise<AnyHandler>
-  /** Undefined: it is called in this thread. */
+  /** Undefined if the handler is called in the application thread. */
   readonly workers?: WorkersPlace | undefined
-  /** Lets go of what it keeps for the next run. */
+  /** Releases resources that are reused between runs, such as HTTP connections. */
   readonly close?: (() => void) | undefined
 }
 
-/** Shared by all copies of the package: that of a handlers file may be another one than that of the command line. */
+/** A global symbol, because a handlers file and the CLI may load different copies of the package. */
 const PLACE = Symbol.for('carillon.place')
 
 /**
@@ -83,7 +82,7 @@ export function handlerAt<M = Handler>(at: URL | string, options: HandlerAtOptio
   return Object.assign(handler, { [PLACE]: place }) as unknown as HandlerOf<M>
 }
 
-/** Undefined: it is a function of the user's own. */
+/** Returns the placement from `handlerAt()`, or undefined for a plain function. */
 export function placeOf(handler: unknown): Place | undefined {
   return (handler as { readonly [PLACE]?: Place })[PLACE]
 }
@@ -101,7 +100,7 @@ function placeAt(at: URL | string, given: HandlerAtOptions): Place {
 function containerPlace(at: URL | string, given: ContainerOptions): Place {
   const { options, spec, graceMs } = checkedContainerPlace(at, given)
   const load = async (): Promise<AnyHandler> => {
-    // Its code is loaded for those who have one.
+    // Load the container code only in applications that use it.
     const { checkRuntime, containerHandler } = await import('./container-handler.ts')
     await checkRuntime(spec)
     return containerHandler(spec, graceMs)

@@ -1,4 +1,4 @@
-/** Loads a handler that is the default export of a file: the same file serves in the user's thread, in others, and in processes. */
+/** Loads a handler from a file's default export. Used in the application thread, worker threads and child processes. */
 
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
@@ -7,7 +7,7 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 import { CarillonError } from '../../errors.ts'
 import type { AnyHandler } from './inline-executor.ts'
 
-/** `url`: of the file. Rejects with INVALID, which says what is wrong with it. */
+/** Imports the handler at a file URL. Rejects with an INVALID error that explains any failure. */
 export async function loadHandler(url: string): Promise<AnyHandler> {
   const full = fileURLToPath(url)
   const nearby = relative(process.cwd(), full)
@@ -20,7 +20,7 @@ export async function loadHandler(url: string): Promise<AnyHandler> {
   } catch (error) {
     throw wrong(moduleFailure(error, { path, full, ...THIS_NODE }))
   }
-  // Compilers to CommonJS put it one level deeper.
+  // Code that was compiled to CommonJS nests the default export one level deeper.
   const handle = typeof main === 'object' ? (main as { default?: unknown } | null)?.default : main
   if (typeof handle === 'function') return handle as AnyHandler
   throw wrong(`${path} has no function as its default export. Write \`export default function (run) {}\`.`)
@@ -30,9 +30,9 @@ function wrong(why: string): CarillonError {
   return new CarillonError('INVALID', why, { field: 'handler' })
 }
 
-/** The Node that loads it. */
+/** Describes the Node.js runtime that loads the file. */
 export interface Runtime {
-  /** False where it runs no TypeScript. */
+  /** Whether this Node.js version can run TypeScript files directly. */
   readonly stripsTypes: boolean
   readonly nodeVersion: string
 }
@@ -43,12 +43,12 @@ export const THIS_NODE: Runtime = {
 }
 
 interface LoadedFile extends Runtime {
-  /** As the user wrote it. */
+  /** The path as the user wrote it, for error messages. */
   readonly path: string
   readonly full: string
 }
 
-/** Why a file of the user's can't be loaded, in one line with the place, and what to do. */
+/** Describes a failed import in one line, with the source location and a suggested fix. */
 export function moduleFailure(error: unknown, { path, full, nodeVersion }: LoadedFile): string {
   if (!(error instanceof Error)) return `${path} threw an error while loading: ${String(error)}`
   const { code } = error as NodeJS.ErrnoException
@@ -70,7 +70,7 @@ export function noTypes(path: string, version: string): string {
   return `${path} is TypeScript, and this Node.js version (${version}) cannot strip types. Use Node 22.18 or newer, set NODE_OPTIONS=--experimental-strip-types, or compile the file to JavaScript.`
 }
 
-/** A missing import. Node looks for the exact file name, while compilers and bundlers try endings. */
+/** Explains a missing import. Node.js requires the exact file name, whereas compilers and bundlers try extensions. */
 function notFound(message: string, path: string, full: string): string {
   const missing = /(?:Cannot find (?:package|module)|Directory import) '([^']+)'/.exec(message)?.[1]
   if (missing === undefined) return `${path} imports a module that was not found: ${message.split('\n')[0]}`
@@ -96,27 +96,27 @@ function notFound(message: string, path: string, full: string): string {
 
 const ENDINGS = ['.ts', '.mts', '.cts', '.js', '.mjs', '.cjs', '.json']
 
-/** The path in the form of an import: './util.ts'. */
+/** Formats a path as a relative import specifier, such as './util.ts'. */
 function specifierOf(folder: string, target: string): string {
   const path = relative(folder, target).replaceAll(sep, '/')
   return path.startsWith('.') ? path : `./${path}`
 }
 
-/** `npm init` makes packages whose files are CommonJS. */
+/** Suggests a fix for common module errors, such as ESM syntax in the CommonJS package that `npm init` creates. */
 function moduleAdvice(message: string, path: string): string {
-  // Types are removed before loading, so Node can't tell that the import meant one.
+  // Node.js only strips type syntax, so it cannot know that a plain import refers to a type.
   if (/does not provide an export named/.test(message) && /\.[cm]?ts$/.test(path))
     return '. If the import is a type, write `import type`.'
   if (!/token 'export'|import statement outside/.test(message) || !/\.[jt]s$/.test(path)) return ''
   return `. The nearest package.json makes this file CommonJS. Rename the file to ${path.replace(/([jt]s)$/, 'm$1')}, or run \`npm pkg set type=module\`.`
 }
 
-/** The place of the error in the user's file: 'handlers.ts:3:12'. */
+/** Returns the error's location in the user's file, such as 'handlers.ts:3:12'. */
 function placeOf(error: Error, full: string): string | undefined {
   return snippetPlace(error.stack ?? '') ?? framePlace(error.stack ?? '', full)
 }
 
-/** For a stack that begins with the place, the source line and a caret below the column. */
+/** Parses a stack that starts with the location, the source line and a caret under the column. */
 function snippetPlace(stack: string): string | undefined {
   const [place = '', ...rest] = stack.split('\n')
   const match = /^(?:file:\/\/)?(\/.*|[A-Za-z]:.*):(\d+)$/.exec(place)
@@ -135,7 +135,7 @@ function framePlace(stack: string, full: string): string | undefined {
   return place === null ? undefined : `${full}:${place[1]}:${place[2]}`
 }
 
-/** import() does not report the place of a syntax error; `node --check` does. */
+/** Locates a syntax error with `node --check`, because `import()` does not report the location. */
 function checkedPlace(full: string): string | undefined {
   const { stderr } = spawnSync(process.execPath, ['--check', full], { encoding: 'utf8', timeout: 10_000 })
   return snippetPlace(stderr ?? '')

@@ -1,8 +1,9 @@
 /**
- * What a handler gets, and what the types of handlers tell of tasks and messages: `node.schedule()`, `node.send()` and `run.all()` check payloads by them, and know
- * the results. A name without a handler stays possible, untyped.
+ * The `Run` type, and helper types that infer payloads, messages and results from handlers for `node.schedule()`,
+ * `node.send()` and `run.all()`. A name without a known handler is allowed but untyped.
  *
- * A handler can't name the type of all handlers, as it is one of them. So these are registered once for the whole program:
+ * A handler cannot refer to the type of all handlers without a circular reference, so the application registers that
+ * type once:
  *
  *   declare module 'carillon' {
  *     interface Register { handlers: typeof handlers }

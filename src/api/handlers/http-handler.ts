@@ -1,10 +1,12 @@
 /**
- * Runs that another service carries out: each is a POST, whose answer is the result. The service may get one more than once, with the same
- * `idempotency-key`, and knows by the signature who has sent it (docs/guides/http-handlers.md).
+ * Executes runs by sending signed POST requests to a service. The response body is the result. The service may receive
+ * a run more than once, with the same `idempotency-key` (see docs/guides/http-handlers.md).
  *
- * A service that is too busy says until when: this process sends nothing there until then, and the runs that wait count no attempt.
+ * If the service responds with Retry-After, this process pauses the handler's requests. The wait does not consume an
+ * attempt.
  *
- * Invariant: of an at-most-once run no request is sent after one that may have reached the service. Noticed by: test/node/http-handler.test.ts.
+ * Invariant: an at-most-once run is never resent after a request that may have reached the service. Tested by
+ * test/node/http-handler.test.ts.
  */
 
 import { createHmac } from 'node:crypto'
@@ -29,39 +31,39 @@ interface Answer {
   readonly body: string
 }
 
-/** How far a request has come. */
+/** How far a request progressed, which determines whether it is safe to resend. */
 interface RequestState {
-  /** Its connection had carried others before. */
+  /** True if the request reused a keep-alive connection. */
   readonly isReused: boolean
-  /** The service may have got it. */
+  /** True once connected. From then on, the service may have received the request. */
   readonly isConnected: boolean
   readonly isAnswered: boolean
 }
 
-/** Codes of a connection that the other side has closed. */
+/** Error codes for a connection that the peer has closed. */
 const CUT: readonly string[] = ['ECONNRESET', 'EPIPE']
-/** A longer wait is asked for by mistake, and none would ask again without a pause, ms. */
+/** Bounds for Retry-After. A longer delay is probably a mistake, and a zero delay would cause a busy loop. */
 const WAIT_MS_MAX = 3_600_000
 const WAIT_MS_MIN = 100
-/** Of an answer that is an error: what is kept of its text. */
+/** Maximum number of characters from an error response to include in the error message. */
 const REASON_LENGTH_MAX = 500
-/** Where a run has no other attempt, and there is no connection, it is tried again for so long, ms: the service may be starting. */
+/** How long an at-most-once run keeps trying to connect. It gets no second attempt, and the service may be starting. */
 const UNREACHED_MS_MAX = 10_000
 const UNREACHED_PAUSE_MS = 250
-/** What is worth another attempt. 409: the service is still at an earlier one. */
+/** The 4xx statuses that allow a retry. 409 means that the service is still processing an earlier attempt. */
 const PASSING: readonly number[] = [408, 409, 425, 429]
 
 export class HttpHandler {
   readonly #target: HttpTarget
   readonly #agent: http.Agent
-  /** Its connections are new, so the service has not closed them while they were idle. */
+  /** An agent without keep-alive, which avoids idle connections that the service may already have closed. */
   readonly #freshAgent: http.Agent
   readonly #request: typeof http.request
-  /** Nothing is sent before, epoch ms: the service has said so. */
+  /** The time from the last Retry-After header, in epoch ms. No request is sent before this time. */
   #openAt = 0
 
   constructor(target: HttpTarget) {
-    // An import would load all of fetch and WebSocket with it, in every process that imports the package.
+    // A static import of node:http would also load fetch and WebSocket in every process that imports the package.
     const { Agent, request } = process.getBuiltinModule(
       target.url.protocol === 'https:' ? 'node:https' : 'node:http',
     )
@@ -80,13 +82,13 @@ export class HttpHandler {
       const waitMs =
         status === 429 || status === 503 ? retryAfterMs(answer.headers['retry-after']) : undefined
       if (waitMs !== undefined) this.#openAt = Math.max(this.#openAt, Date.now() + waitMs)
-      // A proxy says 503, too, when the service has died over the request.
+      // A proxy also returns 503 if the service crashed while processing the request.
       const mayBeDone = status === 503 && run.message.isOnce === true
       if (waitMs === undefined || mayBeDone) throw this.#failure(answer)
     }
   }
 
-  /** Closes the connections that are kept for the next run. */
+  /** Closes the keep-alive connections. */
   close(): void {
     this.#agent.destroy()
   }
@@ -113,7 +115,7 @@ export class HttpHandler {
         if (run.signal.aborted) throw run.signal.reason
         const { isReused, isConnected, isAnswered } = state()
         const { code = '' } = error as NodeJS.ErrnoException
-        // Most likely the service has closed the connection while it was idle.
+        // The service probably closed the idle keep-alive connection, so retry on a new connection.
         if (isReused && !isAnswered && CUT.includes(code)) {
           agent = this.#freshAgent
           continue
@@ -195,7 +197,7 @@ export class HttpHandler {
       'carillon-scheduled-at': new Date(scheduledAt).toISOString(),
       ...(run.backfilled ? { 'carillon-backfilled': 1 } : {}),
       ...(fence === undefined ? {} : { 'carillon-fence': fence }),
-      // Headers have no other letters than those of English.
+      // Percent-encode the tenant, because header values must be ASCII.
       ...(tenant === undefined ? {} : { 'carillon-tenant': encodeURIComponent(tenant) }),
       ...(secret === undefined
         ? {}
@@ -212,20 +214,20 @@ export class HttpHandler {
 }
 
 interface Signed {
-  /** Epoch seconds. */
+  /** The signing time, in epoch seconds. */
   readonly at: number
   readonly key: string
   readonly fence: string | undefined
   readonly body: Buffer
 }
 
-/** None of the first three has a line break, so no other request has the same text. */
+/** Signs a request. The signed string is unambiguous, because only the body can contain a newline. */
 function signatureOf(secret: string, { at, key, fence = '', body }: Signed): string {
   const mac = createHmac('sha256', secret).update(`${at}\n${key}\n${fence}\n`).update(body)
   return `t=${at},v1=${mac.digest('hex')}`
 }
 
-/** Undefined: none is asked for, or not in a way that can be read. */
+/** Converts a Retry-After header to milliseconds. Returns undefined if the header is missing or malformed. */
 export function retryAfterMs(header: string | undefined): number | undefined {
   if (header === undefined) return undefined
   const ms = /^\d+$/.test(header) ? Number(header) * 1000 : Date.parse(header) - Date.now()
@@ -238,7 +240,7 @@ function resultOf({ headers, body }: Answer): unknown {
   try {
     return JSON.parse(body)
   } catch (cause) {
-    // It has done the work: again would be no better.
+    // Do not retry, because the service has already done the work.
     throw Object.assign(
       new Error(`The response has a JSON content type, but its body is not valid JSON: ${textOf(cause)}`),
       {
@@ -257,7 +259,7 @@ function tooLong(): Error {
 }
 
 function textOf(error: unknown): string {
-  // Of several addresses none answered.
+  // Node.js throws an AggregateError if all addresses of a host fail. Report the first error.
   const { errors } = error as { errors?: readonly unknown[] }
   const first = errors?.[0] ?? error
   return first instanceof Error ? first.message : String(first)

@@ -1,4 +1,4 @@
-/** Calls a handler in the user's thread, and makes an outcome of what it returns or throws. */
+/** Calls a handler in the current thread, and converts its return value or exception into a run outcome. */
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { invokeHandler } from '../../adapters/system/call-stack.ts'
@@ -57,7 +57,7 @@ export function abortRun(run: HandlerRun, reason: AbortReason): void {
   run.abort(new CarillonError('ABORTED', ABORT_TEXT[reason]))
 }
 
-/** Ends a run with what its handler returned. */
+/** Finishes an attempt with the handler's return value. */
 export function completed(run: HandlerRun, host: ExecutorHost, result: unknown, isAsync: boolean): void {
   if (run.hasSteps && !run.steps.hasEnded) return withSteps(run, host, result)
   let body: string | undefined
@@ -70,7 +70,7 @@ export function completed(run: HandlerRun, host: ExecutorHost, result: unknown, 
   host.ended(run, 'completed', body, isAsync)
 }
 
-/** The work is done, and who looks for its result has to find out why a part is missing. */
+/** Logs a warning if JSON serialization dropped part of the result. The run still completes, since its work is done. */
 function tellLost(run: HandlerRun, result: unknown, text: string): void {
   const lost = lostPart(result, text)
   if (lost !== undefined)
@@ -81,7 +81,9 @@ function tellLost(run: HandlerRun, result: unknown, text: string): void {
     )
 }
 
-/** A handler ends once its steps have, and as it should only if it has asked for all that it did before. */
+/**
+ * Finishes a workflow once its steps have settled. The run completes only if the handler replayed all recorded steps.
+ */
 function withSteps(run: HandlerRun, host: ExecutorHost, result: unknown): void {
   const { steps } = run
   steps.whenIdle(() => {
@@ -91,7 +93,8 @@ function withSteps(run: HandlerRun, host: ExecutorHost, result: unknown): void {
       steps.complete()
       return completed(run, host, result, true)
     }
-    // Released programs count on an end where no attempt is left.
+    // On the last attempt, fail instead of blocking the run, because applications written for earlier releases expect
+    // it to finish.
     if (run.message.isLast !== true) return steps.holdAtEnd(forgotten)
     const names = forgotten.map(entry => `"${shownName(entry)}"`).join(', ')
     const why = `The handler returned without calling ${names}, which this run completed earlier. Restore the missing steps and retry the run, or retry with ignoreStepChanges.`
@@ -101,7 +104,7 @@ function withSteps(run: HandlerRun, host: ExecutorHost, result: unknown): void {
   })
 }
 
-/** Ends a run with what its handler threw. */
+/** Finishes an attempt with the error that the handler threw. */
 export function failed(run: HandlerRun, host: ExecutorHost, error: unknown, isAsync: boolean): void {
   if (run.hasSteps && !run.steps.hasEnded) {
     const { steps } = run
@@ -116,7 +119,10 @@ export function failed(run: HandlerRun, host: ExecutorHost, error: unknown, isAs
   host.ended(run, isRetryable(error) ? 'failed' : 'fatal', errorText(thrownError(error)), isAsync)
 }
 
-/** Anything with a `then` may call back twice, or throw: a promise around it does not. */
+/**
+ * Wraps a thenable in a native promise, because a thenable may call back twice or throw. Returns undefined for other
+ * values.
+ */
 function promiseOf(result: unknown): Promise<unknown> | undefined {
   if (result instanceof Promise) return result
   const isObject = (typeof result === 'object' && result !== null) || typeof result === 'function'
@@ -124,7 +130,7 @@ function promiseOf(result: unknown): Promise<unknown> | undefined {
   return isThenable ? Promise.resolve(result) : undefined
 }
 
-/** Throws INVALID. */
+/** Serializes a result as JSON. Throws INVALID if the result is too large or not serializable. */
 export function resultText(result: unknown): string | undefined {
   let text: string | undefined
   try {
@@ -160,8 +166,8 @@ const METHODS = ['log', 'info', 'warn', 'error', 'debug'] as const
 let runs: AsyncLocalStorage<HandlerRun> | undefined
 
 /**
- * The handler, with what it writes to the console kept as lines of its run; it is printed all the same. A line belongs
- * to the run in whose asynchronous context it is written, so runs that go on at the same time keep theirs apart.
+ * Wraps a handler so that its console output is also written to the run's log. AsyncLocalStorage attributes each line
+ * to the correct run when runs are concurrent.
  */
 export function withConsole(handle: AnyHandler): AnyHandler {
   runs ??= watchConsole()
@@ -169,7 +175,7 @@ export function withConsole(handle: AnyHandler): AnyHandler {
   return run => storage.run(run, handle, run)
 }
 
-/** Only programs that capture have a changed console. */
+/** Patches the console methods. This happens only if a handler uses `capture`. */
 function watchConsole(): AsyncLocalStorage<HandlerRun> {
   const storage = new AsyncLocalStorage<HandlerRun>()
   for (const method of METHODS) {

@@ -1,6 +1,6 @@
 /**
- * Payloads are checked by any validator that speaks Standard Schema (standardschema.dev), as zod, valibot and arktype do: when a task is
- * scheduled by a process that has its handler, and when it runs. The handler gets what the validator makes of the payload.
+ * Validates payloads with a Standard Schema validator such as Zod, Valibot or ArkType. Validation happens before each
+ * run, and also in `schedule()` if the process has the handler. The handler receives the parsed value.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -55,19 +55,19 @@ export function isPayloadSchema(value: unknown): value is PayloadSchema {
   return isObject && typeof (value as Partial<PayloadSchema>)['~standard']?.validate === 'function'
 }
 
-/** Throws INVALID. A validator that answers later is asked only when the task runs. */
+/** Throws INVALID for an invalid payload. An asynchronous validator takes effect only when the task runs. */
 export function checkPayload(schema: PayloadSchema, payload: unknown, name: string, field: string): void {
   const checked = schema['~standard'].validate(payload)
   if (checked instanceof Promise) checked.catch(() => undefined)
   else if (checked.issues !== undefined) throw refused(checked.issues, name, field)
 }
 
-/** The run as its handler gets it. Throws INVALID, or rejects with it: that payload is never tried again. */
+/** Returns the run with its parsed payload. An invalid payload throws or rejects with a non-retryable INVALID error. */
 export function runWithPayload(schema: PayloadSchema, run: HandlerRun): HandlerRun | Promise<HandlerRun> {
   const taken = (checked: Checked<unknown>): HandlerRun => {
     if (checked.issues !== undefined)
       throw Object.assign(refused(checked.issues, run.name, 'payload'), { retryable: false })
-    // Tests of users call handlers with objects of their own.
+    // Unit tests may call the handler with a plain object instead of a real run.
     if (!(run instanceof HandlerRun)) return { ...(run as object), payload: checked.value } as HandlerRun
     run.takePayload(checked.value)
     return run

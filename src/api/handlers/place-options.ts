@@ -1,4 +1,4 @@
-/** Where the runs of a handler are carried out, and within which bounds: the options of `handlerAt()` and of `handle()` with a file. */
+/** The options of `handlerAt()` and `handle()` that select where a handler executes and set its resource limits. */
 
 import { fileURLToPath } from 'node:url'
 import { type ContainerSpec, RUNTIMES, type RuntimeName } from '../../adapters/containers/runtime.ts'
@@ -163,7 +163,7 @@ interface CheckedFilePlace {
   readonly memoryMb: number | undefined
 }
 
-/** Options of a handler, wherever its runs are carried out. */
+/** Options that are valid for every value of `run`. */
 const PLACED = ['run', 'concurrency', 'limit', 'version', 'capture', 'broadcast'] as const
 const KNOWN = [...PLACED, 'grace', 'memoryMb'] as const
 const FILE_PLACES: ReadonlyArray<CheckedFilePlace['run']> = ['inline', 'thread', 'process']
@@ -172,10 +172,10 @@ const GRACE_MS_MAX = 3_600_000
 const MEMORY_MB_MIN = 16
 const MEMORY_MB_MAX = 1024 * 1024
 
-/** Of any place. */
+/** The combined options of inline, thread and process handlers. */
 type Loose = Omit<ThreadOptions, 'run'> & { readonly run?: CheckedFilePlace['run'] | undefined }
 
-/** Throws INVALID. */
+/** Validates the options of a file handler. Throws INVALID. */
 export function checkedFilePlace(given: FileOptions): CheckedFilePlace {
   const { run = 'inline', grace, memoryMb, ...rest } = optionsOf<Loose>(given, KNOWN)
   const options = handlerOptionsOf(rest)
@@ -193,7 +193,6 @@ export function checkedFilePlace(given: FileOptions): CheckedFilePlace {
   return { run, options, graceMs: checkedGrace(grace), memoryMb }
 }
 
-/** Throws INVALID. */
 function checkMemory(memoryMb: number | undefined): void {
   const isMemory =
     Number.isSafeInteger(memoryMb) && Number(memoryMb) >= MEMORY_MB_MIN && Number(memoryMb) <= MEMORY_MB_MAX
@@ -201,7 +200,7 @@ function checkMemory(memoryMb: number | undefined): void {
     throw invalid('memoryMb', memoryMb, `a whole number from ${MEMORY_MB_MIN} to ${MEMORY_MB_MAX}`)
 }
 
-/** In ms. Throws INVALID. */
+/** Returns the `grace` option in milliseconds. Throws INVALID. */
 function checkedGrace(grace: string | number | undefined): number {
   const graceMs = parseDuration(grace ?? GRACE, 'grace')
   if (graceMs > GRACE_MS_MAX) throw invalid('grace', grace, 'a duration up to 1 hour')
@@ -217,7 +216,7 @@ interface CheckedHttpPlace {
   readonly target: Omit<HttpTarget, 'url'>
 }
 
-/** Throws INVALID. */
+/** Validates the options of an HTTP handler. Throws INVALID. */
 export function checkedHttpPlace(given: HttpOptions): CheckedHttpPlace {
   const { run: _, secret, headers = {}, timeout, ...rest } = optionsOf(given, HTTP_KNOWN)
   const options = handlerOptionsOf(rest)
@@ -231,7 +230,7 @@ export function checkedHttpPlace(given: HttpOptions): CheckedHttpPlace {
       validateHeaderName(name)
       validateHeaderValue(name, value)
     } catch {
-      // Its value may be a secret.
+      // Omit the header value from the error, because it may be a secret.
       throw invalid(
         `headers["${name}"]`,
         undefined,
@@ -256,10 +255,9 @@ const KNOWN_OF_CONTAINERS = [
   ...(['command', 'runtime', 'memoryMb', 'cpus', 'network', 'env', 'flags', 'grace'] as const),
 ] as const
 const CPUS_MIN = 0.01
-/** A name of a variable. */
 const VARIABLE = /^[A-Za-z_][A-Za-z0-9_]*$/
 
-/** For handlers that run in containers. Throws INVALID. */
+/** Validates the options of a container handler. Throws INVALID. */
 export function checkedContainerPlace(at: unknown, given: ContainerOptions): CheckedContainerPlace {
   const {
     run: _,
@@ -286,7 +284,7 @@ export function checkedContainerPlace(at: unknown, given: ContainerOptions): Che
   if (typeof env !== 'object' || env === null)
     throw invalid('env', env && typeof env, 'an object with string values')
   for (const [name, value] of Object.entries(env)) {
-    // Its value may be a secret.
+    // Omit the variable's value from the error, because it may be a secret.
     if (typeof value !== 'string' || value.includes('\0') || !VARIABLE.test(name))
       throw invalid(
         `env.${name}`,
@@ -306,7 +304,7 @@ export function checkedContainerPlace(at: unknown, given: ContainerOptions): Che
 }
 
 function imageOf(at: unknown): string {
-  // What begins like a flag would be one.
+  // Reject a leading dash, because the container runtime would parse the name as a flag.
   if (typeof at === 'string' && /^[a-z0-9]\S*$/i.test(at)) return at
   throw invalid('handler', at, "the name of an image, like 'alpine:3.20'")
 }

@@ -1,6 +1,6 @@
 /**
- * Brings each handler to where its runs are carried out: to the worker of this thread, or to workers of its own. When a name gets another
- * handler, the one before goes on until the new one is there.
+ * Registers each handler with the application thread's worker, or starts dedicated threads or processes for it. When a
+ * handler is replaced, the old handler keeps running until the new handler is ready.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -18,19 +18,19 @@ import { checkPayload, type PayloadSchema } from './payload-schema.ts'
 
 interface PlacedParts {
   readonly worker: Worker
-  /** Undefined: there are none. */
+  /** Undefined if dedicated threads and processes are not supported, as on a client. */
   readonly handlerWorkers: HandlerWorkers | undefined
   readonly clock: Pick<Clock, 'defer' | 'setTimer'>
 }
 
 interface PlacedOptions {
-  /** The name of this process among all workers. */
+  /** The worker name that identifies this process in the mesh. */
   readonly worker: string
   readonly profile: Profile
   readonly what: string
   readonly capture?: 'console' | undefined
   readonly labels?: readonly string[] | undefined
-  /** Of handlers that state none of their own. */
+  /** Limits by handler name, for handlers without their own `limit` option. */
   readonly limits?: ReadonlyMap<string, HandlerLimit> | undefined
 }
 
@@ -38,11 +38,11 @@ export class PlacedHandlers {
   readonly #parts: PlacedParts
   readonly #named = new Set<string>()
   readonly #options: PlacedOptions
-  /** Names of handlers that have workers of their own, or are about to. */
+  /** Names of the handlers whose dedicated workers are running or starting. */
   readonly #elsewhere = new Set<string>()
 
   readonly #closing = new Set<() => void>()
-  /** By handler: what payloads have to be. */
+  /** Payload schemas by handler name. */
   readonly #payloads = new Map<string, PayloadSchema>()
 
   constructor(parts: PlacedParts, options: PlacedOptions) {
@@ -50,12 +50,12 @@ export class PlacedHandlers {
     this.#options = options
   }
 
-  /** A function is there at once, without a promise. Options that are given here go before those of the place. */
-  /** Handlers that have a limit, and that this process does not have. */
+  /** The names in the `limits` option that match no handler in this process. */
   get missing(): string[] {
     return [...(this.#options.limits?.keys() ?? [])].filter(name => !this.#named.has(name))
   }
 
+  /** Registers a handler. A plain function is available immediately. `options` override those from `handlerAt()`. */
   set(name: string, handler: AnyHandler, options: HandlerOptions = {}): Promise<void> | undefined {
     const place = placeOf(handler)
     this.#payloads.delete(name)
@@ -69,12 +69,15 @@ export class PlacedHandlers {
     return place.load().then(loaded => this.#here(name, loaded, all))
   }
 
-  /** Some handler here says what its payloads are. */
+  /** True if any local handler has a payload schema. */
   get checksPayloads(): boolean {
     return this.#payloads.size > 0
   }
 
-  /** Throws INVALID if the handler is known here, and does not take the payload as it will get it. `at`: where the task stands. */
+  /**
+   * Throws INVALID if a local handler's schema rejects the payload after a JSON round trip. `at` is the task's field
+   * path, for the error message.
+   */
   checkPayload({ name, payload }: Pick<DefinitionInput, 'name' | 'payload'>, at: string): void {
     const schema = this.#payloads.get(name)
     if (schema === undefined) return
@@ -82,12 +85,12 @@ export class PlacedHandlers {
     checkPayload(schema, value, name, at === '' ? 'payload' : `${at}.payload`)
   }
 
-  /** No run begins any more. */
+  /** Releases the handlers' resources. Call this once no more runs will start. */
   close(): void {
     for (const close of this.#closing) close()
   }
 
-  /** Wherever its runs are carried out, this process states the limit. */
+  /** Declares the handler's limit through this thread's worker, even if the handler executes elsewhere. */
   #limit(name: string, { limit }: HandlerOptions): void {
     this.#named.add(name)
     const stated = limit === undefined ? this.#options.limits?.get(name) : handlerLimitOf(limit)
@@ -108,14 +111,15 @@ export class PlacedHandlers {
       )
       worker.add(name, executor, concurrency, version, broadcast)
     } else {
-      // A line of the console belongs to no single run of a batch.
+      // Batch handlers do not capture console output, because a line cannot be attributed to one run.
       const changed = (): void => worker.setCapacity(executor, executor.capacity)
       const executor = new BatchExecutor(known.batches, { clock, concurrency: concurrency ?? 1, changed })
       worker.add(name, executor, executor.capacity, version, broadcast)
       changed()
     }
     if (!this.#elsewhere.delete(name)) return undefined
-    // Who sets a function awaits nothing; if the node closes meanwhile, its workers end with it.
+    // Ignore errors, because nobody awaits the registration of a plain function. Closing the node stops the workers
+    // anyway.
     return this.#parts.handlerWorkers?.end(name).catch(() => undefined)
   }
 

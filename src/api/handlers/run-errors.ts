@@ -1,4 +1,4 @@
-/** Errors of handlers, in the shape in which they are kept. */
+/** Converts handler errors to and from their stored form. */
 
 import { CarillonError } from '../../errors.ts'
 import type { RunView } from '../../model/task/views.ts'
@@ -19,7 +19,7 @@ export class NonRetryableError extends Error {
   readonly retryable = false
 }
 
-/** Thrown where others carry out a run, and did not say how it ended. Of an at-most-once run the end is not known then. */
+/** Thrown if an external service may have executed an at-most-once run but did not report the outcome. */
 export class EndUnknown extends Error {
   readonly #isOurs = true
 
@@ -27,7 +27,7 @@ export class EndUnknown extends Error {
     super(cause.message, { cause })
   }
 
-  /** Anything can be thrown; `instanceof` would ask it for its prototype. */
+  /** Uses a private brand check, because `instanceof` can itself throw for a value such as a revoked proxy. */
   static is(error: unknown): error is EndUnknown {
     return typeof error === 'object' && error !== null && #isOurs in error && error.#isOurs
   }
@@ -46,7 +46,7 @@ export function isRetryable(error: unknown): boolean {
 const CAUSES_MAX = 4
 const CODE_LENGTH_MAX = 100
 
-/** Anything can be thrown; this never throws. */
+/** Converts any thrown value to its stored form. Never throws. */
 export function thrownError(error: unknown): WireError {
   try {
     if (!(error instanceof Error)) return { name: 'Error', message: textOf(error) }
@@ -105,10 +105,7 @@ export function endError(run: RunView): CarillonError {
   )
 }
 
-/**
- * The error of a handler that came over a channel or from the store, rebuilt: name, message and stack are those of the
- * handler's error, and so is the output of a command.
- */
+/** Rebuilds a handler's error from its stored form, including the name, message, stack and any command output. */
 export function handlerError(error: WireError): Error {
   const rebuilt = new Error(error.message)
   rebuilt.name = error.name

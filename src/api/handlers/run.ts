@@ -1,6 +1,6 @@
 /**
- * One attempt of a run: what its handler gets, and what carries it out. Everything costly is made when it is first asked
- * for; most handlers look at the payload and nothing else.
+ * The object that a handler receives for one attempt, and the interfaces of the executors that call handlers. Expensive
+ * fields are created lazily, because most handlers read only the payload.
  */
 
 import { format } from 'node:util'
@@ -33,24 +33,26 @@ import type { Run } from './handler-types.ts'
 
 export type { Run } from './handler-types.ts'
 
-/** The worker, as a run uses it. */
+/** The services that the worker provides to a run. */
 export interface RunHost {
   progress(handle: number, json: string): void
   log(handle: number, json: string): void
-  /** `step`: the key of the one that schedules it; `index` counts its own then. */
+  /**
+   * Encodes a follow-up task. Inside a step, `step` is the step's key and `index` counts only that step's follow-ups.
+   */
   followUp(
     run: HandlerRun,
     task: TaskOptions,
     index: number,
     step?: string,
   ): { id: string; bytes: Uint8Array }
-  /** Whether the attempt still counts. */
+  /** Returns whether this attempt is still the run's current attempt. */
   owned(run: HandlerRun): Promise<boolean>
   now(): number
   readonly steps: StepsOfRuns
 }
 
-/** The same, for runs that have steps. */
+/** The additional services that the worker provides to workflow runs. */
 export interface StepsOfRuns {
   say(run: HandlerRun, bytes: Uint8Array): void
   child(run: HandlerRun, task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array
@@ -59,61 +61,61 @@ export interface StepsOfRuns {
   /** Whether the run must stop before its next step. `isRequested` is true if the task's owner has asked for that. */
   handsOver?(run: HandlerRun, isRequested: boolean): boolean
   warn?(line: string): void
-  /** Uniform in [0, 1). */
+  /** Returns a uniformly distributed number in [0, 1). */
   random(): number
   defer(callback: () => void): void
   setTimer(ms: number, callback: () => void): Timer
-  /** Handlers are only tried with what is kept (api/steps/rehearsal.ts). */
+  /** True in a replay check, which only replays recorded steps (see api/steps/rehearsal.ts). */
   readonly isRehearsal?: true
 }
 
-/** Carries out the runs of a handler: in this thread, or elsewhere. */
+/** Executes the runs of one handler, in this thread or remotely. */
 export interface Executor {
-  /** The text of the user's function. */
+  /** The source code of the user's function. */
   readonly source?: string
-  /** Begins the run, and tells the host what becomes of it, now or later. */
+  /** Starts the run, and reports the outcome to the host either synchronously or later. */
   start(run: HandlerRun, host: ExecutorHost): void
-  /** Gives back runs that it has not begun: the process takes no more. */
+  /** Returns unstarted runs to the engine when the process drains. */
   release?(): void
-  /** The result of the run no longer counts; its end is told all the same. */
+  /** Aborts a run whose result is no longer needed. The executor must still report when the run ends. */
   abort(run: HandlerRun, reason: AbortReason): void
 }
 
 export interface ExecutorHost {
-  /** The handler is entered: timeouts are measured from here. */
+  /** Called when the handler is invoked. Timeouts are measured from this point. */
   started(run: HandlerRun): void
   /**
-   * Told once for each run. `body`: JSON of the result, or of the error. `unstarted`: the handler was not entered, `lost`: nobody
-   * knows how far it came. `isAsync`: other runs could go on meanwhile.
+   * Called once per run. `body` is the result or error as JSON. The kind `unstarted` means that the handler was never
+   * invoked, and `lost` means that the outcome is unknown. `isAsync` is true if the handler yielded to other runs.
    */
   ended(run: HandlerRun, kind: OutcomeKind, body: string | undefined, isAsync: boolean): void
 }
 
 const LINE_MAX = 8 * 1024
 const LINES_MAX = 1000
-/** What a handler awaits that has ended, or was left. */
+/** Returned by workflow methods after the attempt has ended or been suspended, so that the handler cannot continue. */
 const NEVER_SETTLED = new Promise<never>(() => undefined)
 const NOT_READ = Symbol('not read')
 const NO_FOLLOW_UPS: readonly Uint8Array[] = []
 
-/** A handler as it was added; one that replaces it is another. */
+/** One registration of a handler. Replacing the handler creates a new registration. */
 export interface AddedHandler {
   readonly name: string
   readonly executor: Executor
   readonly version: number
-  /** How many of its name this process has had, with it. */
+  /** How many times this name has been registered in this process, including this registration. */
   readonly number: number
-  /** Names it among all that any process has had; made when a run is held with it. */
+  /** A random ID for this registration across all processes. Created when a replay mismatch first blocks a run. */
   edition?: string
 }
 
-/** 100,000 of these are made in a second: a field more costs each of them. */
+/** Implements `Run`. Avoid adding fields, because up to 100,000 instances are created per second. */
 export class HandlerRun implements Run {
   readonly handler: AddedHandler
   readonly message: RunMessage
-  /** Called when the worker lets go of it: the handler has ended, or was left. */
+  /** Called when the worker releases the run, because the handler has finished or been suspended. */
   onEnd: (() => void) | undefined
-  /** When the handler was entered, epoch ms. */
+  /** When the handler was invoked, in epoch ms. */
   startedAt = 0
   readonly #host: RunHost
   #payload: unknown = NOT_READ
@@ -142,14 +144,14 @@ export class HandlerRun implements Run {
     return this.#payload
   }
 
-  /** JSON; empty: it has none. */
+  /** The payload as JSON, or an empty string if there is no payload. */
   get payloadText(): string {
     const { source, payloadStart, payloadEnd, steps } = this.message
     const later = steps === undefined ? undefined : this.steps.payload
     return later === undefined ? utf8Of(source, payloadStart, payloadEnd) : utf8Of(later)
   }
 
-  /** For the check of payloads: the handler gets this one. */
+  /** Replaces the payload with the value that the handler's schema parsed. */
   takePayload(payload: unknown): void {
     this.#payload = payload
   }
@@ -162,7 +164,7 @@ export class HandlerRun implements Run {
     return this.message.steps === undefined ? this.handler.version : this.steps.version
   }
 
-  /** Its steps; for the worker undefined if the handler has none: `hasSteps`. */
+  /** The workflow state, created on first access. Check `hasSteps` first to avoid creating it for an ordinary run. */
   get steps(): RunSteps {
     if (this.#steps === undefined) {
       const known = this.message.steps
@@ -244,7 +246,10 @@ export class HandlerRun implements Run {
     return this.#steps?.isCleanUp === true ? cancelOf(this).signal : this.attemptSignal
   }
 
-  /** That of its steps: in the clean-up of a cancelled run they have work to do. */
+  /**
+   * The signal that steps receive. Unlike `signal`, it stays unaborted while a cancelled run executes its cleanup
+   * steps.
+   */
   get attemptSignal(): AbortSignal {
     this.#controller ??= new AbortController()
     return this.#controller.signal
@@ -266,14 +271,13 @@ export class HandlerRun implements Run {
   }
 
   log(...values: unknown[]): void {
-    // A handler that is entered again says once more what it said before.
+    // Drop lines during replay, because an earlier invocation already logged them.
     if (this.#ended || this.#lines >= LINES_MAX || (this.hasSteps && this.steps.isRepeating)) return
     this.#lines++
     const line = format(...values).slice(0, LINE_MAX)
     this.#host.log(this.message.handle, JSON.stringify({ at: this.#host.now(), line }))
   }
 
-  /** For the worker. */
   get hasLogged(): boolean {
     return this.#lines > 0
   }
@@ -285,7 +289,7 @@ export class HandlerRun implements Run {
         `Cannot schedule a follow-up task, because run ${this.idempotencyKey} has ended. Call run.schedule() before the handler returns.`,
       )
     }
-    // What a step has scheduled comes with its result: the step is not done again.
+    // A step's follow-ups are stored with its result, because a replay does not execute the step again.
     const step = this.#steps?.current
     const followUps = (step === undefined ? this.#followUps : step.followUps) ?? []
     if (followUps.length >= FOLLOW_UPS_MAX) {
@@ -308,7 +312,7 @@ export class HandlerRun implements Run {
     return id
   }
 
-  /** For the worker: nothing more is taken of this run; returns its follow-ups. */
+  /** Called by the worker to end the attempt. Returns the follow-up tasks. */
   end(): readonly Uint8Array[] {
     this.#ended = true
     this.#steps?.end()
@@ -316,7 +320,7 @@ export class HandlerRun implements Run {
     return this.#followUps ?? NO_FOLLOW_UPS
   }
 
-  /** For the executor. */
+  /** Called by the executor to abort the attempt's signal and its steps. */
   abort(reason: CarillonError): void {
     this.#controller ??= new AbortController()
     this.#controller.abort(reason)
@@ -324,10 +328,10 @@ export class HandlerRun implements Run {
   }
 }
 
-/** JSON. Not a field, because most runs report no progress. */
+/** Each run's latest progress, as JSON. This is not a field of the run, because most runs report no progress. */
 const latestProgress = new WeakMap<HandlerRun, string>()
 
-/** Of the few runs that are clean-ups: the controller of the signal that the handler sees. */
+/** The controllers behind `run.signal` for the few runs that clean up after a cancellation. */
 const cancels = new WeakMap<HandlerRun, AbortController>()
 
 function cancelOf(run: HandlerRun): AbortController {
@@ -336,7 +340,7 @@ function cancelOf(run: HandlerRun): AbortController {
   return controller
 }
 
-/** The run as its steps see it. */
+/** Adapts a run and its worker to the interface that the workflow code needs. */
 class HostOfSteps implements StepsHost {
   readonly #run: HandlerRun
   readonly #host: RunHost

@@ -1,19 +1,19 @@
 /**
- * Spans, for programs that have a provider of OpenTelemetry: one for each schedule(), and one for each attempt of a run, on whatever node,
- * with a link to the first. The task carries the trace context (model/task/policy-text.ts).
+ * Creates OpenTelemetry spans for each `schedule()` call and each attempt. The task carries the trace context (see
+ * model/task/policy-text.ts), so an attempt on any node links to the scheduling span.
  *
- * Without a provider nothing is loaded: whether there is one shows in the place that all copies of @opentelemetry/api share.
+ * The OpenTelemetry API is loaded only if a provider is registered under its global symbol.
  */
 
 import type { OutcomeKind } from '../../model/wire/worker-protocol.ts'
 import type { HandlerRun } from './run.ts'
 
 interface Tracing {
-  /** Calls within a span for a call that schedules. */
+  /** Calls `act` inside a producer span for a `schedule()` call. */
   scheduling<T>(what: string, act: () => Promise<T>): Promise<T>
-  /** The trace context of the caller, as a traceparent. */
+  /** Returns the active trace context as a W3C traceparent. */
   current(): string | undefined
-  /** Starts an attempt within its span; returns what ends that. */
+  /** Starts an attempt inside a consumer span. */
   running(run: TracedRun, start: () => void): void
 }
 
@@ -22,9 +22,9 @@ interface TracedRun {
   readonly taskId: string
   readonly attempt: number
   readonly idempotencyKey: string
-  /** The trace context of the call that scheduled it. */
+  /** The trace context of the call that scheduled the task. */
   readonly trace: string | undefined
-  /** Called once, with what ends the span: `body` is the JSON of an error, if it failed. */
+  /** Receives the function that ends the span. For a failed attempt, that function's `body` is the error as JSON. */
   readonly onEnd: (end: EndSpan) => void
 }
 
@@ -36,7 +36,7 @@ const SHARED = Symbol.for('opentelemetry.js.api.1')
 let loaded: Tracing | undefined
 let loading: Promise<void> | undefined
 
-/** Undefined: there is no provider, or its API is still being loaded. */
+/** Returns undefined if no tracer provider is registered, or if the OpenTelemetry API is still loading. */
 export function tracing(): Tracing | undefined {
   const shared = (globalThis as Record<symbol, unknown>)[SHARED] as { readonly trace?: unknown } | undefined
   if (shared?.trace === undefined) return undefined
@@ -44,13 +44,13 @@ export function tracing(): Tracing | undefined {
     api => {
       loaded = tracingOf(api)
     },
-    // The provider's own copy can't be reached from here.
+    // Tracing stays off if the OpenTelemetry API cannot be resolved from this package.
     () => undefined,
   )
   return loaded
 }
 
-/** Resolves when the first spans can be made. */
+/** Resolves once the OpenTelemetry API has loaded, or immediately if there is no provider. */
 export async function tracingLoaded(): Promise<void> {
   tracing()
   await loading
@@ -117,14 +117,14 @@ function tracingOf({
   }
 }
 
-/** The spans of the attempts that this process carries out, and the trace contexts that came for them. */
+/** Tracks the spans and incoming trace contexts of the attempts in this process. */
 export class RunSpans {
-  /** By handle, until the attempt starts or goes back. */
+  /** Trace contexts by run handle, retained until the attempt starts or is returned to the engine. */
   readonly #traces = new Map<number, string>()
-  /** By handle, of attempts under way. */
+  /** The functions that end the spans of running attempts, by run handle. */
   readonly #ends = new Map<number, EndSpan>()
 
-  /** Trace contexts are wanted. Asked for each hello. */
+  /** Whether the engine should send trace contexts. The worker reports this in every hello message. */
   get areMade(): boolean {
     return tracing() !== undefined
   }
@@ -142,7 +142,7 @@ export class RunSpans {
     spans.running({ name, taskId, attempt, idempotencyKey, trace, onEnd }, start)
   }
 
-  /** The attempt has ended, or goes back. */
+  /** Called when an attempt ends or is returned to the engine. */
   ended(handle: number, kind: OutcomeKind, body?: string): void {
     if (this.#traces.size > 0) this.#traces.delete(handle)
     if (this.#ends.size === 0) return

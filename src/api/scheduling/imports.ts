@@ -1,6 +1,6 @@
 /**
- * Tasks of an export are made as they were: with their runs, steps and times, by `restore` of the engine. Where there is a task of that id
- * already, what the line says is scheduled, as with any other.
+ * Restores exported tasks with their runs, steps and timestamps. If a task with the same ID already exists, its
+ * definition is scheduled like any other task instead.
  */
 
 import { type CarillonError, isCarillonError } from '../../errors.ts'
@@ -29,7 +29,7 @@ export interface ImportParts {
   ) => Promise<ScheduledBody | CarillonError>
 }
 
-/** Throws INVALID; `at` names the line in errors. */
+/** Validates one line of an export. Throws INVALID, using `at` to identify the line. */
 export function importedTask(line: ExportedTask, defaults: TaskDefaults, at: string): Imported {
   const { record, paused: _, occurrences: _fired, ...options } = line
   const { id, name, tenant, inOrder } = options
@@ -37,7 +37,8 @@ export function importedTask(line: ExportedTask, defaults: TaskDefaults, at: str
   const isPlain = NAME_PATTERN.test(id ?? '') && (place === undefined || isAt(place, id ?? ''))
   if (isPlain) return { line, input: defineTask(options, defaults, at) }
   const input = defineTask({ ...options, id: undefined }, defaults, at)
-  // Its id was made for it: as a child task of a run, or in order and, by version 0.1.0, out of its place.
+  // The ID would fail validation. It is either a generated child task ID, or an `inOrder` ID that version 0.1.0 put in
+  // the wrong range.
   const own = checkId(id)
   const isOurs = record !== undefined || place === undefined
   return {
@@ -46,7 +47,7 @@ export function importedTask(line: ExportedTask, defaults: TaskDefaults, at: str
   }
 }
 
-/** One answer for each. */
+/** Imports the tasks and returns one result or error per task. */
 export async function importEach(
   tasks: readonly Imported[],
   parts: ImportParts,
@@ -80,10 +81,10 @@ async function importOne(
     fired,
   })
   if (status !== 'known') return { id, name, status, copies }
-  // Scheduled as any other, a backfill would leave its order, or run a second time.
+  // Do not reschedule an existing backfill task, because it could run out of order or twice.
   if (backfilledOf(id) !== undefined && (await task(id, signal))?.state !== 'dead')
     return { id, name, status: 'exists', copies }
-  // Before it gets an instant that it could fire at.
+  // Pause the task first, so that the new schedule cannot trigger a run.
   const known = paused === true ? await task(id, signal) : null
   if (
     known !== null &&

@@ -1,7 +1,7 @@
 /**
- * Chooses the minutes of tasks with `jitter: 'auto'`, by a forecast of the mesh's tasks. That takes a list of all, so it is done only for tasks that
- * have no minute yet, and serves for a while, with what was chosen meanwhile. Of minutes that are alike the id decides: so processes that choose
- * at the same moment spread their tasks, too.
+ * Implements `jitter: 'auto'` by choosing the least busy minute from a load forecast. The forecast requires listing all
+ * tasks, so it is built only for tasks without a delay, cached briefly, and updated with each choice. A hash of the
+ * task ID breaks ties, so concurrent processes also spread their tasks.
  */
 
 import { inParallel } from '../../lib/in-parallel.ts'
@@ -31,14 +31,14 @@ interface Seen {
   readonly at: number
   readonly tasks: Foreseen[]
   calendars: CalendarsByName
-  /** By the day from `at` on. */
+  /** Cached forecasts, keyed by the number of FORECAST_STEP_MS periods since `at`. */
   readonly forecasts: Map<number, Forecast>
 }
 
-/** Of a greater mesh these are a sample. */
+/** If the mesh has more tasks, the forecast uses this many as a sample. */
 const TASKS_MAX = 20_000
 const FRESH_MS = 10_000
-/** Forecasts overlap, so that each window lies within one. */
+/** Consecutive forecasts overlap, so that every jitter window fits within one forecast. */
 const STEP_MS = MINUTES * MINUTE_MS - WINDOW_MS_MAX - 2 * MINUTE_MS
 
 export function hasAutoJitter({ schedule }: Pick<DefinitionInput, 'schedule'>): boolean {
@@ -53,7 +53,7 @@ export class QuietMinutes {
     this.#parts = parts
   }
 
-  /** The same definitions, each with a minute if it needs one. */
+  /** Returns the definitions with a delay assigned to each task that has automatic jitter. */
   async place(
     inputs: readonly DefinitionInput[],
     signal: AbortSignal | undefined,
@@ -67,7 +67,7 @@ export class QuietMinutes {
         placed.set(input, { ...schedule, jitterMs: known.jitterMs, autoJitter: known.autoJitter })
     })
     const seen = placed.size < wanting.length ? await this.#look() : undefined
-    // One may have been set just now.
+    // Reload the calendars, because the application may have just set one.
     if (seen !== undefined && wanting.some(input => !placed.has(input) && hasCalendars(input)))
       seen.calendars = byName(await this.#parts.calendars())
     return inputs.map(input => {
@@ -76,7 +76,7 @@ export class QuietMinutes {
     })
   }
 
-  /** Calls share it, so no signal of one ends it. */
+  /** Returns a recent task snapshot. Concurrent calls share the load, so it takes no abort signal. */
   async #look(): Promise<Seen> {
     const before = this.#seen
     const seen = await before?.catch(() => undefined)
@@ -111,7 +111,7 @@ export class QuietMinutes {
     const least = Math.min(...loads)
     const quiet = [...loads.keys()].filter(minute => loads[minute] === least)
     const minute = quiet[stableJitter(id, quiet.length)] as number
-    // Many may have to share a minute.
+    // Spread tasks across the seconds too, because many tasks may share a minute.
     const second = stableJitter(`${id} second`, Math.floor((MINUTE_MS - (first % MINUTE_MS)) / 1000))
     const schedule = delayedBy(wanted, id, minute * MINUTE_MS + second * 1000)
     const nextAt = foreseenRecurrence(schedule, id, seen.calendars).next(madeAt) ?? null
@@ -138,7 +138,7 @@ function forecastAt(seen: Seen, at: number): Forecast {
   return forecast
 }
 
-/** What is due before the forecast begins is over by then. */
+/** Adds a task to a forecast, ignoring occurrences before the forecast starts. */
 function addFrom(forecast: Forecast, task: Foreseen, calendars: CalendarsByName): void {
   const { id, schedule, nextAt } = task
   if (nextAt === null || nextAt >= forecast.from) forecast.add(task)

@@ -1,8 +1,8 @@
 /**
- * What the library does around the scheduling of tasks with `when`. Before: dependency cycles are rejected.
- * After: it waits until the awaited tasks know, so that each completion from the answer on counts.
+ * Schedules tasks with dependencies (`when`). It rejects dependency cycles, sends the tasks, and then waits until they
+ * are subscribed to their dependencies. No completion after the call returns can therefore be missed.
  *
- * That takes a while, and these tasks may be due at once. So what is asked about any of them meanwhile, in the same list or in later calls, waits.
+ * A dependency may be due immediately, so other changes to the tasks involved wait until the subscriptions exist.
  */
 
 import type { TaskOrder } from '../../engine/requests/call-order.ts'
@@ -14,7 +14,7 @@ import { awaitedOf, circleError, circleOf } from '../../model/task/when.ts'
 import type { Clock } from '../../ports/clock.ts'
 
 interface WhenParts {
-  /** Of the calls of this node or client. */
+  /** Serializes this process's calls per task. */
   readonly order: TaskOrder
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   task(id: string, signal: AbortSignal | undefined): Promise<TaskView | null>
@@ -23,7 +23,7 @@ interface WhenParts {
 type Defined = Pick<DefinitionInput, 'id' | 'schedule'>
 
 const PAUSES = { firstMs: 2, mostMs: 200 }
-/** A range that has lost its owner has another one by then, ms. */
+/** Long enough for a range that lost its owner to fail over. */
 const UNTOLD_MS = 20_000
 
 export function hasWhen({ schedule }: Defined): boolean {
@@ -38,8 +38,8 @@ export class WhenCalls {
   }
 
   /**
-   * Sends the tasks with `when` of the list, and then the others. `send` is given the indices of some.
-   * Rejects with INVALID before anything is sent.
+   * Sends the tasks with `when` first, and then the others. `send` receives the list indices to send. A dependency
+   * cycle rejects with INVALID before anything is sent.
    */
   async send(
     list: readonly Defined[],

@@ -1,7 +1,8 @@
 /**
- * Whether an attempt with steps is busy, and whether it still counts. Its handler is left only while no step is under way.
+ * Tracks whether a workflow attempt is busy, aborted or finished. The handler is suspended only while no step is in
+ * flight.
  *
- * A handler whose attempt no longer counts is left too, as its results could not be kept: it begins no further step.
+ * An aborted attempt is also suspended before its next step, because its results could not be stored.
  */
 
 import type { KeptSteps } from './replayed-steps.ts'
@@ -13,16 +14,16 @@ import { Waits } from './waits.ts'
 export class Attempt implements StepsAttempt {
   readonly waits: Waits
   readonly turns: Turns
-  /** Called when nothing more comes of the handler. */
+  /** Called when the attempt finishes or is suspended. */
   onEnd: (() => void) | undefined
   readonly #host: Pick<StepsHost, 'leave'>
   readonly #log: StepLog
-  /** Steps under way, and results that are about to be given. */
+  /** The number of steps in flight, plus results that are about to be delivered. */
   #active = 0
-  /** Called once no step is under way. */
+  /** Callbacks that wait until no step is in flight. */
   readonly #idle: Array<() => void> = []
   #isAborted = false
-  /** The handler has asked for something since. */
+  /** True if the handler is waiting for something that the abort has blocked. */
   #isRefused = false
   #isOver = false
 
@@ -37,7 +38,7 @@ export class Attempt implements StepsAttempt {
     return this.#isOver
   }
 
-  /** It no longer counts: nothing that is said of it is heard. */
+  /** True after an abort. The engine ignores further step updates from this attempt. */
   get isAborted(): boolean {
     return this.#isAborted
   }
@@ -69,7 +70,7 @@ export class Attempt implements StepsAttempt {
     else this.#idle.push(done)
   }
 
-  /** `isAsking`: it waits for an answer, which nobody gives any more. */
+  /** `isFetching` is true if the attempt is waiting for result chunks, which will now never arrive. */
   abort(isAsking: boolean): void {
     this.#isAborted = true
     this.turns.abort()
@@ -84,7 +85,10 @@ export class Attempt implements StepsAttempt {
     return NOTHING
   }
 
-  /** What waits to be kept never is. A handler that is busy with something else ends by itself, or asks for the next step. */
+  /**
+   * Suspends an aborted attempt that is stuck on a commit or a blocked step. A handler that is still working will
+   * either finish or reach its next step.
+   */
   #leaveIfAborted(): void {
     const { savingCount } = this.#log
     if (this.#isOver || savingCount < this.#active) return

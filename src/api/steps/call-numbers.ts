@@ -28,9 +28,9 @@ class StoredBranches {
   /** The numbers of each branch, highest first. Numbers are removed once they are taken. */
   readonly byBranch = new Map<string, number[]>()
   lowest = 0
-  /** Every free number below this one belongs to a branch. */
+  /** Every free number below this value is reserved for a branch. */
   unassigned = 1
-  /** A stored branch has made a call in this invocation. */
+  /** True once a recorded branch has made a call in this invocation. */
   isConfirmed = false
   /** The new index of the only stored branch, after the list of branches was reordered. */
   movedTo: string | undefined
@@ -42,7 +42,7 @@ export class CallNumbers {
   readonly #log: StepLog
   readonly #warn: (name: string) => void
   readonly #series = new Map<string, Series>()
-  /** By the hash of the series. */
+  /** The recorded branches, keyed by the hash of the call series. */
   #stored: Map<string, StoredBranches> | undefined
   #hasNoted = false
 
@@ -53,7 +53,7 @@ export class CallNumbers {
     if (log.steps.size > 0) this.#readNotes()
   }
 
-  /** Some branch of this run has worked outside of steps. */
+  /** True if any parallel branch of this run has awaited I/O or a timer outside of steps. */
   get hasBranches(): boolean {
     return this.#hasNoted || this.#stored !== undefined
   }

@@ -25,16 +25,16 @@ export interface ReceivedCall {
 
 /** A call follows a result directly if it comes within this many microtasks. No timer or I/O callback can run in between. */
 const MICROTASKS_AFTER_RESULT = 48
-/** The same for further calls that follow the same result. */
+/** The microtask budget for further calls that follow the same result. */
 const MICROTASKS_AFTER_CALL = 4
 const RESOLVED = Promise.resolve()
 
 export class CallOrder {
   /** The latest result. */
   last: ReceivedCall | undefined
-  /** The current call is the first one, or follows a result directly. */
+  /** True if the current call is the first, or follows a result with no timer or I/O in between. */
   isDirect = true
-  /** All calls so far were direct. */
+  /** True if `isDirect` was true for every call so far. */
   isDeterministic = true
   /** The current call is the first after a timer or I/O outside of steps. */
   startsTurn = false

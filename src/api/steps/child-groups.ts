@@ -1,9 +1,10 @@
 /**
- * The child tasks of a run. Each is known by what it is: its handler, its tenant, and its payload or key; the second of one kind by its number.
- * So a handler that has changed gets the results of those that it still asks for, in whichever `run.all()`, and only the others begin.
+ * Matches the child tasks of `run.all()` to recorded children. A child is identified by its handler, its tenant, and
+ * its payload or key, plus a counter for duplicates. After a code change, the handler therefore reuses the results of
+ * unchanged children, and only new children start.
  *
- * What an `all` has begun is a group: its children have the keys `all/1`, `all/2`, ... An entry beside it says which they are. Earlier versions
- * did not write that: theirs are known by their places.
+ * The children that one call starts form a group, with the keys `all/1`, `all/2` and so on. A separate entry lists
+ * their identities. Older versions did not write that entry, so their children are matched by position.
  */
 
 import { callersOf, captureStack } from '../../adapters/system/call-stack.ts'
@@ -31,22 +32,22 @@ import { startsChildren } from './handler-source.ts'
 import { type ChildrenOptions, changeOf, checkStepName, type StepsHost } from './step-options.ts'
 import { errorIn } from './step-values.ts'
 
-/** A child: its group, and its number there from 1 on. */
+/** Refers to a child task by its group key and its 1-based number in the group. */
 interface Child {
   readonly all: string
   readonly n: number
 }
 
-/** Which children a group has. */
+/** The stored list of a group's children. `of` contains their identities. */
 interface GroupMembers {
   readonly of: readonly string[]
-  /** Their places in the call, from 0 on; absent: it began all of them. */
+  /** Each child's 0-based position in the `run.all()` list. Omitted if the group contains the whole list. */
   readonly at?: readonly number[]
-  /** Which handler asked for them, with which payload. */
+  /** The fingerprint of the handler and payload that started the group. */
   readonly by: string
   /** The hash of the function that called `run.all()`, if the registered handler only wraps that function. */
   readonly caller?: string | undefined
-  /** By their numbers: the keys under which tasks that are started again were begun first. */
+  /** The original key of each retried child, by child number. */
   readonly again?: Readonly<Record<number, string>>
 }
 
@@ -57,15 +58,15 @@ interface ChildrenPlan {
   readonly added: boolean
 }
 
-/** What a call of `run.all()` has asked for. */
+/** The children that one `run.all()` call waits for. */
 export interface AskedChildren {
   readonly children: readonly Child[]
-  /** The keys of their groups that count. */
+  /** The keys of the children's groups, excluding superseded groups. */
   readonly groups: readonly string[]
   readonly until: ChildrenWanted['mode']
 }
 
-/** What the options of `run.all()` mean. */
+/** Validates the arguments of `run.all()` and applies the defaults. */
 export function childrenPlan(
   tasks: readonly TaskOptions[],
   options: ChildrenOptions | undefined,
@@ -85,16 +86,16 @@ type GroupsHost = Pick<StepsHost, 'id' | 'child' | 'askedBy' | 'source'>
 export class ChildGroups {
   readonly #steps: Steps
   readonly #host: GroupsHost
-  /** Those that are kept, by what they are, and by their places in their call. Made when first asked for. */
+  /** Recorded children, indexed by identity and by position in their call. Built on first use. */
   #known: Map<string, Child> | undefined
-  /** The same by their places alone, whoever began them. */
+  /** Recorded children by position, regardless of which handler code started them. */
   readonly #placed = new Map<string, Child>()
-  /** Of tasks that have failed for good, by what they are: the keys under which they were begun first, and the rounds of their failures. */
+  /** The original key and retry round of each permanently failed child, by identity. */
   readonly #dead = new Map<string, { readonly key: string; readonly round: number }>()
   readonly #given = new Set<string>()
-  /** By group. */
+  /** The hash of the function that started each group, by group key. */
   readonly #callers = new Map<string, string | undefined>()
-  /** How many of a kind were asked for. */
+  /** How many times each child identity has been requested. */
   readonly #counts = new Map<string, number>()
 
   constructor(host: GroupsHost, steps: Steps) {
@@ -102,7 +103,7 @@ export class ChildGroups {
     this.#steps = steps
   }
 
-  /** What is kept of the children. `ids`: what each is; `call`: the key of the `all` by its name and number. */
+  /** Matches the tasks to recorded children. `call` is the key of this `run.all()` call. */
   find(call: string, tasks: readonly TaskOptions[], { name, until }: ChildrenPlan): FoundChildren {
     this.#known ??= this.#index()
     const known = this.#known
@@ -136,7 +137,10 @@ export class ChildGroups {
     return { call, ids, children, groups, newCount, asked, caller }
   }
 
-  /** A deploy does not change the source of a wrapper, so `askedBy` alone would miss the change. */
+  /**
+   * Hashes the function that calls `run.all()`. If the handler is only a wrapper, its own source would not reveal a
+   * code change.
+   */
   #caller(): string | undefined {
     if (startsChildren(this.#host.source)) return undefined
     const caller = callersOf(captureStack()).find(
@@ -145,17 +149,17 @@ export class ChildGroups {
     return caller && hashText(caller.source).slice(0, 12)
   }
 
-  /** How many kept children have new ones of their handler in their places, and were not asked for. */
+  /** Counts the unrequested recorded children whose positions are now taken by new tasks for the same handler. */
   replaced({ call, ids, children }: FoundChildren): number {
     if (this.#placed.size === 0) return 0
     return ids.filter((id, i) => {
       const former = children[i] === undefined ? this.#placed.get(handlerAt(call, i, id)) : undefined
-      // Who gives another key says that it is another task.
+      // An explicit key declares that this is a different task, so it is not a mismatch.
       return former !== undefined && !id.includes(KEYED) && !this.#given.has(keyOfChild(former))
     }).length
   }
 
-  /** A group of the children that are not kept: its entries, and the definitions of their tasks. */
+  /** Creates a group for the unmatched children. Returns the group's entries and the encoded task definitions. */
   begin(
     { call, ids, children, groups, caller }: FoundChildren,
     tasks: readonly TaskOptions[],
@@ -215,19 +219,19 @@ export class ChildGroups {
     return `${childrenHead(this.#host.id, this.#steps.generation)}${idPart(all)}.`
   }
 
-  /** Whether the wait for them is over. */
+  /** Returns true if the `run.all()` call can settle. */
   isOver({ children, groups, until }: AskedChildren): boolean {
     const steps = this.#steps
     const endOf = (child: Child): StepEntry | undefined => steps.get('child', keyOfChild(child))
     const mayHaveFailed = until === 'first-failure' && groups.some(all => steps.childrenOf(all).failed > 0)
     if (mayHaveFailed && children.some(child => endOf(child)?.state === 'failed')) return true
-    // From behind, where those are that end last: this is asked at each end.
+    // This runs after every child finishes, so search from the end, where unfinished children are most likely.
     const isOpen = (child: Child): boolean =>
       endOf(child) === undefined && steps.get('all', child.all)?.state === 'open'
     return children.findLast(isOpen) === undefined
   }
 
-  /** The groups that are over with that: others have children that somebody may still ask for. */
+  /** Returns the groups that can be closed. Other groups have children that a later call may still request. */
   ended({ groups, until }: AskedChildren): readonly StepEntry[] {
     return this.#open(groups).filter(entry => {
       const { ended, failed } = this.#steps.childrenOf(entry.key)
@@ -236,26 +240,27 @@ export class ChildGroups {
   }
 
   /**
-   * What is to wake the run for them. If its handler asks for a part of a group only, each further end does: it is looked at then whether
-   * that was the last one.
+   * Returns the entries that will wake the suspended run. If the handler awaits only part of a group, every child that
+   * finishes wakes the run to check again.
    */
   awaited({ children, groups, until }: AskedChildren): readonly StepEntry[] {
     return this.#open(groups).map(entry => {
       const size = this.#sizeOf(entry)
       const isWhole = children.filter(({ all }) => all === entry.key).length === size
       const { ended, failed } = this.#steps.childrenOf(entry.key)
-      // The handler waits for others than these.
+      // This group is complete, so only the other groups should wake the run.
       if (ended >= size) return pausedGroup(entry)
       const mode = until === 'first-failure' && failed > 0 ? 'all' : until
       return awaiting(entry, isWhole ? size : ended + 1, mode)
     })
   }
 
-  /** What the handler gets of them: throws RUN_FAILED, or what refused them. */
+  /** Returns the children's results. Throws RUN_FAILED, or the error that prevented their creation. */
   results({ children, groups, until }: AskedChildren): unknown[] {
     for (const all of groups) {
       const { state, body = NO_BODY } = this.#steps.get('all', all) ?? {}
-      // Its tasks were refused; or mended, after the handler had got their failure.
+      // Either the children were rejected, or they were retried successfully after the handler had received their
+      // failure.
       if (state === 'failed' && this.#steps.childrenOf(all).failed === 0) throw errorIn(body)
     }
     const ends = children.map(child => this.#steps.get('child', keyOfChild(child)))
@@ -280,7 +285,7 @@ export class ChildGroups {
     })
   }
 
-  /** What the call has begun so far. */
+  /** Returns the groups that this call has already started. */
   #begun(call: string): StepEntry[] {
     const entries: StepEntry[] = []
     for (let again = 1; ; again++) {
@@ -290,7 +295,7 @@ export class ChildGroups {
     }
   }
 
-  /** What a task is, and its number among those that are the same. */
+  /** Returns a child's identity: a hash of its definition, plus a counter for duplicates. */
   #idOf(task: TaskOptions, group: string): string {
     const { name, tenant, payload, key } = task ?? {}
     const handler = hashText(JSON.stringify([name, tenant])).slice(0, HANDLER_LENGTH)
@@ -334,14 +339,18 @@ export class ChildGroups {
         }
         known.set(id, child)
         this.#placed.set(handlerAt(firstKey(entry.key), at?.[i] ?? i, id), child)
-        // A payload that is another one each time, as with a clock in it, is no other task.
+        // If the parent's code and payload are unchanged, also match by position. The child's payload may contain a
+        // timestamp.
         if (by === this.#host.askedBy) known.set(placeOf(firstKey(entry.key), at?.[i] ?? i, id), child)
       }
     }
     return known
   }
 
-  /** A failure is as long as its group: what a run has failed by is done again. */
+  /**
+   * A failed child is reused only until its group is superseded. If the failure made the run fail, the child runs
+   * again.
+   */
   #isKept({ all, n }: Child): boolean {
     const end = this.#steps.get('child', keyOfChild({ all, n }))
     if (end?.state === 'done') return true
@@ -350,7 +359,7 @@ export class ChildGroups {
     return end !== undefined || group.state !== 'done' || this.#steps.childrenOf(all).failed > 0
   }
 
-  /** The child at that place of a group that an earlier version began. */
+  /** Returns the child at this position in a group that an older Carillon version created. */
   #unnamed(all: string, at: number): Child | undefined {
     const group = this.#steps.get('all', all)
     if (group === undefined || this.#steps.get('begin', all) !== undefined) return undefined
@@ -363,13 +372,13 @@ export class ChildGroups {
 interface FoundChildren {
   readonly call: string
   readonly ids: readonly string[]
-  /** Undefined: it is not kept, and begins. */
+  /** The recorded child for each task, or undefined if the task must be started. */
   readonly children: ReadonlyArray<Child | undefined>
-  /** Those that they are in. */
+  /** The groups that contain the matched children. */
   readonly groups: readonly StepEntry[]
   readonly newCount: number
   readonly caller: string | undefined
-  /** Undefined: something is to begin. */
+  /** Undefined if a new group must be started. */
   readonly asked: AskedChildren | undefined
 }
 
@@ -379,17 +388,19 @@ interface GroupBegun {
   readonly asked: AskedChildren
 }
 
-/** The handler waits for something else: the children go on, and none wakes the run. */
+/**
+ * Returns a group entry that never wakes the run. The children keep running while the handler waits for something else.
+ */
 export function pausedGroup(entry: StepEntry): StepEntry {
   return awaiting(entry, sizeOfGroup(wantedOf(entry)) + 1, 'all')
 }
 
 const NEVER = Number.POSITIVE_INFINITY
 const HANDLER_LENGTH = 6
-/** At the end of what a task with a key is. */
+/** The suffix on the identity of a child that has an explicit `key`. */
 const KEYED = 'k'
 
-/** The same wait, over when so many have ended. */
+/** Returns the group entry, updated to wake the run once `count` children have finished. */
 function awaiting(entry: StepEntry, count: number, mode: ChildrenWanted['mode']): StepEntry {
   const wanted = wantedOf(entry)
   if (wanted.count === count && wanted.mode === mode) return entry
@@ -403,7 +414,7 @@ function keyOfChild({ all, n }: Child): string {
   return `${all}/${n}`
 }
 
-/** A place in a call, for a task of that handler. Who gives a key says which task it is. */
+/** Returns the index key for matching a child by position. A child with an explicit key is matched only by that key. */
 function placeOf(call: string, at: number, id: string): string {
   return id.includes(KEYED) ? id : handlerAt(call, at, id)
 }
@@ -412,7 +423,7 @@ function handlerAt(call: string, at: number, id: string): string {
   return `${call}/${at} ${id.slice(0, HANDLER_LENGTH)}`
 }
 
-/** Names the group in the ids of its tasks. */
+/** Returns the segment that identifies the group in its children's task IDs. */
 function idPart(all: string): string {
   const [isPlain, number = '1'] = /^all(?:#(\d+))?$/.exec(all) ?? []
   return isPlain === undefined ? hashText(all).slice(0, 12) : number
@@ -422,7 +433,7 @@ function textOf(value: unknown): string {
   try {
     return JSON.stringify(value)
   } catch {
-    // It is refused when its task is defined.
+    // Task validation will report the unserializable payload later.
     return ''
   }
 }

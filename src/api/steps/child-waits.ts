@@ -1,4 +1,6 @@
-/** The wait of a `run.all()` for its child tasks: it begins those that are not kept (child-groups.ts), and notes how it has ended. */
+/**
+ * Executes `run.all()`: starts the children that are not recorded yet, waits for all children and records the outcome.
+ */
 
 import { NO_BODY, type StepEntry } from '../../model/task/steps/entries.ts'
 import { type AskedChildren, ChildGroups } from './child-groups.ts'
@@ -24,7 +26,7 @@ export class ChildWaits {
     this.groups = new ChildGroups(parts.host, parts.log.steps)
   }
 
-  /** The tasks are made with the entries of their group. */
+  /** Starts new children. They are created in the same write as their group's entries. */
   begin(...what: Parameters<ChildGroups['begin']>): AskedChildren {
     const { log, kept } = this.#parts
     const { entries, definitions, asked } = this.groups.begin(...what)
@@ -35,7 +37,7 @@ export class ChildWaits {
     return asked
   }
 
-  /** Resolves with their results. */
+  /** Resolves with the children's results. */
   wait(asked: AskedChildren): Promise<unknown[]> {
     const { groups } = this
     const [first] = groups.awaited(asked)
@@ -53,7 +55,7 @@ export class ChildWaits {
     })
   }
 
-  /** Notes that the wait for the tasks is over. */
+  /** Records the outcome of the finished groups, and returns the children's results. */
   #end(asked: AskedChildren): unknown[] {
     const { log } = this.#parts
     const ended = this.groups.ended(asked)
@@ -72,7 +74,7 @@ export class ChildWaits {
   }
 }
 
-/** The error of the first task that has failed, among what `settled` gives. */
+/** Returns the first error in the results of `until: 'settled'`. */
 function reasonIn(results: readonly unknown[]): Error | undefined {
   const failed = (results as ReadonlyArray<PromiseSettledResult<unknown>>).find(
     result => result.status === 'rejected',

@@ -1,7 +1,7 @@
 /**
- * The last entry of a cancelled run's handler: it gets what is kept, and where it stood the reason of the cancel is thrown, so its `catch` and
- * `finally` run. No step begins but those with `always`: a `catch` that was meant for a timeout must not ship a cancelled order. Then the
- * steps are undone, as after a failure.
+ * Invokes the handler of a cancelled workflow one last time. Recorded steps are replayed, and the cancellation error is
+ * thrown where the run had stopped, so that `catch` and `finally` blocks run. Only steps with `always` may start,
+ * because a `catch` block meant for a timeout must not ship a cancelled order. Compensations run afterwards.
  */
 
 import { NO_BODY, STEP_ENTRY, type StepEntry } from '../../model/task/steps/entries.ts'
@@ -19,20 +19,23 @@ interface CleanUpParts {
   readonly log: StepLog
   readonly kept: KeptSteps
   readonly waits: Waits
-  /** The handler has had its time. */
+  /** Starts compensation when the handler's grace period expires. */
   undo(): void
 }
 
-/** So long the handler has until its steps are undone without it, ms. */
+/** How long the handler may spend on cleanup before compensation starts anyway. */
 const GRACE_MS = 30_000
-/** A loop that catches all errors is stopped after so many. */
+/** Stops a loop that catches every error after this many cancellation errors. */
 const THROWS_MAX = 1000
 
 export class CleanUp {
   readonly #parts: CleanUpParts
   readonly #reason: Error
   #throws = 0
-  /** Names that were refused: since the last step with `always`, and before it. A loop that comes to one of those again has had its turn. */
+  /**
+   * The names of calls rejected since the last `always` step. Earlier names are in `#cleanedUp`, and a loop that
+   * repeats one of those is stopped.
+   */
   readonly #refused: string[] = []
   readonly #cleanedUp = new Set<string>()
 
@@ -41,17 +44,20 @@ export class CleanUp {
     this.#reason = errorIn(parts.log.steps.get('failure', '')?.body ?? NO_BODY)
   }
 
-  /** Its signal is aborted only where the handler stood. */
+  /** True if `run.signal` aborts only when the replay reaches the point where the run had stopped. */
   get #isLate(): boolean {
     return noteOf(this.#parts.log.steps, NOTE.cleanUp) === 'late'
   }
 
-  /** Else it stood right behind its last result. */
+  /** True if the run was cancelled during a wait, rather than right after its last recorded result. */
   get #hasWaited(): boolean {
     return noteOf(this.#parts.log.steps, NOTE.waited) === true
   }
 
-  /** Enters the handler once the cancel is committed: nothing is undone for one that a crash could still take back. */
+  /**
+   * Invokes the handler once the cancellation is committed, so that a crash cannot revert it after compensation has
+   * begun.
+   */
   begin(enter: () => void): void {
     const { host, attempt, undo } = this.#parts
     attempt.began()
@@ -64,17 +70,20 @@ export class CleanUp {
     })
   }
 
-  /** The handler gets a kept result. */
+  /** Called when the handler receives a recorded result. */
   gave(): void {
     if (!this.#parts.kept.isBehind && !this.#hasWaited) this.#parts.host.cancel(this.#reason)
   }
 
-  /** The handler asks for a step with `always`. */
+  /** Called when the handler reaches a step with `always`. */
   cleansUp(): void {
     for (const name of this.#refused.splice(0)) this.#cleanedUp.add(name)
   }
 
-  /** What the handler gets of all that is not kept: after the kept results, so that a race ends as it did. */
+  /**
+   * Rejects an unrecorded call with the cancellation error. Recorded results are delivered first, so races keep their
+   * original winner.
+   */
   refusal(name: string): Promise<never> {
     if (++this.#throws > THROWS_MAX || this.#cleanedUp.has(name)) return NOTHING
     this.#refused.push(name)
@@ -90,8 +99,8 @@ export class CleanUp {
   }
 
   /**
-   * A handler that looks at its signal may end before it has come to its `finally`, or said how its steps are undone (`lacksUndo`). True: it
-   * is to be entered once more, with a signal that is aborted only where it stood.
+   * A handler that checks its signal may exit before it reaches its `finally` block or registers its compensations
+   * (`lacksUndo`). Returns true if the handler must be invoked again with a delayed abort.
    */
   entersAgain(lacksUndo: boolean): boolean {
     const { log, kept } = this.#parts
@@ -105,7 +114,10 @@ export class CleanUp {
 
 const WAIT: StepEntry = { ...STEP_ENTRY, kind: 'wait', key: '', state: 'open', at: Number.POSITIVE_INFINITY }
 
-/** A wait that nobody awaits, like the loser of a race, was never meant to throw: that must not end the process. */
+/**
+ * A promise that never causes an unhandled rejection. Cancelling a wait that nobody awaits, such as the loser of a
+ * race, must not crash the process.
+ */
 class Unwatched<T> extends Promise<T> {
   // biome-ignore lint/suspicious/noThenProperty: it is a promise
   override then<A = T, B = never>(

@@ -1,6 +1,6 @@
 /**
- * Results that lie in pieces (model/task/steps/pieces.ts) are fetched from the run's owner before the handler is entered, a page at a time: no
- * message has all of a large run, and no queue waits behind one.
+ * Fetches large step results, which are stored in chunks (see model/task/steps/pieces.ts), before the handler is
+ * invoked. They are fetched from the run's owner in pages, so that one large run cannot block the message queue.
  */
 
 import type { StepEntry } from '../../model/task/steps/entries.ts'
@@ -8,7 +8,7 @@ import { bytesOfBody, isInPieces } from '../../model/task/steps/pieces.ts'
 import type { StepLog } from './step-log.ts'
 import type { StepsAttempt } from './step-options.ts'
 
-/** Of one page, beside its last entry. */
+/** The size limit of a page. The last entry may exceed it. */
 const PAGE_BYTES = 2 * 1024 * 1024
 const PAGE_ENTRIES = 2000
 
@@ -16,10 +16,10 @@ export class FetchedPieces {
   readonly #log: StepLog
   readonly #attempt: StepsAttempt
   readonly #hold: (missing: StepEntry) => void
-  /** What is to be done with each page that was asked for, in their order. */
+  /** The callbacks of pending page requests, in request order. */
   readonly #pages: Array<(entries: readonly StepEntry[]) => void> = []
 
-  /** `hold` is called with an entry whose pieces are missing. */
+  /** `onMissing` is called with an entry whose chunks cannot be found. */
   constructor(log: StepLog, attempt: StepsAttempt, hold: (missing: StepEntry) => void) {
     this.#log = log
     this.#attempt = attempt
@@ -30,13 +30,13 @@ export class FetchedPieces {
     return this.#pages.length > 0
   }
 
-  /** The kept entries get their bodies. */
+  /** Fetches the bodies of all recorded entries that are stored in chunks. */
   fill(done: () => void): void {
     const { steps } = this.#log
     this.#fetch([...steps.values()].filter(isToFetch), entry => steps.fill(entry), done)
   }
 
-  /** Takes entries that have come from outside: together, as messages keep their order. */
+  /** Adds entries from the engine. `done` is called only after all bodies have arrived, to preserve message order. */
   take(entries: readonly StepEntry[], done: () => void): void {
     const { steps } = this.#log
     const take = (entry: StepEntry): void => void steps.take(entry)
@@ -47,7 +47,7 @@ export class FetchedPieces {
     })
   }
 
-  /** Gives each of the entries with its body to `take`. */
+  /** Fetches the entries' bodies page by page, and passes each complete entry to `take`. */
   #fetch(entries: readonly StepEntry[], take: (entry: StepEntry) => void, done: () => void, from = 0): void {
     if (from === entries.length) return done()
     let to = from
@@ -63,13 +63,13 @@ export class FetchedPieces {
     this.#log.want(entries.slice(from, to))
   }
 
-  /** The answer to the earliest question. */
+  /** Handles the response to the oldest pending page request. */
   came(page: readonly StepEntry[]): void {
     this.#pages.shift()?.(page)
   }
 }
 
-/** A message that was received is in its wait. */
+/** A consumed message needs no fetch, because its wait entry contains the body. */
 function isToFetch(entry: StepEntry): boolean {
   return isInPieces(entry) && (entry.kind !== 'message' || entry.state === 'open')
 }

@@ -1,6 +1,6 @@
 /**
- * Finds calls in the source of a handler's functions. Only names and durations that are written as literals are recognised. A call that is not
- * recognised can hold a run, but never lets a step start.
+ * Finds workflow calls in a handler's source code. Only literal names and durations are recognised. An unrecognised
+ * call may block a run unnecessarily, but never allows a step to start.
  */
 
 import { type CallStack, callersOf } from '../../adapters/system/call-stack.ts'

@@ -1,10 +1,11 @@
 /**
- * Holds: a run whose handler does not fit what it has done waits, before the effect. It uses up no attempt and undoes nothing. It is looked
- * at again now and then, and when a worker brings another handler; one that it is held with is not entered again.
+ * Blocks a run whose handler no longer matches its recorded steps, before any new side effect. This state is called a
+ * hold. A hold uses no attempt and triggers no compensation. It is rechecked periodically and when a worker registers a
+ * new handler. The handler that caused the hold is not invoked again.
  *
- * Invariant: an unchanged handler is never held, wherever an attempt was cut off. A branch beside others may come to its next step before
- * they have asked for theirs: so a new step waits for them, for as long as this handler has been seen to work outside of steps. Noticed by:
- * test/testing/steps-held.test.ts, and the simulator's handlers.
+ * Invariant: an unchanged handler is never blocked, wherever an attempt was interrupted. One parallel branch may reach
+ * a new step before the others have replayed theirs. The new step therefore waits, for a time based on the handler's
+ * observed work outside of steps. Tested by test/testing/steps-held.test.ts and the simulator.
  */
 
 import type { StepEntry, StepKind } from '../../model/task/steps/entries.ts'
@@ -28,23 +29,23 @@ interface HoldsParts {
 
 export type HoldReason = Pick<Hold, 'why' | 'at' | 'left' | 'count' | 'version' | 'isDoubtful'>
 
-/** A new step waits at least and at most so long for the kept ones to be asked for, ms. More: a held run has its place for longer. */
+/** Bounds on how long a new step waits for recorded steps to be replayed. The run occupies a worker slot meanwhile. */
 const PATIENCE_MS_MIN = 1000
 const PATIENCE_MS_MAX = 60_000
-/** A held run is looked at after a tenth of the time that it has been held, within these, ms. Less: more work for each. */
+/** A blocked run is rechecked after a tenth of the time it has been blocked, within these bounds. */
 const LOOK_MS_MIN = 5000
 const LOOK_MS_MAX = 120_000
-/** Handlers that a hold remembers, and names that it tells. */
+/** The maximum numbers of handler registrations and step names stored in a hold. */
 const EDITIONS_MAX = 16
 const NAMES_MAX = 5
 
 export class Holds {
   readonly #parts: HoldsParts
-  /** That at which the run stood when this attempt began. */
+  /** The hold that was in effect when this attempt began. */
   readonly #before: Hold | undefined
-  /** A user has retried the run with `asItIs`. */
+  /** True if the user retried the run with `ignoreStepChanges`. */
   readonly isAsItIs: boolean
-  /** New steps that wait. */
+  /** The number of new steps that are waiting for recorded steps to be replayed. */
   #waiting = 0
   #isLooking = false
 
@@ -54,7 +55,7 @@ export class Holds {
     this.isAsItIs = noteOf(parts.log.steps, NOTE.asItIs) === true
   }
 
-  /** Before the handler is entered. False: the run is held. */
+  /** Called before the handler is invoked. Returns false if the run is blocked instead. */
   admits(): boolean {
     const { host, log } = this.#parts
     const { steps } = log
@@ -71,13 +72,13 @@ export class Holds {
     return true
   }
 
-  /** Leaves the handler now. */
+  /** Blocks the run and suspends the handler immediately. */
   hold(reason: HoldReason): false {
     this.#parts.waits.leaveHeld(this.#noteOf(reason))
     return false
   }
 
-  /** True if a person has said that the run goes on without these: that is noted with them. */
+  /** With `ignoreStepChanges`, records that the run continues without these entries, and returns true. */
   drops(entries: readonly StepEntry[]): boolean {
     if (!this.isAsItIs) return false
     const { log, kept } = this.#parts
@@ -88,7 +89,7 @@ export class Holds {
     return true
   }
 
-  /** Begins a new step or wait, once nothing is left that it may have taken the place of. */
+  /** Starts a new step or wait once every recorded entry that it might have replaced has been replayed. */
   beforeNew<T>(kind: StepKind, name: string, begin: () => Promise<T>): Promise<T> {
     const { host, kept, captureSources } = this.#parts
     const candidates = kept.leftOver.replacedBy(kind, name, [host.source])
@@ -104,7 +105,7 @@ export class Holds {
     return this.#until(isFree, () => reasonOf('step', name, left()), begin)
   }
 
-  /** Holds the run, once no step is in flight, because the entry may belong to another call. */
+  /** Blocks the run, once no step is in flight, because the entry may belong to another call. */
   doubt(entry: StepEntry): Promise<never> {
     return this.#until(
       () => false,
@@ -119,14 +120,14 @@ export class Holds {
     return Math.min(PATIENCE_MS_MAX, PATIENCE_MS_MIN + 4 * slowMs)
   }
 
-  /** The same of child tasks. `left`: how many kept ones they stand in place of. */
+  /** Like `beforeNew`, for child tasks. `left` counts the recorded children that the new tasks would replace. */
   beforeTasks<T>(name: string, left: () => number, begin: () => Promise<T>): Promise<T> {
     if (this.isAsItIs || left() === 0) return begin()
     const reason = (): HoldReason => ({ why: 'tasks', at: name, left: [], count: left() })
     return this.#until(() => left() === 0, reason, begin)
   }
 
-  /** The handler has asked for something that is kept. */
+  /** Rechecks the waiting steps after the handler has made a call, which may have replayed an entry. */
   asked(): void {
     if (this.#waiting === 0 || this.#isLooking) return
     this.#isLooking = true
@@ -152,7 +153,7 @@ export class Holds {
       const look = (): boolean => {
         if (!isFree()) return false
         this.#waiting--
-        // Not within the look: it may ask for a wait.
+        // Start in a microtask, because `begin` may add a wait while the waits are being iterated.
         attempt.began()
         Promise.resolve().then(begin).then(resolve, reject)
         host.defer(() => attempt.ended())
@@ -179,7 +180,7 @@ export class Holds {
       by: editions,
     }
     const ms = Math.min(LOOK_MS_MAX, Math.max(LOOK_MS_MIN, (now - since) / 10))
-    // At round instants: those of one deploy are looked at together.
+    // Round the time, so that runs blocked by the same deploy are rechecked together.
     const grid = ms === LOOK_MS_MAX ? LOOK_MS_MAX / 2 : LOOK_MS_MIN / 2
     return holdNote(log.steps, hold, Math.floor((now + ms) / grid) * grid)
   }

@@ -13,9 +13,9 @@ import { FunctionSource, type NamedCall } from './handler-source.ts'
 /** Entries of one kind that the same calls may request. */
 interface Group {
   readonly kind: StepKind
-  /** For each function. */
+  /** The matching calls in each analysed function. */
   readonly calls: ReadonlyArray<readonly NamedCall[]>
-  /** The entries are not the first of their names. */
+  /** True if the entries are repeats of a step name, such as `charge#2`. */
   readonly isRepeat: boolean
   readonly entries: Set<StepEntry>
 }
@@ -26,9 +26,9 @@ interface Analysis {
 }
 
 export class LeftOver {
-  /** By kind and key. */
+  /** The unreplayed entries, by kind and key. */
   readonly #entries = new Map<string, StepEntry>()
-  /** By the sources that were analysed. Most runs need none. */
+  /** Cached source analyses, keyed by the source code. Most runs never need one. */
   readonly #analyses = new Map<string, Analysis>()
 
   constructor(entries: readonly StepEntry[]) {
@@ -59,7 +59,7 @@ export class LeftOver {
       .map(({ entries }) => entries)
   }
 
-  /** The entries that no call names. */
+  /** Returns the entries whose names do not appear in any call in these sources. */
   unnamed(sources: readonly string[]): StepEntry[] {
     if (this.#entries.size === 0) return []
     return this.#analyse(sources).groups.flatMap(({ calls, entries }) =>

@@ -20,7 +20,7 @@ export interface Stop {
 export interface Outlook {
   readonly at: string
   readonly isNew: boolean
-  /** Stored entries that the handler has neither requested nor names later. */
+  /** Recorded entries that the handler has not replayed and that its source does not mention. */
   readonly left: readonly StepEntry[]
   /** A stored sleep or wait that a later call would find, although it may belong to a removed call. */
   readonly doubtful?: StepEntry | undefined

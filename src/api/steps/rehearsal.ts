@@ -1,6 +1,7 @@
 /**
- * A rehearsal: what would become of the open runs with other handlers? Each is entered with the kept steps of a run, by the same code as in a
- * worker, and stopped at the first thing that is not kept. No step is done or undone, and nothing that it schedules, logs or says leaves.
+ * The replay check behind `carillon check`. It predicts how new handler code would affect unfinished runs. Each run is
+ * replayed with the real worker code up to its first unrecorded call. No step or compensation executes, and scheduled
+ * tasks, logs and step updates are discarded.
  */
 
 import { decodeExport } from '../../engine/store/record-codec.ts'
@@ -21,7 +22,7 @@ import { type AnyHandler, InlineExecutor } from '../handlers/inline-executor.ts'
 import { type AddedHandler, HandlerRun, type RunHost } from '../handlers/run.ts'
 import { doubtOf, reasonOf } from './holds.ts'
 
-/** A task with its record, as an export has it; `pieces`: the payloads of those that it names, by their ids. */
+/** An exported task record. `pieces` contains the result chunks that the record refers to, by ID. */
 export interface StoredTask {
   readonly record: string
   readonly pieces: Readonly<Record<string, string>>
@@ -74,11 +75,13 @@ export interface CheckReport {
 
 type RehearsalClock = Pick<Clock, 'now' | 'defer' | 'setTimer'>
 
-/** In the message of an error: the handler was kept from an effect (cli/check-host.ts). */
+/** Appears in the error message when the sandbox blocks a handler's side effect (see cli/check-host.ts). */
 export const KEPT_FROM = 'Access to this API has been restricted'
-/** So long a handler may take, and no wait of its steps for longer than half of that, ms. */
+/** The time limit for replaying one run. Workflow timers are capped at half of this limit. */
 const ENTRY_MS = 10_000
-/** Findings beyond so many are told by handler alone: names of steps may have ids in them. */
+/**
+ * Further findings are grouped by handler only, because step names that contain IDs would make every finding unique.
+ */
 const FINDINGS_MAX = 10
 const RUNS_SHOWN = 3
 
@@ -88,14 +91,16 @@ export class Rehearsal {
   readonly #number: number
   readonly #added = new Map<string, Promise<AddedHandler | undefined>>()
 
-  /** `number`: 1 for handlers that a new process has from its start; another one where they replace those of a process. */
+  /**
+   * `number` is the handlers' registration number: 1 in a new process, and higher if they replace registered handlers.
+   */
   constructor(handlers: Readonly<Record<string, unknown>>, clock: RehearsalClock, number = 1) {
     this.#number = number
     this.#handlers = handlers
     this.#clock = clock
   }
 
-  /** Throws CorruptBytes. */
+  /** Checks the unfinished workflow runs of a task. Rejects with CorruptBytes if the record is invalid. */
   async of({ record: text, pieces }: StoredTask): Promise<CheckedRun[]> {
     const record = decodeExport(
       Buffer.from(text, 'base64'),
@@ -218,7 +223,10 @@ type Found = Pick<CheckedRun, 'verdict' | 'text'>
 
 const GOES_ON: Found = { verdict: 'goes-on', text: '' }
 
-/** The handler has stopped. What it has not asked for by then, and does not name further on, holds the run later. */
+/**
+ * Predicts the outcome after the replay has stopped. An unreplayed step that is missing from the source would block the
+ * run later.
+ */
 function outlookOf(run: HandlerRun): Found {
   const { at, isNew, left, doubtful } = run.steps.outlook
   if (doubtful !== undefined) return { verdict: 'held', text: holdText(doubtOf(doubtful)) }
@@ -267,7 +275,7 @@ export class CheckTally {
   get report(): CheckReport {
     const [runs, goOn] = [this.#runs, this.#goOn]
     const findings = [...this.#findings.values()].sort((a, b) => b.count - a.count)
-    // The line does not name handlers: those that share their steps are told once.
+    // The summary omits handler names, so identical findings from different handlers are merged.
     const alike = Map.groupBy(
       findings,
       ({ verdict, text }) => `${WORDS[verdict as keyof typeof WORDS]} ${text}`,

@@ -1,4 +1,4 @@
-/** The steps that a run had done before this attempt: their names, and the order in which the handler gets their results. */
+/** Looks up the steps recorded by earlier invocations of a run, and replays their results in the original order. */
 
 import { Heap } from '../../lib/heap.ts'
 import { hashText } from '../../model/task/derived-ids.ts'
@@ -10,21 +10,21 @@ import type { CallNumbers } from './call-numbers.ts'
 import { LeftOver } from './left-over.ts'
 
 const NONE: readonly StepEntry[] = Object.freeze([])
-/** Entries that no handler asks for. */
+/** Entry kinds that do not correspond to a call in the handler. */
 const SILENT: readonly StepKind[] = ['begin', 'child', 'message', 'undo', 'failure']
-/** Those that have done something, or brought something. */
+/** Entry kinds with a side effect or a value. Unlike sleeps, a handler must replay them. */
 const LASTING: readonly StepKind[] = ['step', 'wait', 'all']
 
 const NO_NAMES: readonly string[] = Object.freeze([])
 const NOTHING_LEFT = new LeftOver(NONE)
 
-/** What a handler asks for: where it is kept, and what is known of it. */
+/** The result of looking up a call: its key, and its recorded entry if there is one. */
 export interface Asked {
   readonly key: string
   readonly known: StepEntry | undefined
-  /** The run has never begun it. */
+  /** True if the run has never started this call. */
   readonly isNew: boolean
-  /** Its key by the name that it has now, if it is kept under a former one. */
+  /** The key for the call's current name, if the entry was recorded under a previous name. */
   readonly ownKey?: string
 }
 
@@ -34,25 +34,27 @@ interface Late {
 }
 
 export class KeptSteps {
-  /** In the order in which they were settled. Those below `#at` have been given. */
+  /** Recorded results in the order in which they settled. Those before `#position` have been delivered. */
   readonly #kept: readonly StepEntry[]
   #at = 0
-  /** By kind and key: one whose body was fetched is another object. */
+  /**
+   * Results delivered ahead of `#position`. Stored as kind and key, because fetching a body replaces the entry object.
+   */
   readonly #given = new Set<string>()
-  /** Asked for, while earlier ones have not been. */
+  /** Requested results that are queued for delivery in their recorded order. */
   #late: Heap<Late> | undefined
-  /** The handler has got a result, and not gone on yet. */
+  /** True from the delivery of a result until the next microtask. */
   #hasGiven = false
   readonly numbers: CallNumbers
   readonly leftOver: LeftOver
-  /** The calls of `run.all()` so far: each may have begun several groups. */
+  /** The keys of the `run.all()` calls so far. One call may have started several groups. */
   #calls: Set<string> | undefined
   readonly #known: Steps | undefined
-  /** The handler was left at a wait, and has not come past that again. */
+  /** True until the replay passes the wait at which the run was suspended. */
   #isBeforeWait: boolean
   readonly #defer: (callback: () => void) => void
 
-  /** `source`: the text of the handler. */
+  /** `source` is the handler's source code. */
   constructor(
     known: Steps | undefined,
     source: string,
@@ -84,7 +86,7 @@ export class KeptSteps {
     return this.#kept
   }
 
-  /** The handler will never receive this result. */
+  /** Skips a recorded result that the handler will never request. */
   skip(entry: StepEntry): void {
     if (entry.state !== 'open') this.#passed(entry)
   }
@@ -93,35 +95,36 @@ export class KeptSteps {
     return this.#kept.length === 0
   }
 
-  /** The handler does not stand yet where it was. */
+  /** True while some recorded results have not been delivered. */
   get isBehind(): boolean {
     return this.#at < this.#kept.length
   }
 
-  /** What the handler does outside of steps it did before, when it was left. */
+  /** True while the handler is re-executing code that an earlier invocation already ran. */
   get isRepeating(): boolean {
     return this.isBehind || this.#isBeforeWait
   }
 
-  /** A wait is over, or something new was asked for: what follows is new. */
+  /** Called when a wait ends or a new call starts. The code after that point runs for the first time. */
   wentOn(): void {
     this.#isBeforeWait = false
   }
 
-  /** Results are about to be given, after those of earlier ones. */
   get #hasLate(): boolean {
     return (this.#late?.length ?? 0) > 0
   }
 
-  /** Calls back once those are given: what ends only now has lost every race against them. */
+  /**
+   * Calls back after the queued results are delivered, so that a new result cannot win a race against a recorded one.
+   */
   afterLate(callback: () => void): void {
     if (this.isBehind && this.#hasLate) this.#defer(() => this.afterLate(callback))
     else callback()
   }
 
   /**
-   * Counts what the handler asks for among its like, and finds it. `label`: the name of a wait, beside that of its message. `was`: its former
-   * names, or those of that label.
+   * Numbers a call and finds its recorded entry. For a wait, `name` is the message name and `label` is the `name`
+   * option. `was` lists previous names or labels.
    */
   ask(kind: StepKind, name: string, label = '', was: readonly string[] = NO_NAMES): Asked {
     const count = this.count(kind, name, label)
@@ -131,7 +134,7 @@ export class KeptSteps {
     for (const former of was) {
       if (asked.isNew) asked = this.#former(asked, kind, former, label)
       if (asked.isNew && label !== '') asked = this.#former(asked, kind, name, former)
-      // It had no name of its own.
+      // The wait may previously have had no label.
       if (asked.isNew && label !== '') asked = this.#former(asked, kind, former, '')
     }
     const { key, known } = asked
@@ -140,7 +143,7 @@ export class KeptSteps {
     return asked
   }
 
-  /** What is kept under a former name is counted among those that still have that. */
+  /** Looks up a call under a previous name. A match uses up a call number of that name. */
   #former(own: Asked, kind: StepKind, name: string, label: string): Asked {
     const count = this.numbers.peek(this.numbers.seriesOf(kind, name, label))
     const found = find(this.#known as Steps, kind, name, count, label)
@@ -149,19 +152,22 @@ export class KeptSteps {
     return { ...found, ownKey: own.key }
   }
 
-  /** The number of what the handler asks for, among its like. */
+  /** Assigns the next number among calls with the same kind, name and label. */
   count(kind: StepKind, name: string, label = ''): number {
     return this.numbers.take(this.numbers.seriesOf(kind, name, label))
   }
 
-  /** A call of `run.all()` has asked for children of these groups. */
+  /** Marks these groups as replayed by a `run.all()` call. */
   askedAll(call: string, groups: readonly StepEntry[]): void {
     this.#calls ??= new Set()
     this.#calls.add(call)
     for (const { key } of groups) this.leftOver.delete('all', key)
   }
 
-  /** Of these that are left over, the ones that no call stands for, and that no `catch` has done. */
+  /**
+   * Returns the unreplayed entries that indicate a code change. Excludes groups of calls that were made, and steps from
+   * `catch` blocks.
+   */
   unasked(entries = this.leftOver.values()): StepEntry[] {
     return entries
       .filter(({ kind, key }) => kind !== 'all' || this.#calls?.has(firstKey(key)) !== true)
@@ -169,8 +175,8 @@ export class KeptSteps {
   }
 
   /**
-   * Has the result given, at once if its turn is now. One that is asked for beside it comes in a turn of its own, when all has followed from
-   * the first that can: so a race between steps ends as it did the first time.
+   * Delivers a recorded result, immediately if it is next in order. Other results each get their own event-loop turn,
+   * so that races between steps keep their original winner.
    */
   give(entry: StepEntry, give: () => void): void {
     if (isSame(this.#kept[this.#at], entry) && !this.#hasGiven) {
@@ -206,7 +212,10 @@ export class KeptSteps {
   }
 }
 
-/** What was set aside leaves its place to the next: that goes on where the former one was, or begins anew. */
+/**
+ * Finds a call's entry, skipping superseded entries. The replacement either continues an unfinished entry or starts
+ * again.
+ */
 function find(steps: Steps, kind: StepKind, name: string, count: number, label: string): Asked {
   let key = keyOf(kind, name, count, 1, label)
   let known = steps.get(kind, key)
@@ -224,7 +233,7 @@ function isSame(kept: StepEntry | undefined, { kind, key }: StepEntry): boolean 
   return kept?.key === key && kept.kind === kind
 }
 
-/** A held run has had its waits set aside. */
+/** A blocked run's waits are superseded, so its open hold note also counts as a wait. */
 function standsAtWait(steps: Steps): boolean {
   return steps.open().some(({ kind, body }) => ASKED.includes(kind) || body.length > 0)
 }

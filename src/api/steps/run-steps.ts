@@ -1,6 +1,7 @@
 /**
- * What a handler calls, in one attempt: each step, sleep, wait or `all` is found among what is kept (replayed-steps.ts), and gets its result.
- * A new one is held (holds.ts), refused (clean-up.ts), or begun (step-calls.ts, waits.ts, child-waits.ts).
+ * Implements the workflow methods for one invocation of a handler. A recorded call returns its stored result
+ * (replayed-steps.ts). A new call is executed (step-calls.ts, waits.ts, child-waits.ts), unless a replay mismatch
+ * blocks the run (holds.ts) or the run was cancelled (clean-up.ts).
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -44,20 +45,20 @@ import { deadlineOf, type ParsedWait, sleepCall, sleepUntilCall, waitCall } from
 import { WaitIdentity } from './wait-identity.ts'
 import type { Waits } from './waits.ts'
 
-/** A handler that asks for something so long after it got its latest result has worked outside of steps, ms. */
+/** A gap this long between a result and the next call means that the handler did work outside of steps. */
 const SLOW_MS = 20
-/** Sleeps that a rehearsal passes over, to find out whether kept steps come behind them. */
+/** How many sleeps a replay check skips to find out whether recorded steps follow them. */
 const PASSED_MAX = 100
 
 export class RunSteps {
   readonly #host: StepsHost
   readonly #kept: KeptSteps
   readonly #enteredAt: number
-  /** Undefined: nothing is kept of the run. */
+  /** Undefined if the run has no recorded steps. */
   readonly #holds: Holds | undefined
   readonly #cleanUp: CleanUp | undefined
   #pieces: FetchedPieces | undefined
-  /** In a rehearsal: what the handler has stopped at, and how many sleeps it has passed. */
+  /** The call at which a replay check stopped. */
   #stop: Stop | undefined
   #passed = 0
   readonly #log: StepLog
@@ -86,7 +87,7 @@ export class RunSteps {
     if (isCleanUp(known)) this.#cleanUp = new CleanUp({ ...parts, undo: () => this.undo() })
   }
 
-  /** Of a run that has steps: calls `enter` once its handler may be entered, if it may. */
+  /** Prepares a run with recorded steps, and then calls `invoke` unless the run is blocked. */
   prepare(enter: () => void): void {
     if (this.#holds?.admits() === false) return
     const cleanUp = this.#cleanUp
@@ -104,17 +105,17 @@ export class RunSteps {
     return this.#log.steps.version || (this.#kept.isEmpty ? this.#host.handlerVersion : 1)
   }
 
-  /** The payload, if it is not that of the task. */
+  /** The payload that replaces the task's payload, for example after `run.restart()`. */
   get payload(): Uint8Array | undefined {
     return this.#log.steps.payload
   }
 
-  /** What the handler does outside of steps it did before, when it was left. */
+  /** True while the handler is re-executing code that an earlier invocation already ran. */
   get isRepeating(): boolean {
     return this.#kept.isRepeating
   }
 
-  /** Steps that the run has done, and the handler has not asked for. */
+  /** Returns the recorded steps that the handler has not replayed. */
   forgotten(): readonly StepEntry[] {
     const entries = this.#kept.unasked()
     return this.#holds?.drops(entries) === true ? [] : entries
@@ -128,12 +129,12 @@ export class RunSteps {
     return predict(this.#stop, this.#log.steps, this.#kept, this.#identity)
   }
 
-  /** The step that calls this. */
+  /** The step whose function is the current async context, if any. */
   get current(): StepUnderWay | undefined {
     return this.#calls.current
   }
 
-  /** A step that is done is not entered again, and nobody would ask for what it has begun: so that is refused before it begins. */
+  /** Rejects a call inside a step. A replay skips completed steps, so it would never reach the nested call. */
   #checkOutside(what: string, name = ''): void {
     const step = this.#calls.current
     if (step === undefined) return
@@ -144,7 +145,7 @@ export class RunSteps {
     throw Object.assign(error, { retryable: false })
   }
 
-  // --- what handlers call
+  // --- Workflow methods
 
   step<T>(name: string, fn: StepFunction<T>, options?: StepOptions<T>): Promise<T> {
     this.#checkOutside('step ', name)
@@ -211,7 +212,9 @@ export class RunSteps {
     return this.#waits.until(entry, () => this.#log.settle(entry, 'done'))
   }
 
-  /** A sleep that a rehearsal passes over loses its races, as it did. */
+  /**
+   * Skips a sleep in a replay check. It resolves after the recorded results, so it still loses any race against them.
+   */
   #passOver(): Promise<void> {
     this.#attempt.began()
     return new Promise(resolve =>
@@ -235,16 +238,16 @@ export class RunSteps {
     const { known } = asked
     if (known !== undefined && known.state !== 'open') return this.#again(known)
     const at = this.#deadlineOf(call, known)
-    // Its key says which message wakes the run.
+    // The key must contain the current message name, because the key determines which message wakes the run.
     const key = nameOfKey(asked.key) === name ? asked.key : (asked.ownKey ?? asked.key)
     return this.#unlessHeld('wait', name, asked, added, () => {
-      // With a name of its own `was` is of that.
+      // If the wait has a `name` option, `was` lists previous wait names instead of message names.
       const names = call.isNamed ? [name] : [...was, name]
-      // It takes the room of a message that is there.
+      // If the message has already arrived, the wait reuses its share of the storage limit.
       const room = this.#log.firstMessage(names) === undefined ? 1 : 0
       const hindrance = this.#hindrance(name, known, room, added)
       if (hindrance !== undefined) return hindrance
-      // It goes on under another key: no later wait is to find its instant.
+      // The wait continues under a new key. Close the old entry, so that no later wait inherits its deadline.
       if (known !== undefined && known.key !== key) this.#log.settle(known, 'failed')
       return this.#waits.forMessage<T>(names, { ...STEP_ENTRY, kind: 'wait', key, state: 'open', at })
     })
@@ -306,7 +309,7 @@ export class RunSteps {
   #verified<T>(call: ParsedWait, start: (asked: Asked) => Promise<T>): Promise<T> {
     const { kind, name, label, was, added } = call
     const identity = this.#identity
-    // A wait with a name of its own needs no verification, and a run that is being compensated is never held.
+    // A named wait needs no verification, and a run that is being compensated is never blocked.
     const holds = label !== '' || this.#isStopping ? undefined : this.#holds
     return this.#inBranch(kind, name, label, () => {
       const displaced = holds && identity.displaced(call)
@@ -351,7 +354,10 @@ export class RunSteps {
     return asked
   }
 
-  /** How long a handler takes to ask for its steps says how long a later attempt has to wait for that (holds.ts). */
+  /**
+   * Records how long the handler works between calls. Later replays use this to decide how long to wait for parallel
+   * branches.
+   */
   #noteAsking(): void {
     this.#holds?.asked()
     const now = this.#host.now()
@@ -372,7 +378,7 @@ export class RunSteps {
     return isFree ? begin() : this.#holds.beforeNew(kind, name, begin)
   }
 
-  /** Nothing new begins anyway. */
+  /** True if the attempt is aborted or compensating, so that no ordinary step will start. */
   get #isStopping(): boolean {
     return this.#attempt.isAborted || this.#log.steps.isUndone
   }
@@ -388,7 +394,7 @@ export class RunSteps {
     return NOTHING
   }
 
-  /** Gives a kept result when its turn has come. */
+  /** Delivers a recorded result in its original order. */
   #again<T>(entry: StepEntry, value: () => T = () => resultOf(entry)): Promise<T> {
     if (this.hasEnded) return NOTHING
     this.#attempt.began()
@@ -406,7 +412,10 @@ export class RunSteps {
     })
   }
 
-  /** What a handler awaits that may not go beyond its kept steps. Throws if there is no room for so many entries. */
+  /**
+   * Returns a substitute promise if the call must not start, and otherwise undefined. Throws if `room` more entries
+   * would exceed the run's storage limit.
+   */
   #hindrance(
     name: string,
     known: StepEntry | undefined,
@@ -417,7 +426,7 @@ export class RunSteps {
     if (this.#cleanUp !== undefined)
       return this.#madeUndo?.hasBegun === true ? NOTHING : this.#cleanUp.refusal(name)
     if (this.#log.steps.isUndone) {
-      // The handler only had to come here, so that it is known how its steps are undone.
+      // The handler was replayed only to register its compensation functions, so compensation can start now.
       this.#host.defer(() => this.undo())
       return NOTHING
     }
@@ -432,8 +441,8 @@ export class RunSteps {
   }
 
   /**
-   * Begins the step once all that the handler has got is committed: else another attempt might get something else, and not come here.
-   * Kept results that it asks for beside the step come first.
+   * Starts a step once every result that the handler has seen is committed. Otherwise, a later attempt could see other
+   * results and take another path. Recorded results of parallel calls are delivered first.
    */
   async #afterAll<T>(begin: () => Promise<T>): Promise<T> {
     this.#attempt.began()
@@ -442,23 +451,25 @@ export class RunSteps {
     try {
       return this.#attempt.refusal() ?? begin()
     } finally {
-      // Begun: between two tries the step waits, and the handler may be left.
+      // Do not stay busy until the step finishes, because the handler may be suspended between the step's retries.
       this.#attempt.ended()
     }
   }
 
-  // --- the attempt
+  // --- Attempt lifecycle
 
   get hasEnded(): boolean {
     return this.#attempt.hasEnded
   }
 
-  /** Calls back once no step is under way: one that goes on beside a handler that has failed would run twice at a time. */
+  /**
+   * Calls back once no step is in flight. Ending the attempt earlier could let a retry run the same step concurrently.
+   */
   whenIdle(done: () => void): void {
     this.#attempt.whenIdle(done)
   }
 
-  /** Messages, ends of children, and how far all is committed. */
+  /** Handles an update from the engine: messages, child outcomes, fetched chunks and commit progress. */
   news(bytes: Uint8Array): void {
     const { committed, entries, fetched } = decodeNews(bytes)
     if (fetched !== undefined) return this.#pieces?.came(fetched)
@@ -475,45 +486,45 @@ export class RunSteps {
     return this.#waits.leaveIfPostponed()
   }
 
-  /** The attempt no longer counts. */
+  /** Aborts the attempt, so that no further step starts. */
   abort(): void {
     this.#attempt.abort(this.#pieces?.isWaiting === true)
   }
 
-  /** The handler has completed: what it waited for last is kept with its result. */
+  /** Called when the handler returns. Sends the remaining entries, which are stored with the run's result. */
   complete(): void {
     this.#log.goOn()
     this.#log.sayRest()
     this.end()
   }
 
-  /** The handler has failed: calls back once no step is under way. */
+  /** Called when the handler throws. Calls back once no step is in flight. */
   whenFailed(done: () => void): void {
     this.#log.stopGoingOn()
     this.whenIdle(done)
   }
 
-  /** The handler has failed by this error, and its steps have ended. */
+  /** Records the handler's failure, after its steps have settled. */
   fail(error: unknown): void {
     this.#log.fails(error)
     this.end()
   }
 
-  /** Nothing more comes of the handler. */
+  /** Ends this invocation. Further workflow calls have no effect. */
   end(): void {
     this.#attempt.end()
   }
 
   /**
-   * The handler has failed for good with this error, or did so in an earlier attempt. False: there is nothing to undo. Else the run
-   * ends once all is undone.
+   * Starts compensation after a permanent failure, either with `error` or in an earlier attempt. Returns false if there
+   * is nothing to compensate. Otherwise, the run ends when compensation finishes.
    */
   undo(error?: string): boolean {
     const mayHave = this.#madeUndo !== undefined || this.#log.steps.isUndone
     return mayHave && !this.#host.isRehearsal && this.#undo.begin(error)
   }
 
-  // --- parts that most runs do without
+  // --- Lazily created components, which most runs do not need
 
   get #undo(): UndoSteps {
     this.#madeUndo ??= new UndoSteps({ ...this.#parts, calls: this.#calls, cleanUp: this.#cleanUp })

@@ -1,4 +1,4 @@
-/** Does what a step is there for: calls its function, within its timeout and as often as its retries allow, and has the result kept. */
+/** Executes a step's function with its timeout and retry policy, and records the result. */
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { CarillonError } from '../../errors.ts'
@@ -21,16 +21,16 @@ import type { Waits } from './waits.ts'
 
 export type StepFunction<T> = (context: StepContext) => T | Promise<T>
 
-/** The function of a step that is under way. */
+/** A step function that is currently executing. */
 export interface StepUnderWay {
   readonly of: StepCalls
   readonly key: string
-  /** Definitions of tasks that it has scheduled: they come with its result. */
+  /** The encoded tasks that the step has scheduled. They are stored together with its result. */
   followUps: Uint8Array[] | undefined
   hasEnded: boolean
 }
 
-/** In which one the caller is: what it begins there can't be a step of its own. */
+/** Tracks the step of the current async context, so that nested steps can be rejected. */
 const underWay = new AsyncLocalStorage<StepUnderWay>()
 
 interface StepCallsParts {
@@ -38,7 +38,7 @@ interface StepCallsParts {
   readonly attempt: StepsAttempt
   readonly log: StepLog
   readonly waits: Waits
-  /** The step is done, and can be undone. */
+  /** Registers the compensation function of a completed step. */
   mayUndo(entry: StepEntry, undo: NonNullable<StepPlan['undo']>): void
 }
 
@@ -49,7 +49,7 @@ export class StepCalls {
     this.#parts = parts
   }
 
-  /** The step that calls this; undefined: the handler does, outside of its steps. */
+  /** The step whose function is the current async context, or undefined outside of steps. */
   get current(): StepUnderWay | undefined {
     const step = underWay.getStore()
     return step?.of === this && !step.hasEnded ? step : undefined
@@ -59,13 +59,13 @@ export class StepCalls {
     return { of: this, key, followUps: undefined, hasEnded: false }
   }
 
-  /** `known`: the step has been tried before. */
+  /** Executes a step. `known` is its open entry, if an earlier invocation already tried the step. */
   carryOut<T>(key: string, fn: StepFunction<T>, plan: StepPlan, known: StepEntry | undefined): Promise<T> {
     const isPlain = plan === PLAIN && known === undefined && !this.#parts.waits.handsOver
     return isPlain ? this.#once(key, fn) : this.#retried(key, fn, plan, known)
   }
 
-  // --- one attempt without a timeout: most steps are such
+  // --- Fast path: one attempt without a timeout
 
   #once<T>(key: string, fn: StepFunction<T>): Promise<T> {
     const { host, attempt } = this.#parts
@@ -104,7 +104,7 @@ export class StepCalls {
       const body = bodyOf(value)
       log.checkRoom(0, body.length)
       log.settleNew(entryOf(key, 1, host.now() - startedAt, false), 'done', body)
-      // As it comes back later: a Date is a text, NaN is null.
+      // Return the JSON form that a replay would return, in which a Date is a string and NaN is null.
       const given = isPlain(value) ? value : (valueIn(body) as T)
       return attempt.keep(step.followUps).then(() => {
         this.#gave()
@@ -130,7 +130,7 @@ export class StepCalls {
     this.#parts.attempt.ended()
   }
 
-  // --- with retries, a timeout or an undo
+  // --- Steps with retries, a timeout or a compensation
 
   async #retried<T>(
     key: string,
@@ -181,7 +181,7 @@ export class StepCalls {
     }
   }
 
-  /** Rejects at the timeout: what the step does then no longer counts. 0: there is none. */
+  /** Calls the function once. Rejects after `timeoutMs` (0 means no limit) and ignores any later result. */
   async call<T>(
     key: string,
     fn: StepFunction<T>,
@@ -213,14 +213,14 @@ export class StepCalls {
     }
   }
 
-  /** Behind the run's id: the idempotency key of a step. */
+  /** Returns the part of the step's idempotency key that follows the run ID. */
   #nameOf(key: string): string {
     const { generation } = this.#parts.log.steps
     return generation === 0 ? key : `${generation}/${key}`
   }
 }
 
-/** Makes what is costly when the step asks for it. */
+/** Computes the idempotency key and the signal only if the step reads them. */
 class Context implements StepContext {
   readonly attempt: number
   readonly #host: Pick<StepsHost, 'id' | 'signal'>
@@ -258,7 +258,7 @@ function entryOf(key: string, tries: number, ms: number, undo: boolean): Writabl
   }
 }
 
-/** JSON gives the same back. */
+/** Returns true for strings and numbers that a JSON round trip does not change. */
 function isPlain(value: unknown): boolean {
   return typeof value === 'string' || (Number.isFinite(value) && !Object.is(value, -0))
 }

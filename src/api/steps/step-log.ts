@@ -1,8 +1,9 @@
 /**
- * What the owner of the run hears of its steps, and how far that is committed.
+ * Sends a run's step entries to the task's owner, and tracks which of them are committed.
  *
- * The result of a step is said at once, and given to the handler once it is committed. That of a wait is only noted, and said with what comes
- * next: until then nothing has followed from it, and to find it again is the same. An error is said once the handler has caught it and gone on.
+ * A step's result is sent immediately, and the handler receives it after the commit. A wait's result is buffered until
+ * the next write, because no side effect depends on it yet and it can be recomputed. An error is sent once the handler
+ * has caught it and continued.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -32,29 +33,29 @@ export class StepLog {
   readonly steps: Steps
   readonly #host: LogHost
   #order = 0
-  /** To be said with what comes next. */
+  /** Entries buffered for the next write. */
   #unsaid: StepEntry[] = []
-  /** Of the messages among them. */
+  /** The total size of the buffered message bodies. */
   #unsaidBytes = 0
-  /** What has ended with an error that the handler has got, and not gone on after: it may fail by that. Beside it what its owner knows of it. */
+  /** Failed entries whose errors may still fail the attempt. Each maps to the entry's previous state. */
   #errors: Map<StepEntry, StepEntry | undefined> | undefined
-  /** What ended with an error that the handler got, and the length of `#behind` then. */
+  /** For each error delivered to the handler, its entry and the length of `#callsAfterError` at that time. */
   #endedBy: Map<object, readonly [StepEntry, number]> | undefined
-  /** What the handler has asked for since the first of these. */
+  /** The calls that the handler has made since it received its first error. */
   #behind: Array<Pick<StepEntry, 'kind' | 'key'>> | undefined
   #hasFailed = false
   #said = 0
-  /** The handler has got something that is committed with this number. */
+  /** The write number that must be committed before everything the handler has seen is durable. */
   #owed = 0
-  /** Up to this number all is committed. */
+  /** All writes up to this number are committed. */
   #committed = 0
-  /** Called once what was said up to that number is committed. */
+  /** Callbacks that wait for the commit of a write number. */
   readonly #saying = new Deque<{ readonly number: number; readonly done: () => void }>()
-  /** One of them was called in this turn, or the next is about to be. */
+  /** True if a commit callback has just run, or the next one is scheduled. */
   #isGiving = false
   #latest: Promise<void> | undefined
 
-  /** `isKnown`: the steps are of earlier attempts. They may not all be committed yet. */
+  /** `isReplay` means that the steps come from earlier invocations. Some of them may not be committed yet. */
   constructor(host: LogHost, steps: Steps, isKnown: boolean) {
     this.#host = host
     this.steps = steps
@@ -63,17 +64,17 @@ export class StepLog {
     this.#order = steps.nextOrder - 1
   }
 
-  /** The handler has got something that is not committed. */
+  /** True if the handler has received a result that is not committed yet. */
   get isOwed(): boolean {
     return this.#owed > this.#committed
   }
 
-  /** Steps that wait for their commit. */
+  /** The number of writes that are waiting for their commit. */
   get savingCount(): number {
     return this.#saying.length
   }
 
-  /** Throws if there is none for so many entries, with so many bytes. */
+  /** Throws TOO_MANY if `count` more entries or `bytes` more bytes would exceed the run's storage limit. */
   checkRoom(count: number, bytes: number): void {
     const lack = this.steps.lack(count, bytes)
     if (lack === undefined) return
@@ -86,31 +87,31 @@ export class StepLog {
     )
   }
 
-  /** Of those with one of these names that nobody has taken. */
+  /** Returns the oldest unconsumed message with one of these names. */
   firstMessage(names: readonly string[]): StepEntry | undefined {
     return names.flatMap(name => this.steps.firstMessage(name) ?? []).sort((a, b) => a.order - b.order)[0]
   }
 
-  // --- noting
+  // --- Recording entries
 
   take(entry: StepEntry): void {
     this.steps.take(entry)
     this.#unsaid.push(entry)
   }
 
-  /** Notes how it ended. */
+  /** Records the outcome of an entry. */
   settle(entry: StepEntry, state: 'done' | 'failed', body: Uint8Array = NO_BODY): StepEntry {
     return this.settleNew({ ...entry }, state, body)
   }
 
-  /** The same of an entry that nobody else has. */
+  /** Like `settle`, but modifies the entry in place. The entry must not be shared. */
   settleNew(entry: Writable<StepEntry>, state: 'done' | 'failed', body: Uint8Array): StepEntry {
     this.#settle(entry, state, body)
     this.#unsaid.push(entry)
     return entry
   }
 
-  /** Notes that the wait has got the message. All that a run can keep would be too much to be said at once. */
+  /** Records that a wait consumed a message. Flushes early, because the buffered messages could outgrow one frame. */
   receive(wait: StepEntry, message: StepEntry): void {
     this.take({ ...message, state: 'done', body: NO_BODY })
     this.settle(wait, 'done', message.body)
@@ -118,13 +119,16 @@ export class StepLog {
     if (this.#unsaidBytes > STEP_BYTES_MAX) this.say()
   }
 
-  /** Returns the error as the handler gets it, now and later. */
+  /** Records a failure, and returns the error in the same form that a replay would produce. */
   fail(entry: StepEntry, error: WireError): Error {
     const body = errorBody(error)
     return this.failed(entry, 'failed', body, errorIn(body))
   }
 
-  /** Notes what has ended with an error, which the handler gets; `done`: as a part of its result. */
+  /**
+   * Records an entry that produced an error. `state` is 'done' if the error is part of the result instead of being
+   * thrown.
+   */
   failed<E extends object>(entry: StepEntry, state: 'done' | 'failed', body: Uint8Array, error: E): E {
     const known = this.steps.get(entry.kind, entry.key)
     const ended = { ...entry }
@@ -134,14 +138,14 @@ export class StepLog {
     return this.given(ended, error)
   }
 
-  /** The handler gets this error of what had ended before. */
+  /** Remembers which entry produced an error that is delivered to the handler. */
   given<E extends object>(entry: StepEntry, error: E): E {
     this.#endedBy ??= new Map()
     this.#endedBy.set(error, [entry, this.#behind?.length ?? 0])
     return error
   }
 
-  /** The handler has asked for it. */
+  /** Records a call that follows an error, because the call may be inside a `catch` block. */
   asked(kind: StepKind, key: string): void {
     if (this.#endedBy === undefined) return
     this.#behind ??= []
@@ -157,7 +161,7 @@ export class StepLog {
     this.#owed = this.#said + 1
   }
 
-  /** The handler asks for something new: it has caught the errors that it got. */
+  /** Called when the handler starts a new call, which shows that it caught the earlier errors. */
   goOn(): void {
     if (!this.#hasFailed) this.keepErrors()
   }
@@ -169,24 +173,24 @@ export class StepLog {
     this.#owed = this.#said + 1
   }
 
-  /** The handler has failed: what else goes on beside it does not speak for it. */
+  /** After the handler has failed, new calls from parallel branches no longer mean that its errors were caught. */
   stopGoingOn(): void {
     this.#hasFailed = true
   }
 
-  // --- saying
+  // --- Sending entries
 
-  /** Says what was noted, and with it these child tasks. */
+  /** Sends the buffered entries together with these child tasks. */
   say(children: readonly Uint8Array[] = []): void {
     this.#say(0, children)
   }
 
-  /** Says what was noted, if there is anything. */
+  /** Sends the buffered entries, if there are any. */
   sayRest(): void {
     if (this.#unsaid.length > 0) this.#say(0)
   }
 
-  /** Says what was noted, and with it these tasks; resolves once it is committed. */
+  /** Sends the buffered entries and these follow-up tasks. Resolves once the write is committed. */
   keep(followUps?: readonly Uint8Array[]): Promise<void> {
     const number = ++this.#said
     this.#say(number, followUps)
@@ -196,21 +200,24 @@ export class StepLog {
     return this.#latest
   }
 
-  /** Asks for the bodies of these, which lie in pieces. */
+  /** Requests the bodies of entries that are stored in chunks. */
   want(wanted: readonly StepEntry[]): void {
     const { generation } = this.steps
     const now = this.#host.now()
     this.#host.say(encodeSteps({ now, number: 0, generation, entries: [], children: [], tried: [], wanted }))
   }
 
-  /** Tells of a step that was tried in vain, and is tried again. */
+  /** Reports failed step attempts that will be retried. */
   tried(...entries: readonly StepEntry[]): void {
     const { generation } = this.steps
     const now = this.#host.now()
     this.#host.say(encodeSteps({ now, number: 0, generation, entries: [], children: [], tried: entries }))
   }
 
-  /** The handler has failed by this error: its next attempt does again what had ended with that, or with one after which nothing followed. */
+  /**
+   * Records the handler's failure. The next attempt repeats the steps that caused the error, and any step whose error
+   * was not caught.
+   */
   fails(by: unknown): void {
     const again = new Set<StepEntry>()
     for (const error of errorsIn(by)) {
@@ -227,7 +234,7 @@ export class StepLog {
       else if (entry.kind === 'all') again.add(entry)
       else {
         again.delete(entry)
-        // A wait is still open there, until its instant. A step has all its tries once more.
+        // A wait is still open on the owner and keeps its deadline. A step gets a fresh retry budget.
         if (entry.kind === 'step' && known !== undefined) this.#unsaid.push(begunAnew(known))
       }
     }
@@ -235,7 +242,10 @@ export class StepLog {
     this.sayRest()
   }
 
-  /** The next attempt may not get these errors, and so not ask for what a `catch` has done: that is no sign of another handler. */
+  /**
+   * Marks the calls that followed these errors as optional. If the errors do not recur, the next attempt skips its
+   * `catch` blocks, which is not a code change.
+   */
   #noteBehind(forgotten: ReadonlySet<StepEntry>): void {
     const [, from] = [...(this.#endedBy?.values() ?? [])].find(([entry]) => forgotten.has(entry)) ?? []
     if (from === undefined || this.#behind === undefined) return
@@ -244,13 +254,15 @@ export class StepLog {
       if (noteOf(this.steps, note) !== handler) this.take(noted(this.steps, note, handler))
   }
 
-  /** A wait keeps its instant: it was not the fault of the message that it came late. */
+  /**
+   * Marks an entry to be executed again. A wait keeps its deadline, and can still receive a message that arrived late.
+   */
   #setAside(entry: StepEntry): void {
     const order = entry.kind === 'wait' ? 0 : ++this.#order
     this.take({ ...entry, state: 'failed', order, tries: entry.tries + 1, body: NO_BODY })
   }
 
-  /** The run begins anew with this payload. */
+  /** Restarts the run with this payload and no recorded steps. */
   restart(payload: Uint8Array): void {
     this.sayRest()
     const begin = { ...this.#beginning(), body: payload }
@@ -284,19 +296,21 @@ export class StepLog {
     return { ...STEP_ENTRY, kind: 'begin', key: '', state: 'done', tries: this.#host.handlerVersion }
   }
 
-  // --- committed
+  // --- Commit notifications
 
   committed(number: number): void {
     if (number > this.#committed) this.#committed = number
     if (!this.#isGiving) this.#giveCommitted()
   }
 
-  /** Resolves when the latest result is given; undefined: it was, in an earlier turn. */
+  /** Resolves when the latest step result is delivered. Undefined if it was delivered in an earlier event-loop turn. */
   get saved(): Promise<void> | undefined {
     return this.#isGiving || this.#saying.length > 0 ? this.#latest : undefined
   }
 
-  /** One result in a turn, as kept ones are given: else a race might end otherwise in a later attempt. */
+  /**
+   * Delivers one result per event-loop turn, as replay does. Otherwise, a race could have a different winner on replay.
+   */
   #giveCommitted(): void {
     this.#isGiving = this.#hasCommitted()
     if (!this.#isGiving) return
@@ -312,7 +326,10 @@ export class StepLog {
   }
 }
 
-/** Its tries go on being counted, as the greater number counts: `ms` of an open step says how many came before. */
+/**
+ * Resets a step's retry budget. `tries` must keep increasing because the higher value wins a merge, so `ms` stores the
+ * number of earlier tries.
+ */
 function begunAnew(entry: StepEntry): StepEntry {
   const tries = entry.tries + 1
   return { ...entry, tries, ms: tries, body: NO_BODY }
@@ -320,7 +337,7 @@ function begunAnew(entry: StepEntry): StepEntry {
 
 const CAUSES_MAX = 10
 
-/** The error, and those that it was made of. Anything can be thrown; this never throws. */
+/** Collects an error with its causes and aggregated errors. Never throws. */
 function errorsIn(error: unknown): Set<object> {
   const found = new Set<object>()
   const look = (each: unknown, depth: number): void => {
@@ -333,7 +350,7 @@ function errorsIn(error: unknown): Set<object> {
   try {
     look(error, 0)
   } catch {
-    // A getter of the user's has thrown: what was found counts.
+    // A getter on the user's error threw. Use the errors collected so far.
   }
   return found
 }

@@ -1,8 +1,8 @@
 /**
- * What a handler does in steps: their types, and what their options mean.
+ * The types and options of workflow steps, and the interfaces shared by the workflow modules.
  *
- * A run that waits leaves its handler, which is entered again from its beginning later. Kept steps give their results at once then, so it
- * comes to where it was. Only what stands outside of steps is done again.
+ * A waiting run is suspended, and its handler is later invoked again from the start. Recorded steps return their stored
+ * results during this replay, so only code outside of steps executes again.
  */
 
 import type { FailedChild } from '../../model/task/definition.ts'
@@ -148,7 +148,7 @@ export interface Change {
 export interface StepPlan extends Change {
   readonly always: boolean
   readonly retry: RetryPolicy
-  /** 0: none. */
+  /** 0 means no timeout. */
   readonly timeoutMs: number
   readonly undo: ((result: never, context: StepContext) => unknown) | undefined
 }
@@ -201,20 +201,20 @@ function flagOf(value: unknown, field: string): boolean {
   return value === true
 }
 
-// --- What the steps of an attempt need of its run, and what its parts need of the attempt.
+// --- Internal interfaces
 
-/** The run and its worker, as its steps use them. */
+/** The services that the workflow code needs from the run and its worker. */
 export interface StepsHost {
   readonly id: string
   readonly signal: AbortSignal
   readonly handlerVersion: number
-  /** Which handler this is, and with which payload: the same only for who asks for the same. */
+  /** A hash of the handler and the payload. Invocations with the same hash are expected to make the same calls. */
   readonly askedBy: string
-  /** The text of the handler. */
+  /** The handler's source code. */
   readonly source: string
-  /** Names the handler as this process has it now: one that replaces it, here or by a new start, has another. */
+  /** Identifies the handler's registration. It changes when the handler is replaced or the process restarts. */
   readonly edition: string
-  /** The handler is only tried with what is kept: nothing begins. */
+  /** True in a replay check, which replays recorded steps but starts nothing new. */
   readonly isRehearsal: boolean
   /** When the run was due, epoch ms. */
   readonly scheduledAt: number
@@ -225,43 +225,43 @@ export interface StepsHost {
   /** Writes to the logs of the run and of the node. */
   warn(text: string): void
   now(): number
-  /** Uniform in [0, 1). */
+  /** Returns a uniformly distributed number in [0, 1). */
   random(): number
   defer(callback: () => void): void
   setTimer(ms: number, callback: () => void): Timer
-  /** Sends what the steps have to say (wire/steps). */
+  /** Sends an encoded step update to the engine. */
   say(bytes: Uint8Array): void
-  /** The definition of a child task with that id; `child` names it in the step that waits; `again`: the failed child that it retries. */
+  /** Encodes a child task. `child` is its key in the parent run, and `again` is the failed child that it retries. */
   child(task: TaskOptions, id: string, child: string, again?: FailedChild): Uint8Array
-  /** Aborts the signal that the handler sees, in the clean-up of a cancelled run. That of its steps stays as it is. */
+  /** Aborts `run.signal` during the cleanup of a cancelled run. The steps' signals are not aborted. */
   cancel(reason: Error): void
-  /** The handler waits: the run leaves its worker. */
+  /** Suspends the run and frees its worker slot. */
   leave(): void
-  /** The run has failed for good, and its steps are undone. */
+  /** Fails the run permanently after compensation has finished. */
   failed(error: string): void
 }
 
 export interface StepsAttempt {
   readonly turns: Turns
-  /** Nothing more comes of the handler. */
+  /** True once this invocation has finished or been suspended. */
   readonly hasEnded: boolean
-  /** A step is under way, or a result is about to be given: the handler is not left. */
+  /** True while a step is in flight or a result is about to be delivered. A busy handler is not suspended. */
   readonly isBusy: boolean
-  /** One more is. */
+  /** Increments the count of operations that keep the attempt busy. */
   began(): void
-  /** It no longer is. */
+  /** Decrements the count of operations that keep the attempt busy. */
   ended(): void
-  /** What a handler awaits in place of a further try, if the attempt no longer counts. */
+  /** If the attempt was aborted, returns a promise that never settles, to use instead of starting a step. */
   refusal(): Promise<never> | undefined
-  /** Resolves once all that was noted is committed, and these tasks with it. */
+  /** Resolves once all buffered entries and these follow-up tasks are committed. */
   keep(followUps?: readonly Uint8Array[]): Promise<void>
-  /** Calls back once no step is under way. */
+  /** Calls back once no step is in flight. */
   whenIdle(done: () => void): void
-  /** Nothing more comes of the handler. */
+  /** Ends this invocation. Further workflow calls have no effect. */
   end(): void
-  /** The same, and the run leaves its worker. */
+  /** Ends this invocation and frees the worker slot, so that the run can resume later. */
   leave(): void
 }
 
-/** What a handler that was left awaits. */
+/** Returned to a suspended handler, so that its code never continues. */
 export const NOTHING = new Promise<never>(() => undefined)

@@ -1,4 +1,4 @@
-/** Results and errors of steps, between a handler and the bytes that are kept. */
+/** Serializes and deserializes the results and errors of workflow steps. */
 
 import { CarillonError, type ErrorCode } from '../../errors.ts'
 import { NO_BODY, STEP_BYTES_MAX, type StepEntry, valueIn } from '../../model/task/steps/entries.ts'
@@ -6,7 +6,7 @@ import type { WireError } from '../../model/wire/frame.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
 import { handlerError, isRetryable, thrownError } from '../handlers/run-errors.ts'
 
-/** Throws INVALID for what can't be kept: the step is done, and to do it again would not help. */
+/** Throws a non-retryable INVALID error if the result cannot be stored, because repeating the step would not help. */
 export function bodyOf(value: unknown): Uint8Array {
   if (value === undefined) return NO_BODY
   let text: string | undefined
@@ -34,14 +34,14 @@ function notKept(why: string, cause?: unknown): CarillonError {
   return Object.assign(error, { retryable: false })
 }
 
-/** An error with what handlers decide by. Earlier versions pass over what they do not know. */
+/** A stored error with the extra properties that handlers may branch on. Older versions ignore these properties. */
 interface StepError extends WireError {
-  /** Its other properties, as far as JSON has a place for them. */
+  /** The error's other JSON-serializable properties. */
   readonly fields?: Readonly<Record<string, unknown>> | undefined
   readonly cause?: StepError | { readonly value: unknown } | undefined
 }
 
-/** JSON of fields and causes that is kept with an error, characters. */
+/** Maximum JSON length of the fields and causes that are stored with an error. */
 const MORE_MAX = 16 * 1024
 const CAUSES_MAX = 4
 
@@ -73,13 +73,13 @@ function rebuilt({ fields, cause, ...wire }: StepError): Error {
   return Object.assign(error, fields, retryable === false ? { retryable } : {})
 }
 
-/** What a handler gets: the same whether the step was done now or before. */
+/** Returns an entry's stored result, or throws its stored error. */
 export function resultOf<T>({ state, body }: StepEntry): T {
   if (state === 'failed') throw errorIn(body)
   return valueIn(body) as T
 }
 
-/** Anything can be thrown; this never throws. */
+/** Converts any thrown value to its stored form. Never throws. */
 export function stepError(error: unknown, depth = 0): StepError {
   const wire = thrownError(error)
   const more: { fields?: StepError['fields']; cause?: StepError['cause'] } = {}
@@ -92,7 +92,7 @@ export function stepError(error: unknown, depth = 0): StepError {
       else if (cause !== undefined && isJson(cause)) more.cause = { value: cause }
     }
   } catch {
-    // A getter of the user's has thrown: the error counts without these.
+    // A getter on the user's error threw. Store the error without the extra properties.
   }
   return { ...wire, ...more, ...(isRetryable(error) ? {} : { retryable: false }) }
 }

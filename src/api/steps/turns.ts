@@ -1,12 +1,14 @@
 /**
- * The turns in which what has ended is noted. The result of a step is given once it is committed; a sleep, a message or an error at once. These
- * would pass a result that was noted before them, and so win a race now that they lose at each later entry. So they wait, and nothing is noted or
- * taken meanwhile: a restart, a failure or an abort finds the run as the handler has seen it.
+ * Orders the outcomes of concurrent workflow calls. A step result is delivered after its commit, but sleeps, messages
+ * and errors are delivered immediately. They could overtake an earlier step result and win a race that they would lose
+ * on replay. They therefore wait for their turn before being recorded, so the stored state always matches what the
+ * handler has seen.
  *
- * Results queue too once something does, else a stream of them would keep it waiting. The queue is let through in rounds, and in each the results
- * last: a round waits for one commit, however many have ended.
+ * While anything is queued, step results queue too, to prevent starvation. The queue drains in rounds with step results
+ * last, so each round waits for only one commit.
  *
- * Invariant: the handler gets ends in the order in which they are noted. Noticed by: test/api/steps/turns.test.ts.
+ * Invariant: the handler receives outcomes in the order in which they are recorded. Tested by
+ * test/api/steps/turns.test.ts.
  */
 
 import type { Clock } from '../../ports/clock.ts'
@@ -21,7 +23,7 @@ interface TurnsParts {
 
 export class Turns {
   readonly #parts: TurnsParts
-  /** Ends that wait for the next round; undefined: no round is under way. */
+  /** Outcomes waiting for the next round. Undefined while the queue is idle. */
   #queued: { readonly results: Go[]; readonly others: Go[] } | undefined
   /** The remaining turns of this round, in reverse order. */
   #round: Go[] = []
@@ -31,13 +33,13 @@ export class Turns {
     this.#parts = parts
   }
 
-  /** To be awaited before the result of a step is noted; undefined: its turn is now. */
+  /** Await this before recording a step result. Returns undefined if there is no need to wait. */
   ofResult(): Promise<void> | undefined {
     const results = this.#queued?.results
     return results && new Promise(go => results.push(go))
   }
 
-  /** The same of what is given at once. */
+  /** Like `waitForResultTurn`, for sleeps, messages and errors, which are delivered without a commit. */
   ofOther(): Promise<void> | undefined {
     if (this.#queued === undefined && this.#parts.log.saved === undefined) return undefined
     return new Promise(go => {
@@ -46,12 +48,12 @@ export class Turns {
     })
   }
 
-  /** The next turn of this round, for the caller whose turn it is now. */
+  /** Reserves the next turn of this round. Only the holder of the current turn may call this. */
   next(): Promise<void> {
     return new Promise(go => this.#round.push(go))
   }
 
-  /** No commit comes any more. */
+  /** Stops waiting for commits, which never arrive after an abort. */
   abort(): void {
     this.#onAbort?.()
   }
@@ -71,7 +73,7 @@ export class Turns {
     this.#queued = undefined
   }
 
-  /** Resolves once all has followed from the latest result that can. */
+  /** Resolves after the latest step result has been delivered and its promise callbacks have run. */
   async #afterSaved(): Promise<void> {
     const { saved } = this.#parts.log
     if (saved !== undefined && !this.#parts.attempt.isAborted)

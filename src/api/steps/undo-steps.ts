@@ -1,4 +1,6 @@
-/** Takes back what a run has done, once it has failed for good or was cancelled: the last step first, each once it is done noted as done. */
+/**
+ * Runs a workflow's compensations in reverse order after a permanent failure or a cancellation, and records each one.
+ */
 
 import { utf8Of } from '../../lib/bytes.ts'
 import { sleep } from '../../lib/try-again.ts'
@@ -47,13 +49,16 @@ export class UndoSteps {
     this.#parts = parts
   }
 
-  /** The step can be undone, unless it has been. */
+  /** Registers a step's compensation, unless it has already run. */
   add({ key, order, body }: StepEntry, undo: Undo): void {
     if (this.#parts.log.steps.get('undo', key) === undefined)
       this.#done.push({ key, order, undo, result: valueIn(body) })
   }
 
-  /** `error`: the handler has failed for good with it; undefined: it may have in an earlier attempt. False: there is nothing to undo. */
+  /**
+   * Starts compensation for a permanent failure, or resumes it if an earlier attempt recorded the failure. Returns
+   * false if there is nothing to compensate.
+   */
   begin(error: string | undefined): boolean {
     const { attempt, log, waits } = this.#parts
     if (this.hasBegun) return true
@@ -66,7 +71,7 @@ export class UndoSteps {
     return true
   }
 
-  /** Ends the run with its error, and with what could not be undone. */
+  /** Runs all compensations, then fails the run with the original error and any compensation errors. */
   async #undoAll(error: string): Promise<void> {
     const { host, attempt, log, kept, waits, cleanUp } = this.#parts
     const { steps } = log
@@ -88,7 +93,8 @@ export class UndoSteps {
     }
     const problems = untold.map(({ key }) => `step "${key}" could not be undone: ${UNTOLD}`)
     for (const each of this.#done.sort((a, b) => b.order - a.order)) {
-      // The next process would not know the problems, and an open wait would delay it.
+      // Hand over only without compensation errors, which would be lost, and without an open wait, which would delay
+      // the next process.
       const now = host.now()
       if (waits.handsOver && problems.length === 0 && steps.wakeAt(now) <= now) return attempt.leave()
       const problem = await this.#undoOne(each)
@@ -100,7 +106,7 @@ export class UndoSteps {
     host.failed(errorText({ ...rest, message: [message, ...problems].join('; ') }))
   }
 
-  /** Why it could not be undone. */
+  /** Runs one compensation with retries. Returns the error message if it fails. */
   async #undoOne({ key, undo, result }: Done): Promise<string | undefined> {
     const { host, attempt, calls } = this.#parts
     for (let tries = 1; !attempt.hasEnded; tries++) {
@@ -122,7 +128,7 @@ export class UndoSteps {
     return undefined
   }
 
-  /** Resolves once it is committed. */
+  /** Records an entry and resolves once it is committed. */
   #keep(entry: Pick<StepEntry, 'kind' | 'key'>, state: 'done' | 'failed', body: Uint8Array): Promise<void> {
     this.#parts.log.settle({ ...STEP_ENTRY, state: 'open', ...entry }, state, body)
     return this.#parts.attempt.keep()

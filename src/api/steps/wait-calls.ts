@@ -12,7 +12,7 @@ import type { WaitCall } from './wait-identity.ts'
 
 export interface ParsedWait extends WaitCall {
   readonly added: boolean
-  /** Why `length` is undefined. */
+  /** The parse error, if `length` is undefined. */
   readonly error?: unknown
 }
 

@@ -30,7 +30,10 @@ export interface WaitCall {
 
 export type Verdict = 'same' | 'removed' | 'doubtful'
 
-/** Stored. `certainty` is 2 if all calls up to this one were direct (call-order.ts), 1 if this one was, and otherwise 0. */
+/**
+ * The stored evidence about a sleep or wait. `certainty` is 2 if no call so far followed outside I/O or a timer (see
+ * call-order.ts), 1 if only this call is known not to have, and otherwise 0.
+ */
 type Origin = readonly [length: number, predecessor: string, certainty: number, expression?: string]
 
 interface WaitIdentityParts {
@@ -58,7 +61,7 @@ export class WaitIdentity {
   /** By call id: the position of its result among those received. The start of the handler has the empty id. */
   readonly #receivedAt = new Map([['', 0]])
   #lastNotAdded = ''
-  /** By `order`: the index of each stored result. */
+  /** Maps each stored result's `order` to its index in the history. */
   readonly #indexes = new Map<number, number>()
   #lastIndex = -1
   /** By kind and key: finished sleeps and waits that no call has requested yet. */
@@ -160,7 +163,7 @@ export class WaitIdentity {
       : undefined
   }
 
-  /** The call uses this entry. A new entry gets its note. */
+  /** Matches the call to this entry. For a new entry, stores the evidence that later replays verify. */
   accept(call: WaitCall, { key, known }: Asked): void {
     const { log, order } = this.#parts
     if (this.#count++ >= VERIFIED_MAX) return this.#inexact.clear()

@@ -1,6 +1,6 @@
 /**
- * What a handler waits for: each wait ends in a turn of its own, and the handler is left once all that it asked for waits for long. It
- * never hears of that: what it awaits does not settle.
+ * Tracks a handler's pending sleeps and waits, and settles each in its own event-loop turn. When only long waits
+ * remain, the run is suspended. The handler is not notified: its promises simply never settle.
  */
 
 import { progressNote } from '../../model/task/steps/continuation.ts'
@@ -13,29 +13,32 @@ import type { StepLog } from './step-log.ts'
 import { NOTHING, type StepsAttempt, type StepsHost } from './step-options.ts'
 import { timeoutError } from './step-values.ts'
 
-/** Waits that are no longer than this stay in their handler, ms. More: they hold its place. Less: more runs leave and come back. */
+/**
+ * Waits up to this long do not suspend the run. A higher value occupies worker slots, and a lower value causes more
+ * replays.
+ */
 const STAY_MS = 1000
 /**
- * So long a handler that has just got a result may be at work outside of steps before it is left for what else it has asked for, ms. More:
- * such waits hold their places longer. Less: slower work between steps is cut off.
+ * After a result, how long a handler may work outside of steps before a parallel wait suspends the run. A higher value
+ * occupies worker slots, and a lower value interrupts slow work between steps.
  */
 const WORK_MS = 60_000
-/** Replaces WORK_MS while the run is being handed over. A higher value delays the node's close. */
+/** Replaces OUTSIDE_WORK_MS while the run is being handed over. A higher value delays the node's shutdown. */
 const HAND_OVER_WORK_MS = 250
 /**
- * A run that has kept so much stays for STAY_MS at a wait that may be over at any time: each entry goes through all that is kept, so a
- * stream of messages would cost the square of their number. Less: more runs hold their places for a second.
+ * A run with this many entries lingers for SHORT_WAIT_MS when it awaits messages or children. Each resumption replays
+ * all entries, so a stream of messages would otherwise take quadratic time.
  */
 const LARGE_ENTRIES = 256
-/** Longest delay of a timer. */
+/** The maximum delay that setTimeout supports. */
 const TIMER_MS_MAX = 2_147_483_647
 const NEVER = Number.POSITIVE_INFINITY
 
 interface Wait {
   readonly entry: StepEntry
-  /** Looks whether it is over. */
+  /** Settles the wait and returns true if its condition is met. */
   readonly look: () => boolean
-  /** What is to wake the run, if that is not the entry alone. */
+  /** Returns the entries that wake the suspended run, if they differ from `entry`. */
   readonly entries: (() => readonly StepEntry[]) | undefined
 }
 
@@ -52,16 +55,16 @@ export class Waits {
   #timer: Timer | undefined
   #mayLeave = false
   #willLook = false
-  /** A look waits for its turn. */
+  /** True while a poll is queued behind earlier outcomes. */
   #isQueued = false
-  /** The handler got a result, and has not asked for a wait since: it may be at work. */
+  /** True if the handler received a result and has not started a wait since, so it may be working outside of steps. */
   #mayWork = false
   #workTimer: Timer | undefined
-  /** When the handler got a result last, epoch ms. */
+  /** When the handler last received a result, in epoch ms. */
   gaveAt: number
-  /** The task's owner is closing. */
+  /** True if the task's owner is closing and has requested a handover. */
   isHandOverRequested = false
-  /** A step or a short sleep is left to the next process. */
+  /** True if a step or a sleep was postponed for the process that takes over the run. */
   #hasPostponed = false
 
   constructor(parts: WaitsParts) {
@@ -75,7 +78,9 @@ export class Waits {
     return host.handsOver(this.isHandOverRequested) && !isCleanUp(log.steps)
   }
 
-  /** Leaves the step to the next process. Its open entry is already due, so any owner resumes the run immediately. */
+  /**
+   * Postpones the step for the next process. Its open entry is already due, so any owner resumes the run immediately.
+   */
   postpone(step: StepEntry): Promise<never> {
     this.#hasPostponed = true
     this.add(
@@ -86,14 +91,14 @@ export class Waits {
     return NOTHING
   }
 
-  /** Leaves the handler if it has returned without awaiting a postponed step. */
+  /** Suspends the run if the handler has returned without awaiting a postponed step. */
   leaveIfPostponed(): boolean {
     const isPending = this.#hasPostponed && [...this.#waits].some(({ entry }) => entry.kind === 'step')
     if (isPending) this.#leave()
     return isPending
   }
 
-  /** Resolves at the instant of the entry: in this handler if that is soon, else when it is entered again. */
+  /** Resolves at `entry.at`. A long wait may suspend the run, and then resolves in a later invocation. */
   until(entry: StepEntry, ended?: () => void): Promise<void> {
     const { host, attempt, kept } = this.#parts
     const leftMs = entry.at - host.now()
@@ -119,14 +124,17 @@ export class Waits {
         const turn = attempt.turns.ofOther()
         if (turn !== undefined) await turn
         if (!attempt.hasEnded) end()
-        // Behind what follows: the next try of a step must not begin beside an undo.
+        // Stay busy until the continuation has run, so that a step's retry cannot start concurrently with compensation.
         queueMicrotask(() => attempt.ended())
       }
       host.setTimer(Math.max(0, Math.ceil(leftMs)), () => kept.afterLate(() => void due()))
     })
   }
 
-  /** Resolves with the first message of these names; the last is the one that it has now. */
+  /**
+   * Resolves with the oldest message that has one of these names. The last name is the current one, and the others come
+   * from `was`.
+   */
   forMessage<T>(names: readonly string[], entry: StepEntry): Promise<T> {
     const { host, log } = this.#parts
     return new Promise((resolve, reject) => {
@@ -143,15 +151,15 @@ export class Waits {
     })
   }
 
-  /** `look` is called when something may have come, and at the instant of the entry: it says whether the wait is over. */
+  /** Registers a wait. `poll` is called after updates and at `entry.at`, and returns true once the wait has settled. */
   add(entry: StepEntry, look: () => boolean, entries?: () => readonly StepEntry[]): void {
     this.#waits.add({ entry, look, entries })
     this.gave(false)
-    // What has come is given after what was kept.
+    // Poll later, so that recorded results are delivered before new ones.
     this.#lookLater()
   }
 
-  /** The handler has got a result, or an error. */
+  /** Called when the handler receives a result or an error. */
   gave(mayWork = true): void {
     this.#mayWork = mayWork
     if (mayWork) this.gaveAt = this.#parts.host.now()
@@ -159,7 +167,7 @@ export class Waits {
     this.#workTimer = undefined
   }
 
-  /** Something may have come. */
+  /** Checks whether any pending wait can settle. */
   look(): void {
     // The handler may have received a result in this turn. A wait that ended now could overtake that result in a race.
     if (this.#willLook) return
@@ -178,12 +186,15 @@ export class Waits {
     attempt.began()
     await turn
     this.#isQueued = false
-    // Before the look: a handler that has ended meanwhile takes no message.
+    // Go idle before polling, so that a handler that has finished in the meantime does not consume a message.
     attempt.ended()
     if (this.#look()) void this.#lookAt(attempt.turns.next())
   }
 
-  /** Ends the first wait that is over. True: the others are to be looked at in a turn of their own, as kept results are given. */
+  /**
+   * Settles the first ready wait. Returns true if other waits remain, which must be polled in a later turn to match
+   * replay.
+   */
   #look(): boolean {
     const { host, attempt, kept } = this.#parts
     if (attempt.hasEnded) return false
@@ -205,7 +216,7 @@ export class Waits {
     return false
   }
 
-  /** Once for all waits that were asked for together. */
+  /** Schedules a single poll for all waits added in this event-loop turn. */
   #lookLater(): void {
     const { host, attempt } = this.#parts
     if (this.#willLook) return
@@ -218,7 +229,7 @@ export class Waits {
     })
   }
 
-  /** Leaves the handler if all that it asked for waits for long, and nothing else comes up meanwhile. */
+  /** Suspends the run if only long waits remain after the current event-loop turn. */
   leaveIfLong(): void {
     const { host, attempt } = this.#parts
     if (attempt.hasEnded || this.#mayLeave || attempt.isBusy || this.#waits.size === 0) return
@@ -243,7 +254,7 @@ export class Waits {
     if (log.steps.size < LARGE_ENTRIES) return 0
     const mayCome = [...this.#waits].some(({ entry }) => entry.kind === 'wait' || entry.kind === 'all')
     const ms = Math.ceil(this.gaveAt + STAY_MS - host.now())
-    // More: the clock was set back.
+    // A value above SHORT_WAIT_MS means that the clock was set back.
     return mayCome && ms <= STAY_MS ? ms : 0
   }
 
@@ -257,7 +268,7 @@ export class Waits {
     this.#leaveFor(awaited)
   }
 
-  /** Nothing wakes a held run but its hold. */
+  /** Suspends a blocked run. Only the hold note can wake it. */
   leaveHeld(note: StepEntry): void {
     this.#leaveFor([note])
   }
@@ -266,11 +277,11 @@ export class Waits {
     const { host, attempt, log } = this.#parts
     const progress = progressNote(log.steps, host.progress)
     if (progress !== undefined) log.take(progress)
-    // It has gone on after the errors that it got.
+    // The handler reached a wait, so it must have caught any earlier errors.
     log.goOn()
     for (const each of awaited) if (log.steps.get(each.kind, each.key) !== each) log.take(each)
     const open = new Set(awaited.map(({ kind, key }) => `${kind} ${key}`))
-    // The handler has changed, and not come to these yet: nothing is to wake it for them.
+    // Changed handler code has not reached these recorded waits, so they must not wake the run.
     for (const entry of log.steps.open())
       if (ASKED.includes(entry.kind) && !open.has(`${entry.kind} ${entry.key}`)) {
         const paused =
@@ -281,7 +292,7 @@ export class Waits {
     attempt.leave()
   }
 
-  /** A wait that is never over. */
+  /** Adds a wait that never settles. */
   forever(): Promise<never> {
     this.add({ ...STEP_ENTRY, kind: 'wait', key: '', state: 'open', at: NEVER }, () => false)
     return NOTHING

@@ -1,8 +1,8 @@
 /**
- * Runs that workers in any language have fetched over HTTP. Heartbeats take the place of a connection: a run that none has named for as long as
- * its lease is lost, and begins elsewhere.
+ * Leases runs to workers that poll over HTTP. Heartbeats renew the leases. When a lease expires, its attempt is
+ * reported as lost so that the run can be reassigned.
  *
- * Invariant: of each lease one end is taken. It is checked where the run is removed from `#held`.
+ * Invariant: each lease accepts only one outcome. Removing the lease from `#leases` enforces this.
  */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
@@ -36,7 +36,7 @@ interface LeasedRunsParts {
   readonly clock: WorkerClock
   readonly random: Random
   readonly tasks: ChildDefinitions
-  /** A connection with the engine for another worker. */
+  /** Opens a channel to the engine for a new worker. */
   readonly connect: () => WorkerChannel
 }
 
@@ -44,12 +44,14 @@ const WAIT = '30s'
 const LEASE = '30s'
 const LEASE_MS_MIN = 1000
 const LEASE_MS_MAX = 86_400_000
-/** Leases are looked at so often while there are workers, ms. */
+/** How often leases are checked for expiry while any worker exists. */
 const LOOK_MS = 500
-/** A worker that asks for nothing any more is forgotten after so long, ms. Less: between two calls of it its handlers seem to be nowhere. */
+/**
+ * An idle worker is removed after this long. With a lower value, its handlers would appear to be missing between polls.
+ */
 const IDLE_MS_MAX = 30_000
 const WORKERS_MAX = 1000
-/** Ends that are remembered, as the answer to one may get lost and it comes again. */
+/** How many finished leases are remembered, because a worker resends an outcome if the response was lost. */
 const ENDED_MAX = 10_000
 
 interface Held {
@@ -61,7 +63,7 @@ export class LeasedRuns implements WorkerCalls {
   readonly #parts: LeasedRunsParts
   readonly #workers = new Map<string, PullWorker>()
   readonly #held = new Map<string, Held>()
-  /** Leases whose end was taken, oldest first. */
+  /** Leases whose outcome was accepted, oldest first. */
   readonly #ended = new Set<string>()
   readonly #startId: string
   #leaseCount = 0
@@ -88,11 +90,11 @@ export class LeasedRuns implements WorkerCalls {
     timer.cancel()
     for (const leased of leaseds) this.#held.set(leased.lease, { worker, leased })
     const returnUnstarted = (): void => {
-      // A node that closes aborts it, too, when the worker has them.
+      // Node shutdown also aborts the signal, but the worker may then have received the runs.
       if (isCarillonError(signal.reason, 'CLOSED')) return
       for (const { lease } of leaseds) this.#take(lease, 'unstarted')
     }
-    // The worker hangs up before it has the answer.
+    // Return the runs if the worker disconnects before it receives the response.
     if (leaseds.length > 0) signal.addEventListener('abort', returnUnstarted, { once: true })
     if (!signal.aborted) return leaseds.map(fetchedRun)
     returnUnstarted()
@@ -124,18 +126,18 @@ export class LeasedRuns implements WorkerCalls {
     return { done: runs.length - refused.length, refused }
   }
 
-  /** Runs of this node are still at a worker, which may end them. */
+  /** True while any HTTP worker holds a lease. */
   get isAtWork(): boolean {
     return this.#held.size > 0
   }
 
-  /** The node closes: nothing is handed out any more. */
+  /** Stops leasing new runs, because the node is closing. */
   leave(): void {
     this.#isClosing = true
     for (const worker of this.#workers.values()) worker.leave()
   }
 
-  /** Undefined: the end is taken. */
+  /** Applies a worker's outcome. Returns an error if the outcome is rejected. */
   #end({ lease, result, error, returned = false, log = [] }: RunEnd): CarillonError | undefined {
     const leased = this.#held.get(lease)?.leased
     if (leased === undefined)

@@ -1,16 +1,15 @@
 /**
- * How many runs of a handler its process has at a time: running ones, and those that will start soon. A run that waits here for
- * longer can't be started by another process that is free, and no more urgent one can go before it.
+ * Sizes a handler's flow-control window: the runs in flight plus those that will start soon. Prefetching too many would
+ * keep runs from idle processes and delay more urgent runs.
  */
 
-/** At most so many runs wait here in advance. */
 const PREFETCH_MAX = 2000
 /**
- * Runs for this long wait here. More: batches are larger, and cheaper (measured with empty handlers: 20 us of CPU a
- * run with 100 in advance, 12 us with 1,000). Less: another worker that is free gets them sooner.
+ * How many milliseconds of work to prefetch. A higher value makes batches cheaper: empty handlers measured 20 us of CPU
+ * per run with 100 prefetched, and 12 us with 1,000. A lower value lets idle workers get runs sooner.
  */
 const PREFETCH_MS = 20
-/** The window is computed anew after so many runs, at first few and then twice as many each time, or after so many ms of runs. */
+/** The window is recomputed after a sample of runs, whose size doubles each time, or after SAMPLE_MS of run time. */
 const COUNT_FIRST = 4
 const COUNT_MAX = 500
 const TOGETHER_MS = 100
@@ -18,7 +17,7 @@ const TOGETHER_MS = 100
 export class Prefetch {
   concurrency: number
   #prefetch = 0
-  /** Runs that can go on at a time: a handler that gives no promise has the thread for itself. */
+  /** How many runs actually overlap. This is 1 for a synchronous handler. */
   #beside: number
   #lookAfter = COUNT_FIRST
   #count = 0
@@ -31,12 +30,12 @@ export class Prefetch {
     this.#beside = concurrency
   }
 
-  /** How many runs to have here, running or waiting. */
+  /** How many runs this process should hold, either running or prefetched. */
   get window(): number {
     return Math.min(this.concurrency, this.#beside) + this.#prefetch
   }
 
-  /** Another handler of that name, or another concurrency: nothing is known of it. */
+  /** Discards the measurements after the handler or its concurrency has changed. */
   restart(concurrency: number): void {
     this.concurrency = concurrency
     this.#beside = concurrency
@@ -45,13 +44,16 @@ export class Prefetch {
     this.#begin()
   }
 
-  /** So many, and none in advance: each is asked for. */
+  /** Sets a fixed window and disables prefetching. */
   fix(concurrency: number): void {
     this.restart(concurrency)
     this.#isFixed = true
   }
 
-  /** A run has ended; `isAsync`: others could go on meanwhile. True: the window has changed. */
+  /**
+   * Records a run's duration. `isAsync` means that the handler yielded to other runs. Returns true if the window
+   * changed.
+   */
   ended(ms: number, isAsync: boolean): boolean {
     if (this.#isFixed) return false
     if (isAsync) this.#isAsync = true
@@ -63,14 +65,14 @@ export class Prefetch {
     const prefetch = prefetchOf(beside, this.#ms / this.#count)
     this.#begin()
     const now = beside + prefetch
-    // A small change is not worth a message.
+    // A small change is not worth a message to the engine.
     if (now > before / 2 && now < before * 2) return false
     this.#beside = beside
     this.#prefetch = prefetch
     return true
   }
 
-  /** Runs that waited here did not start in time: none is to wait until it is known how long they take. */
+  /** Called when prefetched runs did not start in time. Disables prefetching until new measurements arrive. */
   stalled(): void {
     this.#prefetch = 0
     this.#lookAfter = COUNT_FIRST
@@ -84,7 +86,7 @@ export class Prefetch {
   }
 }
 
-/** How many runs to have in advance, where so many of `runMs` each go on at a time: those that start in PREFETCH_MS. */
+/** Returns how many runs can start within PREFETCH_MS, if `parallelism` runs of `runMs` each execute concurrently. */
 export function prefetchOf(beside: number, runMs: number): number {
   return Math.round(Math.min(PREFETCH_MAX, (beside * PREFETCH_MS) / Math.max(runMs, 0.01)))
 }

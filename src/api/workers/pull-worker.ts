@@ -1,6 +1,6 @@
 /**
- * One worker that fetches its runs over HTTP, as the engine sees it: a worker like any other, with a connection of its own, whose windows are
- * as large as what it has asked for. So the engine sends a run only while somebody waits for it.
+ * Proxies one HTTP polling worker, so that the engine sees an ordinary worker. Its flow-control windows match the
+ * pending fetch requests, so the engine sends runs only while a request is waiting.
  */
 
 import type { AbortReason, OutcomeKind } from '../../model/wire/worker-protocol.ts'
@@ -12,14 +12,14 @@ import type { ChildDefinitions } from '../handlers/child-definitions.ts'
 import type { Executor, ExecutorHost, HandlerRun } from '../handlers/run.ts'
 import { Worker, type WorkerClock } from './worker.ts'
 
-/** A run that the worker has, or is about to get. */
+/** A run that is leased to an HTTP worker. */
 export interface LeasedRun {
   readonly lease: string
   readonly run: HandlerRun
   readonly leaseMs: number
-  /** Until then without a heartbeat, monotonic ms. */
+  /** When the lease expires unless a heartbeat renews it, in monotonic ms. */
   until: number
-  /** Its attempt no longer counts. */
+  /** Set once the engine has aborted the attempt. */
   over: AbortReason | undefined
   readonly end: (kind: OutcomeKind, body?: string) => void
 }
@@ -41,7 +41,7 @@ interface PullWorkerParts {
   readonly tasks: ChildDefinitions
   readonly channel: WorkerChannel
   readonly mintLease: () => string
-  /** Its connection is closed; all that it had is over. */
+  /** Called when the channel to the engine closes, which ends all of the worker's leases. */
   readonly closed: () => void
 }
 
@@ -51,7 +51,7 @@ export class PullWorker {
   readonly #worker: Worker
   readonly #waiting = new Set<Waiting>()
   readonly #runs = new Set<LeasedRun>()
-  /** By handler: how many runs it has, and waits for. */
+  /** The number of leased and requested runs, by handler. */
   readonly #capacities = new Map<string, number>()
   #window = 0
   readonly #executor: Executor = {
@@ -60,7 +60,7 @@ export class PullWorker {
       for (const leased of this.#runs) if (leased.run === run) leased.over = reason
     },
   }
-  /** When it was last idle, monotonic ms. */
+  /** When the worker last finished a run or a fetch, in monotonic ms. */
   #idleSince: number
 
   constructor(name: string, parts: PullWorkerParts) {
@@ -87,7 +87,7 @@ export class PullWorker {
     return this.#runs
   }
 
-  /** Since when it has no run and waits for none, monotonic ms; undefined: it is at work. */
+  /** When the worker became idle, in monotonic ms. Undefined while it has a run or a pending fetch. */
   get idleSince(): number | undefined {
     return this.#waiting.size === 0 && this.#runs.size === 0 ? this.#idleSince : undefined
   }
@@ -115,13 +115,13 @@ export class PullWorker {
 
   end(leased: LeasedRun, kind: OutcomeKind, body?: string): void {
     if (!this.#runs.delete(leased)) return
-    // First, so that no run begins in its place that nobody has asked for.
+    // Shrink the window first, so that the freed slot does not start a run that nobody requested.
     this.#ask([leased.run.name], -1)
     leased.end(kind, body)
     this.#idleSince = this.#parts.clock.monotonic()
   }
 
-  /** What it waits for comes no more; what it has may still end. */
+  /** Completes the pending fetches and accepts no more runs. Leased runs may still finish. */
   leave(): void {
     this.#answerAll()
     this.#worker.drain()
@@ -148,10 +148,10 @@ export class PullWorker {
     }
     this.#runs.add(leased)
     runs.push(leased)
-    // Capacity that was for any of the handlers is taken by this one.
+    // The fetch offered this slot to all of its handlers, so withdraw it from the others.
     for (const name of new Set(waiting.handlers)) if (name !== run.name) this.#add(name, -1)
     host.started(run)
-    // Others may come in the same turn.
+    // Defer the response, because more runs may arrive in this event-loop turn.
     if (runs.length === 1) clock.defer(() => this.#answer(waiting))
   }
 
@@ -166,7 +166,7 @@ export class PullWorker {
     for (const waiting of [...this.#waiting]) this.#answer(waiting)
   }
 
-  /** Announces more capacity, or less: a run for each that it has, and that it waits for. */
+  /** Changes the capacity of these handlers by `delta`, and announces the new windows to the engine. */
   #ask(handlers: Iterable<string>, more: number): void {
     this.#window += more
     for (const name of handlers) this.#add(name, more)

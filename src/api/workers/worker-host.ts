@@ -1,6 +1,6 @@
 /**
- * The program of a worker of its own: loads the file of one handler, and speaks the worker protocol with the engine, as the user's thread
- * does. It carries out one run at a time, and says so before each: so a death is that run's alone.
+ * The entry point of a dedicated handler thread or process. It loads one handler file and speaks the worker protocol.
+ * It executes one run at a time and reports each start, so a crash can be attributed to exactly one run.
  */
 
 import { Socket } from 'node:net'
@@ -26,21 +26,21 @@ import type { Executor, ExecutorHost } from '../handlers/run.ts'
 import { tracingLoaded } from '../handlers/tracing.ts'
 import { Worker, type WorkerOptions } from './worker.ts'
 
-/** Runs that wait here can't go elsewhere while one holds the thread. More: fewer messages for quick handlers. */
+/** A larger window saves messages for fast handlers, but prefetched runs are stuck while a run blocks the thread. */
 const WINDOW = 256
-/** A handler may ask whether its attempt still counts. */
+/** The limit for engine calls, which a handler makes through `run.assertOwned()`. */
 const CALLS_MAX = 100
-/** The file descriptors of a process for its frames. */
+/** The file descriptors on which a child process receives and sends frames. */
 const INPUT = 3
 const OUTPUT = 4
 
 interface HostParts {
   readonly channel: WorkerChannel
-  /** Of a channel that keeps the start of a run for when this worker dies. */
+  /** Records a run's start in shared memory, where the engine can read it after this thread dies. */
   readonly noteStart?: WorkerOptions['noteStart']
-  /** Of what runs leave in this worker. */
+  /** Callbacks for the monitor of memory that finished runs retain. */
   readonly leaves: Omit<LeftMemoryEvents, 'full'>
-  /** Called once all is said. */
+  /** Exits the worker, after all messages have been sent. */
   readonly end: () => void
 }
 
@@ -63,7 +63,7 @@ async function host(spec: WorkerSpec, { channel, noteStart, leaves, end }: HostP
     send: bytes => channel.send(bytes),
     close: () => channel.close(),
   })
-  // A follow-up gets its id from its run.
+  // `mintId` can return a placeholder, because follow-up IDs are derived from the run ID.
   const now = (): number => clock.now()
   const defaults = defaultsOf(profile, { mintId: () => name, idOfKey, now })
   const random = new SystemRandom()
@@ -89,7 +89,7 @@ async function host(spec: WorkerSpec, { channel, noteStart, leaves, end }: HostP
   const between: ExecutorHost = {
     started: run => worker.started(run),
     ended(run, ...end) {
-      // First, as the next run begins at once.
+      // Check memory first, because `ended` starts the next run immediately.
       left.look()
       worker.ended(run, ...end)
     },
@@ -116,7 +116,7 @@ if (parentPort !== null) {
       'worker-host cannot be run directly. A node starts it automatically.',
     )
   const input = new Socket({ fd: INPUT, readable: true, writable: false })
-  // The node is gone, or done with this worker.
+  // The node has exited or no longer needs this worker.
   input.once('close', () => process.exit())
   const send = sendAtOnce(OUTPUT)
   const leaves = {

@@ -1,13 +1,12 @@
 /**
- * The worker of this process: its half of the worker protocol (wire/work). It announces the handlers with their windows, has
- * executors start the runs that came as the concurrency of each handler allows, and sends batches of outcomes.
+ * The worker's side of the worker protocol (model/wire/worker-protocol.ts). It announces handlers and their
+ * flow-control windows, starts runs within each handler's concurrency, and sends outcomes in batches.
  *
- * The engine may send more runs of a handler than may run at once, so that the worker never waits for the engine; those
- * wait here. How many more depends on how quick the handler is (prefetch.ts); what waits in vain goes back. A run holds its
- * place until it really ends, also when the engine has given its attempt up (timeout, cancel): what it returns then is
- * an event, not the result.
+ * The engine sends runs ahead, so that the worker never waits for it. The amount depends on the handler's speed
+ * (prefetch.ts), and stalled runs are returned. A run occupies its slot until the handler returns, even after a timeout
+ * or cancellation. A late outcome produces only an event.
  *
- * The thread is the user's: after SLICE_MS of starting runs, other events get their turn.
+ * The worker shares the application's thread, so it yields to the event loop after SLICE_MS.
  */
 
 import { type ByteReader, ByteWriter } from '../../lib/bytes.ts'
@@ -50,33 +49,36 @@ interface Handler {
   /** When the latest run began, epoch ms. */
   startedAt: number
   readonly waiting: Deque<RunMessage>
-  /** Its waiting runs are being started, further down the stack. */
+  /** Guards against reentry while this handler's waiting runs are being started. */
   starting: boolean
-  /** Other workers run it. */
+  /** True if other workers have taken over this handler. */
   isReleased: boolean
 }
 
-/** The parts of the clock that a worker looks at. */
+/** The clock methods that a worker uses. */
 export type WorkerClock = Pick<Clock, 'now' | 'monotonic' | 'defer' | 'setTimer'>
 
 export interface WorkerOptions {
   readonly worker: string
-  /** Most attempts here at a time, running or waiting. */
+  /** Maximum number of attempts that this worker holds, either running or prefetched. */
   readonly window: number
   readonly concurrency: number
-  /** It also runs tasks that ask for one of these. */
+  /** The worker also runs tasks that require one of these labels. */
   readonly labels?: readonly string[] | undefined
-  /** For a worker that may die by its handlers: `started` goes out before each of them is entered. Costs a message a run, or `noteStart`. */
+  /**
+   * Reports each start before invoking the handler, which might crash the worker. Costs one message per run unless
+   * `noteStart` is set.
+   */
   readonly tellsStarts?: true | undefined
-  /** Keeps the start in place of that message, and tells it if this worker dies. */
+  /** Records a start without a message, in a place that the engine reads if this worker dies. */
   readonly noteStart?: ((handle: number, at: number) => void) | undefined
-  /** How long a run may go on after its abort before this worker is ended, ms; undefined: for ever. */
+  /** How long a run may continue after an abort before the worker is terminated. Undefined means no limit. */
   readonly graceMs?: number | undefined
 }
 
-/** Runs that wait go back if none of their handler has started for so long, ms: it has turned out slower than before. */
+/** Prefetched runs are returned if their handler has not started a run for this long. */
 const STALLED_MS = 100
-/** So long handlers are started before the thread's other events get their turn. */
+/** How long the worker keeps starting runs before it yields to the event loop. */
 const SLICE_MS = 2
 
 export class Worker implements LinkUser, ExecutorHost {
@@ -85,21 +87,21 @@ export class Worker implements LinkUser, ExecutorHost {
   readonly #host: RunHost
   readonly #clock: WorkerClock
   readonly #handlers: Handler[] = []
-  /** What the engine knows them by, in the order of its numbers: one with labels has several names. */
+  /** Queue names, indexed by the handler number in the protocol. A handler has an extra name for each label. */
   readonly #names: Array<{ readonly name: string; readonly handler: Handler }> = []
   readonly #byName = new Map<string, Handler>()
-  /** By handler: hold in the whole mesh. */
+  /** Mesh-wide limits, by handler name. */
   readonly #limits = new Map<string, HandlerLimit>()
-  /** By handle, of the runs that come next. */
+  /** The tenants of the runs in the next `runs` message, by run handle. */
   readonly #tenants = new Map<number, string>()
-  /** Runs that executors have, by handle. */
+  /** The runs that have been passed to executors, by run handle. */
   readonly #runs = new HandleMap<HandlerRun>()
   readonly #outcomes = new ByteWriter(16 * 1024)
   #outcomeCount = 0
   readonly #other = new ByteWriter(1024)
   #helloDue = false
   #events = false
-  /** Runs that come go back at once. */
+  /** While draining, incoming runs are returned immediately. */
   #draining = false
   #handsOver = false
   /** Receives warnings about handlers. They also appear in the log of the run. */
@@ -107,9 +109,9 @@ export class Worker implements LinkUser, ExecutorHost {
   #window: number
   #sliceFrom = Number.NEGATIVE_INFINITY
   #deferred = false
-  /** The handler whose turn it is first, after a slice was over. */
+  /** The index of the handler that goes first in the next time slice (round-robin). */
   #turn = 0
-  /** Runs that wait here, of all handlers. */
+  /** The number of prefetched runs across all handlers. */
   #waitingCount = 0
   readonly #spans = new RunSpans()
   #looksForStalled = false
@@ -128,7 +130,7 @@ export class Worker implements LinkUser, ExecutorHost {
       progress: (handle, json) => this.#tell(MESSAGE.progress, handle, json),
       log: (handle, json) => {
         this.#tell(MESSAGE.log, handle, json)
-        // The handler may end this worker next, and the line says why.
+        // Flush now, because the handler may be about to crash this worker and the log line may explain why.
         if (options.tellsStarts === true) this.#link.flush()
       },
       followUp: (run, task, index, step) => tasks.followUp(run, task, index, step),
@@ -150,7 +152,7 @@ export class Worker implements LinkUser, ExecutorHost {
     }
   }
 
-  /** Adds a handler, or replaces the one of that name. `hasBroadcasts`: tasks can be for this process alone. */
+  /** Adds or replaces a handler. `hasBroadcasts` also registers a queue for tasks that target only this process. */
   add(
     name: string,
     executor: Executor,
@@ -188,16 +190,16 @@ export class Worker implements LinkUser, ExecutorHost {
     this.announce()
   }
 
-  /** States a limit of the handler of that name, which is said with its next hello. */
+  /** Sets a handler's mesh-wide limit, which is sent in the next hello message. */
   limit(name: string, limit: HandlerLimit | undefined): void {
     if (limit === undefined) this.#limits.delete(name)
     else this.#limits.set(name, limit)
   }
 
-  /** The handler of this executor takes so many runs from now on, with those that it has, and none in advance. */
+  /** Sets a fixed capacity for this executor's handler, including runs in flight, and disables prefetching. */
   setCapacity(executor: Executor, capacity: number): void {
     const handler = this.#handlers.find(({ added }) => added.executor === executor)
-    // Another one has taken its place.
+    // The handler has been replaced.
     if (handler === undefined) return
     handler.prefetch.fix(capacity)
     this.#returnBeyond(handler, capacity)
@@ -205,7 +207,7 @@ export class Worker implements LinkUser, ExecutorHost {
     this.announce()
   }
 
-  /** For runs that are asked for one by one: so many at a time in all, and of each handler, and none in advance. */
+  /** Sets the total and per-handler windows explicitly, without prefetching. Used for HTTP polling workers. */
   allow(window: number, capacities: ReadonlyMap<string, number>): void {
     this.#window = window
     for (const { added, prefetch } of this.#handlers) prefetch.fix(capacities.get(added.name) ?? 0)
@@ -214,7 +216,7 @@ export class Worker implements LinkUser, ExecutorHost {
     this.announce()
   }
 
-  /** Other workers of this node run the handler of that name from now on. What has begun here goes on. */
+  /** Hands a handler over to other workers of this node. Runs in flight continue here. */
   release(name: string): void {
     if (!this.#byName.has(name)) this.add(name, NOWHERE)
     const handler = this.#byName.get(name) as Handler
@@ -224,7 +226,7 @@ export class Worker implements LinkUser, ExecutorHost {
     this.announce()
   }
 
-  /** Gives back runs that have not been started, and takes no more: the node is closing. */
+  /** Returns unstarted runs to the engine and accepts no more, because the node is closing. */
   drain(): void {
     this.#draining = true
     for (const handler of this.#handlers) {
@@ -238,12 +240,12 @@ export class Worker implements LinkUser, ExecutorHost {
     this.#handsOver = true
   }
 
-  /** No other process could continue the run. */
+  /** Returns true for a broadcast run, which no other process could continue. */
   #isBroadcast({ name, message }: HandlerRun): boolean {
     return this.#names[message.handler]?.name === labelled(name, processLabel(this.#options.worker))
   }
 
-  /** Resolves once no run is here. */
+  /** Resolves once this worker has no running or prefetched runs. */
   idle(): Promise<void> {
     return new Promise(resolve => {
       this.#whenIdle = resolve
@@ -251,12 +253,12 @@ export class Worker implements LinkUser, ExecutorHost {
     })
   }
 
-  /** A run that goes on here has logged something. */
+  /** True if any run in flight has written a log line. */
   get hasLogged(): boolean {
     return [...this.#runs.values()].some(run => run.hasLogged)
   }
 
-  /** Says hello at the end of this turn: after the handlers or the wish for events have changed. */
+  /** Schedules a hello message, after the handlers or the subscription to run events have changed. */
   announce(events = this.#events): void {
     this.#events = events
     this.#helloDue = true
@@ -290,7 +292,7 @@ export class Worker implements LinkUser, ExecutorHost {
       out.u8(MESSAGE.hello)
       out.utf8(JSON.stringify(this.#hello()))
     }
-    // Logs and progress go before outcomes: after its outcome the engine no longer knows the attempt.
+    // Send logs and progress first, because the engine forgets an attempt once it has the outcome.
     if (this.#other.position > 0) {
       out.bytes(this.#other.view())
       this.#other.reset()
@@ -304,7 +306,7 @@ export class Worker implements LinkUser, ExecutorHost {
     }
   }
 
-  /** The engine is gone: handlers are told, and their outcomes go nowhere. */
+  /** Aborts all handlers when the engine disconnects. Their outcomes are discarded. */
   closed(): void {
     for (const handle of this.#runs.keys()) this.#abort(handle, 'closing')
   }
@@ -318,7 +320,7 @@ export class Worker implements LinkUser, ExecutorHost {
     const { tellsStarts, noteStart } = this.#options
     if (wantsStarted || (tellsStarts === true && noteStart === undefined))
       writeStarted(this.#other, handle, run.startedAt)
-    // The handler may end this thread before the turn is over: the ends of earlier runs go before it is entered.
+    // Flush earlier outcomes before invoking the handler, because it may crash this thread.
     if (tellsStarts === true) this.#link.flush()
     else if (wantsStarted) this.#link.flushSoon()
     noteStart?.(handle, run.startedAt)
@@ -326,7 +328,7 @@ export class Worker implements LinkUser, ExecutorHost {
 
   ended(run: HandlerRun, kind: OutcomeKind, body: string | undefined, isAsync: boolean): void {
     const { handle, handler: index } = run.message
-    // A handler that was left may end all the same, if it did not await what it waits for.
+    // A suspended handler can still return if it did not await its wait. Ignore that second outcome.
     if (this.#runs.get(handle) !== run) return
     const followUps = run.end()
     const wasEntered = kind !== 'unstarted' && kind !== 'lost'
@@ -367,7 +369,7 @@ export class Worker implements LinkUser, ExecutorHost {
       worker,
       window: this.#window,
       ...(tellsStarts === true ? { tellsStarts, graceMs } : {}),
-      // A window of 0 says that the node has the handler, also while none of its workers lives.
+      // A window of 0 tells the engine that the handler exists, even while none of its dedicated workers is alive.
       handlers: this.#names.map(({ name, handler: { added, prefetch, isReleased } }) => ({
         name,
         window: isReleased ? 0 : prefetch.window,
@@ -408,9 +410,9 @@ export class Worker implements LinkUser, ExecutorHost {
     }
   }
 
-  /** Starts what may be started; false if the slice is over, and the rest has to wait for the next. */
+  /** Starts waiting runs up to the handler's concurrency. Returns false if the time slice ran out. */
   #startWaiting(handler: Handler): boolean {
-    // A handler that ends at once comes back here from within.
+    // A synchronous handler reenters this method through `ended()`.
     if (handler.starting) return true
     handler.starting = true
     try {
@@ -448,7 +450,10 @@ export class Worker implements LinkUser, ExecutorHost {
     else this.#spans.start(spans, run, () => executor.start(run, this))
   }
 
-  /** Runs that wait beyond the window go back, the last first: each is then put before those that wait in the engine. */
+  /**
+   * Returns the runs that exceed the window. They are returned in reverse, because the engine puts each at the front of
+   * its queue.
+   */
   #returnBeyond(handler: Handler, window: number): void {
     const { waiting } = handler
     const kept = Math.max(0, window - handler.running)
@@ -509,7 +514,7 @@ export class Worker implements LinkUser, ExecutorHost {
     this.#other.u8(MESSAGE.steps)
     this.#other.varuint(handle)
     this.#other.lenBytes(bytes)
-    // The large results of many runs would be more than a frame can have.
+    // Flush early, because large results from many runs could exceed the frame size limit.
     if (this.#other.position > STEP_BYTES_MAX) this.#link.flush()
     else this.#link.flushSoon()
   }
@@ -522,7 +527,7 @@ export class Worker implements LinkUser, ExecutorHost {
   }
 }
 
-/** Of a handler that never ran here. */
+/** A placeholder executor for a handler that runs only in dedicated workers. */
 const NOWHERE: Executor = {
   start: (run, host) => host.ended(run, 'unstarted', undefined, false),
   abort: () => undefined,

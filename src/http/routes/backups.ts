@@ -1,4 +1,4 @@
-/** The routes that `carillon backup` reads a consistent cut with, and the route that restores pending messages. */
+/** The routes with which `carillon backup` reads consistent snapshots, and the route that restores pending messages. */
 
 import { Type } from '../../lib/json-schema.ts'
 import type { Inbox } from '../../model/wire/backup.ts'

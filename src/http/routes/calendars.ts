@@ -1,4 +1,4 @@
-/** The routes about exceptions to schedules: the calendars of the mesh, and skips. */
+/** The routes for managing calendars and skipping occurrences. */
 
 import type { SkipOptions } from '../../api/contracts/common-calls.ts'
 import { type Fields, Type } from '../../lib/json-schema.ts'

@@ -1,4 +1,4 @@
-/** The routes about a mesh and its members. */
+/** The routes for freezing the mesh and managing its members. */
 
 import { Type } from '../../lib/json-schema.ts'
 import { DURATION } from '../../model/task/options/schema.ts'

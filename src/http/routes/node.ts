@@ -1,4 +1,4 @@
-/** The routes about one node: how it is, who may call it, whom it alerts. */
+/** The routes for node status, access keys and alerts. */
 
 import type { ApiCaller } from '../../api/contracts/access.ts'
 import { ALERT_OPTIONS, type AlertView } from '../../engine/alerts/options.ts'

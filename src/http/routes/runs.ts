@@ -1,4 +1,4 @@
-/** The routes that tell what ran, what runs, what happens and what failed. */
+/** The routes for runs, the run history, events and failures. */
 
 import { WAIT_MS_MAX } from '../../api/contracts/constants.ts'
 import { checkedFilter } from '../../api/contracts/event-filter.ts'
@@ -106,7 +106,7 @@ export const RUN_ROUTES = [
       'Select a past or future occurrence with `at` or with a run id. The default is the latest occurrence.',
     query: { at: text(60, 'a timestamp, such as 2030-01-31T09:00:00Z or epoch milliseconds') },
     answer: EXPLANATION,
-    // A URL has no numbers.
+    // Query parameters are always strings, so convert epoch milliseconds to a number.
     handle: (node, { id, query: { at }, signal }) =>
       node.explain(id, /^\d{12,}$/.test(at ?? '') ? Number(at) : at, { signal }),
   }),
@@ -169,10 +169,10 @@ export const FAILURE_ROUTES = [
   }),
 ]
 
-/** A task has few runs: a page is cut out of all. `after` is the id of the last run of the page before. */
+/** Paginates in memory, because a task has few runs. `after` is the ID of the previous page's last run. */
 function runsPage(all: readonly RunView[], limit: number, after: string | undefined): CallAnswers['history'] {
   const at = after === undefined ? -1 : all.findIndex(({ id }) => id === after)
-  // Of a run that is no longer kept its id still says when it was.
+  // If the cursor's run has expired, continue from the scheduled time in its ID.
   const instant = after === undefined || at >= 0 ? undefined : parseRunId(after)?.instant
   if (after !== undefined && at < 0 && instant === undefined)
     throw invalid('after', after, 'the cursor from the previous page')
@@ -188,7 +188,7 @@ function waitOf(text: string | undefined): number {
   return ms
 }
 
-/** The end of a task or run, if it comes within `waitMs`; otherwise null. */
+/** Returns the finished run, or null if it does not finish within `waitMs`. */
 export async function endWithin(
   node: Pick<NodeCalls, 'end'>,
   id: string,

@@ -1,4 +1,4 @@
-/** The routes that make, show and change tasks. */
+/** The routes for creating, reading and changing tasks. */
 
 import type { Role } from '../../api/contracts/access.ts'
 import type { BackfillOptions, ScheduledBody } from '../../api/contracts/common-calls.ts'
@@ -224,7 +224,7 @@ export const PREVIEW_ROUTE = route('POST /v1/preview', 'preview', {
   },
 })
 
-/** As the route of a single task, for each id by itself: each is changed, or refused, whatever becomes of the others. */
+/** Defines the bulk version of a single-task route. Each ID succeeds or fails independently. */
 function eachRoute<Call extends EachCall>(call: Call, role: Role, does: string) {
   const id = Type.String({ minLength: 1, maxLength: 255, description: 'a task id or run id' })
   return route(`POST /v1/each/${call}`, `${call}Each`, {
@@ -242,7 +242,7 @@ function eachRoute<Call extends EachCall>(call: Call, role: Role, does: string) 
   })
 }
 
-/** The value under the name that it has elsewhere. */
+/** Suggests `value` for field names that other APIs use for a message's content. */
 function messageHint(name: string): string | undefined {
   return ['payload', 'data', 'body', 'message', 'json'].includes(name.toLowerCase())
     ? 'write value'

@@ -1,4 +1,4 @@
-/** The routes by which workers in any language fetch runs, keep them, and end them. */
+/** The routes with which HTTP workers fetch runs, renew leases and report outcomes. */
 
 import { END_BODY, ENDED, FETCH_BODY, FETCHED, HEARTBEAT_BODY, OVER } from '../../api/contracts/workers.ts'
 import { route } from '../route.ts'

@@ -24,10 +24,10 @@ export const limit = (text: string, max = PAGE_MAX) =>
 
 export const HANDLER = Type.String('the handler name')
 export const STORE_STATE = Type.Enum(['live', 'away', 'gone'])
-/** Of each list. */
+/** The pagination cursor in list responses. */
 export const CURSOR = orNull(Type.String('the cursor of the next page, or null on the last page'))
 
-/** Parts of queries. */
+/** Common query parameters. */
 export const BY_NAME = text(200, 'the name of a handler')
 export const BY_TAG = text(100, 'a tag of 1 to 100 characters')
 export const after = (maxLength: number) => text(maxLength, 'the cursor from the previous page')
@@ -39,7 +39,7 @@ const field = Type.Optional(Type.String('the path of the invalid argument'))
 export const ERROR = Type.Object({ error: Type.Object({ code, message, field }) })
 export type ErrorBody = Static<typeof ERROR>
 
-/** The same in the form of RFC 9457. */
+/** An error in the RFC 9457 problem details format. */
 export const PROBLEM = Type.Object({
   title: Type.String('the HTTP status text'),
   status: Type.Integer(),
@@ -49,7 +49,7 @@ export const PROBLEM = Type.Object({
 })
 export type ProblemBody = Static<typeof PROBLEM>
 
-/** The tasks of a call about many that were not changed. */
+/** The IDs that a bulk request rejected, with their errors. */
 export const REFUSED = Type.Array(
   Type.Object({ id: Type.String(), code: Type.String(), message: Type.String() }),
 )
@@ -67,7 +67,7 @@ export const SCHEDULED = Type.Object({
   ),
 }) satisfies Schema<ScheduledBody>
 
-/** The data of one event. What else it has depends on its type: see `MeshEvent`. */
+/** The common fields of an event. `MeshEvent` describes the additional fields of each type. */
 export const EVENT = Type.Object(
   {
     type: Type.Enum([...EVENT_TYPES, 'gap']),
@@ -80,7 +80,7 @@ export const EVENT = Type.Object(
   { additionalProperties: true },
 )
 
-// --- Who calls the API, and where.
+// --- Callers, access keys and member addresses
 
 const role = Type.Enum(ROLES, `one of ${ROLES.join(', ')} (each role includes the roles before it)`)
 

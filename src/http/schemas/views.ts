@@ -1,6 +1,7 @@
 /**
- * The views of model/task/views.ts as JSON Schemas, for the description of the API. The types stay written by hand, as users read them and their
- * comments in an editor. The compiler holds the two together: `satisfies Fields` asks for each field, and a route for the type of each.
+ * JSON Schemas of the types in model/task/views.ts, for the OpenAPI document. The types are not derived from the
+ * schemas, because users read their comments in an editor. `satisfies Fields` ensures that no field is missing, and
+ * each route checks the field types.
  */
 
 import { type Fields, Type } from '../../lib/json-schema.ts'

@@ -11,7 +11,7 @@ export interface CarillonPluginOptions extends Omit<CreateNodeOptions<Handlers>,
    * Serves the dashboard and the HTTP API under `path`, which defaults to `'/jobs'`. Without this option, the
    * plugin adds no routes.
    */
-  // biome-ignore lint/suspicious/noExplicitAny: the request has what the app's own plugins have added
+  // biome-ignore lint/suspicious/noExplicitAny: the application's plugins add properties to the request
   readonly dashboard?: DashboardOptions<any> | undefined
   /** @deprecated Use `dashboard`, which takes precedence if both are set. */
   // biome-ignore lint/suspicious/noExplicitAny: same type as `dashboard`
@@ -19,7 +19,7 @@ export interface CarillonPluginOptions extends Omit<CreateNodeOptions<Handlers>,
 }
 
 interface Instance {
-  /** Without a level it writes nothing. */
+  /** `level` is undefined if Fastify's logging is disabled. */
   readonly log: { readonly level?: string; warn(line: string): void }
   readonly prefix: string
   decorate(name: string, value: unknown): void
@@ -56,7 +56,8 @@ export async function carillon(instance: object, options: CarillonPluginOptions)
     if (dashboard === undefined) return
     const path = (dashboard.path ?? '/jobs').replace(/\/$/, '')
     const handler = node.dashboard<object>({ ...dashboard, path: fastify.prefix.replace(/\/$/, '') + path })
-    // A scope of its own: the API reads bodies itself, with its own limits, and refuses numbers that JSON.parse would round.
+    // Disable body parsing in a separate scope. The API applies its own size limit, and rejects numbers that JSON.parse
+    // would round.
     fastify.register(async scope => {
       scope.removeAllContentTypeParsers()
       scope.addContentTypeParser('*', async () => undefined)
@@ -69,7 +70,7 @@ export async function carillon(instance: object, options: CarillonPluginOptions)
   }
 }
 
-// As fastify-plugin marks one: what it adds is there for the whole app.
+// These are the markers that fastify-plugin sets. They make the decorator visible to the whole application.
 Object.assign(carillon, {
   [Symbol.for('skip-override')]: true,
   [Symbol.for('plugin-meta')]: { name: 'carillon' },

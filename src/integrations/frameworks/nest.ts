@@ -51,15 +51,15 @@ export interface CarillonDynamicModule {
  * ```
  */
 export interface Carillon<H = NoHandlers> extends Node<H> {}
-// biome-ignore lint/suspicious/noUnsafeDeclarationMerging: nothing is made of this class; Nest finds a provider by the class of a parameter
-// biome-ignore lint/correctness/noUnusedVariables: it has to have the parameter of the interface
+// biome-ignore lint/suspicious/noUnsafeDeclarationMerging: the class is only an injection token
+// biome-ignore lint/correctness/noUnusedVariables: the type parameter must match the interface
 export abstract class Carillon<H = NoHandlers> {}
 
 /**
  * A global NestJS module that starts a node. The node closes in `onApplicationShutdown`, after the HTTP
  * server has stopped.
  */
-// biome-ignore lint/complexity/noStaticOnlyClass: a module of Nest is a class
+// biome-ignore lint/complexity/noStaticOnlyClass: Nest modules must be classes
 export class CarillonModule {
   /**
    * Creates the module with fixed options. Add the result to the `imports` of your root module.
@@ -86,7 +86,7 @@ export class CarillonModule {
   static forRootAsync(options: CarillonModuleAsyncOptions): CarillonDynamicModule {
     const { imports = [], inject = [], useFactory } = options
     const start = async (...injected: unknown[]) => createNode(await useFactory(...injected))
-    // Nest closes its server between these two: requests under way can still schedule.
+    // Nest closes its HTTP server between these two hooks, so in-flight requests can still schedule tasks.
     const hooksOf = (node: Node) => ({
       beforeApplicationShutdown: () => node.closeDashboard(),
       onApplicationShutdown: () => node.close(),

@@ -13,11 +13,11 @@ import type { Handlers, Node, NoHandlers } from '../../api/types.ts'
 
 interface Started {
   readonly node: Promise<Node<Handlers>>
-  /** Its options as JSON, which leaves out the handlers. */
+  /** The node's options as JSON, without the handlers. */
   readonly settings: string
 }
 
-/** Shared by all copies of the package. */
+/** A global symbol, so that all loaded copies of the package share the same node. */
 const STARTED = Symbol.for('carillon.node')
 const global = globalThis as { [STARTED]?: Started | undefined }
 
@@ -43,7 +43,7 @@ export function sharedNode<const H extends Handlers = NoHandlers>(
   options: CreateNodeOptions<H> = {},
 ): () => Promise<Node<H>> {
   let own: Promise<Node<Handlers>> | undefined
-  // Only once: a former copy of the module must not put its handlers back.
+  // Register the handlers only once, so that a stale copy of the module cannot restore its old handlers.
   return () => {
     own ??= nodeWith(options).catch(error => {
       own = undefined

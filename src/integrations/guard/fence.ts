@@ -1,6 +1,6 @@
 /**
- * What tells one effect from another, and an old attempt from a new one, as texts that every store takes: printable ASCII without
- * blanks, of a bounded length, compared byte by byte.
+ * Encodes idempotency keys and fencing tokens as strings that any storage system accepts. They are printable ASCII
+ * without spaces, have a bounded length and are compared bytewise.
  */
 
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
@@ -28,10 +28,10 @@ export interface FencedRun {
 
 export const KEY_LENGTH_MAX = 255
 const FENCE_PATTERN = /^[\x21-\x7e]{1,100}$/
-/** Of a number: all that 64 bits hold. */
+/** Enough decimal digits for a 64-bit fencing token. */
 const DIGITS_MAX = 20
 
-/** Of the effect of that name; without one of the run's only effect. */
+/** Returns the key for one side effect of a run. `name` may be omitted if the run has only one side effect. */
 export function keyOf(key: string, name?: string): string {
   if (typeof key !== 'string' || key === '')
     throw invalid('idempotencyKey', key, 'the idempotency key of a run or a step')
@@ -41,12 +41,18 @@ export function keyOf(key: string, name?: string): string {
   return text.length <= KEY_LENGTH_MAX ? text : `${text.slice(0, 200)}..${hashText(text)}`
 }
 
-/** `+` stands before the name only; quotes and backslashes would need escapes in a header. */
+/**
+ * Percent-encodes unsafe characters. `+` separates the name, and quotes and backslashes would need escaping in a
+ * header.
+ */
 function plain(text: string): string {
   return text.toWellFormed().replace(/[^\x21-\x7e]|[%+"\\]/gu, encodeURIComponent)
 }
 
-/** A text that sorts. Numbers stand below all texts: a task whose fences were numbers may go on with texts. */
+/**
+ * Encodes a fencing token as a sortable string. Numeric tokens sort first, so a task can switch from numbers to
+ * strings.
+ */
 export function fenceOf({ fence }: Partial<Pick<FencedRun, 'fence'>>): string {
   if (typeof fence === 'string' && FENCE_PATTERN.test(fence)) return fence
   const isWhole = typeof fence === 'bigint' || Number.isSafeInteger(fence)
@@ -59,10 +65,9 @@ export function fenceOf({ fence }: Partial<Pick<FencedRun, 'fence'>>): string {
   )
 }
 
-// --- The fence beside a value, in any store that writes only what nobody else has changed meanwhile: a version column,
-// an ETag, a condition.
+// --- Fenced writes, for any storage with conditional writes such as a version column or an ETag.
 //
-// A fence says which attempt of one task is the newer; it says nothing between tasks. So a value belongs to one task.
+// Fencing tokens order only the attempts of one task, so each value must belong to a single task.
 
 /** A stored value with its fencing token and version, returned by {@link Cell.read}. */
 export interface Kept<Value, Version> {

@@ -1,9 +1,9 @@
 /**
- * Requests that the far side carries out once: each attempt of a run sends the same bytes under the same Idempotency-Key, as the IETF's
- * draft of that name and many APIs of payments have it.
+ * Implements `fetchOnce()`. Every attempt of a run sends the same Idempotency-Key header, as defined by the IETF draft
+ * and used by many payment APIs.
  *
- * Within an attempt a request is repeated while nothing is known of it (no answer), while an earlier one of that key is under way (409), and
- * when the far side asks for it (429 or 503, Retry-After). Any other answer is an answer: whether to try the run again is up to its handler.
+ * Within an attempt, a request is retried if its outcome is unknown, if an earlier request with the key is in flight
+ * (409), or if the server asks for a retry (429 or 503). Any other response is returned to the handler.
  */
 
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
@@ -52,19 +52,18 @@ interface SendingRun extends KeyedRun {
   readonly fence?: string | undefined
 }
 
-/** Of a request without effects, or whose repetition has none. */
 const REPEATABLE = new Set(['GET', 'HEAD', 'OPTIONS', 'PUT', 'DELETE'])
-/** The request was not carried out: too early, too many, or not now. */
+/** These statuses mean that the server did not process the request. */
 const REFUSED = new Set([425, 429, 503])
-/** A proxy has lost the request, or its answer. */
+/** With these statuses, a proxy may have lost either the request or the response. */
 const UNCERTAIN = new Set([408, 502, 504])
-/** An earlier request of the key is under way; without keys it is an answer. */
+/** On a server that supports idempotency keys, 409 means that an earlier request with the key is in flight. */
 const UNDER_WAY = 409
-/** No connection was made. */
+/** These error codes mean that no connection was made, so the request was not sent. */
 const UNSENT = /^(?:ECONNREFUSED|ENOTFOUND|EAI_AGAIN|EHOSTUNREACH|ENETUNREACH|UND_ERR_CONNECT_TIMEOUT)$/
 const PAUSES = { firstMs: 200, mostMs: 10_000 }
 
-/** The requests of each attempt by their keys, to find two that share one. */
+/** Each attempt's request hashes by idempotency key, to detect different requests that share a key. */
 const sent = new WeakMap<object, Map<string, string>>()
 
 /**
@@ -116,7 +115,10 @@ export async function fetchOnce(
   }
 }
 
-/** Forms have another boundary each time that they are written, and streams can be read once. */
+/**
+ * Buffers the body so that retries send identical bytes. Multipart boundaries are random, and streams can be read only
+ * once.
+ */
 async function sameEachTime(
   run: SendingRun,
   key: string,
@@ -144,7 +146,7 @@ async function sameEachTime(
   return { method, headers, body }
 }
 
-/** The time limit ends with the headers: what reads a long answer takes its time. */
+/** Sends one request. The timeout covers only the response headers, so a large body may take longer. */
 async function attempt(
   fetch: typeof globalThis.fetch,
   url: string,
@@ -166,7 +168,7 @@ async function attempt(
   }
 }
 
-/** Retry-After: seconds, or a date. */
+/** Parses the Retry-After header, which is either seconds or a date. */
 function askedPauseMs(response: Response | undefined): number {
   const text = response?.headers.get('retry-after')?.trim() ?? ''
   const ms = /^\d+$/.test(text) ? Number(text) * 1000 : Date.parse(text) - Date.now()

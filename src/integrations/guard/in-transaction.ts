@@ -1,9 +1,9 @@
 /**
- * once() and latest(): one row of the user's own transaction decides whether its work is to be done. The row and the work are committed
- * together or not at all, and the row is locked until then. So of two attempts at the same time one waits for the other's end.
+ * Implements `once()` and `latest()`. Each upserts a guard row in the user's transaction, so the row and the work
+ * commit atomically. The row lock makes concurrent attempts wait for each other.
  *
- * Each statement gives exactly one row, whatever it finds: a driver or a library that gives none is an error, never a "no" that
- * would drop the work.
+ * Each check returns exactly one row. If a driver returns none, that is an error, because treating it as "already done"
+ * would silently skip the work.
  */
 
 import type { CarillonError } from '../../errors.ts'
@@ -23,11 +23,11 @@ import { type FencedRun, fenceOf, type KeyedRun, keyOf } from './fence.ts'
 type Statement = ReturnType<typeof statement>
 
 interface Question {
-  /** For PostgreSQL and SQLite. */
+  /** The statement for PostgreSQL and SQLite. */
   readonly upsert: Statement
-  /** MySQL has no `returning`. */
+  /** MySQL needs two statements, because it has no RETURNING clause. */
   readonly mySql: readonly [upsert: Statement, read: Statement]
-  /** Takes the upsert back, should it turn out to be committed alone. */
+  /** Reverts the upsert if it was autocommitted outside a transaction. */
   readonly undo?: Statement
   readonly isYes: (answer: unknown) => boolean
 }
@@ -106,7 +106,7 @@ export function latest(transaction: Transaction, run: FencedRun, name?: string):
     upsert: statement`insert into carillon_fences (id, fence, seen_at) values (${id}, ${fence}, ${now}) on conflict (id) do update set fence = case when carillon_fences.fence > excluded.fence then carillon_fences.fence else excluded.fence end, seen_at = excluded.seen_at returning fence`,
     mySql: [
       statement`insert into carillon_fences (id, fence, seen_at) values (${id}, ${fence}, ${now}) on duplicate key update fence = case when fence > ${fence} then fence else ${fence} end, seen_at = ${now}`,
-      // The lock makes it the row as it is, not as it was when the transaction began.
+      // FOR UPDATE reads the current row instead of the transaction's snapshot.
       statement`select fence from carillon_fences where id = ${id} for update`,
     ],
     isYes: greatest => greatest === fence,
@@ -141,19 +141,22 @@ function valueIn(answer: unknown): unknown {
   )
 }
 
-/** A function does not say whose statements it runs; only MySQL and MariaDB read what stands in such a comment. */
+/** Detects MySQL behind a SQL tag function with an executable comment, which only MySQL and MariaDB evaluate. */
 async function speaksMySql(db: Exclude<Transaction, SyncDatabase>): Promise<boolean> {
   if (typeof db !== 'function') return isMySql(db)
   return Number(valueIn(await run(db, ...statement`select 1 /*! + 1 */ as n`))) === 2
 }
 
-/** mysql2 says with each write whether a transaction is open (1), or statements commit by themselves (2). */
+/** Reads mysql2's server status flags: 1 means that a transaction is open, and 2 means autocommit. */
 function isCommitted(answer: unknown): boolean {
   const status = rowsIn(answer)?.[0]?.serverStatus
   return typeof status === 'number' && (status & 3) === 2
 }
 
-/** Outside of a transaction the row would stay though the work is never done. Not every driver can tell. */
+/**
+ * Outside a transaction, the guard row would persist even if the work failed. Not every driver exposes its transaction
+ * state.
+ */
 function refuseOutside(db: Transaction): void {
   const { isTransaction, inTransaction, totalCount, getConnection, getTransactionStatus } = (db ?? {}) as {
     readonly isTransaction?: unknown
@@ -172,7 +175,7 @@ function refuseOutside(db: Transaction): void {
 }
 
 function outside(db: Transaction): CarillonError {
-  // Not its settings, which may have a password.
+  // Show only the class name, because the connection's settings may contain a password.
   const kind = db.constructor.name
   return invalid(
     'transaction',

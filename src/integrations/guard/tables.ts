@@ -1,8 +1,9 @@
 /**
- * The tables of once() and latest(): made, completed, and kept small.
+ * Creates, upgrades and prunes the tables of `once()` and `latest()`.
  *
- * What is there is looked at first, so a role that may not create tables can use those of a migration. Old rows go by their ids, a few at
- * a time: MySQL would otherwise lock each row that it looks at, and whoever has one open would be waited for.
+ * The schema is inspected first, so a database role without CREATE permission can use tables from a migration. Expired
+ * rows are deleted by ID in small batches. Otherwise, MySQL would lock every scanned row and wait for open
+ * transactions.
  */
 
 import type { Client, Node } from '../../api/types.ts'
@@ -57,7 +58,7 @@ export interface GuardTables {
 const SWEEP_MS = 3_600_000
 const ROWS_MAX = 1000
 
-/** Columns that a later version adds have to have a default: earlier ones go on writing. */
+/** Any new column needs a default, because older versions keep inserting rows without it. */
 const COLUMNS = {
   carillon_once: ['id', 'seen_at', 'tries'],
   carillon_fences: ['id', 'seen_at', 'fence'],
@@ -100,7 +101,9 @@ export async function guardTables(
   return sweeper
 }
 
-/** Several processes may do it at once: only what is missing in the end is an error. */
+/**
+ * Creates the table or its missing columns. Processes may race, so an error counts only if a column is still missing.
+ */
 async function complete(db: Database, table: Table): Promise<void> {
   const missing = await db.missing(table)
   if (missing.length === 0) return
@@ -109,7 +112,7 @@ async function complete(db: Database, table: Table): Promise<void> {
       await db.write([`create table ${table} (${missing.map(name => db.columnOf(name)).join(', ')})`])
       await db.write([`create index ${table}_seen_at on ${table} (seen_at)`])
     } else {
-      // What is there already counts as new.
+      // Existing rows get the current time, so that they do not expire immediately.
       const now = (name: string): string =>
         name === 'seen_at' ? ` default '${new Date().toISOString()}'` : ''
       for (const name of missing)
@@ -177,7 +180,7 @@ class Sweeper implements GuardTables {
   }
 }
 
-/** Statements outside of any transaction, and what is of each kind of database its own. */
+/** Runs statements outside of transactions, and hides the differences between SQL dialects. */
 class Database {
   readonly #db: Pool | SyncDatabase
   readonly #kind: 'sqlite' | 'mysql' | 'postgres'
@@ -191,7 +194,9 @@ class Database {
     this.#kind = isSync(db) ? 'sqlite' : isMySql(db) ? 'mysql' : 'postgres'
   }
 
-  /** A user's transaction is open on the same connection: what is done there might be rolled back. */
+  /**
+   * True while the application has a transaction open on this SQLite connection, which could roll back the deletions.
+   */
   get isBusy(): boolean {
     return isSync(this.#db) && isWithinTransaction(this.#db)
   }
@@ -211,7 +216,9 @@ class Database {
     return pool.query(textFor(pool, strings), [...values])
   }
 
-  /** Ids and fences are compared byte by byte, whatever the database does with other texts. */
+  /**
+   * Returns a column's definition. IDs and fencing tokens use a binary collation, regardless of the database's default.
+   */
   columnOf(name: (typeof COLUMNS)[Table][number]): string {
     const text = {
       postgres: `varchar(${KEY_LENGTH_MAX}) collate "C"`,

@@ -1,4 +1,4 @@
-/** A task, or a list of them, becomes a row of the user's transaction. */
+/** Writes one or more tasks as a single outbox row in the user's transaction. */
 
 import { randomBytes } from 'node:crypto'
 import { idOfKey } from '../../model/task/derived-ids.ts'
@@ -30,7 +30,7 @@ const DEFAULTS: TaskDefaults = {
   now: () => Date.now(),
 }
 const TASKS_MAX = 1000
-/** Of a row, as JSON: MySQL takes statements of 16 MiB by default. */
+/** Maximum JSON length of a row. It is chosen to fit MySQL's statement size limit of 16 MiB. */
 const CHARACTERS_MAX = 8_000_000
 
 /**
@@ -65,7 +65,7 @@ export function enqueue(
   return new Promise(resolve => resolve(enqueueNow(transaction, tasks)))
 }
 
-/** Throws what is refused. */
+/** Like `enqueue()`, but throws validation errors synchronously. */
 function enqueueNow(
   transaction: Transaction,
   tasks: Options | readonly Options[],
@@ -108,7 +108,7 @@ function insert(transaction: Transaction, row: string, tasks: string): unknown {
   return run(db, ...statement`insert into carillon_outbox (id, tasks) values (${row}, ${tasks})`)
 }
 
-/** In the order of time, so that what was committed first is relayed first. */
+/** Row IDs sort by creation time, so older rows are relayed first. */
 function rowId(): string {
   return `${Date.now().toString(36).padStart(9, '0')}-${randomBytes(12).toString('hex')}`
 }

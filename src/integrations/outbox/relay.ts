@@ -1,10 +1,9 @@
 /**
- * The relay: committed rows of the outbox become tasks of the mesh, and go.
+ * The outbox relay schedules the tasks in committed outbox rows, and then deletes the rows.
  *
- * In a server's database the rows are locked until their tasks are acknowledged. If the relay dies, its connection ends, and with it
- * the locks: another relay takes the rows at its next look. It may schedule what is there already; the key of each task says so.
- *
- * Any number of nodes may relay: each passes over rows that another has locked.
+ * On a database server, the rows stay locked until their tasks are acknowledged. Relays skip locked rows, so any number
+ * of them can run. If a relay crashes, its locks are released and another relay takes the rows. Each task's key
+ * prevents duplicates.
  */
 
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
@@ -67,11 +66,11 @@ interface Connection {
   off?(event: 'error', listener: () => void): unknown
 }
 
-/** Refusals that no later try changes. */
+/** Errors that a retry cannot fix. */
 const FINAL = new Set(['INVALID', 'CONFLICT', 'UNSUPPORTED'])
 const ROWS_MAX = 200
 const PAUSE_MS_MAX = 5000
-/** Fails without the table, and needs no other right than the relay itself. */
+/** Checks that the table exists, without needing more permissions than the relay already has. */
 const LOOK = 'select id, tasks, refused from carillon_outbox where 1 = 0'
 const SELECT = `select id, tasks from carillon_outbox where refused is null order by id limit ${ROWS_MAX}`
 
@@ -125,9 +124,12 @@ interface RelaySettings {
 }
 
 interface Rows {
-  /** Makes the table, if it is not there. */
+  /** Creates the table if it does not exist. */
   prepare(): Promise<void>
-  /** Hands over the first rows; those whose ids it returns go, those with a reason stay, and are passed over from then on. */
+  /**
+   * Passes the oldest rows to `relay` and returns their count. Relayed rows are deleted. Rejected rows are marked and
+   * skipped from then on.
+   */
   take(relay: (rows: readonly Row[]) => Promise<Outcome>): Promise<number>
 }
 
@@ -142,7 +144,7 @@ class Relay implements OutboxRelay {
   readonly #options: RelaySettings
   #isClosed = false
   #failures = 0
-  /** Why it waits: each reason is told once. */
+  /** The error messages logged during the current outage, so that each is logged once. */
   readonly #told = new Set<string>()
   #timer: NodeJS.Timeout | undefined
   #looking: Promise<void>
@@ -210,7 +212,10 @@ class Relay implements OutboxRelay {
     return { done: rows.map(row => String(row.id)).filter(id => !refused.has(id)), refused }
   }
 
-  /** Of all at once; and one by one if the list itself is refused, as one of them is. */
+  /**
+   * Schedules the tasks and returns the failures. If one invalid task rejects the whole list, each task is retried
+   * separately.
+   */
   async #refusals(
     tasks: readonly TaskOptions[],
   ): Promise<Array<{ readonly i: number; readonly error: unknown }>> {
@@ -240,7 +245,7 @@ function tasksOf({ tasks }: Row, refuse: (why: string) => void): TaskOptions[] {
   return []
 }
 
-/** PostgreSQL, MySQL, MariaDB. */
+/** The outbox table in PostgreSQL, MySQL or MariaDB. */
 class ServerRows implements Rows {
   readonly #pool: Pool
 
@@ -267,7 +272,7 @@ class ServerRows implements Rows {
             `create table carillon_outbox (id varchar(64) primary key, tasks ${text} not null, refused ${text})${letters}`,
           )
         } catch (error) {
-          // Another relay may have been faster.
+          // Another relay may have created the table first.
           await look().catch(() => {
             throw error
           })
@@ -278,7 +283,7 @@ class ServerRows implements Rows {
 
   take(relay: (rows: readonly Row[]) => Promise<Outcome>): Promise<number> {
     return this.#with(async connection => {
-      // Else MySQL locks the gaps as well, and whoever inserts waits.
+      // MySQL's default isolation level takes gap locks, which would block inserts.
       if (isMySql(connection)) await connection.query('set transaction isolation level read committed')
       await connection.query('begin')
       try {
@@ -306,7 +311,7 @@ class ServerRows implements Rows {
     const pool = promised(this.#pool)
     const connection = (await ('getConnection' in pool ? pool.getConnection() : pool.connect())) as Connection
     let failure: unknown
-    // pg tells of a lost connection by an event as well, which would end the process.
+    // pg also emits an 'error' event for a lost connection, which would crash the process if unhandled.
     connection.on?.('error', ignore)
     try {
       return await use(connection)
@@ -315,7 +320,7 @@ class ServerRows implements Rows {
       throw error
     } finally {
       connection.off?.('error', ignore)
-      // A connection that is lost goes; a refusal of the node is no reason to drop it.
+      // Passing an error makes pg discard the connection. A Carillon error does not mean that the connection is broken.
       await connection.release(isCarillonError(failure) || isMySql(connection) ? undefined : failure)
     }
   }
@@ -323,13 +328,13 @@ class ServerRows implements Rows {
 
 function ignore(): void {}
 
-/** There is no such table, as PostgreSQL and MySQL say it. */
+/** Recognizes the "table does not exist" errors of PostgreSQL and MySQL. */
 function isMissing(error: unknown): boolean {
   const { code, sqlState } = error as { code?: unknown; sqlState?: unknown }
   return code === '42P01' || String(sqlState).endsWith('42S02')
 }
 
-/** SQLite: one file, whose writers wait for each other, so nothing is locked while tasks are scheduled. */
+/** The outbox table in SQLite. No lock is held while scheduling, because it would block all other writers. */
 class FileRows implements Rows {
   readonly #db: SyncDatabase
 
@@ -346,7 +351,7 @@ class FileRows implements Rows {
   }
 
   async take(relay: (rows: readonly Row[]) => Promise<Outcome>): Promise<number> {
-    // The same connection would see rows that are not committed.
+    // Inside the application's transaction, this connection would see uncommitted rows.
     if (isWithinTransaction(this.#db)) return 0
     const rows = this.#db.prepare(SELECT).all() as Row[]
     if (rows.length === 0) return 0
@@ -358,7 +363,7 @@ class FileRows implements Rows {
     return rows.length
   }
 
-  /** A transaction that is rolled back would bring the rows again. */
+  /** Waits for the application's transaction to end, because a rollback would restore the deleted rows. */
   async #outside(): Promise<void> {
     while (isWithinTransaction(this.#db)) await sleep(REAL_TIME, 1)
   }

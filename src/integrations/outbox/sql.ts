@@ -1,12 +1,12 @@
 /**
- * How drivers run a statement: the common ones by their shape, and everything else by a function. No driver is imported.
+ * Runs SQL statements through the user's database driver. Drivers are detected by shape, so none is imported.
  *
- * | | told by |
+ * | Driver | Detected by |
  * |---|---|
- * | `node:sqlite`, `better-sqlite3`, `bun:sqlite` | `prepare`; synchronous |
+ * | `node:sqlite`, `better-sqlite3`, `bun:sqlite` | `prepare` (synchronous) |
  * | `mysql2`, `mariadb` | `query` and `execute` |
  * | `pg` | `query` |
- * | a function | the tag of a template literal, as Prisma, Drizzle, postgres.js and Kysely have it |
+ * | Prisma, Drizzle, postgres.js, Kysely | a tagged template function |
  */
 
 import { REAL_TIME } from '../../adapters/system/real-time.ts'
@@ -54,7 +54,7 @@ export function isPool(db: unknown): db is Pool {
 
 export type Row = Readonly<Record<string, unknown>>
 
-/** Runs a statement with `?` for each value; what a synchronous driver throws is thrown at once. */
+/** Runs a parameterized statement. Errors from a synchronous driver are thrown synchronously. */
 export function run(db: Transaction, strings: TemplateStringsArray, ...values: string[]): unknown {
   if (typeof db === 'function') return db(strings, ...values)
   if (isSync(db)) return db.prepare(strings.join('?')).run(...values)
@@ -67,13 +67,13 @@ export function run(db: Transaction, strings: TemplateStringsArray, ...values: s
   return rowsOf((db as Connection).query(textFor(db, strings), values))
 }
 
-/** PostgreSQL numbers its parameters. */
+/** Joins the statement's parts with placeholders: `?` for MySQL, and `$1`, `$2` and so on for PostgreSQL. */
 export function textFor(db: object, strings: readonly string[]): string {
   if (isMySql(db)) return strings.join('?')
   return strings.reduce((text, part, i) => (i === 0 ? part : `${text}$${i}${part}`), '')
 }
 
-/** The parts and the values of a statement, for `run`. */
+/** A template tag that captures a statement as the arguments for `run`. */
 export function statement(
   strings: TemplateStringsArray,
   ...values: string[]
@@ -89,26 +89,29 @@ export function isMySql(db: unknown): boolean {
   return typeof (db as { execute?: unknown } | null | undefined)?.execute === 'function'
 }
 
-/** `mysql2` answers without a promise unless it was asked for one. */
+/** Returns the promise API of a `mysql2` connection or pool, which uses callbacks by default. */
 export function promised<T>(db: T): T {
   const promise = (db as { promise?: unknown } | null | undefined)?.promise
   return typeof promise === 'function' ? (promise.call(db) as T) : db
 }
 
-/** True only if a database in a file says so; others can't be asked without a statement. */
+/** Returns true if the SQLite driver reports an open transaction. */
 export function isWithinTransaction(db: SyncDatabase): boolean {
   const { isTransaction, inTransaction } = db as { isTransaction?: unknown; inTransaction?: unknown }
   return isTransaction === true || inTransaction === true
 }
 
-/** By the first of its SQLSTATE: no waiting changes a login, a database, a right or a statement. */
+/** SQLSTATE classes that a retry cannot fix: a bad login, database, schema, permission or statement. */
 const SETTINGS = /^(?:28|3D|3F|42|0A)/
-/** Of MySQL: a user has too many connections, which it calls a right. */
+/** MySQL reports these per-user connection limits as permission errors, but they are transient. */
 const TOO_MANY = new Set([1203, 1226])
 const RETRY_MS_MAX = 5000
 const PAUSE_MS = 100
 
-/** The same again for a while, at a start: a database may be starting as well, or be full. `tell` learns once why it waits. */
+/**
+ * Retries `work` briefly, because the database may still be starting or be at its connection limit. `onWait` receives
+ * the reason once.
+ */
 export function retryAtStart<T>(work: () => Promise<T>, tell: (why: string) => void): Promise<T> {
   return tryAgain(REAL_TIME, work, {
     ...{ pauseMs: PAUSE_MS, forMs: RETRY_MS_MAX },
@@ -122,14 +125,14 @@ function isSetting(error: unknown): boolean {
   return SETTINGS.test(String(sqlState ?? code)) && !TOO_MANY.has(Number(errno))
 }
 
-/** The pool of `pg` tells of a connection that ends while nobody uses it, and ends the process if nobody hears that. */
+/** A `pg` pool emits 'error' when an idle connection drops, which crashes the process if there is no listener. */
 export function hearErrors(db: unknown): void {
   const { on, listenerCount } = db as { on?: unknown; listenerCount?: unknown }
   if (typeof on !== 'function' || typeof listenerCount !== 'function') return
   if (listenerCount.call(db, 'error') === 0) on.call(db, 'error', () => undefined)
 }
 
-/** JSON, or words for people, that a table takes whatever letters it knows. */
+/** Escapes non-ASCII characters as in JSON, so that a table with any character set can store the text. */
 export function asciiOf(text: string): string {
   return text.replace(/[^\0-\x7f]/g, unit => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)
 }
@@ -138,7 +141,10 @@ export async function rowsOf(result: unknown): Promise<readonly Row[]> {
   return rowsIn(await result) ?? []
 }
 
-/** pg: { rows }; mysql2: [rows, fields]; mariadb: rows. Undefined: the answer has no rows, not even none. */
+/**
+ * Extracts the rows from `{ rows }` (pg), `[rows, fields]` (mysql2) or `rows` (mariadb). Returns undefined if there is
+ * no result set.
+ */
 export function rowsIn(answer: unknown): readonly Row[] | undefined {
   const rows = (answer as { rows?: unknown } | null | undefined)?.rows ?? answer
   const list = Array.isArray(rows) && Array.isArray(rows[0]) ? rows[0] : rows
