@@ -29,7 +29,7 @@ import { hasPostgres, PostgresServer } from '../../support/postgres-server.ts'
 import { Containers, ENV, type Image, Processes, run, type Variables } from './containers.ts'
 
 const SOURCE =
-  'src sim testing page scripts docs templates package.json tsconfig.json tsconfig.build.json LICENSE'
+  'src sim testing dashboard scripts docs templates package.json tsconfig.json tsconfig.build.json LICENSE'
 const SLOWLY = { interval: 500, timeout: 120_000 }
 const processes = new Processes()
 const has = (program: string): boolean => spawnSync('sh', ['-c', `command -v ${program}`]).status === 0
