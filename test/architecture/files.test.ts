@@ -55,7 +55,7 @@ test('each of these checks can fail', () => {
   ])
 
   const paths =
-    "a = '/work/main/x'\nsee /home/me/x\ncd /root/.npm\nC:\\Users\\me\n../work/run.ts\nsrc/work/run.ts\n}/work/b"
+    "a = '/work/example-project/x'\nsee /home/example-user/x\ncd /root/.example-tool\nC:\\Users\\example-user\n../work/run.ts\nsrc/work/run.ts\n}/work/b"
   expect(machinePathViolations('a.ts', paths).map(found => found.split(' ')[0])).toEqual([
     'a.ts:1',
     'a.ts:2',
