@@ -61,7 +61,7 @@ describe('a real mesh', () => {
   beforeAll(async () => {
     all = await LoopbackNodes.make()
     node = await all.start({ name: 'a' })
-  }, 60_000)
+  })
 
   afterAll(() => all.close())
 

@@ -68,7 +68,7 @@ describe.runIf(hasMongo)('on a replica set of one', () => {
   beforeAll(async () => {
     server = await MongoServer.start()
     await server.command(PATIENT)
-  }, 180_000)
+  })
 
   afterAll(() => server?.stop())
 

@@ -1,6 +1,7 @@
 import { connect } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import { checkLatencyInSoak } from '../support/latency.ts'
 import { ApiBed } from './bed.ts'
 
 let bed: ApiBed
@@ -39,7 +40,7 @@ async function watching(query = ''): Promise<{ events: Told[]; end: () => void; 
 }
 
 async function until(predicate: () => boolean): Promise<void> {
-  for (let ms = 0; ms < 10_000 && !predicate(); ms += 10) await sleep(10)
+  for (let ms = 0; ms < 60_000 && !predicate(); ms += 10) await sleep(10)
   expect(predicate()).toBe(true)
 }
 
@@ -107,5 +108,5 @@ test('ends when the node closes', async () => {
   const began = Date.now()
   const [, text] = await Promise.all([own.close(), new Response(body).text()])
   expect(text).toContain(': watching')
-  expect(Date.now() - began).toBeLessThan(1900)
+  checkLatencyInSoak(Date.now() - began, 1900)
 })

@@ -68,56 +68,47 @@ async function alone(): Promise<Node> {
 }
 
 describe('a worker in Python', () => {
-  test.runIf(HAS_PYTHON)(
-    'carries out runs, tells their errors, and ends when it is told to',
-    { timeout: 60_000 },
-    async () => {
-      const node = await alone()
-      const worker = startWorker(node, 'python3', 'worker.py')
-      const payloads = ['one two three', 'one', '']
-      const tasks = await node.schedule(payloads.map(words => ({ name: 'count-words', payload: { words } })))
-      expect(await Promise.all(tasks.map(task => task.result()))).toEqual([
-        { count: 3 },
-        { count: 1 },
-        { count: 0 },
-      ])
-      const wrong = await node.schedule({ name: 'count-words', payload: {}, retry: false })
-      await expect(wrong.result()).rejects.toMatchObject({ cause: { name: 'KeyError', message: "'words'" } })
-      worker.kill('SIGTERM')
-      expect(await once(worker, 'exit')).toEqual([0, null])
-    },
-  )
+  test.runIf(HAS_PYTHON)('carries out runs, tells their errors, and ends when it is told to', async () => {
+    const node = await alone()
+    const worker = startWorker(node, 'python3', 'worker.py')
+    const payloads = ['one two three', 'one', '']
+    const tasks = await node.schedule(payloads.map(words => ({ name: 'count-words', payload: { words } })))
+    expect(await Promise.all(tasks.map(task => task.result()))).toEqual([
+      { count: 3 },
+      { count: 1 },
+      { count: 0 },
+    ])
+    const wrong = await node.schedule({ name: 'count-words', payload: {}, retry: false })
+    await expect(wrong.result()).rejects.toMatchObject({ cause: { name: 'KeyError', message: "'words'" } })
+    worker.kill('SIGTERM')
+    expect(await once(worker, 'exit')).toEqual([0, null])
+  })
 
-  test.runIf(HAS_PYTHON)(
-    'gets the runs of a whole mesh from any of its nodes',
-    { timeout: 120_000 },
-    async () => {
-      const address = `127.0.0.1:${await freePort()}`
-      const options = { http: '127.0.0.1:0', log: false, network: 'local', mesh: { secret: SECRET } } as const
-      const first = await createNode({ ...options, listen: address })
-      nodes.push(first)
-      const second = await createNode({ ...options, listen: '127.0.0.1:0', join: [address] })
-      nodes.push(second)
-      await eventually(
-        async () => {
-          const owned = await Promise.all([first, second].map(node => ownedOf({ node })))
-          return owned.every(count => count > 0) && owned.reduce((sum, count) => sum + count) === 256
-        },
-        'each owns a part of the mesh',
-        60_000,
-      )
-      startWorker(second, 'python3', 'worker.py')
-      const tasks = await first.schedule(
-        Array.from({ length: 100 }, () => ({ name: 'count-words', payload: { words: 'a b' } })),
-      )
-      expect(await Promise.all(tasks.map(task => task.result()))).toEqual(tasks.map(() => ({ count: 2 })))
-    },
-  )
+  test.runIf(HAS_PYTHON)('gets the runs of a whole mesh from any of its nodes', async () => {
+    const address = `127.0.0.1:${await freePort()}`
+    const options = { http: '127.0.0.1:0', log: false, network: 'local', mesh: { secret: SECRET } } as const
+    const first = await createNode({ ...options, listen: address })
+    nodes.push(first)
+    const second = await createNode({ ...options, listen: '127.0.0.1:0', join: [address] })
+    nodes.push(second)
+    await eventually(
+      async () => {
+        const owned = await Promise.all([first, second].map(node => ownedOf({ node })))
+        return owned.every(count => count > 0) && owned.reduce((sum, count) => sum + count) === 256
+      },
+      'each owns a part of the mesh',
+      60_000,
+    )
+    startWorker(second, 'python3', 'worker.py')
+    const tasks = await first.schedule(
+      Array.from({ length: 100 }, () => ({ name: 'count-words', payload: { words: 'a b' } })),
+    )
+    expect(await Promise.all(tasks.map(task => task.result()))).toEqual(tasks.map(() => ({ count: 2 })))
+  })
 })
 
 test.runIf(HAS_SHELL)(
   'a worker in shell runs a program for each run, with its output as the result',
-  { timeout: 60_000 },
   async () => {
     const node = await alone()
     startWorker(node, './worker.sh', 'shout', 'sh', '-c', 'echo "for $CARILLON_RUN" >&2; tr a-z A-Z')
@@ -133,7 +124,6 @@ test.runIf(HAS_SHELL)(
 
 test.runIf(HAS_SHELL)(
   'a worker in shell that is killed leaves no process behind that would keep its run',
-  { timeout: 120_000 },
   async () => {
     const node = await alone()
     const directory = await mkdtemp(join(tmpdir(), 'carillon-worker-'))

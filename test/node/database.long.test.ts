@@ -8,6 +8,7 @@ import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, test } from 'vitest'
 import { installCommand } from '../../src/adapters/stores/databases/database-server.ts'
 import { createNode } from '../../src/api/create-node.ts'
+import { checkLatencyInSoak } from '../support/latency.ts'
 import { eventually } from '../support/loopback-nodes.ts'
 import { NODE_PROGRAM, NodeProcess } from '../support/node-process.ts'
 import { hasPostgres, PostgresServer } from '../support/postgres-server.ts'
@@ -170,7 +171,6 @@ describe.runIf(hasPostgres).concurrent('a node over PostgreSQL', () => {
 describe.concurrent.each(SERVERS)('calls that have to read from %s', (_, isInstalled, serverOf) => {
   test.runIf(isInstalled)(
     'wait while it is away, say so, and may be repeated',
-    { timeout: 60_000 },
     async ({ expect, onTestFinished }) => {
       const server = serverOf()
       const proxy = await TcpProxy.to(server.port)
@@ -205,7 +205,7 @@ describe.concurrent.each(SERVERS)('calls that have to read from %s', (_, isInsta
         ),
       )
       expect(performance.now() - from).toBeGreaterThan(4900)
-      expect(performance.now() - from).toBeLessThan(12_000)
+      checkLatencyInSoak(performance.now() - from, 12_000)
       proxy.isClosed = false
       const again = (): Promise<string> =>
         schedule().then(
@@ -238,7 +238,7 @@ describe.each(SERVERS)(
         for (const call of await Promise.allSettled(calls))
           expect(call).toMatchObject({ status: 'rejected', reason: { code: 'STORE_UNREACHABLE' } })
         expect(performance.now() - from).toBeGreaterThan(4900)
-        expect(performance.now() - from).toBeLessThan(7000)
+        checkLatencyInSoak(performance.now() - from, 7000)
         proxy.isMute = false
         const again = (): Promise<string> =>
           node.schedule({ name: 'work' }).then(

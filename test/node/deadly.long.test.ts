@@ -1,10 +1,10 @@
 /** Real processes, of which a handler ends one after the other. */
 
-import { mkdtemp, rm } from 'node:fs/promises'
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { type Client, createClient } from '../../src/index.ts'
+import { type Client, createClient, isCarillonError } from '../../src/index.ts'
 import { freePort } from '../support/free-port.ts'
 import { eventually, SECRET } from '../support/loopback-nodes.ts'
 import { NodeProcess } from '../support/node-process.ts'
@@ -15,6 +15,21 @@ let directory: string
 let nodes: NodeProcess[]
 let client: Client | undefined
 
+/** The handlers wait until this file exists. */
+const gate = (): string => join(directory, 'gate')
+
+/** Repeats an idempotent call that missed its deadline, which can happen on a busy machine. */
+async function retryTimeouts<T>(call: () => Promise<T>): Promise<T> {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await call()
+    } catch (error) {
+      const isTimeout = isCarillonError(error, 'NOT_DURABLE') || isCarillonError(error, 'NOT_OWNER')
+      if (!isTimeout || attempt === 5) throw error
+    }
+  }
+}
+
 beforeEach(async () => {
   directory = await mkdtemp(join(tmpdir(), 'carillon-deadly-'))
   const join_ = [`local:${await freePort()}`]
@@ -22,7 +37,7 @@ beforeEach(async () => {
   nodes = ['a', 'b', 'c'].map(
     name => new NodeProcess({ dataDir: join(directory, name), join: join_, mesh, network: 'local' }, PROGRAM),
   )
-  await eventually(() => nodes.every(({ said }) => said.live === 3), 'three live nodes', 60_000)
+  await eventually(() => nodes.every(({ said }) => said.live === 3), 'three live nodes', 120_000)
   client = await createClient({ join: nodes.map(({ said }) => said.address as string), mesh })
 })
 
@@ -34,19 +49,25 @@ afterEach(async () => {
 
 test.each(['exits', 'is-killed'])(
   'a handler by which its process %s is set aside after two; the third one completes what ran beside it',
-  { timeout: 120_000 },
   async name => {
     const all = client as Client
     const ids = Array.from({ length: 9 }, (_, i) => `beside-${i}`)
-    await all.schedule([
-      ...ids.map(id => ({ id, name: 'slow', after: 1000 })),
-      { id: 'deadly', name, after: 1500 },
-    ])
-    const stateOf = async (id: string): Promise<string | undefined> => (await all.runs(id))[0]?.state
-    await eventually(async () => (await stateOf('deadly')) === 'failed', 'it was set aside', 60_000)
+    await retryTimeouts(() =>
+      all.schedule(
+        [...ids.map(id => ({ id, name: 'slow' })), { id: 'deadly', name }].map(task => ({
+          ...task,
+          payload: gate(),
+        })),
+      ),
+    )
+    // No process dies until the replicas have confirmed all tasks.
+    await writeFile(gate(), '')
+    const stateOf = async (id: string): Promise<string | undefined> =>
+      (await retryTimeouts(() => all.runs(id)))[0]?.state
+    await eventually(async () => (await stateOf('deadly')) === 'failed', 'it was set aside', 120_000)
     for (const id of ids)
-      await eventually(async () => (await stateOf(id)) === 'completed', `${id} completed`, 60_000)
-    expect((await all.task('deadly'))?.state).toBe('dead')
+      await eventually(async () => (await stateOf(id)) === 'completed', `${id} completed`, 120_000)
+    expect((await retryTimeouts(() => all.task('deadly')))?.state).toBe('dead')
     // The others know that a process dies before it has ended.
     const alive = (): NodeProcess[] =>
       nodes.filter(({ child }) => child.exitCode === null && child.signalCode === null)

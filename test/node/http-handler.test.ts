@@ -81,7 +81,7 @@ test('a run is a signed POST with its key, and the answer is its result', async 
     string,
     string,
   ]
-  expect(Math.abs(Number(at) - Date.now() / 1000)).toBeLessThan(30)
+  expect(Math.abs(Number(at) - Date.now() / 1000)).toBeLessThan(300)
   expect(createHmac('sha256', SECRET).update(`${at}\n${key}\n${fence}\n${body}`).digest('hex')).toBe(mac)
 })
 

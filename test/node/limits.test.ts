@@ -1,6 +1,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { expect, onTestFinished, test } from 'vitest'
 import { createNode } from '../../src/index.ts'
+import { meshOf } from '../testing/meshes.ts'
 
 test('runs with a label are under the limit of their handler, together with the others', async () => {
   let running = 0
@@ -25,16 +26,14 @@ test('runs with a label are under the limit of their handler, together with the 
 })
 
 test('a run is not late that a rate holds back, or whose task was made after its instant', async () => {
-  const node = await createNode({
-    ...{ log: false, limits: { work: { rate: '1/3s' } } },
-    handlers: { work: () => undefined, quick: () => undefined },
-  })
-  onTestFinished(() => node.close({ graceMs: 0 }))
+  const mesh = await meshOf({ handlers: { quick: () => undefined } })
+  const { node } = mesh
+  node.handle('work', () => undefined, { limit: { rate: '1/3s' } })
   const tasks = await node.schedule([
     ...Array.from({ length: 2 }, () => ({ name: 'work' })),
     { name: 'quick', id: 'past', at: '2020-01-01T00:00:00Z' },
   ])
-  await Promise.all(tasks.map(task => task.result()))
+  await mesh.until(Promise.all(tasks.map(task => task.result())))
   expect((await node.status()).latenessMs.max).toBeLessThan(2500)
   const { reasons } = await node.explain('past')
   expect(reasons.map(({ code }) => code)).toEqual(['completed'])

@@ -178,11 +178,7 @@ test.runIf(process.platform === 'linux')(
     await node.close({ graceMs: 0 })
     const refused = (await fetching).flat()
     expect(new Set(refused)).toEqual(new Set(['LEASE_LOST']))
-    await eventually(
-      () => descendants().every(pid => before.processes.includes(pid)),
-      'no process is left',
-      20_000,
-    )
+    await eventually(() => descendants().every(pid => before.processes.includes(pid)), 'no process is left')
     await eventually(() => threadCount() <= before.threads, 'no thread is left')
     await eventually(() => fileCount() <= before.files, 'no file or socket is left open')
   },

@@ -52,7 +52,7 @@ describe.runIf(hasMongo)('instances on different machines', { timeout: 600_000 }
 
   beforeAll(async () => {
     server = await MongoServer.start()
-  }, 180_000)
+  })
 
   afterAll(() => server?.stop())
 

@@ -55,7 +55,6 @@ describe.each(['thread', 'process'] as const)('a handler in a %s', run => {
     await eventually(
       async () => (await node.runs(`${followed.id}/1`))[0]?.state === 'completed',
       'a follow-up',
-      20_000,
     )
     expect((await ran({ do: 'steps' })).result).toBe(3)
     const failed = await ran({ do: 'throw', value: 'why' }, { retry: false })
@@ -85,7 +84,6 @@ describe.each(['thread', 'process'] as const)('a handler in a %s', run => {
     ['fill', 'memory'],
   ] as const)(
     'that ends its worker (%s) is set aside after two tries, and no other run with it',
-    { timeout: 90_000 },
     async (what, why) => {
       const beside = node.schedule({ name: 'obedient', payload: { do: 'answer', ms: 100 } })
       const deadly = await ran({ do: what })

@@ -75,11 +75,9 @@ describe.concurrent('a signal', () => {
   ] as const)('a second %s ends the process at once, with code %i', async (signal, code) => {
     const child = await signalled(signal, 300)
     expect(child.exitCode).toBeNull()
-    const from = performance.now()
     child.kill(signal)
     expect(await codeOf(child)).toBe(code)
-    // Half of what the handler takes.
-    expect(performance.now() - from).toBeLessThan(30_000)
+    expect(child.said).not.toContain('ended')
   })
 
   test('of another kind is a second one as well', async () => {

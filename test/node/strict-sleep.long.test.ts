@@ -29,7 +29,7 @@ beforeAll(async () => {
     nodes.push(new StrictNode(options, join(dir, `clock-${i}`)))
   }
   await eventually(() => nodes.every(({ said }) => said.live === 3 && said.owned > 0), 'a mesh', 120_000)
-}, 150_000)
+})
 
 afterAll(() => {
   for (const node of nodes) node.kill()

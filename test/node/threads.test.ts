@@ -7,6 +7,7 @@ import { createNode } from '../../src/api/create-node.ts'
 import type { Node } from '../../src/api/types.ts'
 import type { RunView } from '../../src/model/task/views.ts'
 import type { EngineEvent } from '../../src/model/wire/calls.ts'
+import { checkLatencyInSoak } from '../support/latency.ts'
 
 /** Real threads and real time, as little of it as will do. */
 
@@ -90,7 +91,8 @@ describe('a main thread that is blocked', () => {
     for (const run of [...firstOfEach, ...ticks]) {
       expect(run.state).toBe('running')
       expect((run.startedAt as number) - run.scheduledAt).toBeGreaterThanOrEqual(0)
-      expect(run.startedAt).toBeLessThan(Math.min(freeAt, run.scheduledAt + 2000))
+      expect(run.startedAt).toBeLessThan(freeAt)
+      checkLatencyInSoak((run.startedAt as number) - run.scheduledAt, 2000)
     }
     expect(status.wakeUps - wakeUps).toBeGreaterThanOrEqual(20)
     await node.pause('tick')

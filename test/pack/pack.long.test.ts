@@ -31,6 +31,9 @@ interface Ended {
   readonly stderr: string
 }
 
+/** A command that takes this long is killed. */
+const HANG_MS = 240_000
+
 let scratch: string
 let user: string
 let nodes: string
@@ -42,7 +45,7 @@ beforeAll(async () => {
   // Both to their end, also if one fails: the folder is removed next.
   const made = await Promise.allSettled([makeUser(), installNodes()])
   for (const each of made) if (each.status === 'rejected') throw each.reason
-}, 180_000)
+})
 
 afterAll(async () => {
   await rm(scratch, { recursive: true, force: true })
@@ -165,7 +168,7 @@ describe('the packed command line', () => {
 })
 
 async function runProgram(node: string, program: string, dataDir: string): Promise<Printed> {
-  const { code, stdout, stderr } = await run(node, [program, dataDir], { cwd: user, limitMs: 20_000 })
+  const { code, stdout, stderr } = await run(node, [program, dataDir], { cwd: user })
   expect(code, `${stdout}\n${stderr}`).toBe(0)
   return JSON.parse(stdout) as Printed
 }
@@ -225,16 +228,12 @@ async function npm(args: readonly string[], cwd: string): Promise<void> {
   const script = process.env.npm_execpath
   const known = script !== undefined && /npm-cli\.c?js$/.test(script) && existsSync(script)
   const [command, first] = known ? [process.execPath, [script]] : ['npm', []]
-  const { code, stdout, stderr } = await run(command, [...first, ...args], { cwd, limitMs: 150_000 })
+  const { code, stdout, stderr } = await run(command, [...first, ...args], { cwd })
   if (code !== 0) throw new Error(`npm ${args.join(' ')} ended with ${code}\n${stdout}\n${stderr}`)
 }
 
 /** Runs a command to its end; past the limit it is killed, and its code is null. */
-function run(
-  command: string,
-  args: readonly string[],
-  { cwd, limitMs = 50_000 }: { cwd: string; limitMs?: number },
-): Promise<Ended> {
+function run(command: string, args: readonly string[], { cwd }: { cwd: string }): Promise<Ended> {
   const { promise, resolve, reject } = Promise.withResolvers<Ended>()
   const child = spawn(command, args, { cwd, env: cleanEnvironment(), stdio: ['ignore', 'pipe', 'pipe'] })
   let stdout = ''
@@ -246,9 +245,9 @@ function run(
     stderr += text
   })
   const limit = setTimeout(() => {
-    stderr += `\nkilled: no end after ${limitMs} ms`
+    stderr += `\nkilled: no end after ${HANG_MS} ms`
     child.kill('SIGKILL')
-  }, limitMs)
+  }, HANG_MS)
   child.once('error', reject)
   child.once('close', code => resolve({ code, stdout, stderr }))
   return promise.finally(() => clearTimeout(limit))

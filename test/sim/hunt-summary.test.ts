@@ -54,4 +54,4 @@ test('a seed that exceeds the timeout is inconclusive, and the next seed starts'
   const options = readOptions(args)
   expect(await runSeeds(options, runnerOf(options), args)).toBe(false)
   expect(String(log.mock.lastCall)).toContain('task-calm 2 simulator: the seed did not finish within 1 s')
-}, 30_000)
+})

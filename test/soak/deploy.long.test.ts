@@ -1,4 +1,4 @@
-/** Three instances and one database, whatever their host does (deploy.ts). Other tests use the cores, so no time is judged but the deadline of calls. */
+/** Runs the scenarios of deploy.ts without latency bounds. `npm run soak -- deploy` checks those bounds. */
 
 import { describe, expect, test } from 'vitest'
 import { hasPgBouncer } from '../support/pgbouncer.ts'

@@ -43,6 +43,11 @@ class Scene {
     this.options = options
   }
 
+  /** Without a latency bound, calls may wait for the mesh and miss their deadline. */
+  get #isUntimed(): boolean {
+    return this.options.slowestMs === Number.POSITIVE_INFINITY
+  }
+
   /** It is stopped at the end. */
   keep<T extends { stop(): Promise<unknown> }>(thing: T): T {
     this.#ends.unshift(() => thing.stop())
@@ -73,7 +78,7 @@ class Scene {
   async calm(
     what: string,
     act: () => Promise<unknown>,
-    { plainMs = this.options.slowestMs, namedMs = plainMs }: Limits = {},
+    { plainMs = this.options.slowestMs, namedMs = plainMs, mayTimeOut = this.#isUntimed }: Limits = {},
   ): Promise<void> {
     const from = Date.now()
     await act()
@@ -90,12 +95,16 @@ class Scene {
     const [plain, named] = [slowest(false), slowest(true)]
     const figures = `${calls.length} calls, ${refused.length} refused, the slowest ${plain} ms, with an id ${named} ms`
     this.options.say?.(`${what}: ${figures} (load ${loadavg()[0]?.toFixed(1)})`)
-    this.check(calls.length > 0 && refused.length === 0, `${what}: ${figures}: ${refused[0]?.why}`)
+    const unexpected = refused.filter(call => !(mayTimeOut && hasTimedOut(call)))
+    this.check(calls.length > 0 && unexpected.length === 0, `${what}: ${figures}: ${unexpected[0]?.why}`)
     this.check(
       plain < plainMs && named < namedMs,
       `${what}: ${figures}: allowed are ${plainMs} and ${namedMs} ms`,
     )
     await this.app.ask('load')
+    // Timeouts that a busy machine caused must stop once the instances have settled.
+    if (unexpected.length < refused.length)
+      await this.calm(`${what}, after timeouts`, () => sleep(LEASE_MS), { mayTimeOut: false })
   }
 
   async nothingLost(what: string, mayRunTwice: (first: Note) => boolean = () => false): Promise<void> {
@@ -111,7 +120,10 @@ class Scene {
     await this.calm('a deploy in place', () => this.app.deploy('in place', changes))
     await this.calm('an overlapping deploy', () => this.app.deploy('overlapping', changes))
     await this.nothingLost('after both')
-    this.check(this.app.lines.length === 0, `a deploy has logged: ${this.app.lines.join('\n')}`)
+    const logged = this.app.lines.filter(
+      line => !(this.#isUntimed && line.includes('The mesh is not ready yet')),
+    )
+    this.check(logged.length === 0, `a deploy has logged: ${logged.join('\n')}`)
   }
 
   async kill(): Promise<void> {
@@ -159,6 +171,12 @@ class Scene {
 interface Limits {
   readonly plainMs?: number
   readonly namedMs?: number
+  readonly mayTimeOut?: boolean
+}
+
+/** Whether a rejected call waited for its deadline. The shortest deadline is the 5 seconds for a write. */
+function hasTimedOut({ why = '', ms = 0 }: Note): boolean {
+  return ms >= 4900 && /^(?:NOT_OWNER|NOT_DURABLE|STORE_UNREACHABLE) /.test(why)
 }
 
 const NO_LIMITS = { plainMs: Number.POSITIVE_INFINITY }

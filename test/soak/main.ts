@@ -5,6 +5,7 @@ import { DATABASES } from '../support/databases.ts'
 import { crash } from './crash.ts'
 import { deploy } from './deploy.ts'
 import { hours } from './hours.ts'
+import { latency } from './latency.ts'
 import { mesh } from './mesh.ts'
 import { meshKills } from './mesh-kills.ts'
 import { meshLoad } from './mesh-load.ts'
@@ -32,6 +33,7 @@ const USAGE = `npm run soak -- NAME [options]
   tasks       the same with tasks and their judges: --seeds N (default 5000)
   hours       meshes with tasks for six virtual hours, whose engines must not hold more from hour to hour: --seeds N (default 8)
   replication seeds of its explorer, of every mix: --seeds N (default 1000)
+  latency     tests with upper bounds on real time, which need an idle machine
   zones       recurrence around each change of each time zone, against a walk through all minutes
   --seed N    the first seed (default: crash one by chance, else 1)`
 
@@ -68,6 +70,7 @@ else if (name === 'tasks') {
 } else if (name === 'replication') {
   failures = await replication({ seeds: number('seeds', values.seeds, 1000, 1), seed })
 } else if (name === 'zones') failures = zones()
+else if (name === 'latency') failures = latency()
 else refuse(name === undefined ? 'which soak?' : `there is no soak "${name}"`)
 for (const failure of failures.slice(0, 20)) console.error(`FAILED: ${failure}`)
 process.exit(failures.length === 0 ? 0 : 1)

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { createNode } from '../../src/index.ts'
+import { checkLatencyInSoak } from '../support/latency.ts'
 import { eventually } from '../support/loopback-nodes.ts'
 
 /** The main job as its user starts and ends it. Everything here is real, so the tests run side by side. */
@@ -127,7 +128,7 @@ describe.concurrent('one node, as a user starts and ends it', () => {
     started[send](signal)
     const { code, ms } = await started.ended()
     expect(code).toBe(0)
-    expect(ms).toBeLessThan(5000)
+    checkLatencyInSoak(ms, 5000)
     expect(started.output).toContain('scheduled tasks are saved and resume at the next start')
     expect(started.groupIsGone).toBe(true)
 

@@ -44,6 +44,14 @@ const PROPERTIES = {
   'jdk.attach.allowAttachSelf': true,
 }
 
+/** A cluster keeps the default timeouts, because it needs them to give up on a crashed member. */
+const SINGLE_MEMBER_TIMEOUTS = {
+  write_request_timeout: '50s',
+  read_request_timeout: '50s',
+  range_request_timeout: '50s',
+  request_timeout: '50s',
+}
+
 const LOGGING = `<configuration>
   <appender name="out" class="ch.qos.logback.core.ConsoleAppender"><encoder><pattern>%level %msg%n</pattern></encoder></appender>
   <root level="INFO"><appender-ref ref="out"/></root>
@@ -247,6 +255,8 @@ export class CassandraServer {
       native_transport_port: this.port,
       start_native_transport: true,
       commitlog_sync: 'batch',
+      // With the defaults of 2 and 5 seconds, requests time out on a busy machine.
+      ...(this.#members.length === 1 && SINGLE_MEMBER_TIMEOUTS),
       key_cache_size: '8MiB',
       counter_cache_size: '0MiB',
       ...this.#options.settings,

@@ -12,7 +12,7 @@ const PLACES = ['/usr/bin/chromium', '/usr/bin/chromium-browser', '/usr/bin/goog
 
 export const chromiumPath: string | undefined = PLACES.find(path => existsSync(path))
 
-const START_MS_MAX = 40_000
+const START_MS_MAX = 120_000
 /** All tabs share six connections to a server. */
 const TABS_MAX = 2
 
@@ -92,7 +92,7 @@ export class Chromium {
   }
 
   /** Real time: the page draws once a frame. */
-  async until(condition: string, seconds = 10): Promise<void> {
+  async until(condition: string, seconds = 60): Promise<void> {
     await this.evaluate(`new Promise((resolve, reject) => {
       let left = ${seconds * 60}
       const look = () => {

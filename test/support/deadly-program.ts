@@ -1,18 +1,22 @@
 /** A node as a process, as node-program.ts is one, with a handler that ends it, and one that takes a while. */
 
+import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { createNode } from '../../src/index.ts'
+import { createNode, type Run } from '../../src/index.ts'
 import type { Report } from './node-process.ts'
+
+/** Waits until the file that the payload names exists, and then for `delayMs`. */
+async function afterGate({ payload }: Run<string>, delayMs: number): Promise<void> {
+  while (!existsSync(payload)) await sleep(20)
+  await sleep(delayMs)
+}
 
 const node = await createNode({
   ...JSON.parse(process.argv[2] as string),
   handlers: {
-    exits: () => process.exit(1),
-    'is-killed': () => process.kill(process.pid, 'SIGKILL'),
-    slow: async () => {
-      await sleep(1500)
-      return process.pid
-    },
+    exits: (run: Run<string>) => afterGate(run, 500).then(() => process.exit(1)),
+    'is-killed': (run: Run<string>) => afterGate(run, 500).then(() => process.kill(process.pid, 'SIGKILL')),
+    slow: (run: Run<string>) => afterGate(run, 1500).then(() => process.pid),
   },
 })
 setInterval(async () => {

@@ -38,6 +38,7 @@ export interface Note {
   readonly why?: string
 }
 
+const HANG_MS = 180_000
 const SOURCE = join(import.meta.dirname, '../../src/index.ts')
 const PROGRAM = join(import.meta.dirname, 'instance-program.mjs')
 const OTHER_MACHINE = `--require ${JSON.stringify(join(import.meta.dirname, 'other-machine.cjs'))}`
@@ -55,6 +56,7 @@ export class Instance {
   readonly proxy: TcpProxy
   readonly #child: ChildProcess
   readonly #exited: Promise<unknown>
+  #log = ''
 
   constructor({ name, entry }: Pick<Instance, 'name' | 'entry'>, child: ChildProcess, proxy: TcpProxy) {
     this.name = name
@@ -62,6 +64,9 @@ export class Instance {
     this.#child = child
     this.proxy = proxy
     this.#exited = once(child, 'exit')
+    child.stderr?.on('data', chunk => {
+      this.#log += chunk
+    })
   }
 
   get isAlive(): boolean {
@@ -72,13 +77,26 @@ export class Instance {
   async ask(order?: 'first' | 'load' | 'rest'): Promise<{ readonly rssBytes: number }> {
     if (order !== undefined) this.#child.send(order, () => undefined)
     const ended = this.#exited.then(() => Promise.reject(new Error(`instance ${this.name} has ended`)))
-    const [answer] = await Promise.race([once(this.#child, 'message'), ended])
+    const [answer] = await this.#unlessHung(
+      order ?? 'start',
+      Promise.race([once(this.#child, 'message'), ended]),
+    )
     return answer
   }
 
   async end(signal: 'SIGTERM' | 'SIGKILL'): Promise<void> {
     this.#child.kill(signal)
-    await this.#exited
+    await this.#unlessHung(signal, this.#exited)
+  }
+
+  /** Reports a hang with the instance's log, which the test's own timeout would not show. */
+  #unlessHung<T>(action: string, finished: Promise<T>): Promise<T> {
+    const hung = Promise.withResolvers<never>()
+    const timer = setTimeout(
+      () => hung.reject(new Error(`Instance ${this.name} hangs at "${action}". Its log:\n${this.#log}`)),
+      HANG_MS,
+    )
+    return Promise.race([finished, hung.promise]).finally(() => clearTimeout(timer))
   }
 }
 

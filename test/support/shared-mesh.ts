@@ -10,7 +10,7 @@ export class SharedMesh {
     beforeAll(async () => {
       this.#all = await LoopbackNodes.make()
       this.#nodes = await this.#all.three()
-    }, 60_000)
+    })
     afterAll(() => this.#all?.close())
   }
 

@@ -23,7 +23,6 @@ const ELSEWHERE: ReadonlyArray<readonly [command: RegExp, why: string]> = [
   [/^npm start$/, 'test/start runs it'],
 ]
 const LIMIT_MS = 90_000
-const UP_LIMIT_MS = 20_000
 
 const scratch = mkdtempSync(join(tmpdir(), 'carillon-terminal-'))
 const terminals: Terminal[] = []
@@ -77,7 +76,7 @@ async function typeAll(
 ): Promise<void> {
   let up: Step | undefined
   const endUp = async (): Promise<void> => {
-    if (up !== undefined) compare(page, up, await daemon.interrupt(UP_LIMIT_MS))
+    if (up !== undefined) compare(page, up, await daemon.interrupt(LIMIT_MS))
     up = undefined
   }
   for (const step of steps) {
@@ -85,7 +84,7 @@ async function typeAll(
       await endUp()
       up = step
       await daemon.start(step.command)
-      await daemon.waitFor(/Ctrl-C/, UP_LIMIT_MS)
+      await daemon.waitFor(/Ctrl-C/, LIMIT_MS)
     } else {
       const terminal = step.command.startsWith('npm ') ? project : user
       compare(page, step, await terminal.type(step.command, LIMIT_MS))

@@ -120,7 +120,7 @@ export class Terminal {
     await this.#tmux('kill-server').catch(() => undefined)
   }
 
-  async #ready(limitMs = 10_000): Promise<void> {
+  async #ready(limitMs = 60_000): Promise<void> {
     await run('tmux', ['-S', this.#socket, 'wait-for', `ready-${this.#window}`], { timeout: limitMs })
     // The signal comes just before the prompt.
     const until = performance.now() + limitMs

@@ -24,7 +24,7 @@ const TASKS: readonly Omit<TaskOptions, 'name'>[] = [
   { id: 'moved', rrule: 'FREQ=MINUTELY', except: 'closed', otherwise: 'next' },
 ]
 
-test.each(Array.from({ length: SEEDS }, (_, i) => i + 1))('seed %i', { timeout: 120_000 }, async seed => {
+test.each(Array.from({ length: SEEDS }, (_, i) => i + 1))('seed %i', async seed => {
   const random = new SeededRandom(seed)
   const below = (n: number): number => Math.floor(random.float() * n)
   const count = seed % 3 === 0 ? 5 : 3

@@ -3,8 +3,9 @@
 import { onTestFinished } from 'vitest'
 import { createTestMesh, type TestMesh } from '../../testing/index.ts'
 
-export async function meshOf(...args: Parameters<typeof createTestMesh>): Promise<TestMesh> {
-  const mesh = await createTestMesh(...args)
+export async function meshOf(options?: Parameters<typeof createTestMesh>[0]): Promise<TestMesh> {
+  // The default real-time limit for a handler is too short for a busy machine.
+  const mesh = await createTestMesh({ handlerMs: 60_000, ...options })
   onTestFinished(() => mesh.close())
   return mesh
 }

@@ -27,7 +27,7 @@ const part = ({ payload }: Run<{ of: string; item: string }>) => effect({ taskId
 
 test.each(Object.entries(deploysOf(effect)))('%s', async (name, { before, after, verdict, mended }) => {
   effects = new Map()
-  mesh = await meshOf({ nodes: 3, seed: name, handlers: { part }, handlerMs: 60_000 })
+  mesh = await meshOf({ nodes: 3, seed: name, handlers: { part } })
   const crashes: number[] = []
   let work = before
   const deploy = (next: typeof work) => {

@@ -33,7 +33,7 @@ test.each([1, 3])(
       await run.sleep('1h')
       return wrong
     }
-    const mesh = await meshOf({ nodes, handlers: { agent }, handlerMs: 60_000 })
+    const mesh = await meshOf({ nodes, handlers: { agent } })
     await mesh.node.schedule({ id: 'a', name: 'agent' })
     await mesh.advance('1m')
     const owner = mesh.runs[0]?.node as number
@@ -66,7 +66,7 @@ test('a step keeps 4 MiB, a run 64, and more is refused for good', async () => {
   const work = async (run: Run<number>) => {
     for (;;) await run.step('load', () => 'x'.repeat(run.payload))
   }
-  const mesh = await meshOf({ nodes: 3, handlers: { work }, handlerMs: 60_000 })
+  const mesh = await meshOf({ nodes: 3, handlers: { work } })
   await mesh.node.schedule([most, most + 1].map((payload, i) => ({ id: `t${i}`, name: 'work', payload })))
   await mesh.advance('1m')
   const [[full], [large]] = await Promise.all([mesh.node.runs('t0'), mesh.node.runs('t1')])
@@ -156,7 +156,7 @@ test('a step or a message does not cost a look at all others', async () => {
   }
   const looks = vi.spyOn(Steps.prototype, 'values')
   const created = vi.spyOn(TaskStore.prototype, 'created')
-  const mesh = await meshOf({ handlers: { work }, handlerMs: 60_000 })
+  const mesh = await meshOf({ handlers: { work } })
   await mesh.node.schedule({ id: 'a', name: 'work' })
   await mesh.advance('1m')
   await Promise.all(Array.from({ length: 3000 }, () => mesh.node.send('a', 'more', 1)))
@@ -212,7 +212,7 @@ test('a run receives at once as many messages as it can keep', async () => {
     for (let n = 0; n < 250; n++) length += (await run.waitFor<string>('note')).length
     return length
   }
-  const mesh = await meshOf({ handlers: { work }, handlerMs: 60_000 })
+  const mesh = await meshOf({ handlers: { work } })
   await mesh.node.schedule({ id: 'a', name: 'work' })
   await mesh.advance('1m')
   for (let n = 0; n < 250; n++) await mesh.node.send('a', 'note', 'x'.repeat(250_000))
@@ -228,7 +228,7 @@ test('a run that has kept much is not entered again for each message of a stream
     await run.waitFor('end')
     return sum
   }
-  const mesh = await meshOf({ handlers: { work }, handlerMs: 60_000 })
+  const mesh = await meshOf({ handlers: { work } })
   await mesh.node.schedule({ id: 'a', name: 'work' })
   for (let n = 0; n < 1500; n++) {
     await mesh.node.send('a', 'more', 1)

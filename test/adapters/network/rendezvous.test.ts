@@ -7,6 +7,7 @@ import type { Libp2pNetworkOptions } from '../../../src/adapters/network/options
 import type { ConnectionRefusal } from '../../../src/adapters/network/refusals.ts'
 import { Rendezvous } from '../../../src/adapters/network/rendezvous.ts'
 import { freePort } from '../../support/free-port.ts'
+import { checkLatencyInSoak } from '../../support/latency.ts'
 import { libp2pNode } from '../../support/libp2p-nodes.ts'
 import { eventually } from '../../support/loopback-nodes.ts'
 import { NetworkLog } from '../../support/network-log.ts'
@@ -132,7 +133,7 @@ describe('real nodes that were told a port of this host', () => {
     const rest = nodes.filter(node => node !== first)
     const heldMs = performance.now()
     await eventually(() => rest.some(node => node.isAtRendezvous), 'another holds it')
-    expect(performance.now() - heldMs).toBeLessThan(2500)
+    checkLatencyInSoak(performance.now() - heldMs, 2500)
     const next = await start(local)
     await eventually(() => peersOf(next).size === 1, 'a newcomer finds it')
     expect([next.isAtRendezvous, rest.filter(node => node.isAtRendezvous).length]).toEqual([false, 1])

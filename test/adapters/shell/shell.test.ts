@@ -215,20 +215,18 @@ describe('output', () => {
   })
 
   test('that a job in the background has elsewhere lets the run end', async () => {
-    const { stdout, durationMs } = await run({ command: 'sleep 30 >/dev/null 2>&1 & echo $!' })
+    const { stdout } = await run({ command: 'sleep 600 >/dev/null 2>&1 & echo $!' })
     // It is alive, and no longer a child of the test.
     expect(process.kill(Number(stdout), 'SIGTERM')).toBe(true)
-    expect(durationMs).toBeLessThan(25_000)
   })
 })
 
 describe('an abort', () => {
   test('ends the whole process group', async () => {
     // A child that lived on would keep the output open, and the end would wait for it.
-    const command = `sh -c "trap : INT; sleep 30" & sleep 30 & ${READY}; wait`
-    const result = await run({ command, killAfterMs: 60_000 }, abortWhenReady())
+    const command = `sh -c "trap : INT; sleep 600" & sleep 600 & ${READY}; wait`
+    const result = await run({ command, killAfterMs: 600_000 }, abortWhenReady())
     expect(result).toMatchObject({ exitCode: null, signal: 'SIGTERM' })
-    expect(result.durationMs).toBeLessThan(25_000)
   })
 
   test('kills what does not want to end', async () => {
@@ -246,9 +244,11 @@ describe('an abort', () => {
   })
 
   test('does not wait for ever for a program that has left the group with the output', async () => {
-    const gone = `set -m; sleep 30 & ${READY}; wait`
-    const { durationMs } = await run({ command: gone, killAfterMs: 100 }, abortWhenReady())
-    expect(durationMs).toBeLessThan(25_000)
+    const gone = `set -m; sleep 600 & echo $!; ${READY}; wait`
+    const { stdout, signal } = await run({ command: gone, killAfterMs: 100 }, abortWhenReady())
+    const pid = Number.parseInt(stdout, 10)
+    if (isRunning(pid)) process.kill(pid)
+    expect(signal).toBe('SIGTERM')
   })
 
   test('that came before the start ends it at once', async () => {

@@ -115,7 +115,7 @@ describe('a store that is rewritten', () => {
   })
 })
 
-describe('a node with keys', { timeout: 60_000 }, () => {
+describe('a node with keys', () => {
   function folder(): string {
     const path = mkdtempSync(join(tmpdir(), 'carillon-encrypted-'))
     onTestFinished(() => rmSync(path, { recursive: true }))

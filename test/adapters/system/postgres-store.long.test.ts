@@ -174,16 +174,19 @@ describe.runIf(hasPostgres)('a store on PostgreSQL', () => {
     const url = server.database()
     const proxy = await TcpProxy.to(server.port)
     const database = await Database.of(url.replace(`:${server.port}`, `:${proxy.port}`))
+    // The read and the write wait for this lock until all control statements have been answered.
+    const blocker = await Database.of(url)
+    await blocker.control('select 1 from pg_advisory_lock(1)', [])
     const hanging = [
-      database.query('select 1 from pg_sleep(4)', []),
-      database.write('select 1 from pg_sleep(4)', []),
+      database.query('select 1 from pg_advisory_xact_lock(1)', []),
+      database.write('select 1 from pg_advisory_xact_lock(1)', []),
     ]
-    for (let isOver = false; !isOver; ) {
-      const from = performance.now()
+    for (let round = 0; round < 20; round++) {
       await database.control('select 1', [])
-      expect(performance.now() - from).toBeLessThan(3000)
-      isOver = await Promise.race([Promise.all(hanging).then(() => true), sleep(200, false)])
+      await sleep(200)
     }
+    await blocker.close()
+    await Promise.all(hanging)
     expect(proxy.connectionsMax).toBe(3)
     await database.close()
     await proxy.stop()

@@ -11,7 +11,7 @@ import { fileOf, realNode } from '../commands/real-node.ts'
 import { carillon, FakeNode, NOW } from '../fake-node.ts'
 
 vi.setConfig({ testTimeout: 60_000 })
-const PATIENT = { timeout: 30_000 }
+const PATIENT = { timeout: 60_000 }
 const LARGE = 'x'.repeat(400_000)
 
 /** A node whose handlers note what they do. */

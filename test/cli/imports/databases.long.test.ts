@@ -17,11 +17,11 @@ async function dryRun(...argv: string[]): Promise<Report> {
   return JSON.parse(out)
 }
 
-describe.runIf(hasPostgres)('with PostgreSQL', { timeout: 120_000 }, () => {
+describe.runIf(hasPostgres)('with PostgreSQL', () => {
   let server: PostgresServer
   beforeAll(async () => {
     server = await PostgresServer.start()
-  }, 120_000)
+  })
   afterAll(() => server.stop())
 
   test('import pg-boss reads what pg-boss has written, and agrees with its preview', async () => {
@@ -123,7 +123,6 @@ describe.runIf(hasPostgres)('with PostgreSQL', { timeout: 120_000 }, () => {
 
 test.runIf(hasRedis)(
   'import bullmq reads schedulers and jobs with an account that can only read',
-  { timeout: 120_000 },
   async () => {
     const server = await RedisServer.start()
     onTestFinished(() => server.stop())
@@ -203,7 +202,6 @@ test.runIf(hasRedis)(
 
 test.runIf(hasRedis)(
   'import bullmq recognizes a cluster, whichever commands the account may use',
-  { timeout: 120_000 },
   async () => {
     const server = await RedisServer.start({
       'cluster-enabled': 'yes',

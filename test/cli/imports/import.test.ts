@@ -42,7 +42,7 @@ test('a job that is due runs once, however often it is imported, and not before 
   expect((await cli('import', 'agenda', ...files)).err).toContain('stays paused until')
   expect(await states()).toEqual(['paused', 'paused'])
   await cli('resume', '--all', '--tag', 'import:agenda')
-  await expect.poll(states, { timeout: 20_000 }).toEqual(['completed', 'scheduled'])
+  await expect.poll(states).toEqual(['completed', 'scheduled'])
   for (const flags of [[], ['--paused']])
     expect((await cli('import', 'agenda', ...files, ...flags)).out).toContain(
       '0 added, 0 changed, 2 unchanged',

@@ -39,7 +39,7 @@ describe('a worker that fetches', () => {
     expect(others).toEqual([])
     expect(run).toMatchObject({ task: 'one', name: 'resize', payload: { width: 10 }, attempt: 1 })
     expect(await beat({ lease: run.lease, progress: 0.5, log: ['half %s'] })).toEqual([])
-    await eventually(async () => (await runOf('one'))?.progress === 0.5, 'its progress', 5000)
+    await eventually(async () => (await runOf('one'))?.progress === 0.5, 'its progress')
     expect(await end({ lease: run.lease, result: { done: true }, log: ['all'] })).toEqual({
       done: 1,
       refused: [],
@@ -100,14 +100,14 @@ describe('a worker that fetches', () => {
     await bed.node.schedule({ name: 'slow', id: 'cancelled' })
     const [run] = await fetchRuns(['slow'])
     await bed.node.cancel('cancelled')
-    await eventually(async () => (await beat({ lease: run.lease })).length > 0, 'it is told', 5000)
+    await eventually(async () => (await beat({ lease: run.lease })).length > 0, 'it is told')
     expect(await beat({ lease: run.lease })).toEqual([{ lease: run.lease, reason: 'cancelled' }])
     const { done, refused } = await end({ lease: run.lease, result: 1 })
     expect([done, refused[0]?.code]).toEqual([0, 'LEASE_LOST'])
 
     await bed.node.schedule({ name: 'slow', id: 'timed', timeout: 20, retry: false })
     const [timed] = await fetchRuns(['slow'])
-    await eventually(async () => (await runOf('timed'))?.state === 'failed', 'its timeout', 5000)
+    await eventually(async () => (await runOf('timed'))?.state === 'failed', 'its timeout')
     expect(await beat({ lease: timed.lease })).toEqual([{ lease: timed.lease, reason: 'timeout' }])
     expect(await end({ lease: timed.lease })).toMatchObject({ refused: [{ code: 'LEASE_LOST' }] })
   })
@@ -131,14 +131,10 @@ describe('a worker that fetches', () => {
     // A busy machine may let a heartbeat wait for seconds.
     const [run] = await fetchRuns(['long'], { lease: '5s' })
     const until = performance.now() + 6000
-    await eventually(
-      async () => {
-        expect(await beat({ lease: run.lease })).toEqual([])
-        return performance.now() > until
-      },
-      'more than a lease later',
-      20_000,
-    )
+    await eventually(async () => {
+      expect(await beat({ lease: run.lease })).toEqual([])
+      return performance.now() > until
+    }, 'more than a lease later')
     await end({ lease: run.lease, result: 'kept' })
     expect(await task.result()).toBe('kept')
   })
@@ -151,7 +147,7 @@ describe('a worker that fetches', () => {
       body: JSON.stringify({ worker: 'gone', handlers: ['hung'], lease: '1s' }),
       signal: gone.signal,
     })
-    await eventually(async () => (await bed.node.status()).handlers.includes('hung'), 'it waits', 5000)
+    await eventually(async () => (await bed.node.status()).handlers.includes('hung'), 'it waits')
     gone.abort()
     await asked.catch(() => undefined)
     await bed.node.schedule({ name: 'hung', id: 'hung' })

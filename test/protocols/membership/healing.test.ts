@@ -57,7 +57,7 @@ test('after any faults the mesh has one view within a minute of rest', async () 
     expect(gone).toBeLessThanOrEqual(stores.length - members.length)
     if (stores.length === members.length) expect(members.every(({ it }) => it.viewId === viewId)).toBe(true)
   }
-}, 180_000)
+})
 
 /** True if no disk has this store any more. */
 function isPast(mesh: MeshOfTest, store: string): boolean {

@@ -61,7 +61,7 @@ test('larger messages and larger disk writes leave the timeline of a mesh unchan
   expect(packet.mock.calls.map(([kind]) => kind)).toContain('credit')
   expect(before.notes.length).toBeGreaterThan(50)
   expect(after).toEqual(before)
-}, 60_000)
+})
 
 /** The arrival times of periodic probes over a lossy link. */
 async function probeArrivals(random: Random, extra?: (sender: SimulatedNetwork) => void): Promise<number[]> {

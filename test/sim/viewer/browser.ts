@@ -14,9 +14,10 @@ import { type Item, inOrder, type Recording } from '../../../sim/viewer/recordin
 import { pageOf } from '../../../sim/viewer/write.ts'
 import { runSeed } from '../../../sim/world.ts'
 import { Chromium, chromiumPath } from '../../support/chromium.ts'
+import { checkLatencyInSoak } from '../../support/latency.ts'
 
 const HOSTILE = 'a</script><script>document.title="taken"</script>'
-/** On two busy cores; it takes a small part of it. */
+/** Longest time from a key press to the next frame. */
 const FRAME_MS_MAX = 500
 
 /** Rows that the list has room for. */
@@ -94,7 +95,7 @@ async function largeRun(page: Chromium): Promise<void> {
     }
     return (performance.now() - from) / 10
   })()`)
-  assert.ok(Number(ms) < FRAME_MS_MAX, `${ms} ms from a key to what is drawn`)
+  checkLatencyInSoak(Number(ms), FRAME_MS_MAX)
   await page.press('0')
   await holds(page, `${inked('lanes')} > 100`)
   await type(page, 'n7 kind:killed')

@@ -41,13 +41,13 @@ const ODD = ['Australia/Lord_Howe', 'Pacific/Apia', 'Africa/Monrovia', 'Africa/C
 
 let known: readonly Zone[] | undefined
 
-test('the table of each zone has every change of its offset', { timeout: 180_000 }, () => {
+test('the table of each zone has every change of its offset', () => {
   const zones = distinctZones()
   expect(zones.length).toBeGreaterThan(200 / EACH)
   for (const { tz, transitions } of zones) expect([tz, tableOf(tz)]).toEqual([tz, transitions])
 })
 
-test('fires as the minute stepper says around each change of each zone', { timeout: 180_000 }, () => {
+test('fires as the minute stepper says around each change of each zone', () => {
   const zones = distinctZones()
   const shared = new Map<string, Zone[]>()
   for (const zone of zones) {

@@ -101,9 +101,7 @@ const drawn = fc.record({
   ),
 })
 
-test('instants are left out and moved as a model says, also on nights when the clocks change', {
-  timeout: 60_000,
-}, () => {
+test('instants are left out and moved as a model says, also on nights when the clocks change', () => {
   fc.assert(
     fc.property(drawn, ({ tz, cron, otherwise, days, weekdays, daysTz, hours }) => {
       const dates = days.map(day => new Date(BEGIN + day * DAY_MS).toISOString().slice(0, 10))

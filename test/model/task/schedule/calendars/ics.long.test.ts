@@ -34,7 +34,6 @@ function theirs(text: string): Array<{ from: number; to: number; isDays: boolean
 
 test.each(Object.entries(FILES))(
   'the file %s has the same events, and closes the same instants',
-  { timeout: 60_000 },
   (_, ics) => {
     const wanted = theirs(ics)
     const calendar = readCalendar({ ics }, NOW)

@@ -205,7 +205,7 @@ test('a rule that matches less than once in 60 years is accepted', () => {
 })
 
 // With quadratic work, each of these files takes minutes.
-describe('a large file', { timeout: 60_000 }, () => {
+describe('a large file', () => {
   test.each([
     ['properties', 'X:1\n'.repeat(400_000)],
     ['carriage returns', `${'\r'.repeat(1_000_000)}X:1`],

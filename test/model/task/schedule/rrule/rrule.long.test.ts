@@ -65,7 +65,7 @@ function compare(start: string, rule: string, tz: string, locals: readonly numbe
   for (const at of wanted.filter((_, i) => i % 37 === 0)) expect(recurrence.next(at - 1)).toBe(at)
 }
 
-test.each(EXAMPLES)('%s %s has the same instants in eight zones', { timeout: 60_000 }, (start, rule) => {
+test.each(EXAMPLES)('%s %s has the same instants in eight zones', (start, rule) => {
   const locals = theirs(start, rule)
   expect(locals.length).toBeGreaterThan(2)
   for (const tz of ZONES) compare(start, rule, tz, locals)
@@ -125,7 +125,7 @@ const RULES = joined(
   maybe(fc.integer({ min: 1, max: 60 }).map(n => `;COUNT=${n}`)),
 )
 
-test('drawn rules have the same instants, also with RDATE and EXDATE', { timeout: 240_000 }, () => {
+test('drawn rules have the same instants, also with RDATE and EXDATE', () => {
   const stampOf = (at: number): string => new Date(at).toISOString().replace(/[-:]|\.000Z/g, '')
   const starts = fc
     .integer({ min: Date.UTC(2020, 0) / 1000, max: Date.UTC(2028, 0) / 1000 })
