@@ -1,7 +1,11 @@
 import { join } from 'node:path'
 import { defineConfig } from 'vitest/config'
+import { SlowestFirstSequencer } from './scripts/test-runner/sequencer.ts'
 
 const own = (path: string): string => join(import.meta.dirname, path)
+
+/** The repository root as a regular expression. Vite uses forward slashes on every system. */
+const rootPattern = import.meta.dirname.replaceAll('\\', '/').replace(/[^\w/]/g, '\\$&')
 
 export default defineConfig({
   // Examples import the package by its name.
@@ -18,15 +22,18 @@ export default defineConfig({
     include: ['test/**/*.test.ts', 'examples/**/*.test.ts'],
     setupFiles: [own('test/seeds.ts')],
     pool: 'forks',
-    // A process for each file would load the same modules two hundred times. No test may leave anything behind.
+    // Node.js loads the code under test itself, as in production. Vite would turn each use of an import into
+    // a getter call, which slows the simulator down. As a result, `vi.mock` cannot replace that code's imports.
+    server: { deps: { external: [new RegExp(`^${rootPattern}/(?:src|sim|testing)/`)] } },
+    // Files share a process so that modules load only once. Each test must restore any global state.
     isolate: false,
-    // One more than the cores of the CI: the longest tests mostly wait for leases, sleeps and silence.
+    sequence: { sequencer: SlowestFirstSequencer },
+    // CI has two cores, and many tests wait for timers or other processes.
     maxWorkers: 3,
-    // Of tests that are marked as concurrent: they wait for the same.
     maxConcurrency: 12,
-    // Of a machine whose cores have other work as well.
+    // These timeouts only detect hangs. They must be long enough for a busy machine.
     testTimeout: 300_000,
-    hookTimeout: 60_000,
+    hookTimeout: 300_000,
     expect: { poll: { timeout: 60_000 } },
   },
 })
