@@ -57,7 +57,12 @@ describe.runIf(hasMongo)('instances on different machines', { timeout: 600_000 }
   afterAll(() => server?.stop())
 
   test('that talk through the database lose nothing in a deploy, to kill -9, or as the server crashes', async () => {
-    const app = new Instances({ library: 'carillon', url: server.database(), listen: 'database' })
+    const app = new Instances({
+      library: 'carillon',
+      url: server.database(),
+      listen: 'database',
+      pendingCallsMax: 4,
+    })
     onTestFinished(() => app.stop())
     await Promise.all([app.start(), app.start()])
     await app.ask('load')

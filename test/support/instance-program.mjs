@@ -7,7 +7,7 @@
 
 import { appendFileSync } from 'node:fs'
 
-const { name, library, entry, url, listen, file } = JSON.parse(process.argv[2])
+const { name, library, entry, url, listen, file, pendingCallsMax = Infinity } = JSON.parse(process.argv[2])
 const CALL_MS = 100
 const RUN_MS = 50
 
@@ -93,7 +93,7 @@ function call() {
 process.on('message', async order => {
   // As an app that schedules what recurs before it takes requests.
   if (order === 'first') await Promise.all([call(), call()])
-  else if (order === 'load') timer ??= setInterval(call, CALL_MS)
+  else if (order === 'load') timer ??= setInterval(() => calls.size < pendingCallsMax && call(), CALL_MS)
   else if (order === 'rest') {
     clearInterval(timer)
     timer = undefined

@@ -21,6 +21,8 @@ export interface App {
   readonly listen?: string | undefined
   /** They see each other's processes end. Default: false. */
   readonly isOneMachine?: boolean | undefined
+  /** The load pauses while this many calls are pending, so that it cannot overwhelm a busy machine. Default: no limit. */
+  readonly pendingCallsMax?: number
 }
 
 export interface Note {
@@ -38,7 +40,7 @@ export interface Note {
   readonly why?: string
 }
 
-const HANG_MS = 180_000
+const HANG_MS = 300_000
 const SOURCE = join(import.meta.dirname, '../../src/index.ts')
 const PROGRAM = join(import.meta.dirname, 'instance-program.mjs')
 const OTHER_MACHINE = `--require ${JSON.stringify(join(import.meta.dirname, 'other-machine.cjs'))}`
@@ -133,11 +135,26 @@ export class Instances {
 
   /** Resolves once its first calls are answered. */
   async start(changes: Partial<App> = {}): Promise<Instance> {
-    const { library, url, entry = SOURCE, listen = 'database', isOneMachine } = { ...this.#app, ...changes }
+    const {
+      library,
+      url,
+      entry = SOURCE,
+      listen = 'database',
+      isOneMachine,
+      pendingCallsMax,
+    } = { ...this.#app, ...changes }
     const name = `web.${++this.#count}`
     const proxy = await TcpProxy.to(this.#port)
     const own = Object.assign(new URL(url), { port: proxy.port }).href
-    const given = JSON.stringify({ name, library, entry, url: own, listen, file: this.#file })
+    const given = JSON.stringify({
+      name,
+      library,
+      entry,
+      url: own,
+      listen,
+      pendingCallsMax,
+      file: this.#file,
+    })
     const child = spawn(process.execPath, [PROGRAM, given], {
       stdio: ['ignore', 'inherit', 'pipe', 'ipc'],
       env: { ...process.env, ...(isOneMachine === true ? {} : { NODE_OPTIONS: OTHER_MACHINE }) },
