@@ -3,7 +3,7 @@
  * that is lost. A node names them in its hello (left-runs.ts). Clients have seats, and are asked whenever an engine or a connection may have gone.
  *
  * Invariant: no attempt of a handler is held for lost, and no run that may have begun is begun, before each client that has the handler has
- * answered a question that was asked after the loss, or has had its time for that. Noticed by: test/engine/mesh/client/outliving.test.ts.
+ * answered a question that was asked after the loss, or has had its time for that. Noticed by: test/engine/mesh/client/outliving.long.test.ts.
  *
  * Without clients nothing is asked, and nothing waits.
  */

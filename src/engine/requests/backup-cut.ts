@@ -11,7 +11,7 @@
  *
  * Invariant: each entry is either in its source's outbox or has taken effect at its target, never both and never neither. A hold that
  * lapses or a range that changes its owner would break the invariant, so either voids the attempt. An entry that can't be delivered in
- * round 1 stays in the snapshot and is reported as in doubt. Tested by test/cli/backup/consistent-cut.test.ts.
+ * round 1 stays in the snapshot and is reported as in doubt. Tested by test/cli/backup/consistent-cut.long.test.ts.
  */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'

@@ -1,4 +1,4 @@
-/** More worlds with clients than outliving.test.ts has, and all known bugs. */
+/** More worlds with clients than outliving.long.test.ts has, and all known bugs. */
 
 import { expect, test } from 'vitest'
 import { hunt, KNOWN_BUGS, play } from './known-bugs.ts'
