@@ -1,29 +1,35 @@
 /**
- * Changes: the only way in which a record changes, and the content of the journal. A change is a partial record: a
- * definition with its version, a new value of another register (pause, cancel), the times, some runs, the end of the task.
- * The same changes give the same record in any order (those of one actor in the order of their dots; task/merge).
+ * Binary encoding of changes. A change is a partial task record, and is the unit that is journaled and replicated.
+ * Every modification of a record is expressed as a change. Changes can be merged in any order, provided that each
+ * actor's changes stay in sequence (see merge.ts).
  *
- * Layout: u8 flags, then by flag
- *   DEFINITION: f64 life, u8 first, varuint rev, f64 hlc, lenBytes definition     (the id is inside)
- *   else:       ascii id, f64 life
- *   VERSION:    varuint rev, f64 hlc, with FOREIGN 8 bytes start id of its actor; otherwise it is this change's actor
- *   REGISTER:   u8 what (0 resumed, 1 paused, 2 cancelled), varuint rev, f64 hlc    (the actor is this change's)
+ * Layout: u8 flags, followed by one section per flag.
+ *   DEFINITION: f64 life (generation), u8 firstLife, varuint rev, f64 hlc, lenBytes definition (contains the id)
+ *   otherwise:  ascii id, f64 life
+ *   VERSION:    varuint rev, f64 hlc. With FOREIGN_ACTOR, the 8-byte start id of the version's actor follows.
+ *   REGISTER:   u8 value (0 resumed, 1 paused, 2 cancelled), varuint rev, f64 hlc
  *   TIMES:      f64 next, varuint fired, f64 lastAt, f64 closed
  *   RUNS:       varuint count, runs
- *   REQUEST:    8 bytes caller, varuint n, utf8 answer         (requestId of a call other than schedule)
- *   DROPPED:    the task has ended, and its record goes
- * Times, runs and DROPPED are of one version of the definition: that of the change's definition, or VERSION, or the first of
- * the life. The first is left out, since most tasks have no other; it is the first one of this change's actor, or, if the
- * library generated the id, the only possible one.
+ *   REQUEST:    8 bytes caller, varuint n, utf8 response (the request id of a call other than `schedule`)
+ *   DROPPED:    no data. The task has ended, and its record can be deleted.
  *
- * A run: u8 state and bits, f64 instant, varuint attempt, varuint fence, f64 startedAt, f64 endedAt or retryAt,
- * lenBytes body, [DRIVEN: varuint retry round, varuint attempts before it], [RETURNED: varuint], [EARLIER: varuint rev,
- * f64 hlc, 8 bytes start id: it is of another version than the rest; or a 0, of some first one]. With the state STEPPED the state
- * follows as another u8, and at the end come the steps that are new in this change (steps.ts). With NEWS as that, only instant and steps
- * follow: the state of the run is said by the actor that has it.
+ * A version without an explicit actor belongs to the actor that wrote the change.
  *
- * FOLLOW_UPS is reserved for the mesh, where follow-ups may belong to another range; on one node they are changes of their
- * own in the same blob, and so atomic with the completion.
+ * TIMES, RUNS and DROPPED apply to one version of the definition, which DEFINITION or VERSION identifies. Most tasks
+ * have only one version, so the first version is implied if both sections are absent. This means the writing actor's
+ * first version or, for a generated id, the only possible first version.
+ *
+ * Run layout: u8 state and flags, f64 instant, varuint attempt, varuint fence, f64 startedAt, f64 endedAt or retryAt,
+ * lenBytes body, followed by one section per flag.
+ *   REDRIVEN:      varuint retry round, varuint attempts in earlier rounds
+ *   RETURNED:      varuint number of requeued attempts
+ *   OTHER_VERSION: varuint rev, f64 hlc, 8-byte start id. A single 0 means an unspecified first version.
+ *
+ * If the state is HAS_STEPS, the real state follows in a second u8, and the run ends with its new step entries
+ * (steps.ts). If that second u8 is STEPS_ONLY, only the instant and the steps follow, because the actor that executes
+ * the run writes its state.
+ *
+ * Follow-up tasks are separate changes in the same journal blob, which makes them atomic with the completion.
  */
 
 import { invariant } from '../../errors.ts'
@@ -55,9 +61,9 @@ const REGISTERS = ['resumed', 'paused', 'cancelled'] as const
 type Register = (typeof REGISTERS)[number]
 
 const STATE = 15
-/** In place of a state: the run has steps. */
+/** State code for a run that has steps. The real state follows in the next byte. */
 const STEPPED = 15
-/** In place of the state behind that: only steps are said. */
+/** Follows HAS_STEPS instead of the real state when the change carries only the run's new steps. */
 const NEWS = 255
 const DRIVEN = 16
 const RETURNED = 32
@@ -68,31 +74,31 @@ const NO_RUNS: readonly never[] = []
 const BODY_BYTES_MAX = 512 * 1024
 const ANSWER_BYTES_MAX = 4096
 
-/** The requestId of a call, and its answer. */
+/** The request id and response of a call, stored so that a repeated call can be deduplicated. */
 export interface RequestMark {
   readonly caller: string
   readonly n: number
   readonly answer: string
 }
 
-/** The content of a change that has no definition. */
+/** Selects the parts of a record that `writeUpdate` encodes. */
 export interface Update<R extends Run = Run> {
   readonly register?: 'paused' | 'cancelled'
   readonly times?: boolean
   readonly runs?: readonly R[]
-  /** Only the new steps of these are said: another actor may have the run. */
+  /** Runs whose new steps are written without their state, because another actor may be executing them. */
   readonly news?: readonly R[]
   readonly request?: RequestMark | undefined
   readonly dropped?: boolean
 }
 
-/** The actor of a change, and the encoding of other actors. */
+/** The actor that writes a change, and the codec for references to other actors. */
 export interface ChangeWriter {
   readonly actor: number
   readonly actors: ActorCodec
 }
 
-/** The change that creates or replaces a task: the definition in the user's bytes, with its version. */
+/** Writes the change that creates or replaces a task. The definition's bytes are copied without re-encoding. */
 export function writeCreated(out: ByteWriter, record: TaskRecord): void {
   const times = record.definition.recurring || record.rev > 1
   out.u8(times ? DEFINITION | TIMES : DEFINITION)
@@ -106,7 +112,7 @@ export function writeCreated(out: ByteWriter, record: TaskRecord): void {
   if (times) writeTimes(out, record)
 }
 
-/** A change with the parts of the record that `update` names. */
+/** Writes a change that contains the parts of the record that `update` selects. */
 export function writeUpdate<R extends Run>(
   out: ByteWriter,
   record: TaskRecord<R>,
@@ -141,7 +147,7 @@ export function writeUpdate<R extends Run>(
   }
 }
 
-/** The end of a one-shot at its first run, the most frequent change: the same bytes as from writeUpdate. */
+/** Fast path of `writeUpdate` for the most common change, a one-off task that ends with its first run. */
 export function writeEnded(out: ByteWriter, record: TaskRecord, run: Run, writer: ChangeWriter): void {
   out.u8(RUNS | DROPPED | versionFlags(record, writer))
   out.ascii(record.id)
@@ -151,7 +157,7 @@ export function writeEnded(out: ByteWriter, record: TaskRecord, run: Run, writer
   writeNews(out, run, writer.actors)
 }
 
-/** The state of a run with its new steps. */
+/** Writes the state of a run, and the steps that have not been journaled yet. */
 function writeNews(out: ByteWriter, run: Run, actors: ActorCodec): void {
   writeRunState(out, run, actors, false)
   run.steps?.said()
@@ -166,7 +172,7 @@ function writeSteps(out: ByteWriter, { instant, manual, steps }: Run): void {
   steps.said()
 }
 
-/** A first version is left out if it is the only possible one. */
+/** Returns the flags of the VERSION section, or 0 if the reader can infer that the first version is meant. */
 function versionFlags(record: TaskRecord, writer: ChangeWriter): number {
   const isOwn = record.actor === writer.actor
   if (record.rev === 1 && (isOwn || record.definition.isGenerated)) return 0
@@ -191,19 +197,19 @@ function writeRegister(out: ByteWriter, record: TaskRecord, register: 'paused' |
   out.f64(version.hlc)
 }
 
-/** A decoded change. The actor WRITER is that of the change itself. */
+/** A decoded change. In its versions, the placeholder actor WRITER stands for the actor that wrote the change. */
 export interface Change {
   readonly id: string
   readonly life: number
   readonly firstLife: boolean
   readonly definition: Definition | undefined
-  /** The version of the definition, or of the times, the runs and the end; undefined: the first of the life. */
+  /** The definition version that the change applies to. Undefined means the generation's first version. */
   readonly version: Version | undefined
   readonly register: { readonly what: Register; readonly rev: number; readonly hlc: number } | undefined
   readonly times: Times | undefined
-  /** The version of a run is undefined if it is the change's. */
+  /** Changed runs. A run's `version` is undefined if it equals the version of the change. */
   readonly runs: readonly Run[]
-  /** Runs of which it says only new steps. */
+  /** Runs for which the change carries only new steps and no state. */
   readonly news: readonly Run[]
   readonly request: RequestMark | undefined
   readonly dropped: boolean
@@ -216,7 +222,10 @@ export interface Times {
   readonly closed: number
 }
 
-/** Reads a change from all remaining bytes. Throws CorruptBytes. `known`: the definition that the task had when the change was written. */
+/**
+ * Decodes all remaining bytes as one change, or throws CorruptBytes. To avoid decoding the definition again, pass the
+ * definition that the task had when the change was written as `known`.
+ */
 export function readChange(reader: ByteReader, actors: ActorCodec, known?: Definition): Change {
   const flags = reader.u8()
   let definition: Definition | undefined
@@ -275,18 +284,18 @@ function without(runs: readonly Run[], others: ReadonlySet<Run>): Run[] {
 
 const plainRun: MakeRun<Run> = (instant, manual) => new Run(instant, manual)
 
-/** When it was made, as far as it says so, epoch ms; else 0. */
+/** Estimates when a change was written from its latest timestamp (epoch ms). Returns 0 if it has none. */
 export function timeOf({ version, register, runs }: Change): number {
   const clocks = [version?.hlc ?? 0, register?.hlc ?? 0].map(hlc => Math.floor(hlc / 1000))
   return Math.max(0, ...clocks, ...runs.map(({ startedAt, endedAt }) => Math.max(startedAt, endedAt)))
 }
 
-/** True if the change has a definition. */
+/** Returns true if the encoded change contains a task definition. */
 export function definesTask(bytes: Uint8Array): boolean {
   return ((bytes[0] ?? 0) & DEFINITION) !== 0
 }
 
-/** The task id of a change; throws CorruptBytes. */
+/** Reads only the task id of an encoded change. Throws CorruptBytes. */
 export function changeIdOf(reader: ByteReader): string {
   if ((reader.u8() & DEFINITION) === 0) return reader.ascii()
   reader.f64()
@@ -298,17 +307,17 @@ export function changeIdOf(reader: ByteReader): string {
 }
 
 /**
- * The role of a change in the life of a one-shot with a generated id. `other`: a change of any other task, or one that a
- * user asked for.
+ * The lifecycle stage that a change represents for a one-off task with a generated id. `other` covers changes to other
+ * tasks, and changes that a user requested.
  */
 type ChangeKind = 'made' | 'started' | 'ended' | 'other'
 
-/** By the first byte of a change. */
+/** Checks the first byte of an encoded change for the flag that marks the end of the task. */
 export function mayEndTask(flags: number): boolean {
   return (flags & DROPPED) !== 0
 }
 
-/** The task id of a change, and its role; the rest is not read. Throws CorruptBytes. */
+/** Reads the task id and kind of a change without decoding the rest. Throws CorruptBytes. */
 export function readHead(
   reader: ByteReader,
   likelyId = '',
@@ -327,7 +336,7 @@ export function readHead(
   return { id, kind: flags === DEFINITION && firstLife === 1 && rev === 1 && isPlain ? 'made' : 'other' }
 }
 
-/** The life and the request of a change that creates a task. Throws CorruptBytes. */
+/** Reads the generation and request id from a change that creates a task. Throws CorruptBytes. */
 export function readMade(reader: ByteReader): { readonly life: number; readonly request: DefinitionRequest } {
   reader.skip(1)
   const life = reader.f64()
@@ -367,7 +376,10 @@ export function readTimes(reader: ByteReader): Times {
   return times
 }
 
-/** Without `actors` the run's version is left out. `isWhole`: with all its steps. */
+/**
+ * Encodes a run. The run's version is omitted unless `actors` is given. If `withAllSteps` is false, only new steps are
+ * written.
+ */
 export function writeRunState(out: ByteWriter, run: Run, actors?: ActorCodec, isWhole = true): void {
   const version = actors === undefined ? undefined : run.version
   const { steps } = run
@@ -443,8 +455,10 @@ function instantIn(reader: ByteReader): number {
 }
 
 /**
- * `actors`: decodes the versions of runs. `after` reads further fields behind each run. `news` gets those that have steps only, which
- * are corrupt without it.
+ * Decodes a list of runs.
+ * @param actors Decodes the actors in run versions.
+ * @param after Reads any extra fields that follow each run.
+ * @param stepOnlyRuns Collects the runs that carry only steps. If omitted, such a run is treated as corrupt.
  */
 export function readRuns<R extends Run>(
   reader: ByteReader,

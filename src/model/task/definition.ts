@@ -1,13 +1,14 @@
 /**
- * A task's definition: the user's request, encoded once by the user's library. The same bytes go over the channel, into the
- * journal, into the index and to the replicas; no other part encodes them again, and a repeated request has the same bytes.
+ * Binary encoding of task definitions. The calling process encodes a definition once. The same bytes then go to the
+ * engine, the journal, the index and the replicas, and a repeated request sends identical bytes.
  *
- * The payload stays bytes except on the handler's side. Schedule and policy are JSON texts, kept only if they differ from
- * the default, and parsed once per distinct text: a million tasks with one policy share one object.
+ * The payload stays encoded until it reaches the handler. The schedule and the policy are JSON strings that are stored
+ * only if they differ from the default. Each distinct string is parsed once, so a million tasks with the same policy
+ * share one object.
  *
- * Layout: u8 format, u8 flags, f64 madeAt, 8 bytes caller, varuint n, ascii id, ascii name, then f64 instant or utf8 schedule, [utf8
- * policy], [varuint key TTL in ms], [utf8 extras], and the payload up to the end. Format 2 is one with extras; others keep format 1,
- * which earlier versions read.
+ * Layout: u8 format, u8 flags, f64 madeAt, 8 bytes caller, varuint n, ascii id, ascii name, f64 instant or utf8
+ * schedule, [utf8 policy], [varuint key TTL in ms], [utf8 extras], payload up to the end. Only definitions with extras
+ * use format 2. All others use format 1, which older releases can read.
  */
 
 import { ByteReader, ByteWriter, CorruptBytes, hexOf } from '../../lib/bytes.ts'
@@ -45,41 +46,41 @@ const PAYLOAD = 32
 const EXTRAS = 64
 
 export const CALLER_BYTES = 8
-/** Longest definition that is accepted: a payload and room for the rest. */
+/** Maximum size of an encoded definition: the largest payload plus room for the other fields. */
 export const DEFINITION_BYTES_MAX = PAYLOAD_BYTES_MAX + 16 * 1024
 
 export interface DefinitionInput {
   readonly id: string
-  /** The library generated the id: no other task can have it, so no look-up is needed. */
+  /** True if the library generated the id. Such an id is unique, so the engine need not look for an existing task. */
   readonly isGenerated: boolean
-  /** Leave an existing task as it is instead of replacing it: for a `key`, or a follow-up. */
+  /** If true, an existing task with this id is not replaced. Used for keyed tasks and follow-ups. */
   readonly ifAbsent: boolean
-  /** Keyed tasks: how long after the end the id can't be created again, ms; 0: not keyed. */
+  /** How long the id stays reserved after a keyed task ends, in ms. The value is 0 for a task without a key. */
   readonly keyTtlMs: number
   readonly name: string
-  /** Epoch ms at the caller. */
+  /** When the task was scheduled according to the caller's clock, in epoch ms. */
   readonly madeAt: number
   readonly schedule: Schedule
-  /** JSON of the differences from DEFAULT_POLICY, and the tenant (policy-text.ts); '' if there are none. */
+  /** JSON with the tenant and the fields that differ from DEFAULT_POLICY, or '' if there are none (policy-text.ts). */
   readonly policyText: string
-  /** JSON as UTF-8, or undefined for none. */
+  /** The payload as JSON, or undefined if the task has no payload. */
   readonly payload: string | undefined
   readonly extras?: DefinitionExtras | undefined
   /** The trace context of the call (policy-text.ts). */
   readonly trace?: string | undefined
-  /** Recurring tasks that no program schedules. */
+  /** Set for recurring tasks that were created through the CLI or the HTTP API. */
   readonly origin?: Origin | undefined
 }
 
-/** Few tasks have any of these. */
+/** Rarely used fields that link a task to a workflow run. */
 interface DefinitionExtras {
-  /** A run waits for the end of this task. */
+  /** The parent run that is waiting for this child task to end. */
   readonly parent?: ParentRun | undefined
-  /** The id of a child task that has failed: if that can be started again, it is, in place of this one. */
+  /** The id of a failed child task. If that child can be retried, it is retried instead of running this task. */
   readonly again?: string | undefined
-  /** The retry round in which that child failed. Absent means 0. */
+  /** The retry round in which the child named by `again` failed. Absent means 0. */
   readonly againRound?: number | undefined
-  /** The cancelled run whose handler is entered once more by this task. */
+  /** For a cleanup task, the cancelled run whose handler is replayed to execute its compensations. */
   readonly cleansUp?: CancelledRun | undefined
 }
 
@@ -94,11 +95,11 @@ export interface ParentRun {
   readonly task: string
   readonly life: number
   readonly instant: number
-  /** The step that waits, and the number of this child in it: `all/3`. */
+  /** The waiting step and this child's number within that step, such as `all/3`. */
   readonly child: string
 }
 
-/** Appends a definition. `caller` and `n` are its requestId. */
+/** Encodes a definition. `caller` and `n` together form the request id. */
 export function writeDefinition(
   out: ByteWriter,
   input: DefinitionInput,
@@ -139,12 +140,12 @@ function writeRecurring(out: ByteWriter, name: string, schedule: Schedule): void
   out.utf8(stored.text)
 }
 
-/** Consecutive definitions mostly have the same handler: they share its name. */
+/** The most recently decoded handler name. Consecutive definitions usually have the same name and share the string. */
 let lastName = ''
-/** So do those of one tenant. */
+/** The most recently decoded tenant, cached so that consecutive definitions share the string. */
 let lastTenant: string | undefined
 
-/** A decoded definition. It refers to `source`, which must not change, and copies nothing. */
+/** A decoded task definition. It references `source` without copying, so `source` must not be modified. */
 export class Definition {
   readonly source: Uint8Array
   readonly start: number
@@ -154,19 +155,19 @@ export class Definition {
   readonly requestNumber: number
   readonly id: string
   readonly name: string
-  /** The instant of a one-shot; NaN for a recurring task. */
+  /** The due time of a one-off task in epoch ms, or NaN for a recurring task. */
   readonly at: number
   readonly scheduleText: string
   readonly policy: Policy
-  /** Whom the task is for. */
+  /** The customer or other group that the task belongs to. */
   readonly tenant: string | undefined
   readonly keyTtlMs: number
   readonly extras: DefinitionExtras | undefined
   readonly payloadStart: number
-  /** That of its id, once the call that brings it has been routed; else -1. */
+  /** The hash range of the task id, or -1 until the request has been routed. */
   range = -1
 
-  /** Reads the definition that ends at `end`; throws CorruptBytes on anything else. */
+  /** Decodes the bytes from the reader's position up to `end`. Throws CorruptBytes if they are invalid. */
   constructor(reader: ByteReader, end: number) {
     this.source = reader.source
     this.start = reader.position
@@ -232,22 +233,22 @@ export class Definition {
     return this.recurring ? scheduleOf(this.scheduleText) : { kind: 'at', at: this.at }
   }
 
-  /** Under which workers get its runs. */
+  /** The name of the queue from which workers receive the task's runs: `handler` or `handler@label`. */
   get queue(): string {
     return this.policy.label === undefined ? this.name : labelled(this.name, this.policy.label)
   }
 
-  /** The trace context of the call that scheduled it. Read when it is asked for, as few tasks have one. */
+  /** The trace context of the call that scheduled the task. It is decoded on demand, because few tasks have one. */
   get trace(): string | undefined {
     return traceIn(this.#policyText())
   }
 
-  /** Undefined: a program schedules it, or it is not known. Read when it is asked for, too. */
+  /** How the task was created, decoded on demand. Undefined means by application code, or unknown. */
   get origin(): Origin | undefined {
     return this.recurring ? originIn(withoutTrace(this.#policyText())) : undefined
   }
 
-  /** As it was written, with all that is no policy. */
+  /** Returns the stored policy JSON, including the tenant, origin and trace context. */
   #policyText(): string {
     if ((this.flags & POLICY) === 0) return ''
     const reader = new ByteReader(this.source)
@@ -259,18 +260,18 @@ export class Definition {
     return reader.utf8(TEXT_MAX)
   }
 
-  /** The caller's half of the requestId, as text. */
+  /** The caller part of the request id, in hex. */
   get caller(): string {
     return callerAt(this.source, this.start + 10)
   }
 
-  /** The payload as sent, JSON in UTF-8; empty if there is none. A view, not a copy. */
+  /** The payload as UTF-8 JSON, or an empty array if there is none. This is a view into `source`. */
   get payload(): Uint8Array {
     return this.source.subarray(this.payloadStart, this.end)
   }
 }
 
-/** The same one-shot for another instant, as if made at `madeAt`. */
+/** Returns a copy of a one-off definition with a new due time and creation time. */
 export function withTimes({ source, start, end }: Definition, at: number, madeAt: number): Definition {
   const bytes = new Uint8Array(source.subarray(start, end))
   const reader = new ByteReader(bytes)
@@ -282,7 +283,7 @@ export function withTimes({ source, start, end }: Definition, at: number, madeAt
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 
-/** The same recurring task with another schedule. */
+/** Returns a copy of a recurring definition with a new schedule. */
 export function withSchedule({ source, start, end, name }: Definition, schedule: Schedule): Definition {
   const reader = new ByteReader(source)
   reader.position = start
@@ -299,20 +300,20 @@ export function withSchedule({ source, start, end, name }: Definition, schedule:
 
 /** A copy of the definition's bytes without the payload. */
 export function withoutPayload({ source, start, payloadStart }: Definition): Uint8Array {
-  // A Buffer's slice() is no copy.
+  // Copy explicitly, because `source` may be a Buffer, whose slice() returns a view.
   const bytes = new Uint8Array(source.subarray(start, payloadStart))
   bytes[1] = (bytes[1] as number) & ~PAYLOAD
   return bytes
 }
 
-/** The id of the definition at the reader's position; throws CorruptBytes. */
+/** Reads only the task id of an encoded definition. Throws CorruptBytes. */
 export function definitionIdOf(reader: ByteReader): string {
   reader.skip(1 + 1 + 8 + CALLER_BYTES)
   reader.varuint()
   return reader.ascii()
 }
 
-/** The id of the definition at the reader's position. `isPlain`: it is a one-shot with a generated id. */
+/** Reads the task id of an encoded definition. `isPlain` is true for a one-off task with a generated id. */
 export function readDefinitionHead(reader: ByteReader): { readonly id: string; readonly isPlain: boolean } {
   reader.skip(1)
   const flags = reader.u8()
@@ -321,7 +322,7 @@ export function readDefinitionHead(reader: ByteReader): { readonly id: string; r
   return { id: reader.ascii(), isPlain: (flags & (MINTED | RECURRING | KEYED | IF_ABSENT)) === MINTED }
 }
 
-/** The request and the handler of the definition at the reader's position. */
+/** The fields of a definition that identify its `schedule` request and its handler. */
 export interface DefinitionRequest {
   readonly caller: string
   readonly n: number
@@ -340,11 +341,11 @@ export function readDefinitionRequest(reader: ByteReader): DefinitionRequest {
   return { caller, n, madeAt, name: decodeHandlerName(lastName) }
 }
 
-/** Longest schedule or policy text. */
+/** Maximum size of the schedule, policy or extras JSON. */
 const TEXT_MAX = 8 * 1024
 const TEXTS_MAX = 4096
 
-/** Consecutive definitions are mostly from the same caller. */
+/** The most recently decoded caller id, cached because consecutive definitions usually come from the same caller. */
 let lastCaller = { bytes: new Uint8Array(CALLER_BYTES), text: '0'.repeat(2 * CALLER_BYTES) }
 
 function callerAt(source: Uint8Array, at: number): string {

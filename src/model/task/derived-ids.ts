@@ -1,7 +1,7 @@
 /**
- * Ids that follow from something else, so that every node makes the same ones: those of keyed tasks from their keys, those of
- * follow-up tasks and of their requests from the run that schedules them. A run that is repeated, also on another node, schedules
- * the same tasks, and each is created once.
+ * Deterministic ids that every node computes identically. A keyed task's id is derived from its key. The task id and
+ * request id of a follow-up are derived from the run that schedules it. A repeated run therefore produces the same ids,
+ * even on another node, and each task is created only once.
  */
 
 import { createHash } from 'node:crypto'
@@ -9,17 +9,17 @@ import { hash32 } from '../../lib/hash.ts'
 import { CALLER_BYTES, type Definition } from './definition.ts'
 import { idAt, inOrderKey, keyedIdAt, placeOf, placeOfId } from './ids.ts'
 
-/** 160 bits of SHA-256, as 40 hex digits: no two texts will ever have the same. */
+/** Returns the first 160 bits of the SHA-256 hash as 40 hex digits, which is enough to rule out collisions. */
 export function hashText(text: string): string {
   return createHash('sha256').update(text).digest('hex').slice(0, 40)
 }
 
-/** The id of a keyed task: every node makes the same one from the same name and key. */
+/** Derives the id of a keyed task from its handler name and key. */
 export function idOfKey(name: string, key: string): string {
   return `key-${hashText(`${name}\0${key}`)}`
 }
 
-/** The ids that the task with the key may have: its own, or that of one in order (ids.ts). */
+/** Returns the ids that a task with this key may have. With a tenant, this includes the `inOrder` form (ids.ts). */
 export function idsOfKey(name: string, key: string, tenant: string | undefined): readonly string[] {
   const id = idOfKey(name, key)
   return tenant === undefined
@@ -29,10 +29,10 @@ export function idsOfKey(name: string, key: string, tenant: string | undefined):
 
 // --- follow-up tasks
 
-/** Follow-ups of follow-ups have ever longer ids: longer run ids are replaced by their hash. */
+/** Longer run ids are shortened with a hash, because ids would otherwise grow along a chain of follow-ups. */
 const RUN_ID_MAX = 180
 
-/** `index`: from 0. */
+/** Returns the id of the run's follow-up task with the given zero-based index. */
 export function followUpId(runId: string, index: number): string {
   return `${followUpHead(runId)}/${index + 1}`
 }
@@ -41,25 +41,28 @@ export function followUpHead(runId: string): string {
   return runId.length <= RUN_ID_MAX ? runId : `${runId.slice(0, 60)}..${hashText(runId)}`
 }
 
-/** The ids of all child tasks that the run begins in that generation of its steps begin so. */
+/** Returns the id prefix shared by all child tasks that the run starts in the given step generation. */
 export function childrenHead(runId: string, generation: number): string {
   return `${followUpHead(runId)}/c${generation}.`
 }
 
-/** The id of the task that cleans up after that run of the task: it lies in the same range. */
+/** Returns the id of the cleanup task for a cancelled run. The id hashes to the same range as `task`. */
 export function cleanUpIdOf(task: string, runId: string): string {
   return idAt(placeOfId(task), n => `${followUpHead(runId)}/clean-up.${n}`)
 }
 
-/** The id of a child task that asks for a failed one to be started again: it lies in the range of that one. */
+/** Returns the id of a task that requests the retry of a failed child. The id hashes to that child's range. */
 export function retryIdOf(id: string, failed: string): string {
   return idAt(placeOfId(failed), n => `${id}.${n}`)
 }
 
-/** Longer ids of tasks leave no room for those of their backfills, and of the runs of these. */
+/** Maximum id length of a task that can be backfilled. The ids of backfill tasks and their runs add suffixes. */
 export const BACKFILLED_ID_MAX = 160
 
-/** The id of the one-shot that backfills that instant of the task: it lies in the same range. `backfilledOf` (ids.ts) reads it. */
+/**
+ * Returns the id of the one-off task that backfills an occurrence. The id hashes to the same range as `task`.
+ * `backfillSourceOf` in ids.ts recovers the original task id.
+ */
 export function backfillIdOf(task: string, key: string | undefined, at: number): string {
   return idAt(placeOfId(task), n => `${task}/backfill${key === undefined ? '' : `.${key}`}/${at}.${n}`)
 }
@@ -74,25 +77,26 @@ export function backfillIdsOf(
   return [...new Set([nominalAt, dueAt])].map(at => backfillIdOf(task, key, at))
 }
 
-/** Users' ids have no slash. */
+/** A slash identifies a derived id, because user-supplied ids cannot contain one. */
 export function isFollowUpId(id: string): boolean {
   return id.includes('/')
 }
 
 /**
- * A follow-up is requested twice with one requestId: in the range of its run, where it waits, and in that of its own id. The
- * number of the waiting one is above all others, so that the two are not confused.
+ * Returns the request number of a follow-up's outbox copy. A follow-up is created twice: first in the outbox of its
+ * run's range, and then in the range of its own id. The offset keeps the second request from being mistaken for a
+ * duplicate of the first.
  */
 export function waitingNumber(requestNumber: number): number {
   return requestNumber + 2 ** 32
 }
 
-/** `waits`: for the request in the range of its run. */
+/** Returns the number under which the request is deduplicated. `inOutbox` selects a follow-up's outbox copy. */
 export function requestNumberOf({ requestNumber }: Definition, waits: boolean): number {
   return waits ? waitingNumber(requestNumber) : requestNumber
 }
 
-/** The caller of a run's requests; their numbers are index + 1. */
+/** Derives the caller id for the requests that a run makes. Each request's number is its index plus 1. */
 export function callerOf(runId: string): Uint8Array {
   const bytes = new Uint8Array(CALLER_BYTES)
   const view = new DataView(bytes.buffer)

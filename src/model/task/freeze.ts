@@ -1,6 +1,6 @@
 /**
- * A freeze: for a while nothing starts in the whole mesh. Here are what nodes keep and tell each other of it, what callers see, and its words, which
- * `status`, `explain` and the page share. Free of Node, for the page.
+ * Types and messages for a freeze, a period in which no node of the mesh starts runs. `status`, `explain` and the
+ * dashboard share this file, so it must not use Node.js APIs.
  */
 
 import { shortNode } from '../../lib/text.ts'
@@ -58,16 +58,16 @@ export interface Thawed {
 
 /** The latest freeze or thaw that a node knows of. */
 export interface FreezeState extends FreezeView {
-  /** Epoch ms, and greater than that of each state which its node knew. */
+  /** Orders freeze states. This timestamp (epoch ms) exceeds that of every state known to the node that wrote it. */
   readonly stamp: number
-  /** It was ended at `until`, whatever another clock shows. */
+  /** Set if `thaw()` ended the freeze. The freeze is then over even on a node whose clock is behind `until`. */
   readonly isThawed?: true | undefined
 }
 
 export const FREEZE_MS_MAX = 30 * 86_400_000
 export const WHY_LENGTH_MAX = 200
 
-/** Of two states the later counts. The order is total, so all nodes end at the same one. */
+/** Returns true if `a` supersedes `b`. The order is total, so all nodes converge on the same state. */
 export function isLaterFreeze(a: FreezeState, b: FreezeState | undefined): boolean {
   if (b === undefined) return true
   return a.stamp === b.stamp ? JSON.stringify(a) > JSON.stringify(b) : a.stamp > b.stamp
@@ -78,7 +78,7 @@ export function isFreezeState(value: unknown): value is FreezeState {
   return [stamp, since, until].every(Number.isFinite) && typeof why === 'string' && isThawed === true
 }
 
-/** The instant fell into the freeze, or was late only for it: `startedAt` is when its run began, or was given up. */
+/** Returns true if the freeze delayed the occurrence. `startedAt` is when its run started or was abandoned. */
 export function wasHeldBy(
   freeze: FreezeView | undefined,
   instant: number,
@@ -87,25 +87,27 @@ export function wasHeldBy(
   return freeze !== undefined && instant < freeze.until && startedAt >= freeze.since
 }
 
-/** From when on a run that began at `startedAt` could have. */
+/**
+ * Returns the earliest time at which a run could have started: its due time, or the end of a freeze that delayed it.
+ */
 export function dueAfter(freeze: FreezeView | undefined, instant: number, startedAt: number): number {
   return wasHeldBy(freeze, instant, startedAt) ? freeze.until : instant
 }
 
-/** 'frozen until 14:00 (the database moves)'. */
+/** Formats an active freeze, for example 'frozen until 14:00 (database migration)'. */
 export function frozenText({ until, why }: FreezeView, clock: (at: number) => string): string {
   return `frozen until ${clock(until)}${why === undefined ? '' : ` (${why})`}`
 }
 
-/** The code under which a node says that it waits to hear of a freeze. */
+/** The code that a new node reports while it waits to learn whether the mesh is frozen. */
 export const UNHEARD = 'FREEZE_UNHEARD'
 
-/** `node`: 'node n1', 'the owner of the task'. */
+/** Explains why a new node is not starting runs. `node` is a phrase such as 'node n1' or 'the owner of the task'. */
 export function unheardText(node: string): string {
   return `${node} is not starting runs. A new node must first ask an older node whether \`carillon freeze\` has paused all tasks, but none is reachable. Start an older node, or run \`carillon thaw\` to start runs anyway`
 }
 
-/** As the reason why something did not run then. */
+/** Formats a past freeze as the reason why an occurrence did not run. */
 export function wasFrozenText({ why }: FreezeView): string {
   return `the mesh was frozen${why === undefined ? '' : ` (${why})`}`
 }

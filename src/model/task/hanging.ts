@@ -1,8 +1,8 @@
 /**
- * Runs that hang: the rule that says which, and the words for it. Overview, doctor, status, explanations and alerts all take both from here.
+ * Detects and describes hung runs, for the overview, `doctor`, `status`, `explain` and alerts.
  *
- * A run hangs when it takes far longer than the latest ones of its task did; sooner where its task waits for it. A first run has none to be
- * compared with: it hangs when several instants have passed behind it.
+ * A run counts as hung when it takes much longer than the task's recent runs. The threshold is lower if the run blocks
+ * later occurrences. A first run has no history to compare with, so fixed thresholds apply.
  */
 
 import { roughLength } from './schedule/duration.ts'
@@ -42,20 +42,20 @@ export interface HangingRun {
 }
 
 export const BEHIND_MAX = 1000
-/** No run hangs that is younger, ms. */
+/** Minimum duration before any run can count as hung. */
 export const HANGS_MS_MIN = 10_000
-/** The same where nobody waits for it. */
+/** Minimum duration before a run that blocks no later occurrences can count as hung. */
 const ALONE_MS_MIN = 60_000
-/** Without others to compare it with, ms: with as many instants behind it, or without. */
+/** A run without history counts as hung after a minute if it blocks three occurrences, and otherwise after an hour. */
 const FIRST_MS = 60_000
 const FIRST_BEHIND = 3
 const FIRST_ALONE_MS = 3_600_000
 
-/** `took`: how long the latest such runs took, ms. */
+/** Returns true if a run counts as hung. `recentDurations` are in ms, and `behind` counts the blocked occurrences. */
 export function hangs(forMs: number, took: readonly number[], behind: number): boolean {
   if (took.length === 0) return forMs >= (behind >= FIRST_BEHIND ? FIRST_MS : FIRST_ALONE_MS)
   const sorted = took.toSorted((a, b) => a - b)
-  // One that hung for an hour, and ended all the same, must not hide the next.
+  // With enough samples, ignore the longest, so that one earlier hang does not hide the next.
   const most = sorted[Math.max(0, sorted.length - (sorted.length < 4 ? 1 : 2))] as number
   return forMs >= (behind > 0 ? Math.max(HANGS_MS_MIN, 2 * most) : Math.max(ALONE_MS_MIN, 5 * most))
 }
@@ -64,7 +64,7 @@ export function usualOf(took: readonly number[]): number | undefined {
   return took.toSorted((a, b) => a - b)[took.length >> 1]
 }
 
-/** What holds others up first, then the oldest; what is of one task, or one handler, is one. */
+/** Combines the entries for the same task or handler. Sorts runs that block others first, and then by age. */
 export function joinedHanging(all: readonly HangingRun[]): HangingRun[] {
   const found = new Map<string, HangingRun>()
   for (const each of all.toSorted((a, b) => a.startedAt - b.startedAt)) {
@@ -75,7 +75,7 @@ export function joinedHanging(all: readonly HangingRun[]): HangingRun[] {
   return [...found.values()].sort((a, b) => Number(b.behind > 0) - Number(a.behind > 0))
 }
 
-/** One name for all who tell of it. */
+/** Returns the key that groups hung runs: the id of a recurring task, or the handler name for one-off tasks. */
 export function subjectOf({
   recurring,
   task,
@@ -84,7 +84,7 @@ export function subjectOf({
   return recurring ? task : name
 }
 
-/** 'backup has not run since 15:40'. `clock` writes an instant for whoever reads it. */
+/** Returns a headline such as 'backup has not run since 15:40'. */
 export function hangingTitle(
   { label, behind, count, startedAt }: HangingRun,
   now: number,
@@ -95,7 +95,7 @@ export function hangingTitle(
   return `${runs} been running for ${roughLength(now - startedAt)}`
 }
 
-/** 'a run has gone on for 10 min, it usually takes 40 s; …'. */
+/** Returns details such as 'the current run started 10 min ago (a run usually takes 40 s); …'. */
 export function hangingReason(
   { behind, startedAt, usualMs, succeededAt, recurring, worker }: HangingRun,
   now: number,

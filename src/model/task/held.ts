@@ -1,4 +1,7 @@
-/** Held runs, and retries from a step on, in words: the log, `status`, `doctor`, the page and alerts say the same. Free of Node, for the page. */
+/**
+ * Messages about held runs, which are blocked by a replay mismatch, and about retries from a step. The log, `status`,
+ * `doctor`, alerts and the dashboard share this file, so it must not use Node.js APIs.
+ */
 
 import { CarillonError } from '../../errors.ts'
 import type { HeldRuns } from './views.ts'
@@ -13,7 +16,7 @@ export function heldAdvice(run: string): string {
   return `deploy a handler that matches the stored steps (restore the missing step, or mark the change with \`was\` or \`added\`), or run \`carillon retry ${run} --ignore-step-changes\``
 }
 
-/** Those of all nodes, by handler. */
+/** Combines the reports from all nodes into one entry per handler. */
 export function joinedHeld(all: readonly HeldRuns[]): HeldRuns[] {
   const byName = new Map<string, HeldRuns>()
   for (const each of all.toSorted((a, b) => a.since - b.since)) {
@@ -23,7 +26,7 @@ export function joinedHeld(all: readonly HeldRuns[]): HeldRuns[] {
   return [...byName.values()]
 }
 
-/** Of a retry from that step on. `names`: those that the run has kept. */
+/** The error for a retry from a step that the run has not stored. `names` lists the stored steps. */
 export function notKept(run: string, name: string, names: readonly string[]): CarillonError {
   const known =
     names.length === 0

@@ -1,9 +1,9 @@
 /**
- * Ids as branded strings: a TaskId cannot be passed in place of a handler's name.
+ * Formats of task ids and run ids. The types are branded so that the compiler can distinguish ids from other strings.
  *
- * A run's id is its idempotency key: `taskId@scheduledAt`, and `taskId~life@scheduledAt` if an ended id was created again,
- * so that no two occurrences ever share one. `@ ~ /` are not allowed in users' ids, so the three parts, and the ids of
- * follow-ups (`runId/k`), can't collide with a task's.
+ * A run id is also the run's idempotency key. Its format is `taskId@scheduledAt`. If a task id is reused after the task
+ * has ended, the format is `taskId~generation@scheduledAt`, so two occurrences never share an id. User-supplied ids
+ * cannot contain `@`, `~` or `/`, so they never collide with run ids or follow-up ids (`runId/k`).
  */
 
 import { hash32, rangeOf } from '../../lib/hash.ts'
@@ -11,15 +11,15 @@ import { hash32, rangeOf } from '../../lib/hash.ts'
 type TaskId = string & { readonly __brand: 'TaskId' }
 type RunId = string & { readonly __brand: 'RunId' }
 
-/** The names that users may give to tasks and handlers. Not '.' and '..', as URLs can't contain them. */
+/** Valid task ids and handler names. '.' and '..' are excluded, because they cannot be URL path segments. */
 export const NAME_PATTERN = /^(?!\.{1,2}$)[A-Za-z0-9_.:-]{1,200}$/
 
-/** Instants are epoch milliseconds; `life` tells the lives of an id apart, and is left out for the first one. */
+/** Builds a run id. `instant` is in epoch ms. The task's generation (`life`) is omitted for the first generation. */
 export function runIdOf(taskId: string, life: number, firstLife: boolean, instant: number): RunId {
   return (firstLife ? `${taskId}@${instant}` : `${taskId}~${life}@${instant}`) as RunId
 }
 
-/** The parts of a run id; undefined if it is not one. */
+/** Splits a run id into its parts. Returns undefined if the string is not a run id. */
 export function parseRunId(
   runId: string,
 ): { taskId: TaskId; life: number | undefined; instant: number } | undefined {
@@ -37,26 +37,25 @@ export function parseRunId(
 
 const BACKFILL = /^(.+)\/backfill(?:\.[\w-]+)?\/-?\d+\.\d+$/
 
-/** The task of which this one backfills an instant; undefined: it is no backfill. */
+/** Returns the id of the recurring task that a backfill task belongs to, or undefined for any other id. */
 export function backfilledOf(id: string): string | undefined {
   return id.includes('/backfill') ? BACKFILL.exec(id)?.[1] : undefined
 }
 
-// --- Tasks with `inOrder` run one after the other, those of one handler and tenant: they are a sequence. All of them lie in one range, so that
-// its owner sees them all, and needs nobody else to keep their order (engine/runs/in-order.ts). So their ids are chosen: the first that falls into
-// the place of the sequence, which is one of 256 equal parts of the hash space.
+// --- Id placement. The `inOrder` tasks of one handler and tenant form a FIFO sequence. They must all be in one range,
+// so that its owner can order them without coordination (engine/runs/in-order.ts). The hash space is therefore divided
+// into 256 equal slots, and candidate ids are tried until one hashes to the sequence's slot.
 
-/** A store has at most as many ranges, so each place is in one of them. */
+/** There are at most 256 ranges, so each hash slot lies within a single range. */
 const PLACES = 256
-/** That none of so many ids has the place will never happen. */
+/** The probability that this many candidate ids all miss the slot is negligible. */
 const TRIES_MAX = 0x1_0000
 
-/** Where the tasks of a sequence lie, 0 to 255. */
+/** Returns the hash slot (0 to 255) for the `inOrder` tasks of a handler and tenant. */
 export function placeOf(name: string, tenant: string): number {
   return rangeOf(`${hash32(name)}:${hash32(tenant)}`, PLACES)
 }
 
-/** Where an id lies. */
 export function placeOfId(id: string): number {
   return rangeOf(id, PLACES)
 }
@@ -65,7 +64,7 @@ export function isAt(place: number, id: string): boolean {
   return placeOfId(id) === place
 }
 
-/** The first of the ids that has the place. */
+/** Returns the first of the candidate ids `make(0)`, `make(1)`, … that hashes to the slot. */
 export function idAt(place: number, make: (n: number) => string): string {
   for (let n = 0; n < TRIES_MAX; n++) {
     const id = make(n)
@@ -74,12 +73,12 @@ export function idAt(place: number, make: (n: number) => string): string {
   throw new Error(`no id is at place ${place}`)
 }
 
-/** The key of a task in order counts for its tenant. */
+/** Scopes the deduplication key of an `inOrder` task to its tenant. */
 export function inOrderKey(key: string, tenant: string | undefined): string {
   return `${key}\0${tenant}`
 }
 
-/** The id of a keyed task. `hashed`: that of its key, made as for others. */
+/** Varies the last four digits of a keyed task's regular id (`hashed`) until the id hashes to the slot. */
 export function keyedIdAt(place: number, hashed: string): string {
   return idAt(place, n => `${hashed.slice(0, -4)}${n.toString(16).padStart(4, '0')}`)
 }

@@ -27,11 +27,11 @@ export const PARTIAL_REV = 0
 /** The largest definition that fits into a notice as base64, with room for the other fields. */
 const CARRIED_BYTES_MAX = DEFINITION_BYTES_MAX * 0.7
 
-/** The winner was created without knowledge of the loser. */
+/** Returns true if the winning generation was created without knowledge of the losing generation. */
 export function areConcurrent(loser: TaskRecord, winner: TaskRecord): boolean {
   if (winner.outbox || isStrict(winner.definition.policy)) return false
   if (hasEnded(winner) && (winner.cancelled || triggersOf(loser).length === 0)) return false
-  // If both follow an earlier generation, only the request shows that the winner is no successor of the loser.
+  // If both have an earlier generation, only a shared request id proves that the winner did not simply come later.
   return winner.firstLife || (!loser.firstLife && !hasEnded(loser) && isSameRequest(loser, winner))
 }
 
@@ -51,7 +51,7 @@ function contextOf({ kind }: Inheritance, loser: TaskRecord, winner: TaskRecord)
     return { cancelled: { hlc: loser.cancelVersion.hlc, request } }
   }
   const { recurring, extras, source, start, end } = winner.definition
-  // A child that is created again would report a second end to its parent.
+  // A child task's definition is omitted, because a recreated child would report a second outcome to its parent.
   if (kind !== 'trigger' || recurring || extras?.parent !== undefined || end - start > CARRIED_BYTES_MAX)
     return {}
   return { definition: toBase64(source.subarray(start, end)) }
@@ -63,7 +63,10 @@ export function carriedDefinition({ definition }: InheritanceNotice): Definition
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 
-/** The record is the generation that the notice addresses, or has superseded that generation without a user's intent. */
+/**
+ * Returns true if the notice applies to the record. The record must be the generation that the notice addresses, or
+ * must have superseded that generation without a user intending it.
+ */
 export function isHeir(record: TaskRecord, notice: InheritanceNotice, writtenAt: number): boolean {
   const { life, firstLife, definition, hlc } = record
   if (life === notice.parent.life) return true
@@ -90,7 +93,10 @@ function inheritedFrom(loser: TaskRecord, winner: TaskRecord): Inheritance[] {
   return inherited
 }
 
-/** The winner repeats the request of a cancelled loser within the deduplication window, so it cannot be a deliberate successor. */
+/**
+ * Returns true if the winner repeats the request of a cancelled loser within the deduplication window. Such a winner is
+ * a duplicate, and not a task that the user deliberately recreated.
+ */
 export function revivesCancelled(loser: TaskRecord, winner: TaskRecord, requestWindowMs: number): boolean {
   return loser.cancelled && isSameRequest(loser, winner) && winner.life - loser.life < requestWindowMs
 }
@@ -103,13 +109,16 @@ export function shareRequest(a: TaskRequest, b: TaskRequest): boolean {
   return a.requestNumber === b.requestNumber && a.caller === b.caller
 }
 
-/** The winner is a one-shot task that executes this run of the loser again. */
+/** Returns true if the winner is a one-off task that will execute this run of the loser again. */
 function repeatsRun(loser: TaskRecord, winner: TaskRecord, { instant }: Run): boolean {
   const { at, recurring, ifAbsent } = winner.definition
   return !recurring && (at === instant || ifAbsent || isSameRequest(loser, winner))
 }
 
-/** The merge aborts the loser's triggered runs, and the winner's schedule does not repeat them. An aborted run has no end time. */
+/**
+ * Returns the loser's unfinished manually triggered runs. The merge aborts them, and the winner's schedule would not
+ * repeat them. An aborted run has no end time.
+ */
 function triggersOf(loser: TaskRecord): Inheritance[] {
   return loser.runs
     .filter(run => run.manual && run.endedAt === 0)
@@ -117,8 +126,9 @@ function triggersOf(loser: TaskRecord): Inheritance[] {
 }
 
 /**
- * A repeated run starts without steps and with its first payload, so it also needs the messages that were consumed. Of the messages before
- * a restart, only small ones still have a body (steps/receipts.ts).
+ * Returns the messages to deliver to the winner. A repeated run starts without steps and with its original payload, so
+ * it also needs the messages that were already consumed. Messages from before a workflow restart still have a body only
+ * if they are small (steps/receipts.ts).
  */
 function messagesOf({ steps, endedAt }: Run, isRepeated: boolean): Inheritance[] {
   if (steps === undefined || endedAt > 0) return []
@@ -129,7 +139,7 @@ function messagesOf({ steps, endedAt }: Run, isRepeated: boolean): Inheritance[]
     .map(({ key, body }) => ({ kind: 'message', key, json: utf8Of(body) }))
 }
 
-/** Runs with the same id have the same children, and each child reports its end only once. */
+/** Forwards child outcomes to the winner. Runs with the same id share their children, and a child reports only once. */
 function childResults({ steps, instant, endedAt }: Run, winner: TaskRecord, now: number): Uint8Array[] {
   if (steps?.generation !== 0 || endedAt > 0 || !winner.firstLife) return []
   if (winner.definition.at !== instant && winner.findRun(instant) === undefined) return []

@@ -1,21 +1,23 @@
 /**
- * Payloads as JSON. JSON.stringify silently drops or changes many values that JSON does not have (a function, NaN, a Map):
- * here the user gets an error when scheduling, instead of a surprise in the handler.
+ * Strict JSON serialization for payloads. JSON.stringify silently drops or alters values such as functions, NaN and
+ * Maps. Detecting these values gives the user an error at scheduling time instead of wrong data in the handler.
  *
- * Accepted: JSON values, and objects with `toJSON`, such as a Date. A property that is undefined is left out, as everywhere
- * in JavaScript. Class instances are written by their fields.
+ * JSON values and objects with `toJSON`, such as Dates, are accepted. Undefined properties are omitted as usual, and
+ * class instances are serialized as their own fields.
  */
 
-/** Longest payload, as JSON in UTF-8. */
+/** Maximum size of a payload as UTF-8 JSON. */
 export const PAYLOAD_BYTES_MAX = 256 * 1024
 
-/** JSON of `value`, or the path of the first invalid part (`.items[2]`, '' for the value itself) and a description of it. */
+/** The JSON string, or the path and description of the first invalid value. A path looks like `.items[2]`, or is ''. */
 type JsonText = { readonly text: string } | { readonly path: string; readonly found: string }
 
-/** A deeper value is a mistake; other parsers may run out of stack. */
+/** Maximum nesting depth. Deeper nesting is probably a mistake, and could overflow the stack of other parsers. */
 const DEPTH_MAX = 1000
 
-/** Beyond `lengthMax` characters the text is not needed, and the value is not checked. */
+/**
+ * Serializes and validates a value. Validation is skipped above `lengthMax` characters, where callers reject it anyway.
+ */
 export function jsonText(value: unknown, lengthMax = Number.POSITIVE_INFINITY): JsonText {
   try {
     const text = JSON.stringify(value) as string | undefined
@@ -34,21 +36,23 @@ export function jsonText(value: unknown, lengthMax = Number.POSITIVE_INFINITY): 
   }
 }
 
-/** Where the text of a value can have lost something: an object without fields, a null, or bytes by their numbers. */
+/** Matches JSON that may hide a lossy conversion: an empty object, a null, or a typed array with numeric keys. */
 const LOSSY = /\{\}|null|\{"0":/
 
-/** The first part that `text`, which JSON.stringify made of the value, does not tell; undefined: there is none. */
+/**
+ * Returns the first part of `value` that its serialization `text` does not represent, or undefined if nothing is lost.
+ */
 export function lostPart(value: unknown, text: string): { path: string; found: string } | undefined {
   if (!LOSSY.test(text)) return undefined
   try {
     return wrongPart(value, 0)
   } catch {
-    // A proxy, say: that it could be written is enough.
+    // Inspection can throw, for example on a proxy. Accept the value, because JSON.stringify succeeded.
     return undefined
   }
 }
 
-/** The path of the first BigInt, at which JSON.stringify stops. */
+/** Returns the path of the first BigInt in the value. A BigInt makes JSON.stringify throw. */
 function bigIntIn(value: unknown): string | undefined {
   const paths = new Map<unknown, string>()
   let found: string | undefined
@@ -66,7 +70,7 @@ function bigIntIn(value: unknown): string | undefined {
   return undefined
 }
 
-/** The first part that JSON can't express; the value was stringified before, so it has no cycle. */
+/** Finds the first part that JSON cannot represent. The value has already been stringified, so it has no cycles. */
 function wrongPart(value: unknown, depth: number): { path: string; found: string } | undefined {
   switch (typeof value) {
     case 'string':
@@ -107,14 +111,14 @@ function wrongPart(value: unknown, depth: number): { path: string; found: string
   return undefined
 }
 
-/** Dates are written as text, but an invalid one as null. */
+/** Detects an invalid Date, which JSON.stringify would turn into null. */
 function wrongDate(value: object): { path: string; found: string } | undefined {
   return value instanceof Date && Number.isNaN(value.getTime())
     ? { path: '', found: 'an invalid Date' }
     : undefined
 }
 
-/** Classes that are written as `{}`, whatever they contain. */
+/** Classes that JSON.stringify serializes as `{}` regardless of their contents. */
 const KINDS_WITHOUT_JSON = [
   Map,
   Set,
@@ -124,6 +128,6 @@ const KINDS_WITHOUT_JSON = [
   RegExp,
   Error,
   ArrayBuffer,
-  // Browsers have it on isolated pages only.
+  // Browsers define SharedArrayBuffer only on cross-origin isolated pages.
   ...(typeof SharedArrayBuffer === 'undefined' ? [] : [SharedArrayBuffer]),
 ] as const

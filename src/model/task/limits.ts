@@ -1,6 +1,7 @@
 /**
- * Limits of a handler in the whole mesh: how many of its runs go on at a time, and how many begin within a period; of all of them
- * together, or of each tenant. Every process that states a limit does so for all; the strictest holds.
+ * Parses and combines a handler's mesh-wide concurrency, rate and queue limits. A limit applies either to all runs of
+ * the handler or to each tenant. A limit that one process declares applies to every process, and the strictest limit
+ * wins.
  */
 
 import { invalid, unknownNames } from './options/invalid-input.ts'
@@ -38,7 +39,7 @@ export interface Bound {
   readonly waiting?: number | undefined
 }
 
-/** As processes tell each other: `all` for the runs of all tenants together, `tenant` for those of each. */
+/** The wire format of a handler's limits. `all` applies across tenants, and `tenant` applies to each tenant. */
 export interface HandlerLimit {
   readonly all?: Bound | undefined
   readonly tenant?: Bound | undefined
@@ -48,14 +49,14 @@ export const CONCURRENCY_MAX = 100_000
 const RATE_MAX = 1_000_000
 const PERIOD_MS_MIN = 100
 const PERIOD_MS_MAX = 31 * 86_400_000
-/** More would not all be in memory, where they are counted. */
+/** Maximum for the `waiting` limit. Waiting runs are counted in memory, and a longer queue would not fit there. */
 export const WAITING_MAX = 25_000
 const FIELDS = ['concurrency', 'rate', 'waiting', 'per']
 const LIMIT_TEXT =
   "an object { concurrency, rate, waiting, per }, like { concurrency: 5 } or { rate: '100/m', per: 'tenant' }"
 const RATE_TEXT = "a rate such as '100/m', '5/s' or '1000/12h', with a period from 100 ms to 31 days"
 
-/** Throws INVALID. */
+/** Parses the `limit` option, which is one limit or an array of limits. Throws INVALID. */
 export function handlerLimitOf(given: unknown, field = 'limit'): HandlerLimit {
   const list = Array.isArray(given) ? (given as readonly unknown[]) : [given]
   const limits = list.map((each, i) => limitOf(each, Array.isArray(given) ? `${field}[${i}]` : field))
@@ -87,7 +88,7 @@ function limitOf(given: unknown, field: string): HandlerLimit {
   return per === 'tenant' ? { tenant: bound } : { all: bound }
 }
 
-/** Reads '100/m'. Throws INVALID. */
+/** Parses a rate such as '100/m'. Throws INVALID. */
 function rateOf(text: unknown, field: string): Rate {
   const [, digits, period = ''] =
     /^\s*(\d{1,7})\s*(?:\/|\bper\b)\s*(\S.*)$/.exec(typeof text === 'string' ? text : '') ?? []
@@ -107,7 +108,7 @@ function isCount(value: unknown, max: number): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 1 && (value as number) <= max
 }
 
-/** What holds where all of these are stated; undefined: nothing does. */
+/** Combines limits by taking the strictest value of each field. Returns undefined if there are no limits. */
 export function strictest(limits: Iterable<HandlerLimit>): HandlerLimit | undefined {
   let all: Bound | undefined
   let tenant: Bound | undefined
@@ -133,7 +134,7 @@ export function stricterBound(a: Bound | undefined, b: Bound | undefined): Bound
   }
 }
 
-/** The one with fewer runs in the long run; of two that are alike the one with the shorter burst. */
+/** Returns the rate with the lower long-term average. On a tie, returns the rate that allows the smaller burst. */
 function stricterRate(a: Rate | undefined, b: Rate | undefined): Rate | undefined {
   if (a === undefined || b === undefined) return a ?? b
   const difference = a.max * b.periodMs - b.max * a.periodMs
@@ -141,7 +142,7 @@ function stricterRate(a: Rate | undefined, b: Rate | undefined): Rate | undefine
   return a.max <= b.max ? a : b
 }
 
-/** What came over a channel is a limit. */
+/** Validates a limit that was received from another thread or process. */
 export function isHandlerLimit(value: unknown): value is HandlerLimit {
   if (typeof value !== 'object' || value === null) return false
   const { all, tenant } = value as HandlerLimit
@@ -170,7 +171,7 @@ const UNITS = [
   [1, 'ms'],
 ] as const
 
-/** As users write it. */
+/** Formats a rate in the syntax of the `rate` option, such as '100/m'. */
 export function rateText({ max, periodMs }: Rate): string {
   const [ms, unit] = UNITS.find(([ms]) => periodMs % ms === 0) ?? [1, 'ms']
   const count = periodMs / ms

@@ -1,4 +1,7 @@
-/** A time of which a store has lost the changes: its server, or its disk in a power cut, came back without them, and was written on. */
+/**
+ * Describes data loss in a storage backend. The database or disk came back without its latest writes, for example after
+ * a power failure, and has accepted new writes since.
+ */
 
 /**
  * A period of data loss. The disk or database lost the writes made in this period, for example in a power

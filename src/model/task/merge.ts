@@ -1,18 +1,20 @@
 /**
- * Merges changes into records, for replay and replication. Every rule is a join: the same changes give the same record in
- * any order (those of one actor in the order of their dots), and a repeated change has no effect.
+ * Merges changes into task records during journal replay and replication. A record is a CRDT. Changes can be applied in
+ * any order, provided that each actor's changes stay in sequence, and applying a change twice has no effect.
  *
- * - A greater life replaces a lesser one completely. If the two were created concurrently, engine/runs/reconciliation.ts writes the
- *   users' changes of the lesser one again.
- * - Definition, pause and cancel are registers: the greater version wins. A cancel is above or below each definition.
- * - The times are of one version: a greater one replaces them, within one they only grow. Of other versions `closed` is
- *   kept.
- * - Of two states of a run the greater wins (see compareRuns): an end beats no end, a completion beats every other end, and
- *   a later retry round beats the result of an earlier one.
+ * - A higher generation (`life`) completely replaces a lower one. If the two were created concurrently,
+ *   engine/runs/reconciliation.ts reapplies the user changes of the lower generation.
+ * - The definition, the pause flag and the cancellation are last-writer-wins registers. A cancellation takes effect
+ *   only if its version is higher than the definition's.
+ * - The schedule position (`Times`) belongs to one definition version. A higher version replaces the position, and
+ *   within a version its fields only increase. For other versions, only the `closed` watermark is retained.
+ * - Conflicting states of a run are ordered by `compareRuns`. A final state beats an open state, a completion beats
+ *   every other final state, and a later retry round beats an earlier one.
  *
- * A merge removes nothing, neither runs that `closed` ended (see isClosed) nor those that ended by themselves: they stay in
- * the record until a caller that knows that no further changes of them can come prunes it. A run that one of two records has
- * pruned is not open in the other any more. A dropped record may be used as a base again, as a greater version may come late.
+ * Merging never deletes finished runs, including runs that the `closed` watermark ended (see isClosed). A caller prunes
+ * them once it knows that no more changes for them can arrive. If one of two merged records has pruned a run, that run
+ * no longer counts as open in the other. A dropped record can still be a merge base, because a higher version may
+ * arrive late.
  */
 
 import type { Change, Times } from './change.ts'
@@ -25,7 +27,7 @@ export type Merged<R extends Run> =
   | { readonly kind: 'record'; readonly record: TaskRecord<R> }
   /** The task has ended. */
   | { readonly kind: 'dropped'; readonly record: TaskRecord<R> }
-  /** The change has nothing new, or there is no record for it. */
+  /** The change was already applied, or there is no matching record. */
   | { readonly kind: 'none' }
 
 const NONE: { readonly kind: 'none' } = { kind: 'none' }
@@ -56,8 +58,8 @@ export function applyChange<R extends Run>(
     record.definedN = n
   } else if (record === undefined || change.life !== record.life) return NONE
   const version = versionOf(change, record, actor)
-  // Two actors created the same life, and only one knew of an earlier life: the runs must not share ids with those of that
-  // one.
+  // Two actors may create the same generation while only one knows of an earlier generation. Clearing `firstLife` keeps
+  // the new run ids distinct from those of the earlier generation.
   if (definition !== undefined && !change.firstLife) record.firstLife = false
   if (definition !== undefined) takeDefinition(record, definition, version, n, compareActors)
   if (change.register !== undefined) takeRegister(record, change.register, options)
@@ -72,8 +74,8 @@ export function applyChange<R extends Run>(
 }
 
 /**
- * Merges two stores' copies of one record: the result includes every change that either includes. Of two lives the greater
- * remains. `into` is changed and returned, unless it has the lesser life.
+ * Merges two replicas of a record, so that the result includes every change that either includes. Modifies and returns
+ * `into`. If the generations differ, returns the record with the higher generation unchanged.
  */
 export function mergeRecords<R extends Run>(
   into: TaskRecord<R>,
@@ -84,7 +86,7 @@ export function mergeRecords<R extends Run>(
   const { range } = into
   if (!other.firstLife) into.firstLife = false
   const isSame = isSameFirst(into, into.definition, other, other.definition)
-  // Before the definition: a version that loses takes its times and runs with it, as with any change.
+  // Merge the definition first, because the winning version determines which schedule position and runs are current.
   takeDefinition(into, other.definition, other.version, other.definedN, compareActors)
   // Two definitions from one request are one version, so changes of either apply to both.
   const theirs = isSame ? into.version : other.version
@@ -98,7 +100,7 @@ export function mergeRecords<R extends Run>(
   }
   const { next, fired, lastAt, closed, ended } = other
   takeTimes(into, { next, fired, lastAt, closed }, ended, timesVersion, compareActors)
-  // Before the dots are united, while they show which of the other's runs each record knew.
+  // Do this before merging the dots, while they still show which of the other's run states each record has seen.
   const pruned = into.runs.filter(run => !isRunEnd(run.state) && hasPruned(other, run))
   const knowsAll = includesAll(into, other) ? 'ours' : includesAll(other, into) ? 'theirs' : undefined
   const said = other.runs.filter(run => !hasPruned(into, run))
@@ -118,37 +120,37 @@ function includesAll(record: TaskRecord, { dots }: TaskRecord): boolean {
 }
 
 /**
- * True if the record included this state of the run and no longer has the run: it has ended, and all stores knew its end. A
- * state without a change can't have been included.
+ * Returns true if the record has seen this run state but no longer contains the run. The run was then pruned, because
+ * it had finished on all replicas. A state with `n === 0` was never journaled, so the record cannot have seen it.
  */
 function hasPruned(record: TaskRecord, { instant, manual, actor, n }: Run): boolean {
   if (n === 0 || !record.includes(actor, n)) return false
   return !record.runs.some(run => run.instant === instant && run.manual === manual)
 }
 
-/** The task has nothing left to run: its record is kept only until all stores have its end. */
+/** Returns true if the task has nothing left to run. Its record is retained only until all replicas know this. */
 export function hasEnded(record: TaskRecord): boolean {
   return record.cancelled || (record.ended && record.timesVersion === undefined && !record.hasAskedRun)
 }
 
 const NO_TIMES: Times = { next: NOT_YET, fired: 0, lastAt: NOT_YET, closed: NOT_YET }
 
-/** An end that no other store gets is written without times: those of a one-shot follow from its run. */
+/** Derives a one-off task's final schedule position from its run. A final change omits it unless it is replicated. */
 function timesOfEnd({ definition }: TaskRecord, { runs: [run] }: Change): Times {
   if (definition.recurring || run === undefined || run.manual) return NO_TIMES
   return { ...NO_TIMES, fired: 1, lastAt: run.instant }
 }
 
-/** The version of the change's times, runs and end. */
+/** Returns the definition version that the change applies to. */
 function versionOf(change: Change, record: TaskRecord, actor: number): Version {
   const { version } = change
   if (version !== undefined) return version.actor === WRITER ? { ...version, actor } : version
-  // An actor's own first version came before this change: if it isn't the current one, it has lost.
+  // The change implies its actor's first version, which was applied earlier. That version is current or superseded.
   const isAtHand = record.rev === 1 && (record.actor === actor || record.definition.isGenerated)
   return isAtHand ? record.version : SOME_FIRST
 }
 
-/** One request that reached two owners: as the id was generated, both made the same definition. */
+/** Returns true if both definitions come from one request that reached two owners. A generated id proves this. */
 function isSameFirst(a: Version, { isGenerated }: Definition, b: Version, other: Definition): boolean {
   return a.rev === 1 && b.rev === 1 && isGenerated && other.isGenerated
 }
@@ -183,7 +185,7 @@ function takeDefinition<R extends Run>(
   growTimes(record, { ...NO_TIMES, next: definition.at }, false)
 }
 
-/** Keeps how far a version other than that of the times is closed. */
+/** Raises the `closed` watermark of a version other than the version of the record's schedule position. */
 function rememberClosed(
   record: TaskRecord,
   version: Version,
@@ -198,7 +200,7 @@ function rememberClosed(
   record.closedBefore = [...others, { version: of, closed }]
 }
 
-/** How far a version other than that of the times is closed. */
+/** Returns the `closed` watermark that `rememberClosed` stored for a version. */
 function closedOf(record: TaskRecord, version: Version, compareActors: CompareActors): number {
   for (const each of record.closedBefore) {
     if (compareVersions(each.version, version, compareActors) === 0) return each.closed
@@ -206,7 +208,10 @@ function closedOf(record: TaskRecord, version: Version, compareActors: CompareAc
   return NOT_YET
 }
 
-/** A run's version as it is kept: undefined for the current one. Replaced first versions are not told apart. */
+/**
+ * Returns the value for `run.version`: undefined for the current version, and SOME_FIRST for any superseded first
+ * version.
+ */
 function stampOf(version: Version, record: TaskRecord, compareActors: CompareActors): Version | undefined {
   const order = compareVersions(version, record, compareActors)
   if (order === 0) return undefined
@@ -259,7 +264,7 @@ function growTimes(record: TaskRecord, times: Times, ended: boolean): void {
   if (ended) record.ended = true
 }
 
-/** A run that is no longer there has ended, and needs none. */
+/** Merges new steps into their run. If the run is missing, it has finished and no longer needs the steps. */
 function takeSteps(record: TaskRecord, { instant, manual, steps }: Run): void {
   const run = record.runs.find(each => each.instant === instant && each.manual === manual)
   if (run === undefined || steps === undefined) return
@@ -268,8 +273,8 @@ function takeSteps(record: TaskRecord, { instant, manual, steps }: Run): void {
 }
 
 /**
- * Takes a state of a run into the record, if it is the greater one. `change` is modified, and may be kept. `knowsAll`: it is of another
- * copy, and that one or ours has all changes of the other.
+ * Merges a run state into the record. `change` is modified, and the record may retain parts of it. When two replicas
+ * are merged, `superset` names the replica, if any, that includes all changes of the other.
  */
 export function takeRun<R extends Run>(
   record: TaskRecord<R>,
@@ -287,13 +292,13 @@ export function takeRun<R extends Run>(
     run = options.makeRun(record, instant, manual)
     record.addRun(run)
   } else {
-    // Steps are kept whichever state counts: a handler that is entered again must not repeat them.
+    // Merge the steps no matter which state wins, because a replayed handler must not repeat them.
     if (change.steps !== undefined && run.steps !== undefined) {
       const isOursLater = run.steps.generation > change.steps.generation
       run.steps.merge(change.steps, knowsAll === (isOursLater ? 'ours' : 'theirs'))
     }
     const order = compareRuns(change, run, record, options.compareActors)
-    // Equal states are from one actor, and the other record may have its earlier one.
+    // Tied states come from the same actor, so the sequence number decides which is newer.
     if (order < 0 || (order === 0 && change.actor === run.actor && change.n < run.n)) {
       run.steps ??= change.steps
       return
@@ -316,9 +321,11 @@ export function takeRun<R extends Run>(
 }
 
 /**
- * Compares two states of one run: the greater wins; of equal ones, which are from one actor, the later. Ends are compared by
- * their instant and actor, which they have anyway. Before all that comes the epoch of a strict run's claim: what an earlier one says has
- * never counted, or is known to whoever made the later one.
+ * Orders two states of the same run. A positive result means that `a` wins, and 0 means a tie between states of one
+ * actor. Equal final states are ordered by end time and actor.
+ *
+ * The claim epoch of a strict run takes precedence over everything else. A state from an earlier epoch was either never
+ * committed or is known to the node that made the later claim.
  */
 function compareRuns(a: Run, b: Run, record: TaskRecord, compareActors: CompareActors): number {
   const epochs = epochOf(a.fence) - epochOf(b.fence)
@@ -328,7 +335,7 @@ function compareRuns(a: Run, b: Run, record: TaskRecord, compareActors: CompareA
     return -compareStamps(a, b, compareActors)
   }
   const [one, other] = [a.version ?? record, b.version ?? record]
-  // Replaced first versions are not told apart, and share the run's id.
+  // First versions are not compared, because they share the run id and are indistinguishable once superseded.
   if (one.rev > 1 || other.rev > 1) {
     const order = compareVersions(one, other, compareActors)
     if (order !== 0) return order
@@ -336,7 +343,7 @@ function compareRuns(a: Run, b: Run, record: TaskRecord, compareActors: CompareA
   if (a.retryRound !== b.retryRound) return a.retryRound - b.retryRound
   const isEnd = isRunEnd(a.state)
   if (isEnd !== isRunEnd(b.state)) return isEnd ? 1 : -1
-  // Attempts that were given back had begun, too.
+  // Requeued attempts also count as progress, because they had started.
   const [begun, others] = [a.attempt + a.returned, b.attempt + b.returned]
   if (begun !== others) return begun - others
   if (a.state !== b.state) return RANK[a.state] - RANK[b.state]
@@ -347,7 +354,9 @@ function compareStamps(a: Run, b: Run, compareActors: CompareActors): number {
   return a.endedAt === b.endedAt ? compareActors(a.actor, b.actor) : a.endedAt - b.endedAt
 }
 
-/** Open states in the order of an attempt; of ends the more definite is the greater. */
+/**
+ * Merge precedence of run states. Open states follow the order of an attempt. More definite final states rank higher.
+ */
 const RANK: Readonly<Record<RunState, number>> = {
   running: 0,
   waiting: 0.5,

@@ -1,10 +1,10 @@
 /**
- * Misfire: the fate of instants that passed while no node fired them, or no worker ran them. It is decided from the stored record
- * alone, so that each owner decides the same.
+ * Misfire handling decides what happens to occurrences that became due while no node or worker was available. The
+ * decision depends only on the stored record, so every owner reaches the same result.
  *
- * An instant is missed when it is late by more than the policy says, or when the one after it has come as well: else a task of
- * each second would have a minute of its runs at once. A busy engine serves several short intervals at one wake-up, and misses
- * none of them.
+ * An occurrence is missed if it is later than the policy allows, or if the next occurrence is also due. Without the
+ * second rule, a task that runs every second could start a minute's worth of runs together. A short grace period lets a
+ * busy engine serve several short intervals in one wake-up without missing any.
  */
 
 import { type Policy, PRECISION_MS, type Precision } from './policy.ts'
@@ -12,32 +12,32 @@ import { NEVER } from './record.ts'
 import type { Recurrence } from './schedule/recurrence.ts'
 
 export interface CatchUp {
-  /** To be carried out now, oldest first. */
+  /** The occurrences to run now, oldest first. */
   readonly run: readonly number[]
-  /** How many are passed over. Counted up to MISSED_COUNT_MAX. */
+  /** The number of skipped occurrences, counted up to MISSED_COUNT_MAX. */
   readonly missed: number
-  /** The latest instant that was reached. */
+  /** The latest occurrence that has become due. */
   readonly lastAt: number
-  /** The first instant after now, or NEVER. */
+  /** The first future occurrence, or NEVER. */
   readonly next: number
 }
 
-/** Instants that passed without a run. */
+/** A span of occurrences that passed without a run. */
 export interface Missed {
   readonly count: number
   readonly from: number
   readonly to: number
-  /** The last missed occurrence, if the misfire policy runs the ones from there up to `to`. */
+  /** The last occurrence without a run. Set if the misfire policy runs the later occurrences up to `to`. */
   readonly lastWithoutRun?: number | undefined
   /** After a long gap: no occurrence from `from` up to, but not including, this time has a run (engine/runs/clock-rewind.ts). */
   readonly until?: number | undefined
-  /** For people. */
+  /** A human-readable reason. */
   readonly why: string
-  /** Of the reason that `explain` gives, if it is neither a pause nor a misfire. */
+  /** The reason code for `explain`. Set only if the cause is neither a pause nor a misfire. */
   readonly code?: string
 }
 
-/** Beyond this, missed instants are not counted one by one. */
+/** Counting missed occurrences stops at this number. */
 export const MISSED_COUNT_MAX = 10_000
 const WINDOWS_MS = [
   1000,
@@ -49,10 +49,12 @@ const WINDOWS_MS = [
   10 * 366 * 86_400_000,
 ]
 
-/** Lateness that no instant is missed for, whatever follows it, ms: a sleep may be that long, and a pause of the machine. */
+/**
+ * Grace period before a due successor makes an occurrence count as missed. It covers timer sleeps and machine pauses.
+ */
 const ON_TIME_MS = 1000
 
-/** `following`: the instant after it, as far as that is known; what is due at `instant` is served now. */
+/** Returns true if the occurrence at `instant` counts as missed now. `following` is the next occurrence, if known. */
 export function isMissed(
   instant: number,
   following: number,
@@ -66,7 +68,7 @@ export function isMissed(
 
 const onTimeMs = (precision: Precision): number => Math.max(ON_TIME_MS, PRECISION_MS[precision])
 
-/** `next` is the first instant that was not reached in time; it is at or before `now`. */
+/** Applies the misfire policy. `next` is the first overdue occurrence, and must not be after `now`. */
 export function catchUp(
   recurrence: Recurrence,
   next: number,
@@ -77,13 +79,14 @@ export function catchUp(
   const latest = latestUpTo(recurrence, next, now, wanted)
   const lastAt = latest.at(-1) as number
   const following = recurrence.next(lastAt) ?? NEVER
-  // The latest may have come just now, and is not missed. Of an interval within `afterMs` every latest instant would be such a one.
+  // Even `skip` runs the latest occurrence if it is on time. With an interval of at most `afterMs`, the latest
+  // occurrence would always qualify, so a shorter grace period applies.
   const graceMs = following - lastAt > misfire.afterMs ? misfire.afterMs : onTimeMs(precision)
   const run = misfire.kind === 'skip' && now - lastAt > graceMs ? [] : latest
   return { run, missed: countUpTo(recurrence, next, now) - run.length, lastAt, next: following }
 }
 
-/** All instants in [first, now]; `first` is one of them. */
+/** Returns the count and bounds of the occurrences in [first, now]. `first` must be an occurrence. */
 export function passedUpTo(
   recurrence: Recurrence,
   first: number,
@@ -93,7 +96,10 @@ export function passedUpTo(
   return { count: countUpTo(recurrence, first, now), from: first, to }
 }
 
-/** The latest `count` instants in [first, now], oldest first: looks back through growing windows, so it is quick after years. */
+/**
+ * Returns the latest `count` occurrences in [first, now], oldest first. The search looks back through growing windows,
+ * so it stays fast after a gap of years.
+ */
 export function latestUpTo(recurrence: Recurrence, first: number, now: number, count: number): number[] {
   for (const window of WINDOWS_MS) {
     const from = now - window
@@ -105,7 +111,7 @@ export function latestUpTo(recurrence: Recurrence, first: number, now: number, c
   return found.length < count ? [first, ...found] : found
 }
 
-/** The latest `count` instants in (from, now]. */
+/** Returns the latest `count` occurrences in (from, now]. */
 function instantsAfter(recurrence: Recurrence, from: number, now: number, count: number): number[] {
   const found: number[] = []
   for (let at = recurrence.next(from); at !== undefined && at <= now; at = recurrence.next(at)) {

@@ -1,6 +1,6 @@
 /**
- * Copies that are missing, for alerts and for the log. Nodes that are started again one after the other, as in a deploy, leave copies missing for
- * as long as that takes, and are no reason to tell anybody: so it counts how long one and the same node has been away.
+ * Tracks under-replication for alerts and the log. A rolling restart leaves replicas missing throughout, but should not
+ * raise an alert. The duration is therefore measured separately for each unreachable node.
  */
 
 import type { MeshView } from './views.ts'
@@ -12,10 +12,10 @@ interface MissingCopies {
 }
 
 export class CopiesWatch {
-  /** By the start of each node that is away; '' if none is: since when. */
+  /** When each node incarnation was first seen as unreachable. The key '' is used while all nodes are live. */
   #since: ReadonlyMap<string, number> = new Map()
 
-  /** To be called now and then. Undefined: none are missing. */
+  /** Call this periodically. Returns undefined if every range is fully replicated. */
   look(mesh: MeshView | null, now: number): MissingCopies | undefined {
     if (mesh === null || mesh.ranges.belowReplicas === 0) {
       this.#since = new Map()

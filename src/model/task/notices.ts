@@ -1,7 +1,7 @@
 /**
- * Notices: what the end of a run has to tell other tasks, in whichever range these lie. A notice is a small task of its own, made with the end
- * of the run or not at all, and delivered like any follow-up. No worker gets it: the owner of its range carries it out, and drops it
- * in the same commit.
+ * A notice is an internal message from one task to another, which may be in a different range. Each notice is a small
+ * hidden task. It is committed atomically with the event that it reports, and is delivered like a follow-up. A notice
+ * never reaches a worker. The owner of the target range applies and deletes it in one commit.
  */
 
 import { ByteWriter } from '../../lib/bytes.ts'
@@ -11,8 +11,13 @@ import { callerOf, hashText } from './derived-ids.ts'
 import type { Skip } from './schedule/schedule.ts'
 
 /**
- * Users' names have no slash. `child`: a child task has ended. `cancel`: nobody waits for the task any more. `sweep`: pieces of a run may go.
- * `inherit`: see inheritance.ts. `inquiry`: a parent asks a child to repeat its end.
+ * The reserved handler names of notices. User-defined names cannot contain a slash.
+ *
+ * - `child`: a child task has ended.
+ * - `cancel`: the parent no longer waits for the task.
+ * - `sweep`: the result chunks of a run can be deleted.
+ * - `inherit`: restores a user's change that a merge discarded (inheritance.ts).
+ * - `inquiry`: a parent asks a child to resend its outcome.
  */
 const NAMES = {
   child: '/child',
@@ -25,24 +30,24 @@ const SLASH = 47
 
 export interface ChildNotice {
   readonly parent: ParentRun
-  /** The id of the child; earlier versions do not say it. */
+  /** The id of the child task. Older releases omit this field. */
   readonly id?: string
   readonly ok: boolean
-  /** JSON of the result, or of the error; absent: undefined. */
+  /** The result or error as JSON. Absent if the result is `undefined`. */
   readonly body?: string | undefined
-  /** It has failed, and can be started again. */
+  /** Set if the child has failed permanently and can be retried manually. */
   readonly isDead?: true
   /** The retry round of the failure. Absent means 0. */
   readonly round?: number
   /** The parent's key for this child in the attempt that retried it. */
   readonly retriedAs?: string | undefined
-  /** The notice answers an inquiry, so the parent may have this end already. */
+  /** Set if the notice responds to an inquiry, in which case the parent may already have this outcome. */
   readonly isAnswer?: true
 }
 
 /**
- * A user's change that a merge has lost. `against`: the hlc of the version that has overridden the change (overridden.ts). It makes the
- * notice distinct if the same change is overridden again.
+ * A user's change that a merge discarded. `against` is the HLC timestamp of the overriding version (overridden.ts). It
+ * gives the notice a new id if the same change is overridden again.
  */
 export type Inheritance =
   | { readonly kind: 'cancel'; readonly hlc?: number; readonly against?: number }
@@ -69,7 +74,7 @@ export function isInheritance({ name }: Pick<Definition, 'name'>): boolean {
   return name === NAMES.inherit
 }
 
-/** An owner of an earlier release reads this notice as the end of a child of no run, and drops it. */
+/** Encodes an `inherit` notice. Older releases read it as a child outcome for a nonexistent run, and discard it. */
 export function writeInheritance(
   task: string,
   life: number,
@@ -92,10 +97,11 @@ export function isInquiry({ name }: Pick<Definition, 'name'>): boolean {
 }
 
 /**
- * Concurrent generations of an at-least-once parent share their children, and a child reports its end only once. A generation whose
- * request for a child has had no effect therefore asks for that end. Returns nothing for a task without a parent.
+ * Builds the notice that asks a child task to resend its outcome, or nothing if the task has no parent. Concurrent
+ * generations of an at-least-once parent share their children, and a child reports only once. A generation that finds
+ * its child already created must therefore ask for the outcome.
  *
- * An owner of an earlier release reads the notice as the end of a child of no run, and drops it.
+ * Older releases read the notice as a child outcome for a nonexistent run, and discard it.
  */
 export function inquiriesFor({ id, extras }: Definition, now: number): Uint8Array[] {
   const inquirer = extras?.parent
@@ -121,17 +127,20 @@ export function isSweep({ name }: Pick<Definition, 'name'>): boolean {
   return name === NAMES.sweep
 }
 
-/** The sweep of that run, at `at`; `child` is the id that its clean-up has. To an owner of an earlier version it is the end of a child of no run. */
+/**
+ * Encodes a notice that deletes the run's result chunks at time `at`. `run.child` is the id of the run's cleanup task.
+ * Older releases read the notice as a child outcome for a nonexistent run.
+ */
 export function writeSweep(run: Omit<ParentRun, 'life'>, from: string, now: number, at: number): Uint8Array {
   return writeNotice('sweep', run.task, from, now, { parent: { ...run, life: -1 }, ok: false }, at)
 }
 
-/** The task that the notice is for. */
+/** Extracts the target task's id from the id of a notice. */
 export function targetOf(id: string): string {
   return id.slice(0, id.indexOf(NOTICE_MARK))
 }
 
-/** The definition of a notice to the task. `from`: names what it tells, since each is told once. */
+/** Encodes the definition of a notice to `target`. Notices with the same `dedupKey` are delivered only once. */
 export function writeNotice(
   kind: keyof typeof NAMES,
   target: string,

@@ -19,7 +19,7 @@ export interface Conflict {
   readonly definitions: readonly Definition[]
 }
 
-/** To be called before the change is applied. */
+/** Detects a conflict between a record and an incoming change. Call this before applying the change. */
 export function conflictWithChange(record: TaskRecord, change: Change): Conflict | undefined {
   const { life, definition, version, register } = change
   if (life !== record.life) return undefined
@@ -29,7 +29,7 @@ export function conflictWithChange(record: TaskRecord, change: Change): Conflict
   return conflictOf(record.cancelled, isConcurrent ? [record.definition, definition] : [])
 }
 
-/** To be called before the two copies are merged. */
+/** Detects a conflict between two replicas of a record. Call this before merging them. */
 export function conflictWithCopy(a: TaskRecord, b: TaskRecord): Conflict | undefined {
   if (a.life !== b.life) return undefined
   const isConcurrent = !a.includes(b.actor, b.definedN) && !b.includes(a.actor, a.definedN)
@@ -47,14 +47,17 @@ export function overriddenNotices(record: TaskRecord, conflict: Conflict, now: n
   if (conflict.hasCancel && cancelVersion !== undefined && wasScheduledBefore(record, cancelVersion.hlc))
     return [writeInheritance(id, life, { kind: 'cancel', hlc: cancelVersion.hlc, against: hlc }, now)]
   const skips = conflict.definitions.flatMap(loser => {
-    // A winner that only has fewer skips has taken them back.
+    // If the winning definition differs only by having fewer skips, the user removed those skips deliberately.
     const isUndo = shareRequest(loser, definition) && missingSkips(definition, loser).length === 0
     return isUndo ? [] : missingSkips(loser, definition)
   })
   return skips.length === 0 ? [] : [writeInheritance(id, life, { kind: 'skips', skips, against: hlc }, now)]
 }
 
-/** A skip keeps the time of the `schedule` call. A call after a cancel creates the task again, so that cancel stays overridden. */
+/**
+ * Returns true if the task's `schedule()` call preceded `hlc`. Adding a skip does not change the time of that call. A
+ * `schedule()` call after a cancellation recreates the task, so that cancellation must stay overridden.
+ */
 export function wasScheduledBefore({ definition }: TaskRecord, hlc: number): boolean {
   return definition.madeAt < hlc / 1000
 }

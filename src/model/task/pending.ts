@@ -6,7 +6,9 @@ import type { TaskView } from './views.ts'
 /** The default `keyTtl`: how long an ended task is retained for its key, ms. */
 export const KEY_TTL_MS = 86_400_000
 
-/** Triggering such a task runs it twice, because a trigger neither moves nor wakes the run that is pending. */
+/**
+ * Returns true for an unfinished one-off task. Triggering such a task runs it twice, because the pending run remains.
+ */
 export function isPendingOneShot({ schedule, state }: Pick<TaskView, 'schedule' | 'state'>): boolean {
   return schedule.kind === 'at' && !TASK_ENDS.includes(state)
 }
@@ -17,7 +19,7 @@ interface ListFilter {
   readonly key?: string | undefined
 }
 
-/** The task has ended, needs no attention, and was not asked for by its state, tag or key. */
+/** Returns true if listings hide the task: it has ended, is not dead, and the filter has no state, tag or key. */
 export function isHiddenAsEnded({ state }: Pick<TaskView, 'state'>, filter: ListFilter): boolean {
   return (
     state !== 'dead' && TASK_ENDS.includes(state) && (filter.state ?? filter.tag ?? filter.key) === undefined

@@ -1,7 +1,7 @@
 /**
- * How a task is run: guarantee, retry, timeout and so on. A policy is a plain value; fields that a user left out have the
- * value of DEFAULT_POLICY, or of the profile of the node that created the task (written out by then, so that a task means
- * the same on every node).
+ * A policy holds a task's execution options, such as its guarantee, retries and timeout. Omitted options come from the
+ * profile of the creating node, or else from DEFAULT_POLICY. Profile values are stored with the task, so the task
+ * behaves the same on every node.
  */
 
 import type { RetryPolicy } from './retry.ts'
@@ -110,12 +110,12 @@ export interface KeepPolicy {
   readonly runs?: number | undefined
 }
 
-/** Its runs are claimed before they begin. */
+/** Returns true for at-most-once and exactly-once tasks, whose runs must be claimed before they start. */
 export function isStrict({ guarantee }: Pick<Policy, 'guarantee'>): boolean {
   return guarantee !== 'at-least-once'
 }
 
-/** Stored tasks leave out fields with these values, so they never change. */
+/** These values must never change, because stored tasks omit every field that has its default value. */
 export const DEFAULT_POLICY: Policy = Object.freeze({
   guarantee: 'at-least-once',
   precision: 'normal',
@@ -127,10 +127,10 @@ export const DEFAULT_POLICY: Policy = Object.freeze({
   tags: Object.freeze([]) as readonly string[],
 })
 
-/** How late a fire may be, ms, when batching makes it cheaper. */
+/** How long each precision class lets the engine delay a timer for batching. */
 export const PRECISION_MS: Readonly<Record<Precision, number>> = { high: 100, normal: 1000, low: 10_000 }
 
-/** JSON of the differences from the default, '' if there are none. */
+/** Returns the JSON of the fields that differ from DEFAULT_POLICY, or '' if there are none. */
 export function policyText(policy: Partial<Policy>): string {
   const differing = Object.entries(policy).filter(([field, value]) => {
     const usual = DEFAULT_POLICY[field as keyof Policy]
@@ -151,7 +151,7 @@ export function policyText(policy: Partial<Policy>): string {
  */
 export type Profile = 'performance' | 'balanced' | 'economy'
 
-/** performance: exactly once and ±100 ms; balanced: at least once and ±1 s; economy: at most once and ±10 s. */
+/** The policy fields that each profile overrides. */
 export const PROFILES: Readonly<Record<Profile, Partial<Policy>>> = {
   performance: { precision: 'high', guarantee: 'exactly-once' },
   balanced: {},

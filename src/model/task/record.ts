@@ -1,21 +1,24 @@
 /**
- * The record of a task in its store: the definition register with its version, the open runs, `closed`, and the stored next
- * instant. It changes only by changes (task/change), which go to the journal and the replicas; the same changes give the
- * same record.
+ * The state of a task: its versioned definition, its schedule position and its runs. Every modification is journaled
+ * and replicated as a change (change.ts), and the same changes always produce the same record.
  *
- * - `life` tells apart an id's lives: an ended id that is created again starts a new life, so that the completion of an
- *   earlier life does not end it. It is the creation instant in ms, or one more than the life before.
- * - The version of the definition is (life, rev, hlc, actor); rev grows with each replace. A cancel has a version in the
- *   same order: it cancels every definition below it. `paused` is a register of its own, since a pause does not depend on
- *   the definition: of a simultaneous pause and replace both hold.
- * - `next`, `fired`, `lastAt`, `closed` and `ended` are of one version, and start again with the next. `closed`: every
- *   scheduled occurrence of this version up to this instant has ended.
- * - `next` is stored, never recomputed from now, as tzdata differ and clocks jump. It only grows within a version; a `next`
- *   at or below `lastAt` was reached, and the following one is known when its run ends (every, after completion).
- * - `dots`: actor -> n of the last change included, so that replay skips changes that the record already has.
+ * - `life` is the task's generation. Reusing the id of an ended task starts a new generation, so a late completion of
+ *   the old task cannot end the new one. The value is the creation time in ms, raised if necessary to exceed the
+ *   previous generation.
+ * - The definition's version is (life, rev, hlc, actor), and `rev` increases with each replacement. A cancellation has
+ *   a version in the same order and cancels every lower definition. `paused` is versioned separately, so a concurrent
+ *   pause and replacement both take effect.
+ * - The schedule position (`next`, `fired`, `lastAt`, `closed` and `ended`) belongs to one version, and is reset by the
+ *   next version.
+ * - `closed` is a watermark. Every scheduled occurrence of the version up to that time has finished.
+ * - `next` is stored and never recomputed from the current time, because tzdata versions differ and clocks jump. It
+ *   only increases within a version. If `next <= lastAt`, the following occurrence is unknown until the current run
+ *   ends (`from: 'completion'`).
+ * - `dots` is a version vector with each actor's last applied sequence number. Replay uses it to skip changes that the
+ *   record already includes.
  *
- * Numbers that may be large get their first value in a constructor. One that has it in its declaration V8 keeps in a box of its own in each
- * object, and the first large one in such a field throws away all code that was compiled for the class.
+ * Fields that may hold large numbers are initialized in the constructor. With a field initializer, V8 would box the
+ * value in every object, and the first large value would deoptimize all code compiled for the class.
  */
 
 import type { Definition } from './definition.ts'
@@ -24,39 +27,43 @@ import { isCleanUp } from './steps/notes.ts'
 import type { Steps } from './steps.ts'
 import { type Dot, SOME_FIRST, type Version } from './versions.ts'
 
-/** No instant: nothing more is scheduled. */
+/** A timestamp later than all others. As a due time, it means that nothing is scheduled. */
 export const NEVER = Number.POSITIVE_INFINITY
-/** Before every instant. */
+/** A timestamp earlier than all others. */
 export const NOT_YET = Number.NEGATIVE_INFINITY
 
 export const NO_BYTES: Uint8Array = new Uint8Array(0)
 
-/** The run of one occurrence, as it is stored. */
+/** The stored state of one run. `instant` is its scheduled time, and `manual` marks a run that a user triggered. */
 export class Run {
   readonly instant: number
   readonly manual: boolean
   state: RunState = 'queued'
-  /** Attempts started so far, of all retry rounds. */
+  /** The number of attempts started so far, across all retry rounds. */
   attempt = 0
-  /** How often it was started again after it had failed for good. */
+  /** How many times the run has been retried manually after a permanent failure. */
   retryRound = 0
-  /** Attempts of earlier retry rounds. */
+  /** The number of attempts made before the current retry round. */
   earlierAttempts = 0
-  /** Attempts that a worker gave back without starting them, after they were journaled; they don't count. */
+  /**
+   * Journaled starts that do not count as attempts, because the worker returned the run or the run resumed from a wait.
+   */
   returned = 0
-  /** While `retrying` or `waiting`: when it goes on. */
+  /** When a `retrying` or `waiting` run continues, in epoch ms. */
   retryAt: number
   startedAt: number
   endedAt: number
-  /** Strict tasks: the position of the claim in its range's log; grows with every attempt. */
+  /**
+   * The fencing token of a strict run, which is the position of its claim in the log. It increases with every attempt.
+   */
   fence: number
-  /** JSON: the result of a completed run, otherwise the latest error. */
+  /** The result of a completed run, or otherwise the latest error, as JSON. */
   body: Uint8Array = NO_BYTES
-  /** What its handler has done and waits for; undefined: it has no steps. */
+  /** The run's workflow steps, or undefined if it has none. */
   steps: Steps | undefined = undefined
-  /** The version of its definition; undefined: the current one. */
+  /** The definition version that the run belongs to. Undefined means the current version. */
   version: Version | undefined = undefined
-  /** The dot of the change with this state; n is 0 while there is none. */
+  /** The actor and sequence number of the change that wrote this state. `n` is 0 until the run is journaled. */
   actor = -1
   n = 0
 
@@ -85,56 +92,60 @@ export class TaskRecord<R extends Run = Run> {
   hlc = 0
   /** Index of the actor that wrote the definition's version. */
   actor = 0
-  /** The dot of that change is (actor, definedN); 0: there is none yet. */
+  /** The sequence number of the change that wrote the definition, or 0 if it has not been journaled yet. */
   definedN = 0
   paused = false
-  /** The version of `paused`; undefined: it was never set. */
+  /** The version of the `paused` flag, or undefined if the flag was never set. */
   pausedVersion: Version | undefined = undefined
-  /** The cancel is above the definition. */
+  /** True if `cancelVersion` is higher than the definition's version. */
   cancelled = false
   cancelVersion: Version | undefined = undefined
   next: number
-  /** Scheduled occurrences opened so far; a schedule's `max` counts these. */
+  /** The number of scheduled occurrences opened so far, which counts toward the schedule's `max`. */
   fired = 0
-  /** The latest scheduled instant that was reached. */
+  /** The time of the latest occurrence that has become due. */
   lastAt: number
   closed: number
   /** The task has ended in this version. */
   ended = false
-  /** The version of next, fired, lastAt, closed and ended, if its definition has not arrived yet. */
+  /** The version of the schedule position. Set only if the position arrived before the definition of that version. */
   timesVersion: Version | undefined = undefined
-  /** How far other versions are closed, for late changes of their runs. */
+  /** The `closed` watermarks of other versions, retained in case changes to their runs arrive late. */
   closedBefore: readonly Closed[] = NONE_CLOSED
-  /** Open runs, and ended ones above `closed`, in the order of their instants. */
+  /** The open runs, and the finished runs above the `closed` watermark, sorted by scheduled time. */
   runs: R[] = []
-  /** Recurring tasks: instants of ended runs that are still kept, oldest first. */
+  /** For a recurring task, the scheduled times of the finished runs whose results are retained, oldest first. */
   kept: number[] = NO_INSTANTS
-  /** Until when the record of an ended task is kept (keyed, or dead). NEVER: not ended, or not kept. */
+  /**
+   * When the retained record of an ended (keyed or dead) task is deleted. NEVER if the task is active or not retained.
+   */
   expiresAt: number
-  /** The dot of the latest actor; those of earlier ones, for a record from before this boot, are in pastDots. */
+  /** The version vector entry of the most recent actor. The entries of all other actors are in `pastDots`. */
   dotActor = -1
   dotN = 0
   pastDots: readonly Dot[] = NO_DOTS
 
-  // The place of this copy; neither stored nor replicated.
+  // The remaining fields are local bookkeeping. They are neither stored nor replicated.
 
-  /** The oldest journal segment with a change that the index does not have; 0: none (engine/store/memtable.ts). */
+  /** The oldest journal segment with a change that is not yet flushed to the index, or 0 (engine/store/memtable.ts). */
   segment = 0
   unspilledPrev: TaskRecord<R> | undefined = undefined
   unspilledNext: TaskRecord<R> | undefined = undefined
-  /** In a mesh: its index among the live or the ended records of its range (engine/store/memtable.ts). */
+  /** In a mesh, the record's index in its range's list of live or ended records (engine/store/memtable.ts). */
   slot = -1
-  /** While it is among the ended ones. */
+  /** Set while the record is in the memtable's list of ended records. */
   endedEntry: EndedEntry<R> | undefined = undefined
-  /** The due instant of its index entry (NEVER: without a due key); NaN: it is not in the index. */
+  /** The due time under which the index stores the record. NEVER means no due key, and NaN means not indexed. */
   indexedDue: number
-  /** Handle in the timing wheel; -1: not armed (engine/timers/record-timers.ts). */
+  /** The record's handle in the timing wheel, or -1 if no timer is armed (engine/timers/record-timers.ts). */
   timer: number
-  /** Calls that work on it: it stays in memory. */
+  /** The number of calls that are using the record. A pinned record is not evicted from memory. */
   pins = 0
-  /** Ended, or gone from the store: holders have to release it. */
+  /** True once the task has ended or left the store. Code that still references the record must release it. */
   gone = false
-  /** A follow-up that waits in the range of its run until the range of its id has it: it never starts here. */
+  /**
+   * True for a follow-up that is held in its parent run's range until delivery to its own range. This copy never runs.
+   */
   outbox = false
   /** Set only on a draft: the working copy of a strict record in a mesh (engine/store/drafts.ts). */
   tenure: Tenure | undefined = undefined
@@ -162,7 +173,7 @@ export class TaskRecord<R extends Run = Run> {
     const { runs } = this
     let at = runs.length
     while (at > 0 && (runs[at - 1] as R).instant > run.instant) at--
-    // A push would make room for 17, and most records have one; a literal V8 would soon make in the old generation.
+    // Most records have one run. push() would allocate 17 slots, and V8 would soon pretenure an array literal.
     if (runs.length === 0) this.runs = listOf(run)
     else runs.splice(at, 0, run)
   }
@@ -171,14 +182,14 @@ export class TaskRecord<R extends Run = Run> {
     return { rev: this.rev, hlc: this.hlc, actor: this.actor }
   }
 
-  /** Greater than every known version of the definition. */
+  /** A revision number higher than that of the definition and of any cancellation. */
   get nextRev(): number {
     return Math.max(this.rev, this.cancelVersion?.rev ?? 0) + 1
   }
 
-  /** Begins a new version of the definition. The existing runs are of the one before; the caller sets `lastAt`. */
+  /** Starts a new definition version. Existing runs stay with the previous version. The caller must set `lastAt`. */
   replace(definition: Definition, next: number, hlc: number, actor: number): void {
-    // As in the records that receive this change: a replaced first version is not told apart.
+    // Use SOME_FIRST for a superseded first version, as replicas do when they merge this change.
     const before = this.rev === 1 ? SOME_FIRST : this.version
     for (const run of this.runs) run.version ??= before
     this.rev = this.nextRev
@@ -214,8 +225,8 @@ export class TaskRecord<R extends Run = Run> {
   }
 
   /**
-   * A run that a user asked for (by hand, or a failed one again) has not ended. The actor that ended the task did not know
-   * of it: the task ends after it.
+   * True if a manually triggered or manually retried run is still open. An actor may have ended the task without
+   * knowing about this run, so the task stays alive until the run finishes.
    */
   get hasAskedRun(): boolean {
     for (const run of this.runs) if ((run.manual || run.retryRound > 0) && this.isOpen(run)) return true
@@ -227,8 +238,8 @@ export class TaskRecord<R extends Run = Run> {
   }
 
   /**
-   * True if `closed` of the run's version is at or above its instant. Runs by hand, and those started again since, are not
-   * closed by it.
+   * Returns true if the `closed` watermark of the run's version covers the run. The watermark never applies to manually
+   * triggered or manually retried runs.
    */
   isClosed(run: Run): boolean {
     const { version } = run
@@ -240,7 +251,7 @@ export class TaskRecord<R extends Run = Run> {
     return false
   }
 
-  /** actor -> n of the last change included. */
+  /** The version vector, which holds the sequence number of each actor's last applied change. */
   get dots(): readonly Dot[] {
     return this.dotActor < 0 ? this.pastDots : [...this.pastDots, { actor: this.dotActor, n: this.dotN }]
   }
@@ -252,10 +263,10 @@ export class TaskRecord<R extends Run = Run> {
     this.dotN = last?.n ?? 0
   }
 
-  /** True if this record includes the change n of the actor. */
+  /** Returns true if the actor's change with sequence number `n` has been applied to this record. */
   includes(actor: number, n: number): boolean {
     if (actor === this.dotActor) return this.dotN >= n
-    // A loop over a frozen array makes garbage.
+    // Return early, because iterating over the frozen empty array would allocate.
     if (this.pastDots.length === 0) return false
     for (const dot of this.pastDots) if (dot.actor === actor) return dot.n >= n
     return false
@@ -275,13 +286,13 @@ export class TaskRecord<R extends Run = Run> {
     this.dotN = n
   }
 
-  /** Raises `closed` over all ended runs, and drops those that are no longer needed. */
+  /** Advances the `closed` watermark, and removes the finished runs that are no longer needed. */
   close(): void {
     this.raiseClosed()
     this.prune()
   }
 
-  /** Raises `closed` over all ended runs known here. */
+  /** Advances the `closed` watermark to just before the earliest open scheduled run, but not past `lastAt`. */
   raiseClosed(): void {
     let open = NEVER
     for (const run of this.runs) {
@@ -292,17 +303,17 @@ export class TaskRecord<R extends Run = Run> {
   }
 
   /**
-   * Drops runs at or below `closed`, and ended ones by hand. Only for a caller that knows that no other actor writes of
-   * them: a late change could open such a run again.
+   * Removes the runs at or below the `closed` watermark, and finished manual runs. Call this only if no other actor can
+   * still write to those runs, because a late change would reopen a removed run.
    */
   prune(): void {
     const ended = this.runs.filter(run => !this.isOpen(run))
     this.closedBefore = NONE_CLOSED
     if (ended.length === 0) return
-    // The last run of an ended task shows how it ended, and until when it is kept.
+    // Retain the last run of an ended task, because it determines the task's final state and expiry.
     const last = ended.length === this.runs.length && this.nextAt === NEVER ? this.runs.at(-1) : undefined
     const stays = (run: R): boolean => run === last || (!run.manual && run.instant > this.closed)
-    // A run that only a former version had closed would be open again: that version is dropped now.
+    // Also remove runs that only an older version's watermark had closed, because they would now appear open again.
     this.#keep(run => !ended.includes(run) || (stays(run) && !this.isOpen(run)))
   }
 
@@ -310,7 +321,8 @@ export class TaskRecord<R extends Run = Run> {
     const before = this.runs
     this.runs = before.filter(stays)
     if (this.runs.length === before.length) return
-    // Who still holds one that only `closed` had ended must not take it for open: a change of it would bring it back at others.
+    // Give removed runs a final state. Otherwise code that still references one could write it, reviving it on
+    // replicas.
     for (const run of before) if (!isRunEnd(run.state) && !this.runs.includes(run)) run.state = 'unknown'
   }
 
@@ -327,7 +339,9 @@ export class TaskRecord<R extends Run = Run> {
     return !this.isOpen(run) && (run.manual || run.instant <= this.closed)
   }
 
-  /** Drops the oldest of more than `max` ended scheduled runs at or below `closed`, even if late changes of them may come. */
+  /**
+   * Removes the oldest prunable scheduled runs in excess of `max`, even though late changes for them may still arrive.
+   */
   pruneOldest(max: number): void {
     if (this.runs.length <= max) return
     let over = -max
@@ -335,18 +349,18 @@ export class TaskRecord<R extends Run = Run> {
     if (over > 0) this.#keep(run => run.manual || !this.#mayGo(run) || over-- <= 0)
   }
 
-  /** The next scheduled instant, or NEVER. */
+  /** The time of the next occurrence, or NEVER. */
   get nextAt(): number {
     return this.next > this.lastAt ? this.next : NEVER
   }
 
-  /** The earliest instant at which this record needs attention. */
+  /** The earliest time at which the engine must process this record, for an occurrence, a retry or its expiry. */
   get dueAt(): number {
     let due = Math.min(this.paused ? NEVER : this.nextAt, this.expiresAt)
     for (const run of this.runs) {
       if (!this.isOpen(run)) continue
       const isLater = run.state === 'retrying' || run.state === 'waiting'
-      // A task in order keeps its place: others may not begin before it has ended.
+      // An `inOrder` task keeps its original due time, because later tasks must not start before it ends.
       const isInPlace = !isLater || this.definition.policy.inOrder === true
       const at = isInPlace ? run.instant : this.goesOnAt(run)
       if (at < due) due = at
@@ -355,8 +369,9 @@ export class TaskRecord<R extends Run = Run> {
   }
 
   /**
-   * When a run that is retrying or waiting goes on. What waits does not while its task is paused. What it waits for may have come to a
-   * node that did not know that it waits: so that is asked of its steps.
+   * Returns when a retrying or waiting run continues. A waiting run does not continue while its task is paused. The
+   * steps are checked as well as `retryAt`, because the awaited event may have arrived at a node that did not know
+   * about the wait.
    */
   goesOnAt({ state, retryAt, startedAt, steps }: Run): number {
     if (state !== 'waiting') return retryAt
@@ -374,15 +389,20 @@ function isSame(a: Version, b: Version): boolean {
 }
 
 /**
- * What became of proposed strict changes. `void`: they will never be committed. `unknown`: this node has lost the epoch, and the next holder
- * may find them committed. `stalled`: they still wait for their commit.
+ * The outcome of proposed changes to strict tasks.
+ *
+ * - `void`: the changes will never be committed.
+ * - `unknown`: this node has lost the epoch, and the next holder may still find the changes committed.
+ * - `stalled`: the changes are still waiting to be committed.
  */
 export type Fate = 'committed' | 'void' | 'unknown' | 'stalled'
 
 /** The period in which this node holds one epoch of a range. */
 export interface Tenure {
   readonly isOpen: boolean
-  /** Calls back with the fate of all changes up to the end of this turn. Only an impatient caller is called with `stalled`. */
+  /**
+   * Calls `done` with the outcome of all changes up to the end of this turn. `stalled` is reported only if requested.
+   */
   after(done: (fate: Fate) => void, isImpatient?: boolean): void
 }
 
@@ -392,7 +412,7 @@ export interface Closed {
   readonly closed: number
 }
 
-// Most records have none of these, and share the empty ones.
+// Most records have empty lists, so they share these instances.
 const NO_DOTS: readonly Dot[] = Object.freeze([])
 export const NONE_CLOSED: readonly Closed[] = Object.freeze([])
 const NO_INSTANTS: number[] = []
@@ -401,12 +421,12 @@ function listOf<T>(...items: T[]): T[] {
   return items
 }
 
-/** The entry of an ended record that a store of a mesh keeps in memory (engine/store/memtable.ts). */
+/** The memtable entry of an ended record that a mesh member still holds in memory (engine/store/memtable.ts). */
 export interface EndedEntry<R extends Run> {
   readonly record: TaskRecord<R>
   readonly endAt: number
   readonly bytes: number
-  /** The index has the record as it is: it may leave memory. */
+  /** True if the index has the record's current state, so the record can be evicted from memory. */
   readonly isRead: boolean
   slot: number
 }

@@ -1,9 +1,9 @@
 /**
- * Whether a run is tried again, and when. engine/runs/lifecycle/retries.ts asks this after each attempt that failed.
+ * Decides whether and when a failed attempt is retried. engine/runs/lifecycle/retries.ts calls this after each failure.
  *
- * With jitter the delay is drawn evenly between 0 and the step ("full jitter", M. Brooker, Exponential Backoff And Jitter, AWS
- * 2015), so that callers that failed together do not come back together. The drawn delay is stored with the retry, so that
- * every owner waits for the same instant.
+ * With jitter, the delay is uniformly random between 0 and the current backoff, so runs that failed together do not
+ * retry together ("full jitter" in M. Brooker, Exponential Backoff And Jitter, AWS 2015). The chosen time is stored
+ * with the run, so every owner retries at the same time.
  */
 
 /** The `retry` option of a task, with defaults applied. */
@@ -20,7 +20,7 @@ export type RetryPolicy = {
   readonly jitter: boolean
 }
 
-/** Another attempt may follow so many in this retry round. */
+/** Returns true if the policy allows another attempt after `attempts` attempts in the current retry round. */
 export function mayRetry(
   attempts: number,
   { retry, guarantee }: { readonly retry: RetryPolicy; readonly guarantee: string },
@@ -28,7 +28,7 @@ export function mayRetry(
   return guarantee !== 'at-most-once' && attempts < retry.max
 }
 
-/** `retry` is 0 for the first retry, after the first attempt. `random` is uniform in [0, 1). */
+/** Returns the delay before a retry. `retry` is 0 for the first retry, and `random` is uniform in [0, 1). */
 export function retryDelayMs(policy: RetryPolicy, retry: number, random: () => number): number {
   const stepMs = retryStepMs(policy, retry)
   return policy.jitter ? random() * stepMs : stepMs

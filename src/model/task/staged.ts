@@ -21,12 +21,12 @@ export type StagedKind = 'intent' | 'report' | 'follow-up' | 'receipt'
 /** The parts of one item that a replica has. */
 export interface StagedItem<T extends Pick<TaskRecord, 'definition'>> {
   readonly key: string
-  /** In the order of their bytes. */
+  /** The parts, sorted by part number. */
   readonly parts: readonly T[]
   readonly isComplete: boolean
 }
 
-/** Handler names of users contain no slash. */
+/** These handler names cannot collide with user-defined names, which never contain a slash. */
 const NAME = `strict${RESERVED_NAME_SUFFIX}`
 const RECEIPT_NAME = `receipt${RESERVED_NAME_SUFFIX}`
 const ID_HEAD = '~strict-protocol'
@@ -61,7 +61,7 @@ export function stagedPrefix(range: number, ranges: number, kind?: StagedKind): 
   return anchor
 }
 
-/** `key` contains no dot. */
+/** Builds the id of one part of a staged item. `key` must not contain a dot. */
 export function stagedId(prefix: string, kind: StagedKind, key: string, part = 0, parts = 1): string {
   return `${prefix}${kind}.${key}.${part}.${parts}`
 }
@@ -71,7 +71,7 @@ interface StagedInput {
   readonly kind: StagedKind
   readonly key: string
   readonly bytes: Uint8Array
-  /** Epoch ms. */
+  /** The current time in epoch ms. */
   readonly now: number
   /** The request id that every definition must have. */
   readonly caller: Uint8Array
@@ -132,7 +132,7 @@ export function stagedBytes({ parts }: StagedItem<Pick<TaskRecord, 'definition'>
   return new Uint8Array(Buffer.concat(parts.map(({ definition }) => definition.payload)))
 }
 
-/** A number as part of a key. Keys sort in the order of their numbers. */
+/** Zero-pads a number for use in a key, so that keys sort numerically. */
 export function keyPart(value: number): string {
   return String(value).padStart(16, '0')
 }

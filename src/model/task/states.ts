@@ -1,14 +1,12 @@
 /**
- * The glossary, and the table of state transitions.
+ * The states of tasks and runs, and the allowed transitions between run states.
  *
- * - task: what a user schedules: id, handler name, payload, schedule, policy.
- * - occurrence: one scheduled instant of a task (or one trigger by hand).
- * - run: the execution of one occurrence; its id is its idempotency key.
- * - attempt: one try of a run.
+ * - A task is what a user schedules: an id, a handler name, a payload, a schedule and a policy.
+ * - An occurrence is one scheduled time of a task, or one manual trigger.
+ * - A run is the execution of one occurrence. The run id is also its idempotency key.
+ * - An attempt is one try at executing a run.
  *
- * A task is `scheduled` while an instant or the start of an attempt lies ahead, `running` while a run of it runs and no instant lies
- * ahead, `waiting` if all its open runs wait in a step, `paused` while its user holds it; it ends as `completed`, `cancelled`, `missed` or `dead` (its last run failed for good, or its end is
- * not known). A dead task is kept, and its run can be started again.
+ * {@link TaskState} describes the task states. A dead task is retained so that its run can be retried manually.
  */
 
 import { CarillonError, invariant } from '../../errors.ts'
@@ -34,7 +32,7 @@ export const TASK_STATES = [
  * - `dead`: the last run failed permanently or has an unknown outcome (a dead letter).
  */
 export type TaskState = (typeof TASK_STATES)[number]
-/** Nothing more of it runs: it is only kept, for its key or its failure. */
+/** The final task states. Such a task is retained only to deduplicate its key or to allow a manual retry. */
 export const TASK_ENDS: readonly TaskState[] = ['completed', 'cancelled', 'missed', 'dead']
 
 /** All values of {@link RunState}. */
@@ -67,7 +65,7 @@ export const RUN_ENDS = ['completed', 'failed', 'cancelled', 'missed', 'skipped'
  * - `unknown`: an at-most-once run started, but its outcome was lost.
  */
 export type RunEnd = (typeof RUN_ENDS)[number]
-/** Failures in a row of a recurring task that are counted. */
+/** The count of a recurring task's consecutive failures is capped at this value. */
 export const FAILURES_MAX = 20
 
 /** The states that may follow each state of a run. A user may start `failed` and `unknown` runs again. */
@@ -92,13 +90,13 @@ function canFollow(from: RunState, to: RunState): boolean {
   return RUN_NEXT[from].includes(to)
 }
 
-/** Checks a transition by the engine itself: an illegal one is a bug. */
+/** Asserts that a transition made by the engine is legal. An illegal transition is a bug. */
 export function checkMove(from: RunState, to: RunState): void {
-  // The text is made only when it is needed.
+  // The `if` avoids building the message on the hot path.
   if (!canFollow(from, to)) invariant(false, `a run may not go from ${from} to ${to}`)
 }
 
-/** Checks a transition that a user asked for: an illegal one is an error that says so. */
+/** Throws CONFLICT if a transition that a user requested is illegal. */
 export function checkRequestedMove(runId: string, from: RunState, to: RunState): void {
   if (!canFollow(from, to)) {
     const allowed = RUN_STATES.filter(state => canFollow(state, to)).join(', ')

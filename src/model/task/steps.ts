@@ -1,11 +1,12 @@
 /**
- * The steps of a run: what its handler has done so far, and what it waits for. They are kept with the run, so a handler that is entered
- * again goes on where it was. Entries (steps/entries.ts) merge like runs do. Two attempts that ran at once may each have done a step: one result
- * remains.
+ * The workflow history of a run: the steps that its handler has finished and the events that it is waiting for. The
+ * history is stored with the run, so a replayed handler resumes where it stopped. Entries (steps/entries.ts) can be
+ * merged in any order. If two concurrent attempts execute the same step, one result wins.
  *
- * `generation` grows with each restart of the run; a greater one replaces all entries but messages. These stand beside the generations: a
- * message is gone only once a restart has said that the run it ended had received it. One that an attempt has taken of which that restart did
- * not know is there again, in each store, whichever change came first. Noticed by: test/model/task/steps.test.ts.
+ * `generation` increases with each restart of the run. A higher generation replaces all entries except messages. A
+ * message is retired only when a restart records that it was consumed. If an attempt consumed a message without that
+ * restart knowing, the message becomes pending again on every replica, regardless of merge order. Tested by:
+ * test/model/task/steps.test.ts.
  *
  * Layout: varuint generation, entries.
  */
@@ -31,21 +32,24 @@ import { bytesOfBody, isInPieces } from './steps/pieces.ts'
 import { consumedNote, hasReceipt, RETAINED_BYTES_MAX, Receipts, receiptOf } from './steps/receipts.ts'
 
 const NEVER = Number.POSITIVE_INFINITY
-/** The bytes of an entry without its key and body, about. */
+/** The approximate encoded size of an entry, excluding its key and body. */
 const ENTRY_BYTES = 16
-/** Received messages that are remembered, beside those of the latest restart. Fewer: after a long cut more of them come twice. */
+/**
+ * How many consumed messages are remembered in addition to those of the latest restart. With a lower value, more
+ * messages would be delivered twice after a long network partition.
+ */
 const RECEIVED_MAX = 256
-/** Entries that are shown of an ended run, and the largest result with them. */
+/** Limits for the summary of a finished run: the number of entries, and the size of each included result. */
 const SHOWN_MAX = 100
 const SHOWN_BYTES_MAX = 256
 
-/** The children of an `all` that have ended. */
+/** How many child tasks of one `run.all()` call have ended, and how many of those have failed. */
 interface Ends {
   ended: number
   failed: number
 }
 
-/** Messages of one name. Those that were taken since are passed over when they come up. */
+/** The queue of messages with one name. Consumed messages are skipped lazily when they reach the front. */
 interface Inbox {
   messages: StepEntry[]
   next: number
@@ -54,40 +58,40 @@ interface Inbox {
 
 export class Steps {
   generation = 0
-  /** Since when the attempt runs that has waited, epoch ms; 0: it has not. Not stored. */
+  /** The original start time (epoch ms) of an attempt that has been suspended in a wait, or 0. Not persisted. */
   enteredAt = 0
-  /** What is left of the timeout of such an attempt, ms; undefined: all of it. Not stored. */
+  /** The remaining timeout of a suspended attempt. Undefined means the full timeout. Not persisted. */
   timeoutLeftMs: number | undefined
-  /** Of all entries, as they lie in the record. */
+  /** The approximate size of all entries in the task record, excluding bodies that are stored as chunks. */
   recordBytes = 0
-  /** Entries whose bodies lie in pieces. */
+  /** The number of entries whose bodies are stored as chunks. */
   inPiecesCount = 0
-  /** Messages, and ends of child tasks. */
+  /** The number of messages and child task outcomes. */
   cameCount = 0
-  /** What the limits count. */
+  /** Running totals that are checked against the per-run limits. */
   #count = 0
   #bytes = 0
   #nameLength = 0
   readonly #entries = new Map<string, StepEntry>()
-  /** Those that no change has said yet. */
+  /** Entries that have not been written to the journal yet. */
   #unsaid: StepEntry[] = []
-  /** The greatest of its entries. */
+  /** The highest `order` among the entries. */
   #order = 0
-  // So that no step or message costs a look at all others; most runs need none of these.
+  // These indexes avoid scanning all entries for each step or message. They are created lazily, as most runs need none.
   #open: Map<string, StepEntry> | undefined
   #inboxes: Map<string, Inbox> | undefined
   #ends: Map<string, Ends> | undefined
   #receipts: Receipts | undefined
   /** The receipts of the messages that were consumed before the surviving restart. Undefined if that restart has not listed them. */
   #consumedBefore: ReadonlySet<number> | undefined
-  /** Undefined: to be computed. */
+  /** Caches `readyAt`. Undefined means that it must be recomputed. */
   #readyAt: number | undefined
 
   get size(): number {
     return this.#entries.size
   }
 
-  /** The run is a child without steps. Its only entry records that its parent has retried it. */
+  /** True for a child run without real steps, whose only entry records that its parent has retried it. */
   get isOnlyRetryNote(): boolean {
     return this.size === 1 && this.get('begin', NOTE.retriedAs) !== undefined
   }
@@ -96,7 +100,7 @@ export class Steps {
     return this.#entries.values()
   }
 
-  /** What the run waits for. */
+  /** Returns the unsettled entries that the run is waiting on. */
   open(): StepEntry[] {
     return this.#open === undefined ? [] : [...this.#open.values()]
   }
@@ -105,12 +109,14 @@ export class Steps {
     return this.#entries.get(idOf(kind, key))
   }
 
-  /** The version of the handler that began the run; 0: none has. */
+  /** The version of the handler that started the run, or 0 if no handler has started it. */
   get version(): number {
     return this.get('begin', '')?.tries ?? 0
   }
 
-  /** Why there is no room for so many more entries with so many bytes; undefined: there is. */
+  /**
+   * Describes the limit that `count` more entries of `bytes` total size would exceed. Returns undefined if they fit.
+   */
   lack(count: number, bytes: number): string | undefined {
     if (this.#count + count > STEPS_MAX)
       return `${this.#count} steps and messages (the limit is ${STEPS_MAX})`
@@ -121,7 +127,7 @@ export class Steps {
     return undefined
   }
 
-  /** True if the entry counts more than what was known under its name. */
+  /** Merges an entry without journaling it. Returns true if it is new or supersedes the entry with the same key. */
   take(entry: StepEntry): boolean {
     const id = idOf(entry.kind, entry.key)
     const known = this.#entries.get(id)
@@ -130,14 +136,14 @@ export class Steps {
     return true
   }
 
-  /** The same, by this node: the next change says it. */
+  /** Merges an entry that this node created, and includes it in the next journaled change. */
   add(entry: StepEntry): boolean {
     const isNew = this.take(entry)
     if (isNew) this.#unsaid.push(entry)
     return isNew
   }
 
-  /** Beside a handler: the entry gets the body that lay in pieces. */
+  /** On a worker, replaces an entry's chunk reference with the fetched body. */
   fill({ kind, key, body }: StepEntry): void {
     const known = this.get(kind, key)
     if (known !== undefined && isInPieces(known)) this.#set(idOf(kind, key), { ...known, body }, known)
@@ -170,7 +176,7 @@ export class Steps {
       ends.ended += sign
       if (state === 'failed') ends.failed += sign
     }
-    // A message that was received counts as its wait.
+    // A consumed message is not counted, because the wait that consumed it already is.
     if (kind === 'message' && state !== 'open') return
     if (kind !== 'begin' && kind !== 'undo') this.#count += sign
     this.#bytes += sign * bytesOfBody(entry)
@@ -184,7 +190,7 @@ export class Steps {
     return ends
   }
 
-  /** How the wait for children stands. */
+  /** Returns the counts of ended and failed child tasks for the `run.all()` call with this key. */
   childrenOf(all: string): Readonly<Ends> {
     return { ended: 0, failed: 0, ...this.#ends?.get(all) }
   }
@@ -212,14 +218,14 @@ export class Steps {
       if (isForgotten(entry) && this.#isPending(entry)) this.#post(nameOfKey(entry.key), entry)
   }
 
-  /** The message was consumed before a restart that has lost a merge, and not since. */
+  /** Returns true if the message was consumed only before a restart that then lost a merge. */
   #isOrphaned(message: StepEntry): boolean {
     if (this.#consumedBefore === undefined || message.body.length === 0) return false
     const ms = receiptOf(message)
     return !this.#consumedBefore.has(ms) && this.#receipts?.isConsumed({ ...message, ms }) !== true
   }
 
-  /** The entry is a message that no wait has consumed. */
+  /** Returns true if the entry is a message that no wait has consumed. */
   #isPending(entry: StepEntry): boolean {
     if (entry.kind !== 'message') return false
     if (isForgotten(entry)) return this.#isOrphaned(entry)
@@ -244,7 +250,7 @@ export class Steps {
     inbox.messages.push(message)
   }
 
-  /** Of those with that name that nobody has taken. */
+  /** Returns the oldest unconsumed message with this name. */
   firstMessage(name: string): StepEntry | undefined {
     const inbox = this.#inboxes?.get(name)
     if (inbox === undefined) return undefined
@@ -259,13 +265,13 @@ export class Steps {
     return undefined
   }
 
-  /** What came from outside: messages, and the ends of child tasks. */
+  /** Yields the entries that arrived from outside the run, which are messages and child task outcomes. */
   *came(): Generator<StepEntry> {
     for (const entry of this.values())
       if (entry.kind === 'message' || entry.kind === 'child') yield this.resolved(entry)
   }
 
-  /** The handler waits for a message of that name, or of any. */
+  /** Returns true if the handler is waiting for a message with this name, or for any message if `name` is omitted. */
   awaits(name?: string): boolean {
     return this.open().some(
       ({ kind, key }) => kind === 'wait' && (name === undefined || nameOfKey(key) === name),
@@ -274,18 +280,20 @@ export class Steps {
 
   // --- waiting
 
-  /** The attempt is over: the next one begins anew. */
+  /** Clears the timing state of a finished attempt, so that the next attempt gets a new start time and full timeout. */
   leave(): void {
     this.enteredAt = 0
     this.timeoutLeftMs = undefined
   }
 
-  /** The place of the next entry: behind all others, also those that an earlier generation has left. */
+  /** The `order` for the next entry. It follows all existing entries, including those from earlier generations. */
   get nextOrder(): number {
     return this.#order + 1
   }
 
-  /** When the first of what the handler waits for came: a message, or the end of its child tasks. NEVER: nothing has. */
+  /**
+   * The earliest time at which an awaited message arrived or awaited child tasks finished. NEVER if neither happened.
+   */
   get readyAt(): number {
     this.#readyAt ??= this.open().reduce((ready, entry) => Math.min(ready, this.#cameAt(entry)), NEVER)
     return this.#readyAt
@@ -304,8 +312,8 @@ export class Steps {
   }
 
   /**
-   * When the handler is entered again: the first instant at which something of what it waits for ends by itself; `now`: something is there
-   * already, or it waits for nothing, as after a restart.
+   * Returns when the handler must resume, which is the earliest deadline of its open waits. Returns `now` if an awaited
+   * event has already arrived, or if there is nothing to wait for, as after a restart.
    */
   wakeAt(now: number): number {
     const waits = this.open().filter(({ kind, body }) => kind !== 'begin' || body.length > 0)
@@ -337,14 +345,14 @@ export class Steps {
       else this.add({ ...message, tries: generation, body: isRetained(message) ? message.body : NO_BODY })
     }
     if (begin !== undefined) this.add(noted(this, consumedNote(begin), consumed.map(receiptOf)))
-    // Also without any: another store may have one.
+    // Write this note even if there are no messages, because another replica may have one.
     this.add(noted(this, NOTE.received, true))
     this.#forgetOldest()
   }
 
   /**
-   * Takes what a change says, or another copy has. Of the lesser generation its messages stay, unless `isKnown`: the greater one has seen
-   * all changes of the other.
+   * Merges the steps from a change or from another replica. Messages of the lower generation are carried over, unless
+   * `laterIncludesEarlier` says that the higher generation has already seen all changes of the lower one.
    */
   merge(other: Steps, isKnown = false): void {
     const { generation } = this
@@ -354,7 +362,7 @@ export class Steps {
       return
     }
     const [former, later] = other.generation < generation ? [other, this] : [this, other]
-    // A restart by an earlier version does not say what was received.
+    // A restart written by an older release does not record which messages were consumed.
     const isTold = later.get('begin', NOTE.received) !== undefined
     const left = [...former.values()].flatMap(entry => {
       if (entry.kind !== 'message') return []
@@ -389,25 +397,25 @@ export class Steps {
     this.#open = this.#inboxes = this.#ends = this.#receipts = this.#readyAt = undefined
   }
 
-  /** The payload of the run, if it is not that of its task. */
+  /** The payload that overrides the task's payload for this run, if any. */
   get payload(): Uint8Array | undefined {
     const body = this.get('begin', '')?.body
     return body === undefined || body.length === 0 ? undefined : body
   }
 
-  /** The run goes on with another payload behind what it has done. False: nothing is done that could stay. */
+  /** Replaces the run's payload and keeps its finished steps. Returns false if no handler has started the run. */
   changePayload(body: Uint8Array): boolean {
     const begin = this.get('begin', '')
-    // The earlier entry counts more, so this one has to be from before it.
+    // The entry with the earlier timestamp wins a merge, so the replacement is backdated by 1 ms.
     return begin !== undefined && this.add({ ...begin, at: begin.at - 1, body })
   }
 
-  /** The run has failed for good, and its steps were to be undone. */
+  /** True if the run has failed permanently and has entered its compensation phase. */
   get isUndone(): boolean {
     return this.get('failure', '') !== undefined
   }
 
-  /** Of an ended run, to be shown: results only if they are small. */
+  /** Returns a truncated copy for displaying a finished run. Large results are omitted. */
   summary(): Steps {
     const summary = new Steps()
     summary.generation = this.generation
@@ -421,28 +429,28 @@ export class Steps {
     return summary
   }
 
-  // --- bytes
+  // --- encoding
 
-  /** The same entries in an order that does not depend on how they came. */
+  /** Sorts the entries into a canonical order that does not depend on the order of arrival. */
   sort(): void {
     const entries = [...this.#entries].sort(([a], [b]) => (a < b ? -1 : 1))
     this.#entries.clear()
     for (const [id, entry] of entries) this.#entries.set(id, entry)
   }
 
-  /** Writes what no change has said yet, or all. */
+  /** Encodes all entries, or only the entries that have not been journaled yet. */
   write(out: ByteWriter, isWhole: boolean): void {
     out.varuint(this.generation)
     if (isWhole) writeEntries(out, this.values(), this.size)
     else writeEntries(out, this.#unsaid, this.#unsaid.length)
   }
 
-  /** A change has said all. */
+  /** Marks all entries as written to the journal. */
   said(): void {
     if (this.#unsaid.length > 0) this.#unsaid = []
   }
 
-  /** They come from outside of this store: the next change says all of them. */
+  /** Includes all entries in the next journaled change. Used for steps that came from outside this store. */
   unsay(): void {
     this.#unsaid = [...this.values()]
   }
@@ -455,12 +463,12 @@ export function readSteps(reader: ByteReader): Steps {
   return steps
 }
 
-/** A message that the run had received before a restart: `tries` is the generation which that began. */
+/** Returns true for a message that was consumed before a restart. Its `tries` holds the generation of that restart. */
 function isForgotten({ kind, state, tries }: StepEntry): boolean {
   return kind === 'message' && state === 'done' && tries > 0
 }
 
-/** Of an error its name, and the beginning of its message; of a result nothing. */
+/** Shrinks a large body for the summary. An error keeps its name and a truncated message, and a result is dropped. */
 function shortened({ state, body }: StepEntry): Uint8Array {
   if (state !== 'failed') return NO_BODY
   const { name, message, code } = valueIn(body) as { name: string; message: string; code?: string }

@@ -1,12 +1,15 @@
-/** What people call a task: the id that they gave it, its command, or its handler. Ids that a program made say nothing to them. */
+/**
+ * Chooses a display name for a task: its user-supplied id, its shell command or its handler name. Generated ids are not
+ * used, because they mean nothing to a reader.
+ */
 
 import { rangePartOf } from '../../lib/id-generator.ts'
 
 const COMMAND_MAX = 120
-/** Ids that are made of hashes: of a line of a crontab, of an idempotency key, or of a request. */
+/** Matches ids that are hashes of a crontab line, an idempotency key or a request. */
 const HASHED = /^(?:crontab:|reboot:|(?:key|req)-[0-9a-f]{40}$)/
 
-/** '' for a payload without one. */
+/** Returns the shell command in a payload, or '' if there is none. */
 export function commandOf(payload: unknown): string {
   const { command } = (payload ?? {}) as { command?: unknown }
   return typeof command === 'string' ? command : ''
@@ -31,7 +34,7 @@ export function taskLabel({
   return command.length > COMMAND_MAX ? `${command.slice(0, COMMAND_MAX - 1)}…` : command
 }
 
-/** The payload of a definition; undefined for one that is not kept. */
+/** Parses a definition's payload. Returns undefined if the payload is absent or was not retained. */
 export function parsedPayload(bytes: Uint8Array): unknown {
   try {
     return JSON.parse(Buffer.from(bytes).toString())

@@ -1,10 +1,10 @@
 /**
- * Transitions: what an instant, an outcome or a user's request makes of a record. Each takes the record, or a copy of it, with
- * all else that it needs as values, and changes nothing else. It reads no clock, zone data or chance, so each store that carries
- * out the same gets the same record.
+ * The state transitions that an occurrence, an outcome or a user request causes in a task record. Each function
+ * modifies only the record or run that it receives. The functions read no clock, time zone data or randomness, so every
+ * node that applies a transition gets the same record.
  *
- * Most return the update that describes the change, to be journaled. Those that return none leave that to the next one: a run
- * that opens or starts has mostly ended by then.
+ * Most functions return the update to journal. The others leave the write to a later transition, because most runs
+ * finish before their start would be written.
  */
 
 import type { Update } from './change.ts'
@@ -15,14 +15,17 @@ import { checkMove, isRunEnd, type RunEnd, type RunState } from './states.ts'
 import { storedStart } from './steps/continuation.ts'
 import { readyForRetry } from './steps/retry.ts'
 
-/** No run of the task is open, and none will follow. */
+/** Returns true if the task has no open run and no future occurrence. */
 export function isOver(record: TaskRecord): boolean {
   return record.nextAt === NEVER && !record.hasOpenRun && !(record.paused && record.next !== NEVER)
 }
 
-// --- instants
+// --- occurrences
 
-/** An instant is reached, and `next` follows. False: the record has its run, since an occurrence is the same in each version (docs/internals/replication.md, rule 15). */
+/**
+ * Adds the run for a due occurrence and advances the schedule to `next`. Returns false if the record already has a run
+ * for that time, because all definition versions share an occurrence (docs/internals/replication.md, rule 15).
+ */
 export function openRun<R extends Run>(record: TaskRecord<R>, run: R, next: number): boolean {
   passOver(record, run.instant, next)
   record.fired++
@@ -31,14 +34,14 @@ export function openRun<R extends Run>(record: TaskRecord<R>, run: R, next: numb
   return true
 }
 
-/** The same, of a run that was made before its instant. */
+/** Like `openRun`, but for a run that was added to the record before it became due. */
 export function openEarly(record: TaskRecord, run: Run, next: number): void {
   passOver(record, run.instant, next)
   record.fired++
   move(run, 'queued')
 }
 
-/** The instants up to `lastAt` get no further runs. */
+/** Advances the schedule position, so that no more runs are opened for occurrences up to `lastAt`. */
 export function passOver(record: TaskRecord, lastAt: number, next: number): void {
   record.lastAt = Math.max(record.lastAt, lastAt)
   record.next = next
@@ -56,23 +59,23 @@ export function startAttempt(run: Run, at: number): void {
   move(run, 'running')
   run.attempt++
   if (run.steps !== undefined) run.steps.enteredAt ||= storedStart(run.steps, run.attempt)
-  // One that goes on after a wait began before it.
+  // An attempt that resumes after a wait keeps its original start time.
   run.startedAt = run.steps?.enteredAt || at
 }
 
-/** Its retry is due, or its attempt was lost: it waits for a worker. */
+/** Queues the run again, because its retry is due or its attempt was lost. */
 export function requeue(run: Run): void {
   move(run, 'queued')
 }
 
-/** A worker gave the attempt back untouched: it does not count. `isWritten`: a change has said that it runs. */
+/** Requeues a run that a worker returned without starting it. The attempt does not count toward the retry limit. */
 export function returnUnstarted(run: Run, isWritten: boolean): void {
   move(run, 'queued')
   run.attempt--
   if (isWritten) run.returned++
 }
 
-/** The attempt failed, and the next one starts at `retryAt`. */
+/** Records a failed attempt and schedules the next attempt for `retryAt`. */
 export function retryLater<R extends Run>(run: R, retryAt: number, error: Uint8Array): Update<R> {
   move(run, 'retrying')
   run.retryAt = retryAt
@@ -80,14 +83,14 @@ export function retryLater<R extends Run>(run: R, retryAt: number, error: Uint8A
   return { times: true, runs: [run] }
 }
 
-/** The handler has been left, and is entered again at `wakeAt`, or sooner. */
+/** Suspends a workflow run. Its handler is replayed at `wakeAt`, or earlier if an awaited event arrives. */
 export function suspend<R extends Run>(run: R, wakeAt: number): Update<R> {
   move(run, 'waiting')
   run.retryAt = wakeAt
   return { times: true, runs: [run] }
 }
 
-/** What the run waited for has come: the same attempt goes on. */
+/** Queues a suspended run. The attempt counter is decremented, so that the run resumes as the same attempt. */
 export function wakeRun(run: Run): void {
   move(run, 'queued')
   if (run.attempt === 0) return
@@ -95,7 +98,10 @@ export function wakeRun(run: Run): void {
   run.returned++
 }
 
-/** A user asked for a failed run again: it has all its attempts once more, and goes on behind its last step, if none was undone. */
+/**
+ * Starts a new retry round with a full set of attempts. A workflow resumes after its last step, unless it was
+ * compensated.
+ */
 export function retryByHand<R extends Run>(record: TaskRecord<R>, run: R): Update<R> {
   move(run, 'queued')
   if (run.steps !== undefined) readyForRetry(run.steps)
@@ -106,9 +112,9 @@ export function retryByHand<R extends Run>(record: TaskRecord<R>, run: R): Updat
   return { times: true, runs: [run] }
 }
 
-// --- ends
+// --- outcomes
 
-/** `body`: its result or error. What its end makes of the task is said by `afterEnd`. */
+/** Puts a run into a final state, with its result or error as `body`. `advanceAfterRun` then updates the task. */
 export function endRun(run: Run, state: RunEnd, at: number, body: Uint8Array): void {
   move(run, state)
   run.endedAt = at
@@ -116,8 +122,8 @@ export function endRun(run: Run, state: RunEnd, at: number, body: Uint8Array): v
 }
 
 /**
- * The run of the task has ended, and `next` follows, if anything. The record of a task that is over goes, unless it is kept for
- * a while: `deadMs` for a dead one.
+ * Updates the task after a run has ended. `next` is the next occurrence, or NEVER. The record of a finished task is
+ * dropped unless it must be retained. `deadMs` is the retention period of a dead task.
  */
 export function afterEnd<R extends Run>(
   record: TaskRecord<R>,
@@ -133,7 +139,9 @@ export function afterEnd<R extends Run>(
   return { times: true, runs: [run] }
 }
 
-/** The task ends with all its runs. `makeRun`: of the record, by its instant and whether it is manual. */
+/**
+ * Cancels the task and all of its unfinished runs. `makeRun` creates a run to record the cancellation if none is open.
+ */
 export function cancelTask<R extends Run>(
   record: TaskRecord<R>,
   now: number,
@@ -154,7 +162,9 @@ export function cancelTask<R extends Run>(
   return { register: 'cancelled', runs, dropped: true }
 }
 
-/** The last run of a dead task, as cancelled: it tells the id's next life from this one. */
+/**
+ * Returns a cancelled copy of a dead task's last run. The copy distinguishes this generation from the id's next one.
+ */
 function cancelledLike<R extends Run>(
   last: R | undefined,
   now: number,
@@ -170,7 +180,7 @@ function cancelledLike<R extends Run>(
 
 // --- the task
 
-/** The task is paused, or resumed: then `next` is its next instant. */
+/** Pauses or resumes the task. When resuming, `next` is the task's next occurrence. */
 export function setPaused(
   record: TaskRecord,
   paused: boolean,
@@ -183,7 +193,9 @@ export function setPaused(
   return { times: true, register: 'paused' }
 }
 
-/** The task gets another definition, which is a change of its own kind. `fired`: occurrences that its `max` counts. */
+/**
+ * Replaces the definition, which the caller journals separately. `fired` is the count that applies to the new `max`.
+ */
 export function replaceDefinition(
   record: TaskRecord,
   definition: Definition,
@@ -194,36 +206,41 @@ export function replaceDefinition(
 ): void {
   record.replace(definition, next, hlc, actor)
   record.fired = fired
-  // A one-shot may lie before what was reached already.
+  // A one-off task may be rescheduled to a time before `lastAt`, and must still become due.
   if (!definition.recurring) record.lastAt = Math.min(record.lastAt, next - 1)
 }
 
-/** That an exhausted task was scheduled again is written this often at most, ms. */
+/** The minimum interval between writes that extend the retention of an exhausted task. */
 const REMEMBERED_MS = 86_400_000
 
-/** An exhausted task was scheduled again: it is remembered for as long from now on. Undefined: that was said lately. */
+/** Extends the retention of an exhausted task that was scheduled again. Returns undefined if this was done recently. */
 export function remember(record: TaskRecord, now: number, deadMs: number): Update<never> | undefined {
   if (now - lastScheduledAt(record) < REMEMBERED_MS) return undefined
-  // All that it had up to now has ended, which is true, and grows on each store that keeps it.
+  // `closed` doubles as the time of this call. This is safe because all runs have ended, and merges keep the maximum.
   record.closed = Math.floor(now)
   record.expiresAt = expiryOf(record, deadMs)
   return { times: true }
 }
 
-/** A move made by the engine itself. */
+/** Changes the run's state, and asserts that the transition is legal. */
 function move(run: Run, to: RunState): void {
   checkMove(run.state, to)
   run.state = to
 }
 
-// --- How long the record of an ended task is kept. One with a key refuses that key, as a backfill does also if it has failed, and a dead one can be retried. One that has
-// exhausted its `max` is remembered as long as its program schedules it, which it does at each start: it must not get as many
-// runs once more. An `end` needs no such memory: the definition tells that it is past.
+// --- Retention of ended tasks. A keyed task is retained to deduplicate its key, and so is a backfill task, even a
+// failed one. A dead task is retained so that it can be retried. A task that has exhausted its `max` is retained while
+// the application keeps scheduling it at startup, because it would otherwise run `max` more times. A task that is past
+// its `end` needs no retention, because the definition itself shows that.
 
-/** An exhausted task is remembered for so long after its last run, and after it was last scheduled, ms. More: more of the disk. */
+/**
+ * How long an exhausted task is retained after its last run or `schedule()` call. A longer period uses more disk space.
+ */
 const EXHAUSTED_MS = 366 * 86_400_000
 
-/** Until when the record of an ended task is kept; NEVER: it is not. `deadMs`: how long a dead task can be retried. */
+/**
+ * Returns when an ended task's record expires, or NEVER if it is not retained. `deadMs` is the retention of dead tasks.
+ */
 export function expiryOf(record: TaskRecord, deadMs: number): number {
   const last = record.runs.at(-1)
   if (last === undefined) return NEVER
@@ -237,26 +254,29 @@ export function expiryOf(record: TaskRecord, deadMs: number): number {
   return until > 0 ? until : NEVER
 }
 
-/** The task has had all the runs that its `max` allows. */
+/** Returns true if a recurring task with an explicit id has used all the occurrences that its `max` allows. */
 export function isExhausted(record: TaskRecord): boolean {
   const { definition } = record
   if (!definition.recurring || definition.isGenerated || definition.keyTtlMs > 0) return false
   return record.fired >= maxOf(definition.schedule) && !record.cancelled
 }
 
-/** Its record is there only so that this is known: for all but the program that schedules it, there is no such task. */
+/** Returns true if the record exists only to remember that `max` was reached. Only `schedule()` can see such a task. */
 export function isOnlyRemembered(record: TaskRecord): boolean {
   if (record.nextAt !== NEVER || !isExhausted(record) || record.hasOpenRun) return false
   const last = record.runs.at(-1)?.state
   return last !== 'failed' && last !== 'unknown'
 }
 
-/** When an exhausted task was last scheduled, or ended (see `remember` in transitions.ts). */
+/** Returns when an exhausted task ended or was last scheduled, whichever is later (see `extendRetention`). */
 function lastScheduledAt(record: TaskRecord): number {
   return Math.max(record.runs.at(-1)?.endedAt ?? 0, record.closed)
 }
 
-/** How often the task has fired, as far as the `max` of the new definition counts it. */
+/**
+ * Returns the occurrence count to carry over to a new definition. It carries over only if both definitions have a
+ * `max`.
+ */
 export function firedUnder(record: TaskRecord, { recurring, schedule }: Definition): number {
   const isCounted = recurring && maxOf(record.definition.schedule) < NEVER && maxOf(schedule) < NEVER
   return isCounted ? record.fired : 0

@@ -1,33 +1,37 @@
 /**
- * Versions of values that a user may change in two places at once, and the ids of the actors that write them.
+ * Versions order concurrent writes to the same value. This file also maps the ids of actors, which are the writers of
+ * changes.
  *
- * In memory and in a store's own index an actor is a small number, its index in the store's table. Changes that go to other
- * stores have its start id instead, eight random bytes, which mean the same everywhere. Ties are broken by the start id too,
- * since the numbers differ from store to store.
+ * In memory and in the local index, an actor is a small number, its position in the store's actor table. These numbers
+ * differ between stores. Replicated changes therefore identify an actor by its start id, which is eight random bytes.
+ * The start id also breaks ties between versions.
  */
 
 import { type ByteReader, type ByteWriter, CorruptBytes, hexOf } from '../../lib/bytes.ts'
 
-/** The greater rev wins, then the greater hlc, then the greater actor. For versions of one life. */
+/**
+ * A version within one task generation. The higher revision wins, then the hybrid logical clock (`hlc`), then the
+ * actor.
+ */
 export interface Version {
   readonly rev: number
   readonly hlc: number
   readonly actor: number
 }
 
-/** The name of a change: the `n`-th of its actor. */
+/** Uniquely identifies a change by its actor and the actor's sequence number `n`. */
 export interface Dot {
   readonly actor: number
   readonly n: number
 }
 
-/** The actor of the change itself, which its dot names. */
+/** A placeholder that stands for the actor that wrote the enclosing change. */
 export const WRITER = -1
 
-/** Any replaced first version of the life: below all others, and not told apart. */
+/** Stands for any superseded first version of a generation. It sorts below all real versions. */
 export const SOME_FIRST: Version = Object.freeze({ rev: 1, hlc: Number.NEGATIVE_INFINITY, actor: WRITER })
 
-/** The encoding of actors. */
+/** Encodes and decodes references to actors. */
 export interface ActorCodec {
   write(out: ByteWriter, actor: number): void
   /** Throws CorruptBytes if there is no such actor. */
@@ -37,29 +41,29 @@ export interface ActorCodec {
 export type CompareActors = (a: number, b: number) => number
 
 export const START_ID_BYTES = 8
-/** The common part of the start ids of one start of a store. */
+/** The length of the prefix shared by all start ids that a store generates during one boot. */
 export const START_PREFIX_BYTES = 4
 
-/** The actors that a store knows. */
+/** A store's table of known actors, which maps between start ids and local actor numbers. */
 export class Actors implements ActorCodec {
   readonly #startIds: Uint8Array[] = []
   readonly #texts: string[] = []
   readonly #byText = new Map<string, number>()
-  /** By the four bytes that differ within one start: most are found without making a text. */
+  /** Actors by the last four bytes of their start id, so that most lookups need not build a hex string. */
   readonly #byTail = new Map<number, number>()
 
-  /** For changes of others: an unknown actor gets a number. */
+  /** The codec for changes from other nodes. It registers an unknown actor instead of throwing. */
   readonly learning: ActorCodec = {
     write: (out, actor) => this.write(out, actor),
     read: reader => this.#lookUp(reader) ?? this.learn(reader.bytes(START_ID_BYTES).slice()),
   }
 
-  /** `startIds`: those of all actors, in the order of their numbers. */
+  /** `startIds` lists the start ids of all known actors, indexed by actor number. */
   constructor(startIds: readonly Uint8Array[]) {
     for (const startId of startIds) this.learn(startId)
   }
 
-  /** The number of an actor; a new one if it was not known. */
+  /** Returns the number of an actor, and assigns a new number if the actor is unknown. */
   learn(startId: Uint8Array): number {
     const text = hexOf(startId)
     const known = this.#byText.get(text)
@@ -72,7 +76,7 @@ export class Actors implements ActorCodec {
     return actor
   }
 
-  /** Reads the start id if its tail is known; otherwise nothing is read. */
+  /** Fast path that reads a start id found in `#byTail`. Otherwise returns undefined without advancing the reader. */
   #lookUp(reader: ByteReader): number | undefined {
     if (reader.remaining < START_ID_BYTES) return undefined
     const { source, position } = reader
@@ -95,7 +99,7 @@ export class Actors implements ActorCodec {
     return startId
   }
 
-  /** Its start id in hex. */
+  /** Returns the actor's start id in hex. */
   nameOf(actor: number): string {
     const text = this.#texts[actor]
     if (text === undefined) throw new RangeError(`there is no actor ${actor}`)
@@ -132,7 +136,7 @@ function tailOf(source: Uint8Array, at: number): number {
   )
 }
 
-/** The encoding within one store: actors by their number. */
+/** Encodes actors as local numbers. Use it only for data that never leaves this store. */
 export const BY_NUMBER: ActorCodec = {
   write: (out, actor) => out.varuint(actor),
   read: reader => reader.varuint(),
@@ -144,7 +148,7 @@ export function compareVersions(a: Version, b: Version, compareActors: CompareAc
   return a.actor === b.actor ? 0 : compareActors(a.actor, b.actor)
 }
 
-/** varuint rev, f64 hlc, actor; for SOME_FIRST a 0. */
+/** Writes varuint rev, f64 hlc and the actor. SOME_FIRST is written as a single 0. */
 export function writeVersion(out: ByteWriter, version: Version, actors: ActorCodec): void {
   if (version.actor === WRITER) return out.varuint(0)
   out.varuint(version.rev)
@@ -165,24 +169,24 @@ export function readHlc(reader: ByteReader): number {
   return hlc
 }
 
-// --- Fences: each attempt of a strict run has one, and a later attempt of the task has a greater one. At a node that is alone it is the place of
-// the claim in the journal of this boot. In a mesh it begins with the epoch of the range, so that it is greater than all that were given
-// before the store had others.
+// --- Fencing tokens. Each attempt of a strict run has a fence, and later attempts of the task have higher fences. On a
+// standalone node, the fence is the claim's position in the current boot's journal. In a mesh, its high bits hold the
+// range's epoch, so it exceeds every fence that was issued before the node joined.
 
 const PER_EPOCH = 2 ** 32
-/** Before the epoch in the text: above each boot. */
+/** Added to the epoch in a formatted fence, so that mesh fences sort after every standalone boot number. */
 const EPOCHS_FROM = 1_000_000_000
 
 export function meshFence(epoch: number, n: number): number {
   return epoch * PER_EPOCH + n
 }
 
-/** 0 for one that was given while the store was alone. */
+/** Returns the epoch in a fence, or 0 if a standalone node issued the fence. */
 export function epochOf(fence: number): number {
   return Math.floor(fence / PER_EPOCH)
 }
 
-/** As handlers get it: text that sorts as fences grow. */
+/** Formats a fence for `run.fence`, as a string that sorts in the order in which fences were issued. */
 export function fenceText(fence: number, boot: number): string {
   const epoch = epochOf(fence)
   const first = epoch > 0 ? EPOCHS_FROM + epoch : boot

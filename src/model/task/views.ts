@@ -1,6 +1,6 @@
 /**
- * Tasks and runs as callers see them: plain JSON values, the same in the API, the CLI and HTTP. Instants are epoch ms. The
- * terms are those of states.ts.
+ * The public views of tasks, runs and nodes. They are plain JSON values that the library, the CLI and the HTTP API
+ * share. Timestamps are epoch milliseconds. states.ts defines the terms.
  */
 
 import type { FreezeView } from './freeze.ts'
@@ -106,14 +106,14 @@ export interface BackfillView {
   }>
 }
 
-/** A run of the task is under way, or may come by itself. */
+/** Returns true if the task has an unfinished run, or may run again without being triggered manually. */
 export function isAhead({ nextAt, open, schedule, state }: TaskView): boolean {
   return (
     nextAt !== null || open.length > 0 || (isWhen(schedule) && (state === 'scheduled' || state === 'paused'))
   )
 }
 
-/** All backfills of the task have this tag. */
+/** Returns the tag shared by all backfill tasks of a recurring task. */
 export function backfillTagOf(task: string): string {
   return `backfill:${task}`.slice(0, 100)
 }
@@ -196,7 +196,7 @@ export interface RunView {
    * recorded earlier.
    */
   readonly held?: HoldView
-  // Of runs that run or have ended, as far as they are known.
+  // The remaining fields are set for running and finished runs, if their values are known.
   /**
    * The id of the node that executed the latest attempt, as listed by the `carillon peers` command. On a
    * standalone node, the id is the storage id that `status()` returns as `store`.
@@ -308,7 +308,7 @@ export interface HeldRuns {
   readonly since: number
 }
 
-/** A line that a handler wrote. */
+/** A log line that a handler wrote. */
 export interface RunLine {
   readonly at: number
   readonly line: string
@@ -735,7 +735,7 @@ export interface StatusView {
   readonly mesh: MeshView | null
 }
 
-// --- The answer to "why did it run then, or not?": plain JSON, the same in the API, the CLI and HTTP.
+// --- The result of `explain()`, which reports why a task did or did not run.
 
 /** All values of {@link Verdict}. */
 export const VERDICTS = [

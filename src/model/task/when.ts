@@ -1,9 +1,10 @@
 /**
- * `when: { all }`: a task that runs once each of some others has completed since its last run. Here is how it is stored, and what makes a circle;
- * runs/when.ts carries it out.
+ * Validation, storage and cycle detection for `when: { all }`. Such a task runs whenever all of its dependencies have
+ * completed since its previous run. The execution logic is in engine/runs/when.
  *
- * It is stored as an interval that begins in the year 9999. So all that looks at schedules takes it for a task with nothing due, and so does a node
- * of an earlier version, which never runs it. Callers see it so as well: released programs count on three kinds.
+ * The schedule is stored as an interval that starts in the year 9999. Other scheduling code, including that of older
+ * releases, therefore sees a task that is never due. The public API exposes the same form, because existing
+ * applications expect only three kinds of schedule.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -19,13 +20,13 @@ export interface WhenOptions {
 
 type WhenSchedule = EverySchedule & { readonly when: WhenOptions }
 
-/** Their ids fit into the text of a schedule. */
+/** Maximum dependencies per task, which ensures that their ids fit into the stored schedule. */
 const AWAITED_MAX = 32
 const YEAR_9999 = Date.UTC(9999, 0, 1)
-/** So many tasks are looked at in search of a circle. */
+/** Maximum number of tasks that the search for a dependency cycle visits. */
 const WALKED_MAX = 1000
 
-/** Throws INVALID. */
+/** Validates the `when` option and converts it to a stored schedule. Throws INVALID. */
 export function storedWhen(when: unknown, id: string | undefined, field: string): EverySchedule {
   const all = checkedWhen(when, field)
   if (id !== undefined && all.includes(id)) throw circleError([id, id], field)
@@ -65,12 +66,12 @@ export function isWhen(schedule: Schedule): schedule is WhenSchedule {
   return schedule.kind === 'every' && schedule.when !== undefined
 }
 
-/** The ids that the task waits for; undefined: it is of another kind. */
+/** Returns the ids of the task's dependencies, or undefined if the task does not use `when`. */
 export function awaitedOf(schedule: Schedule): readonly string[] | undefined {
   return isWhen(schedule) ? schedule.when.all : undefined
 }
 
-/** 'load, rates and stock'. */
+/** Formats a list such as 'load, rates and stock'. */
 export function idsText(ids: readonly string[]): string {
   return ids.length < 2 ? ids.join('') : `${ids.slice(0, -1).join(', ')} and ${ids.at(-1)}`
 }
@@ -79,7 +80,7 @@ export function whenText(all: readonly string[]): string {
   return `when ${idsText(all)} ${all.length === 1 ? 'has' : 'have'} completed`
 }
 
-/** The shortest way on which the task waits for itself, with its id at both ends; undefined: there is none. */
+/** Returns the shortest dependency cycle through the task, with `id` at both ends, or undefined if none is found. */
 export async function circleOf(
   id: string,
   awaited: (id: string) => Promise<readonly string[] | undefined>,

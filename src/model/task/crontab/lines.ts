@@ -1,7 +1,7 @@
 /**
- * Splits the lines of a crontab: variables, the words of the time, the command and its input. After entry.c, env.c and
- * do_command.c of Vixie cron, character by character where it matters (`\%`). Every function is linear in the length of the
- * line.
+ * Tokenizes crontab lines into variables, time fields, commands and standard input. The rules follow entry.c, env.c and
+ * do_command.c of Vixie cron, including the exact handling of `\%`. Every function runs in time linear in the line
+ * length.
  */
 
 import { hash32 } from '../../../lib/hash.ts'
@@ -9,7 +9,7 @@ import { CRON_MACROS, PATTERN_LENGTH_MAX, withShortNames } from '../schedule/cro
 
 export const MACROS: ReadonlyMap<string, string> = new Map([...CRON_MACROS, ['@every_minute', '* * * * *']])
 
-/** At most `max` lines, without their ends (LF or CRLF, or CR if there is no other) and without a byte order mark. */
+/** Splits a file into at most `max` lines and strips the byte order mark. CR ends a line only in a file without LF. */
 export function linesOf(file: string, max: number): string[] {
   const text = file.includes('\n') ? file : file.replaceAll('\r', '\n')
   const lines: string[] = []
@@ -27,14 +27,14 @@ export function isBlankOrComment(line: string): boolean {
   return text.trim() === '' || text.startsWith('#')
 }
 
-/** Without leading spaces and tabs, the only characters that separate words in a crontab. */
+/** Removes leading spaces and tabs, which are the only word separators in a crontab. */
 export function afterBlanks(line: string): string {
   let at = 0
   while (isBlank(line.charCodeAt(at))) at++
   return line.slice(at)
 }
 
-/** The first `count` words, or fewer, and the rest of the line. */
+/** Splits off up to `count` words, and returns them with the rest of the line. */
 export function words(line: string, count: number): { taken: string[]; rest: string } {
   const taken: string[] = []
   let at = 0
@@ -52,10 +52,10 @@ function isBlank(code: number): boolean {
   return code === 32 || code === 9
 }
 
-/** `name = value`, either in quotes. Blanks around an unquoted value are not part of it. */
+/** Matches the `name =` part of a variable assignment. The name may be quoted. */
 const VARIABLE = /^[ \t]*(?:"([^"=]*)"|'([^'=]*)'|([^\s"'=][^\s=]*))[ \t]*=/
 
-/** Undefined if the line sets no variable; a text with the reason if it sets one wrongly. */
+/** Parses a variable assignment. Returns an error message if it is malformed, or undefined for any other line. */
 export function variableOf(line: string): { name: string; value: string } | string | undefined {
   const match = VARIABLE.exec(line)
   if (match === null) return undefined
@@ -76,11 +76,11 @@ export function variableOf(line: string): { name: string; value: string } | stri
 export interface CronCommand {
   readonly command: string
   readonly stdin?: string
-  /** Letters of BSD's `-n`, `-q` and `-s` before the command. */
+  /** The BSD flags (`-n`, `-q`, `-s`) that precede the command, as written. */
   readonly flags: string
 }
 
-/** `rest`: the line without its time and user. */
+/** Splits the text after the time fields and user name into flags, command and standard input. */
 export function commandParts(rest: string): CronCommand {
   const flags = /^(?:-[nqs]{1,3}[ \t]+){1,3}/.exec(rest)?.[0] ?? ''
   const text = rest.slice(flags.length)
@@ -96,18 +96,18 @@ export function commandParts(rest: string): CronCommand {
       command += text.slice(start, at)
       start = at + 1
     }
-    at++ // a backslash escapes only the next character: `\\%` is an escaped backslash and the end
+    at++ // A backslash escapes only the next character, so the `%` in `\\%` still ends the command.
   }
   return { command: command + text.slice(start), flags }
 }
 
-/** For the input, cron checks only the character before a `%`, which ends the line. */
+/** Converts each `%` in the standard input to a newline, unless a backslash directly precedes it, as cron does. */
 function inputOf(text: string): string {
   const input = text.replace(/\\?%/g, found => (found === '%' ? '\n' : '%'))
   return input === '' || input.endsWith('\n') ? input : `${input}\n`
 }
 
-/** The command without trailing blanks, which sh ignores. A blank after a backslash belongs to a word. */
+/** Removes trailing blanks, which sh ignores. A blank that is escaped with a backslash is preserved. */
 export function withoutEnd(command: string): string {
   let end = command.length
   while (isBlank(command.charCodeAt(end - 1))) end--
@@ -119,10 +119,10 @@ export function withoutEnd(command: string): string {
 interface FieldRange {
   readonly low: number
   readonly high: number
-  /** Three letters each. */
+  /** The three-letter names of the field's values, concatenated. */
   readonly names: string
   readonly units: string
-  /** The value after which the field begins again. */
+  /** The period after which the field wraps around, such as 'hour' for the minute field. */
   readonly round: string
 }
 
@@ -136,13 +136,14 @@ const RANGES: readonly FieldRange[] = [
 
 export interface FoundPattern {
   readonly pattern: string
-  /** Differences between the text and its effect. */
+  /** Warnings about parts of the pattern that do not behave as a user might expect. */
   readonly remarks: readonly string[]
 }
 
 /**
- * The five fields as a pattern for model/task/schedule/cron.ts: lower case, short names, no leading zeros, a value picked from each `a~b`, and
- * no step wider than its field. cron accepts such steps, and uses the first value only.
+ * Normalizes the five time fields into a pattern for model/task/schedule/cron.ts. The result is in lower case, has
+ * short names and no leading zeros, and has a fixed value for each random range `a~b`. A step that is wider than its
+ * field is clamped, because cron accepts such a step and matches only the first value.
  */
 export function patternOf(
   fields: readonly string[],
@@ -169,7 +170,7 @@ function picksOf(fields: readonly string[], seed: string): string[] | { readonly
   const done: string[] = []
   for (const [i, field] of fields.entries()) {
     const text = field.toLowerCase().replace(/(?<!\d)0+(?=\d)/g, '')
-    // model/task/schedule/cron.ts refuses a pattern that is too long: each pick would read the whole line.
+    // Skip oversized fields, because each random range hashes the whole line. The cron parser rejects them later.
     if (!text.includes('~') || text.length > PATTERN_LENGTH_MAX) {
       done.push(text)
       continue
@@ -187,7 +188,7 @@ function picksOf(fields: readonly string[], seed: string): string[] | { readonly
   return done
 }
 
-/** One value of `a~b`; for `a~b/step` the range from one of its first `step` values. Either end may be missing. */
+/** Picks a value from the random range `a~b`. For `a~b/step`, picks the starting offset. Both bounds are optional. */
 function picked(item: string, range: FieldRange | undefined, hash: number): string | undefined {
   const parts = /^([a-z]{3}|\d{1,2})?~([a-z]{3}|\d{1,2})?(?:\/(\d{1,3}))?$/.exec(item)
   if (parts === null || range === undefined) return undefined

@@ -1,20 +1,21 @@
 /**
- * Crontab files in the form that cron daemons read, turned into entries that can be scheduled. Pure, and total: each line
- * that can't be used is reported with its number and the reason, and no text makes it throw. The grammar is crontab(5) of
- * Vixie cron with the additions of Debian, cronie, FreeBSD and OpenBSD; the time fields are those of model/task/schedule/cron.ts, which allows a
- * little more (`L`, `5#2`, `a/step`). Decisions:
+ * Parses crontab files into entries that can be scheduled. The parser is pure and never throws on bad text. It reports
+ * each unusable line with its number and the reason.
  *
- * - `form: 'auto'` decides once for the whole file, see user-column.ts.
- * - A step wider than its field means the first value, as in cron, with a remark: users expect `*` with `/90` to fire every
- *   90 minutes.
- * - A day field that begins with `*` counts as a star also when it has a step, as in Vixie cron: model/task/schedule/cron.ts does that.
- * - `6~15` picks a value by a hash of the line: the same at each import and on each machine, while cron picks at random each
- *   time it loads the file. `0~59/10` is every ten minutes from such an offset (OpenBSD).
- * - `@60` and `@every_second` (FreeBSD) are seconds from the completion of one run to the start of the next.
- * - `CRON_TZ` is the zone of the schedules after it; if it is unknown those are refused, rather than fired at a wrong time.
- *   `TZ` is for the command only, as in cron.
- * - Nothing after the command is a comment, `\%` is a percent sign, and any other `%` ends the command: the rest is its
- *   input, with a line break for each further `%`.
+ * The grammar is crontab(5) of Vixie cron, with the extensions of Debian, cronie, FreeBSD and OpenBSD. The time fields
+ * are parsed by model/task/schedule/cron.ts, which also accepts `L`, `5#2` and `a/step`.
+ *
+ * - `form: 'auto'` detects the format once for the whole file (see user-column.ts).
+ * - A step that is wider than its field matches only the first value, as in cron. The line gets a warning, because
+ *   users expect a step of `/90` to fire every 90 minutes.
+ * - A day field that starts with `*` counts as a wildcard even if it has a step, as in Vixie cron.
+ * - `6~15` picks a value from a hash of the line, so every import on every machine agrees. Cron picks a new random
+ *   value each time it loads the file. `0~59/10` means every ten minutes from such an offset (OpenBSD).
+ * - `@60` and `@every_second` (FreeBSD) give the seconds from the end of one run to the start of the next.
+ * - `CRON_TZ` sets the time zone of the entries below it. If the zone is unknown, those entries are rejected so that
+ *   they cannot fire at the wrong time. `TZ` affects only the command, as in cron.
+ * - A command cannot have a trailing comment. `\%` is a literal percent sign, and any other `%` ends the command. The
+ *   rest of the line is the standard input, in which each further `%` is a newline.
  */
 
 import { isCarillonError } from '../../../errors.ts'
@@ -40,14 +41,14 @@ import {
 } from './lines.ts'
 import { type CrontabForm, formOf, isTimeField, USER } from './user-column.ts'
 
-/** A longer line is refused, characters. The daemons stop at about 1,000. */
+/** Maximum line length in characters. Cron daemons accept about 1,000. */
 export const CRONTAB_LINE_LENGTH_MAX = 64 * 1024
-/** Further lines are not read. */
+/** Maximum number of lines that are parsed per file. */
 export const CRONTAB_LINES_MAX = 100_000
-/** Each entry has a copy of the variables above it, so their number is limited: the memory would grow with its square. */
+/** Each entry holds a copy of the variables above it, so memory use would grow quadratically without this limit. */
 const VARIABLES_MAX = 100
 const ZONES_MAX = 200
-/** The most list items in all different patterns of one file. Reading one takes some 20 us, so this is about two seconds. */
+/** Maximum total list items in a file's distinct patterns. At about 20 µs each, parsing takes at most two seconds. */
 const ITEMS_MAX = 100_000
 const SHOWN_LENGTH_MAX = 200
 const EVERY_SECONDS_MAX = 10 * 366 * 86_400
@@ -176,7 +177,7 @@ export function parseCrontab(text: string, options: CrontabOptions): Crontab {
   return { form, entries, refused, variables, warnings }
 }
 
-/** The reason why a line is refused; thrown and caught within this file. */
+/** Rejects the current line, with the reason as its message. This error never leaves this file. */
 class RefusedLine extends Error {}
 
 class CrontabReader {
@@ -186,15 +187,15 @@ class CrontabReader {
   readonly variables: { line: number; name: string; value: string }[] = []
   readonly warnings: CrontabRemark[] = []
   readonly #defaultTz: string
-  /** Undefined after an invalid CRON_TZ, whose line is `#badTzLine`. */
+  /** The current time zone. It is undefined after an invalid CRON_TZ, whose line number is `#badTzLine`. */
   #tz: string | undefined
   #badTzLine = 0
   #jitterMs = 0
   readonly #env = new Map<string, string>()
-  /** The same object for all entries until a variable changes. */
+  /** A frozen copy of `#env` that entries share until a variable changes. */
   #envView: Readonly<Record<string, string>> = Object.freeze({})
   readonly #seenIds = new Map<string, number>()
-  /** The result for each pattern and zone of this file: undefined, or the reason why it was refused. */
+  /** Cached validation results per pattern (and per zone below): the error message, or undefined if valid. */
   readonly #patterns = new Map<string, string | undefined>()
   readonly #zones = new Map<string, string | undefined>()
   #items = 0
@@ -234,7 +235,7 @@ class CrontabReader {
     this.refused.push({ line, text: text.slice(0, SHOWN_LENGTH_MAX), reason })
   }
 
-  /** The form was guessed from this line. */
+  /** Warns that the crontab format was guessed from this ambiguous line. */
   doubt(line: number, text: string, word: string): void {
     const [taken, other, form] =
       this.#form === 'user' ? ['a command', 'a user name', 'system'] : ['a user name', 'a command', 'user']
@@ -326,7 +327,7 @@ class CrontabReader {
     })
   }
 
-  /** Refuses further fields after the time, as other schedulers have them. */
+  /** Rejects a line with more than five time fields, which was probably written for another scheduler. */
   #checkTime(fields: readonly string[], command: string): void {
     const [first = '', second = ''] = words(command, 2).taken
     if (!isTimeField(first)) return
@@ -390,7 +391,7 @@ class CrontabReader {
 
   #checkPattern(pattern: string, fields: readonly string[]): void {
     if (!this.#patterns.has(pattern)) {
-      // A pattern that is too long is refused without being read.
+      // The cost per pattern is capped, because an oversized pattern is rejected without being parsed.
       this.#items += Math.min(pattern.split(',').length + 4, 256)
       if (this.#items > ITEMS_MAX)
         throw new RefusedLine('exceeds the limit on distinct cron patterns in one file. Split the file')
@@ -406,7 +407,7 @@ class CrontabReader {
       )
   }
 
-  /** Equal lines are separate tasks: the second gets `-2`. */
+  /** Derives the task id. Identical lines are separate tasks, so the second line gets the suffix `-2`. */
   #id(text: string): string {
     const id = `cron-${hashText(text).slice(0, 20)}`
     const count = (this.#seenIds.get(id) ?? 0) + 1
@@ -415,7 +416,7 @@ class CrontabReader {
   }
 }
 
-/** What a crontab has for the time of another scheduler, to follow a reason. */
+/** Returns an error message suffix that translates another scheduler's syntax to crontab syntax, or ''. */
 function insteadOf(fields: readonly string[]): string {
   const text = fields.join(' ')
   const ours = inCrontab(text)
@@ -429,7 +430,7 @@ function macroOf(macro: string): FoundPattern | undefined {
   return pattern === undefined ? undefined : { pattern, remarks: [] }
 }
 
-/** `@daily` is one field, everything else five. */
+/** Splits off the time fields. A macro such as `@daily` is one field, and any other schedule has five. */
 function timeFields(text: string): { fields: readonly string[]; rest: string } {
   const { taken, rest } = words(text, text.startsWith('@') ? 1 : 5)
   if (!text.startsWith('@') && taken.length < 5) {
@@ -451,7 +452,7 @@ function everySeconds(digits: string): CrontabSchedule {
   return { kind: 'every', everyMs: seconds * 1000, from: 'completion' }
 }
 
-/** The message if `check` throws INVALID; undefined if it accepts. */
+/** Runs `check` and returns the message of its INVALID error, or undefined if the check passes. */
 function whyRefused(check: () => unknown): string | undefined {
   try {
     check()

@@ -1,8 +1,11 @@
 /**
- * Decides whether the lines of a crontab have a user column: those of /etc/crontab and /etc/cron.d do, a user's own crontab
- * has none. Each line shows it by the two words after its time: `root test` begins with an account, `touch /srv/alive` with
- * a command. A comment above them is only a hint, as files are copied with their comments. If no line is clear the result is
- * a guess, and reported, since the wrong form runs another command, or none.
+ * Detects whether a crontab has a user column. System crontabs (/etc/crontab and /etc/cron.d) have one, and a user's
+ * own crontab does not.
+ *
+ * Each line is classified by the two words after its time fields. For example, `root test` starts with an account, and
+ * `touch /srv/alive` starts with a command. A header comment only breaks ties, because comments get copied between
+ * files. If every line is ambiguous, the result is reported as a guess, because the wrong format would run the wrong
+ * command or none at all.
  */
 
 import { afterBlanks, variableOf, words } from './lines.ts'
@@ -12,15 +15,15 @@ export type CrontabForm = 'user' | 'system'
 
 interface FoundForm {
   readonly form: CrontabForm
-  /** For a guess: the line it is based on (from 0), and the word that may be an account or a command. */
+  /** Set if the format is a guess. Holds the index of the first ambiguous line, and the ambiguous word. */
   readonly doubt?: { readonly at: number; readonly word: string }
 }
 
-/** Also with FreeBSD's group and login class, and for names from Samba and SSSD. */
+/** Matches a user column, including Samba and SSSD names and FreeBSD's `user:group/class`. */
 export const USER = /^[\w.][\w.@\\+-]*\$?(?::[\w.-]+)?(?:\/[\w.-]+)?$/
-/** A word that looks like a further time field, and is neither a command nor a name. */
+/** Matches a word that looks like an extra time field and cannot be a command or user name. */
 const TIME_FIELD = /^[\d*?][\d*?,/~#L-]*$/
-/** Days of the week, as Spring and Quartz have them in their sixth field. */
+/** Matches weekday names as they appear in the sixth field of Spring and Quartz patterns. */
 const WEEKDAYS =
   /^(?:(?:sun|mon|tue|wed|thu|fri|sat)[-,#](?:[a-z]{3}|\d)(?:[-,].*)?|SUN|MON|TUE|WED|THU|FRI|SAT)$/i
 
@@ -33,8 +36,8 @@ const LINE_LENGTH_MAX = 1000
 const SYSTEM_HEADER = /(?:\*|dow|wday)[ \t]+(?:user(?:-?name)?|who)[ \t]+(?:command|cmd)\b/i
 
 /**
- * In doubt the user form: `appuser /opt/job` then fails and is reported, while `php /opt/job` in the other form runs
- * something else.
+ * Detects the crontab format. A tie favors the user format, which is the safer mistake. Misread as a command, `appuser
+ * /opt/job` fails visibly. If `php` were misread as a user, `php /opt/job` would run a different program.
  */
 export function formOf(lines: readonly string[]): FoundForm {
   const found: Record<Sign, number> = { account: 0, command: 0, 'account?': 0, 'command?': 0 }
@@ -57,7 +60,7 @@ export function formOf(lines: readonly string[]): FoundForm {
   return { form: lead > 0 || (lead === 0 && hasHeader) ? 'system' : 'user', doubt }
 }
 
-/** The kind of the first word after the time, by itself and by the word after it; `?`: only likely. */
+/** The classification of the first word after the time fields. A trailing `?` means that it is uncertain. */
 type Sign = 'account' | 'command' | 'account?' | 'command?'
 
 function signOf(first: string, second: string | undefined): Sign {
@@ -65,30 +68,30 @@ function signOf(first: string, second: string | undefined): Sign {
   if (second === undefined) return isAccount ? 'account' : 'command'
   if (isAccount) return 'account'
   if (!NAME.test(first) || SCRIPT.test(first)) return 'command'
-  // An option, a redirection or a list follows a command. Only BSD has flags before a command.
+  // An option, redirection or shell operator must follow a command. Only BSD's -n, -q and -s can precede one.
   if (/^(?:-(?![nqs]{1,3}$)|\d?[<>]|[|&;])/.test(second)) return 'command'
   const isBegun = BEGINS_COMMAND.test(second) || COMMANDS.has(second)
   if (COMMANDS.has(first)) return isBegun && ALSO_ACCOUNTS.has(first) ? 'account?' : 'command'
   return isBegun || (second.startsWith('/') && !DATA.test(second)) ? 'account?' : 'command?'
 }
 
-/** A name that useradd allows, with FreeBSD's group and class; no path. */
+/** Matches a name that useradd accepts, optionally with FreeBSD's group and class. Paths do not match. */
 const NAME = /^[A-Za-z_][\w.-]*\$?(?::[\w.-]+(?:\/[\w.-]+)?)?$/
 const SCRIPT = /\.(?:sh|bash|py|pl|php|rb|js|mjs|ts|exe|cmd|bat)$/i
-/** A file that is an argument rather than a program. */
+/** Matches the path of a directory or data file, which is probably an argument and not a program. */
 const DATA = /\/$|\.(?:conf|cfg|ini|json|ya?ml|toml|xml|txt|log|csv|sql|gz|zip|tar|html?|md|env)$/i
 const BEGINS_COMMAND = /^(?:[[({!.]|\/(?:\S+\/)?s?bin\/|[A-Za-z_]\w*=)/
 
-/** Accounts of many machines that are no commands. */
+/** Common account names that are not also command names. */
 const ACCOUNTS = new Set(
   `root toor www-data www nobody daemon operator postgres apache httpd bin adm logcheck munin smmsp list news uucp ubuntu
   debian ec2-user centos admin vagrant pi _apt debian-spamd clamav amavis zabbix nagios icinga prometheus grafana jenkins
   tomcat elasticsearch mongodb rabbitmq redis memcache dovecot postfix bind named ntp sshd systemd-network messagebus
   gitlab-runner nextcloud`.split(/\s+/),
 )
-/** Commands whose programs have accounts of the same name. */
+/** Command names that are also common account names. */
 const ALSO_ACCOUNTS = new Set('git mail mysql nginx sync backup'.split(' '))
-/** Usual first words of commands in crontabs, apart from paths. */
+/** Programs and shell keywords that commonly start a crontab command. */
 const COMMANDS = new Set(
   `if for while until case cd test true false echo printf eval exec command export source set time trap umask wait
   bash sh dash zsh ksh csh tcsh fish busybox env nice ionice renice nohup timeout flock lockfile setsid sudo su doas runuser

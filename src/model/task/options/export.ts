@@ -1,7 +1,7 @@
 /**
- * A task as the options that schedule it again, at another node or later: for exports. What options can't say stands beside them: how
- * often a task with a `max` has fired, whether it is paused, and all that its store has of it, runs and steps included. Who edits the
- * options gets what they say; the rest goes along (engine/requests/restore.ts).
+ * Converts a task back into the options that would schedule it, for `export`. Extra fields carry the state that options
+ * cannot express: the occurrence count, the pause flag, and the stored record with its runs and steps. If a user edits
+ * the exported options, a restore applies the edits and preserves the other state (engine/requests/restore.ts).
  */
 
 import { DEFAULT_POLICY, type Policy } from '../policy.ts'
@@ -17,14 +17,16 @@ import {
 } from './options.ts'
 
 export interface ExportedTask extends TaskOptions {
-  /** Scheduled occurrences so far, if they are limited. */
+  /** The number of scheduled occurrences so far. Set only for a task with `max`. */
   readonly occurrences?: number | undefined
   readonly paused?: boolean | undefined
-  /** In base64. Lines of version 0.1.0 have none. */
+  /** The stored record in base64. Exports from version 0.1.0 do not have this field. */
   readonly record?: string | undefined
 }
 
-/** It says more than the options of a task do. Others, which may be of any shape, are left to who checks those. */
+/**
+ * Returns true if the object carries exported state in addition to task options. The options are validated elsewhere.
+ */
 export function isExported(task: object): task is ExportedTask & { readonly id: string } {
   const { id, name, occurrences, paused, record } = (task ?? {}) as Partial<
     Record<keyof ExportedTask, unknown>
@@ -36,14 +38,14 @@ export function isExported(task: object): task is ExportedTask & { readonly id: 
   return isCount && isFlag && (record === undefined || typeof record === 'string')
 }
 
-/** Version 0.1.0 gave tasks in order that came by HTTP ids that `inOrder` does not allow. */
+/** Version 0.1.0 gave `inOrder` tasks that were created over HTTP an id that validation now rejects. */
 function isOutOfPlace({ inOrder }: Partial<TaskOptions>, id: string): boolean {
   return inOrder === true && /^req-[0-9a-f]{40}$/.test(id)
 }
 
 export function exportedTask(task: TaskView): ExportedTask {
   const { id, name, payload, schedule, tenant, occurrences, state, record } = task
-  // The order and the memory of a backfill are in its record.
+  // Omit `inOrder` and `keyTtl` for a backfill task, because its record carries them.
   const { keyTtlMs, policy } =
     task.policy.backfill === undefined ? task : { policy: { ...task.policy, inOrder: undefined } }
   const isCounted = schedule.kind !== 'at' && schedule.max !== undefined && occurrences > 0
@@ -51,7 +53,7 @@ export function exportedTask(task: TaskView): ExportedTask {
     id,
     name,
     ...(payload === undefined ? {} : { payload }),
-    // The instant of a task that joins calls is exported; the next call says again how.
+    // A throttled task exports only its due time. The next `schedule()` call supplies the throttle period again.
     ...(keyTtlMs === undefined || policy.throttleMs !== undefined ? {} : { keyTtl: keyTtlMs }),
     ...scheduleOptions(schedule),
     ...(schedule.kind !== 'at' && schedule.autoJitter !== undefined && { jitter: 'auto' }),
@@ -83,19 +85,19 @@ function scheduleOptions(schedule: TaskView['schedule']): Partial<TaskOptions> {
   }
 }
 
-/** Guarantee and precision always, as profiles give them other defaults. */
+/** Always exports `guarantee` and `precision`, because their defaults depend on the importing node's profile. */
 function policyOptions(policy: Policy, schedule: TaskView['schedule']): Partial<TaskOptions> {
   const { guarantee, precision } = policy
   const { overlap, ...others } = optionsOf(POLICY_OPTIONS, policy, DEFAULT_POLICY)
   return {
     ...{ guarantee, precision, ...others },
-    // An at-most-once task takes no other than false.
+    // An at-most-once task accepts only `retry: false`.
     ...(others.retry !== undefined && guarantee === 'at-most-once' && { retry: false }),
     ...(overlap !== undefined && schedule.kind !== 'at' && { overlap }),
   }
 }
 
-/** The options of a table (options.ts) for the stored fields that differ from their defaults. */
+/** Converts the stored fields that differ from their defaults back into options, using a table from options.ts. */
 function optionsOf<Stored>(
   table: KeptOptions<Stored>,
   stored: NoInfer<Stored>,

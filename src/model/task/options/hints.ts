@@ -1,16 +1,13 @@
 /**
- * Suggests Carillon's options for those of BullMQ, Agenda, node-cron, pg-boss and similar libraries, with the converted
- * value if possible, as units differ: pg-boss counts seconds, BullMQ milliseconds; some count retries, Carillon counts
- * attempts.
+ * Suggests the Carillon equivalent when a user passes an option of BullMQ, Agenda, node-cron, pg-boss or a similar
+ * library. Values are converted where possible. For example, pg-boss uses seconds where BullMQ uses milliseconds, and
+ * some libraries count retries where Carillon counts attempts.
  */
 
 import { NAME_PATTERN } from '../ids.ts'
 import { oursInWords } from '../schedule/foreign/translate.ts'
 
-/**
- * The suggestion for an unknown option of a task; undefined if there is none. `path` is that inside of the task, like
- * 'retry.delay'.
- */
+/** Returns the hint for an unknown task option such as 'retry.delay', or undefined if there is no hint. */
 export function optionHint(path: string, value: unknown): string | undefined {
   const name = path.toLowerCase().replace(/[_-]/g, '')
   return Object.hasOwn(ANSWERS, name) ? ANSWERS[name]?.(value) : undefined
@@ -26,7 +23,7 @@ const instead =
   (text: string): Suggest =>
   () =>
     text
-/** For a number of `unit`s. */
+/** Suggests a duration option. A numeric value is interpreted in `unit`. */
 const length =
   (name: string, unit: string): Suggest =>
   value =>
@@ -38,7 +35,7 @@ const inRetry =
       ? `write retry: { ${name}: ${written(typeof value === 'number' && unit !== 'ms' ? `${value}${unit}` : value)} }`
       : `write retry: { ${name} }`
 const attempts: Suggest = value => option('retry')(value === 1 ? false : value)
-/** For a number of retries, which does not include the first attempt. */
+/** Converts a retry count, which excludes the first attempt, to a total number of attempts. */
 const retries: Suggest = value =>
   typeof value === 'number' && value >= 0
     ? `write retry: ${value === 0 ? 'false' : value + 1}, which includes the first attempt`
@@ -51,7 +48,7 @@ const when: Suggest = value => {
   if (typeof value === 'string' || typeof value === 'number') return option('every')(value)
   return 'put the option `after`, `at`, `every` or `cron` at the top level of the task options'
 }
-/** pg-boss: seconds, an instant, or a text of either. */
+/** The `startAfter` option of pg-boss is a number of seconds, a Date, or a string with a delay or a date. */
 const startAfter: Suggest = value => {
   if (typeof value === 'number') return option('after')(`${value}s`)
   return option(typeof value === 'string' && !/^\d{4}-?\d\d/.test(value) ? 'after' : 'at')(value)
@@ -71,7 +68,7 @@ const whenTrue =
   value =>
     value === false ? 'remove it' : text
 
-/** `repeat` and `backoff` of BullMQ, part by part. */
+/** Translates an object option, such as BullMQ's `repeat`, property by property. */
 const parts =
   (names: Readonly<Record<string, string>>, other: Suggest): Suggest =>
   value => {
@@ -124,7 +121,7 @@ const ANSWERS: Readonly<Record<string, Suggest>> = {
   singletonnextslot: instead(
     'remove this option. Carillon drops a duplicate task instead of running it later',
   ),
-  // One-shots.
+  // One-off tasks.
   delay: length('after', 'ms'),
   delayms: length('after', 'ms'),
   in: length('after', 'ms'),
@@ -203,7 +200,7 @@ const ANSWERS: Readonly<Record<string, Suggest>> = {
   deadletter: instead("remove it, and list permanently failed tasks with tasks({ state: 'dead' })"),
 }
 
-/** Like {@link nodeOptionFor}, for a client, which has no data directory and does not listen. */
+/** Like {@link nodeOptionHint}, but for a client, which has no data directory and does not listen. */
 export function clientOptionFor(path: string, value: unknown): string | undefined {
   if (/^(?:timeout|wait|timeoutms)$/i.test(path)) return 'write waitMs, in milliseconds'
   const answer = nodeOptionFor(path, value)
@@ -220,7 +217,7 @@ const NODE_ANSWERS: Readonly<Record<string, Suggest>> = {
   ...all(['dir', 'directory', 'path', 'folder', 'file', 'filename', 'storage'], option('dataDir')),
   redis: instead("write store: 'redis://…', or remove the option to store tasks in dataDir"),
   mongo: instead("write store: 'mongodb://…', or remove the option to store tasks in dataDir"),
-  // Its value may hold a password.
+  // The hint does not repeat the value, which may contain a password.
   ...all(
     ['connection', 'connectionstring', 'db', 'database', 'databaseurl', 'postgres', 'client'],
     instead("write store: 'postgres://…', or remove the option to store tasks in dataDir"),
@@ -257,13 +254,13 @@ function all(names: readonly string[], answer: Suggest): Record<string, Suggest>
 const CRON = /^(?:@[a-z]+|(?:[^\s]+\s+){4,5}[^\s]+)$/
 const SHOWN_LENGTH_MAX = 60
 
-/** Short enough to be repeated in an error. */
+/** Returns true if the value is short enough to quote in an error message. */
 function isShown(value: unknown): boolean {
   if (value === undefined || value === null || typeof value === 'function') return false
   return written(value).length <= SHOWN_LENGTH_MAX
 }
 
-/** The value in the notation of a program. Never throws. */
+/** Formats a value as a JavaScript literal. Never throws. */
 function written(value: unknown): string {
   if (value instanceof Date) return Number.isNaN(value.getTime()) ? 'a Date' : `'${value.toISOString()}'`
   try {

@@ -1,6 +1,6 @@
 /**
- * Errors for invalid input: the field, the value as given, and the allowed or probably intended one. Apart from the schemas,
- * as the engine's thread does not load their library.
+ * Builds INVALID errors that name the field, the given value and the expected value. This file is separate from the
+ * schemas, so that the engine thread does not load the schema library.
  */
 
 import { CarillonError } from '../../../errors.ts'
@@ -20,7 +20,7 @@ function withRedactedUrls(value: unknown): unknown {
   return Array.isArray(value) ? value.slice(0, SHOWN_LENGTH_MAX).map(redacted) : redacted(value)
 }
 
-/** A value for an error message: short, without credentials, and never throwing. */
+/** Formats a value for an error message, truncated and with credentials redacted. Never throws. */
 export function shown(value: unknown): string {
   if (typeof value === 'function') return 'a function'
   if (typeof value === 'number') return String(value)
@@ -41,7 +41,7 @@ export function shown(value: unknown): string {
   return kind === undefined ? cut(text) : `${/^[AEIO]/.test(kind) ? 'an' : 'a'} ${cut(kind)}`
 }
 
-/** The name of an object that JSON shows as an empty one: an AbortController, a Map. */
+/** Returns the class name of an object that serializes as `{}`, such as an AbortController or a Map. */
 function nameOfKind(value: object): string | undefined {
   try {
     const { constructor: kind } = value
@@ -52,7 +52,7 @@ function nameOfKind(value: object): string | undefined {
 }
 
 const SHOWN_LENGTH_MAX = 100
-/** A password that begins in the shown part of a string may end far behind it. */
+/** Redaction scans more characters than are displayed, because a password may extend far past the displayed part. */
 const SCANNED_LENGTH_MAX = 2500
 
 function cut(text: string): string {
@@ -62,15 +62,15 @@ function cut(text: string): string {
 interface UnknownName {
   readonly name: string
   readonly field: string
-  /** Carillon's option for it. */
+  /** A hint that names the equivalent Carillon option, if there is one. */
   readonly ours: string | undefined
 }
 
 const UNKNOWN_SHOWN_MAX = 6
 
 /**
- * One error for all unknown names, as a user of another scheduler may have several. Of names without a suggestion only one
- * is listed, first.
+ * Builds one error for several unknown options, which are common when migrating from another scheduler. The message
+ * starts with the first option that has no hint, and then lists the options that have hints.
  */
 export function unknownNames(names: readonly UnknownName[], known: readonly string[]): CarillonError {
   const strange = names.find(({ ours }) => ours === undefined)
@@ -81,7 +81,7 @@ export function unknownNames(names: readonly UnknownName[], known: readonly stri
   return new CarillonError('INVALID', texts.join(' '), { field: cut(first?.field ?? '') })
 }
 
-/** The error for a name that an object may not have, with the nearest allowed one. */
+/** Builds the error for one unknown option, and suggests the most similar valid name. */
 export function unknownName(field: string, wrong: string, known: readonly string[]): CarillonError {
   const near = nearest(wrong.slice(0, SHOWN_LENGTH_MAX), known)
   const hint = near === undefined ? '' : `Did you mean ${near}? `
@@ -94,18 +94,21 @@ export function unknownName(field: string, wrong: string, known: readonly string
   )
 }
 
-// --- Messages for runs, as `node.send()` and the clients of the HTTP API take them: a name, and a JSON value. Browsers load this, too.
+// --- Validation of the name and JSON value of a message to a run. `node.send()` and the HTTP clients share this code,
+// so it also runs in browsers.
 
 const NAME_MAX = 200
 
-/** The name of a step or message. Throws INVALID: `#2` at its end is what tells the second of a name from the first. */
+/**
+ * Validates the name of a step or message, or throws INVALID. Suffixes such as `#2` are reserved for repeated names.
+ */
 export function checkStepName(name: unknown, field: string): string {
   const isName = typeof name === 'string' && name !== '' && name.length <= NAME_MAX && !/#\d+$/.test(name)
   if (isName) return name
   throw invalid(field, name, `a string of 1 to ${NAME_MAX} characters that does not end with # and a number`)
 }
 
-/** The JSON of a message's value; without one null. Throws INVALID for what JSON would drop or change. */
+/** Serializes a message value, with undefined as null. Throws INVALID if JSON would drop or alter any part. */
 export function messageText(value: unknown): string {
   if (value === undefined) return 'null'
   const json = jsonText(value)

@@ -1,7 +1,7 @@
 /**
- * The options of a task: their types with the comments that users read, their schema, and how each is kept. The compiler holds the three
- * together. Checks, the description of the HTTP API, exports and the flags of `carillon schedule` follow; validate.ts has the rules
- * between options.
+ * Defines the task options: their public types, their schema and their mapping to stored fields. The compiler checks
+ * that the three agree. Validation, the OpenAPI document, exports and the flags of `carillon schedule` are derived from
+ * this file. Rules that involve several options are in validate.ts.
  */
 
 import { type Fields, Type } from '../../../lib/json-schema.ts'
@@ -371,7 +371,7 @@ export interface CommandOptions extends Omit<TaskOptions, 'name' | 'payload'> {
   readonly name?: 'command' | undefined
 }
 
-// --- What is allowed.
+// --- Schemas.
 
 const CALENDAR = text(64, CALENDAR_NAME_TEXT)
 const MISFIRE_KIND = oneOf(['once', 'all', 'skip'])
@@ -453,20 +453,22 @@ export const TASK_SCHEMA = object(
 
 export const checkTaskShape = checkerOf(TASK_SCHEMA, optionHint)
 
-/** The options of a step that a task has, too. */
+/** Validates the step options that tasks also have. */
 export const checkStepShape = checkerOf(
   object({ retry: TASK_SCHEMA.properties.retry, timeout: DURATION }, 'an object { retry, timeout, undo }'),
 )
 
-// --- How options are kept. The order of each table is that of the stored text, by which a task that is scheduled again is known to be the
-// same: it never changes, and new entries go to the end.
+// --- Mapping of options to stored fields. The order of each table determines the key order of the stored JSON, which
+// is compared to detect an unchanged definition. Never reorder the entries, and add new entries at the end.
 
-/** For each stored field its option. `keep` and `export` are left out where the value stays as it is. */
+/**
+ * Maps each stored field to its option. The converters `keep` and `export` are omitted if the value is stored as is.
+ */
 export type KeptOptions<Stored> = {
   readonly [Field in keyof Stored]-?: {
     [Option in keyof TaskOptions]-?: {
       readonly option: Option
-      /** Undefined: nothing is kept. Throws INVALID, which names the `field`. */
+      /** Converts the option to its stored value, or to undefined to store nothing. Throws INVALID for `field`. */
       keep?(
         value: NonNullable<TaskOptions[Option]>,
         field: string,
@@ -477,7 +479,7 @@ export type KeptOptions<Stored> = {
   }[keyof TaskOptions]
 }
 
-/** The options that go with `every`, `cron` and `rrule`. Those about calendars are read together (`keptCalendars`). */
+/** Options for `every`, `cron` and `rrule` schedules. `parseCalendarOptions` handles the calendar options together. */
 export const RECURRING_OPTIONS: KeptOptions<Omit<Recurring, 'autoJitter'>> = {
   start: { option: 'start', keep: readInstant, export: exportedInstant },
   end: {
@@ -493,7 +495,9 @@ export const RECURRING_OPTIONS: KeptOptions<Omit<Recurring, 'autoJitter'>> = {
   otherwise: { option: 'otherwise', keep: () => undefined },
 }
 
-/** `debounce` and `throttle` belong to the call that has them, and are not exported; `backfill` is no option. */
+/**
+ * Options stored in the policy. `debounce` and `throttle` apply per call and are not exported. `backfill` is internal.
+ */
 export const POLICY_OPTIONS: KeptOptions<Omit<Policy, 'debounce' | 'throttleMs' | 'backfill'>> = {
   guarantee: { option: 'guarantee' },
   precision: { option: 'precision' },
@@ -533,14 +537,14 @@ export const POLICY_OPTIONS: KeptOptions<Omit<Policy, 'debounce' | 'throttleMs' 
   },
 }
 
-/** An entry of those tables, for code that goes through all. */
+/** A loosely typed entry of an option table, for code that iterates over the table. */
 export interface KeptOption {
   readonly option: keyof TaskOptions
   keep?(value: unknown, field: string, context: InstantContext): unknown
   export?(kept: unknown): unknown
 }
 
-/** Reads a duration from 1 ms to `mostMs`. */
+/** Returns a parser for durations from 1 ms to `maxMs`. */
 export function lengthUpTo(mostMs: number, allowed: string): (value: Duration, field: string) => number {
   return (value, field) => {
     const ms = parseDuration(value, field)
@@ -564,7 +568,7 @@ export function retryOf(retry: NonNullable<TaskOptions['retry']>, field: string)
   }
 }
 
-/** validate.ts looks after 'auto'. */
+/** Parses the `jitter` option. Returns undefined for 'auto', which validate.ts handles. */
 function jitterOf(jitter: Duration, field: string): number | undefined {
   if (jitter === 'auto') return undefined
   if (typeof jitter === 'string' && /^\D*$/.test(jitter))
@@ -595,7 +599,7 @@ export function durationOr(value: Duration | undefined, field: string, missing: 
   return value === undefined ? missing : parseDuration(value, field)
 }
 
-/** Text, which people read, up to the year 9999; then a number. */
+/** Formats a timestamp as ISO 8601 for readability. Timestamps after the year 9999 stay numbers. */
 export function exportedInstant(at: number): string | number {
   const text = new Date(at).toISOString()
   return text.startsWith('+') ? at : text

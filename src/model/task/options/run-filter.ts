@@ -1,4 +1,4 @@
-/** Past runs for users: what they ask for, and a list that is read a page at a time while they iterate over it. */
+/** The public filter for the run history, and an iterable that fetches the history page by page. */
 
 import type { RunEnd } from '../states.ts'
 import type { RunCount, RunView } from '../views.ts'
@@ -55,7 +55,7 @@ export interface RunHistory extends AsyncIterable<RunView> {
   counts(): Promise<readonly RunCount[]>
 }
 
-/** The calls behind it. */
+/** The queries that a `PagedHistory` uses to fetch its data. */
 export interface HistorySource {
   page(
     after: string | undefined,
@@ -64,7 +64,7 @@ export interface HistorySource {
   counts(): Promise<readonly RunCount[]>
 }
 
-/** All pages of a list, each asked for when the one before is read. */
+/** Iterates over a paginated list. Each page is fetched after the previous page has been consumed. */
 export async function* pages<Page extends { readonly after: string | null }>(
   ask: (after: string | undefined) => Promise<Page>,
 ): AsyncGenerator<Page> {
@@ -103,7 +103,7 @@ export class PagedHistory implements RunHistory {
     const limit = Math.min(PAGE, this.#limit)
     const runs: RunView[] = []
     let after: string | null | undefined = this.#cursor
-    // Where little fits a page of the engine may be empty, though others follow.
+    // With a selective filter, the engine may return an empty page even though more pages follow.
     do {
       const page: Awaited<ReturnType<HistorySource['page']>> = await this.#source.page(
         after,

@@ -1,6 +1,7 @@
 /**
- * The parts of JSON Schemas for users' input, and the check by such a schema. Each property's description says what is allowed, and is
- * shown in errors: field, value, allowed. The schemas themselves stand beside their types: options.ts, api/options.ts.
+ * Building blocks for the JSON Schemas of user input, and a validator for those schemas. Each property's description
+ * states the allowed values and appears in error messages. The option schemas are next to their types, in options.ts
+ * and api/options.ts.
  */
 
 import { CarillonError } from '../../../errors.ts'
@@ -28,7 +29,7 @@ export const integer = (minimum: number, maximum: number): Schema =>
 export const text = (maxLength: number, description: string): Schema =>
   Type.String({ minLength: 1, maxLength, description })
 
-/** An object of options, of which each may be left out. */
+/** Builds the schema of an object whose properties are all optional. */
 export function object<P extends Properties>(
   properties: P,
   description = `an object { ${Object.keys(properties).join(', ')} }`,
@@ -80,7 +81,9 @@ export const checkRunsFilterShape = checkerOf(
 /** Suggests the right option for an unknown one, by its path and value. */
 export type Advice = (path: string, value: unknown) => string | undefined
 
-/** Throws INVALID, with field, value and what is allowed. `at` is put before the field: '[3]', 'task'. */
+/**
+ * Compiles a schema into a validator that throws INVALID. `at` is a prefix for the field name, such as '[3]' or 'task'.
+ */
 export function checkerOf(schema: Schema, advice?: Advice): (value: unknown, at?: string) => void {
   const checker = compile(schema)
   return (value, at = '') => {
@@ -104,7 +107,7 @@ export function checkerOf(schema: Schema, advice?: Advice): (value: unknown, at?
   }
 }
 
-/** Messages are logged, so a secret is shown by its length only. */
+/** Builds the error for an invalid value. Errors may be logged, so only the length or type of a secret is shown. */
 function refusalOf(field: string, value: unknown, allowed: string): CarillonError {
   const isSecret = /(?:^|[._])(?:secret(?:\[\d\])?|token|http\.key)$/i.test(field)
   if (!isSecret || value === undefined || value === null || typeof value === 'boolean')
@@ -116,7 +119,7 @@ function refusalOf(field: string, value: unknown, allowed: string): CarillonErro
   })
 }
 
-/** The names that an object may have there; for a union, those of all its objects. */
+/** Returns the property names that a schema allows. For a union, returns the names of all its object variants. */
 function propertiesOf({ properties, anyOf }: AnySchema = {}): string[] {
   return properties === undefined ? (anyOf ?? []).flatMap(propertiesOf) : Object.keys(properties)
 }
@@ -140,7 +143,7 @@ function descriptionAt(schema: Schema, path: readonly string[]): string {
   return 'a different value'
 }
 
-/** The keywords that messages and flags are made of. */
+/** The JSON Schema keywords that are used to generate error messages and CLI flags. */
 export interface AnySchema {
   readonly type?: string
   readonly description?: string

@@ -1,9 +1,10 @@
 /**
- * Turns users' options into an exact definition: absolute instants, whole milliseconds, and a policy with only the
- * differences from the default. Every error names the field, the value and what is allowed.
+ * Validates task options and normalizes them into a definition, with absolute timestamps, whole milliseconds, and only
+ * the policy fields that differ from the default. Every error names the field, the value and the allowed values.
  *
- * The most frequent tasks, `{ name, payload }` with `after` or `at`, take a short path without the schema, also with the policy that the
- * task of that name before had; anything unclear takes the long one.
+ * The most common tasks, `{ name, payload }` with `after` or `at`, take a fast path that skips the schema. The fast
+ * path also accepts simple policy options that match those of the handler's previous task. All other tasks get full
+ * validation.
  */
 
 import { CarillonError } from '../../../errors.ts'
@@ -39,11 +40,14 @@ import { invalid, NAME_TEXT } from './schema.ts'
 
 /** A node's defaults for fields that the user left out. */
 export interface TaskDefaults {
-  /** The policy of the profile. */
+  /** The policy defaults of the node's profile. */
   readonly policy: Partial<Policy>
-  /** The policy text of a task without options of its own. */
+  /** The policy JSON for a task that sets no policy options. */
   readonly policyText: string
-  /** `isSingle`: the task is scheduled by itself. `place`: the id has to be there (model/task/ids.ts). */
+  /**
+   * Generates a task id. `isSingle` is false within a batch. If `slot` is set, the id must hash to it
+   * (model/task/ids.ts).
+   */
   readonly mintId: (isSingle: boolean, place?: number) => string
   /** The id of a task with a key (model/task/derived-ids.ts). */
   readonly idOfKey: (name: string, key: string) => string
@@ -51,13 +55,13 @@ export interface TaskDefaults {
 }
 
 const EVERY_MS_MIN = 100
-/** A definition's policy can be 8 KiB; only tags make it long. */
+/** The stored policy JSON is limited to 8 KiB. Only tags can make it that long. */
 const POLICY_BYTES_MAX = 8000
-/** A smaller number may be in seconds, a greater one in microseconds: the long path decides. */
+/** Timestamps outside this range may be in seconds or microseconds by mistake, so they get full validation. */
 const QUICK_INSTANT_MIN = 1e11
 const QUICK_INSTANT_MAX = 1e14
 
-/** Throws INVALID. `at` names the argument in an error: '', or '[3]' in a list. */
+/** Validates task options, or throws INVALID. `at` prefixes field names in errors, for example '[3]' in a batch. */
 export function defineTask(
   options: TaskOptions | CommandOptions,
   defaults: TaskDefaults,
@@ -67,7 +71,7 @@ export function defineTask(
     return quickly(options, defaults, at) ?? carefully(options, defaults, at)
   } catch (error) {
     if (error instanceof CarillonError) throw error
-    // A getter, a proxy or a toJSON of the user's threw.
+    // A getter, proxy or toJSON method in the user's options threw.
     const field = at === '' ? 'the task' : at
     const why = error instanceof Error ? error.message : 'a non-Error value was thrown'
     throw new CarillonError('INVALID', `${field} cannot be read: ${why}`, { field, cause: error })
@@ -78,13 +82,13 @@ const QUICK_FIELDS = new Set(['name', 'payload', 'after', 'at'])
 const QUICK_POLICY = ['guarantee', 'priority', 'precision', 'timeout', 'startWithin', 'label'] as const
 const QUICK_POLICY_FIELDS = new Set<string>(QUICK_POLICY)
 
-/** Options that the long path has taken, and what it made of them under these defaults. */
+/** Policy options that passed full validation, with the JSON (`text`) that they produced under `defaultText`. */
 interface KnownPolicy extends Pick<TaskOptions, (typeof QUICK_POLICY)[number]> {
   readonly defaultText: string
   readonly text: string
 }
 
-/** Valid names, each with its latest policy. */
+/** Cache for the fast path: the validated handler names, each with its most recent policy. */
 const knownNames = new Map<string, KnownPolicy | null>()
 const KNOWN_NAMES_MAX = 10_000
 
@@ -99,7 +103,7 @@ function isSamePolicy(task: TaskOptions, known: KnownPolicy): boolean {
   )
 }
 
-/** To be called with a valid task. All values of QUICK_POLICY are texts or numbers, which nobody changes afterwards. */
+/** Caches a validated task's name and policy. The cached options are primitives, so the caller cannot mutate them. */
 function remember(name: string, task: TaskOptions, defaults: TaskDefaults, text: string): void {
   if (knownNames.size >= KNOWN_NAMES_MAX && !knownNames.has(name)) return
   for (const field in task) {
@@ -112,7 +116,7 @@ function remember(name: string, task: TaskOptions, defaults: TaskDefaults, text:
   knownNames.set(name, { guarantee, priority, precision, timeout, startWithin, label, defaultText, text })
 }
 
-/** The short path; undefined if the task is not one of the most frequent ones, or not certainly valid. */
+/** Defines a common task without using the schema. Returns undefined if the task needs full validation. */
 function quickly(
   options: TaskOptions | CommandOptions,
   defaults: TaskDefaults,
@@ -130,7 +134,7 @@ function quickly(
   if (known === undefined) return undefined
   let { policyText } = defaults
   if (hasPolicy) {
-    // The long path takes no inherited options.
+    // Full validation ignores inherited properties, so the fast path must not read them.
     if (Object.getPrototypeOf(options) !== Object.prototype) return undefined
     if (known?.defaultText !== policyText || !isSamePolicy(options as TaskOptions, known)) return undefined
     policyText = known.text
@@ -187,7 +191,7 @@ function carefully(
       'either an id or a key, but not both, because the id is derived from the key',
     )
   }
-  // An exported task has the id that its key made, in place of the key.
+  // An exported task has no key, only the id that was derived from the key.
   const isKeyed = key !== undefined || (task.keyTtl !== undefined && KEY_ID.test(id ?? ''))
   if (task.keyTtl !== undefined && !isKeyed)
     throw invalid(`${prefix}keyTtl`, task.keyTtl, '`key` to be set as well')
@@ -221,7 +225,7 @@ function carefully(
     id: taskId,
     isGenerated: !isOwnId,
     ifAbsent: isKeyed && !isJoined,
-    // When it ran last has to be known for as long.
+    // A throttled task is retained for one period after it ends, so that the next call can see when it last ran.
     keyTtlMs: isJoined ? (pace.throttleMs ?? 0) : isKeyed ? Math.max(1, keyTtlMs) : 0,
     name: task.name,
     madeAt,
@@ -255,7 +259,7 @@ function whenOf(task: TaskOptions | CommandOptions, prefix: string): Schedule {
   return task.max === undefined ? schedule : { ...schedule, max: task.max }
 }
 
-/** Where the tasks lie that run one after the other. */
+/** Validates an `inOrder` task, and returns the hash slot of its FIFO sequence. */
 function placeInOrder({ name, tenant, id, ...rest }: TaskOptions, prefix: string): number {
   const refused = (allowed: string): CarillonError => invalid(`${prefix}inOrder`, true, allowed)
   if (tenant === undefined) throw refused('`tenant` to be set as well, because tasks are ordered per tenant')
@@ -265,7 +269,7 @@ function placeInOrder({ name, tenant, id, ...rest }: TaskOptions, prefix: string
   if (other !== undefined)
     throw refused(`either inOrder or ${other}, but not both, because an ordered task runs only once`)
   const place = placeOf(name, tenant)
-  // An exported task has the id that was made for it.
+  // An explicit id is accepted if it hashes to the slot, because an exported task carries its generated id.
   if (id !== undefined && !isAt(place, id))
     throw invalid(
       `${prefix}id`,
@@ -277,7 +281,7 @@ function placeInOrder({ name, tenant, id, ...rest }: TaskOptions, prefix: string
 
 const paceLength = lengthUpTo(366 * 86_400_000, 'a duration from 1 ms to 366 days')
 
-/** How calls about the same task are joined. */
+/** Parses `debounce` and `throttle`, which coalesce several `schedule()` calls into one run. */
 function paceOf(task: TaskOptions, prefix: string): Pick<Policy, 'debounce' | 'throttleMs'> {
   const { debounce, throttle, key, id } = task
   if (debounce === undefined && throttle === undefined) return {}
@@ -305,7 +309,7 @@ function paceOf(task: TaskOptions, prefix: string): Pick<Policy, 'debounce' | 't
   return { debounce: max === undefined ? { waitMs } : { waitMs, maxMs: length(max, 'debounce.max') } }
 }
 
-/** Advice for arguments as in other libraries: a name, data and options, or a pattern and a function. */
+/** Builds a usage example for a caller who passed positional arguments, as other libraries expect. */
 function exampleFor(given: unknown): string {
   const isName = typeof given === 'string' && NAME_PATTERN.test(given)
   const name = isName ? given : 'the name of a handler'
@@ -314,7 +318,7 @@ function exampleFor(given: unknown): string {
   return `one object of task options, like { name: '${name}', payload: {}, ${when} }`
 }
 
-/** Ids of other systems have slashes, blanks and letters of all kinds; these are allowed in a key. */
+/** Suggests `key` for an invalid id. Ids from other systems often contain characters that only a key allows. */
 function checkIdShape(options: unknown, at: string): void {
   const { id, key } = (options ?? {}) as { id?: unknown; key?: unknown }
   if (typeof id !== 'string' || key !== undefined || NAME_PATTERN.test(id) || id.length > 512 || id === '')
@@ -386,7 +390,7 @@ function scheduleOf(task: TaskOptions, madeAt: number, prefix: string): Schedule
   }
   const everyMs = parseInterval(task.every as string | number, `${prefix}every`, task.tz !== undefined)
   if (everyMs < EVERY_MS_MIN) throw invalid(`${prefix}every`, task.every, `${EVERY_MS_MIN} ms or more`)
-  // Calendars are read in it.
+  // An interval schedule stores the time zone only if it needs the zone to evaluate calendars.
   const tz = (task.except ?? task.only) === undefined ? undefined : task.tz
   if (task.from !== 'completion' && tz === undefined) checkZoneOfEvery(task, everyMs, madeAt, `${prefix}tz`)
   const context = { tz: task.tz, now: madeAt, phaseOfMs: everyMs }
@@ -412,7 +416,7 @@ function recurringOf(task: TaskOptions, context: InstantContext, prefix: string)
   return hasCalendars ? { ...recurring, ...keptCalendars(task, prefix) } : recurring
 }
 
-/** Adds the options of a table (options.ts) that the task has, as they are kept. */
+/** Converts the task's options with a table from options.ts, and adds the results to `stored`. */
 function keepInto<Stored extends object>(
   stored: Stored,
   table: ReadonlyArray<readonly [string, KeptOption]>,
@@ -430,8 +434,8 @@ function keepInto<Stored extends object>(
 }
 
 /**
- * Refuses a schedule that would never fire. One whose `end` is past is accepted if its id can be used again: a program keeps
- * scheduling it at each start, together with others.
+ * Rejects a schedule that would never fire. An expired schedule is accepted if the task has an explicit id or key,
+ * because applications schedule such tasks again at every startup.
  */
 function checkFires(
   schedule: Exclude<Schedule, { kind: 'at' }>,
@@ -484,7 +488,7 @@ function policyOf(
   return policy
 }
 
-/** An instant outside of a task; `field` names it in errors. */
+/** Parses a timestamp that is not a task option. Errors refer to it as `field`. */
 export function instantOf(value: Instant, tz: string | undefined, field: string): number {
   return readInstant(value, field, { tz })
 }
@@ -493,7 +497,7 @@ function zone(tz: string, field: string): void {
   inField(field, () => checkZone(tz))
 }
 
-/** Errors of a parser get the user's name for the field. */
+/** Runs a parser, and attributes its errors to the user-facing `field`. */
 function inField(field: string, parse: () => unknown): void {
   try {
     parse()
@@ -503,7 +507,7 @@ function inField(field: string, parse: () => unknown): void {
   }
 }
 
-/** The payload's JSON; values that JSON would silently drop or change are refused. */
+/** Serializes the payload. Rejects values that JSON would silently drop or alter. */
 function payloadText(payload: unknown, prefix: string): string {
   const json = jsonText(payload, PAYLOAD_BYTES_MAX)
   if (!('text' in json)) {
@@ -522,7 +526,7 @@ function payloadText(payload: unknown, prefix: string): string {
   return text
 }
 
-/** In UTF-8. The page of the nodes checks tasks as well, and has no Buffer. */
+/** Avoids Buffer, because the dashboard also validates tasks in the browser. */
 function bytesOf(text: string): number {
   return new TextEncoder().encode(text).length
 }
@@ -534,10 +538,10 @@ export function checkId(id: unknown): string {
   throw invalid('id', id, `a task id or run id${isTask ? '. Pass task.id instead of the task object' : ''}`)
 }
 
-/** Ids that begin with `~` are of hidden tasks (model/wire/settings.ts). */
+/** A leading `~` is excluded, because it is reserved for hidden tasks (model/wire/settings.ts). */
 const RUN_ID = /^(?!~)[A-Za-z0-9_.:~@/>-]{1,255}$/
 
-/** A handler's name. */
+/** Validates a handler name, or throws INVALID. */
 export function checkName(name: unknown, field: string): string {
   if (typeof name === 'string' && NAME_PATTERN.test(name)) return name
   throw invalid(field, name, NAME_TEXT)

@@ -1,9 +1,10 @@
 /**
- * `jitter: 'auto'`: a task is later by as much as brings it to a quiet minute. The library chooses that once (api/scheduling/quiet-minutes.ts), and
- * the owner of the task keeps it for as long as the instants are the same.
+ * Implements `jitter: 'auto'`, which delays a task so that it runs in a quiet minute. The library chooses the delay
+ * once (api/scheduling/quiet-minutes.ts), and the task's owner preserves it until the schedule's times change.
  *
- * It is stored as that `jitterMs` of which the share of the task's id is the chosen delay. So nothing that computes instants has to know of it,
- * and nodes of earlier versions get the same ones.
+ * Ordinary jitter is a fraction of `jitterMs` that is derived from the task id. Auto jitter stores the `jitterMs` for
+ * which that fraction equals the chosen delay. The recurrence code therefore needs no special case, and older releases
+ * compute the same occurrences.
  */
 
 import { invalid } from '../options/invalid-input.ts'
@@ -14,15 +15,18 @@ import { exactLength } from './duration.ts'
 import { recurrenceOf, stableJitter } from './recurrence.ts'
 import { calendarsOf, type Recurring, type RecurringSchedule, type Schedule } from './schedule.ts'
 
-/** No task is later than this, ms. */
+/** The maximum delay that auto jitter may choose. */
 export const WINDOW_MS_MAX = 3_600_000
 const MINUTE_MS = 60_000
-/** Among so many instants the two nearest are looked for. */
+/** How many upcoming occurrences are sampled to find the largest safe delay. */
 const INSTANTS = 50
-/** So many instants are held against its calendars: a week of each ten minutes. */
+/** How many occurrences are checked against the task's calendars. This covers a week at ten-minute intervals. */
 const JUDGED = 1008
 
-/** Until a minute is chosen it has its share of the window, which ends before its next instant. Throws INVALID. */
+/**
+ * Marks a schedule for auto jitter, with a window no longer than the shortest gap between its occurrences. Ordinary
+ * jitter within that window applies until a minute has been chosen. Throws INVALID.
+ */
 export function withAutoJitter(schedule: Schedule, now: number, field: string): Schedule {
   if (schedule.kind === 'at') return schedule
   if (schedule.kind === 'every' && schedule.from === 'completion')
@@ -42,7 +46,7 @@ export function withAutoJitter(schedule: Schedule, now: number, field: string): 
   return { ...schedule, jitterMs: windowMs, autoJitter: {} }
 }
 
-/** Its window, cut so that a delay takes no instant into another day, or over an edge of its calendars. */
+/** Shrinks the jitter window so that no occurrence is delayed into another day or across a calendar boundary. */
 export function windowWithin(schedule: RecurringSchedule, calendars: CalendarsByName, now: number): number {
   let { jitterMs: windowMs = 0 } = schedule
   if (calendarsOf(schedule).length === 0 || missingCalendar(schedule, calendars) !== undefined)
@@ -55,7 +59,10 @@ export function windowWithin(schedule: RecurringSchedule, calendars: CalendarsBy
   return windowMs
 }
 
-/** For who has to choose without seeing the calendars: they open and close at whole minutes, so no delay leaves the minute of its instant. */
+/**
+ * Limits the jitter so that each occurrence stays within its minute, for callers that cannot read the calendars. This
+ * is safe because calendars open and close on whole minutes.
+ */
 export function withinItsMinute(schedule: Schedule, now: number): Schedule {
   if (schedule.kind === 'at' || schedule.autoJitter === undefined || calendarsOf(schedule).length === 0)
     return schedule
@@ -67,31 +74,31 @@ export function withinItsMinute(schedule: Schedule, now: number): Schedule {
   return { ...schedule, jitterMs }
 }
 
-/** The task of that id is later by `byMs`; by nothing if its share is none. */
+/** Returns the schedule with a `jitterMs` that delays this task by `byMs`. An id that hashes to 0 cannot be delayed. */
 export function delayedBy<S extends RecurringSchedule>(schedule: S, id: string, byMs: number): S {
   const share = stableJitter(id, 2 ** 32) / 2 ** 32
   const jitterMs = share === 0 ? 1 : Math.max(1, Math.ceil(byMs / share))
   return { ...schedule, jitterMs, autoJitter: { byMs: stableJitter(id, jitterMs) } }
 }
 
-/** A task with the schedule `known` stays where it is if it gets the other one. */
+/** Returns true if a task keeps its chosen delay when its schedule changes from `current` to `updated`. */
 export function staysPut(known: Recurring, given: Recurring): boolean {
   return (
     known.autoJitter !== undefined && given.autoJitter !== undefined && patternOf(known) === patternOf(given)
   )
 }
 
-/** What says at which times of the day it is due, and may run. */
+/** Serializes the fields that determine at which times of day the task is due and allowed to run. */
 function patternOf(schedule: Recurring): string {
   const { kind, pattern, isRrule, start, tz, everyMs, anchor, except, only } = schedule as Record<
     string,
     unknown
   >
-  // A rule takes from its start what it leaves open.
+  // An RRULE takes its unspecified fields, such as the time of day, from `start`.
   return JSON.stringify([kind, pattern, tz, everyMs, isRrule === true ? start : anchor, except, only])
 }
 
-/** '' without jitter, else ', up to 5m later'. */
+/** Returns a suffix such as ', jitter up to 5m', or '' if the schedule has no jitter. */
 export function jitterText({ jitterMs, autoJitter }: Recurring): string {
   if (autoJitter?.byMs !== undefined) return `, jitter ${exactLength(autoJitter.byMs)} (auto)`
   return jitterMs === undefined ? '' : `, jitter up to ${exactLength(jitterMs)}`

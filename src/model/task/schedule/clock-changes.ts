@@ -1,6 +1,6 @@
 /**
- * The nights on which the clocks of a zone change, and what they do to a schedule: local times are left out then, or come twice. What the
- * pattern says is read as if the clocks stood still, and compared with what the schedule does.
+ * Finds daylight saving transitions and describes their effect on a schedule. A transition skips or repeats some local
+ * times. The description compares the local times that the pattern matches with the schedule's real occurrences.
  */
 
 import { localPatternOf, recurrenceOf } from './recurrence.ts'
@@ -11,11 +11,11 @@ const SEEN_MAX = 4000
 
 export interface ClockChange {
   readonly at: number
-  /** Positive: they go forward. */
+  /** The change in UTC offset. It is positive if the clocks move forward. */
   readonly byMs: number
 }
 
-/** Of a zone, within a year. */
+/** Returns the zone's next UTC offset change within a year after `from`, if any. */
 export function nextClockChange(zone: string, from: number): ClockChange | undefined {
   const rules = zoneOf(zone)
   const { offset } = rules.segmentAt(from)
@@ -26,16 +26,16 @@ export function nextClockChange(zone: string, from: number): ClockChange | undef
   return undefined
 }
 
-/** The clocks have changed between the two instants. */
+/** Returns true if the zone has different UTC offsets at the two times. */
 export function isAcrossChange(zone: string, before: number, at: number): boolean {
   const rules = zoneOf(zone)
   return rules.segmentAt(before).offset !== rules.segmentAt(at).offset
 }
 
-/** What becomes of the local times that the night leaves out, or has twice; undefined: the schedule has none of them. */
+/** Describes what happens to occurrences in the skipped or repeated period. Returns undefined if there are none. */
 export function nightText(schedule: CronSchedule, { at, byMs }: ClockChange): string | undefined {
   const offset = zoneOf(schedule.tz).segmentAt(at - 1).offset
-  // A rule may count from its start.
+  // An RRULE keeps its `start`, because its INTERVAL may be counted from there.
   const start = schedule.isRrule ? schedule.start : undefined
   const pattern = localPatternOf(schedule)
   const standing = { next: (after: number) => pattern.nextLocal(after + 1) }
@@ -52,7 +52,7 @@ export function nightText(schedule: CronSchedule, { at, byMs }: ClockChange): st
     .join(isOne || times.length > 2 ? ', ' : ' and ')
   const what = times.length > 2 ? `${shown} and ${times.length - 2} more` : shown
   if (byMs > 0) {
-    // A time that the pattern has anyway is no moved one.
+    // If the pattern matches the shifted time anyway, the run at that time does not count as moved.
     const isMoved = fires(first - offset) && standing.next(first + byMs - 1) !== first + byMs
     if (!isOne) return `${what} do not exist: these occurrences ${isMoved ? 'run later' : 'are skipped'}`
     return `${what} does not exist: the occurrence ${isMoved ? `runs at ${localClock(first + byMs)}` : 'is skipped'}`
@@ -69,7 +69,7 @@ function between(next: (after: number) => number | undefined, from: number, to: 
   return found
 }
 
-/** '02:30' of a local time as a number, which is the instant that UTC would have then. */
+/** Formats a local time, in the numeric form of zone.ts, as '02:30'. */
 function localClock(local: number): string {
   return new Date(local).toISOString().slice(11, 16)
 }

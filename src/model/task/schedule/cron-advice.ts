@@ -1,6 +1,7 @@
 /**
- * Refuses invalid patterns and intervals with advice if the intention is clear: what another scheduler would take, and steps that the
- * fields can't express. The advice leads to the instants that were meant.
+ * Adds a hint to the error for an invalid cron pattern or interval when the user's intent is clear. Hints cover the
+ * syntax of other schedulers, and steps that cron cannot express. A suggested schedule must produce the occurrences
+ * that the user intended.
  */
 
 import { CarillonError, isCarillonError } from '../../../errors.ts'
@@ -8,7 +9,7 @@ import { PATTERN_LENGTH_MAX, parseCron } from './cron.ts'
 import { parseDuration } from './duration.ts'
 import { oursInWords } from './foreign/translate.ts'
 
-/** Throws INVALID, with the user's name for the pattern as its field. `isZoned`: a tz stands beside it. */
+/** Validates a cron pattern, or throws INVALID for `field`. `hasTz` is true if the task also sets `tz`. */
 export function checkCron(pattern: string, field: string, isZoned = false): void {
   try {
     parseCron(pattern)
@@ -17,7 +18,7 @@ export function checkCron(pattern: string, field: string, isZoned = false): void
   }
 }
 
-/** The length of an interval. Throws INVALID, with advice for what is none. */
+/** Parses an interval into milliseconds. Throws INVALID, with a hint if possible. */
 export function parseInterval(value: string | number, field: string, isZoned = false): number {
   try {
     return parseDuration(value, field)
@@ -48,7 +49,7 @@ function adviceFor(pattern: string, isZoned: boolean): string | undefined {
   return wideStep(pattern.split(/\s+/)) ?? oursInWords(pattern, isZoned)
 }
 
-/** Advice for a step wider than its field, which is meant as an interval: `*\/90` in the minutes, if no other field restricts it. */
+/** Suggests `every` for a step that is wider than its field, such as 90 minutes, if no other field is restricted. */
 function wideStep(given: readonly string[]): string | undefined {
   const fields = given.length === 5 ? ['0', ...given] : given
   if (fields.length !== 6) return undefined

@@ -1,36 +1,40 @@
 /**
- * Cron patterns: parses the text once, and finds the next local time that matches. Time zones and DST are handled in
- * recurrence.ts: a local time is a number of ms, as if the clock were UTC.
+ * Parses cron patterns and finds the next matching local time. A local time is represented in milliseconds, as if the
+ * zone were UTC. Time zones and daylight saving are handled in recurrence.ts.
  *
- * `cron-parser` expands the values, names, ranges and steps. It receives one list item at a time, because it rejects overlapping items and lists
- * with `#`. This file adds the `L`, `W` and `#` modifiers and the error messages.
+ * `cron-parser` expands the values, names, ranges and steps. It receives one list item at a time, because it rejects
+ * overlapping items and lists with `#`. This file adds the `L`, `W` and `#` modifiers and the error messages.
  *
  * The grammar:
  *
- * - Five fields (minute hour day-of-month month day-of-week), or six with the second first. No year field.
- * - An item is `*`, `a`, `a-b`, any of these with `/step`; `a/step` means from a to the end of the field. Items may overlap.
- *   Names of months and weekdays may replace any number, in any case, in full (`Monday`) or cut to three letters and more
- *   (`mon`, `tues`).
- * - A range does not wrap: `22-2` is refused (write `22-23,0-2`). Sunday is 0 or 7, and `sat-sun` is understood.
- * - A step wider than its field is refused: `*` with `/90` in the minutes would mean once an hour.
- * - `L` in the days of the month is the last day; `5L` in the days of the week is the last Friday, `5#2` the second.
- * - As in Quartz, `L-3` is the third day before the last, and `W` behind a day (`15W`, `LW`, `L-3W`) the nearest of Monday to Friday
- *   within its month.
- * - `?` is `*`, in the two day fields only. Refused: `H` (use `jitter`), and a lone `L` weekday. What other schedulers mean by
- *   them is said in foreign/.
- * - If neither day field begins with `*` a day needs to match only one of them, otherwise both (crontab(5) of Vixie cron: so
- *   `*` with `/2` as days of the month and Monday means a Monday on an odd day).
- * - `@yearly @annually @monthly @weekly @daily @midnight @hourly`; not `@reboot`, since a task does not belong to one start.
+ * - A pattern has five fields (minute hour day-of-month month day-of-week), or six with seconds first. There is no year
+ *   field.
+ * - A list item is `*`, `a` or `a-b`, with an optional `/step`. `a/step` runs from `a` to the end of the field. Items
+ *   may overlap.
+ * - Month and weekday names can replace numbers. They are case-insensitive, and may be abbreviated to three or more
+ *   letters (`mon`, `tues`).
+ * - Ranges do not wrap around, so `22-2` must be written `22-23,0-2`. Sunday is 0 or 7, and `sat-sun` is accepted.
+ * - A step that is wider than its field is rejected, because a minute step of `/90` would actually fire every hour.
+ * - In the day-of-month field, `L` is the last day. In the day-of-week field, `5L` is the last Friday and `5#2` is the
+ *   second Friday.
+ * - As in Quartz, `L-3` is three days before the last day. A `W` suffix (`15W`, `LW`, `L-3W`) selects the nearest day
+ *   from Monday to Friday in the same month.
+ * - `?` means `*`, and is allowed only in the two day fields. `H` (use `jitter`) and a lone `L` as a weekday are
+ *   rejected. The code in foreign/ translates them.
+ * - If neither day field starts with `*`, a day must match either field. Otherwise it must match both, as in Vixie
+ *   cron. For example, a day-of-month of `*` with the step `/2` and a weekday of Monday match Mondays on odd days.
+ * - The macros are `@yearly @annually @monthly @weekly @daily @midnight @hourly`. `@reboot` is rejected, because tasks
+ *   are not tied to a process start.
  */
 
 import { CarillonError, invariant } from '../../../errors.ts'
 import { loadCronParser } from './load-cron-parser.cjs'
 import { civilFromDays, daysFromCivil, weekdayOf } from './zone.ts'
 
-/** A longer pattern would list all 60 seconds and 60 minutes, and is better written with a step. */
+/** Maximum pattern length. Only exhaustive lists of seconds and minutes exceed it, and steps can replace those. */
 export const PATTERN_LENGTH_MAX = 256
 const PATTERN_CACHE_MAX = 2048
-/** The calendar repeats every combination of date and weekday within 40 years (29 February on a Monday, across the year 2100). */
+/** Every combination of date and weekday recurs within 40 years. The worst case is 29 February around the year 2100. */
 const SEARCH_MONTHS_MAX = 41 * 12
 const DAY_S = 86_400
 
@@ -51,7 +55,7 @@ const LONG_NAMES = [...MONTH_NAMES, ...WEEKDAY_NAMES]
 
 interface Field {
   readonly name: 'second' | 'minute' | 'hour' | 'day of month' | 'month' | 'day of week'
-  /** Where its values go. */
+  /** The property of PatternSets that receives the field's values. */
   readonly set: 'seconds' | 'minutes' | 'hours' | 'days' | 'months' | 'weekdays'
   /** The field's name in `cron-parser`. */
   readonly key: 'second' | 'minute' | 'hour' | 'dayOfMonth' | 'month' | 'dayOfWeek'
@@ -98,22 +102,19 @@ interface PatternSets {
   readonly months: Set<number>
   readonly weekdays: Set<number>
   readonly lastWeekdays: Set<number>
-  /** weekday * 10 + n. */
+  /** Items such as `5#2`, each encoded as weekday * 10 + n. */
   readonly nthWeekdays: Set<number>
-  /** Days before the last of the month; 0: the last. */
+  /** Offsets from the last day of the month: 0 for `L`, and 3 for `L-3`. */
   readonly beforeLast: Set<number>
-  /** Days whose nearest working day counts; from 0 down those before the last. */
+  /** Days with the `W` (nearest weekday) suffix: 15 for `15W`, 0 for `LW`, and -3 for `L-3W`. */
   readonly workdays: Set<number>
 }
 
 const patterns = new Map<string, CronPattern>()
-/** Results of `expand`. Different patterns share most of their items. */
+/** Caches the results of `expand`, because different patterns share most of their items. */
 const expansions = new Map<string, readonly number[]>()
 
-/**
- * Parses a pattern; the same text gives the same object. Refuses, with the pattern in the message, invalid patterns and
- * those that never fire.
- */
+/** Parses a cron pattern and caches the result. Throws INVALID if the pattern is malformed or never fires. */
 export function parseCron(pattern: string): CronPattern {
   const known = patterns.get(pattern)
   if (known !== undefined) return known
@@ -127,18 +128,18 @@ export function parseCron(pattern: string): CronPattern {
 export class CronPattern {
   readonly text: string
   /**
-   * The minute or the hour field begins with `*`: for cron the task then has an interval, not a time of the clock. See
-   * schedule.ts.
+   * True if the minute or hour field starts with `*`. At a daylight saving transition, cron treats such a pattern as an
+   * interval and not as a fixed time of day (see schedule.ts).
    */
   readonly byElapsedTime: boolean
-  /** The hour field begins with `*`: that decides the meaning of a stored `auto` on a DST night. */
+  /** True if the hour field starts with `*`. This determines the meaning of a stored `auto` daylight saving policy. */
   readonly everyHour: boolean
   readonly #sets: PatternSets
   readonly #eitherDay: boolean
   readonly #nextSecond: Int8Array
   readonly #nextMinute: Int8Array
   readonly #nextHour: Int8Array
-  /** The last month that was computed: its first day since 1970, its length, and a bit for each day that matches. */
+  /** Cache of the last computed month: its first day (days since 1970), its length, and a bitmask of matching days. */
   #monthStart = 0
   #monthLength = 0
   #monthDays = 0
@@ -154,7 +155,7 @@ export class CronPattern {
     this.#nextHour = nextTable(sets.hours, 24)
   }
 
-  /** The first local time at or after `local` that matches. There always is one, at most 40 years away. */
+  /** Returns the first matching local time at or after `local`. A match always exists within 40 years. */
   nextLocal(local: number): number {
     const from = Math.ceil(local / 1000)
     const today = Math.floor(from / DAY_S)
@@ -165,7 +166,7 @@ export class CronPattern {
     return (day * DAY_S + this.#nextTime(0)) * 1000
   }
 
-  /** False if no day of the calendar matches: 41 years from 2001 have each date on each weekday. */
+  /** True if any day matches. The 41 years from 2001 contain every combination of date and weekday. */
   get everFires(): boolean {
     const first = daysFromCivil(2001, 1, 1)
     return this.#nextDay(first) !== undefined
@@ -179,7 +180,7 @@ export class CronPattern {
     return ((this.#monthDays >>> (day - this.#monthStart)) & 1) === 1
   }
 
-  /** The seconds of the day of the first matching time at or after `from`, or -1. */
+  /** Returns the first matching time of day at or after `from`, or -1. Both times are in seconds since midnight. */
   #nextTime(from: number): number {
     const firstSecond = this.#nextSecond[0] ?? 0
     const firstMinute = this.#nextMinute[0] ?? 0
@@ -197,7 +198,7 @@ export class CronPattern {
     return hour < 0 ? -1 : hour * 3600 + firstMinute * 60 + firstSecond
   }
 
-  /** The first day at or after `from` that matches, by months: a month that is not in the pattern costs nothing. */
+  /** Returns the first matching day at or after `from`. Months that the pattern excludes are skipped entirely. */
   #nextDay(from: number): number | undefined {
     let { year, month, day } = civilFromDays(from)
     for (let step = 0; step <= SEARCH_MONTHS_MAX; step++) {
@@ -240,7 +241,7 @@ export class CronPattern {
   }
 }
 
-/** A Saturday goes to its Friday and a Sunday to its Monday, unless that is in another month. */
+/** Implements `W`. Saturday moves to Friday and Sunday moves to Monday, or the other way to stay within the month. */
 function isNearestWorkday(
   wanted: ReadonlySet<number>,
   day: number,
@@ -268,7 +269,7 @@ function read(pattern: string): CronPattern {
   return made
 }
 
-/** The six fields of the pattern, with macros replaced and the second added, in lower case except for L. */
+/** Splits a pattern into six lowercase fields. Expands macros, and adds the seconds field if it is missing. */
 function fieldsOf(pattern: string): string[] {
   const text = pattern.trim()
   if (text.startsWith('@')) {
@@ -291,8 +292,8 @@ function fieldsOf(pattern: string): string[] {
 const FORM = 'Expected 5 fields (minute hour day-of-month month day-of-week), or 6 with seconds first'
 
 /**
- * The pattern with names of months and weekdays cut to three letters, and nothing else changed: the stored form, which every
- * version can read.
+ * Abbreviates month and weekday names to three letters. Patterns are stored this way so that every release can read
+ * them.
  */
 export function withShortNames(pattern: string): string {
   return pattern.replace(/[a-z]{4,}/gi, word => {
@@ -403,7 +404,9 @@ function isStar(field: string | undefined): boolean {
   return field?.startsWith('*') === true || field?.startsWith('?') === true
 }
 
-/** For each i the first value >= i, or -1; one entry more than there are values. */
+/**
+ * Builds a lookup table whose entry i is the smallest value >= i, or -1. An extra entry at index `size` is always -1.
+ */
 function nextTable(values: ReadonlySet<number>, size: number): Int8Array {
   const table = new Int8Array(size + 1).fill(-1)
   for (let i = size - 1; i >= 0; i--) table[i] = values.has(i) ? i : (table[i + 1] ?? -1)

@@ -1,7 +1,10 @@
 /**
- * Durations in users' notations: milliseconds, '1h30m' or '3 weeks' (units w d h m s ms, or their words, as in npm's `ms`,
- * each once, large to small), or ISO 8601 ('PT10M', 'P1DT2H', 'PT0.5H'). A day is 24 hours, a week seven of them. Months and
- * years have no fixed length and are refused: cron has them. Fractions of a millisecond are rounded.
+ * Parses and formats durations. A duration is a number of milliseconds, a string such as '1h30m' or '3 weeks', or ISO
+ * 8601 ('PT10M', 'P1DT2H', 'PT0.5H'). The units are w, d, h, m, s and ms, or their names as in the `ms` package. Each
+ * unit may appear once, from largest to smallest.
+ *
+ * A day is 24 hours, and a week is seven days. Months and years are rejected, because they have no fixed length.
+ * Results are rounded to whole milliseconds.
  */
 
 import { CarillonError } from '../../../errors.ts'
@@ -25,11 +28,11 @@ const UNITS = [
 ]
 const NUMBER = '(\\d+(?:\\.\\d+)?|\\.\\d+)'
 const SHORT = new RegExp(`^${UNITS.map(unit => `(?:${NUMBER}(?:${unit}))?`).join('')}$`, 'i')
-/** Between a unit and the next number: '1 hour and 30 minutes'. */
+/** Matches the comma or "and" between two parts, as in '1 hour and 30 minutes'. */
 const JOINTS = /(?<=[a-z])(?: *, *| +and +)(?=[\d.])/gi
-/** Two numbers without a unit between them; '10 000 ms' is one. */
+/** Matches two numbers without a unit between them. A thousands separator, as in '10 000 ms', does not match. */
 const TWO_NUMBERS = /\d +(?!\d{3}(?!\d))\d/
-/** A `T` must be followed by something. */
+/** A number in an ISO 8601 duration, where the decimal separator may be a comma. */
 const PART = '(\\d+(?:[.,]\\d+)?)'
 const ISO = new RegExp(
   `^P(?:${PART}W)?(?:${PART}D)?(?:T(?=\\d)(?:${PART}H)?(?:${PART}M)?(?:${PART}S)?)?$`,
@@ -39,18 +42,18 @@ const ISO_CALENDAR = /^P(?:[\d.,]+[WD])*[\d.,]+[YM]/i
 const SHORT_CALENDAR = /\d *(?:y|yrs?|years?|mo|months?)(?=$|[ \d])/i
 const MINUTES_OR_MONTHS = /\d *M(?![A-Za-z])/
 
-/** Whole milliseconds of `value`; refuses an invalid one, with `field` in the message. */
+/** Parses a duration into whole milliseconds. Throws INVALID for `field`. */
 export function parseDuration(value: string | number, field: string): number {
   const ms = Math.round(typeof value === 'number' ? value : fromText(value, field))
-  if (Number.isSafeInteger(ms) && ms >= 0) return Math.abs(ms) // without the sign of -0
+  if (Number.isSafeInteger(ms) && ms >= 0) return Math.abs(ms) // Turns -0 into 0.
   throw refused(value, field, ALLOWED)
 }
 
-/** Programs use the same few texts again and again. */
+/** Caches parsed strings, because applications reuse the same few durations. */
 const known = new Map<unknown, number>()
 const KNOWN_MAX = 1000
 
-/** NaN for an invalid duration. */
+/** Returns NaN for an invalid duration, or throws if there is a more specific error message. */
 function fromText(value: unknown, field: string): number {
   const before = known.get(value)
   if (before !== undefined) return before
@@ -63,7 +66,7 @@ function fromText(value: unknown, field: string): number {
 
 function readText(value: unknown, field: string): number {
   if (typeof value !== 'string' || value.length > TEXT_LENGTH_MAX) return Number.NaN
-  // Word processors and locales use other blanks.
+  // Normalize Unicode spaces, which word processors and locale formatting produce.
   const text = value.trim().replace(/\s/g, ' ')
   const iso = ISO.exec(text)
   if (iso !== null) return sumOf(iso)
@@ -76,7 +79,7 @@ function readText(value: unknown, field: string): number {
   return sumOf(SHORT.exec(text.replace(JOINTS, '').replaceAll(' ', '')))
 }
 
-/** The sum of a match's numbers, one for each unit. In ISO 8601 only the smallest may have a fraction. */
+/** Adds up the captured numbers, one per unit. In ISO 8601, only the smallest unit may have a fraction. */
 function sumOf(match: RegExpExecArray | null): number {
   const parts = match?.slice(1) ?? []
   const last = parts.findLastIndex(part => part !== undefined)
@@ -105,7 +108,7 @@ export const WRITTEN_UNITS = [
   ['s', 1000],
 ] as const
 
-/** '1h30m', exact, and as parseDuration() reads it. */
+/** Formats a duration exactly, such as '1h30m', in a form that `parseDuration` accepts. */
 export function exactLength(ms: number): string {
   let rest = Math.round(ms)
   let text = ''
@@ -117,7 +120,7 @@ export function exactLength(ms: number): string {
   return rest > 0 || text === '' ? `${text}${rest}ms` : text
 }
 
-/** '10 min': for sentences. */
+/** Formats an approximate duration for messages, such as '10 min'. */
 export function roughLength(ms: number): string {
   if (ms < 1000) return `${Math.round(ms)} ms`
   if (ms < 120_000) return `${Math.round(ms / 1000)} s`

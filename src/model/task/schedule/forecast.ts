@@ -1,6 +1,6 @@
 /**
- * The load of the next day, minute by minute, from the schedules of all tasks: how many runs begin. A herd is a minute with far more than
- * usual, mostly as many tasks say nine o'clock.
+ * Forecasts from the task schedules how many runs will start in each minute of the next 24 hours. A herd (as in
+ * "thundering herd") is a minute with far more runs than usual, for example because many tasks are scheduled for 09:00.
  */
 
 import type { TaskView } from '../views.ts'
@@ -11,11 +11,11 @@ import type { Schedule } from './schedule.ts'
 
 export const MINUTE_MS = 60_000
 export const MINUTES = 1440
-/** Fewer at once trouble nobody. */
+/** A minute with fewer runs than this never counts as a herd. */
 const HERD_MIN = 20
-/** So many times the usual. */
+/** A herd has at least this multiple of the median runs per minute. */
 const HERD_TIMES = 4
-/** Each has an array of its own; those beyond share one. */
+/** Maximum number of handlers that are counted separately. All further handlers share one array of counts. */
 const NAMES_MAX = 500
 export const OTHERS = 'other handlers'
 
@@ -25,11 +25,11 @@ export type Foreseen = Pick<TaskView, 'id' | 'name' | 'schedule' | 'state' | 'ne
 
 export interface Herd {
   readonly key: string
-  /** Of the handler with the most of these runs. */
+  /** The handler that contributes the most runs. */
   readonly name: string
-  /** The beginnings of its minutes, the first one first. */
+  /** The start times of the affected minutes, earliest first. */
   readonly at: readonly number[]
-  /** Runs in the fullest of them, and those of the handler. */
+  /** The number of runs in the busiest minute. `own` is how many of them belong to the handler `name`. */
   readonly count: number
   readonly own: number
 }
@@ -38,11 +38,11 @@ export class Forecast {
   readonly from: number
   readonly counts = new Float64Array(MINUTES)
   readonly #byName = new Map<string, Float64Array>()
-  /** Minutes and counts of schedules that several tasks have. */
+  /** Cached [minute, count] pairs per schedule, because many tasks share the same schedule. */
   readonly #known = new Map<string, readonly (readonly [number, number])[]>()
   readonly #calendars: () => CalendarsByName
 
-  /** `calendars`: as they are known when a task is added. */
+  /** `calendars` is called while tasks are added, so it can return calendars that were loaded later. */
   constructor(now: number, calendars: () => CalendarsByName = () => new Map()) {
     this.#calendars = calendars
     this.from = Math.floor(now / MINUTE_MS) * MINUTE_MS
@@ -67,7 +67,7 @@ export class Forecast {
     return this.counts.reduce((sum, count) => sum + count, 0)
   }
 
-  /** Runs in a minute of the middle: half of all minutes have fewer. */
+  /** The median number of runs per minute. */
   get usual(): number {
     return this.counts.toSorted()[MINUTES / 2] ?? 0
   }
@@ -83,7 +83,7 @@ export class Forecast {
       .sort((a, b) => b.total - a.total)
   }
 
-  /** The fullest first. Minutes that are alike are one: those of each full hour, say. */
+  /** Returns the herds, largest first. Minutes with the same main handler and a similar size are grouped together. */
   herds(): readonly Herd[] {
     const least = Math.max(HERD_MIN, this.usual * HERD_TIMES)
     const found = new Map<string, { name: string; at: number[]; count: number; own: number }>()
@@ -119,7 +119,7 @@ export class Forecast {
     return counted
   }
 
-  /** The first instant is that which its node has stored. */
+  /** Counts a schedule's runs per minute, starting with the task's stored next occurrence. */
   #count(schedule: Recurring, id: string, nextAt: number, left: number): [number, number][] {
     const to = this.from + MINUTES * MINUTE_MS
     const minutes = new Map<number, number>()
@@ -131,7 +131,7 @@ export class Forecast {
       const { everyMs, end = to } = schedule
       const last = Math.min(to, end + 1 + stableJitter(id, schedule.jitterMs ?? 0))
       for (let at = nextAt, i = 0; at < last && i < left; ) {
-        // All of a minute at once, as there may be hundreds.
+        // Count a whole minute arithmetically, because it may contain hundreds of occurrences.
         const border = Math.min(last, this.from + (Math.floor((at - this.from) / MINUTE_MS) + 1) * MINUTE_MS)
         const count = Math.min(left - i, Math.max(1, Math.ceil((border - at) / everyMs)))
         put(at, count)
@@ -152,7 +152,9 @@ export class Forecast {
 
 const SPREADS_MS = [1, 5, 10, 15, 30, 60].map(minutes => minutes * MINUTE_MS)
 
-/** So long that a minute has no more than twice the usual then; within half of the time between two herds. */
+/**
+ * Suggests a jitter that spreads a herd to about twice the median load, but at most half the gap between its minutes.
+ */
 export function spreadFor({ at, own }: Herd, usual: number): number {
   const apart = at.length < 2 ? 120 * MINUTE_MS : (at[1] as number) - (at[0] as number)
   const fitting = SPREADS_MS.filter(ms => ms <= Math.max(MINUTE_MS, apart / 2))
@@ -160,7 +162,7 @@ export function spreadFor({ at, own }: Herd, usual: number): number {
   return fitting.find(ms => ms >= enough) ?? fitting.at(-1) ?? MINUTE_MS
 }
 
-/** It recurs, begins in that minute, and is not spread yet. */
+/** Returns true for a recurring task without jitter that has an occurrence in the given minute. */
 export function isInHerd(
   { schedule, nextAt, state, id }: TaskView,
   minute: number,

@@ -1,8 +1,12 @@
 /**
- * Instants in the notations of people and programs, if their meaning is clear: a Date, epoch milliseconds, ISO 8601 with the
- * variants of `date`, Python, PostgreSQL and git ('2030-01-31 09:00:00+00'), and the English dates of mail, HTTP, git and
- * JavaScript ('Thu, 31 Jan 2030 09:00:00 +0000'). A number in another unit, such as the seconds of `date +%s`, would mean a
- * day in 1970 or far in the future, and is refused with the correct one.
+ * Parses timestamps in any unambiguous notation:
+ *
+ * - a Date or epoch milliseconds
+ * - ISO 8601, including the variants of `date`, Python, PostgreSQL and git ('2030-01-31 09:00:00+00')
+ * - the English formats of email, HTTP, git and JavaScript ('Thu, 31 Jan 2030 09:00:00 +0000')
+ *
+ * A number in another unit, such as the seconds of `date +%s`, would mean a date in 1970 or in the far future. Such a
+ * number is rejected, and the error shows the value in milliseconds.
  */
 
 import { CarillonError, isCarillonError } from '../../../errors.ts'
@@ -22,14 +26,14 @@ import {
 /** A point in time: a `Date`, epoch milliseconds, or an ISO 8601 string. A string without a UTC offset requires the `tz` option. */
 export type Instant = Date | number | string
 
-/** Year 275760, the end of Date. */
+/** The largest timestamp that a Date can hold, in the year 275760. */
 export const INSTANT_MAX = 8_640_000_000_000_000
 const ALLOWED = "a Date, epoch milliseconds, or ISO 8601 like '2030-01-31T09:00:00Z'"
 
-/** Numbers in these ranges are instants from 1973 to 2286 in another unit of `ms` milliseconds. */
+/** Numbers in these ranges are probably dates from 1973 to 2286 in the wrong unit. `ms` is the size of that unit. */
 const OTHER_UNITS = [
   { name: 'seconds', from: 1e8, to: 1e10, ms: 1000 },
-  // 8.64e15 ms, the last possible instant, is used for 'never'.
+  // The range excludes 8.64e15, the largest Date value, which is commonly used to mean "never".
   { name: 'microseconds', from: 1e15, to: 8.6e15, ms: 1e-3 },
   { name: 'nanoseconds', from: 1e18, to: 1e19, ms: 1e-6 },
 ] as const
@@ -38,18 +42,18 @@ const SECONDS_OF_2008 = 1_209_600_000
 const HOUR_MS = 3_600_000
 
 export interface InstantContext {
-  /** The zone of a text without an offset. */
+  /** The time zone for strings without a UTC offset. */
   readonly tz?: string | undefined
-  /** The current time, if it may be that of a simulation near 1970: a small number is then accepted. */
+  /** The current time. If it is near 1970, as in a simulation, the check for wrong units is skipped. */
   readonly now?: number | undefined
   /**
-   * The instant may be the phase of an interval of this length, ms: a smaller number is accepted, like 378000000 (a Monday
-   * at nine) of a week.
+   * Set to the interval length if the value may be an offset within an interval. Smaller numbers are then accepted,
+   * such as 378000000 for Monday 09:00 in a weekly interval.
    */
   readonly phaseOfMs?: number | undefined
 }
 
-/** Rounded to whole epoch milliseconds. Throws INVALID. */
+/** Parses a timestamp into whole epoch milliseconds. Throws INVALID. */
 export function readInstant(value: Instant, field: string, context: InstantContext = {}): number {
   if (typeof value === 'string') return fromText(value, field, context.tz)
   const at = typeof value === 'number' ? value : value instanceof Date ? value.getTime() : Number.NaN
@@ -75,7 +79,7 @@ export function endOfDay(at: number, tz: string): number {
   return instantOfLocal(tz, year, month, day + 1) - 1
 }
 
-/** True for a text without an offset, which is a local time. */
+/** Returns true if the string is a valid date or time with neither a UTC offset nor a time zone. */
 export function isLocalTime(text: string): boolean {
   const read = text.length > TEXT_LENGTH_MAX ? undefined : fieldsOf(text.trim())
   return read !== undefined && read.offsetMs === undefined && read.zone === undefined
@@ -86,8 +90,8 @@ function otherUnit(
   { now, phaseOfMs = 0 }: InstantContext,
 ): (typeof OTHER_UNITS)[number] | undefined {
   if (now !== undefined && now < OTHER_UNITS[0].to) return undefined
-  // A phase of more than a fortnight could also be a recent instant in seconds; it is accepted if it is a whole hour, which
-  // such an instant rarely is.
+  // An offset of more than two weeks could also be a recent timestamp in seconds. Accept it only if it is a whole
+  // number of hours, which such a timestamp rarely is.
   if (at < phaseOfMs && (at < SECONDS_OF_2008 || at % HOUR_MS === 0)) return undefined
   return OTHER_UNITS.find(({ from, to }) => at >= from && at < to)
 }
@@ -108,7 +112,7 @@ function wrongUnit(
   )
 }
 
-/** Why a date that is written as one is none, for people; undefined: something else is wrong. */
+/** Explains why a well-formed date such as 2030-02-30 does not exist. Returns undefined for any other input. */
 export function noSuchDay(text: string): string | undefined {
   const [, year, month, day] = /^(\d{4})-?(\d{2})-?(\d{2})(?!\d)/.exec(text.trim())?.map(Number) ?? []
   if (year === undefined || month === undefined || day === undefined) return undefined
@@ -180,15 +184,17 @@ interface Fields {
 const TEXT_LENGTH_MAX = 128
 const TIME = '(\\d{2}):(\\d{2})(?::(\\d{2})(?:[.,](\\d+))?)?'
 const OFFSET = '(Z|UTC|GMT|[+-]\\d{2}(?::?\\d{2}(?::?\\d{2})?)?)'
-/** Go adds the zone's name after an offset, Temporal and Java add it in brackets. */
+/**
+ * Matches ISO 8601 with an optional zone name. Go appends the name to the offset, and Temporal and Java use brackets.
+ */
 const ISO = new RegExp(
   `^(\\d{4})-(\\d{2})-(\\d{2})(?:(?:T| +)${TIME}(?: *${OFFSET}(?: [A-Z]{3,5})?)?(?:\\[([A-Za-z][\\w+/-]*)\\])?)?$`,
   'i',
 )
-/** Without separators, as in calendars and cloud services. */
+/** Matches the ISO 8601 basic format (20300131T090000), which iCalendar and cloud services use. */
 const BASIC = /^(\d{4})(\d{2})(\d{2})T(\d{2})(\d{2})(\d{2})(?=\D|$)/i
 
-/** Undefined for a text that is no date, or a day that does not exist. */
+/** Splits a date string into its fields. Returns undefined if the string is malformed or the date does not exist. */
 function fieldsOf(text: string): Fields | undefined {
   const iso = ISO.exec(text.replace(BASIC, '$1-$2-$3T$4:$5:$6'))
   if (iso === null) return englishFields(text)
@@ -211,7 +217,7 @@ function timeOf(
   return { hour: Number(hour), minute: Number(minute), second: Number(second), ms }
 }
 
-/** NaN for an offset that no zone has. */
+/** Parses a UTC offset into milliseconds. Returns NaN if it is out of range. */
 function offsetOf(text: string): number {
   const digits = text.replace(/\D/g, '')
   if (digits === '') return 0
@@ -241,8 +247,8 @@ const WORD_TIME = new RegExp(`^${TIME}$`)
 const WORD_OFFSET = /^(?:Z|UTC|GMT|(?:UTC|GMT)?[+-]\d{4})$/i
 
 /**
- * 'Thu, 31 Jan 2030 09:00:00 GMT', 'Thu Jan 31 09:00:00 2030 +0000', 'Thu Jan 31 09:00:00 UTC 2030', and a JavaScript Date
- * as text. Each word is recognized by itself, so their order does not matter.
+ * Parses English dates such as 'Thu, 31 Jan 2030 09:00:00 GMT', 'Thu Jan 31 09:00:00 2030 +0000' and the output of
+ * `Date.toString()`. Each word is recognized independently, so the order does not matter.
  */
 function englishFields(text: string): Fields | undefined {
   const words = text.replace(/ *\([^()]*\)$/, '').split(/,? +/)
@@ -276,9 +282,9 @@ function englishFields(text: string): Fields | undefined {
   })
 }
 
-// --- Instants of questions about the past: those of tasks, or how long ago.
+// --- Timestamps in history queries, which may also be given relative to now.
 
-/** Epoch ms. `'24h'` is that long before now. Throws INVALID. */
+/** Parses a timestamp, or a duration such as `'24h'` that means that long ago, into epoch ms. Throws INVALID. */
 export function readPastInstant(
   value: Instant | Duration,
   field: string,
@@ -286,7 +292,7 @@ export function readPastInstant(
 ): number {
   if (typeof value !== 'string') return readInstant(value, field, context)
   const text = value.trim()
-  // URLs and shells have no numbers.
+  // URLs and command lines pass epoch milliseconds as strings.
   if (/^\d{12,}$/.test(text)) return readInstant(Number(text), field, context)
   if (/^(\d{4}-|[A-Za-z]{3},? )/.test(text)) return readInstant(text, field, context)
   try {

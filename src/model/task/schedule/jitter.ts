@@ -8,7 +8,7 @@ import { stableJitter } from './recurrence.ts'
 import type { Recurrence, Schedule } from './schedule.ts'
 
 export class Jitter {
-  /** Zero for a one-shot and for an interval that counts from completion, which have no nominal times. */
+  /** The task's jitter. It is 0 for one-off tasks and `from: 'completion'` intervals, which have no nominal times. */
   readonly delayMs: number
   readonly #exceptions: Exceptions | undefined
 
@@ -30,7 +30,9 @@ export class Jitter {
     return this.delayMs > 0 && this.appliesTo(dueAt) ? dueAt - this.delayMs : dueAt
   }
 
-  /** The due time of the occurrence that `at` names by either of its times. Returns `at` if there is no such occurrence. */
+  /**
+   * Returns the due time of the occurrence whose nominal or due time is `at`, or `at` if there is no such occurrence.
+   */
   dueOf(at: number, occurrences: Recurrence): number {
     if (this.delayMs === 0) return at
     return [at, at + this.delayMs].find(each => occurrences.next(each - 1) === each) ?? at

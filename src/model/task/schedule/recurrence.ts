@@ -1,14 +1,17 @@
 /**
- * Recurrence: the next instant of a schedule. It is a function of the occurrence before, never of the clock, so every node
- * gets the same result, and a late run moves nothing.
+ * Computes the next occurrence of a schedule. The result depends only on the previous occurrence and never on the
+ * clock. Every node therefore gets the same result, and a late run does not shift the schedule.
  *
- * A cron pattern, and a rule of iCalendar alike, is stepped in local time, segment by segment of its zone (a span of one offset): within one, local order is
- * the order of instants. A DST night matters at the border of two segments. In an overlap both have the same local times,
- * and the policy removes one of them. In a gap neither has them; `shift` reads them with the offset before the gap, which
- * moves them later by its length, among the times of the next segment, and the search takes the earliest. So the sequence is
- * sorted by instant, without duplicates.
+ * Cron patterns and RRULEs are evaluated in local time, one zone segment at a time. A segment is a period with a
+ * constant UTC offset, so local times within it are in timestamp order. The daylight saving policy applies at the
+ * boundary between two segments:
  *
- * Hazard: the rules are those of this Node's tzdata; see zone.ts.
+ * - In an overlap, both segments contain the same local times, and the policy can exclude either copy.
+ * - In a gap, neither segment contains the local times. `shift` interprets them with the offset before the gap, which
+ *   moves them into the next segment. The search then takes the earliest candidate.
+ *
+ * The resulting occurrences are sorted and have no duplicates. They depend on the tzdata of the running Node.js version
+ * (see zone.ts).
  */
 
 import { invariant } from '../../../errors.ts'
@@ -43,7 +46,9 @@ import {
   zoneOf,
 } from './zone.ts'
 
-/** The end of the search: only a pattern whose every time is skipped (each falls into a gap) needs more than 40 years. */
+/**
+ * The search limit. Only a pattern whose times all fall into daylight saving gaps has no occurrence within 40 years.
+ */
 const SEARCH_MS_MAX = 60 * 366 * DAY_MS
 const COUNT_MAX = 10_000
 /** The most occurrences between `start` and `from` that are counted against `max`. */
@@ -109,10 +114,13 @@ export interface EveryOccurrences extends NamedCalendars {
 /** A recurring schedule to preview with `occurrences()`. */
 export type OccurrenceSpec = CronOccurrences | RruleOccurrences | EveryOccurrences
 
-/** The recurrence of a schedule, without its calendars and skips; cheap, since patterns and zones are parsed once. `taskId` decides the jitter. */
+/**
+ * Returns a schedule's recurrence, ignoring calendars and skips. `taskId` determines the jitter. The call is cheap,
+ * because patterns and zones are cached.
+ */
 export function recurrenceOf(schedule: RecurringSchedule, taskId: string, zones: Zones = zoneOf): Recurrence {
   const base = schedule.kind === 'every' ? everySteps(schedule) : localSteps(schedule, zones)
-  // An interval after a completion has no phase: `after` is no occurrence then, and has no jitter.
+  // With `from: 'completion'`, `after` is the end time of a run, so it contains no jitter to subtract.
   const afterCompletion = schedule.kind === 'every' && schedule.from === 'completion'
   const jitter = stableJitter(taskId, schedule.jitterMs ?? 0)
   const before = afterCompletion ? 0 : jitter
@@ -127,7 +135,7 @@ export function recurrenceOf(schedule: RecurringSchedule, taskId: string, zones:
   }
 }
 
-/** The same with them. Throws INVALID for a calendar that is missing. */
+/** Returns a schedule's recurrence with calendars and skips applied. Throws INVALID if a calendar is missing. */
 export function recurrenceWith(
   schedule: RecurringSchedule,
   taskId: string,
@@ -138,7 +146,7 @@ export function recurrenceWith(
   return new Exceptions(schedule, own, calendars).recurrence()
 }
 
-/** The same for a look ahead: without instants while a calendar is missing. */
+/** Like `recurrenceWithExceptions`, but yields no occurrences instead of throwing if a calendar is missing. */
 export function foreseenRecurrence(
   schedule: RecurringSchedule,
   taskId: string,
@@ -149,7 +157,7 @@ export function foreseenRecurrence(
     : { next: () => undefined }
 }
 
-/** The schedule had instants, but none after `after`, as its `end` is past, or that of its rule. */
+/** Returns true if the schedule had occurrences, but its `end` or its RRULE allows none after `after`. */
 export function isPast(recurrence: Recurrence, schedule: RecurringSchedule, after: number): boolean {
   return (
     (schedule.end !== undefined || 'isRrule' in schedule) &&
@@ -181,7 +189,7 @@ export function occurrences(
   if (!Number.isInteger(count) || count < 1 || count > COUNT_MAX) {
     throw invalid('count', count, `an integer from 1 to ${COUNT_MAX}`)
   }
-  // An instant between two milliseconds is after the first of them.
+  // Round down, because rounding up would exclude an occurrence at the next millisecond.
   const from = typeof options.from === 'number' ? Math.floor(options.from) : instantOf(options.from, 'from')
   instantOf(from, 'from')
   const written = scheduleOf(schedule, from)
@@ -204,8 +212,9 @@ export function occurrences(
 }
 
 /**
- * A delay in [0, jitterMs) that depends on the id only, so that a task keeps its delay from run to run, and tasks with one
- * pattern are spread: FNV-1a, mixed as in MurmurHash3, since FNV alone gives similar ids similar values.
+ * Returns a delay in [0, jitterMs) that depends only on the task id. A task keeps its delay from run to run, while
+ * tasks with the same pattern are spread out. The hash is FNV-1a with the MurmurHash3 finalizer, because plain FNV maps
+ * similar ids to similar values.
  */
 export function stableJitter(taskId: string, jitterMs: number): number {
   if (jitterMs <= 0) return 0
@@ -216,7 +225,7 @@ export function stableJitter(taskId: string, jitterMs: number): number {
   return Math.floor((((hash ^ (hash >>> 16)) >>> 0) / 2 ** 32) * jitterMs)
 }
 
-/** Returns the first instant after the given one; Infinity for none. */
+/** Returns the first occurrence after the given time, or Infinity if there is none. */
 type Steps = (after: number) => number
 
 function everySteps({ everyMs, from, anchor }: EverySchedule): Steps {
@@ -225,10 +234,10 @@ function everySteps({ everyMs, from, anchor }: EverySchedule): Steps {
   return after => anchor + (Math.floor((after - anchor) / everyMs) + 1) * everyMs
 }
 
-/** The local times of a schedule. */
+/** A cron pattern or RRULE, evaluated in local time. */
 interface LocalPattern {
   readonly everyHour: boolean
-  /** The first at or after `local`; Infinity for none. */
+  /** Returns the first matching local time at or after `local`, or Infinity if there is none. */
   nextLocal(local: number): number
 }
 
@@ -274,7 +283,7 @@ function nextInstant(
       invariant(found >= at, 'an occurrence is after the one before')
       return found
     }
-    // No time matches before this one, whatever the offsets between are, so many segments are skipped at once.
+    // Skip ahead to just before the next local match. The margin makes this safe for any UTC offset.
     at = Math.max(end, pattern.nextLocal(end - OFFSET_MAX_MS) - OFFSET_MAX_MS)
   }
   return Number.POSITIVE_INFINITY
@@ -305,7 +314,7 @@ function firedBefore(schedule: RecurringSchedule, recurrence: Recurrence, from: 
   return count
 }
 
-/** A preview's schedule as it would be stored. Throws INVALID. */
+/** Converts the argument of `occurrences()` to a stored schedule. Throws INVALID. */
 export function scheduleOf(spec: OccurrenceSpec, from: number): RecurringSchedule {
   if (typeof spec !== 'object' || spec === null)
     throw invalid('schedule', spec, 'an object with cron, rrule or every')
@@ -371,7 +380,7 @@ function dstOf(dst: Partial<DstPolicy>): DstPolicy {
 
 function instantOf(value: Instant, field: string, context: InstantContext = {}, read = readInstant): number {
   const instant = read(value, field, context)
-  // West of Greenwich, 9999-12-31 ends after the last instant.
+  // West of Greenwich, the day 9999-12-31 ends after the largest supported timestamp, so the value is clamped.
   if (instant >= INSTANT_MIN && (instant <= INSTANT_MAX || isDateOnly(value)))
     return Math.min(instant, INSTANT_MAX)
   throw invalid(field, value, 'a time in the years 1 to 9999')
@@ -391,7 +400,7 @@ const SCHEDULE_NAMES = [
   'only',
   'otherwise',
 ]
-/** Names of other libraries. The fields of a task are accepted too, as they do not affect its instants. */
+/** Task options that a preview accepts and ignores, so that a whole task definition can be passed. */
 const OTHER_NAMES: Readonly<
   Record<Exclude<keyof TaskOptions, keyof (CronOccurrences & RruleOccurrences & EveryOccurrences)>, true>
 > = {
@@ -434,8 +443,8 @@ function checkNames(spec: object): void {
   )
 }
 
-// --- A zone beside an interval. An interval does not follow local time: `every: '1d'` begins at midnight UTC, and keeps its
-// length on a DST night. A user who names a zone wants the local time there, and is told how to write that.
+// --- Validation of `tz` with `every`. An interval ignores local time. For example, `every: '1d'` fires at midnight UTC
+// regardless of daylight saving. A user who sets `tz` probably wants local time, so the error explains how to get it.
 
 const HOUR_MS = 3_600_000
 const HALF_YEAR_MS = 182 * DAY_MS
@@ -448,8 +457,9 @@ interface ZonedInterval {
 }
 
 /**
- * Throws INVALID for a zone that has no effect but was probably meant to have one. It has an effect on `start`, `end` or
- * `anchor`, and none is expected if the interval divides the zone's offsets, as an hour does in Paris.
+ * Throws INVALID if `tz` has no effect on an interval although the user probably expects one. The zone is accepted if
+ * it applies to `start`, `end` or `anchor`. It is also accepted if the interval divides the zone's UTC offsets, as one
+ * hour does in Paris.
  */
 export function checkZoneOfEvery(
   { tz, start, end, anchor }: ZonedInterval,
@@ -473,11 +483,11 @@ export function checkZoneOfEvery(
   )
 }
 
-/** Undefined: no pattern has that length. */
+/** Returns a cron pattern with the same interval, or undefined if there is none. */
 function patternFor(everyMs: number): string | undefined {
   const hours = everyMs / HOUR_MS
   if (hours === 24) return '0 0 * * *'
-  // Without an anchor weeks begin on Thursdays, as 1970 did.
+  // Without an anchor, a weekly interval fires on Thursdays, because 1970-01-01 was a Thursday.
   if (hours === 7 * 24) return '0 0 * * 4'
   return Number.isInteger(hours) && 24 % hours === 0 ? `0 */${hours} * * *` : undefined
 }

@@ -1,7 +1,6 @@
 /**
- * The kinds of schedules, in their stored form: instants and lengths are numbers in milliseconds, and nothing is relative.
- * The caller's library converts users' notations ('10m', a Date) into these once (task/validate), so that a repeated request
- * means the same.
+ * The stored form of schedules, in which all timestamps are absolute and all values are in milliseconds. The calling
+ * process converts user input such as '10m' once (options/validate.ts), so a retried request means the same times.
  */
 
 import { parseCron } from './cron.ts'
@@ -141,9 +140,9 @@ export interface Recurrence {
   /** The jitter that each occurrence includes, in ms. */
   readonly delayMs?: number
   /**
-   * The first occurrence after `after`, or undefined if there is none. Within `start` and `end`, which bound the schedule
-   * before its jitter; the caller counts `max`. With `from: 'completion'`, `after` is the instant at which the run before
-   * ended (at first: the task's creation).
+   * Returns the first occurrence after `after`, or undefined if there is none. `start` and `end` apply before jitter is
+   * added, and the caller must enforce `max`. With `from: 'completion'`, `after` is the end time of the previous run,
+   * or the task's creation time for the first run.
    */
   next(after: number): number | undefined
 }
@@ -152,15 +151,15 @@ export function zoneNameOf(schedule: RecurringSchedule): string {
   return schedule.tz ?? 'UTC'
 }
 
-/** The names of the calendars that it has. */
+/** Returns the names of all calendars that the schedule uses. */
 export function calendarsOf(schedule: Schedule | Recurring): readonly string[] {
   const { except = [], only } = schedule as Recurring
   return only === undefined ? except : [...except, only]
 }
 
-// --- Stores the meaning of `auto` for nights when the clocks change. For cron a star in the minutes or in the hours makes a
-// line an interval. Version 0.1.0 looked at the hours alone, and its stored tasks keep that meaning. So a new schedule has
-// its policy spelled out if the two rules differ: every version reads it the same way.
+// --- The stored daylight saving policy. Cron treats a pattern as an interval if its minute or hour field starts with a
+// star. Version 0.1.0 checked only the hour field, and a stored `auto` keeps that meaning. Where the two rules differ,
+// a new schedule stores an explicit policy, so that every release interprets it the same way.
 
 export function keptDst(
   pattern: string,
@@ -170,7 +169,7 @@ export function keptDst(
     overlap = 'auto',
   }: { readonly [Field in keyof DstPolicy]?: DstPolicy[Field] | undefined } = {},
 ): DstPolicy {
-  // UTC has no such nights: there the same definition stays the same text.
+  // UTC has no transitions, so `auto` is left in place and the stored definition stays unchanged.
   const { byElapsedTime, everyHour } = parseCron(pattern)
   if (tz === 'UTC' || byElapsedTime === everyHour) return { gap, overlap }
   return { gap: gap === 'auto' ? 'skip' : gap, overlap: overlap === 'auto' ? 'both' : overlap }

@@ -1,37 +1,41 @@
 /**
- * Time zones: the offset of an IANA zone at an instant, and the instant of a local time.
+ * Converts between timestamps and local times in IANA time zones.
  *
- * `Intl` is the only source of the rules, so they are those of the running Node: nodes whose Node versions have different
- * tzdata disagree about the hours that a government changed in between. A reading through Intl takes microseconds, so each
- * zone has a table of its segments (spans of one offset), made on demand for the needed span of time: probed every three
- * days and bisected. (The shortest time between two changes in any zone since 1970 is seven days: Recife, 2000.)
+ * The rules come only from `Intl`. Nodes whose Node.js versions have different tzdata can therefore disagree about
+ * recently changed rules.
  *
- * A local time is a number too: the epoch milliseconds that UTC would have at that reading of the clock. An offset is local
- * minus UTC in ms; it is not always whole minutes (Monrovia until 1972: -00:44:30).
+ * An Intl call takes microseconds, so each zone caches a table of segments, which are periods with a constant UTC
+ * offset. The table is built on demand by probing every three days and bisecting. This finds every transition, because
+ * the shortest gap between two transitions since 1970 is seven days (Recife, 2000).
+ *
+ * A local time is represented as the epoch milliseconds of the same wall-clock time in UTC. An offset is local time
+ * minus UTC, in ms. Offsets are not always whole minutes (Monrovia used -00:44:30 until 1972).
  */
 
 import { CarillonError, invariant } from '../../../errors.ts'
 import { nearest } from '../../../lib/nearest.ts'
 
 export const DAY_MS = 86_400_000
-/** No offset, not even a local mean time, is further from UTC than this. */
+/** Upper bound on the size of any UTC offset, including historical local mean times. */
 export const OFFSET_MAX_MS = 16 * 3_600_000
-/** The instants for which schedules are computed: the years 1 to 9999. */
+/** Schedules are computed only for the years 1 to 9999. */
 export const INSTANT_MIN = -62_135_596_800_000
 export const INSTANT_MAX = 253_402_300_799_999
 
 const PROBE_MS = 3 * DAY_MS
-/** A chunk of the table is some 13 months. It also has the changes this far beyond its two ends. */
+/** The segment table is built in chunks of about 13 months. Each chunk extends MARGIN_MS beyond both of its ends. */
 const CHUNK_MS = 2 ** 35
 const MARGIN_MS = 3 * DAY_MS
-/** A chunk takes 0.3 ms to make and some hundred bytes. A zone in use has two or three; a long search makes many. */
+/**
+ * Maximum cached chunks per zone. A chunk takes 0.3 ms to build and a few hundred bytes. Normal use needs two or three.
+ */
 const CHUNK_COUNT_MAX = 128
-/** There are some 600 names of zones, aliases included. */
+/** Maximum cached zones. There are about 600 zone names, including aliases. */
 const ZONE_COUNT_MAX = 700
 
 /**
- * A span [start, end) of instants with one offset. Where the table ends, but not the offset, `start` or `end` is the end of
- * the table (days away from any instant that this segment is returned for), and the offset beyond is the same.
+ * A period [start, end) with a constant UTC offset. `start` or `end` may be a chunk boundary instead of a real
+ * transition. Such a boundary is days away from the queried time, and has the same offset on both sides.
  */
 interface OffsetSegment {
   readonly start: number
@@ -41,10 +45,10 @@ interface OffsetSegment {
   readonly offsetAfter: number
 }
 
-/** A local time by its fields. */
+/** A local time split into calendar fields. */
 interface LocalFields {
   readonly year: number
-  /** 1-12 */
+  /** From 1 to 12. */
   readonly month: number
   readonly day: number
   readonly hour: number
@@ -57,7 +61,7 @@ interface LocalFields {
 
 /** The part of a zone that a recurrence needs. */
 export interface ZoneRules {
-  /** The segment with `instant`, with its true neighbours for days around. */
+  /** Returns the segment that contains `instant`. Any transition within a few days of `instant` is reported exactly. */
   segmentAt(instant: number): OffsetSegment
 }
 
@@ -66,7 +70,7 @@ export type Zones = (tz: string) => ZoneRules
 
 const zones = new Map<string, Zone>()
 
-/** The zone of that name; throws like {@link checkZone}. */
+/** Returns the cached zone with this name. Throws INVALID if the zone is unknown. */
 export function zoneOf(tz: string): Zone {
   const known = zones.get(tz)
   if (known !== undefined) return known
@@ -77,14 +81,14 @@ export function zoneOf(tz: string): Zone {
   return zone
 }
 
-/** Whether this Node knows the zone. */
+/** Returns true if the running Node.js version supports the zone. */
 export function isZone(tz: string): boolean {
   if (zones.has(tz)) return true
   const named = typeof tz === 'string' && tz.length <= 64 && /^[A-Za-z]/.test(tz) && !isAbbreviation(tz)
   return named && formatterOf(tz) !== undefined
 }
 
-/** Throws INVALID unless `tz` is a zone that this Node knows. */
+/** Throws INVALID unless the running Node.js version supports the zone. */
 export function checkZone(tz: string): void {
   if (isZone(tz)) return
   const shown = typeof tz === 'string' ? `'${tz.slice(0, 64)}'` : String(tz)
@@ -92,8 +96,8 @@ export function checkZone(tz: string): void {
 }
 
 /**
- * The instant of a local time in `tz`. A time that does not exist is moved forward by the length of the gap; of a time that
- * exists twice, the first is returned. Fields beyond their range carry over (minute 60).
+ * Converts a local time in `tz` to a timestamp. A nonexistent time moves forward by the length of the daylight saving
+ * gap, and a repeated time resolves to its first occurrence. Out-of-range fields, such as minute 60, carry over.
  */
 export function instantOfLocal(
   tz: string,
@@ -221,7 +225,7 @@ function segmentsBetween(tz: string, from: number, to: number): OffsetSegment[] 
     starts.push(probe)
     offsets.push(offsetAt(formatter, probe))
   }
-  // A change exactly at `to` belongs to the neighbour, and is kept here as the offset after.
+  // A transition exactly at `to` yields an empty last segment, which only supplies `offsetAfter` and is then dropped.
   const ends = [...starts.slice(1), to]
   const made = starts.map((start, i) => ({
     start,
@@ -267,7 +271,9 @@ function offsetAt(formatter: Intl.DateTimeFormat, instant: number): number {
   return text[at] === '-' ? -size : size
 }
 
-/** ICU takes BST for Dhaka and IST for India. Only the IANA names of three letters are unambiguous. */
+/**
+ * Detects ambiguous abbreviations that ICU accepts, such as BST, which it reads as Dhaka. Three-letter IANA names pass.
+ */
 function isAbbreviation(tz: string): boolean {
   return tz.length === 3 && !THREE_LETTERS.has(tz.toUpperCase())
 }

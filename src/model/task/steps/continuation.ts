@@ -6,7 +6,7 @@ import { NOTE, noted, noteOf } from './notes.ts'
 
 type Start = readonly [attempt: number, startedAt: number]
 
-/** When the attempt first started, epoch ms. 0 if no start is stored for it. */
+/** Returns when the attempt first started (epoch ms), or 0 if no start time is stored for it. */
 export function storedStart(steps: Steps, attempt: number): number {
   const start = noteOf<Start>(steps, NOTE.started)
   return start?.[0] === attempt ? start[1] : 0

@@ -1,19 +1,26 @@
 /**
- * An entry of a run's steps, and its bytes. It is named by its kind and key (keys.ts). It goes from open to settled (failed or done), and
- * `order` says which was settled first.
+ * The entries of a run's workflow history, and their binary encoding. An entry is identified by its kind and key
+ * (keys.ts). It starts as open and then settles as failed or done. `order` records the sequence in which entries
+ * settled.
  *
- * Layout of a list: varuint count, count times: u8 kind, state and UNDO, utf8 key, varuint order, f64 at, varuint ms, varuint tries, lenBytes
- * body.
+ * List layout: varuint count, then for each entry: u8 (kind, state and UNDO flag), utf8 key, varuint order, f64 at,
+ * varuint ms, varuint tries, lenBytes body.
  */
 
 import { type ByteReader, type ByteWriter, CorruptBytes, utf8Of } from '../../../lib/bytes.ts'
 import type { StepView } from '../views.ts'
 
 /**
- * begin: how the run began; `tries` is the version of its handler, the body its payload after a restart. With the key of an `all`: which
- * child tasks that has. With a key that begins with a slash: a note (notes.ts). step, sleep, wait (for a message), all (child tasks), undo: what
- * the handler asked for. message: sent to the run; the key is `name` and its number. child: the end of a child task; the key is `all/n`.
- * failure: the run has failed for good, or was cancelled, and its steps are being undone.
+ * The kinds of entries.
+ *
+ * - `begin` with an empty key marks the start of the run. `tries` is the handler version, and the body is the payload
+ *   after a restart.
+ * - `begin` with the key of an `all` entry identifies the child tasks of that call.
+ * - `begin` with a key that starts with a slash is a note (notes.ts).
+ * - `step`, `sleep`, `wait` (for a message), `all` (child tasks) and `undo` (compensation) record the handler's calls.
+ * - `message` is a message that was sent to the run. The key is its name and a number.
+ * - `child` is the outcome of a child task. The key is `all/n`.
+ * - `failure` records that the run has failed permanently or was cancelled, and that its steps are being compensated.
  */
 export const STEP_KINDS = [
   'begin',
@@ -31,15 +38,15 @@ export type StepKind = (typeof STEP_KINDS)[number]
 export const STEP_STATES = ['open', 'failed', 'done'] as const
 type StepState = (typeof STEP_STATES)[number]
 
-/** Steps, messages and ended children of one run. */
+/** Maximum total number of steps, messages and child outcomes per run. */
 export const STEPS_MAX = 100_000
-/** Bytes of the results of one run. */
+/** Maximum total size of the results of one run. */
 export const STEPS_BYTES_MAX = 64 * 1024 * 1024
-/** Bytes of one result. */
+/** Maximum size of one step result. */
 export const STEP_BYTES_MAX = 4 * 1024 * 1024
-/** Characters of all keys of one run: they stay in its record, whatever lies in pieces. */
+/** Maximum total length of a run's step keys. Unlike large results, keys are always stored in the record itself. */
 export const STEP_NAMES_MAX = 8_000_000
-/** Bytes of the entries of one run as they are stored and sent, by the limits above. */
+/** Upper bound on the encoded size of a run's entries, which follows from the limits above. */
 export const STEPS_RECORD_BYTES_MAX = 40 * 1024 * 1024
 const STEP_KEY_MAX = 300
 
@@ -50,34 +57,40 @@ export interface StepEntry {
   readonly kind: StepKind
   readonly key: string
   readonly state: StepState
-  /** Its place among the settled ones; 0: it is open. */
+  /** The entry's position in the order of settlement, or 0 while it is open. */
   readonly order: number
-  /** When it was settled; of an open one, when it ends by itself, or never. Epoch ms. */
+  /** When the entry settled, in epoch ms. For an open entry, this is its deadline, or Infinity if it has none. */
   readonly at: number
-  /** How long it took; of an open step how many of its tries do not count any more. Of a wait or a message: its receipt (receipts.ts). */
+  /**
+   * The duration of a settled step. An open step uses this field for the number of tries that no longer count. A wait
+   * or message uses it for its receipt (receipts.ts).
+   */
   readonly ms: number
   readonly tries: number
-  /** It has to be undone if the run fails for good. */
+  /** True if the step must be compensated when the run fails permanently. */
   readonly undo: boolean
-  /** JSON: the result, the error, or what an open one waits for. Or where that lies (pieces.ts). */
+  /** The result, the error or the awaited condition as JSON, or a reference to chunks that hold it (pieces.ts). */
   readonly body: Uint8Array
 }
 
-/** The fields that most entries have in common. */
+/** Default values for the fields of a new entry. */
 export const STEP_ENTRY = { order: 0, at: 0, ms: 0, tries: 0, undo: false, body: NO_BODY } as const
 
-/** What a handler asks for, and may be left at. */
+/** The kinds of entries that record a handler's call, at which the handler can be suspended. */
 export const ASKED: readonly StepKind[] = ['step', 'sleep', 'wait', 'all']
 
 /**
- * It was begun, and neither its result nor its error is part of the run's story: who comes to it begins it again. One without a place among the
- * settled goes on with its instant and its tries: a handler that has changed had not come to it yet.
+ * Returns true if the call was started but abandoned without a result or error. A replay that reaches the call starts
+ * it again. If the entry's `order` is 0, a changed handler had not reached the call yet, so the call keeps its deadline
+ * and its count of tries.
  */
 export function isSetAside({ kind, state, body }: StepEntry): boolean {
   return state === 'failed' && body.length === 0 && ASKED.includes(kind)
 }
 
-/** Of two entries with one name the greater counts: the more settled, else the one with more tries, else the earlier. */
+/**
+ * Orders two versions of an entry for merging. The more advanced state wins, then more tries, then the earlier entry.
+ */
 export function compareEntries(a: StepEntry, b: StepEntry): number {
   if (a.state !== b.state) return STEP_STATES.indexOf(a.state) - STEP_STATES.indexOf(b.state)
   if (a.tries !== b.tries) return a.tries - b.tries
@@ -95,19 +108,19 @@ export function valueIn(body: Uint8Array): unknown {
   return body.length === 0 ? undefined : (JSON.parse(utf8Of(body)) as unknown)
 }
 
-/** What an open `all` waits for. */
+/** The body of an open `all` entry, which describes the child tasks that the run is waiting for. */
 export interface ChildrenWanted {
-  /** The wait is over when so many have ended. */
+  /** The wait finishes when this many children have ended. */
   readonly count: number
-  /** How many there are, if that is another number. Earlier versions go by `count` alone. */
+  /** The total number of children, if it differs from `count`. Older releases ignore this field. */
   readonly size?: number
-  /** The ids of the children are this and their number from 1 on. */
+  /** Each child's id is this prefix followed by the child's number, starting at 1. */
   readonly prefix: string
-  /** `first-failure`: the wait is over as soon as one has failed. */
+  /** With `first-failure`, the wait finishes as soon as any child fails. */
   readonly mode: 'all' | 'first-failure' | 'settled'
-  /** They go on if the run ends before them. */
+  /** If set, the children keep running after the parent run ends. */
   readonly detached?: true
-  /** By their numbers: the ids of tasks that had failed, and are started again in place of new ones. */
+  /** The ids of failed child tasks that are retried instead of being created again, keyed by child number. */
   readonly again?: Readonly<Record<number, string>>
 }
 
@@ -115,12 +128,12 @@ export function wantedOf({ body }: StepEntry): ChildrenWanted {
   return valueIn(body) as ChildrenWanted
 }
 
-/** All children of the wait, also if it is over before they have ended. */
+/** Returns the total number of children, including any that the wait does not need to finish. */
 export function sizeOfGroup({ count, size = count }: ChildrenWanted): number {
   return size
 }
 
-// --- bytes
+// --- Encoding.
 
 export function writeEntries(out: ByteWriter, entries: Iterable<StepEntry>, count: number): void {
   out.varuint(count)
@@ -135,10 +148,10 @@ export function writeEntries(out: ByteWriter, entries: Iterable<StepEntry>, coun
   }
 }
 
-/** Copies the bodies: the entries outlive the frame that they came in. */
+/** Decodes a list of entries. Bodies are copied, because the entries outlive the frame that carried them. */
 export function readEntries(reader: ByteReader): StepEntry[] {
   const count = reader.varuint()
-  // Each step may have an undo and a note.
+  // The limit is generous, because each step may also have a compensation entry and a note.
   if (count > 4 * STEPS_MAX) throw new CorruptBytes(`too many steps (${count})`)
   const entries: StepEntry[] = []
   for (let i = 0; i < count; i++) {
@@ -159,7 +172,7 @@ export function readEntries(reader: ByteReader): StepEntry[] {
   return entries
 }
 
-// --- Steps as users see them, in views and events: which, and in what state.
+// --- How steps appear to users in views and events.
 
 const SHOWN: ReadonlySet<string> = new Set<StepView['kind']>(['step', 'sleep', 'wait', 'all', 'undo'])
 
@@ -173,7 +186,7 @@ export function isShown(entry: StepEntry): entry is ShownStep {
   return SHOWN.has(entry.kind)
 }
 
-/** A wait that its handler gave up has neither a result nor an error; one that a run has at its end was given up, too. */
+/** Returns the user-facing state. A wait counts as cancelled if the handler abandoned it or the run ended first. */
 export function shownState({ state, body, kind }: StepEntry, runHasEnded: boolean): StepView['state'] {
   if (state === 'done') return 'completed'
   if (state === 'open') return runHasEnded ? 'cancelled' : 'waiting'

@@ -1,21 +1,23 @@
 /**
- * The keys of what a handler asks for: its name, its number among its like, and how often it was begun. They are stored, and are a part
- * of idempotency keys, so none ever changes.
+ * Builds and parses step keys. A key encodes the name of a call, its ordinal among the calls of the same kind and name,
+ * and how many times the call has been started. Keys are stored and are part of idempotency keys, so the format must
+ * never change.
  */
 
 import { hash32 } from '../../../lib/hash.ts'
 import type { StepKind } from './entries.ts'
 
-/** Up to this number among its like a key has one number for both counts: each further beginning counts on by so many. */
+/** Up to this ordinal, a key packs the ordinal and the start count into one number. Each new start adds STRIDE. */
 const STRIDE = 10_000
-/** Behind a number of a key so many digits are its own; before them stands the name that a wait was given beside that of its message. */
+/** The width of the number in a labelled wait's key. Any digits before the number are the hash of the label. */
 const NUMBER_DIGITS = 9
-/** The number of a key beyond the stride, and which beginning it is. */
+/** Matches the suffix of a key whose ordinal exceeds STRIDE, followed by the optional start count. */
 const FAR = /(#\d*n\d+)(\.\d+)?$/
 
 /**
- * The name, and from the second of that kind and name on its number. Waits are numbered from the first on, as messages may have any name.
- * `again`: how often it was begun, as what is settled stays so.
+ * Builds the key of the `count`-th call with this kind and name. The first call's key is just the name. Waits always
+ * get a number, because a message can have any name. A settled entry cannot be reopened, so each new start of a call
+ * (`startCount`) gets a new key.
  */
 export function keyOf(kind: StepKind, name: string, count: number, again = 1, label = ''): string {
   const labelled = label === '' ? '' : hash32(label, 1)
@@ -25,37 +27,37 @@ export function keyOf(kind: StepKind, name: string, count: number, again = 1, la
   return number === 1 && kind !== 'wait' ? name : `${name}#${number}`
 }
 
-/** The name in the key of a wait or a message, which always has a number. */
+/** Extracts the name from the key of a wait or message, which always ends with `#` and a number. */
 export function nameOfKey(key: string): string {
   const at = key.lastIndexOf('#')
   return at < 0 ? key : key.slice(0, at)
 }
 
-/** The key as it was when this was begun for the first time. */
+/** Returns the key that the call had when it was first started. */
 export function firstKey(key: string): string {
   const at = key.lastIndexOf('#')
   if (at < 0) return key
   const digits = key.slice(at + 1)
-  // A name may end with # and something else.
+  // The text after `#` may be part of the name instead of a number.
   if (digits.length < 5 || !/^\d+$/.test(digits)) return key.replace(FAR, '$1')
   const count = ((Number(digits.slice(-NUMBER_DIGITS)) - 1) % STRIDE) + 1
   return count === 1 ? key.slice(0, at) : `${key.slice(0, at)}#${count}`
 }
 
-/** The name in any key, and its number among its like. */
+/** Splits any key into its name and its ordinal among the calls with that name. */
 export function numbered(key: string): [name: string, count: number] {
   const first = firstKey(key)
   const [, name = first, number = '1'] = /^(.*)#(?:\d*n)?(\d+)$/s.exec(first) ?? []
   return [name, Number(number)]
 }
 
-/** As the handler gave it, with its number from the second on. */
+/** Returns the step's name for display: `name` for the first call, then `name#2` and so on. */
 export function shownName({ key }: { readonly key: string }): string {
   const [name, count] = numbered(key)
   return count === 1 ? name : `${name}#${count}`
 }
 
-/** `all/3` is a child of `all`. */
+/** Returns the key of the `all` entry that a child belongs to, for example `all` for `all/3`. */
 export function groupOfChild(key: string): string {
   return key.slice(0, key.lastIndexOf('/'))
 }

@@ -1,40 +1,50 @@
 /**
- * Notes: what a run keeps about its steps. They are entries of the kind `begin` whose keys begin with a slash, so versions that do not
- * know one keep it and pass it over. The later note of a key counts, by its `tries`.
+ * Notes are metadata entries in a run's workflow history. A note is a `begin` entry whose key starts with a slash, so
+ * older releases preserve and ignore unknown notes. The `tries` field is the note's revision, and the highest revision
+ * wins.
  */
 
 import type { HoldView } from '../views.ts'
 import { jsonBody, NO_BODY, STEP_ENTRY, type StepEntry, type StepKind, valueIn } from './entries.ts'
 import { shownName } from './keys.ts'
 
-/** The steps of a run, as far as notes need them. */
+/** The part of `Steps` that is needed to read notes. */
 interface Entries {
   get(kind: StepKind, key: string): StepEntry | undefined
 }
 
 export const NOTE = {
-  /** The run is held (Hold). It is open, with the instant at which the run is looked at again: any owner wakes it then. */
+  /** The run is blocked (see Hold). The note is an open entry whose deadline makes any owner recheck the run. */
   hold: '/hold',
-  /** A person lets the run go on without what its handler no longer asks for. */
+  /** A user has allowed the run to continue although the handler no longer calls some stored steps. */
   asItIs: '/as-it-is',
-  /** How long after its beginning the handler has asked for a step behind slow work of its own, ms. */
+  /**
+   * How long (ms) the handler took to reach a step because of slow code outside steps. Replay allows for this delay.
+   */
   slow: '/slow',
-  /** The restart that began this generation has said which messages were received before it. */
+  /** The restart that began this generation has recorded which messages were consumed before it. */
   received: '/received',
-  /** The latest attempt that was lost with its process after it had done a step: those up to it count for no limit of lost ones. */
+  /**
+   * The latest attempt that made progress before its process died. Only later attempts count toward the crash limit.
+   */
   lost: '/lost',
-  /** The run has failed for good, and its handler came to none of the steps that it was to undo: they stay done. */
+  /**
+   * The run failed permanently, but the handler reached none of the steps to compensate, so their results remain valid.
+   */
   notUndone: '/not-undone',
-  /** The run is a clean-up. `late`: its signal is aborted only where the handler stood, as it did not come there otherwise. */
+  /**
+   * The run is the cleanup of a cancelled run. The value `late` delays aborting the signal until replay reaches the
+   * point of cancellation, because an earlier abort kept the handler from getting there.
+   */
   cleanUp: '/clean-up',
-  /** Of a clean-up: the cancelled run had come beyond its last result, to a wait. */
+  /** In a cleanup run, records that the cancelled run had advanced past its last result and was waiting. */
   waited: '/waited',
   /** Entries from this `order` on may not be in the order of the handler's code (api/steps/wait-identity.ts). */
   reordered: '/reordered',
   /** The start time and the progress of an attempt that continues elsewhere (continuation.ts). */
   started: '/started',
   progress: '/progress',
-  /** In a child: the parent's key for it in the attempt that retried it. */
+  /** In a retried child task, the key under which the retrying attempt of the parent tracks this child. */
   retriedAs: '/retried-as',
   /** Sent to a worker and never stored: a node that this attempt depends on is closing. */
   handOver: '/hand-over',
@@ -46,7 +56,7 @@ export const MATCHING = '/call '
 /** Prefix of the notes that store the parallel branch of a call (api/steps/call-numbers.ts). */
 export const BRANCH = `${MATCHING}branch `
 
-/** Stores the length and the position of the call that created a sleep or wait. */
+/** The key of the note that stores the duration and position of the call that created a sleep or wait. */
 export function originNote(entry: Pick<StepEntry, 'kind' | 'key'>): string {
   return `${MATCHING}origin ${entry.kind} ${shownName(entry)}`
 }
@@ -57,14 +67,17 @@ export function skippedNote(entry: Pick<StepEntry, 'kind' | 'key'>): string {
 }
 
 /**
- * The entry is kept, and its handler no longer asks for it. Of `begin`: an earlier version of the handler may go on with the run. A
- * text in place of true: it was asked for behind an error that was not kept, so the handler with that text may not come to it again.
+ * The key of the note that marks a stored entry which the handler no longer calls. For the `begin` entry, the note
+ * allows an older handler version to continue the run.
+ *
+ * The value is `true` or the hash of a handler's source. A hash means that the call followed an error that was not
+ * stored, so a replay of that same handler might not reach the call.
  */
 export function droppedNote({ kind, key }: Pick<StepEntry, 'kind' | 'key'>): string {
   return `${DROPPED}${kind} ${key}`
 }
 
-/** The place of a later group at which the end of this child counts now. */
+/** The key of the note that redirects a retried child's outcome to its position in a later `run.all()` group. */
 export function againNote(child: string): string {
   return `/again ${child}`
 }
@@ -74,9 +87,9 @@ export function substituteNote(child: string): string {
   return `/substitute ${child}`
 }
 
-/** Why a run is held, and by whom. */
+/** Why a run is blocked by a replay mismatch, and which handlers have failed to replay it. */
 export interface Hold extends Omit<HoldView, 'text'> {
-  /** Handlers that it is held with: they need not be entered again. */
+  /** Identifies the handlers that are known not to match, so that they are not replayed again. */
   readonly by: readonly string[]
   /** With `why: 'step'`: the stored sleep or wait may belong to a different call. */
   readonly isDoubtful?: true | undefined
@@ -87,14 +100,14 @@ export function noteOf<T>(steps: Entries | undefined, key: string): T | undefine
   return note === undefined ? undefined : (valueIn(note.body) as T | undefined)
 }
 
-/** The entry that says so from now on; undefined takes the note away. */
+/** Builds the entry that sets a note to `value`. A value of undefined clears the note. */
 export function noted(steps: Entries, key: string, value: unknown): StepEntry {
   const tries = (steps.get('begin', key)?.tries ?? 0) + 1
   const body = value === undefined ? NO_BODY : jsonBody(value)
   return { ...STEP_ENTRY, kind: 'begin', key, state: 'done', tries, body }
 }
 
-/** `at`: when the run is looked at again. */
+/** Builds the note that blocks or unblocks a run. `at` is when the run is checked again. */
 export function holdNote(steps: Entries, hold: Hold | undefined, at = Number.POSITIVE_INFINITY): StepEntry {
   return { ...noted(steps, NOTE.hold, hold), state: 'open', at }
 }
@@ -108,7 +121,7 @@ export function holdOf(run: RunWithSteps): Hold | undefined {
   return run.state === 'waiting' ? noteOf(run.steps, NOTE.hold) : undefined
 }
 
-/** The hold of a run that a worker looks at just now: in a moment it waits again, or goes on. */
+/** Returns the hold of a run that a worker is rechecking. The run will shortly either continue or block again. */
 export function holdInLook({ state, steps }: RunWithSteps): Hold | undefined {
   return state === 'queued' || state === 'running' ? noteOf(steps, NOTE.hold) : undefined
 }
@@ -117,7 +130,7 @@ export function isCleanUp(steps: Entries | undefined): boolean {
   return steps?.get('begin', NOTE.cleanUp) !== undefined
 }
 
-/** What differs, for people: the same in the log, in `explain`, on the page, in alerts and in `check`. */
+/** Describes a replay mismatch for the log, `explain`, `check`, alerts and the dashboard. */
 export function holdText({ why, at, left, count, version, isDoubtful }: Omit<Hold, 'by' | 'since'>): string {
   if (why === 'version')
     return `until a worker has version ${version} of its handler (the version that started the run)`

@@ -1,10 +1,12 @@
 /**
- * Pieces: results that the record of a run has no room for lie beside it, in hidden tasks of the same range that are never due. So they are
- * written, copied and exported as all tasks are, each once, and leave memory. The entry has a reference in place of its body: a 0, which
- * begins no JSON, then `hash.length`.
+ * Stores step results that are too large for the task record as chunks. Each chunk is a hidden task in the same range
+ * that never becomes due. Chunks are therefore written once, replicated, exported and evicted from memory like any
+ * other task.
  *
- * The id of a piece is its task's, the run's instant, that hash and a number. The hash is of the entry and its body: two attempts that ran at
- * once share no piece unless they kept the same.
+ * The entry's body is replaced by a reference: a zero byte, which cannot start JSON, followed by `hash.length`.
+ *
+ * A chunk id consists of the task id, the run's scheduled time, the hash and a sequence number. The hash covers the
+ * entry's identity and body, so concurrent attempts share chunks only if they stored the same result.
  */
 
 import { ByteReader, ByteWriter } from '../../../lib/bytes.ts'
@@ -13,26 +15,26 @@ import { Definition, writeDefinition } from '../definition.ts'
 import { callerOf } from '../derived-ids.ts'
 import { STEP_BYTES_MAX, type StepEntry } from './entries.ts'
 
-/** Of a run, by which its pieces are found. */
+/** Identifies the run that a set of chunks belongs to. */
 export interface PiecesOwner {
   readonly task: string
   readonly instant: number
 }
 
 export const PIECE_NAME = 'carillon.piece'
-/** The last instant that an export writes as a date. */
+/** The due time of every chunk: the end of the year 9999, which is the latest time that an export writes as a date. */
 const PIECE_AT = 253_402_300_799_999
-/** In base64, and as a text of JSON, they are a payload. */
+/** The chunk size, chosen so that a chunk fits into a task payload as a base64 JSON string. */
 const PIECE_BYTES = 192_000
 
-/** Up to these nothing lies in pieces, bytes: of one body, and of all entries of a task. Versions without pieces keep as much. */
+/** Inline size limits for one body and for all entries of a task. Releases without chunks have the same limits. */
 const OWN_BYTES_MAX = 256 * 1024
 export const RECORD_BYTES_MAX = 1024 * 1024
-/** A reference would be no shorter. */
+/** A body of at most this size is never chunked, because the reference would be no shorter. */
 const SMALL_BYTES = 64
 const KINDS: ReadonlySet<string> = new Set<StepEntry['kind']>(['step', 'wait', 'message', 'child'])
 
-/** `recordBytes`: what the steps of its task take in the record so far. */
+/** Returns true if the body must be stored as chunks. `recordBytes` is the current inline size of the task's steps. */
 export function needsPieces({ kind, state, body }: StepEntry, recordBytes: number): boolean {
   if (body.length <= SMALL_BYTES || !KINDS.has(kind) || (state === 'open' && kind !== 'message')) return false
   return body.length > OWN_BYTES_MAX || recordBytes + body.length > RECORD_BYTES_MAX
@@ -42,7 +44,7 @@ export function isInPieces({ body }: Pick<StepEntry, 'body'>): boolean {
   return body.length > 0 && body[0] === 0
 }
 
-/** The length of the body, wherever it lies. */
+/** Returns the size of the body, whether it is stored inline or as chunks. */
 export function bytesOfBody(entry: Pick<StepEntry, 'body'>): number {
   if (!isInPieces(entry)) return entry.body.length
   return Math.min(STEP_BYTES_MAX, Number(referenceOf(entry)[1]) >>> 0)
@@ -64,7 +66,7 @@ export function pieceOf(id: string, payload: string, now: number): Definition {
   return new Definition(new ByteReader(bytes), bytes.length)
 }
 
-/** The ids of all pieces of the run begin so. */
+/** Returns the id prefix shared by all chunks of the run. */
 export function piecesHead({ task, instant }: PiecesOwner): string {
   return `${task}${NOTICE_MARK}p${instant.toString(36)}.`
 }
@@ -74,7 +76,7 @@ export function pieceIds(owner: PiecesOwner, entry: StepEntry): string[] {
   return Array.from({ length: Math.ceil(bytesOfBody(entry) / PIECE_BYTES) }, (_, n) => `${head}.${n}`)
 }
 
-/** The entry with a reference, and the payloads of its pieces. */
+/** Splits an entry's body into chunk payloads, and returns the entry with a reference in place of its body. */
 export function inPieces(entry: StepEntry, generation: number): { entry: StepEntry; payloads: string[] } {
   const { kind, key, body } = entry
   const { hi, lo } = hash64(body, hash64(`${generation} ${kind} ${key}`).lo)
@@ -86,7 +88,9 @@ export function inPieces(entry: StepEntry, generation: number): { entry: StepEnt
   return { entry: { ...entry, body: Buffer.from(`\0${hash}.${body.length}`) }, payloads }
 }
 
-/** The entry with its body; as it is if a piece is missing. `textOf`: the payload of a piece, in base64. */
+/**
+ * Restores an entry's body, or returns the entry unchanged if a chunk is missing. `textOf` returns a chunk's base64.
+ */
 export function fromPieces(
   owner: PiecesOwner,
   entry: StepEntry,

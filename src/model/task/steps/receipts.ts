@@ -15,16 +15,16 @@
 import { hash64 } from '../../../lib/hash.ts'
 import type { StepEntry } from './entries.ts'
 
-/** A positive integer of about 48 bits. */
+/** Hashes a message's key into its receipt, which is a positive integer of about 48 bits. */
 export function receiptOf({ key }: StepEntry): number {
   const { hi, lo } = hash64(key)
   return (hi & 0xffff) * 2 ** 32 + lo + 1
 }
 
-/** A consumed message keeps a body of this size through restarts, bytes. A run remembers about 256 such messages. */
+/** The largest body that a consumed message retains across restarts. A run remembers about 256 such messages. */
 export const RETAINED_BYTES_MAX = 512
 
-/** The key of the note that lists the receipts behind the restart with this `begin` entry. */
+/** The key of the note that lists the receipts consumed before the restart with this `begin` entry. */
 export function consumedNote({ body }: StepEntry): string {
   const { hi, lo } = hash64(body)
   return `/consumed ${hi}.${lo}`
@@ -53,7 +53,7 @@ export class Receipts {
     return this.#holders(message).length > 0
   }
 
-  /** An earlier wait has consumed the same message. */
+  /** Returns true if an earlier wait has consumed the same message. */
   isDuplicate(wait: StepEntry): boolean {
     return this.#holders(wait).some(
       ({ order, key }) => order < wait.order || (order === wait.order && key < wait.key),

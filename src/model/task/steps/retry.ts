@@ -1,4 +1,4 @@
-/** What a retry by hand makes of the steps of a run that has failed or is held. */
+/** Prepares the workflow steps of a failed or blocked run for a manual retry. */
 
 import { CarillonError } from '../../../errors.ts'
 import type { Update } from '../change.ts'
@@ -12,14 +12,14 @@ import { DROPPED, holdNote, holdOf, isCleanUp, MATCHING, NOTE, noted, noteOf } f
 const GENERATIONS_MAX = 999_999_999_999
 
 export interface RetryHow {
-  /** JSON. */
+  /** A replacement payload, as JSON. */
   readonly payload?: string | undefined
-  /** The step from which on all is done again, by the name that is shown. */
+  /** The display name of the first step to execute again. All later steps are also repeated. */
   readonly from?: string | undefined
   readonly asItIs?: boolean | undefined
 }
 
-/** Throws if that can't be done; else returns what does it, so that a refusal changes nothing. */
+/** Validates the retry options and returns a function that applies them, so that a rejected retry changes nothing. */
 export function changeOfSteps({ steps }: Run, id: string, { payload, from, asItIs }: RetryHow): () => void {
   if (
     payload === undefined &&
@@ -47,15 +47,15 @@ export function changeOfSteps({ steps }: Run, id: string, { payload, from, asItI
   }
 }
 
-/** The run goes on behind its last step, unless it has undone one. */
+/** Prepares a failed run to resume after its last step. If any step was compensated, the run starts over instead. */
 export function readyForRetry(steps: Steps): void {
   const again = (stays: (entry: StepEntry) => boolean): void =>
     steps.restart(steps.generation + 1, [...steps.values()].filter(stays))
-  // The order of a clean-up was cancelled: only what could not be undone is tried again.
+  // A cleanup belongs to a cancelled run, so only its failed compensations are retried.
   if (isCleanUp(steps)) return again(({ kind, state }) => kind !== 'undo' || state === 'done')
-  // Its payload stays, which somebody may have corrected.
+  // Start over, but keep the run's payload, which a user may have corrected.
   if (hasUndo(steps)) return again(({ kind, key, body }) => kind === 'begin' && key === '' && body.length > 0)
-  // The end of the run has cancelled the children that it waited for: they begin anew.
+  // The awaited child tasks were cancelled when the run ended, so they must be started again.
   for (const entry of steps.open())
     if (entry.kind === 'all' && wantedOf(entry).detached !== true)
       steps.add({ ...entry, state: 'failed', order: steps.nextOrder, body: NO_BODY })
@@ -67,12 +67,12 @@ export function readyForRetry(steps: Steps): void {
 }
 
 function hasUndo(steps: Steps): boolean {
-  // By a later attempt, if the one that noted it was lost.
+  // Despite the note, a later attempt may have run compensations if the attempt that wrote the note was lost.
   const isTried = (): boolean => [...steps.values()].some(({ kind }) => kind === 'undo')
   return steps.isUndone && (noteOf(steps, NOTE.notUndone) !== true || isTried())
 }
 
-/** A held run is looked at now, also by handlers that it was held with. */
+/** Rechecks a blocked run immediately, even with handlers that failed to replay it before. */
 export function lookAgain<R extends Run>(run: R, now: number): Update<R> {
   const steps = run.steps as Steps
   const hold = holdOf(run)
@@ -94,14 +94,15 @@ function isEnded(entry: StepEntry): boolean {
 }
 
 /**
- * What is settled stays so: the steps before this one go into a new generation, in which the others are new, with idempotency keys of their
- * own. Messages that those had received are there again.
+ * Rewinds the run to just before the step `first`. Settled entries cannot be reopened, so the earlier steps are copied
+ * into a new generation. The remaining steps execute again with new idempotency keys, and the messages that they had
+ * consumed become pending again.
  */
 function goBack(steps: Steps, first: StepEntry): void {
   const all = [...steps.values()]
   const isBefore = (entry: StepEntry | undefined): boolean =>
     entry !== undefined && isEnded(entry) && entry.order < first.order
-  // The children of a call that failed once count in its later group.
+  // Retain every group of a retried `run.all()` call, because children of the failed group count toward the later one.
   const hasStayed = (group: string): boolean =>
     stayed.has(`all ${firstKey(group)}`) && steps.get('all', group)?.state !== 'open'
   const stayed = new Set(all.filter(isBefore).map(({ kind, key }) => `${kind} ${firstKey(key)}`))
@@ -111,7 +112,7 @@ function goBack(steps: Steps, first: StepEntry): void {
     if (kind === 'all') return hasStayed(key)
     if (kind === 'begin' && (key.startsWith(MATCHING) || key === NOTE.reordered)) return true
     if (kind === 'begin') return key === '' || key === NOTE.slow || key.startsWith(DROPPED) || hasStayed(key)
-    // One that was set aside leads to the key of its next beginning.
+    // An abandoned entry is retained, because replay follows it to the key of the call's next start.
     return isSetAside(entry) ? stayed.has(`${kind} ${firstKey(key)}`) : isBefore(entry)
   })
   const messages = all
@@ -120,7 +121,10 @@ function goBack(steps: Steps, first: StepEntry): void {
   steps.restart(steps.generation + 1, [...kept, ...messages])
 }
 
-/** Of a wait that is done again. It comes before those that wait, also before what an earlier retry has put back: by its key. */
+/**
+ * Recreates the message that a rewound wait had consumed. Its key sorts before all pending messages, including those
+ * that an earlier retry restored.
+ */
 function messageOf({ key, order, at, body }: StepEntry, generation: number): StepEntry {
   const number = `r${GENERATIONS_MAX - generation}.${String(order).padStart(9, '0')}`
   return { ...STEP_ENTRY, kind: 'message', key: `${nameOfKey(key)}#${number}`, state: 'open', at, body }

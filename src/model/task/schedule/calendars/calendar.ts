@@ -1,9 +1,10 @@
 /**
- * A calendar: named stretches of time that tasks keep out of, or within. Calendars are a shared setting (model/wire/settings.ts), stored as texts
- * that people can read; read.ts makes these of what people write.
+ * A calendar is a named set of time periods that tasks avoid (`except`) or are restricted to (`only`). Calendars are a
+ * shared setting (model/wire/settings.ts) and are stored as readable strings, which read.ts produces from user input.
  *
- * Days and hours are what a clock on the wall reads: in the calendar's zone, else in that of each task. So a holiday has 23 hours on a DST
- * night, and one file of dates serves tasks in several zones.
+ * Days and hours are wall-clock times in the calendar's time zone, or in each task's zone if the calendar has none. A
+ * holiday can therefore last 23 hours at a daylight saving transition, and one list of dates can serve tasks in several
+ * zones.
  */
 
 import { CarillonError } from '../../../../errors.ts'
@@ -34,10 +35,9 @@ export interface CalendarView extends Calendar {
   readonly endsAt: number | null
 }
 
-/** By their names. */
 export type CalendarsByName = ReadonlyMap<string, Calendar>
 
-/** A calendar that ends so soon is told of, ms. */
+/** Users are warned when a calendar's last date is at most this far away. */
 const ENDING_MS = 60 * DAY_MS
 export const WEEKDAYS = ['mon', 'tue', 'wed', 'thu', 'fri', 'sat', 'sun']
 const WEEK_MS = 7 * DAY_MS
@@ -50,7 +50,7 @@ export function calendarView(name: string, calendar: Calendar): CalendarView {
   return { name, ...calendar, endsAt: last === undefined ? null : localToInstant(last.to, last.tz ?? 'UTC') }
 }
 
-/** For people; undefined: it does not end soon. */
+/** Returns a warning if the calendar has run out of dates or soon will, and undefined otherwise. */
 export function endingText({ name, tz = 'UTC', endsAt }: CalendarView, now: number): string | undefined {
   if (endsAt === null || endsAt - now > ENDING_MS) return undefined
   const day = new Date(endsAt - 1 + zoneOf(tz).segmentAt(endsAt - 1).offset).toISOString().slice(0, 10)
@@ -65,7 +65,7 @@ export function byName(calendars: readonly CalendarView[]): CalendarsByName {
   return new Map(calendars.map(calendar => [calendar.name, calendar]))
 }
 
-/** Times from `from` up to `to`, without that. */
+/** The half-open time interval [from, to). */
 interface Span {
   readonly from: number
   readonly to: number
@@ -73,7 +73,7 @@ interface Span {
 }
 
 interface DateSpan extends Span {
-  /** Else it has local times. */
+  /** True if the bounds are UTC timestamps, and false if they are local times. */
   readonly isUtc: boolean
   readonly title: string
 }
@@ -82,7 +82,7 @@ const MOMENT = String.raw`(\d{4}-\d\d-\d\d)(T\d\d:\d\d(?::\d\d)?)?(Z?)`
 const DATES = new RegExp(String.raw`^${MOMENT}(?:\.\.${MOMENT})?(?: (.*))?$`)
 const HOURS = /^([a-z]{3})(?:-([a-z]{3}))?(?: (\d\d):(\d\d)-(\d\d):(\d\d))?$/
 
-/** Of a stored date. Throws STORE_FORMAT. */
+/** Parses a stored date entry. Throws STORE_FORMAT if the entry is invalid. */
 export function spanOf(text: string): DateSpan {
   const span = parseSpan(text)
   if (span === undefined) throw unreadable(text)
@@ -97,7 +97,10 @@ export function parseSpan(text: string): DateSpan | undefined {
   return { from, to, isDays: time === undefined && lastTime === undefined, isUtc: utc === 'Z', title }
 }
 
-/** Of stored hours, from the beginning of a Monday. Those over the end of a week are there twice. */
+/**
+ * Parses a stored hours entry into spans measured from Monday 00:00. Each span is repeated one week earlier, so that a
+ * span that extends past Sunday also covers the start of the week.
+ */
 function weekSpansOf(text: string): Span[] {
   const [, first = '', last = first, ...clock] = HOURS.exec(text) ?? []
   const [from, to] = [WEEKDAYS.indexOf(first), WEEKDAYS.indexOf(last)]
@@ -123,12 +126,13 @@ function unreadable(text: string): CarillonError {
   )
 }
 
-// --- Covers: for each instant whether it is in a set, and for how long around it that holds at least. So a search goes from edge to edge.
+// --- Time sets. A TimeSet reports whether a timestamp is in the set, along with a surrounding interval that has the
+// same answer. Searches use that interval to jump from boundary to boundary.
 
 export interface Stretch {
   readonly isIn: boolean
   readonly from: number
-  /** The first instant that it says nothing of. */
+  /** The exclusive end of the interval in which `isIn` is known to apply. */
   readonly to: number
 }
 
@@ -165,7 +169,7 @@ export function delayed(cover: Cover, delayMs: number): Cover {
 }
 
 function ofSpans(spans: readonly Span[]): Cover {
-  // Beginnings and ends in turn.
+  // Sorted boundaries, alternating between the start and the end of a span.
   const edges: number[] = []
   for (const { from, to } of spans.toSorted((a, b) => a.from - b.from)) {
     const end = edges.at(-1) ?? Number.NEGATIVE_INFINITY
@@ -187,7 +191,7 @@ function ofSpans(spans: readonly Span[]): Cover {
   }
 }
 
-/** What `cover` says of times that are `by` later, as far as that is so: from `from` to `to`. */
+/** Queries the set at `at + by`, shifts the resulting interval back, and clamps it to [from, to). */
 function shifted(cover: Cover, at: number, by: number, from: number, to: number): Stretch {
   const stretch = cover(at + by)
   return { isIn: stretch.isIn, from: Math.max(stretch.from - by, from), to: Math.min(stretch.to - by, to) }
@@ -202,10 +206,10 @@ function weekly(spans: readonly Span[]): Cover[] {
   return spans.length === 0 ? [] : [ofWeek]
 }
 
-/** A calendar that was read. */
+/** A parsed calendar, which exposes its entries as time sets. */
 export class CalendarTimes {
   readonly tz: string | undefined
-  /** It has whole days only. */
+  /** True if the calendar contains only whole days. */
   readonly isDays: boolean
   readonly #dates: readonly DateSpan[]
   readonly #days: Cover
@@ -227,7 +231,7 @@ export class CalendarTimes {
     this.#utc = ofSpans(this.#dates.filter(({ isUtc }) => isUtc))
   }
 
-  /** Its whole days. */
+  /** The entries that cover whole days. */
   days(zone: ZoneRules): Cover {
     return inZone(this.#days, zone)
   }
@@ -241,7 +245,7 @@ export class CalendarTimes {
     return union([inZone(this.#local, zone), this.#utc])
   }
 
-  /** Of a date that has the instant; '' if there is none. */
+  /** Returns the title of the date entry that contains `at`, or '' if there is none. */
   titleAt(at: number, zone: ZoneRules): string {
     const local = at + zone.segmentAt(at).offset
     const has = ({ from, to, isUtc }: DateSpan): boolean =>
@@ -259,7 +263,7 @@ function inZone(cover: Cover, zone: ZoneRules): Cover {
 
 const read = new WeakMap<Calendar, CalendarTimes>()
 
-/** The same calendar gives the same object. Throws STORE_FORMAT. */
+/** Parses a calendar, and caches the result per calendar object. Throws STORE_FORMAT. */
 export function timesOf(calendar: Calendar): CalendarTimes {
   let times = read.get(calendar)
   if (times === undefined) {

@@ -11,7 +11,7 @@ import { rowsOf, titleReaderOf } from './list-layout.ts'
 import { CATEGORIES_MAX, type EventLabel, type Selection } from './selection.ts'
 
 const LINE_LENGTH_MAX = 1000
-/** Lines with a date, before `include` and `exclude` are applied. */
+/** Maximum number of lines with a date, counted before `include` and `exclude` are applied. */
 const ENTRIES_MAX = 100_000
 
 export const WEEKDAY_NAMES = 'monday tuesday wednesday thursday friday saturday sunday'.split(' ')
@@ -29,19 +29,19 @@ const DATE = [
 ].join('|')
 const TIME = String.raw`\d{1,2}:\d\d(?::\d\d(?:\.0+)?)?(?: ?[ap]m)?Z?`
 const UNTIL = String.raw` ?(?:\.\.\.?|[-/\u2013\u2014]|--|to|until) ?`
-/** A day, or a moment; and up to which other one, also in the next column. */
+/** Matches a date with an optional time, followed by an optional range end that may be in the next column. */
 const ENTRY = new RegExp(
   String.raw`(?<![\p{L}\d])(${DATE})(?:[T ](${TIME}))?(?:${UNTIL}(${TIME})|(?:${UNTIL}|(" ?)?[,;\t] ?"?)(${DATE})(?:[T ](${TIME}))?)?(?![\p{L}\d:+]|-\d)`,
   'iu',
 )
 const ANY_DATE = new RegExp(String.raw`(?<![\p{L}\d])(?:${DATE})(?!\d)`, 'giu')
-/** It may be meant as one. */
+/** Matches text that was probably meant as a date, even if the format is unsupported. */
 const LIKE_DATE = new RegExp(
   String.raw`\d[-/.]\d|\d{5}|\d\.? ?${MONTH}\b|\b${MONTH}\.? \d{1,2}\b|\b\d{1,2}\p{L}{0,2}\.?[ -](?:de |of )?\p{L}{3,}\.?,?[ -](?:de )?\d{4}|\d ?[月월] ?\d|\d\. \d{1,2}\.|\d \d{1,2} \d`,
   'iu',
 )
 
-// A second day that borrows its month or year from the date beside it: "25 & 26 December 2030".
+// These patterns detect a second day that shares its month or year with a full date, as in "25 & 26 December 2030".
 const JOINER = String.raw`(?:[&+/~\u2013\u2014-]|\.\.+|\b(?:and|or|to|until|till|through|thru|und|bis|et|au|al|en|tot|och|og|[aeiy])\b|\bu\.)`
 const WEEKDAY = String.raw`(?:\b(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*\.?,? )?`
 const DAY_AND_MONTH = String.raw`(?:\d{1,2}[./-]\d{1,2}\.?|${NTH}\.? ?${MONTH}\.?|${MONTH}\.? ${NTH})`
@@ -76,7 +76,7 @@ export function datesOf(
   const lines = (isFile ? rowsOf(given, hasDate) : given).map(line =>
     line
       .slice(0, LINE_LENGTH_MAX)
-      // Invisible characters and terminal colour codes.
+      // Strip invisible characters and terminal color codes.
       .replace(/[\ufeff\u200b]|\p{Cc}\[[\d;]*m/gu, '')
       .replace(/[^\S\t]+/g, ' ')
       .replace(/[\u2010\u2011\u2212]/g, '-')
@@ -86,7 +86,7 @@ export function datesOf(
   const order = orderOf(dated)
   if (dated.length > ENTRIES_MAX)
     throw invalid('dates', `${dated.length} lines`, `at most ${ENTRIES_MAX} lines with a date`)
-  // In such a list, the number before a date is a row number or another column.
+  // If every date is preceded by a number, that number is a row number or another column, and not a second day.
   const isNumbered =
     dated.length > 1 && dated.every(line => /\d\W*$/.test(line.slice(0, line.search(ANY_DATE))))
   const events: Array<DatedEvent & EventLabel> = []
@@ -102,14 +102,14 @@ export function datesOf(
       events.push({ ...stored, categories: [], line: i + 1 })
       continue
     }
-    // A title, and the names of the columns.
+    // Lines before the first date are the document title or the column headings.
     if (isFile && events.length === 0 && !LIKE_DATE.test(line) && !hasDate(line)) {
       selection.record({ title: line, line: i + 1, categories: [] }, 'heading')
       readTitle = titleReaderOf(line) ?? readTitle
       continue
     }
     try {
-      // An item of an array has no columns: what follows a stored date is its title, whatever that holds.
+      // Array items have no columns, so everything after an ISO date is the title, including any commas.
       const [, times = line, title] = (isFile ? null : /^(\d{4}-[\d:TZ.-]*[\dZ]) (.+)$/.exec(line)) ?? []
       const entry =
         title === undefined || LIKE_TIMES.test(title) || LIKE_SECOND_DAY.test(title)
@@ -136,7 +136,7 @@ function hasDate(line: string): boolean {
   return line.search(ANY_DATE) >= 0
 }
 
-/** Of dates like 03/04/2030, as far as others of the list show it. */
+/** Infers from the list's unambiguous dates whether a date such as 03/04/2030 has the day or the month first. */
 function orderOf(lines: readonly string[]): Order {
   const pairs = lines.flatMap(line => [...line.matchAll(/(?<![\d./-])(\d{1,2})([-/.])(\d{1,2})\2\d{2}/g)])
   const isDayFirst = pairs.some(([, first, mark]) => Number(first) > 12 || mark === '.')
@@ -144,7 +144,7 @@ function orderOf(lines: readonly string[]): Order {
   return isDayFirst === isMonthFirst ? undefined : isDayFirst ? 'day first' : 'month first'
 }
 
-/** Throws a RangeError that says why it is none. */
+/** Parses one line into an event. Throws a RangeError that explains why an invalid line was rejected. */
 function entryOf(
   line: string,
   order: Order,
@@ -159,7 +159,7 @@ function entryOf(
   const [whole, day = '', time, sameDayTime, , lastDay, lastTime = sameDayTime] = found
   const [before, after] = [line.slice(0, found.index), line.slice(found.index + whole.length)]
   const rest = `${before}\t${after}`
-  // Two dates beside each other may be two holidays, or all days between them.
+  // Two adjacent dates are ambiguous, because they could be two holidays or a range.
   if (rest.search(ANY_DATE) >= 0 || (lastDay !== undefined && /[,;\t]/.test(whole.replace(ANY_DATE, ''))))
     throw new RangeError(
       'The entry has several dates. Write each date on its own line, or a range like 2030-12-24..2031-01-01',
@@ -180,7 +180,7 @@ function entryOf(
     throw new RangeError(
       'The time is separate from its date. Write 2030-12-24T12:00..18:00, or remove the time for a whole day',
     )
-  // Spreadsheets write a day as its midnight.
+  // Spreadsheets export a whole day with the time 00:00.
   const isDays = lastTime === undefined && (time === undefined || timeOf(time) === 0)
   if (!isDays && lastTime === undefined) throw new RangeError(`A start time needs an end time. ${DATE_HINT}`)
   const from = first + timeOf(time ?? '0:00')
@@ -211,7 +211,7 @@ function textCellsOf(before: string, after: string): string[] {
 function hasDayBefore(text: string, date: number, isNumbered: boolean): boolean {
   const joined = JOINED_BEFORE.exec(text)?.[0]
   const [, withMonth, bare] = LISTED_BEFORE.exec(text) ?? []
-  // "July 4th - 2030-07-04" is a title.
+  // In "July 4th - 2030-07-04", the first part is a title and not a second day.
   if (joined !== undefined)
     return !(/[a-z]{3}/i.test(joined) && /[\u2013\u2014-] ?$/.test(joined) && namesDay(joined, date, [0]))
   const listed = withMonth ?? (isNumbered ? undefined : bare)
@@ -234,7 +234,7 @@ function namesDay(text: string, date: number, distances: readonly number[]): boo
   return distances.some(days => numbers.includes(civilFromDays(date / DAY_MS + days).day))
 }
 
-/** Its midnight, as a local time. */
+/** Parses a date and returns its midnight as a local time. */
 function dayOf(text: string, order: Order): number {
   const name = /[a-z]{3}/i.exec(text.replace(/(?<=\d)(?:st|nd|rd|th)/i, ' '))?.[0].toLowerCase()
   const digits = /^\d{8}$/.test(text)
@@ -263,7 +263,7 @@ function dayOf(text: string, order: Order): number {
   return days * DAY_MS
 }
 
-/** From midnight, ms; 24:00 is the end of a day. */
+/** Parses a time of day into milliseconds since midnight. 24:00 means the end of the day. */
 export function timeOf(text: string): number {
   const [, hour = '', minute = '0', second = '0', half] =
     /^(\d+)(?:[:.h](\d\d)?)?(?::(\d\d))?[.0]* ?([ap]m)?/i.exec(text) ?? []

@@ -1,9 +1,9 @@
-/** An event as the readers of date lists and iCalendar files return it, and its stored form. */
+/** The calendar event that the date list and iCalendar parsers return, and its conversion to a stored string. */
 
 import { DAY_MS } from '../zone.ts'
 import { parseSpan } from './calendar.ts'
 
-/** From `from` up to `to`, without that: local times, or instants if it is in UTC. */
+/** An event in the interval [from, to). The bounds are epoch ms if `kind` is 'utc', and local times otherwise. */
 export interface DatedEvent {
   readonly from: number
   readonly to: number
@@ -12,11 +12,11 @@ export interface DatedEvent {
 }
 
 const TITLE_MAX = 60
-/** No reader stores a date outside these bounds. */
+/** The parsers never produce a date outside these bounds. */
 const STORED_FROM = Date.UTC(1166, 0)
 const STORED_TO = Date.UTC(10_000, 0)
 
-/** On one line, and without what a terminal would obey. */
+/** Reduces a title to one short line without control characters, so that it is safe to print in a terminal. */
 export function titleOf(text: string): string {
   return [
     ...text
@@ -29,7 +29,10 @@ export function titleOf(text: string): string {
     .trim()
 }
 
-/** Such a title could be read as a part of the date, so it is stored in parentheses. Stored calendars depend on this exact pattern. */
+/**
+ * Matches a title that could be mistaken for part of the date. Such a title is stored in parentheses. Stored calendars
+ * depend on this exact pattern.
+ */
 export const LIKE_TIMES = /^(?:[-\u2013\u2014.,;:/|"']|(?:to|until) ?\d|\d+[-/.:]\d|\d{8})/i
 
 export function keptTitle(text: string): string {
@@ -45,7 +48,10 @@ export function timesText({ from, to, kind }: DatedEvent): string {
     .join('..')
 }
 
-/** The event of an entry that is exactly in the stored form, as in a backup or in the result of `calendars.list()`. */
+/**
+ * Parses an entry that is exactly in the stored form, as in a backup or `calendars.list()`. Otherwise returns
+ * undefined.
+ */
 export function storedEventOf(entry: string): DatedEvent | undefined {
   const span = parseSpan(entry)
   if (span === undefined) return undefined

@@ -1,19 +1,22 @@
 /**
- * Exceptions: what calendars and skips make of the instants of a schedule. Like recurrence.ts it is a function of its arguments, never of
- * the clock.
+ * Applies calendars and skips to the occurrences of a schedule. Like recurrence.ts, this code never reads the clock.
  *
- * A time is closed if a calendar of `except` has it, or that of `only` has not. A closed instant is left out, or moved as `otherwise` says,
- * in two steps:
+ * A time is "closed" if it is in an `except` calendar or outside the `only` calendar. An occurrence at a closed time is
+ * dropped, unless the `otherwise` option moves it. A move has two stages:
  *
- * 1. Off closed days it goes by whole days, and keeps its time of day: the payroll of the 25th at nine comes on the 24th at nine.
- * 2. Out of closed hours it goes to their edge: the first moment after them, or the last minute before.
+ * 1. An occurrence on a closed day moves by whole days and keeps its time of day. For example, a payroll run on the
+ *    25th at 09:00 moves to the 24th at 09:00.
+ * 2. An occurrence in closed hours moves to the first moment after those hours, or to the last minute before them.
  *
- * With jitter, whole days apply to the nominal time of an occurrence, as skipped days do. Hours apply to the time at which the run starts.
+ * With jitter, closed and skipped days apply to the nominal time of an occurrence. Closed hours apply to the time at
+ * which the run starts.
  *
- * Instants that meet are one. Skips come last, so they name instants as lists show them.
+ * Occurrences that land on the same time are merged. Skips are applied last, so they refer to the times that users see
+ * in listings.
  *
- * Each search goes from edge to edge of what is closed, and no further than SEARCH_MS and STEPS_MAX: a schedule of each second that is
- * closed for a year takes a few steps, and one that is always closed a few milliseconds.
+ * Searches jump between the boundaries of closed periods, and are bounded by SEARCH_MS and LOOKUPS_MAX. A per-second
+ * schedule that is closed for a year needs only a few lookups. A schedule that is always closed takes a few
+ * milliseconds.
  */
 
 import { calendarsOf, type Recurrence, type RecurringSchedule, type Skip, zoneNameOf } from '../schedule.ts'
@@ -30,26 +33,26 @@ import {
 } from './calendar.ts'
 import { checkCalendars } from './names.ts'
 
-/** An instant that would be moved further is left out. */
+/** An occurrence that would have to move more days than this is dropped. */
 const MOVE_DAYS_MAX = 100
 export const MOVE_MS_MAX = MOVE_DAYS_MAX * DAY_MS
 export const SKIPPED_TEXT = 'it was skipped manually'
 const SEARCH_MS = 10 * 366 * DAY_MS
-/** Looks at calendars in one search. */
+/** Maximum calendar lookups per search. */
 const STEPS_MAX = 100_000
 const MINUTE_MS = 60_000
 const QUARTER_MS = 15 * MINUTE_MS
-/** No local day is longer. */
+/** Upper bound on the length of a local day, allowing for daylight saving transitions. */
 const LONG_DAY_MS = DAY_MS + 2 * 3_600_000
 const NONE = Number.POSITIVE_INFINITY
 
-/** The first instant after the given one; Infinity for none. */
+/** Returns the first occurrence after the given time, or Infinity if there is none. */
 type Steps = (after: number) => number
 
-/** Why an instant is not run. */
+/** The reason why an occurrence is excluded. */
 export interface Exception {
   readonly code: 'calendar' | 'skip'
-  /** For people. */
+  /** A human-readable explanation. */
   readonly text: string
 }
 
@@ -65,14 +68,14 @@ export class Exceptions {
   }>
   readonly #closed: Cover
   readonly #closedDays: Cover
-  /** Closed time on the clock, regardless of jitter. */
+  /** The closed times, without any adjustment for jitter. */
   readonly #closedNow: Cover
   readonly #delayMs: number
   #stepsLeft = 0
-  /** Where the search at hand ends. */
+  /** The timestamp at which the current search gives up. */
   #until = 0
 
-  /** `own`: the instants without exceptions. Throws INVALID for a calendar that is missing. */
+  /** `base` yields the occurrences before calendars and skips are applied. Throws INVALID if a calendar is missing. */
   constructor(
     schedule: RecurringSchedule,
     own: Recurrence,
@@ -126,7 +129,7 @@ export class Exceptions {
     this.#closedDays = this.#counted(delayed(union(named.flatMap(({ days }) => days)), delayMs))
   }
 
-  /** The instants that are run. `lastAt`: the latest one that was, by calendars that may have changed since. */
+  /** Returns the occurrences that will run. `lastAt` is the latest one that ran, possibly under older calendars. */
   recurrence(lastAt?: number): Recurrence {
     const steps = this.#allowed(this.#ownSince(lastAt))
     return this.#search(after => {
@@ -136,18 +139,23 @@ export class Exceptions {
     })
   }
 
-  /** The same with those that are skipped. */
+  /** Like `recurrence`, but includes the occurrences that a user has skipped. */
   unskipped(lastAt?: number): Recurrence {
     return this.#search(this.#allowed(this.#ownSince(lastAt)))
   }
 
-  /** The first moment from there on that no calendar closes; Infinity: none for years. */
+  /**
+   * Returns the first time at or after `at` that all calendars allow, or Infinity if there is none within SEARCH_MS.
+   */
   opensAt(at: number): number {
     this.#begin(at)
     return this.#edge(this.#closedNow, at, SEARCH_MS)
   }
 
-  /** Up to when the calendars say the same as of that instant, at least; its day ends then at the latest, as further dates may come. */
+  /**
+   * Returns a time until which the calendars give the same result as for `at`. The result never exceeds the end of the
+   * local day, because more dates may be added later.
+   */
   sameUntil(at: number): number {
     const ends = this.#calendars.flatMap(({ closed, zone }) => {
       const day = Math.floor((at + zone.segmentAt(at).offset) / DAY_MS)
@@ -156,7 +164,7 @@ export class Exceptions {
     return Math.min(...ends)
   }
 
-  /** Where `otherwise` takes a closed instant; undefined: it is left out. */
+  /** Returns the time to which `otherwise` moves an excluded occurrence, or undefined if the occurrence is dropped. */
   movedTo(at: number): number | undefined {
     if (this.#schedule.otherwise === undefined) return undefined
     return this.#search(this.#allowed(after => (after < at ? at : NONE))).next(
@@ -164,7 +172,7 @@ export class Exceptions {
     )
   }
 
-  /** From where on instants may have been moved to `at` by 'next'. */
+  /** Returns the earliest time from which `otherwise: 'next'` could have moved an occurrence to `at`. */
   closedSince(at: number): number {
     this.#begin(at)
     return this.#reach(Math.max(this.#edgeBefore(at - 1), at - MOVE_MS_MAX), -1)
@@ -184,7 +192,7 @@ export class Exceptions {
     return this.#schedule.skips?.find(({ from, to }) => at >= from && at <= to)
   }
 
-  /** Undefined: nothing speaks against a run then. */
+  /** Returns the calendar or skip that prevents a run at this time, or undefined if the run is allowed. */
   against(at: number): Exception | undefined {
     const closing = this.#calendars.find(({ closed }) => closed(at).isIn)
     if (closing === undefined) return this.skipAt(at) && { code: 'skip', text: SKIPPED_TEXT }
@@ -200,7 +208,7 @@ export class Exceptions {
     this.#until = at + SEARCH_MS
   }
 
-  /** The years of a search count from the first own instant, which may be far away. */
+  /** Bounds each search. The time limit is measured from the next base occurrence, which may itself be years away. */
   #search(steps: Steps): Recurrence {
     return {
       next: after => {
@@ -223,7 +231,7 @@ export class Exceptions {
     return at <= this.#until && this.#stepsLeft > 0
   }
 
-  /** A calendar that changes does not bring an instant again that has had its run, at the place that it had then. */
+  /** Returns the base occurrences without those that already ran, so that a calendar change cannot repeat a run. */
   #ownSince(lastAt: number | undefined): Steps {
     const own = this.#own
     const { otherwise } = this.#schedule
@@ -255,7 +263,7 @@ export class Exceptions {
   }
 
   #afterHours(steps: Steps, after: number): number {
-    // What fell into the closed time that `after` is in is still to come.
+    // If `after` is in a closed period, the earlier occurrences of that period were postponed and are still pending.
     const from = Math.max(this.#edgeBefore(after), after - MOVE_MS_MAX)
     for (let at = steps(from); this.#isSearched(at); ) {
       const open = this.#edge(this.#closed, at, SEARCH_MS)
@@ -276,7 +284,7 @@ export class Exceptions {
     return NONE
   }
 
-  /** The first moment from `at` on that is not in the cover; Infinity if that is more than `mostMs` away. */
+  /** Returns the first time at or after `at` that is outside the set, or Infinity if it is more than `maxMs` away. */
   #edge(cover: Cover, at: number, mostMs: number): number {
     for (let edge = at; edge - at <= mostMs; ) {
       const { isIn, to } = cover(edge)
@@ -286,7 +294,7 @@ export class Exceptions {
     return NONE
   }
 
-  /** The last moment up to `at` that is open; -Infinity if that is too long ago. */
+  /** Returns the last open time at or before `at`, or -Infinity if it is more than MOVE_MS_MAX earlier. */
   #edgeBefore(at: number): number {
     for (let edge = at; at - edge <= MOVE_MS_MAX; ) {
       const { isIn, from } = this.#closed(edge)
@@ -297,8 +305,9 @@ export class Exceptions {
   }
 
   /**
-   * The first instant after `after`, once each has been moved off closed days. Moves change the order of instants, so all are looked at
-   * that can be the first: not one by one, but a piece at a time, all of which is moved by the same.
+   * Returns the first occurrence after `after`, once occurrences have been moved off closed days. Moves can reorder
+   * occurrences, so every candidate must be considered. For speed, the search handles a whole interval of occurrences
+   * that move by the same amount in one step.
    */
   #offDays(own: Steps, after: number, way: 1 | -1): number {
     let [first, last] = [NONE, NONE]
@@ -313,7 +322,7 @@ export class Exceptions {
     return first
   }
 
-  /** How far from `at` an instant can be that is moved past it: no move goes over a day that is open all along. */
+  /** Returns the farthest time from which an occurrence could be moved past `at`. No move crosses a fully open day. */
   #reach(at: number, way: 1 | -1): number {
     let edge = at
     for (let days = 0; days <= MOVE_DAYS_MAX; days++, edge += way * LONG_DAY_MS) {
@@ -323,7 +332,10 @@ export class Exceptions {
     return edge
   }
 
-  /** By how much an instant is moved, Infinity if it is left out; the same holds for those up to `to`. */
+  /**
+   * Returns how far an occurrence moves, or Infinity if it is dropped. The same result applies to all times before
+   * `to`.
+   */
   #moveOf(at: number, way: 1 | -1): { readonly byMs: number; readonly to: number } {
     const { offset } = this.#zone.segmentAt(at)
     let lengthMs = NONE
@@ -332,7 +344,7 @@ export class Exceptions {
       const { isIn, to } = this.#closedDays(moved)
       const there = this.#zone.segmentAt(moved)
       lengthMs = Math.min(lengthMs, to - moved, there.end - moved)
-      // Near a change of the clocks the same time of day is left out, or comes twice.
+      // Near a daylight saving transition, a time of day may be missing or repeated, so advance by 15 minutes at most.
       if (
         days > 0 &&
         (moved - there.start < DAY_MS / 8 || moved + there.offset !== at + offset + way * days * DAY_MS)
@@ -343,7 +355,7 @@ export class Exceptions {
     return { byMs: NONE, to: at + lengthMs }
   }
 
-  /** At the same time of day. */
+  /** Adds calendar days while preserving the local time of day. */
   #daysLater(at: number, days: number): number {
     if (days === 0) return at
     return localToInstant(at + this.#zone.segmentAt(at).offset + days * DAY_MS, this.#zone)

@@ -19,7 +19,7 @@ export function hasAllDayFlag(event: Component): boolean {
   return ALL_DAY_FLAGS.some(name => /^(?:TRUE|1)$/i.test(first(event, name)?.value ?? ''))
 }
 
-/** Returns local midnight. `offsetMs`: the approximate UTC offset of the calendar's zone, if that zone is known. */
+/** Returns the local midnight of the intended day. `offsetMs` is the calendar's approximate UTC offset, if known. */
 export function dayMeantBy({ local, tz }: Stamp, offsetMs: number | undefined): number {
   if (tz !== 'UTC') return midnightOf(local)
   const nextMinute = (Math.floor(local / MINUTE_MS) + 1) * MINUTE_MS
@@ -29,14 +29,17 @@ export function dayMeantBy({ local, tz }: Stamp, offsetMs: number | undefined): 
     : midnightOf(local + (offsetMs ?? 0))
 }
 
-/** Offsets from -10 h to +13 h are assumed. From 10:00 to 12:00 UTC it is midnight on both sides of the date line, so the zone decides. */
+/**
+ * Guesses which local midnight a UTC time represents, assuming an offset from -10 h to +13 h. From 10:00 to 12:00 UTC
+ * it is midnight on both sides of the date line, so `offsetMs` decides.
+ */
 export function nearestMidnight(utc: number, offsetMs: number | undefined): number {
   const hours = (utc - midnightOf(utc)) / HOUR_MS
   const isEast = offsetMs !== undefined && hours >= 10 && hours <= 12 ? offsetMs >= 8 * HOUR_MS : hours > 10
   return midnightOf(utc) + (isEast ? DAY_MS : 0)
 }
 
-/** Undefined for UTC, which feeds declare whatever their country is. */
+/** Returns the UTC offset of the file's zone. UTC counts as unknown, because feeds declare it regardless of country. */
 export function offsetOfAuthor(tz: string | undefined, at: number): number | undefined {
   return tz === undefined || tz.endsWith('UTC') ? undefined : zoneOf(tz).segmentAt(at).offset
 }

@@ -8,7 +8,7 @@ const TEXT_MAX = 300
 const WORKING_TITLE =
   /[补補]班|(?:[补補]行|调休|周[六日])上班|[(（]班[)）]|^рабоч(?:ий день|ая суббота)|(?:compensat\w+|make-?up) work(?:ing)? ?day/i
 
-/** `series`: the label of the recurring event that `event` is a changed instance of. It supplies whatever the instance omits. */
+/** Reads an event's label. A modified instance of a recurring event takes omitted fields from the `series` label. */
 export function labelOf(event: Component, series?: EventLabel): EventLabel {
   const textOf = (name: string): string => (first(event, name)?.value ?? '').slice(0, TEXT_MAX)
   const title = unescaped(textOf('SUMMARY')) || (series?.title ?? '')

@@ -3,7 +3,7 @@
 import { CarillonError, isCarillonError } from '../../../../errors.ts'
 import { parseStamp, type Stamp } from '../rrule/rule.ts'
 
-/** Real files nest three components. Every END searches the open components. */
+/** Limits nesting, because every END line searches the open components. Real files nest three levels deep. */
 const DEPTH_MAX = 50
 
 export interface Property {
@@ -23,7 +23,7 @@ export function wrong(line: number, why: string, cause?: unknown): CarillonError
   return new CarillonError('INVALID', `line ${line} of ics ${why}`, { field: 'ics', cause })
 }
 
-/** All calendars, events and zones in the text. */
+/** Parses the text and returns all of its VCALENDAR, VEVENT and VTIMEZONE components. */
 export function componentsOf(text: string): Component[] {
   const found: Component[] = []
   const open: Component[] = []
@@ -49,7 +49,7 @@ export function componentsOf(text: string): Component[] {
     } else if (name === 'END' && /^VEVENT/i.test(value) && !open.some(each => each.name === 'VEVENT'))
       throw wrong(line, 'ends an event that has no BEGIN.')
     else if (name === 'END') open.length = Math.max(0, endedAt(open, value.trim().toUpperCase()))
-    // Some services write every property, also those that an event lacks.
+    // Ignore empty properties, which some services write for every field that an event does not use.
     else if (name !== '' && value.trim() === '') continue
     else if (name !== '') {
       if (inner?.properties.has(name) === false) inner.properties.set(name, [])
@@ -71,13 +71,16 @@ export function componentsOf(text: string): Component[] {
   return found
 }
 
-/** How many stay open; an END without its BEGIN ends nothing. */
+/** Returns how many components remain open after an END line. An END without a matching BEGIN is ignored. */
 function endedAt(open: readonly Component[], name: string): number {
   const at = open.findLastIndex(each => each.name === name)
   return at < 0 ? open.length : at
 }
 
-/** A line that begins with a blank goes on with the one before, unless the whole file is indented, as one in a program's text is. */
+/**
+ * Splits the text into lines, and joins each continuation line (which starts with whitespace) to the previous line.
+ * Indentation of the whole file, as in a template literal, is removed first.
+ */
 function linesOf(text: string): Array<{ readonly line: number; content: string }> {
   const all = text.replaceAll('\ufeff', '').split(/\r{0,3}\n|\r/)
   const indent = /^[ \t]*/.exec(all.findLast(each => /^\s*END:/i.test(each)) ?? '')?.[0] ?? ''
@@ -101,7 +104,7 @@ export function first(component: Component, name: string): Property | undefined 
   return all(component, name)[0]
 }
 
-/** `rest`: the end of a period, or its length. */
+/** Parses a property's list of dates. For a period value, `rest` is the end or duration after the slash. */
 export function stampsOf(
   property: Property,
   name: string,

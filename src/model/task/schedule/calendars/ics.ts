@@ -1,9 +1,9 @@
 /**
- * Reads the times of the events of an iCalendar file (RFC 5545), as calendar programs and public holiday services write them. Events that
- * recur are written out, so the engine knows dates only.
+ * Extracts event times from an iCalendar file (RFC 5545), as written by calendar programs and public holiday services.
+ * Recurring events are expanded here, so the engine sees only dates.
  *
- * What says when an event is has to be right, or the file is refused with its line: a holiday that is passed over would be a day on which
- * tasks run. All else in a file may be as broken as it likes.
+ * If a property that determines an event's time is invalid, the file is rejected with the line number. Ignoring the
+ * event would let tasks run on a holiday. Errors in all other properties are tolerated.
  */
 
 import { CarillonError } from '../../../../errors.ts'
@@ -29,26 +29,29 @@ import {
 import type { CalendarOptions } from './options.ts'
 import type { EventLabel, Selection } from './selection.ts'
 
-/** Years after this one for which events that recur are written out. */
+/** Recurring events are expanded for this many years after the current year. */
 const YEARS = 10
-/** Where these would be more, the calendar ends earlier. */
+/** Maximum number of dates stored from one file. If the file has more, the calendar ends earlier. */
 const EVENTS_MAX = 1500
-/** Times of rules that are looked at in one file. */
+/** Maximum number of occurrences that are expanded from all recurrence rules of one file. */
 const STEPS_MAX = 200_000
 const RULES_MAX = 2000
 const RULE_LENGTH_MAX = 2000
-/** Days that all rules of a file may test. RULES_MAX yearly rules need about 11 million. */
+/** Maximum number of days that a file's rules may test in total. RULES_MAX yearly rules need about 11 million. */
 const DAYS_TESTED_MAX = 15_000_000
-/** Changed instances, counted once for each series with their UID. */
+/** Maximum number of modified instances (RECURRENCE-ID), counted once for each series that shares their UID. */
 const CHANGES_MAX = 200_000
-/** Combinations of a zone and a year. Each costs up to a millisecond (zone.ts). */
+/** Maximum combinations of a time zone and a year. Each takes up to a millisecond to compute (zone.ts). */
 const ZONE_YEARS_MAX = 2000
 const YEAR_MS = 366 * DAY_MS
 const HOUR_MS = 3_600_000
 const NONE = Number.POSITIVE_INFINITY
 const END = daysFromCivil(9999, 12, 30) * DAY_MS
 
-/** The events from the year before `now` on; of a file that has ended its last one, so that its end is known. Throws INVALID. */
+/**
+ * Returns the file's events from the start of last year onwards. If all events are older, returns the last one, so that
+ * the calendar's end date is known. Throws INVALID.
+ */
 export function eventsOf(
   text: string,
   now: number,
@@ -104,7 +107,7 @@ function isSeries({ properties }: Component): boolean {
   return !properties.has('RECURRENCE-ID') && (properties.has('RRULE') || properties.has('RDATE'))
 }
 
-/** The dates that fit into a calendar, in order. Rules were expanded only up to `cutAt`. */
+/** Selects and sorts the dates that fit into a calendar. Recurrence rules were expanded only up to `truncatedAt`. */
 function storedOf(dates: readonly DatedEvent[], from: number, now: number, cutAt: number): DatedEvent[] {
   const sorted = dates.toSorted((a, b) => a.from - b.from)
   const recent = sorted.filter(event => event.to > from)
@@ -119,7 +122,10 @@ function storedOf(dates: readonly DatedEvent[], from: number, now: number, cutAt
   )
 }
 
-/** An event that was edited may be there in several versions. Some files give all their events one UID: so only a higher SEQUENCE counts. */
+/**
+ * Removes superseded versions of edited events. Only a higher SEQUENCE supersedes an event, because some files use the
+ * same UID for all their events.
+ */
 function latestOf(components: readonly Component[]): Component[] {
   const keyOf = (each: Component): string =>
     `${first(each, 'UID')?.value ?? each.line} ${first(each, 'RECURRENCE-ID')?.value}`
@@ -130,7 +136,7 @@ function latestOf(components: readonly Component[]): Component[] {
   return components.filter(each => sequenceOf(each) >= (latest.get(keyOf(each)) ?? 0))
 }
 
-/** Days follow the clock, and `ms` is elapsed time. */
+/** The duration of an event. `days` counts local calendar days, and `ms` is elapsed time. */
 interface Length {
   readonly days: number
   readonly ms: number
@@ -140,9 +146,9 @@ class EventReader {
   readonly #from: number
   readonly #to: number
   readonly #zones = new Map<string, Component>()
-  /** By TZID: the instant of a local time. */
+  /** For each TZID, a function that converts a local time to a timestamp. */
   readonly #clocks = new Map<string, (local: number) => number>()
-  /** By UID: the instants of a recurring event that are changed by events of their own. */
+  /** For each UID, the occurrences of a recurring event that separate RECURRENCE-ID events override. */
   readonly #changed = new Map<string, Stamp[]>()
   /** The zone of the calendar, or else the zone that the file declares. */
   readonly #tz: string | undefined
@@ -153,7 +159,7 @@ class EventReader {
   #steps = 0
   #rules = 0
   #counted = 0
-  /** From here on a rule was not written out. */
+  /** The time at which rule expansion stopped because it reached OCCURRENCES_MAX. */
   cutAt = NONE
 
   constructor(components: readonly Component[], from: number, to: number, tz: string | undefined) {
@@ -198,7 +204,7 @@ class EventReader {
     // A time without a zone is compared with other times in the calendar's zone.
     const comparable = (stamp: Stamp): number => at({ ...stamp, tz: stamp.tz ?? start.tz ?? this.#tz })
     const isDay = (stamp: Stamp): boolean => stamp.isDate || start.isDate
-    // An instance with the same time of day as DTSTART moves to its day in the same way.
+    // If a value has the same time of day as DTSTART, apply the same shift that turned DTSTART into a whole day.
     const dayOf = (stamp: Stamp): number =>
       start.isDate && stamp.tz === written.tz && (stamp.local - written.local) % DAY_MS === 0
         ? stamp.local + start.local - written.local
@@ -211,7 +217,7 @@ class EventReader {
     ): DatedEvent[] => {
       if (excludedDays.has(midnightOf(stamp.local))) return []
       if (excludedTimes.size > 0 && excludedTimes.has(comparable(stamp))) return []
-      // Outlook writes whole days as from midnight to midnight in a zone.
+      // Outlook writes all-day events as midnight to midnight in a time zone.
       const wholeDays = Math.round((end - at(stamp)) / DAY_MS)
       const isDays =
         stamp.local % DAY_MS === 0 &&
@@ -303,11 +309,11 @@ class EventReader {
         )
       length = read
     }
-    // Many files end a day on that day itself.
+    // An all-day event lasts at least one day, because many files wrongly set DTEND to the same date as DTSTART.
     return start.isDate ? { days: Math.max(1, length.days + Math.ceil(length.ms / DAY_MS)), ms: 0 } : length
   }
 
-  /** The local times of a rule from `since` to the end of the years that count. */
+  /** Expands a recurrence rule into local times, from `since` to the end of the imported period. */
   #timesOf(
     property: Property,
     start: Stamp,
@@ -322,7 +328,7 @@ class EventReader {
     if (property.value.length > RULE_LENGTH_MAX)
       throw wrong(property.line, `has a rule of more than ${RULE_LENGTH_MAX} characters.`)
     const read = checked(property, () => parseRule(property.value.replace(/\s/g, '')))
-    // A day has no hours.
+    // All-day events ignore the time-of-day parts of the rule.
     const { BYHOUR: _, BYMINUTE: _m, BYSECOND: _s, ...ofDays } = read
     const { UNTIL, COUNT, ...rule } = start.isDate ? ofDays : read
     const uncounted = new RuleStepper(rule, start.local)
@@ -338,7 +344,7 @@ class EventReader {
         property.line,
         `exceeds the limit of ${STEPS_MAX} for the sum of all COUNT values. Use UNTIL instead.`,
       )
-    // DTSTART is the first of a COUNT, also if it does not fit.
+    // DTSTART counts toward COUNT even if it does not match the rule.
     const stepper = new RuleStepper(
       { ...rule, ...(COUNT !== undefined && { COUNT: COUNT - Number(!isFirst) }) },
       start.local,
@@ -365,10 +371,10 @@ class EventReader {
     return times
   }
 
-  /** Of a local time without a zone: that time itself. */
+  /** Converts a date-time to a timestamp. A time without a zone is returned unchanged. */
   #instantOf({ local, tz }: Stamp, line: number): number {
     if (tz === undefined || tz === 'UTC' || !(Math.abs(local) < END)) return local
-    // A zone caches about a century of offsets, so every time outside the current century counts.
+    // A zone caches about a century of offsets, so each time outside that window counts separately toward the limit.
     const isNear = Math.abs(local - this.#from) < 50 * YEAR_MS
     if (
       this.#zoneYears.add(`${tz} ${isNear ? Math.floor(local / YEAR_MS) : `${line} ${local}`}`).size >
@@ -409,7 +415,10 @@ class EventReader {
     }
   }
 
-  /** From which local time on an offset holds: behind a gap, and behind the first of two equal hours. */
+  /**
+   * Returns the offset transitions of a VTIMEZONE part. Each applies from the local time after the skipped or repeated
+   * hour.
+   */
   #changesOf(
     part: Component,
   ): Array<{ readonly local: number; readonly offset: number; readonly before: number }> {

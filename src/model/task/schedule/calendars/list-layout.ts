@@ -1,6 +1,6 @@
 /** The layout of a date list: its rows, and the column that holds the titles. */
 
-/** Lines that one quoted cell may span. */
+/** Maximum number of lines that one quoted cell may span. */
 const CELL_LINES_MAX = 20
 const TITLE_HEADING = /^(?:(?:holiday|event)[ _]?)?(?:name|title)$|^(?:holiday|event|summary|subject)$/i
 

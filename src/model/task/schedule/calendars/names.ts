@@ -1,4 +1,4 @@
-/** How a task names calendars: its options, and whether the calendars are there. */
+/** Validates the task options that refer to calendars, and checks that the named calendars exist. */
 
 import { CarillonError } from '../../../../errors.ts'
 import { nearest } from '../../../../lib/nearest.ts'
@@ -13,13 +13,13 @@ interface GivenCalendars {
   readonly from?: string | undefined
 }
 
-/** All names fit into a definition. */
+/** Maximum number of calendars in `except`, which ensures that their names fit into a definition. */
 export const EXCEPT_MAX = 5
 export const CALENDAR_NAME = /^[A-Za-z0-9][\w.:-]{0,63}$/
 export const CALENDAR_NAME_TEXT =
   'a calendar name of 1 to 64 letters, digits, underscores, dots, colons or hyphens'
 
-/** The options of a task that are about calendars, as they are stored. `prefix`: of their names in errors. Throws INVALID. */
+/** Converts a task's calendar options to their stored form. Throws INVALID, with `prefix` before the field name. */
 export function keptCalendars(
   { except, only, otherwise, from }: GivenCalendars,
   prefix: string,
@@ -53,12 +53,12 @@ export function keptCalendars(
   }
 }
 
-/** The first calendar of the schedule that is not among these. */
+/** Returns the first calendar name that the schedule uses but `calendars` does not contain. */
 export function missingCalendar(schedule: RecurringSchedule, calendars: CalendarsByName): string | undefined {
   return calendarsOf(schedule).find(name => !calendars.has(name))
 }
 
-/** Throws INVALID for a calendar that is not among these. */
+/** Throws INVALID if the schedule uses a calendar that does not exist. */
 export function checkCalendars(schedule: RecurringSchedule, calendars: CalendarsByName): void {
   const name = missingCalendar(schedule, calendars)
   if (name === undefined) return

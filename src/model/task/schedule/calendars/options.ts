@@ -1,4 +1,4 @@
-/** What a calendar may be given as, apart from the code that reads it (read.ts), which few programs load. */
+/** The options of `calendars.set()` and their schema. The parser is in read.ts, which is loaded only on demand. */
 
 import { type Fields, Type } from '../../../../lib/json-schema.ts'
 

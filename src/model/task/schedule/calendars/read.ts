@@ -11,7 +11,7 @@ import { CALENDAR_OPTIONS, type CalendarOptions } from './options.ts'
 import type { CalendarResult } from './report.ts'
 import { Selection } from './selection.ts'
 
-/** All calendars share 256 KiB. */
+/** Maximum dates per calendar. All calendars together must fit into 256 KiB. */
 const DATES_MAX = 2000
 const HOURS_MAX = 100
 
@@ -23,7 +23,7 @@ const check = checkerOf(CALENDAR_OPTIONS, name =>
 
 export type ReadCalendar = Calendar & Pick<CalendarResult, 'report'>
 
-/** Throws INVALID. `now` says which years of an iCalendar file count. */
+/** Parses calendar options, or throws INVALID. `now` determines which years of an iCalendar file are imported. */
 export function readCalendar(options: CalendarOptions, now: number): ReadCalendar {
   if (typeof options !== 'object' || options === null || Array.isArray(options))
     throw invalid('calendar', options, 'an object { dates, hours, ics, tz, include, exclude }')
@@ -34,12 +34,12 @@ export function readCalendar(options: CalendarOptions, now: number): ReadCalenda
     throw invalid('dates', dates, 'a list of dates. Pass the content of an iCalendar file as ics instead')
   const selection = new Selection()
   const listed = datesOf(dates, selection)
-  // Dates beside an iCalendar file are the user's own additions, so the filters apply to the file only.
+  // Dates passed along with an iCalendar file are the user's own additions, so the filters apply only to the file.
   const chosen = selection.choose(listed, ics === undefined ? options : {})
   if (listed.length > 0 && chosen.length === 0) throw selection.emptyError('dates')
   for (const event of chosen) selection.record(event, 'taken')
   const events = [...chosen, ...(ics === undefined ? [] : eventsOf(ics, now, options, selection))]
-  // Of the same times the first title counts.
+  // If several events have the same times, the first title wins.
   const written = new Map(events.reverse().map(event => [timesText(event), keptTitle(event.title)]))
   const calendar = {
     ...(tz !== undefined && { tz }),
@@ -56,7 +56,7 @@ export function readCalendar(options: CalendarOptions, now: number): ReadCalenda
     throw invalid('dates', `${calendar.dates.length} dates`, `at most ${DATES_MAX}`)
   if (calendar.hours.length > HOURS_MAX)
     throw invalid('hours', `${calendar.hours.length} time ranges`, `at most ${HOURS_MAX}`)
-  // What is stored can be read.
+  // Verify that every entry can be parsed back before it is stored.
   for (const date of calendar.dates) spanOf(date)
   const hasReport =
     typeof dates === 'string' ||
@@ -66,7 +66,7 @@ export function readCalendar(options: CalendarOptions, now: number): ReadCalenda
   return hasReport ? { ...calendar, report: selection.report() } : calendar
 }
 
-// --- Hours.
+// --- Weekly hours.
 
 const GROUPS: Readonly<Record<string, string>> = {
   daily: 'mon-sun',
@@ -77,7 +77,10 @@ const GROUPS: Readonly<Record<string, string>> = {
 const CLOCK = String.raw`\d{1,2}(?:[:.]\d\d|h(?:\d\d)?)?(?: ?[ap]m)?`
 const CLOCKS = new RegExp(`^(${CLOCK})-(${CLOCK})$`)
 
-/** 'Mon-Fri 9-12, 13-17; Sat 9am-1pm' as it is stored. Days without hours are whole; hours without days are those of each day. */
+/**
+ * Normalizes text such as 'Mon-Fri 9-12, 13-17; Sat 9am-1pm' into stored entries. Days without hours mean whole days,
+ * and hours without days apply to every day.
+ */
 function hoursOf(given: string): string[] {
   const text = given
     .slice(0, 10_000)
@@ -118,7 +121,7 @@ function weekdaysOf(word: string): number[] {
   return Array.from({ length: ((to - from + 7) % 7) + 1 }, (_, i) => (from + i) % 7)
 }
 
-/** ' 09:00-17:00'; '' for the whole day. */
+/** Normalizes a time range to a suffix such as ' 09:00-17:00', or to '' for the whole day. */
 function clocksOf(word: string): string {
   const [, first, last] = CLOCKS.exec(word) ?? []
   if (first === undefined || last === undefined)
@@ -126,7 +129,7 @@ function clocksOf(word: string): string {
   const [from, to] = [timeOf(first), timeOf(last)]
   if (from === 0 && to === DAY_MS) return ''
   if (from === to || from === DAY_MS) throw new RangeError(`'${word}' is an empty time range`)
-  // Nobody who writes 9-5 means twenty hours, nor the night with 1-5pm.
+  // Reject ranges such as 9-5 and 1-5pm. Read literally, they mean 09:00-05:00 and 01:00-17:00.
   const isBare = (end: string): boolean => /^(?:[1-9]|1[0-2])(?:[:.]\d\d)?$/.test(end)
   if (
     isBare(first) &&

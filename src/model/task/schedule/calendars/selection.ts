@@ -10,11 +10,11 @@ export type EventLabel = Omit<EventGroup, 'count'>
 
 export const OBSERVANCE = 'Observance'
 export const WORKING_DAY = 'Working day'
-/** Further categories of an event are ignored. */
+/** Maximum categories per event. Any further categories are ignored. */
 export const CATEGORIES_MAX = 100
 const TITLES_MAX = 2000
 
-/** Categories that mark an event as no day off. */
+/** Categories that show that an event is not a day off. */
 const MARKS = new Map<string, LeftOutReason>([
   ['observance', 'observance'],
   ['observances', 'observance'],
@@ -37,7 +37,7 @@ export class Selection {
     const excluded = namesMatching(allNames, exclude, message => this.warnings.push(`exclude ${message}`))
     const explicit = new Set(include.map(normalized))
     const marks = namesByEvent.map(names => names.slice(1).find(name => MARKS.has(name)))
-    // A file that has only observances, or only working days, was chosen for those days.
+    // If a file contains only observances or only working days, the user must want those days, so they are imported.
     const isMixed = new Set(marks).size > 1
     return events.filter((event, i) => {
       const [names, mark] = [namesByEvent[i]!, marks[i]]
@@ -71,7 +71,7 @@ export class Selection {
     }
   }
 
-  /** The error for a file of which nothing is left. It gives one example for each reason. */
+  /** Builds the error for a file whose events were all omitted, with one example for each reason. */
   emptyError(field: 'ics' | 'dates'): CarillonError {
     const examples = [...Map.groupBy(this.report().leftOut, ({ reason }) => reason)].map(
       ([reason, [first]]) => `'${first!.title}' on line ${first!.line} is ${REASON_TEXTS[reason]}`,

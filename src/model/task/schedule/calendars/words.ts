@@ -1,11 +1,11 @@
-/** The exceptions of a schedule in words, for the command line and the page. */
+/** Formats a schedule's calendars and skips for the CLI and the dashboard. */
 
 import { type RecurringSchedule, type Skip, zoneNameOf } from '../schedule.ts'
 import { DAY_MS, localToInstant, zoneOf } from '../zone.ts'
 
 const SKIPS_SHOWN = 3
 
-/** What follows a pattern: ', except france, else the next, skips 2030-12-24'; '' if it has none. */
+/** Returns a suffix such as ', except france, otherwise next, skips 2030-12-24', or '' if there are no exceptions. */
 export function exceptionsText(schedule: RecurringSchedule): string {
   const { except, only, otherwise, skips = [] } = schedule
   const more = skips.length > SKIPS_SHOWN ? ` and ${skips.length - SKIPS_SHOWN} more` : ''
@@ -32,7 +32,7 @@ function withoutJitter(skip: Skip, schedule: RecurringSchedule): Skip {
   return isDays ? { from: skip.from - delayMs, to: skip.to - delayMs } : skip
 }
 
-/** Days, an instant, or what is left of a day; in the task's zone. */
+/** Formats a skip in the task's time zone, as whole days, a single time or a time range. */
 function skipText({ from, to }: Skip, tz: string): string {
   const wall = (at: number): string =>
     new Date(at + zoneOf(tz).segmentAt(at).offset)

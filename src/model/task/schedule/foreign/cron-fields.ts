@@ -11,7 +11,10 @@ import { type OurSchedule, type Translation, translateTimes, tryParse } from './
 const [HOUR, DAY, MONTH, WEEKDAY] = [2, 3, 4, 5]
 const YEAR = /^(?:\*|\?|[12]\d{3}(?:[-/,]\d{1,4})*)$/
 
-/** Undefined: it is no such pattern. `isZoned`: a zone stands beside it. */
+/**
+ * Translates a foreign cron pattern, or returns undefined if it is not recognized. `hasTz` is true if the task sets
+ * `tz`.
+ */
 export function ofCronFields(
   given: readonly string[],
   isZoned: boolean,
@@ -27,7 +30,7 @@ export function ofCronFields(
   if (year !== undefined && !YEAR.test(year)) return undefined
   if (fields.length === 5) fields.unshift('0')
   if (fields.some(isHash)) return ofHashes(fields)
-  // In six fields with the seconds first, Spring writes `?` too, and numbers the days as we do.
+  // Sunday is 1 only if there is a `?` and a year. Spring also uses `?`, but has no year field and numbers Sunday 0.
   const sunday = hasMark && year !== undefined ? 1 : 0
   if (fields.some(isAmbiguous)) return undefined
   const times = tryParse(() => quartzTimes([...fields, year?.replace('?', '*') ?? '*'], 'UTC', sunday))
@@ -45,8 +48,9 @@ function isAmbiguous(field: string, index: number): boolean {
 }
 
 /**
- * Six fields with the seconds first and `?` for the day of the month may be Spring's, which numbers the days of the week as we do, or Quartz's.
- * Only a 0 tells them apart, and names are the same in both. Returns the pattern as Quartz means it, if that is another one.
+ * Returns the Quartz interpretation of an ambiguous pattern, or undefined if the pattern is unambiguous. Six fields
+ * with seconds first and `?` as the day of the month may come from Spring (Sunday is 0) or Quartz (Sunday is 1). A
+ * weekday of 0 rules out Quartz, and weekday names mean the same in both.
  */
 export function asQuartzMeansIt(pattern: string): string | undefined {
   const fields = pattern.trim().split(/\s+/)
@@ -57,7 +61,7 @@ export function asQuartzMeansIt(pattern: string): string | undefined {
   return ours !== undefined && 'cron' in ours ? ours.cron : undefined
 }
 
-/** Without the seconds, if they are 0. `0/5` is every fifth. */
+/** Joins the fields into a pattern. Omits a seconds field of 0, and replaces `?` and the 0 in `0/5` with a star. */
 function written(fields: readonly string[]): string {
   const ours = fields.map((field, i) =>
     (i <= HOUR ? field.replace(/^0\/(?=\d+$)/, '*/') : field).replace(/^\?$/, '*'),
@@ -72,7 +76,7 @@ function isHash(field: string): boolean {
   return /^h(?:$|[(/])/.test(field)
 }
 
-/** With `H` in a field and all below it, a jitter as long as what it stands for does the same. */
+/** Translates Jenkins's `H`. If a field and all smaller fields use `H`, a jitter of the same span is equivalent. */
 function ofHashes(fields: readonly string[]): Translation | undefined {
   const ours = [...fields]
   let jitter: OurSchedule['jitter']
@@ -82,13 +86,13 @@ function ofHashes(fields: readonly string[]): Translation | undefined {
     const parts = HASH.exec(field)
     if (parts === null) {
       if (isHash(field)) return undefined
-      // With a day of the week it does not matter.
+      // A `*` in the day or month field does not prevent translating an `H` in the weekday field.
       if (field !== '*' || i < DAY) isWhole = false
       continue
     }
     const [, low, high, step] = parts
     const { min, max } = SIX_FIELDS[i]!
-    // Jenkins takes the first 28 days of a month only.
+    // Jenkins picks only from the first 28 days of the month.
     const [from, to] = [Number(low ?? min), Number(high ?? (i === DAY ? 28 : max))]
     if (from > to || from < min || to > max) return undefined
     ours[i] = step === undefined ? `${from}` : low === undefined ? `*/${step}` : `${from}-${to}/${step}`

@@ -11,9 +11,9 @@ interface Field {
   readonly name: string
   readonly min: number
   readonly max: number
-  /** Three letters for each value from `min` on. */
+  /** Space-separated three-letter names of the values, starting at `min`. */
   readonly names?: string
-  /** `22-2` goes over the end of the field. */
+  /** Whether a range such as `22-2` may wrap around the end of the field. */
   readonly wraps?: boolean
 }
 
@@ -41,7 +41,10 @@ const PARSER_MACROS = new Map([
   ['@weekends', '0 0 * * 0,6'],
 ])
 
-/** Of a CronJob. A day field is open if it has a star without a step; times that a night lacks are left out, those that it has twice run twice. */
+/**
+ * Parses a Kubernetes CronJob schedule. A day field is unrestricted if it contains a star without a step. At daylight
+ * saving transitions, missing times are skipped and repeated times run twice.
+ */
 export function kubernetesTimes(pattern: string, tz: string): Times {
   const [minute = '', hour = '', day = '', month = '', weekday = ''] = fieldsOf(
     CRON_MACROS.get(pattern) ?? pattern,
@@ -58,7 +61,9 @@ export function kubernetesTimes(pattern: string, tz: string): Times {
   }
 }
 
-/** What stands within `cron(…)`: the year is last, Sunday is 1, and one of the day fields is `?`. */
+/**
+ * Parses the inside of an EventBridge `cron(…)` expression. The year is last, Sunday is 1, and one day field is `?`.
+ */
 export function eventBridgeTimes(pattern: string, tz: string): Times {
   const fields = fieldsOf(pattern, 6)
   const [, , day, , weekday] = fields
@@ -92,7 +97,10 @@ export function quartzTimes(fields: readonly string[], tz: string, sunday: 0 | 1
   }
 }
 
-/** Of the package cron-parser, by which BullMQ, pg-boss and Agenda go. An hour that a night has twice runs twice only for patterns of all hours. */
+/**
+ * Parses the dialect of the cron-parser package, which BullMQ, pg-boss and Agenda use. An hour that repeats when
+ * daylight saving ends runs twice only if the pattern matches every hour.
+ */
 export function cronParserTimes(pattern: string, tz: string, gap: Times['dst']['gap'] = 'shift'): Times {
   const fields = fieldsOf(PARSER_MACROS.get(pattern) ?? pattern, 5, 6)
   const [second = '', minute = '', hour = '', day = '', month = '', weekday = ''] = ['0', ...fields].slice(-6)
@@ -107,7 +115,7 @@ export function cronParserTimes(pattern: string, tz: string, gap: Times['dst']['
   }
 }
 
-/** Always in UTC. A day field is open if it has all values, however they are written. */
+/** Parses a Graphile Worker pattern, which is always in UTC. A day field is unrestricted if it matches every value. */
 export function graphileTimes(pattern: string): Times {
   const [minute = '', hour = '', day = '', month = '', weekday = ''] = fieldsOf(pattern, 5)
   const days = valuesOf(day, DAY)

@@ -20,7 +20,9 @@ const WEEKDAYS = ['monday', 'tuesday', 'wednesday', 'thursday', 'friday', 'satur
 const DATE = /^(?:([\d*.,/]+)-)?([\d*.,/]+)([-~])([\d*.,/]+)$/
 const TIME = /^([\d*.,/]+):([\d*.,/]+)(?::([\d*.,/]+))?$/
 
-/** `zoneOr`: gives the zone, also if the event names none. */
+/**
+ * Parses an OnCalendar value. `resolveZone` receives the zone named in the value, if any, and returns the zone to use.
+ */
 export function onCalendarTimes(event: string, zoneOr: (named: string | undefined) => string): Times {
   const wrong = (why: string): CarillonError => new CarillonError('INVALID', `OnCalendar=${event} ${why}`)
   if (/[#;"']/.test(event))

@@ -15,7 +15,7 @@ export interface OurSchedule {
   readonly jitter?: string | undefined
 }
 
-/** Our options; or, where they can't say it, what to do instead. */
+/** The equivalent Carillon options, or a suggested workaround if the options cannot express the schedule. */
 export type Translation = OurSchedule | { readonly instead: string }
 
 /** Returns undefined if `parse` rejects its input. */
@@ -28,7 +28,7 @@ export function tryParse<T>(parse: () => T): T | undefined {
   }
 }
 
-/** Converts everything but the time zone. If `isZoned`, the task has a `tz`, so `start` and `end` are local times. */
+/** Converts everything but the time zone. If `hasTz` is true, `start` and `end` are written as local times. */
 export function translateTimes(times: Times, isZoned: boolean): Translation {
   const { cron, rrule } = optionsOf(times)
   const { years } = times

@@ -3,22 +3,22 @@
 export interface Weekday {
   /** 0 is Sunday. */
   readonly weekday: number
-  /** Which of its month; 0: each, -1: the last. */
+  /** Which such weekday of the month matches, counted from 1. The value 0 means all of them, and -1 means the last. */
   readonly nth: number
 }
 
-/** Lists are sorted. */
+/** The values that each field of a schedule matches, as sorted lists. */
 export interface Times {
   readonly seconds: readonly number[]
   readonly minutes: readonly number[]
   readonly hours: readonly number[]
   readonly months: readonly number[]
-  /** Undefined: any. -1 is the last of a month. */
+  /** The days of the month, where -1 is the last day. Undefined matches any day. */
   readonly days?: readonly number[] | undefined
-  /** Each of `days` stands for the nearest of Monday to Friday within its month. */
+  /** If true, each of `days` moves to the nearest day from Monday to Friday in the same month (Quartz's `W`). */
   readonly isWorkday?: boolean
   readonly weekdays?: readonly Weekday[] | undefined
-  /** With days and weekdays, a day has to fit only one of them. */
+  /** If true, a day needs to match only one of `days` and `weekdays` when both are set. */
   readonly isEither?: boolean
   readonly years?: readonly number[] | undefined
   readonly tz: string
@@ -64,7 +64,7 @@ export function optionsOf(times: Times): { cron?: string; rrule?: string; tz: st
   return { cron: fields.join(' '), ...zone }
 }
 
-/** A Monday among the days 8 to 14 is the second Monday, which a pattern can say. */
+/** Rewrites a condition such as "a Monday in days 8 to 14" as "the second Monday", which cron can express. */
 function withoutWeeks(times: Times): Pick<Times, 'days' | 'weekdays'> {
   const { days, weekdays, isEither } = times
   const [first = 0] = days ?? []
@@ -88,7 +88,7 @@ function listText(values: readonly number[]): string {
   return String(runsOf(values).map(run => (run.length > 2 ? `${run[0]}-${run.at(-1)}` : run)))
 }
 
-/** Never with a star, by which a day would have to fit the weekdays too. */
+/** Formats the day-of-month field. It avoids a star, which would require a day to match the weekday field as well. */
 function daysText(days: readonly number[], isWorkday: boolean): string {
   const plain = isWorkday ? [] : days.filter(day => day > 0)
   const others = days

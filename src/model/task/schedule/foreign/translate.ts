@@ -1,6 +1,7 @@
 /**
- * Schedules as other schedulers write them, in Carillon's options: for the hint of an error. A hint that leads to other instants would be
- * worse than none, so what is not certain is left out, and what cron can't say gets told so.
+ * Translates the schedule syntax of other schedulers into Carillon options, for error hints. A hint with different
+ * occurrences would be worse than no hint, so ambiguous input gets none. If cron cannot express a schedule, the hint
+ * says so.
  */
 
 import { parseCron } from '../cron.ts'
@@ -17,7 +18,10 @@ const ZONE_NAME = /^(?:UTC|[A-Z][A-Za-z_]+(?:\/[A-Za-z0-9_+-]+)+)$/
 const NUMBERS = 'zero one two three four five six seven eight nine ten eleven twelve'.split(' ')
 const MONTHS: Readonly<Record<string, number>> = { month: 1, quarter: 3, year: 12 }
 
-/** What to write, for people: `write every: '5 minutes'`. Undefined: it is nothing that is known. `isZoned`: a tz stands beside it. */
+/**
+ * Returns a hint such as `write every: '5 minutes'`, or undefined if the syntax is not recognized. `hasTz` is true if
+ * the task sets `tz`.
+ */
 export function oursInWords(text: unknown, isZoned = false): string | undefined {
   const ours = translated(text, isZoned)
   if (ours === undefined) return undefined
@@ -30,8 +34,8 @@ export function oursInWords(text: unknown, isZoned = false): string | undefined 
 }
 
 /**
- * The time of a crontab line in the fields that crontabs have; undefined: they can't say it. A crontab has `~` for the `H` of Jenkins, and
- * no options beside the pattern.
+ * Translates a schedule into five crontab fields, or returns undefined if they cannot express it. A crontab has no
+ * options such as `jitter`, so Jenkins's `H` becomes the random range `~`.
  */
 export function inCrontab(text: string): string | undefined {
   const hashed = text.replace(
@@ -42,7 +46,7 @@ export function inCrontab(text: string): string | undefined {
   const ours = translated(text, true)
   if (ours === undefined || 'instead' in ours || ours.tz !== undefined || ours.start !== undefined)
     return undefined
-  // Without seconds.
+  // Remove a seconds field of 0.
   const cron = ours.cron?.replace(/^0 (?=\S+(?: \S+){4}$)/, '')
   if (ours.every === undefined) return cron?.split(' ').length === 6 ? undefined : cron
   const minutes = parseDuration(ours.every, 'every') / 60_000
@@ -56,7 +60,7 @@ export function inCrontab(text: string): string | undefined {
 function translated(text: unknown, isZoned: boolean): Translation | undefined {
   if (typeof text !== 'string' || text.length > LENGTH_MAX) return undefined
   const found = schedule(text.trim().replace(/^(["'])(.*)\1$/s, '$2'), isZoned)
-  // Other fields may be wrong as well.
+  // The translated pattern may still be invalid because of errors in other fields.
   const isUsable = found === undefined || 'instead' in found || found.cron === undefined || isCron(found.cron)
   return isUsable ? found : undefined
 }
@@ -99,7 +103,10 @@ function instant(text: string, isZoned: boolean): OurSchedule {
   return { at: isLocal ? `${text}Z` : text }
 }
 
-/** `5 minutes`, also in words, as `one minute`; months have no fixed length. */
+/**
+ * Translates an interval such as `5 minutes` or `one minute`. Months have no fixed length, so they become cron
+ * patterns.
+ */
 function interval(text: string): OurSchedule | undefined {
   const written = text
     .toLowerCase()
@@ -109,7 +116,7 @@ function interval(text: string): OurSchedule | undefined {
   const months = Number(count) * (MONTHS[unit] ?? 0)
   if (months === 12) return { cron: '@yearly' }
   if (months > 0 && 12 % months === 0) return { cron: months === 1 ? '@monthly' : `0 0 1 */${months} *` }
-  // As it was given, if that is understood.
+  // Prefer the user's own spelling if it is a valid duration.
   const every = [text, written].find(isDuration)
   return every === undefined ? undefined : { every }
 }

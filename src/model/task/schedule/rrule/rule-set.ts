@@ -1,9 +1,9 @@
 /**
- * The option `rrule`: a recurrence rule, alone or with the lines DTSTART, RDATE and EXDATE around it, as calendars write them.
+ * Parses and evaluates the `rrule` option, which is a recurrence rule with optional DTSTART, RDATE and EXDATE lines.
  *
- * A rule counts its INTERVAL from DTSTART, and takes from it what it leaves open. Without one that is the task's `start`, else the
- * midnight at which 1970 began in its zone: never now, which would be another schedule at each deploy. DTSTART is an instant only if it
- * fits the rule.
+ * A rule counts its INTERVAL from DTSTART, and takes unspecified fields from DTSTART. The default is the task's
+ * `start`, or else 1970-01-01T00:00 in the task's zone. The current time is never used, because the schedule would then
+ * change with every deployment. DTSTART itself is an occurrence only if it matches the rule.
  */
 
 import { CarillonError, isCarillonError } from '../../../../errors.ts'
@@ -13,14 +13,14 @@ import { parseRule, parseStamp, type Rule, refusal, type Stamp } from './rule.ts
 import { propertiesIn } from './rule-text.ts'
 import { RuleStepper, SLOT_S } from './stepper.ts'
 
-/** It has to fit into a definition, beside calendars and skips. */
+/** Maximum length of a rule, which must fit into a definition together with calendar names and skips. */
 export const RRULE_LENGTH_MAX = 4000
 const CACHE_MAX = 2048
 const NONE = Number.POSITIVE_INFINITY
 const EXAMPLE = "Write a rule like 'FREQ=WEEKLY;INTERVAL=2;BYDAY=MO;BYHOUR=9'."
 
 interface Lines {
-  /** As it is stored: a line for each property. */
+  /** The normalized text that is stored, with one property per line. */
   readonly text: string
   readonly rule: Rule | undefined
   readonly start: Stamp | undefined
@@ -28,7 +28,7 @@ interface Lines {
   readonly excluded: readonly Stamp[]
 }
 
-/** A rule as it is stored, with its zone. `tz`, `hasStart`: of the task. Throws INVALID, with `field` as the rule's name. */
+/** Validates a rule and returns its stored form. `tz` and `hasStart` describe the task. Throws INVALID for `field`. */
 export function keptRrule(
   given: string,
   { tz, hasStart }: { readonly tz: string | undefined; readonly hasStart: boolean },
@@ -49,7 +49,7 @@ export function keptRrule(
   }
 }
 
-/** Nobody means the instants of 1970, nor its first weekday. */
+/** Rejects a rule without a start if it would take its COUNT origin or its weekday from the default of 1970-01-01. */
 function checkWithoutStart({ FREQ, COUNT, BYDAY, BYWEEKNO, BYMONTHDAY, BYYEARDAY }: Rule): void {
   if (COUNT !== undefined)
     throw refusal(
@@ -89,7 +89,7 @@ function readLines(given: string): Lines {
         'Expected DTSTART, RRULE, RDATE or EXDATE.',
       )
     const tz = /;TZID=([^;]*)/i.exec(parameters)?.[1]
-    // Of a period its beginning counts.
+    // For a period value (`start/end`), only the start is used.
     const values = value.split(',').map(each => each.replace(/\/.*/, '').toUpperCase())
     stamps[name as keyof typeof stamps].push(...values.map(each => parseStamp(each, tz, name)))
     texts.push(`${name}${tz === undefined ? '' : `;TZID=${tz}`}:${values.join(',')}`)
@@ -116,7 +116,7 @@ function isEveryHour({ FREQ, INTERVAL, BYHOUR, BYMINUTE }: Rule): boolean {
 
 const sets = new Map<string, RuleSet>()
 
-/** Of a stored rule; the same gives the same object. `start`: that of its task, epoch ms. */
+/** Parses a stored rule and caches the result. `start` is the task's `start` option in epoch ms. */
 export function ruleSetOf(text: string, tz: string, start: number | undefined): RuleSet {
   const key = `${tz} ${start} ${text}`
   let set = sets.get(key)
@@ -129,14 +129,14 @@ export function ruleSetOf(text: string, tz: string, start: number | undefined): 
 }
 
 export class RuleSet {
-  /** It comes each hour, or more often, whatever the clock says: that decides the meaning of `auto` on a DST night. */
+  /** True if the rule fires at least hourly. This determines the meaning of the `auto` daylight saving policy. */
   readonly everyHour: boolean
-  /** The instants between which the rule itself lies. */
+  /** The time bounds of the rule's own occurrences. RDATE values may lie outside them. */
   readonly #from: number
   readonly #until: number = NONE
   readonly #stepper: RuleStepper | undefined
   readonly #added: readonly number[]
-  /** Local times, local days and instants. */
+  /** The EXDATE values, as local times, local days and timestamps. */
   readonly #excluded = { times: new Set<number>(), days: new Set<number>(), instants: new Set<number>() }
 
   constructor({ rule, start, added, excluded }: Lines, tz: string, taskStart: number | undefined) {
@@ -156,7 +156,7 @@ export class RuleSet {
       else this.#excluded.instants.add(instantOf(stamp))
       if (!stamp.isDate && isHere(stamp)) this.#excluded.times.add(stamp.local)
     }
-    // A day that is added has the rule's time of day.
+    // An RDATE without a time uses the rule's time of day.
     const example = this.#stepper?.nextLocal(first) ?? NONE
     const time = (((example === NONE ? first : example) % DAY_MS) + DAY_MS) % DAY_MS
     const { days, instants } = this.#excluded
@@ -166,7 +166,9 @@ export class RuleSet {
       .sort((a, b) => a - b)
   }
 
-  /** The first local time at or after `local` that the rule has, and no EXDATE takes away; Infinity: none. */
+  /**
+   * Returns the first local time at or after `local` that matches the rule and no EXDATE, or Infinity if there is none.
+   */
   nextLocal(local: number): number {
     const { times, days } = this.#excluded
     let found = local - DAY_MS > this.#until ? NONE : (this.#stepper?.nextLocal(local) ?? NONE)
@@ -177,7 +179,9 @@ export class RuleSet {
     }
   }
 
-  /** The first instant after `after`. `ofRule`: the same of the local times, in their zone. */
+  /**
+   * Returns the first occurrence after `after`, including RDATEs. `nextOfRule` yields the rule's matches as timestamps.
+   */
   next(after: number, ofRule: (after: number) => number): number {
     let found = ofRule(Math.max(after, this.#from))
     while (this.#excluded.instants.has(found)) found = ofRule(found)

@@ -1,4 +1,4 @@
-/** The values of iCalendar (RFC 5545) that say when: a recurrence rule (3.3.10), and a date with or without a time (3.3.4, 3.3.5). */
+/** Parses iCalendar recurrence rules (RFC 5545, 3.3.10) and date or date-time values (3.3.4, 3.3.5). */
 
 import { CarillonError } from '../../../../errors.ts'
 import { nearest } from '../../../../lib/nearest.ts'
@@ -8,14 +8,14 @@ const FREQUENCIES = ['SECONDLY', 'MINUTELY', 'HOURLY', 'DAILY', 'WEEKLY', 'MONTH
 export type Frequency = (typeof FREQUENCIES)[number]
 
 export interface Stamp {
-  /** What the clock reads, as a number (zone.ts). */
+  /** The wall-clock time, in the numeric form that zone.ts uses for local times. */
   readonly local: number
   readonly isDate: boolean
-  /** 'UTC' with a Z; undefined: it is read where it is used. */
+  /** The TZID, or 'UTC' for a `Z` suffix. Undefined means a floating time, whose zone depends on the context. */
   readonly tz: string | undefined
 }
 
-/** The lists of numbers, with their limits. Negative ones count from the end, and there is no 0 among those. */
+/** The allowed range of each numeric list. Negative values count from the end, and lists that allow them exclude 0. */
 const LISTS = {
   BYSECOND: [0, 59],
   BYMINUTE: [0, 59],
@@ -28,7 +28,7 @@ const LISTS = {
 } as const
 type ListName = keyof typeof LISTS
 
-/** Its lists are sorted. */
+/** A parsed recurrence rule. Its numeric lists are sorted. */
 export interface Rule extends Readonly<Partial<Record<ListName, readonly number[]>>> {
   readonly FREQ: Frequency
   readonly INTERVAL: number
@@ -36,17 +36,19 @@ export interface Rule extends Readonly<Partial<Record<ListName, readonly number[
   readonly UNTIL?: Stamp
   /** The first day of a week; 0 is Sunday. */
   readonly WKST: number
-  /** `nth` 0: each of them. */
+  /** The matching weekdays. An `nth` of 0 means every such weekday in the period. */
   readonly BYDAY?: ReadonlyArray<{ readonly weekday: number; readonly nth: number }>
 }
 
 const WEEKDAYS = ['SU', 'MO', 'TU', 'WE', 'TH', 'FR', 'SA']
 export const PART_NAMES = ['FREQ', 'INTERVAL', 'COUNT', 'UNTIL', 'WKST', 'BYDAY', ...Object.keys(LISTS)]
-/** The instants of a COUNT are walked through once, to find the last. */
+/** COUNT is limited because finding the last occurrence requires iterating over all of them. */
 const COUNT_MAX = 10_000
 const INTERVAL_MAX = 1_000_000
 
-/** Throws INVALID, with a message that follows the name of the text: 'has no FREQ: …'. */
+/**
+ * Parses a rule. Throws INVALID with a message fragment such as 'has no FREQ', to which the caller adds the subject.
+ */
 export function parseRule(text: string): Rule {
   const parts = new Map<string, unknown>()
   for (const part of text.toUpperCase().split(';')) {
@@ -103,7 +105,7 @@ function partOf(name: string, value: string): unknown {
   return [...new Set(value.split(',').map(item => whole(item, least, most)))].sort((a, b) => a - b)
 }
 
-/** What the standard forbids has no meaning that all would agree on. */
+/** Rejects combinations of parts that RFC 5545 forbids, because implementations disagree about their meaning. */
 function checkTogether(rule: Rule): void {
   const { FREQ, BYDAY = [] } = rule
   const isLong = FREQ === 'MONTHLY' || FREQ === 'YEARLY'
@@ -122,10 +124,12 @@ function checkTogether(rule: Rule): void {
     throw refusal('has BYYEARDAY', `BYYEARDAY cannot be combined with FREQ=${FREQ}. Use FREQ=YEARLY.`)
 }
 
-/** People write the dashes and colons that the standard leaves out. */
+/** Also accepts dashes and colons, which the standard omits but users often write. */
 const STAMP = /^(\d{4})-?(\d\d)-?(\d\d)(?:T(\d\d):?(\d\d)(?::?(\d\d))?(Z)?)?$/i
 
-/** `tz`: the TZID beside it. `name`: of its property. Throws as `parseRule` does. */
+/**
+ * Parses a date or date-time of the property `name`, whose TZID is `tz`. Errors have the same form as in `parseRule`.
+ */
 export function parseStamp(text: string, tz: string | undefined, name: string): Stamp {
   const parts = STAMP.exec(text) ?? []
   const [year = 0, month = 0, day = 0, hour = 0, minute = 0, second = 0] = parts

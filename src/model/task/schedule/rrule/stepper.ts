@@ -1,20 +1,22 @@
 /**
- * Steps a recurrence rule in local time, as cron.ts does a pattern: from any time on, without a walk from the rule's beginning. Zones and
- * DST are handled in recurrence.ts.
+ * Finds the next local time that matches a recurrence rule, without iterating from the rule's start. Time zones and
+ * daylight saving are handled in recurrence.ts.
  *
- * A rule of days and more has periods: each INTERVAL-th day, week, month or year. Its times in a period are the days that fit, each at all
- * times of day; BYSETPOS picks among those. A rule of hours and less has slots in place of periods, which the parts for days only filter.
+ * A rule with a frequency of DAILY or longer is evaluated in periods: every INTERVAL-th day, week, month or year. A
+ * period's candidates are its matching days combined with every time of day, and BYSETPOS selects among them. A rule
+ * with a shorter frequency is evaluated in slots of an hour, a minute or a second, and its day parts only filter the
+ * slots.
  *
- * No search goes further than SEARCH_DAYS, so a rule that never fires costs a few milliseconds, and has ended then.
+ * Searches stop after SEARCH_DAYS. A rule that never fires therefore takes a few milliseconds and is treated as ended.
  */
 
 import { civilFromDays, DAY_MS, daysFromCivil, weekdayOf } from '../zone.ts'
 import type { Frequency, Rule } from './rule.ts'
 
 const DAY_S = 86_400
-/** Each date falls on each weekday within 40 years. */
+/** The search limit. Every date falls on every weekday within 40 years. */
 const SEARCH_DAYS = 60 * 366
-/** A COUNT that is not reached by then ends there. */
+/** A rule that has not reached its COUNT after this long is treated as ended. */
 const COUNTED_MS = 200 * 366 * DAY_MS
 export const SLOT_S: Readonly<Partial<Record<Frequency, number>>> = {
   SECONDLY: 1,
@@ -24,23 +26,23 @@ export const SLOT_S: Readonly<Partial<Record<Frequency, number>>> = {
 const NONE = Number.POSITIVE_INFINITY
 
 export class RuleStepper {
-  /** With what it leaves open taken from its start. */
+  /** The rule, with unspecified day parts filled in from DTSTART. */
   readonly #rule: Rule
-  /** Local seconds. */
+  /** DTSTART as a local time, in seconds. */
   readonly #start: number
-  /** The length of a slot, s; a day for a rule with periods. */
+  /** The slot length in seconds, or one day for frequencies of DAILY and longer. */
   readonly #unit: number
-  /** The times within a slot or a day are all combinations of these, which are not listed: there may be 86,400. */
+  /** The matching hours, minutes and seconds. Their combinations are not materialized, because there can be 86,400. */
   readonly #clock: readonly [readonly number[], readonly number[], readonly number[]]
   /** The last local time that COUNT allows. */
   readonly #last: number = NONE
-  /** The period that was computed last, and its days that fit. */
+  /** Cache of the last computed period and its matching days. */
   #period = Number.NaN
   #days: readonly number[] = []
   /** Days tested so far, so that a caller with many rules can bound its work. */
   daysTested = 0
 
-  /** `start`: DTSTART as a local time. UNTIL is left to the caller, who knows the zone. */
+  /** `start` is DTSTART as a local time. The caller must apply UNTIL, which requires the time zone. */
   constructor(rule: Rule, start: number) {
     this.#start = Math.ceil(start / 1000)
     const unit = SLOT_S[rule.FREQ] ?? DAY_S
@@ -63,7 +65,7 @@ export class RuleStepper {
     this.#last = last
   }
 
-  /** The first local time at or after `local` that the rule has; Infinity: none. */
+  /** Returns the first matching local time at or after `local`, or Infinity if there is none. */
   nextLocal(local: number): number {
     if (local > this.#last) return NONE
     const from = Math.max(Math.ceil(local / 1000), this.#start)
@@ -89,7 +91,7 @@ export class RuleStepper {
     const origin = Math.floor(this.#start / unit) * unit
     const slotFrom = (at: number): number => origin + Math.ceil((at - origin) / step) * step
     const { BYHOUR, BYMINUTE, BYSECOND } = this.#rule
-    // Days whose first slot has the same time have the same slots: no time of day is looked at twice.
+    // Days whose first slot has the same time of day have identical slots, so each such time is searched only once.
     const empty = new Set<number>()
     let slot = slotFrom(Math.floor(from / unit) * unit)
     while (slot <= from + SEARCH_DAYS * DAY_S) {
@@ -116,7 +118,9 @@ export class RuleStepper {
     return NONE
   }
 
-  /** The first time from `from` on in a period or slot. `beginnings`: of its days, or of the slot, s. */
+  /**
+   * Returns the first match at or after `from` in a period or slot. `starts` holds the day or slot starts, in seconds.
+   */
   #firstOf(beginnings: readonly number[], from: number): number {
     const [hours, minutes, seconds] = this.#clock
     const inHour = minutes.length * seconds.length
@@ -144,7 +148,7 @@ export class RuleStepper {
   #periodOf(day: number): number {
     const { FREQ, WKST } = this.#rule
     if (FREQ === 'DAILY') return day
-    // Day 3 was a Sunday.
+    // Day 3 of the epoch (1970-01-04) was a Sunday.
     if (FREQ === 'WEEKLY') return Math.floor((day - 3 - WKST) / 7)
     const { year, month } = civilFromDays(day)
     return FREQ === 'YEARLY' ? year : year * 12 + month - 1
@@ -157,7 +161,7 @@ export class RuleStepper {
     return FREQ === 'YEARLY' ? daysFromCivil(period, 1, 1) : daysFromCivil(0, period + 1, 1)
   }
 
-  /** Their midnights, s. */
+  /** Returns the local midnights of the period's matching days, in seconds. */
   #daysOf(period: number): readonly number[] {
     if (period === this.#period) return this.#days
     const days: number[] = []
@@ -175,7 +179,7 @@ export class RuleStepper {
     if (BYDAY?.some(each => each.weekday === weekday) === false) return false
     const { year, month, day: date } = civilFromDays(day)
     if (BYMONTH?.includes(month) === false) return false
-    // The place of the day, from the beginning and from the end.
+    // The day's position, counted from the start (positive) and from the end (negative).
     const inMonth = [date, day - daysFromCivil(year, month + 1, 1)]
     const inYear = [day - daysFromCivil(year, 1, 0), day - daysFromCivil(year + 1, 1, 1)]
     const isAmong = (list: readonly number[], places: readonly number[]): boolean =>
@@ -190,19 +194,22 @@ export class RuleStepper {
   }
 }
 
-/** The 8th day is in the 2nd week, the 8th from the end in the 2nd from the end. */
+/** Converts a day position to a week position. For example, 8 becomes 2, and -8 becomes -2. */
 function inWeeks(place: number): number {
   return Math.sign(place) * Math.ceil(Math.abs(place) / 7)
 }
 
-/** The number of a day's week from the beginning of a year, and from its end. A week belongs to the year that has its fourth day. */
+/**
+ * Returns a day's week number from the start and from the end of the year. A week belongs to the year of its fourth
+ * day.
+ */
 function weekOf(day: number, firstWeekday: number): number[] {
   const fourth = day - ((weekdayOf(day) - firstWeekday + 7) % 7) + 3
   const { year } = civilFromDays(fourth)
   return [fourth - daysFromCivil(year, 1, 0), fourth - daysFromCivil(year + 1, 1, 1)].map(inWeeks)
 }
 
-/** A rule that names no days has that of its start. */
+/** If the rule specifies no days, fills in the weekday or date of its start. */
 function withDaysOf(rule: Rule, start: number): Rule {
   if ((rule.BYDAY ?? rule.BYMONTHDAY ?? rule.BYYEARDAY) !== undefined) return rule
   const { month, day } = civilFromDays(start)
