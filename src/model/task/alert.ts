@@ -1,6 +1,6 @@
 /**
- * Alerts: what somebody wants to be told of, and where. They are shared settings of the whole mesh (model/wire/settings.ts), and watched by
- * every node (../../engine/alerts/notifier.ts).
+ * Types for alerts, which specify the incidents to report and where to send them. Alerts are shared settings of the
+ * mesh (model/wire/settings.ts), and every node evaluates them (engine/alerts/notifier.ts).
  */
 
 /**
@@ -72,34 +72,37 @@ export const DEFAULT_ALERT: Omit<Alert, 'url' | 'command' | 'handlers'> = {
   againMs: 3_600_000,
 }
 
-/** `calendar` is not among the kinds that released versions store for "all": an alert that has all of those is told of it, too. */
+/**
+ * Returns true if the alert reports this kind of incident. Older releases store "all kinds" as a list without
+ * `calendar`, so an alert with that full list also reports calendar incidents.
+ */
 export function isTold(kind: AlertKind, { on }: Pick<Alert, 'on'>): boolean {
   return on.includes(kind) || DEFAULT_ALERT.on.every(each => on.includes(each))
 }
 
-/** One incident of a message. */
+/** One incident in an alert message. */
 export interface ToldOf {
   readonly kind: AlertKind
   readonly subject: string
   readonly text: string
-  /** It has passed. */
+  /** Set if the incident has been resolved. */
   readonly isOver?: true
 }
 
-/** What is sent: all that came together, the cause first. */
+/** An alert notification. It groups the incidents that occurred together, with the root cause first. */
 export interface AlertMessage {
   /** The name of the alert. */
   readonly alert: string
   readonly kind: AlertKind | 'test'
-  /** The handler, or the node, that it is about; '' for the whole mesh. */
+  /** The affected handler or node, or '' if the message concerns the whole mesh. */
   readonly subject: string
-  /** For people. */
+  /** A human-readable description. */
   readonly text: string
   readonly at: number
-  /** `kind` and `subject` are those of the first. */
+  /** All incidents in the message. The top-level `kind` and `subject` describe the first incident. */
   readonly incidents?: readonly ToldOf[]
-  /** The page of the mesh, if its address is known. */
+  /** The URL of the dashboard, if it is known. */
   readonly link?: string
-  /** All of it has passed. */
+  /** Set if all incidents in the message have been resolved. */
   readonly isOver?: true
 }
