@@ -1,6 +1,6 @@
 /**
- * Every knob and limit of an engine, and of a client, with its default: the rooms declare what they need, the values stand here. Each
- * says its unit, and what raising and lowering it costs.
+ * The tuning options and limits of engines and clients. Each module declares its own options, and this file holds the
+ * defaults.
  */
 
 import type { Zones } from '../model/task/schedule/zone.ts'
@@ -26,29 +26,32 @@ export interface EngineOptions {
   readonly timers: RecordTimersOptions
   readonly dueLoader: DueLoaderOptions
   readonly dispatcher: DispatcherOptions
-  /** Runs of other engines' tasks, in a mesh. */
+  /** Options for runs that other engines in the mesh send to this node's workers. */
   readonly forwardedRuns: ForwardedRunsOptions
   readonly lifecycle: LifecycleOptions
   readonly calls: CallsOptions
-  /** Of a node with a network. */
+  /** Used only if the node has a network. */
   readonly mesh: MeshOptions
-  /** Most due records that wait in memory for room in the queue. More: more memory, fewer reads of the index. */
+  /**
+   * Maximum due records that wait in memory for queue capacity. A higher value uses more memory but reads the index
+   * less often.
+   */
   readonly backlogMax: number
-  /** New work is refused below this much free space, bytes. More: earlier; less: the disk itself says so, later. */
+  /** New tasks are rejected when the disk has fewer free bytes than this reserve. */
   readonly freeBytesMin: number
-  /** But never more than this share of the disk. */
+  /** Caps the `freeBytesMin` reserve at this fraction of the disk size. */
   readonly freeShareMax: number
-  /** What people call this node; undefined: by its id. */
+  /** The node's display name. Defaults to the node ID. */
   readonly name?: string | undefined
-  /** The name of the database that has the tasks; undefined: a disk or memory. */
+  /** The name of the database that stores the tasks. Undefined if tasks are stored on disk or in memory. */
   readonly database?: string | undefined
-  /** How often free space, age of kept runs and the like are looked at, ms. */
+  /** The interval between housekeeping checks, such as free space and history retention, in ms. */
   readonly housekeepingMs: number
 }
 
 export const DEFAULT_OPTIONS: EngineOptions = {
   store: {
-    /** A power of two, fixed when the store is made. */
+    /** Must be a power of two, and cannot change after the store is created. */
     ranges: 256,
     journal: {
       durability: 'sync',
@@ -95,7 +98,10 @@ export const DEFAULT_OPTIONS: EngineOptions = {
       patienceMs: 5000,
       firmMs: 500,
       orphanMs: 5000,
-      /** The group of the mesh: a leader that dies is replaced at once where the view shows it, else in up to 3 s. */
+      /**
+       * The mesh-wide Raft group. A dead leader is replaced as soon as the membership view shows its death, or
+       * otherwise within 3 s.
+       */
       epochs: {
         electionMs: 1500,
         heartbeatMs: 500,
@@ -132,21 +138,24 @@ export const DEFAULT_CLIENT_OPTIONS: ClientOptions = {
   farewellMs: 1000,
 }
 
-// --- The ports of an engine.
+// --- Engine ports
 
 export interface EnginePorts {
   readonly clock: Clock
   readonly random: Random
   /** Opened by the caller; the engine closes it when it stops. */
   readonly store: Store
-  /** Not started yet; the engine starts and stops it. Without one the node is alone. */
+  /** The engine starts and stops the network. Without a network, the node is standalone. */
   readonly network?: Network | undefined
-  /** Comes with a network: who is alone loads nothing of it, which is a third of all. */
+  /**
+   * Required with `network`. The class is injected so that a standalone node never loads the mesh code, a third of the
+   * total.
+   */
   readonly Mesh?: typeof Mesh | undefined
-  /** It goes on in the place of a process that is gone. */
+  /** Set for a failover engine, which takes over the database slot of a stopped process. */
   readonly isStandIn?: true | undefined
-  /** A join token of the network, for one node and for ttlMs. */
+  /** Creates a join token that admits one node and expires after `ttlMs`. */
   readonly makeToken?: ((ttlMs: number | undefined) => string) | undefined
-  /** The rules of time zones that next instants are computed by. Default: those of this Node. */
+  /** The time zone rules used to compute occurrences. Defaults to the rules built into Node.js. */
   readonly zones?: Zones | undefined
 }

@@ -1,23 +1,30 @@
-/** How much room the disk has: below a reserve, or while writes wait for room, no new work is taken. */
+/**
+ * Monitors free storage space. The node rejects new tasks while free space is below a reserve or writes are blocked.
+ */
 
 import { CarillonError } from '../errors.ts'
 import type { Space } from '../ports/store.ts'
 import type { Events } from './events/events.ts'
 
 interface SpaceOptions {
-  /** New work is refused below this much free space, bytes. */
+  /** New tasks are rejected when the disk has fewer free bytes than this reserve. */
   readonly freeBytesMin: number
-  /** But never more than this share of the disk. */
+  /** Caps the `freeBytesMin` reserve at this fraction of the disk size. */
   readonly freeShareMax: number
-  /** Of a database, as messages show it; undefined: a disk. */
+  /** The database name to show in messages. Undefined if the store is on disk. */
   readonly database?: string | undefined
 }
 
-/** Below this much each call for new work has the space looked at: so little is filled within the second between two looks. */
+/**
+ * Below this much free space, every new task triggers a check, because the disk could fill up between two periodic
+ * checks.
+ */
 const WATCHED_BYTES = 2 ** 30
-/** Of the smallest disks this much has to stay free, or half of them: the store needs it to give space back. */
+/**
+ * The minimum reserve on small disks, capped at half of the disk. The store needs free space in order to reclaim space.
+ */
 const RESERVE_BYTES_MIN = 32 * 2 ** 20
-/** So much more has to be free before new work is taken again, or it would be refused and taken in turns. */
+/** New tasks are accepted again only when free space reaches this multiple of the reserve, which prevents flapping. */
 const AGAIN = 1.2
 
 export class SpaceWatch {
@@ -26,7 +33,7 @@ export class SpaceWatch {
   readonly #events: Events
   #space: Space = { freeBytes: Number.POSITIVE_INFINITY, totalBytes: Number.POSITIVE_INFINITY }
   #isLow = false
-  /** Why writes wait, if they do. */
+  /** The error that currently blocks writes, if any. */
   #writesWait: CarillonError | undefined
   #told = false
   #looking: Promise<void> | undefined
@@ -37,7 +44,7 @@ export class SpaceWatch {
     this.#events = events
   }
 
-  /** Null: the disk does not say. */
+  /** Null if the storage backend does not report its free space. */
   get freeBytes(): number | null {
     const { freeBytes } = this.#space
     return Number.isFinite(freeBytes) ? freeBytes : null
@@ -67,9 +74,9 @@ export class SpaceWatch {
     this.#tell()
   }
 
-  /** Why no new work is taken, if so. */
+  /** The error with which to reject new tasks, or undefined if they are accepted. */
   get refusal(): CarillonError | undefined {
-    // An error is told by the next look that somebody waits for.
+    // The next check that is awaited reports any error.
     if (this.#space.freeBytes < WATCHED_BYTES) this.look().catch(() => undefined)
     const why = this.#writesWait
     if (why !== undefined) {
@@ -89,7 +96,7 @@ export class SpaceWatch {
     return database === undefined ? 'on the disk of the data directory' : `in ${database}`
   }
 
-  /** Told when new work is refused, and when it is taken again. */
+  /** Records a `store-full` event when the node starts or stops rejecting new tasks. */
   #tell(): void {
     const full = this.#writesWait !== undefined || this.#isLow
     if (full === this.#told) return

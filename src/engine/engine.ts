@@ -269,7 +269,10 @@ export class Engine {
     return dueAt - this.clock.correctionMs
   }
 
-  /** For `carillon/testing`: the wall clock has skipped this much idle time, while the monotonic clock stood still. */
+  /**
+   * For `carillon/testing`: reports that the wall clock skipped `ms` of idle time without advancing the monotonic
+   * clock.
+   */
   timeSkipped(ms: number): void {
     if (this.state !== 'running') return
     this.execution.limits.timeSkipped(ms)

@@ -1,19 +1,17 @@
 /**
- * A clock whose callbacks can't throw into the event loop: what they throw is the engine's own fault, and ends it in
- * an orderly way. After stop() no callback runs any more.
+ * A clock wrapper that catches exceptions from timer callbacks. Such an exception is an engine bug, so it stops the
+ * engine cleanly instead of crashing the process. No callback runs after `stop()`.
  */
 
 import type { Clock, Timer } from '../ports/clock.ts'
 
 export class GuardedClock implements Clock {
   readonly #clock: Clock
-  /** Before each callback that runs. */
   readonly #begins: () => void
   readonly #failed: (error: unknown) => void
-  /** After each callback that ran. */
   readonly #turned: () => void
   #stopped = false
-  /** Added to the system's wall clock while the majority of the mesh shows that it is wrong, ms. */
+  /** The offset in ms that is added to the system clock while it disagrees with the majority of the mesh. */
   correctionMs = 0
 
   constructor(

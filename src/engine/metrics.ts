@@ -1,7 +1,7 @@
 /**
- * The metrics of a node, as plain data: names, labels and values by the conventions of Prometheus, in seconds and bytes. They are
- * made when somebody asks; the engine keeps totals only. Each has a bounded number of samples: by handler there are those of
- * engine/events/events.ts, and by node of the mesh none.
+ * Builds a node's metrics on demand from the engine's running totals. Names, labels and units (seconds and bytes)
+ * follow the Prometheus conventions. Cardinality is bounded: engine/events/events.ts caps the number of handler labels,
+ * and no metric has a per-node label.
  */
 
 import type { Buckets } from '../lib/histogram.ts'
@@ -17,7 +17,7 @@ export interface Metric {
 
 export interface Sample {
   readonly labels: Readonly<Record<string, string>>
-  /** A histogram has buckets, in milliseconds. */
+  /** A number, or the buckets of a histogram in milliseconds. */
   readonly value: number | Buckets
 }
 
@@ -173,7 +173,10 @@ function limitSamples({ limits = [] }: StatusView, value: (limit: LimitView) => 
   }))
 }
 
-/** Handlers beyond the bound are added up; one that has had no run yet may have waiting ones. */
+/**
+ * Sums the handlers beyond the label limit under one label. A handler may have waiting runs before it appears in
+ * `totals`.
+ */
 function waitingSamples(totals: RunTotals, waiting: ReadonlyMap<string, number>): Sample[] {
   const sums = new Map<string, number>()
   for (const { name } of totals) sums.set(name, 0)

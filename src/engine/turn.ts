@@ -1,8 +1,8 @@
 /**
- * A turn is the work that one event causes, such as a frame, a timer or a finished write. Its output is flushed together
- * at the end, as one commit and one frame per client. This batching accounts for most of the engine's speed.
+ * A turn is the work that one event causes, such as a frame, a timer or a finished write. Its output is flushed
+ * together at the end, as one commit and one frame per client. This batching accounts for most of the engine's speed.
  *
- * The time stands still during a turn, because reading the clock costs more than most operations that use it.
+ * The current time is cached for the whole turn, because reading the clock costs more than most operations that use it.
  */
 
 import type { Clock } from '../ports/clock.ts'

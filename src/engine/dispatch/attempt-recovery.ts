@@ -1,3 +1,5 @@
+/** Lets running attempts survive the loss of a connection or an engine. See docs/internals/failover.md. */
+
 import { parseKept, type Question } from '../../model/wire/roll-call.ts'
 import type { Clock, Timer } from '../../ports/clock.ts'
 import type { StoredSeat } from '../store/meta.ts'
@@ -7,13 +9,13 @@ import { LEFT_MS, type RollCall } from './roll-call.ts'
 import type { Attempt, WorkerConnection } from './worker-connection.ts'
 import type { Workers } from './workers.ts'
 
-/** The engine's side of the recovery. */
+/** The engine callbacks that attempt recovery needs. */
 export interface RecoveryHost<R extends DueRun> {
-  /** Of an own attempt (attemptName). */
+  /** Returns the identifier of the run's current attempt (see `attemptName`). This engine must own the run. */
   nameOf(run: R): string
-  /** Workers have named attempts: `rollCall` has them. */
+  /** Called after workers have reported attempts that they still hold. */
   offered(): void
-  /** A client answers another engine. */
+  /** Relays a client's list of attempts to the engine that requested it. */
   kept(question: Question, attempts: string): void
   seatsChanged(seats: readonly StoredSeat[]): void
 }
@@ -24,13 +26,16 @@ interface RecoveryParts<R extends DueRun> {
   readonly rollCall: RollCall<R>
   readonly attempts: Pick<InFlightAttempts<R>, 'lose' | 'transfer' | 'untrack' | 'releasePermit'>
   readonly host: RecoveryHost<R> | undefined
-  /** The worker no longer runs its handlers. */
+  /** Called when the worker's handlers are no longer available. */
   gone(connection: WorkerConnection<R>): void
 }
 
 export class AttemptRecovery<R extends DueRun> {
   readonly #parts: RecoveryParts<R>
-  /** Closed connections whose clients may reconnect, with the timer of the grace period. Undefined: the grace period is over. */
+  /**
+   * Closed connections whose clients may reconnect. The value is the grace period timer, or undefined after it has
+   * fired.
+   */
   readonly #disconnected = new Map<WorkerConnection<R>, Timer | undefined>()
   #stopped = false
 
@@ -38,7 +43,10 @@ export class AttemptRecovery<R extends DueRun> {
     this.#parts = parts
   }
 
-  /** A worker retains the named attempts: for this engine's successor if `isLeaving`, and otherwise from its predecessor. */
+  /**
+   * Handles a remote worker's list of detached attempts. If `isLeaving`, the worker retains them for this engine's
+   * successor. Otherwise, this engine's predecessor started them.
+   */
   left(connection: WorkerConnection<R>, names: ReadonlySet<string>, isLeaving: boolean): void {
     const { host } = this.#parts
     if (host === undefined) return
@@ -55,7 +63,7 @@ export class AttemptRecovery<R extends DueRun> {
     }
   }
 
-  /** A client reports the attempts that it still has. */
+  /** Handles a client's list of the attempts that it still holds. */
   kept(via: WorkerConnection<R>, question: Question, attempts: string): void {
     const { host } = this.#parts
     if (question.asker !== '') return host?.kept(question, attempts)
@@ -77,7 +85,7 @@ export class AttemptRecovery<R extends DueRun> {
     const handlers = new Set(seats.flatMap(seat => seat.handlers))
     for (const attempt of [...connection.attempts.values()]) {
       if (connection.mayHaveBegun(attempt) && handlers.has(attempt.run.name)) continue
-      // The host may have aborted it when it was told of another.
+      // The host may have aborted this attempt while handling the loss of an earlier one.
       if (!connection.attempts.has(attempt.handle)) continue
       this.#parts.attempts.lose(attempt, death)
       connection.detach(attempt)
@@ -104,7 +112,8 @@ export class AttemptRecovery<R extends DueRun> {
   }
 
   #remove(connection: WorkerConnection<R>, death?: string): void {
-    // The host may abort another attempt when it is told of one, so the worker stays known until all are over.
+    // The host may abort other attempts while handling a lost one, so the worker stays registered until all of them
+    // have ended.
     for (const attempt of connection.attempts.values())
       if (!this.#move(attempt, true)) this.#parts.attempts.lose(attempt, death)
     this.#parts.workers.remove(connection)
@@ -112,7 +121,10 @@ export class AttemptRecovery<R extends DueRun> {
     connection.clear()
   }
 
-  /** Moves an attempt to the connection over which its client reported it, if there is one. `isLast`: the attempt is lost otherwise. */
+  /**
+   * Moves an attempt to the connection over which its client reported it, and returns false if there is none. `isLast`
+   * means that the attempt is declared lost if it cannot be moved now.
+   */
   #move(attempt: Attempt<R>, isLast: boolean): boolean {
     const { run, credit } = attempt
     const { host } = this.#parts

@@ -1,8 +1,10 @@
 /**
- * What a worker has said of an attempt, kept to be said again to an engine that goes on with it: by a node for the next engine in a slot
- * (left-runs.ts), and by a client for whichever engine asks (engine/mesh/client/proxied-runs.ts).
+ * Buffers what a worker has reported about an attempt, so that the reports can be replayed to an engine that takes the
+ * attempt over. Nodes buffer for the next engine in a database slot (left-runs.ts). Clients buffer for any engine that
+ * asks (engine/mesh/client/proxied-runs.ts).
  *
- * Steps are kept until they are answered, and may be heard twice: their entries merge. Lines are counted, as they don't.
+ * Step messages stay buffered until they are acknowledged. Delivering one twice is safe, because step entries merge.
+ * Log lines do not merge, so they are counted to avoid duplicates.
  */
 
 import type { ByteWriter } from '../../lib/bytes.ts'
@@ -19,23 +21,26 @@ import { LINES_CHARS_MAX } from '../store/history/attempt-notes.ts'
 
 interface Said {
   readonly bytes: Uint8Array
-  /** Monotonic ms. */
+  /** When the message was buffered, in monotonic ms. */
   readonly at: number
 }
 
 export class AttemptReports {
-  /** When its handler was entered, if its owner wants to know; 0: it was not. */
+  /**
+   * When the handler was invoked, or 0 if no start has been reported. Workers report starts only at the owner's
+   * request.
+   */
   startedAt = 0
   progress: string | undefined
   #steps: Said[] = []
-  /** The newest, as many as an owner keeps. */
+  /** The most recent log lines. The buffer holds at least as many as an owner retains. */
   #lines: Deque<string> | undefined
   #chars = 0
   #dropped = 0
-  /** The line from which the engine that has the attempt counts. */
+  /** The index of the line from which the attempt's current engine started counting. */
   #firstLine = 0
 
-  /** About so much is kept, bytes. */
+  /** The approximate size of the buffered reports. */
   get bytes(): number {
     return this.#steps.reduce((sum, { bytes }) => sum + bytes.length, this.#chars)
   }
@@ -47,12 +52,12 @@ export class AttemptReports {
     for (; this.#chars > 2 * LINES_CHARS_MAX; this.#dropped++) this.#chars -= this.#lines.shift()?.length ?? 0
   }
 
-  /** `now`: monotonic ms. */
+  /** Buffers a step message from the handler. `now` is in monotonic ms. */
   said(bytes: Uint8Array, now: number): void {
     this.#steps.push({ bytes, at: now })
   }
 
-  /** The owner has spoken about the steps. */
+  /** Drops the buffered step messages that this update from the owner acknowledges. */
   heard(news: Uint8Array): void {
     if (this.#steps.length === 0) return
     const { committed, fetched } = decodeNews(news)
@@ -62,7 +67,10 @@ export class AttemptReports {
     this.#steps = this.#steps.filter(({ bytes }, at) => at > last || asksForPieces(bytes))
   }
 
-  /** Appends all of it as messages, for an engine that has heard so many of the lines. */
+  /**
+   * Writes the buffered reports as protocol messages, skipping the `linesReceived` log lines that the engine already
+   * has.
+   */
   replay(out: ByteWriter, handle: number, now: number, linesHeard = 0): void {
     const head = (type: number): ByteWriter => {
       out.u8(type)
@@ -78,7 +86,7 @@ export class AttemptReports {
   }
 }
 
-/** An outcome that outlasts its frame. */
+/** Copies an outcome's bytes, so that the outcome stays valid after its frame is released. */
 export function keptOutcome(outcome: OutcomeMessage): OutcomeMessage {
   const { body, followUps } = outcome
   if (body.length + followUps.length === 0) return outcome

@@ -24,9 +24,12 @@ import { type Attempt, type ConnectionHost, type Credit, WorkerConnection } from
 import { Workers } from './workers.ts'
 
 export interface DispatcherOptions {
-  /** Most runs that wait: room is asked for before a run is offered. More: more memory, fewer reads of the index. */
+  /**
+   * Maximum queued runs. Callers check `roomFor` before they offer a run. A higher value uses more memory but reads the
+   * index less often.
+   */
   readonly queueMax: number
-  /** Payload bytes that one worker holds; it may be exceeded by one payload. */
+  /** Maximum payload bytes in flight per worker. One payload may exceed the limit. */
   readonly inFlightBytesMax: number
 }
 
@@ -34,13 +37,13 @@ interface DispatcherParts<R extends DueRun> {
   readonly own: OwnRunsHost<R>
   readonly forwarded: DispatcherHost<R>
   readonly gates: ReadonlyArray<RunGate<R>>
-  /** Limits of handlers: a run that they hold back stays in the queue. */
+  /** The rate and concurrency limits of handlers. A throttled run stays in the queue. */
   readonly limits?: Pick<Limits, 'state' | 'has' | 'admit' | 'take' | 'takeRunning'> | undefined
-  /** For attempts that outlive their engine, or their connection. */
+  /** Callbacks for attempts that outlive their engine or their connection. */
   readonly leaving?: RecoveryHost<R> | undefined
-  /** A worker has that handler anew, or another one of that name. */
+  /** Called when a worker registers or replaces the named handler. */
   handlerChanged?(name: string): void
-  /** A gate did not let the run in. It is idle again, and nothing else brings it back. */
+  /** Called when a gate rejects the run. The run is idle again, and the dispatcher will not retry it. */
   refused(run: R): void
 }
 
@@ -59,18 +62,18 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   readonly rollCall: RollCall<R>
   #localVersion = 0
   #loadVersion = 0
-  /** Runs for which a worker keeps room until a gate answers. */
+  /** The number of runs that have reserved worker capacity while they wait for a gate's decision. */
   #askedCount = 0
-  /** Runs that gates were asked about since they were offered. */
+  /** Runs that have reached a gate since they were offered. */
   readonly #gated = new Set<R>()
-  /** Runs that wait at a gate for other runs. */
+  /** Runs that a gate has deferred until other runs finish. */
   readonly #later = new Set<R>()
   #paused = false
   #isFrozen = false
-  /** Only other engines get runs. */
+  /** While true, runs go only to other engines. */
   #isLeaving = false
   #handsOverSteps = false
-  /** Clients are sent to other gateways. */
+  /** While true, clients are redirected to other gateways. */
   #isClosing = false
 
   constructor(ports: { clock: Clock }, options: DispatcherOptions, parts: DispatcherParts<R>) {
@@ -97,7 +100,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     })
   }
 
-  /** A new worker; it gets runs after its hello. With a `node` it is the engine of that. */
+  /** Adds a worker, which receives runs after its hello message. Pass `node` if the worker is another node's engine. */
   attach(node?: string): WorkerConnection<R> {
     const connection = new WorkerConnection<R>(this, node)
     this.workers.add(connection)
@@ -114,17 +117,20 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return this.workers.run(name)
   }
 
-  /** A run of the handler is due, and is not offered yet. If no worker has the handler, that is told as of runs that wait here. */
+  /**
+   * Counts a run that is due but not yet offered, so that it is included in the warning about a handler without a
+   * worker.
+   */
   hold(name: string): void {
     this.#queues.hold(name)
   }
 
-  /** A run that was held is offered now, or wanted no more. */
+  /** Reverses `hold`, because the run is being offered or is no longer needed. */
   release(name: string): void {
     this.#queues.release(name)
   }
 
-  /** Queues a run; it goes out with the next flush() for which there is credit. */
+  /** Queues a run. The next `flush()` that finds a worker with capacity dispatches it. */
   offer(run: R): void {
     invariant(run.place === 'idle', 'a run is offered once at a time')
     run.handle = this.#attempts.newHandle()
@@ -132,11 +138,11 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#queues.add(run, run === this.#attempts.returned)
   }
 
-  /** Takes a run back that was not sent; false if it is not waiting here. */
+  /** Removes a run that has not been sent yet. Returns false if the run is neither queued nor at a gate. */
   withdraw(run: R): boolean {
     if (run.place !== 'queued' && run.place !== 'claiming') return false
     const { queue } = run
-    // Room that is kept for it at a worker comes back when the gate answers.
+    // Any worker capacity reserved for the run is released when the gate responds.
     this.#detach(run)
     if (queue === undefined) return true
     this.#loadVersion++
@@ -145,14 +151,14 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
   }
 
   /**
-   * The attempt of a sent run is over; its worker is told, and what it answers later is a late end. False: the worker had
-   * not got it yet, and never does.
+   * Ends the attempt of a dispatched run and notifies its worker. A later outcome goes to the host's `lateEnd`. Returns
+   * false if the attempt had not been transmitted yet, in which case the worker never receives it.
    */
   abort(run: R, reason: AbortReason): boolean {
     return this.#attempts.abort(run, reason)
   }
 
-  /** Tells the handler of a run about its steps (wire/steps), if the run is with a worker. */
+  /** Sends a workflow step update to the run's handler, if a worker has the run. */
   news(run: R, bytes: Uint8Array): void {
     const holder = run.place === 'sent' ? this.workers.holderOf(run.handle) : undefined
     // Attempts at clients outlive this engine, and so do those that another node keeps for this engine's successor.
@@ -171,25 +177,30 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     for (const worker of this.workers) worker.handOverSteps()
   }
 
-  /** The limit of a tenant of the handler lets runs start again; undefined: that of runs without a tenant. */
+  /**
+   * Resumes dispatching for a tenant that a limit had throttled. An undefined `tenant` means the runs without a tenant.
+   */
   bringBack(name: string, tenant: string | undefined): void {
     this.#queues.bringBack(name, tenant)
   }
 
-  /** Hands out as many runs as workers and gates take; called at the end of every turn. */
+  /** Dispatches as many runs as workers and gates accept. Called at the end of every turn. */
   flush(): void {
     this.#recovery.flush()
     this.rollCall.flush()
     if (!this.#paused && !this.#isFrozen) this.#queues.serve(this.#handOut)
   }
 
-  /** The workers here get no more runs, those of other engines do. */
+  /** Stops dispatching to local workers. Other engines still receive runs. */
   leaveWorkers(): void {
     this.#isLeaving = true
     this.#sendClientsOn()
   }
 
-  /** Asks other engines to keep what their workers are at for the next engine in this place. What they keep is no longer running here. */
+  /**
+   * Asks other engines to retain their running attempts for this engine's successor. Retained attempts no longer count
+   * as running here.
+   */
   leaveRuns(): void {
     for (const worker of this.workers) if (worker.isRemote) worker.leave()
   }
@@ -200,7 +211,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     for (const worker of this.workers) if (worker.isClient) worker.leave()
   }
 
-  /** Attempts that clients have; with `areSafe` only those behind a gateway that goes on, and so finds their next owner. */
+  /**
+   * Counts the attempts running on clients. With `areSafe`, counts only those whose gateway stays up and can reach the
+   * next owner.
+   */
   runningAtClients(areSafe = false): number {
     let count = 0
     for (const worker of this.workers) {
@@ -213,26 +227,29 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return count
   }
 
-  /** Attempts that workers here have, or are about to get. */
+  /** The number of attempts that local workers hold or are about to receive. */
   get runningHere(): number {
     let count = 0
     for (const { isRemote, taken } of this.workers) if (!isRemote) count += taken
     return count
   }
 
-  /** Hands out no more; runs that were sent, or wait for a gate, go on. */
+  /** Stops dispatching. Runs that were already sent or are at a gate continue. */
   pause(): void {
     this.#paused = true
     this.#sendClientsOn()
   }
 
-  /** Meanwhile nothing is handed out, and there is room for nothing: so what is due stays closed, as at a node that is down. */
+  /**
+   * A frozen dispatcher sends nothing and reports no capacity. Due runs therefore stay unopened, as if the node were
+   * down.
+   */
   freeze(isFrozen: boolean): void {
     this.#isFrozen = isFrozen
     this.#loadVersion++
   }
 
-  /** The node closes: aborts what still runs, but at clients. */
+  /** Aborts the running attempts at shutdown, except those on clients. */
   interrupt(): void {
     for (const run of this.runningRuns()) {
       const holder = this.workers.holderOf(run.handle)
@@ -257,12 +274,12 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return { queued, running, withoutWorker: this.#queues.withoutWorker() }
   }
 
-  /** Due runs by handler. */
+  /** Returns the number of due runs per handler. */
   waitingRuns(): ReadonlyMap<string, number> {
     return this.#queues.waitingRuns()
   }
 
-  /** Runs that are with a worker. */
+  /** Returns the runs that workers currently hold. */
   runningRuns(): R[] {
     const runs: R[] = []
     for (const { attempts } of this.workers) {
@@ -271,27 +288,33 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return runs
   }
 
-  /** Grows when a local worker says hello or leaves: the handlers of localLoads() may have changed. */
+  /** Increments when a local worker sends a hello or disconnects, which may change the set of local handlers. */
   get localVersion(): number {
     return this.#localVersion
   }
 
-  /** Grows whenever workers have more or fewer runs, or more or fewer wait: only then can windows change. */
+  /** Increments when the number of running or queued runs changes. The flow-control windows depend on those numbers. */
   get loadVersion(): number {
     return this.#loadVersion
   }
 
-  /** Own runs of a handler that are due; with a tenant only those of this one that are in the queue, and '' has none. */
+  /**
+   * Counts a handler's due runs that this engine owns. With `tenant`, counts only that tenant's queued runs ('' means
+   * no tenant).
+   */
   ownWaiting(name: string, tenant?: string): number {
     return this.#queues.ownWaiting(name, tenant)
   }
 
-  /** Runs of a handler that wait for a worker. */
+  /** Counts a handler's queued runs. */
   waiting(name: string): number {
     return this.#queues.waiting(name)
   }
 
-  /** A worker has an attempt of the run, of which this engine has heard so many `lines`, and says from here on how it goes. False: it is gone. */
+  /**
+   * Adopts an attempt that a worker is already running. `lines` is the number of log lines that this engine has already
+   * received. Returns false if the worker is gone or the run is not idle.
+   */
   resume(run: R, { via, client }: Offer<DueRun>, lines = 0): boolean {
     const credit = via.credits.get(run.name)
     if (credit === undefined || run.place !== 'idle') return false
@@ -304,7 +327,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     return true
   }
 
-  /** The owner of a forwarded run is lost: the client that has it keeps it. */
+  /** Stops tracking a forwarded run whose owner has disconnected. The client keeps running the attempt. */
   leaveWithClient(run: R): void {
     const attempt = this.#attempts.of(run)
     const holder = attempt.credit.worker
@@ -370,7 +393,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     this.#recovery.closed(connection, death)
   }
 
-  /** The worker runs its handlers no more. */
+  /** Updates the limits and queues after a worker's handlers become unavailable. */
   #gone(connection: WorkerConnection<R>): void {
     if (!connection.isRemote) this.#localVersion++
     if (!this.rollCall.isEmpty) this.rollCall.update(this.workers)
@@ -380,9 +403,12 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     }
   }
 
-  // --- handing out
+  // --- Dispatching
 
-  /** Runs with a label are of the same handler as the others, and under the same limit. */
+  /**
+   * Passes the handler's declared limit to `limits`. A name with a label is skipped, because it shares the plain
+   * handler's limit.
+   */
   #stateLimit(name: string): void {
     if (handlerOf(name) === name) this.#parts.limits?.state(name, this.workers.limitOf(name))
   }
@@ -420,7 +446,10 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     else this.#enter(credit, run, payloadBytes, 0)
   }
 
-  /** Asks the gates from this one on; the run starts once all that want it have let it in. */
+  /**
+   * Passes the run through the gates, starting at index `from`. The run starts when every applicable gate has admitted
+   * it.
+   */
   #enter(credit: Credit<R>, run: R, payloadBytes: number, from: number): void {
     const { gates } = this.#parts
     for (let at = from; at < gates.length; at++) {
@@ -443,7 +472,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
         'a gate answers once, and again only after `later`',
       )
       last = go
-      // Meanwhile the run may have been taken back, and even offered again.
+      // The run may have been withdrawn, or even offered again, while the gate was deciding.
       const isWanted = run.handle === handle
       if (!hasWaited) {
         this.#askedCount--
@@ -471,7 +500,7 @@ export class Dispatcher<R extends DueRun> implements ConnectionHost<R> {
     run.place = 'sent'
     if (worker.isOpen && !(this.#isClosing && worker.isClient))
       return this.#attempts.start(run, credit, payloadBytes)
-    // It went away, or was sent away, while a gate was asked.
+    // The worker disconnected or was redirected while a gate was deciding.
     worker.unreserve(credit, payloadBytes)
     this.#attempts.releasePermit(handle, false)
     this.#detach(run)

@@ -1,52 +1,57 @@
-/** A run as the dispatcher sees it, and the host that is told about it. */
+/** The dispatcher's view of a run, and the interfaces through which it reports what happens to the run. */
 
 import type { ByteWriter } from '../../lib/bytes.ts'
 import type { OutcomeMessage } from '../../model/wire/worker-protocol.ts'
 
 /**
- * A run that is due. The dispatcher reads what describes it when it is offered or handed out, and not again: a task may be
- * replaced while a run of it is under way.
+ * A run that is due. The dispatcher reads the run's options only when it queues or dispatches the run, because the task
+ * may be replaced while the run is in flight.
  */
 export interface DueRun {
-  /** Its handler. */
+  /** The handler name. */
   readonly name: string
-  /** Higher first. */
+  /** Runs with a higher priority are dispatched first. */
   readonly priority: number
-  /** Tenants take turns; undefined: it has none. */
+  /** The tenant used for round-robin queueing, if any. */
   readonly tenant: string | undefined
   readonly attempt: number
-  /** From the start of the handler, ms; 0: none. */
+  /** The timeout in ms, counted from the start of the handler. Zero means no timeout. */
   readonly timeoutMs: number
   readonly payloadBytes: number
-  /** Of the handler that began it: a worker that has that one, or a later one, is preferred. */
+  /** The handler version that started the run. The dispatcher prefers workers with this version or a later one. */
   readonly handlerVersion?: number
-  /** Whom it is for, as its worker is told: one that is forwarded has had its turn. */
+  /** The tenant that is reported to the worker. Unlike `tenant`, this is also set for forwarded runs. */
   readonly isFor?: string | undefined
-  /** The trace context of the call that scheduled it. */
+  /** The trace context of the call that scheduled the task. */
   readonly trace?: string | undefined
-  /** It came from another engine: only local workers get it, so that no run is forwarded twice. */
+  /**
+   * True if the run came from another engine. Such a run goes only to local workers, so it is never forwarded twice.
+   */
   readonly isForwarded: boolean
-  /** Where it is; `claiming`: a gate was asked about it. Only the dispatcher sets it. */
+  /** The run's dispatch state. `claiming` means that the run is at a gate. Only the dispatcher sets this field. */
   place: 'idle' | 'queued' | 'claiming' | 'sent'
-  /** Names this offer of it, and the attempt that comes of it; 0 while idle. Only the dispatcher sets it. */
+  /**
+   * Identifies the current offer and the resulting attempt, or is 0 while the run is idle. Only the dispatcher sets
+   * this field.
+   */
   handle: number
-  /** Where it waits while queued. Only the dispatcher sets it. */
+  /** The queue that holds the run. Only the dispatcher sets this field. */
   queue: HandlerQueue | undefined
-  /** The tenant that it waits for there. Only the queue sets it. */
+  /** The tenant under which the run was queued. Only the queue sets this field. */
   queuedFor: string | undefined
-  /** The worker that has it, or had it last. Only the worker's connection sets it. */
+  /** The run's current or most recent worker. Only the worker's connection sets this field. */
   by?: WorkerName | undefined
 }
 
-/** A worker, as it is named to people. */
+/** Identifies a worker in user-facing output. */
 export interface WorkerName {
-  /** The node whose engine it belongs to; '': this one. */
+  /** The node that the worker is attached to, or '' for this node. */
   readonly node: string
-  /** Its process; '': it is an engine, whose workers have names of their own. */
+  /** The worker's process name, or '' if the worker is another engine that has its own workers. */
   readonly worker: string
 }
 
-/** The runs of a handler that wait (run-queue.ts). */
+/** The queued runs of one handler. Implemented in run-queue.ts. */
 export interface HandlerQueue {
   readonly name: string
   readonly waiting: number
@@ -54,58 +59,77 @@ export interface HandlerQueue {
   withdraw(run: DueRun): void
 }
 
-/** Of a gate: whether the run may start. `later`: it has to wait for other runs, and takes no room meanwhile, at a worker or in the queue. */
+/**
+ * A gate's decision on whether a run may start. `later` means that the run must wait for other runs, and uses no worker
+ * or queue capacity in the meantime.
+ */
 export type ClaimAnswer = boolean | 'later'
 
 /**
- * The host of runs is told what becomes of them. Each run that was offered ends in one call of outcome, timedOut, lost or interrupted,
- * unless a gate refused it or it was taken back.
+ * Receives the dispatcher's reports about runs. Every offered run ends with exactly one call of `outcome`, `timedOut`,
+ * `lost` or `interrupted`, unless a gate rejects the run or the host withdraws it.
  */
 export interface DispatcherHost<R extends DueRun> {
-  /** The run goes to a worker now: counts the attempt, if no gate has. */
+  /** Called just before the run goes to a worker. The host counts the attempt, unless a gate already has. */
   starting(run: R): void
-  /** Appends the run's message (wire/work). `isTimed`: it has to be told when the handler begins. */
+  /** Appends the run's protocol message to `out`. With `isTimed`, the worker must report when the handler starts. */
   write(run: R, out: ByteWriter, handle: number, handler: number, isTimed: boolean): void
-  /** The handler was entered. */
+  /** Called when the handler has been invoked. */
   started(run: R, at: number): void
-  /** The attempt ended, as its worker says. `unstarted` also if the worker went away before it got the run. */
+  /**
+   * Called with the worker's outcome. The outcome is also `unstarted` if the worker disconnected before receiving the
+   * run.
+   */
   outcome(run: R, outcome: OutcomeMessage): void
-  /** The handler did not end in time; its worker was told to abort. */
+  /** Called when the handler exceeds its timeout. The worker has already been asked to abort. */
   timedOut(run: R): void
-  /** The worker went away, or says that the one that had the attempt there did. `death`: how it died, if that is known. */
+  /**
+   * Called when the worker disconnects, or when a remote engine reports that its worker did. `death` is the cause, if
+   * known.
+   */
   lost(run: R, death?: string): void
-  /** The attempt was aborted, as this node closes. */
+  /** Called when the attempt is aborted because this node is shutting down. */
   interrupted(run: R): void
-  /** Names the run for lateEnd(). */
+  /** Returns the label that identifies the run in `lateEnd()`. */
   label(run: R): string
   /**
-   * An attempt that was over already is no longer with its worker: how it ended after all, or undefined if its worker
-   * went away. `label` and `attempt` are what they were when it was over; the run may have been offered again since.
+   * Called when a worker releases an attempt that the engine had already ended. `outcome` is undefined if the worker
+   * disconnected. `label` and `attempt` date from when the attempt ended, because the run may have been offered again
+   * since.
    */
   lateEnd(run: R, label: string, attempt: number, outcome: OutcomeMessage | undefined): void
   progress(run: R, json: string): void
   log(run: R, json: string): void
-  /** Steps of its handler (wire/steps). `isLate`: the run has been cancelled since. */
+  /** Receives a workflow step message from the handler. `isLate` means that the run has already been cancelled. */
   said(run: R, bytes: Uint8Array, isLate: boolean): void
 }
 
 export interface OwnRunsHost<R extends DueRun> extends DispatcherHost<R> {
-  /** Runs wait, and no worker has their handler; told once a spell. 0: one has, since. */
+  /**
+   * Called once when runs are waiting but no worker has their handler. Called again with 0 when a worker registers the
+   * handler.
+   */
   noWorker(name: string, waiting: number): void
 }
 
-// --- A gate decides whether and when a run may take a worker: a limit, or something that has to be written first. The dispatcher asks
-// its gates in their order, once a worker has room for the run. Forwarded runs have passed the gates of their owner.
+// A gate decides whether and when a run may occupy a worker, for example after a write has committed. The dispatcher
+// consults its gates in order, once a worker has capacity. Forwarded runs skip the gates, because they passed their
+// owner's.
 
 export interface RunGate<R extends DueRun> {
-  /** False: the run passes unasked. */
+  /** Returns false if the run bypasses this gate. */
   wants(run: R): boolean
   /**
-   * Calls back once, now or when it knows; the worker keeps room until then. After `later` it calls back again when the wait is
-   * over: the run then goes first in its queue, and all gates are asked anew. So a gate lets a run in again that it has let in,
-   * except the last, behind which nothing waits. `isRemote`: the worker is another node or a client.
+   * Calls `answer` once, synchronously or later, while the worker's capacity stays reserved. After answering `later`,
+   * the gate calls back again when the wait ends. The run then moves to the front of its queue and passes all gates
+   * again. Every gate except the last must therefore readmit a run that it has already admitted.
+   *
+   * `isRemote` is true if the worker is another node or a client.
    */
   enter(run: R, answer: (go: ClaimAnswer) => void, isRemote?: boolean): void
-  /** The attempt is over or does not come, and no answer is awaited. Told once of each run that any gate was asked about. */
+  /**
+   * Called when the attempt has ended or will not start, so no decision is needed. Called once for each run that
+   * reached any gate.
+   */
   leave(run: R): void
 }

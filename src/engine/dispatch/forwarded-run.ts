@@ -1,6 +1,6 @@
 /**
- * A run of another engine's task that runs here. The engine that sent it keeps its record, measures its timeout, counts its
- * attempts and has passed its gates; here it is its message, on the way through the dispatcher.
+ * A run that another engine owns and has sent to this node's workers. The owner stores the record, enforces the
+ * timeout, counts the attempts and applies the gates. This engine only passes the run's message through its dispatcher.
  */
 
 import type { ByteWriter } from '../../lib/bytes.ts'
@@ -8,41 +8,41 @@ import { type OutcomeMessage, type RunMessage, writeRun } from '../../model/wire
 import { AttemptReports, nameOfAttempt } from './attempt-reports.ts'
 import type { DueRun } from './due-run.ts'
 
-/** The link that a forwarded run came over: it is told what becomes of the run. */
+/** Receives the reports about a forwarded run. Normally this is the link over which the run arrived. */
 export interface Origin {
-  /** One of the workers here has it now. */
+  /** Reports which local worker has the run. */
   carried(run: ForwardedRun, worker: string): void
   started(run: ForwardedRun, at: number): void
   progress(run: ForwardedRun, json: string): void
   log(run: ForwardedRun, json: string): void
   said(run: ForwardedRun, bytes: Uint8Array): void
-  /** It is over; said once. */
+  /** Reports the run's outcome. Called once per run. */
   answer(run: ForwardedRun, outcome: OutcomeMessage): void
 }
 
 export class ForwardedRun implements DueRun {
   readonly name: string
-  /** Its handle at the engine that it came from. */
+  /** The run's handle on the owning engine. */
   remoteHandle: number
-  /** Undefined: it has been answered, or the link to where it came from is lost. */
+  /** Undefined after the outcome has been reported or the link to the owner is lost. */
   origin: Origin | undefined
   place: DueRun['place'] = 'idle'
   handle = 0
   queue: DueRun['queue'] = undefined
   queuedFor: string | undefined = undefined
   by: DueRun['by'] = undefined
-  /** It waited already when waiting forwarded runs were looked at last. */
+  /** True if the run was already queued at the previous check for waiting runs. */
   hasWaited = false
   readonly trace: string | undefined
   readonly #message: RunMessage
   #reports: AttemptReports | undefined
-  /** A copy: the frame that it came in may hold many more. */
+  /** The payload is copied, so that it does not keep the whole incoming frame in memory. */
   readonly #payload: Uint8Array
 
-  /** The worker that its owner takes to have it, unless it is told; undefined: it does not want to be told. */
+  /** The worker that the owner assumes has the run. Undefined if the owner did not ask which worker has it. */
   readonly #carrier: string | undefined
 
-  /** `carrier`: the name that this engine has said last. */
+  /** `assumedWorker` is the worker name that this engine last announced to the owner. */
   constructor(name: string, message: RunMessage, origin: Origin, carrier: string, trace?: string) {
     const { source, payloadStart, payloadEnd, steps } = message
     this.name = name
@@ -65,7 +65,7 @@ export class ForwardedRun implements DueRun {
     return nameOfAttempt(this.#message)
   }
 
-  /** For the next engine in the place of its owner. */
+  /** The reports buffered for the owner's successor. */
   get reports(): AttemptReports {
     this.#reports ??= new AttemptReports()
     return this.#reports
@@ -79,7 +79,7 @@ export class ForwardedRun implements DueRun {
     return this.#message.taskId
   }
 
-  /** Its task is strict: it was claimed before it was sent here. */
+  /** True for an at-most-once or exactly-once run, which its owner claimed before forwarding it. */
   get isFenced(): boolean {
     return this.#message.fence !== undefined
   }
@@ -88,7 +88,7 @@ export class ForwardedRun implements DueRun {
     return this.#message.attempt
   }
 
-  /** Its owner has given it its turn. */
+  /** Always undefined, because the owner has already applied tenant fairness. */
   get tenant(): undefined {
     return undefined
   }
@@ -109,7 +109,7 @@ export class ForwardedRun implements DueRun {
     return this.#payload.length + (this.#message.steps?.length ?? 0)
   }
 
-  /** Appends its message, for a worker of this engine. */
+  /** Appends the run's protocol message for a local worker. */
   write(out: ByteWriter, handle: number, handler: number): void {
     writeRun(out, { ...this.#message, handle, handler }, this.#payload, 0, this.#payload.length)
     this.tellCarrier()

@@ -1,14 +1,17 @@
 /**
- * Forwarded runs: runs of tasks that other engines own, for the handlers of this engine's local workers. They wait in the same
- * queues as this engine's own runs and go to the same workers, under the same credit. What a worker says of one goes back
- * over the link that it came from, byte for byte.
+ * Executes forwarded runs, which other engines own and send to this engine's local workers. Forwarded runs share
+ * queues, workers and flow-control credit with this engine's own runs. A worker's reports are relayed to the owner
+ * unchanged.
  *
- * A forwarded run is never sent on: only handlers of local workers are announced, and only they get it. So it is in one
- * place at a time, and its owner gets one outcome for it, or sees the link end.
+ * A run is never forwarded twice, because this engine announces only the handlers of local workers and dispatches only
+ * to them. The run is therefore in one place at a time, and its owner either receives one outcome or sees the link
+ * close.
  *
- * Several engines may fill the same room. A run that waits here for long goes back, to where any worker with room can get it.
+ * Several engines may compete for the same capacity. A run that waits here too long is returned to its owner, which can
+ * send it to any free worker.
  *
- * Windows change all the time, and are announced every `announceMs` at most; that a handler has gone is announced at once.
+ * Flow-control windows change constantly, so they are announced at most every `announceMs`. The removal of a handler is
+ * announced immediately.
  */
 
 import { invariant } from '../../errors.ts'
@@ -30,11 +33,14 @@ import type { Workers } from './workers.ts'
 
 export interface ForwardedRunsOptions {
   /**
-   * Most runs of one handler that are taken for one other engine. More: a busy engine has more of its runs here, and all
-   * of them begin anew if the link is lost. Fewer: its runs arrive more singly where handlers are quick.
+   * Maximum runs of one handler accepted from one other engine. With a higher value, more runs restart if the link is
+   * lost. With a lower value, fast handlers receive smaller batches.
    */
   readonly windowMax: number
-  /** Windows are announced this often at most, ms. More: others know later who has room. Less: more small messages. */
+  /**
+   * The minimum interval between window announcements, in ms. A lower value informs peers sooner but sends more
+   * messages.
+   */
   readonly announceMs: number
 }
 
@@ -59,9 +65,9 @@ export type LocalDispatcher = RunDispatcher<ForwardedRun> &
 interface ForwardedRunsParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   readonly dispatcher: () => LocalDispatcher
-  /** Names this engine to the others; new at each start of it. */
+  /** Returns the worker name that this engine announces to peers. The name changes at every restart. */
   readonly worker: () => string
-  /** Something has to go out: the turn must be ended. */
+  /** Schedules the end of the turn, which sends the buffered messages. */
   readonly requestTurnEnd: () => void
 }
 
@@ -69,13 +75,13 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   readonly #options: ForwardedRunsOptions
   readonly #parts: ForwardedRunsParts
   readonly #links = new Set<ForwardingLink>()
-  /** Runs of engines that have closed, for the next ones in their places. */
+  /** Runs whose owning engine has shut down, retained for that engine's successor. */
   readonly left: LeftRuns
   readonly clock: ForwardedRunsParts['clock']
   isClosing = false
-  /** The local workers as they were when forwarded runs without one were given back. */
+  /** The dispatcher's `localVersion` when runs without a worker were last returned. */
   #settledVersion = 0
-  /** The same, and what they had, when windows were looked at. */
+  /** The dispatcher's `localVersion` when the windows were last computed. */
   #lookedVersion = 0
   #lookedLoad = 0
   #lookedAt = Number.NEGATIVE_INFINITY
@@ -92,12 +98,14 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     })
   }
 
-  /** A link to another engine, not open yet. `ready`: a turn ends that has something to take. */
+  /**
+   * Creates an unopened link to another engine. `ready` is called at the end of each turn that has output for the link.
+   */
   link(node: string, ready?: () => void): LinkWorker {
     return new ForwardingLink(node, this, ready)
   }
 
-  /** The engine closes: runs that wait go back, and no more are taken. Attempts go on. */
+  /** Returns the queued runs to their owners and accepts no more. Running attempts continue. */
   close(): void {
     this.isClosing = true
     this.#isUrgent = true
@@ -116,7 +124,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     this.#waitingTimer = undefined
   }
 
-  /** Before runs are handed out: forwarded runs go back if no local worker has their handler any more. */
+  /** Returns queued runs to their owners if no local worker has the handler any more. Called before dispatching. */
   settle(): void {
     const dispatcher = this.#parts.dispatcher()
     if (this.#links.size === 0 || this.#settledVersion === dispatcher.localVersion) return
@@ -124,7 +132,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     for (const run of this.#waiting()) if (!dispatcher.workers.runsLocally(run.name)) this.#returnRun(run)
   }
 
-  /** The end of a turn: announces windows that have changed, and has the links send. */
+  /** Announces changed windows and flushes the links. Called at the end of each turn. */
   flush(): void {
     if (this.#links.size === 0) return
     this.#look()
@@ -149,7 +157,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
       this.#lookForWaiting()
       return dispatcher.offer(run)
     }
-    // It would come again at once if its owner did not know.
+    // Announce the windows now, or the owner would immediately send the run again.
     this.#isUrgent = true
     run.origin?.answer(run, bareOutcome(0, 'unstarted'))
   }
@@ -173,7 +181,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     this.#parts.dispatcher().workers.sessionOf(question.worker)?.ask(question)
   }
 
-  /** A client answers another engine. */
+  /** Relays a client's list of attempts to the engine that requested it. */
   kept(question: Question, attempts: string): void {
     for (const link of this.#links) if (link.node === question.asker) link.kept(question, attempts)
   }
@@ -181,7 +189,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   withdrawRun(run: ForwardedRun, reason: AbortReason): void {
     const dispatcher = this.#parts.dispatcher()
     if (run.place === 'queued') this.#returnRun(run)
-    // A worker that has it keeps its credit, and so the owner's, until it says how the run ended.
+    // An aborted run keeps using credit, both here and at its owner, until the worker reports the outcome.
     else if (run.place === 'sent' && !dispatcher.abort(run, reason))
       run.origin?.answer(run, bareOutcome(0, 'unstarted'))
   }
@@ -218,7 +226,10 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     run.origin?.answer(run, death === undefined ? bareOutcome(0, 'lost') : deathOutcome(0, death))
   }
 
-  /** Its owner begins it again elsewhere, and counts no attempt; a strict run must not be begun again. */
+  /**
+   * An `unstarted` outcome lets the owner restart the run without counting an attempt. A fenced run must not restart,
+   * so it is `lost`.
+   */
   interrupted(run: ForwardedRun): void {
     run.origin?.answer(run, bareOutcome(0, run.isFenced ? 'lost' : 'unstarted'))
   }
@@ -243,7 +254,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     run.origin?.said(run, bytes)
   }
 
-  /** Forwarded runs that wait for two such looks go back. */
+  /** Schedules a check of the queued runs. A run that is still queued at its second check is returned to its owner. */
   #lookForWaiting(): void {
     this.#waitingTimer ??= this.#parts.clock.setTimer(this.#options.announceMs, () => {
       this.#waitingTimer = undefined
@@ -271,7 +282,7 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
     run.origin?.answer(run, bareOutcome(0, 'unstarted'))
   }
 
-  // --- windows
+  // --- Flow-control windows
 
   #look(): void {
     const { clock, dispatcher, requestTurnEnd } = this.#parts
@@ -326,36 +337,38 @@ export class ForwardedRuns implements DispatcherHost<ForwardedRun>, ForwardingLi
   }
 }
 
-// --- How many runs of a handler an engine takes from another one: the room of its own workers, less the runs that wait here for
-// them. Pure functions, for the table test.
+// --- Window size. An engine accepts as many runs of a handler as its workers have capacity for, minus the runs already
+// queued.
 
 interface HandlerLoad {
-  /** How many runs of it the local workers take together. */
+  /** The combined capacity of the local workers for this handler. */
   readonly window: number
-  /** How many they have. */
+  /** The number of runs that the local workers hold. */
   readonly used: number
-  /** How many wait here for one of them. */
+  /** The number of runs queued on this engine. */
   readonly waiting: number
-  /** How many more may wait here. */
+  /** The remaining queue capacity. */
   readonly queueRoom: number
-  /** How many of those used and waiting came from the engine that the window is for. */
+  /** How many of the `used` and `waiting` runs came from the peer whose window is being computed. */
   readonly held: number
-  /** So many that engine may have here in any case: nobody else runs them for it. */
+  /** The guaranteed minimum for a peer that has no worker for this handler. */
   readonly share?: number | undefined
 }
 
-/** The part of the local workers' window that each engine may fill that has no worker of its own: all of them and this one share it. */
+/** Divides the local capacity equally between this engine and the peers that have no worker for the handler. */
 function shareOf(window: number, needy: number): number {
   return Math.ceil(window / (needy + 1))
 }
 
 /**
- * The window that is announced. Runs that are held are part of it, since the other side counts them as used. So an engine that
- * is busy announces what it holds, and none if it holds nothing: then the runs go to others, or wait where they are.
+ * Computes the window to announce to a peer. The window includes the peer's runs that are already here, because the
+ * peer counts them as used. A fully busy engine announces only those, so further runs go elsewhere or wait at their
+ * owner.
  *
- * An engine without a worker for the handler gets its share also while others wait: else its runs would wait for all that are due here.
+ * A peer without a worker for the handler gets its share even while other runs are queued. Otherwise, its runs would
+ * wait behind every run that is due here.
  *
- * All links are offered the same free room. When several engines take it at once, some of their runs wait here.
+ * All peers are offered the same free capacity. If several use it concurrently, some of their runs queue here.
  */
 export function forwardedWindow(
   { window, used, waiting, queueRoom, held, share = 0 }: HandlerLoad,

@@ -1,13 +1,15 @@
 /**
- * The worker half of a link to another engine: towards that one this engine is a worker, which has the handlers of its own
- * local workers. It announces their windows, takes runs in as forwarded runs, and tells what becomes of each.
+ * The worker side of a link to another engine. To the peer, this engine looks like one worker with the handlers of all
+ * its local workers. The link announces flow-control windows, receives forwarded runs and reports on them.
  *
- * The rules: while the link stands, every run that came over it is answered exactly once, with an outcome; progress and logs
- * of a run come before its outcome; a hello comes before the outcomes of its turn, so that an owner that gets a run back
- * because its handler has gone knows that by then. After the link is lost nothing more is said of its runs, and those that
- * a worker has are aborted: their owner begins them anew. Unless that has said that it leaves them for the next engine in its place: then they
- * go on, and that one is told of them in the first hello (left-runs.ts). A client keeps its attempts itself in any case, and the roll call
- * that finds them goes through here (roll-call.ts).
+ * - While the link is open, every run gets exactly one outcome.
+ * - A run's progress and log lines precede its outcome.
+ * - A hello precedes the outcomes of the same turn, so the owner learns that a handler is gone before it gets the runs
+ *   back.
+ * - When the link is lost, reporting stops and running attempts are aborted. The owner restarts them.
+ * - Attempts that the owner has detached for its successor keep running, and are listed in the first hello to the
+ *   successor (left-runs.ts).
+ * - Clients always keep their attempts. The queries that locate those attempts pass through this link (roll-call.ts).
  */
 
 import { invariant } from '../../errors.ts'
@@ -43,74 +45,78 @@ import { nameOfAttempt } from './attempt-reports.ts'
 import { ForwardedRun, type Origin } from './forwarded-run.ts'
 import type { LeftRuns } from './left-runs.ts'
 
-/** The worker half of a link, as the connection to the other engine uses it. One for each link. */
+/** The worker side of a link, as seen by the connection to the peer engine. */
 export interface LinkWorker {
-  /** The link is open (again): says hello, which goes out with takeOutgoing() at the end of the turn. */
+  /** Called when the link opens or reopens. Queues a hello for the end of the turn. */
   opened(): void
-  /** One message of the worker protocol that came from that engine (runs, abort); false if it is none. Throws CorruptBytes. */
+  /**
+   * Handles a worker protocol message from the peer. Returns false for other message types. Throws CorruptBytes if the
+   * message is malformed.
+   */
   handleMessage(type: number, reader: ByteReader): boolean
-  /** Appends what this turn has for that engine (hello, started, outcomes, progress, log). */
+  /** Appends this turn's messages for the peer: hello, starts, outcomes, progress and log lines. */
   takeOutgoing(out: ByteWriter): void
-  /** The link is lost: its attempts here are aborted ('elsewhere'), nothing more is said. Safe to call twice. */
+  /**
+   * Called when the link is lost. Aborts the link's attempts with the reason 'elsewhere' and stops reporting. Safe to
+   * call twice.
+   */
   closed(): void
 }
 
 export interface ForwardingLinkHost {
   readonly left: Pick<LeftRuns, 'keep' | 'offer' | 'resume'>
   readonly clock: Pick<Clock, 'monotonic'>
-  /** This engine closes: it keeps nothing for others. */
+  /** True if this engine is shutting down, and so cannot retain attempts for other engines. */
   readonly isClosing: boolean
-  /** Its hello is due at the end of the turn. */
+  /** Called when the link needs to send a hello at the end of the turn. */
   opened(link: ForwardingLink): void
   closed(link: ForwardingLink): void
-  /** A forwarded run came in. */
   arrived(run: ForwardedRun): void
-  /** The same, and a client here has its attempt already. */
+  /** Called for an incoming run whose attempt a local client is already running. */
   resumed(run: ForwardedRun, resume: Resume): void
-  /** Its owner is lost. */
+  /** Called when the link to the run's owner is lost. */
   orphaned(run: ForwardedRun): void
   isAtClient(run: ForwardedRun): boolean
-  /** The other engine asks a client here. */
+  /** Relays the peer's attempt query to a local client. */
   ask(question: Question): void
-  /** The run is no longer wanted. */
+  /** Dequeues or aborts a run that its owner no longer needs. */
   withdrawRun(run: ForwardedRun, reason: AbortReason): void
-  /** Its owner tells its handler about its steps. */
+  /** Relays a workflow step update from the run's owner to its handler. */
   news(run: ForwardedRun, bytes: Uint8Array): void
   requestTurnEnd(): void
 }
 
-/** A handler that was announced, in the order in which the other side numbers them. */
+/** A handler that was announced to the peer. The peer refers to handlers by their position in the announcement. */
 interface Announced {
   readonly name: string
-  /** Forwarded runs of it that have not been answered. */
+  /** The number of this handler's forwarded runs that have no outcome yet. */
   held: number
 }
 
 const NO_LIMITS: ReadonlyMap<string, HandlerLimit> = new Map()
 
 export class ForwardingLink implements LinkWorker, Origin {
-  /** The other engine's. */
+  /** The peer's node ID. */
   readonly node: string
   readonly #host: ForwardingLinkHost
   readonly #ready: (() => void) | undefined
   #open = false
-  /** Not answered yet, by their handles at the other engine. */
+  /** The runs that have no outcome yet, keyed by the peer's handle. */
   #forwardedRuns = new Map<number, ForwardedRun>()
   #handlers: Announced[] = []
   #byName = new Map<string, Announced>()
-  /** The hello that was said last. */
   #said = ''
-  /** The name in it. */
+  /** The worker name in the last hello. */
   #worker = ''
   #hello: string | undefined
-  /** Runs to be told of in the next hello. */
+  /** Detached runs to list in the next hello. */
   #untold: readonly ForwardedRun[] | undefined
-  /** By their names: runs that were left here, and that the other engine has been told of. */
+  /** Detached runs that the peer may reclaim, by attempt name. */
   readonly #offered = new Map<string, ForwardedRun>()
   readonly #lines = new ByteWriter(1024)
   readonly #outcomes = new ByteWriter(1024)
   #outcomeCount = 0
-  /** By handle: of the runs that come next. */
+  /** Metadata for the next batch of runs, by handle. */
   readonly #traces = new Map<number, string>()
   readonly #tenants = new Map<number, string>()
   readonly #resumes = new Map<number, Resume>()
@@ -130,7 +136,7 @@ export class ForwardingLink implements LinkWorker, Origin {
     if (left.length > 0) this.#untold = left
     for (const run of left) {
       this.#offered.set(run.attemptName, run)
-      // Its handler may be gone, and is named all the same.
+      // The hello must list the run's handler, even if no worker has that handler any more.
       this.#announced(run.name)
     }
     this.#host.opened(this)
@@ -200,9 +206,9 @@ export class ForwardingLink implements LinkWorker, Origin {
     this.#host.requestTurnEnd()
   }
 
-  // --- for ForwardedRuns
+  // --- Used by ForwardedRuns
 
-  /** Forwarded runs that have not been answered. */
+  /** The forwarded runs that have no outcome yet. */
   get forwardedRuns(): Iterable<ForwardedRun> {
     return this.#forwardedRuns.values()
   }
@@ -216,8 +222,8 @@ export class ForwardingLink implements LinkWorker, Origin {
   }
 
   /**
-   * Says hello with these windows, and the limits that workers here state, if they have changed. A handler that was announced and has no
-   * window is gone.
+   * Queues a hello with the local workers' windows and limits, if anything has changed. A previously announced handler
+   * that is missing from `windows` is marked as gone.
    */
   announce(
     worker: string,
@@ -254,7 +260,7 @@ export class ForwardingLink implements LinkWorker, Origin {
         : JSON.stringify({ ...JSON.parse(text), left: left.map(run => run.attemptName) } satisfies Hello)
   }
 
-  /** A client here answers the other engine: after the outcomes that it has sent before. */
+  /** Relays a local client's list of attempts to the peer, after any outcomes that the client sent earlier. */
   kept(question: Question, attempts: string): void {
     this.#endOutcomes()
     writeRollCall(this.#lines, { ...question, asker: '' }, attempts)
@@ -271,7 +277,9 @@ export class ForwardingLink implements LinkWorker, Origin {
     return handler
   }
 
-  /** The other engine is about to end: what runs here goes on, and what waits goes back. */
+  /**
+   * Handles the peer's shutdown notice. Running attempts are retained for its successor, and queued runs are returned.
+   */
   #leave(): void {
     if (this.#host.isClosing) return
     const left: ForwardedRun[] = []
@@ -289,13 +297,13 @@ export class ForwardingLink implements LinkWorker, Origin {
     this.#host.opened(this)
   }
 
-  /** The end of a turn: calls `ready` if there is something to take. */
+  /** Calls `ready` if this turn produced messages for the peer. */
   endTurn(): void {
     const isNothing = this.#hello === undefined && this.#outcomeCount === 0 && this.#lines.position === 0
     if (!isNothing) this.#ready?.()
   }
 
-  // --- Origin
+  // --- RunOrigin
 
   carried(run: ForwardedRun, worker: string): void {
     writeCarrier(this.#lines, run.remoteHandle, worker)
@@ -323,7 +331,7 @@ export class ForwardingLink implements LinkWorker, Origin {
     this.#lines.u8(MESSAGE.steps)
     this.#lines.varuint(run.remoteHandle)
     this.#lines.lenBytes(bytes)
-    // The large results of many runs would be more than a frame can have.
+    // Flush early, because large step results from many runs could exceed the frame size.
     if (this.#lines.position > STEP_BYTES_MAX) this.#ready?.()
     this.#host.requestTurnEnd()
   }
@@ -390,7 +398,10 @@ export class ForwardingLink implements LinkWorker, Origin {
     else this.#host.arrived(run)
   }
 
-  /** The other engine goes on with an attempt that was left here. One that was given up is lost: it must not begin a second time. */
+  /**
+   * Reattaches a detached attempt that the peer has reclaimed. An expired attempt is reported as lost, so that it
+   * cannot start twice.
+   */
   #resume(run: ForwardedRun, { handle, steps }: RunMessage): void {
     this.#offered.delete(run.attemptName)
     run.remoteHandle = handle
@@ -398,7 +409,7 @@ export class ForwardingLink implements LinkWorker, Origin {
     this.#forwardedRuns.set(handle, run)
     this.#announced(run.name).held++
     if (!this.#host.left.resume(run, this, this.#lines)) return this.answer(run, bareOutcome(0, 'lost'))
-    // Messages may have come for it meanwhile.
+    // Workflow messages may have arrived for the run while it was detached.
     const news = steps === undefined ? undefined : newsIn(steps)
     if (news !== undefined && this.#forwardedRuns.has(handle)) this.#host.news(run, news)
   }

@@ -18,9 +18,9 @@ export class HandlerQueues<R extends DueRun> {
   readonly #queueMax: number
   readonly #workers: Pick<Workers<R>, 'run' | 'room'>
   readonly #host: Pick<OwnRunsHost<R>, 'noWorker'>
-  /** By handler. */
+  /** The queues by handler name. */
   readonly #queues = new RecentMap<string, RunQueue<R>>()
-  /** Queues in which runs wait and whose handler a worker has, in the order of their turns. */
+  /** The non-empty queues whose handler has a worker, in round-robin order. */
   readonly #turns = new Deque<RunQueue<R>>()
   #queuedCount = 0
 
@@ -161,7 +161,7 @@ export class HandlerQueues<R extends DueRun> {
     this.#turns.push(queue)
   }
 
-  /** The queue is empty, or no worker has its handler. */
+  /** Removes a queue from the rotation, because it is empty or no worker has its handler. */
   #leaveTurns(queue: RunQueue<R>): void {
     queue.inTurns = false
     if (this.#workers.run(queue.name)) return

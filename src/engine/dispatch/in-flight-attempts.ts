@@ -71,7 +71,10 @@ export class InFlightAttempts<R extends DueRun> {
     return this.#permits.size > 0 && this.#permits.get(handle)?.awaitsStart === true
   }
 
-  /** The run no longer occupies a worker. `hasBegun`: the handler may have been invoked. */
+  /**
+   * Releases the permit of a run that no longer occupies a worker. `hasBegun` is true if the handler may have been
+   * invoked.
+   */
   releasePermit(handle: number, hasBegun: boolean): void {
     if (this.#permits.size === 0) return
     const permit = this.#permits.get(handle)
@@ -118,7 +121,7 @@ export class InFlightAttempts<R extends DueRun> {
   started(attempt: Attempt<R>, at: number): void {
     if (this.#permits.size > 0) this.#permits.get(attempt.handle)?.begin()
     this.#parts.hostOf(attempt.run).started(attempt.run, at)
-    // Clocks of nodes may be apart.
+    // Clock skew between nodes could make the elapsed time negative.
     const ranMs = attempt.goesOn ? Math.max(0, this.#clock.now() - at) : 0
     if (attempt.timeoutMs > 0) this.#deadlines.set(attempt, Math.max(1, attempt.timeoutMs - ranMs))
   }
@@ -177,7 +180,7 @@ export class InFlightAttempts<R extends DueRun> {
       if (worker.attempts.has(handle)) worker.onStuck()
     }
     for (const attempt of due) {
-      // The host may have ended it when it was told of another.
+      // The host may have ended this attempt while handling an earlier timeout.
       if (isOver(attempt)) continue
       const { run } = attempt
       this.abort(run, 'timeout')

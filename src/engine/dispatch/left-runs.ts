@@ -1,9 +1,9 @@
 /**
- * Left runs: attempts of an engine that has closed in order, or gave back its place, while workers here were in the midst of them. Another
- * engine takes that place (docs/internals/failover.md, K5 to K7). Until then what the workers say is kept here, and the next engine gets it in its order, as if it
- * had given them the runs itself.
+ * Retains detached runs: forwarded runs that were still executing when their owning engine shut down or released its
+ * database slot. The workers' reports are buffered until a successor takes the slot, and are then replayed in order.
+ * See K5 to K7 in docs/internals/failover.md.
  *
- * A run that no engine asks for is given up after a while: the owner of its task has begun it again.
+ * A run that no engine reclaims in time is abandoned, because the task's owner will have restarted it.
  */
 
 import type { ByteWriter } from '../../lib/bytes.ts'
@@ -12,7 +12,10 @@ import type { Clock, Timer } from '../../ports/clock.ts'
 import { keptOutcome } from './attempt-reports.ts'
 import type { ForwardedRun, Origin } from './forwarded-run.ts'
 
-/** How long a run is kept from when it was left or offered last, ms. It has to be longer than a place is without an engine. */
+/**
+ * How long a run is retained after it was detached or last offered. Must exceed the time that a slot can be without an
+ * engine.
+ */
 export const KEPT_MS = 20_000
 const LOOK_MS = 1000
 
@@ -29,7 +32,7 @@ export class LeftRuns implements Origin {
   readonly #runs = new Map<ForwardedRun, Left>()
   #timer: Timer | undefined
 
-  /** `giveUp`: a worker here has the run still. */
+  /** `abandon` is called for an expired run, which a local worker may still be executing. */
   constructor(clock: Pick<Clock, 'monotonic' | 'setTimer'>, giveUp: (run: ForwardedRun) => void) {
     this.#clock = clock
     this.#giveUp = giveUp
@@ -46,7 +49,7 @@ export class LeftRuns implements Origin {
     this.#timer ??= this.#clock.setTimer(LOOK_MS, () => this.#look())
   }
 
-  /** Those of the node, whose new engine is about to hear of them. */
+  /** Returns the node's detached runs, to be offered to its new engine, and extends their retention. */
   offer(node: string): readonly ForwardedRun[] {
     const until = this.#clock.monotonic() + KEPT_MS
     const runs: ForwardedRun[] = []
@@ -58,7 +61,10 @@ export class LeftRuns implements Origin {
     return runs
   }
 
-  /** Its new engine asks for it, and is told in `out` what was said meanwhile. False: it was given up. */
+  /**
+   * Hands a run to the engine that reclaimed it, and writes the buffered reports to `out`. Returns false if the run has
+   * expired.
+   */
   resume(run: ForwardedRun, to: Origin, out: ByteWriter): boolean {
     const left = this.#runs.get(run)
     if (left === undefined) return false
@@ -86,7 +92,7 @@ export class LeftRuns implements Origin {
     if (this.#runs.size > 0) this.#timer = this.#clock.setTimer(LOOK_MS, () => this.#look())
   }
 
-  // --- Origin
+  // --- RunOrigin
 
   carried(): void {}
 

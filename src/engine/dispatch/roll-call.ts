@@ -1,11 +1,13 @@
 /**
- * The roll call, as the engine that owns runs holds it: which workers have attempts that another engine handed out, or this one over a connection
- * that is lost. A node names them in its hello (left-runs.ts). Clients have seats, and are asked whenever an engine or a connection may have gone.
+ * Attempt reconciliation lets a task's owner find attempts that are still running, although they were dispatched by
+ * another engine or over a lost connection. Other nodes list such attempts in their hello (left-runs.ts). Registered
+ * clients are queried whenever an engine or a connection may have failed.
  *
- * Invariant: no attempt of a handler is held for lost, and no run that may have begun is begun, before each client that has the handler has
- * answered a question that was asked after the loss, or has had its time for that. Noticed by: test/engine/mesh/client/outliving.long.test.ts.
+ * Invariant: after a failure, every client with the handler must respond to a new query or time out. Until then, no
+ * attempt of that handler is declared lost, and no run that may already have started is started. Tested by
+ * test/engine/mesh/client/outliving.long.test.ts.
  *
- * Without clients nothing is asked, and nothing waits.
+ * Without clients, there are no queries and no delays.
  */
 
 import { handlerOf } from '../../model/task/policy-text.ts'
@@ -16,49 +18,55 @@ import type { DueRun } from './due-run.ts'
 import { KEPT_MS } from './left-runs.ts'
 import type { WorkerConnection } from './worker-connection.ts'
 
-/** So long a worker has to say which attempts it has, ms. More: runs of a client that has died begin again later. Less: those of a slow one twice. */
+/**
+ * How long a worker has to report its attempts. A higher value delays the runs of a dead client. A lower value
+ * duplicates the runs of a slow client.
+ */
 export const LEFT_MS = 5000
-/** The same from a start, for the clients of the engine before: their dials may be 5 s apart by then. */
+/**
+ * How long the previous engine's clients have to report after a restart. Their reconnect attempts may be 5 s apart by
+ * then.
+ */
 const RETURN_MS = 10_000
-/** So long after attempts have gone on their permits are counted again, ms. */
+/** The time allowed for the permits of resumed attempts to be counted again. */
 const COUNTED_MS = 1000
 
-/** A worker has an attempt, and is reached by this connection. */
+/** An attempt that a worker has reported, with the connection that reaches the worker. */
 export interface Offer<R extends DueRun> {
   readonly via: WorkerConnection<R>
   readonly state: KeptState
-  /** Undefined: it is a node's own worker. */
+  /** Undefined if the attempt is on a node's own worker instead of a client. */
   readonly client?: { readonly worker: string; readonly number: number }
 }
 
 interface Called<R extends DueRun> {
   seat: Seat
-  /** Undefined: it is known from the store only. */
+  /** Undefined if the registration was loaded from the store and the client has not reconnected. */
   via: WorkerConnection<R> | undefined
-  /** The number of the question that counts; 0: it is yet to be asked. */
+  /** The number of the latest query, or 0 if that query has not been sent yet. */
   question: number
-  /** When it answered that, monotonic ms; undefined: it has not. */
+  /** When the client responded to the latest query, in monotonic ms. Undefined until it responds. */
   answeredAt: number | undefined
   until: number
 }
 
 interface RollCallParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
-  /** Clients have come or gone, or have other handlers. */
+  /** Called when clients register, unregister or change their handlers. */
   readonly seatsChanged: (seats: readonly StoredSeat[]) => void
 }
 
 export class RollCall<R extends DueRun> {
   readonly #parts: RollCallParts
-  /** By worker. */
+  /** The registered clients by worker name. */
   readonly #called = new Map<string, Called<R>>()
-  /** By the names of attempts. */
+  /** The reported attempts by attempt name. */
   readonly #offers = new Map<string, Offer<R>>()
   #questions = 0
   #isDue = false
   #hasEnded = false
   #stored = '[]'
-  /** When a client last had attempts to go on with, monotonic ms. */
+  /** When a client last had attempts waiting to be resumed, in monotonic ms. */
   #leftAt = Number.NEGATIVE_INFINITY
   #forgetting: Timer | undefined
 
@@ -66,12 +74,12 @@ export class RollCall<R extends DueRun> {
     this.#parts = parts
   }
 
-  /** No client is known, and nothing is offered. */
+  /** True if there are no registered clients and no reported attempts. */
   get isEmpty(): boolean {
     return this.#called.size + this.#offers.size === 0
   }
 
-  /** The engine before this one knew these. */
+  /** Waits for the clients that were registered with the previous engine. */
   expect(seats: readonly StoredSeat[]): void {
     const until = this.#parts.clock.monotonic() + RETURN_MS
     this.#stored = JSON.stringify(seats)
@@ -82,7 +90,7 @@ export class RollCall<R extends DueRun> {
     if (seats.length > 0) this.#forgetLater()
   }
 
-  /** Connections have come or gone, or name other seats. */
+  /** Rebuilds the client list after connections or their registrations have changed. */
   update(connections: Iterable<WorkerConnection<R>>): void {
     const latest = new Map<string, readonly [Seat, WorkerConnection<R>]>()
     for (const via of connections)
@@ -102,13 +110,16 @@ export class RollCall<R extends DueRun> {
     this.#store()
   }
 
-  /** An engine may have gone: what clients have said so far is not all. With `seats` only the way to these is lost. */
+  /**
+   * Queries the clients again, because a failure may have outdated their responses. If `registrations` is given,
+   * queries only those clients.
+   */
   doubt(seats?: readonly Seat[]): void {
     for (const [worker, called] of this.#called)
       if (called.via !== undefined && seats?.some(seat => seat.worker === worker) !== false) this.#ask(called)
   }
 
-  /** The end of a turn: asks. */
+  /** Sends the pending queries. Called at the end of each turn. */
   flush(): void {
     if (!this.#isDue) return
     this.#isDue = false
@@ -123,7 +134,10 @@ export class RollCall<R extends DueRun> {
       if (asked.has(client?.worker ?? '')) this.#offers.delete(name)
   }
 
-  /** A client has answered. False: it is asked again already, or elsewhere. */
+  /**
+   * Records a client's response. Returns false if the response is to an outdated query or came over an outdated
+   * connection.
+   */
   answered(
     via: WorkerConnection<R>,
     { worker, number }: Question,
@@ -141,15 +155,15 @@ export class RollCall<R extends DueRun> {
     return true
   }
 
-  /** The workers of another node have these attempts. */
+  /** Records attempts that another node's workers are running. */
   named(via: WorkerConnection<R>, names: Iterable<string>): void {
     for (const name of names) this.#offers.set(name, { via, state: 'left' })
     this.#forgetLater()
   }
 
   /**
-   * Where the attempt is, said once. One that was given back may be an earlier one of that name: so it counts only when nobody else will name
-   * the attempt (`isLast`).
+   * Removes and returns the report of an attempt. A `returned` report may describe an earlier invocation with the same
+   * name, so it counts only when no further reports are expected (`isLast`).
    */
   take(name: string, isLast: boolean): Offer<R> | undefined {
     const offer = this.#offers.get(name)
@@ -158,13 +172,13 @@ export class RollCall<R extends DueRun> {
     return offer
   }
 
-  /** A client with this handler has yet to say what it has. */
+  /** Returns true if a client with this handler has yet to report its attempts. */
   awaits(name: string): boolean {
     const now = this.#parts.clock.monotonic()
     let isAwaited = false
     for (const called of this.#called.values()) {
       if (!called.seat.handlers.includes(name)) continue
-      // What it said then is forgotten.
+      // The client's earlier response has expired, so query it again.
       if (called.answeredAt !== undefined && now - called.answeredAt >= KEPT_MS) this.#ask(called)
       if (called.answeredAt === undefined && now < called.until) isAwaited = true
     }
@@ -175,7 +189,7 @@ export class RollCall<R extends DueRun> {
     return seats.every(({ worker }) => this.#called.get(worker)?.answeredAt !== undefined)
   }
 
-  /** Runs of the handler may go on at a client for which nobody holds a permit. */
+  /** Returns true if a client may be running attempts of the handler for which no engine holds a permit. */
   isUncounted(handler: string): boolean {
     const now = this.#parts.clock.monotonic()
     for (const { seat, answeredAt, until } of this.#called.values()) {
@@ -186,14 +200,17 @@ export class RollCall<R extends DueRun> {
     return false
   }
 
-  /** The same of any handler. */
+  /** True if a client may be running attempts of any handler that no engine is tracking. */
   get isAnyUncounted(): boolean {
     return [...this.#called.values()].some(
       ({ seat }) => (seat.left?.length ?? 0) > 0 || seat.handlers.some(name => this.isUncounted(name)),
     )
   }
 
-  /** This engine ends. Unless it leaves attempts with clients, the next one waits for none. */
+  /**
+   * Called at shutdown. If no attempts remain on clients, clears the stored registrations so that the next engine does
+   * not wait.
+   */
   end(isAnyLeft: boolean): void {
     if (!isAnyLeft && this.#stored !== '[]') this.#parts.seatsChanged([])
     this.#hasEnded = true
@@ -219,7 +236,7 @@ export class RollCall<R extends DueRun> {
     this.#parts.seatsChanged(seats)
   }
 
-  /** Workers give up what nobody has asked for. */
+  /** Schedules the reports to expire, because workers abandon attempts that no engine reclaims. */
   #forgetLater(): void {
     this.#forgetting?.cancel()
     this.#forgetting = this.#parts.clock.setTimer(KEPT_MS, () => {

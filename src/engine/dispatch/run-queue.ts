@@ -1,23 +1,23 @@
 /**
- * The runs of one handler that wait for a worker: higher priority first; within a priority tenants take turns (tenant-turns.ts), and the
- * runs of one tenant go in the order in which they came. While lower priorities wait, one run of LOWER_EVERY is of these: the one that
- * came first. So a steady stream of urgent runs slows the others down, and does not stop them.
+ * The queue of one handler's runs. Higher priorities go first. Within a priority, tenants are served round-robin
+ * (tenant-turns.ts), and each tenant's runs are FIFO. To prevent starvation, one in every LOW_PRIORITY_INTERVAL runs is
+ * the oldest run of a lower priority.
  *
- * A withdrawn run leaves its entry behind, which is passed over when its turn comes: its handle is no longer that of the run,
- * which gets a new one at each offer. So withdrawing is O(1); when most entries are such, they are cleared.
+ * Withdrawing a run is O(1), because it leaves a stale entry that is skipped later. An entry is stale if its handle
+ * differs from the run's, which changes with every offer. The queue is compacted when most entries are stale.
  *
- * Forwarded runs have lines of their own, as they never go to a remote worker and must not be in the way where only such a
- * one has room. They and the others take turns: else what is due here would hold up all that comes from elsewhere.
+ * Forwarded runs have separate queues. They cannot go to a remote worker, so they must not block runs that can.
+ * Forwarded and own runs alternate, so that local work does not starve other engines.
  */
 
 import type { DueRun, HandlerQueue } from './due-run.ts'
 import { type Admit, TenantTurns, type Withdrawn } from './tenant-turns.ts'
 
-/** So many entries of withdrawn runs may stay, whatever else waits. */
+/** The queue is compacted when stale entries outnumber live entries by more than this. */
 const WITHDRAWN_MAX = 64
-/** One run of so many has a lower priority, while such wait. */
+/** While runs of a lower priority are waiting, they get one in this many dispatches. */
 export const LOWER_EVERY = 20
-/** The line of runs without a tenant. */
+/** The queue key for runs without a tenant. */
 const NO_TENANT = ''
 
 interface SamePriority<R extends DueRun> {
@@ -28,22 +28,22 @@ interface SamePriority<R extends DueRun> {
 
 export class RunQueue<R extends DueRun> implements HandlerQueue {
   readonly name: string
-  /** Highest priority first. Almost always there is one. */
+  /** Sorted by descending priority. Most queues have only one priority. */
   #priorities: Array<SamePriority<R>> = []
   readonly #withdrawn: Withdrawn = { count: 0 }
   #waiting = 0
   #forwardedWaiting = 0
-  /** Waiting runs by tenant, of those that have one. */
+  /** The number of queued runs per tenant, excluding runs without a tenant. */
   readonly #byTenant = new Map<string, number>()
   #ofTenants = 0
-  /** Runs that went before others of a lower priority, since one of these went. */
+  /** The number of runs dispatched ahead of lower priorities since a lower priority was last served. */
   #before = 0
   #wasForwarded = true
-  /** So many more runs are due, and wait elsewhere until a worker has the handler and there is room. */
+  /** The number of due runs that wait outside this queue, for a worker with the handler or for queue capacity. */
   held = 0
-  /** It is among the queues that take turns. */
+  /** True while this queue is in the round-robin rotation of handlers. */
   inTurns = false
-  /** The user was told that no worker has this handler. */
+  /** True if the user has been warned that no worker has this handler. */
   told = false
 
   constructor(name: string) {
@@ -54,27 +54,27 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     return this.#waiting
   }
 
-  /** All runs that need a worker. */
+  /** The number of runs that need a worker, whether queued or held outside the queue. */
   get due(): number {
     return this.#waiting + this.held
   }
 
-  /** Waiting runs that may go to any worker. */
+  /** The number of queued runs that this engine owns. They may go to any worker. */
   get ownWaiting(): number {
     return this.#waiting - this.#forwardedWaiting
   }
 
-  /** All entries, also those of withdrawn runs. */
+  /** The number of entries, including stale ones. */
   get length(): number {
     return this.#waiting + this.#withdrawn.count
   }
 
-  /** Waiting runs of the tenant; undefined: of none. */
+  /** Counts the tenant's queued runs. An undefined `tenant` means the runs without a tenant. */
   waitingOf(tenant: string | undefined): number {
     return tenant === undefined ? this.#waiting - this.#ofTenants : (this.#byTenant.get(tenant) ?? 0)
   }
 
-  /** Runs of tenants wait. */
+  /** True if any queued run has a tenant. */
   get hasTenants(): boolean {
     return this.#ofTenants > 0
   }
@@ -90,12 +90,12 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     this.#added(run)
   }
 
-  /** The tenant's limit may let runs start again; undefined: that of runs without one. */
+  /** Resumes serving a tenant that a limit had throttled. An undefined `tenant` means the runs without a tenant. */
   bringBack(tenant: string | undefined): void {
     for (const { own } of this.#priorities) own.bringBack(tenant ?? NO_TENANT)
   }
 
-  /** Takes the next one out. Forwarded runs need no admission. */
+  /** Removes and returns the next run. Forwarded runs bypass `admit`. */
   shift(admit?: Admit): R | undefined {
     if (this.#forwardedWaiting === 0) return this.shiftOwn(admit)
     for (const { own, forwarded } of this.#inOrder(true)) {
@@ -107,7 +107,7 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     return undefined
   }
 
-  /** Takes the next one out that is not forwarded. */
+  /** Removes and returns the next run that this engine owns. */
   shiftOwn(admit?: Admit): R | undefined {
     if (this.#priorities.length === 1) {
       const run = (this.#priorities[0] as SamePriority<R>).own.take(admit)
@@ -120,7 +120,7 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     return undefined
   }
 
-  /** A waiting run has got another handle, or none. */
+  /** Records that a queued run was withdrawn. The caller must already have changed the run's handle. */
   withdraw(run: R): void {
     this.#removed(run)
     this.#withdrawn.count++
@@ -130,7 +130,7 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     } else if (this.#withdrawn.count > this.#waiting + WITHDRAWN_MAX) this.#clearWithdrawn()
   }
 
-  /** The priorities in the order in which they may go now. */
+  /** Returns the priority levels in the order in which to try them for this dispatch. */
   #inOrder(withForwarded: boolean): ReadonlyArray<SamePriority<R>> {
     const all = this.#priorities
     if (all.length < 2) return all
@@ -164,7 +164,10 @@ export class RunQueue<R extends DueRun> implements HandlerQueue {
     this.#byTenant.set(tenant, (this.#byTenant.get(tenant) ?? 0) + 1)
   }
 
-  /** Its task may have another tenant by now. */
+  /**
+   * Updates the counts. Uses the tenant under which the run was queued, because the task's tenant may have changed
+   * since.
+   */
   #removed(run: R): void {
     this.#waiting--
     if (run.isForwarded) this.#forwardedWaiting--

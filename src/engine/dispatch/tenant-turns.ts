@@ -1,9 +1,9 @@
 /**
- * Waiting runs of one handler and one priority. Tenants take turns: each turn hands out one run of a tenant, and the runs of a tenant go in
- * the order in which they came. So a tenant with a million runs delays the next run of another by one, not by a million. Runs without a
- * tenant are those of one.
+ * Fair queueing for the runs of one handler and priority. Tenants are served round-robin, one run at a time, and each
+ * tenant's runs are FIFO. A tenant with a million queued runs therefore delays another tenant by only one run. Runs
+ * without a tenant share one queue.
  *
- * A tenant whose limit lets nothing start is set aside, and costs nothing until it is told that it may go on.
+ * A tenant that has reached its limit leaves the rotation, and costs nothing until `unthrottle` is called.
  */
 
 import { Deque } from '../../lib/deque.ts'
@@ -12,18 +12,18 @@ import type { DueRun } from './due-run.ts'
 
 export type Admit = (tenant: string) => Admission
 
-/** Entries of withdrawn runs, of all lines of a queue together. */
+/** Counts the stale entries of withdrawn runs. All tenant queues of one handler share the counter. */
 export interface Withdrawn {
   count: number
 }
 
-/** Runs in order, and the handle of the offer of each: that of a withdrawn run is another by now. */
+/** One tenant's FIFO queue. Each entry stores the run's handle, and is stale once the run's handle has changed. */
 class Line<R extends DueRun> {
   readonly tenant: string
   readonly #runs = new Deque<R>()
   readonly #handles = new Deque<number>()
   readonly #withdrawn: Withdrawn
-  /** It is not among those that take turns: its tenant's limit lets nothing start. */
+  /** True while the queue is out of the rotation because its tenant has reached a limit. */
   isAside = false
 
   constructor(tenant: string, withdrawn: Withdrawn) {
@@ -41,7 +41,7 @@ class Line<R extends DueRun> {
     this.#handles.unshift(run.handle)
   }
 
-  /** The handle of its next run; undefined: there is none. */
+  /** Returns the handle of the next run, or undefined if the queue is empty. */
   head(): number | undefined {
     for (let run = this.#runs.peek(); run !== undefined; run = this.#runs.peek()) {
       const handle = this.#handles.peek()
@@ -53,7 +53,7 @@ class Line<R extends DueRun> {
     return undefined
   }
 
-  /** Takes the next run out; undefined: there is none. */
+  /** Removes and returns the next run, or returns undefined if the queue is empty. */
   take(): R | undefined {
     for (let run = this.#runs.shift(); run !== undefined; run = this.#runs.shift()) {
       if (run.handle === this.#handles.shift()) return run
@@ -62,7 +62,7 @@ class Line<R extends DueRun> {
     return undefined
   }
 
-  /** To be called after head() has returned one. */
+  /** Removes the next run. Call this only after `head()` has returned a handle. */
   shift(): R {
     this.#handles.shift()
     return this.#runs.shift() as R
@@ -83,11 +83,11 @@ class Line<R extends DueRun> {
 export class TenantTurns<R extends DueRun> {
   readonly #withdrawn: Withdrawn
   readonly #lines = new Map<string, Line<R>>()
-  /** Lines that have runs and are not set aside; a line may have run empty since, as runs are withdrawn. */
+  /** The unthrottled queues in round-robin order. A queue may be empty if its runs were withdrawn. */
   readonly #turns = new Deque<Line<R>>()
-  /** The line that was asked for last; where there is only one, this one. */
+  /** The most recently used queue. If only one queue exists, this is always that queue. */
   #latest: Line<R> | undefined
-  /** A run was put back: its line goes first, once. */
+  /** The queue of a requeued run, which is served once ahead of the rotation. */
   #first: Line<R> | undefined
 
   constructor(withdrawn: Withdrawn) {
@@ -98,14 +98,14 @@ export class TenantTurns<R extends DueRun> {
     this.#lineOf(tenant).push(run)
   }
 
-  /** The run goes next. */
+  /** Queues the run so that it is dispatched next. */
   unshift(run: R, tenant: string): void {
     const line = this.#lineOf(tenant)
     line.unshift(run)
     if (!line.isAside) this.#first = line
   }
 
-  /** The tenant's limit may let runs start again. */
+  /** Returns a throttled tenant to the rotation. */
   bringBack(tenant: string): void {
     const line = this.#lines.get(tenant)
     if (line?.isAside !== true) return
@@ -113,14 +113,14 @@ export class TenantTurns<R extends DueRun> {
     this.#turns.push(line)
   }
 
-  /** The handle of the run that goes next; undefined: none can. */
+  /** Returns the handle of the next run, or undefined if no run can be dispatched. */
   head(): number | undefined {
     return this.#next()?.head()
   }
 
-  /** Takes out the run that goes next, if it is admitted. */
+  /** Removes and returns the next run that `admit` allows. */
   take(admit?: Admit): R | undefined {
-    // Most handlers know no tenants, and then there are no turns.
+    // Fast path: most handlers have no tenants, so there is nothing to rotate.
     if (admit === undefined && this.#lines.size === 1) return this.#latest?.take()
     for (let line = this.#next(); line !== undefined; line = this.#next()) {
       const admission = admit === undefined ? 'yes' : admit(line.tenant)
@@ -146,7 +146,7 @@ export class TenantTurns<R extends DueRun> {
     }
   }
 
-  /** The line whose turn it is, which has a run. */
+  /** Returns the next non-empty queue in the rotation. */
   #next(): Line<R> | undefined {
     if (this.#first !== undefined) {
       if (this.#first.head() !== undefined) return this.#first
@@ -179,7 +179,7 @@ export class TenantTurns<R extends DueRun> {
 
   #forget({ tenant }: Line<R>): void {
     this.#lines.delete(tenant)
-    // Of the others any may be the only one that is left.
+    // The fast path in `take` needs `#latest` to be the only remaining queue.
     if (this.#lines.size === 1) for (const line of this.#lines.values()) this.#latest = line
     else if (this.#latest?.tenant === tenant) this.#latest = undefined
   }

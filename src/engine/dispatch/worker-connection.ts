@@ -1,15 +1,13 @@
 /**
- * One worker as the dispatcher sees it: which handlers it announced, how much credit it has left, which attempts it
- * holds, and what is to be sent to it at the end of the turn.
+ * The dispatcher's state for one worker: its handlers, its flow-control credit, its attempts and its outgoing messages.
+ * A remote worker is another engine, which passes the runs to its own workers (forwarded-runs.ts).
  *
- * An attempt that is over for the engine (timed out, aborted) still holds its credit until the worker answers: its
- * handler may still be running. A message about an attempt that the worker was not sent, or that has ended, is passed
- * over: it may be of a connection before. A message that can't be decoded, or makes no sense, throws CorruptBytes.
+ * An attempt that timed out or was aborted uses credit until the worker responds, because the handler may still be
+ * running. A message about an unknown or ended attempt is ignored, because it may belong to an earlier connection. A
+ * malformed message throws CorruptBytes.
  *
- * A remote worker is another engine, which has its own workers run the attempts (forwarded-runs.ts).
- *
- * A connection that led to clients outlasts its channel for a moment: it holds their attempts, with permits and timeouts, until the clients are
- * heard of elsewhere (roll-call.ts).
+ * A connection that leads to clients briefly outlives its channel. It keeps their attempts, permits and timeouts until
+ * the clients reconnect elsewhere (roll-call.ts).
  */
 
 import { type ByteReader, ByteWriter, CorruptBytes } from '../../lib/bytes.ts'
@@ -43,33 +41,33 @@ import type { DispatcherHost, DueRun, WorkerName } from './due-run.ts'
 
 const HELLO_BYTES_MAX = 4 * 1024 * 1024
 const LINE_BYTES_MAX = 64 * 1024
-/** A `runs` message is ended when it has so much, bytes. */
+/** A new `runs` message is started when the current one reaches this size. */
 const RUNS_BYTES_MAX = 1024 * 1024
-/** A worker holds this many attempts at most, whatever it asks for. */
+/** Maximum attempts per worker, regardless of the window that the worker requests. */
 const WINDOW_MAX = ITEMS_MAX
 const ENGINE_NAME = /^[0-9a-f]{32}\/\d+$/
-/** Longest name of a worker that is kept. */
+/** Worker names are truncated to this length. */
 const NAME_MAX = 200
 const NAME_BYTES_MAX = 3 * NAME_MAX
-/** The last instant of a Date, epoch ms. */
+/** The latest time that a Date can represent, in epoch ms. */
 const INSTANT_MAX = 8.64e15
 
-/** A handler that a worker announced. */
+/** The flow-control state of one handler on one worker. */
 export interface Credit<R extends DueRun> {
   readonly worker: WorkerConnection<R>
   readonly handler: number
   window: number
-  /** Shared by the names of one handler in a process, with and without a label. */
+  /** Within a process, the labelled and unlabelled names of a handler share this counter. */
   readonly taken: Taken
-  /** The worker announced it once, and runs it no more. */
+  /** True if the worker has unregistered the handler. */
   isGone: boolean
   limit: HandlerLimit | undefined
-  /** Of the handler, and how many of its name the worker has had. */
+  /** The handler's version. `number` counts how often the worker has registered a handler with this name. */
   version: number
   number: number
 }
 
-/** How many runs a worker has of a handler. */
+/** Counts the runs of one handler that a worker holds. */
 export interface Taken {
   used: number
 }
@@ -79,25 +77,27 @@ export class Attempt<R extends DueRun> {
   readonly run: R
   readonly handle: number
   readonly credit: Credit<R>
-  /** Of the run as it was when it was handed out. */
+  /** The attempt number. This and the next two fields are copied from the run at dispatch. */
   readonly number: number
   readonly timeoutMs: number
   readonly payloadBytes: number
-  /** Where its message begins, among those of the turn. */
+  /** The offset of the run's message in this turn's buffer. */
   readonly from: number
   isSent = false
   isStarted = false
-  /** It was handed out before: by another engine, or over another connection. */
+  /** True if the attempt was first dispatched by another engine or over another connection. */
   goesOn = false
-  /** The same, and a client has it. */
+  /** Set if the resumed attempt is running on a client. */
   resume: Resume | undefined = undefined
-  /** Lines of it that this engine has heard. */
+  /** The number of log lines that this engine has received for the attempt. */
   lines = 0
-  /** Names its timer among the dispatcher's deadlines; 0: none. */
+  /** The ID of the attempt's timer in `AttemptDeadlines`, or 0 if it has none. */
   deadline = 0
-  /** The label of the run, once the end of this attempt no longer counts. */
+  /** Set to the run's label when the engine ends the attempt. From then on, the worker's outcome no longer counts. */
   over: string | undefined = undefined
-  /** It is over as its run was cancelled: a step that ends still has to be undone. */
+  /**
+   * True if the attempt ended because its run was cancelled. A step that finishes afterwards must still be compensated.
+   */
   isCancelled = false
 
   constructor(run: R, credit: Credit<R>, payloadBytes: number, from: number) {
@@ -113,21 +113,21 @@ export class Attempt<R extends DueRun> {
 
 export interface ConnectionHost<R extends DueRun>
   extends Pick<DispatcherHost<R>, 'progress' | 'log' | 'said'> {
-  /** Appends the run's message (wire/work). */
+  /** Appends the run's protocol message to `out`. */
   write(run: R, out: ByteWriter, handle: number, handler: number): void
-  /** The worker holds more than before, or less. */
+  /** Called when the number of runs that the worker holds has changed. */
   loaded(): void
-  /** Handlers or windows have changed. */
+  /** Called when the worker's handlers or windows have changed. */
   announced(connection: WorkerConnection<R>): void
-  /** It has that handler anew, or another one of that name. */
+  /** Called when the worker registers or replaces the named handler. */
   handlerChanged(name: string): void
-  /** It keeps these attempts of an engine that has ended, or is about to. */
+  /** Called with the attempts that the worker retains for an engine that has stopped or is stopping. */
   left(connection: WorkerConnection<R>, names: ReadonlySet<string>): void
-  /** A client answers a roll call. */
+  /** Called when a client responds to a query for its attempts. */
   kept(connection: WorkerConnection<R>, question: Question, attempts: string): void
   started(attempt: Attempt<R>, at: number): void
   ended(attempt: Attempt<R>, outcome: OutcomeMessage): void
-  /** `death`: how the worker died, if that is known. */
+  /** Called when the connection closes. `death` describes how the worker died, if known. */
   closed(connection: WorkerConnection<R>, death?: string): void
 }
 
@@ -142,26 +142,29 @@ export class WorkerConnection<R extends DueRun> {
   #wantsTraces = false
   #wantsTenants = false
   #open = true
-  /** Runs that room is kept for while gates are asked. */
+  /** The number of runs that have reserved capacity while they wait for a gate. */
   #reserved = 0
   #inFlightBytes = 0
-  /** Runs of this turn, and their messages one after the other. */
+  /** The attempts dispatched in this turn. `#messages` holds their encoded messages in the same order. */
   #starting: Array<Attempt<R>> = []
   readonly #messages = new ByteWriter(4096)
   #aborts: Array<{ readonly handle: number; readonly reason: AbortReason }> = []
-  /** Messages about steps of its runs, and of the roll call. */
+  /** Buffered step updates and attempt reconciliation messages. */
   readonly #news = new ByteWriter(1024)
   #seats: readonly Seat[] = []
-  /** Some runs of this turn go on at clients. */
+  /** True if any run dispatched in this turn resumes an attempt on a client. */
   #hasResumes = false
   #strayCount = 0
   #tellsStarts = false
   #handsOver = false
   #graceMs: number | undefined
-  /** For who has the channel: a run has gone on for too long after its abort, so the connection is to be closed. */
+  /**
+   * Called when an aborted run exceeds its grace period. The channel's owner sets this callback to close the
+   * connection.
+   */
   onStuck: () => void = () => undefined
 
-  /** `node`: the one whose engine the worker is; undefined: it is a process, which says its own name. */
+  /** Pass `node` if the worker is another node's engine. Any other worker sends its process name in its hello. */
   constructor(host: ConnectionHost<R>, node?: string) {
     this.#host = host
     this.isRemote = node !== undefined
@@ -176,47 +179,47 @@ export class WorkerConnection<R extends DueRun> {
     return this.#open
   }
 
-  /** The clients that it leads to. */
+  /** The registrations of the clients that this connection reaches. */
   get seats(): readonly Seat[] {
     return this.#seats
   }
 
-  /** It is the session of a client that keeps its attempts. */
+  /** True for a direct session with a client that keeps its attempts across disconnects. */
   get isClient(): boolean {
     return !this.isRemote && this.#seats.length > 0
   }
 
-  /** The client that has the attempt, as far as that is known. */
+  /** Returns the registration of the client that runs the attempt, if known. */
   seatOf({ run }: Attempt<R>): Seat | undefined {
     return this.#seats.find(({ worker }) => worker === run.by?.worker)
   }
 
-  /** How many more attempts it takes. */
+  /** How many more attempts the worker can accept. */
   get room(): number {
     return this.#window - this.#attempts.size - this.#reserved
   }
 
-  /** The node whose engine it is; '': it is none. */
+  /** The peer's node ID if the worker is another engine, otherwise ''. */
   get node(): string {
     return this.#name.node
   }
 
-  /** The name of its process; '': it has not said it. */
+  /** The worker's process name, or '' if it has not sent one. */
   get worker(): string {
     return this.#name.worker
   }
 
-  /** Attempts that it has, or is about to get. */
+  /** The number of attempts that the worker holds or is about to receive. */
   get taken(): number {
     return this.#attempts.size + this.#reserved
   }
 
-  /** Payload bytes that it holds. */
+  /** The total payload size of the worker's attempts. */
   get inFlightBytes(): number {
     return this.#inFlightBytes
   }
 
-  /** How long a run may go on after its abort, ms; undefined: for ever. */
+  /** How long a run may continue after it is aborted, in ms. Undefined means no limit. */
   get graceMs(): number | undefined {
     return this.#graceMs
   }
@@ -229,18 +232,21 @@ export class WorkerConnection<R extends DueRun> {
     return this.#attempts
   }
 
-  /** Outcomes of attempts that it does not hold. */
+  /** The number of outcomes received for unknown attempts. */
   get strayCount(): number {
     return this.#strayCount
   }
 
-  /** True if it has this handler, also while it has no room. */
+  /** Returns true if the worker has this handler, even if it has no capacity. */
   runs(name: string): boolean {
     const credit = this.#credits.get(name)
     return this.#open && credit !== undefined && !credit.isGone
   }
 
-  /** Takes one message of the worker protocol; false if it is none. Throws CorruptBytes. */
+  /**
+   * Handles a worker protocol message. Returns false for other message types. Throws CorruptBytes if the message is
+   * malformed.
+   */
   handleMessage(type: number, reader: ByteReader): boolean {
     if (type === MESSAGE.outcomes) this.#outcomes(reader)
     else if (type === MESSAGE.started) this.#started(reader)
@@ -250,7 +256,7 @@ export class WorkerConnection<R extends DueRun> {
       const attempt = this.#attempts.get(reader.varuint())
       const json = reader.utf8(LINE_BYTES_MAX)
       if (attempt === undefined || !attempt.isSent) return true
-      // What a handler logs when it hears that it is given up says how far it came.
+      // Accept log lines even after an abort, because they show how far the handler got.
       if (type === MESSAGE.log) {
         attempt.lines++
         this.#host.log(attempt.run, json)
@@ -265,7 +271,7 @@ export class WorkerConnection<R extends DueRun> {
     return true
   }
 
-  /** Holds credit for a run. */
+  /** Reserves credit for a run. */
   reserve(credit: Credit<R>, payloadBytes: number): void {
     credit.taken.used++
     this.#reserved++
@@ -273,13 +279,13 @@ export class WorkerConnection<R extends DueRun> {
     this.#host.loaded()
   }
 
-  /** Gives back the credit of a run that does not come. */
+  /** Releases the credit of a run that will not be dispatched. */
   unreserve(credit: Credit<R>, payloadBytes: number): void {
     this.#reserved--
     this.#free(credit, payloadBytes)
   }
 
-  /** The attempt goes out with this turn. Credit is held for it. */
+  /** Queues the attempt to be sent at the end of this turn. Credit must already be reserved. */
   start(run: R, credit: Credit<R>, payloadBytes: number): Attempt<R> {
     const attempt = new Attempt(run, credit, payloadBytes, this.#messages.position)
     run.by = this.#name
@@ -290,7 +296,7 @@ export class WorkerConnection<R extends DueRun> {
     return attempt
   }
 
-  /** The same for an attempt that is under way behind this connection. */
+  /** Reserves credit and dispatches an attempt that is already running on the other side of this connection. */
   goOn(run: R, credit: Credit<R>, resume: Resume | undefined): void {
     this.reserve(credit, run.payloadBytes)
     const attempt = this.start(run, credit, run.payloadBytes)
@@ -300,7 +306,10 @@ export class WorkerConnection<R extends DueRun> {
     if (resume !== undefined) this.#hasResumes = true
   }
 
-  /** The attempt is over, and the worker is told. False: it had not got the attempt yet, and never does. */
+  /**
+   * Ends the attempt and notifies the worker. Returns false if the attempt had not been transmitted yet, in which case
+   * it never is.
+   */
   abort(attempt: Attempt<R>, label: string, reason: AbortReason): boolean {
     attempt.over = label
     attempt.isCancelled = isCancelReason(reason)
@@ -309,7 +318,10 @@ export class WorkerConnection<R extends DueRun> {
     return attempt.isSent
   }
 
-  /** This engine is about to end. Another engine says which attempts it keeps for the next one in this place; a client goes to another gateway. */
+  /**
+   * Announces this engine's shutdown. A peer engine responds with the attempts that it retains, and a client switches
+   * to another gateway.
+   */
   leave(): void {
     if (this.#open) this.#aborts.push({ handle: LEAVES, reason: 'elsewhere' })
   }
@@ -319,13 +331,13 @@ export class WorkerConnection<R extends DueRun> {
     if (this.#handsOver && !this.isRemote && !this.isClient) this.leave()
   }
 
-  /** The attempt goes on, and is no longer of this connection. */
+  /** Removes the attempt from this connection without aborting it. */
   detach(attempt: Attempt<R>): void {
     attempt.over = ''
     if (this.#attempts.delete(attempt.handle)) this.#free(attempt.credit, attempt.payloadBytes)
   }
 
-  /** Tells the client that no engine has the attempt. */
+  /** Notifies the client that no engine is tracking the attempt. */
   tellLeft(handle: number): void {
     this.#news.u8(MESSAGE.left)
     this.#news.varuint(handle)
@@ -335,14 +347,14 @@ export class WorkerConnection<R extends DueRun> {
     writeRollCall(this.#news, question)
   }
 
-  /** Tells the handler of an attempt about its steps. */
+  /** Sends a workflow step update to the attempt's handler. */
   news(handle: number, bytes: Uint8Array): void {
     this.#news.u8(MESSAGE.news)
     this.#news.varuint(handle)
     this.#news.lenBytes(bytes)
   }
 
-  /** Appends the runs, news and aborts of this turn. */
+  /** Appends this turn's runs, step updates and aborts. */
   takeOutgoing(out: ByteWriter): void {
     if (this.#starting.length > 0) {
       if (this.#wantsTraces) this.#takeTraces(out)
@@ -363,12 +375,12 @@ export class WorkerConnection<R extends DueRun> {
     this.#aborts = []
   }
 
-  /** Whether the worker may have entered the handler of an attempt. */
+  /** Returns true if the worker may have invoked the attempt's handler. */
   mayHaveBegun({ isSent, isStarted, goesOn }: Attempt<R>): boolean {
     return goesOn || (isSent && (isStarted || !this.#tellsStarts))
   }
 
-  /** The channel is gone. Safe to call twice. */
+  /** Called when the channel has closed. Safe to call twice. */
   closed(death?: string): void {
     if (!this.#open) return
     this.#open = false
@@ -377,7 +389,7 @@ export class WorkerConnection<R extends DueRun> {
     this.#host.closed(this, death)
   }
 
-  /** Its attempts are over. */
+  /** Discards the connection's state after all of its attempts have ended. */
   clear(): void {
     this.#seats = []
     this.#credits.clear()
@@ -460,7 +472,7 @@ export class WorkerConnection<R extends DueRun> {
       else throw new CorruptBytes(`a hello that moves handler "${name}" from ${known.handler} to ${handler}`)
     }
     const name = typeof hello.worker === 'string' ? hello.worker.slice(0, NAME_MAX) : ''
-    // An engine without a worker, or with several, has a name of its own.
+    // An engine announces its own ID instead of a process name, unless it has exactly one worker.
     const worker = this.isRemote && ENGINE_NAME.test(name) ? '' : name
     if (worker !== this.#name.worker) this.#name = { node: this.#name.node, worker }
     this.#window = Math.min(hello.window, WINDOW_MAX)
@@ -475,7 +487,10 @@ export class WorkerConnection<R extends DueRun> {
     if (hello.left !== undefined) this.#host.left(this, new Set(hello.left))
   }
 
-  /** Another engine has several workers, and tells of each name what they take. */
+  /**
+   * Returns the usage counter for a handler name. Names on a peer engine never share one, because they may belong to
+   * different workers.
+   */
   #takenOf(name: string): Taken {
     const plain = this.isRemote ? undefined : this.#credits.get(handlerOf(name))
     return plain?.taken ?? { used: 0 }

@@ -1,6 +1,6 @@
 /**
- * The workers of a dispatcher, and whose turn it is. Local ones are this engine's own; a remote one is another engine, which
- * has its own workers run what it gets. A remote worker is asked only where no local one has room.
+ * Tracks a dispatcher's workers and selects among them round-robin. Local workers are attached to this engine. A remote
+ * worker is another engine, and is used only if no local worker has capacity.
  */
 
 import { type HandlerLimit, strictest } from '../../model/task/limits.ts'
@@ -10,13 +10,13 @@ import type { Seat } from '../../model/wire/roll-call.ts'
 import type { DueRun } from './due-run.ts'
 import type { Credit, WorkerConnection } from './worker-connection.ts'
 
-/** A handler at local workers. */
+/** One handler's load, summed over the local workers. */
 export interface LocalLoad {
-  /** How much they take of it together. */
+  /** The combined capacity, in runs. */
   window: number
-  /** How much of that is taken. */
+  /** The capacity in use. */
   used: number
-  /** The greatest that a worker has (Credit). */
+  /** The highest `version` and `number` on any local worker. See `Credit`. */
   version: number
   number: number
 }
@@ -25,7 +25,7 @@ export class Workers<R extends DueRun> {
   readonly #inFlightBytesMax: number
   readonly #local: Array<WorkerConnection<R>> = []
   readonly #remote: Array<WorkerConnection<R>> = []
-  /** In each of these lists, whose turn it is. */
+  /** The round-robin positions in the two lists. */
   #nextLocal = 0
   #nextRemote = 0
 
@@ -47,28 +47,31 @@ export class Workers<R extends DueRun> {
     list.splice(list.indexOf(worker), 1)
   }
 
-  /** The worker that has the attempt of this handle. */
+  /** Returns the worker that holds the attempt with this handle. */
   holderOf(handle: number): WorkerConnection<R> | undefined {
     const holds = ({ attempts }: WorkerConnection<R>): boolean => attempts.has(handle)
     return this.#local.find(holds) ?? this.#remote.find(holds)
   }
 
-  /** Clients whose gateway this engine is, or was a moment ago. */
+  /**
+   * Returns the registrations of the clients that use this engine as their gateway, including those that just
+   * disconnected.
+   */
   localSeats(): Seat[] {
     return this.#local.flatMap(({ seats }) => seats)
   }
 
-  /** The latest session of one of them. */
+  /** Returns the most recent session of a local client. */
   sessionOf(client: string): WorkerConnection<R> | undefined {
     return this.#local.findLast(({ seats }) => seats[0]?.worker === client)
   }
 
-  /** True if a worker has this handler. */
+  /** Returns true if any worker has this handler. */
   run(name: string): boolean {
     return this.runsLocally(name) || this.#remote.some(worker => worker.runs(name))
   }
 
-  /** Another node has workers of its own for the handler. */
+  /** Returns true if the given node has its own workers for the handler. */
   runsAt(node: string, name: string): boolean {
     return this.#remote.some(worker => worker.node === node && worker.runs(name))
   }
@@ -77,7 +80,7 @@ export class Workers<R extends DueRun> {
     return this.#local.some(worker => worker.runs(name))
   }
 
-  /** Credit of a local worker that takes a run of this handler; workers take turns. */
+  /** Returns the credit of the next local worker that can accept a run of this handler. */
   localCredit(name: string): Credit<R> | undefined {
     const at = this.#taker(this.#local, this.#nextLocal, name)
     if (at === undefined) return undefined
@@ -85,7 +88,7 @@ export class Workers<R extends DueRun> {
     return this.#local[at]?.credits.get(name)
   }
 
-  /** The same of a remote one. */
+  /** Returns the credit of the next remote worker that can accept a run of this handler. */
   remoteCredit(name: string): Credit<R> | undefined {
     const at = this.#taker(this.#remote, this.#nextRemote, name)
     if (at === undefined) return undefined
@@ -93,13 +96,13 @@ export class Workers<R extends DueRun> {
     return this.#remote[at]?.credits.get(name)
   }
 
-  /** Credit of a worker whose handler has that version, or a later one; one of this engine first. */
+  /** Returns the credit of a free worker with at least this handler version. Prefers local workers. */
   creditOfVersion(name: string, version: number): Credit<R> | undefined {
     const workers = [...this].filter(({ credits }) => (credits.get(name)?.version ?? 0) >= version)
     return workers[this.#taker(workers, 0, name) ?? -1]?.credits.get(name)
   }
 
-  /** How many more attempts all workers take, all handlers together. */
+  /** How many more attempts the workers can accept in total. */
   get room(): number {
     return roomOf(this.#local) + roomOf(this.#remote)
   }
@@ -108,7 +111,7 @@ export class Workers<R extends DueRun> {
     return roomOf(this.#local)
   }
 
-  /** Handlers that a worker has, in the order of their names. */
+  /** Returns the sorted names of the handlers that any worker has. */
   handlerNames(): string[] {
     const names = new Set<string>()
     for (const worker of this)
@@ -117,7 +120,7 @@ export class Workers<R extends DueRun> {
     return [...names].sort()
   }
 
-  /** What broadcasts reach at each process that has a worker here, by its label. */
+  /** Lists each local worker process by label, with the handlers that a broadcast reaches there. */
   processes(): ProcessView[] {
     const processes = new Map<string, Set<string>>()
     for (const worker of this.#local) {
@@ -133,13 +136,13 @@ export class Workers<R extends DueRun> {
     return [...processes].map(([label, handlers]) => ({ label, handlers: [...handlers].sort() }))
   }
 
-  /** The name of the only local worker process; undefined: there is none, or there are several. */
+  /** The name of the local worker process, or undefined unless there is exactly one. */
   get localWorker(): string | undefined {
     const names = this.#local.flatMap(({ worker }) => (worker === '' ? [] : [worker]))
     return names.length === 1 ? names[0] : undefined
   }
 
-  /** The handlers that local workers run. */
+  /** Returns the load of each handler that a local worker has. */
   localLoads(): Map<string, LocalLoad> {
     const loads = new Map<string, LocalLoad>()
     for (const worker of this.#local) {
@@ -149,7 +152,7 @@ export class Workers<R extends DueRun> {
         load.version = Math.max(load.version, credit.version)
         load.number = Math.max(load.number, credit.number)
         load.window += credit.window
-        // A worker that has more than its window, as it lowered that, does not take from the windows of others.
+        // A worker can exceed its window after lowering it. The excess must not count against other workers.
         load.used += Math.min(credit.taken.used, credit.window)
         loads.set(name, load)
       }
@@ -157,12 +160,12 @@ export class Workers<R extends DueRun> {
     return loads
   }
 
-  /** The strictest limit of a handler that a worker states. */
+  /** Returns the strictest limit that any worker declares for the handler. */
   limitOf(name: string): HandlerLimit | undefined {
     return strictest([...this].flatMap(({ credits }) => credits.get(name)?.limit ?? []))
   }
 
-  /** What local workers state, by handler. */
+  /** Returns the strictest limit that local workers declare for each handler. */
   localLimits(): Map<string, HandlerLimit> {
     const limits = new Map<string, HandlerLimit>()
     for (const { credits } of this.#local)
@@ -177,7 +180,7 @@ export class Workers<R extends DueRun> {
     return isRemote ? this.#remote : this.#local
   }
 
-  /** The index of the first worker, from the one whose turn it is, that takes a run of this handler. */
+  /** Returns the index of the first worker that can accept a run of this handler, searching circularly from `start`. */
   #taker(workers: ReadonlyArray<WorkerConnection<R>>, turn: number, name: string): number | undefined {
     let at = turn
     for (let left = workers.length; left > 0; left--, at++) {

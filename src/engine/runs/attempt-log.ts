@@ -1,6 +1,6 @@
 /**
- * The attempt log: what the owner of a run notes of its attempts, for those who ask about it later (engine/store/history/attempt-notes.ts). Most runs
- * are carried out once, and of those only the ones that are kept get notes: a busy handler costs nothing here.
+ * Records each run's attempts and log lines in the run history (engine/store/history/attempt-notes.ts). A run with a
+ * single short attempt is recorded only if the history retains the run, so high-volume handlers pay almost nothing.
  */
 
 import { iso } from '../../lib/text.ts'
@@ -20,7 +20,7 @@ import { oncePublished } from './commit-log.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 import type { Missed } from './occurrences.ts'
 
-/** Lines of an attempt that runs are written once it has run for so long, ms: most end before. */
+/** A running attempt's log lines are written only after it has run this long. Most attempts finish sooner. */
 const OPEN_MS = 1000
 
 export class AttemptLog {
@@ -32,7 +32,7 @@ export class AttemptLog {
     this.#clock = clock
   }
 
-  /** A handler wrote a line. */
+  /** Records a log line from the run's handler. */
   line(run: LiveRun, line: RunLine): void {
     const past = this.#past
     if (past === undefined) return
@@ -47,7 +47,7 @@ export class AttemptLog {
     if (this.#clock.monotonic() - run.handedAt >= OPEN_MS) this.#write(past, run, true)
   }
 
-  /** The process is about to end, with these runs in it: what they have logged is written now. */
+  /** Writes the buffered log lines of these runs, because the process is about to exit. */
   async save(runs: readonly LiveRun[]): Promise<void> {
     const past = this.#past
     if (past === undefined) return
@@ -55,7 +55,7 @@ export class AttemptLog {
     await past.writeNotes()
   }
 
-  /** An attempt is over, and the run is not. */
+  /** Records an attempt that ended without ending its run. */
   attemptEnded(run: LiveRun, end: AttemptNote['end'], at: number, error?: string): void {
     const past = this.#past
     if (past === undefined) return
@@ -67,10 +67,10 @@ export class AttemptLog {
     })
   }
 
-  /** The run has ended, and is kept. */
+  /** Writes the final attempt log of an ended run that the history retains. */
   ended(run: LiveRun): void {
     const past = this.#past
-    // It was never handed out.
+    // A run that was never dispatched has nothing to record.
     if (past === undefined || (run.attempt === 0 && run.notes === undefined)) return
     const end = run.state === 'completed' ? 'completed' : run.state === 'unknown' ? 'lost' : 'failed'
     const last = run.startedAt === 0 ? [] : [this.#noteOf(past, run, end, run.endedAt)]
@@ -80,7 +80,10 @@ export class AttemptLog {
     past.note(placeOf(run), () => notes, true)
   }
 
-  /** Instants that passed without a run, up to the last of them: no change tells of them. */
+  /**
+   * Adds one history entry for a span of missed or skipped occurrences. They have no runs, so the journal does not
+   * record them.
+   */
   passedOver(record: LiveRecord, state: 'missed' | 'skipped', missed: Missed, now: number): void {
     const { count, from, to, why, code, until } = missed
     const message = count === 1 ? why : `${count} occurrences starting at ${iso(from)}: ${why}`
@@ -96,7 +99,7 @@ export class AttemptLog {
     endedAt: number,
     error?: string,
   ): AttemptNote {
-    // Only the node that began an attempt knows who carried it out: of one that is lost with that node, the node is told.
+    // Only the node that started an attempt knows its worker. If that node was lost, record just the node.
     const begun = actor < 0 ? '' : (past.startNodes.nodeOf(past.startNodes.of(actor)) ?? '')
     const node = by === undefined ? begun : by.node === '' ? past.startNodes.node : by.node
     const note = { attempt, node, worker: by?.worker ?? '', startedAt, endedAt, end }
@@ -116,7 +119,7 @@ export class AttemptLog {
   }
 }
 
-/** A handler that was given up says more: that goes with what is about to be written of its run. */
+/** Adds a log line from an aborted handler to its run's log, if that log has not been written yet. */
 function addLate(past: PastRuns, run: LiveRun, line: RunLine): void {
   const lines = past.freshNotes(placeOf(run))?.lines
   const chars = lines?.reduce((sum, each) => sum + each.line.length, line.line.length) ?? 0
@@ -134,7 +137,7 @@ function placeOf({ record, instant }: LiveRun): { range: number; id: string; ins
   return { range: record.range, id: record.id, instant }
 }
 
-/** The body of a run that never began. `from`: it stands for all instants from that one on, which have no runs. */
+/** Encodes the error of a run that never started. With `from`, the run represents all occurrences since that time. */
 export function leftOutBody(
   state: RunEnd,
   message: string,
@@ -146,7 +149,7 @@ export function leftOutBody(
   return Buffer.from(JSON.stringify({ name, message, from, code, until }))
 }
 
-/** The message of an error as it is stored. */
+/** Extracts the message from an encoded error. */
 export function messageOf(body: Uint8Array): string | undefined {
   try {
     const { message } = JSON.parse(Buffer.from(body).toString()) as { readonly message?: unknown }
@@ -156,5 +159,5 @@ export function messageOf(body: Uint8Array): string | undefined {
   }
 }
 
-/** Of errors that were followed by another attempt, characters. */
+/** Maximum characters stored from the error message of a retried attempt. */
 const MESSAGE_MAX = 500

@@ -1,52 +1,52 @@
 /**
- * Due records for which the queue has no room, or whose handler no worker has. A bounded number of them waits here, in memory.
- * Further ones may leave memory once the index has them, and are read again later (engine/timers/due-loader.ts): a handler whose worker
- * is away for a day costs disk, not memory, and delays no other.
+ * Holds due records whose queue is full or whose handler has no worker. A bounded number stay in memory. The rest can
+ * be evicted once they are indexed, and are reloaded later (engine/timers/due-loader.ts). A worker that is down for a
+ * day therefore costs disk space instead of memory, and delays no other handler.
  *
- * They wait in lines, one for each handler and tenant. A line may use as much of the bound as is still free (as in the dispatcher's
- * queue), so that none can take it all; and the lines of a handler take turns.
+ * Each handler and tenant has its own queue. A queue may grow only to the size of the remaining capacity, so it cannot
+ * take all of it. A handler's queues are served round-robin.
  */
 
 import type { RunDispatcher } from '../dispatch/dispatcher.ts'
 import type { LiveRecord, LiveRun } from './live-run.ts'
 
-/** How many runs of a handler, and of a tenant of it, the queue has room for; it changes with each that is taken. */
+/** Returns the dispatcher's remaining queue capacity for a handler, or for one of its tenants. */
 type RoomFor = (name: string, tenant?: string) => number
 
-/** Records of a handler and a tenant. */
+/** The waiting records of one handler and tenant. */
 interface Line {
   readonly name: string
   readonly tenant: string | undefined
   readonly records: Set<LiveRecord>
 }
 
-/** By handler, then by tenant, in the order of their turns. */
+/** The queues by handler and then by tenant, in round-robin order. */
 type Waiting = Map<string, Map<string | undefined, Line>>
 
-/** Lines without room that are looked at, one after the other, before the handler's turn is over. */
+/** Serving a handler stops after this many consecutive tenants have no capacity. */
 const FULL_LINES_MAX = 64
 
 export class Backlog {
   readonly #heldMax: number
   readonly #dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release'>
   readonly #held: Waiting = new Map()
-  /** In memory only until the index has them. */
+  /** Overflow records, which stay in memory only until they are indexed. */
   readonly #leaving: Waiting = new Map()
-  /** Where each record waits, and in which line: the task may have another handler or tenant by now. */
+  /** The queue that holds each record. It cannot be derived, because the task's handler or tenant may have changed. */
   readonly #places = new Map<LiveRecord, { readonly waiting: Waiting; readonly line: Line }>()
   #heldCount = 0
-  /** Handlers with due records that have left memory. */
+  /** The handlers that have evicted due records. */
   #passedOver = new Set<string>()
-  /** Of these since all was read again. */
+  /** The handlers that have had due records evicted since the latest reload began. */
   #passedOverAnew = new Set<string>()
 
-  /** `heldMax`: most records that wait in memory. */
+  /** `heldMax` is the maximum number of records that stay in memory. */
   constructor(heldMax: number, dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release'>) {
     this.#heldMax = heldMax
     this.#dispatcher = dispatcher
   }
 
-  /** Held in memory, and those that leave it. */
+  /** The number of waiting records, including those that await eviction. */
   get size(): number {
     return this.#places.size
   }
@@ -65,7 +65,6 @@ export class Backlog {
     this.#dispatcher().hold(name)
   }
 
-  /** The record waits no longer. */
   remove(record: LiveRecord): void {
     const place = this.#places.size === 0 ? undefined : this.#places.get(record)
     if (place === undefined) return
@@ -85,14 +84,17 @@ export class Backlog {
     return this.#places.get(record)?.waiting === this.#leaving
   }
 
-  /** Takes out the records that there is room for now: the lines of a handler take turns, each in its order. */
+  /**
+   * Removes the records that the dispatcher now has capacity for, and passes them to `each`. Tenants are served
+   * round-robin.
+   */
   take(room: RoomFor, each: (record: LiveRecord) => void): void {
     for (const waiting of [this.#held, this.#leaving])
       for (const name of [...waiting.keys()]) this.#takeOf(waiting, name, room, each)
   }
 
   #takeOf(waiting: Waiting, name: string, room: RoomFor, each: (record: LiveRecord) => void): void {
-    // A record may be back at once.
+    // Bound the loop, because `each` may immediately add a record back.
     let left = this.#places.size
     for (let full = 0; left > 0 && full < FULL_LINES_MAX; ) {
       const lines = waiting.get(name)
@@ -116,7 +118,7 @@ export class Backlog {
     }
   }
 
-  /** A record has left memory. True: it is due, and has to be read again. */
+  /** Handles the eviction of a record. Returns true if the record is due and must be reloaded. */
   left(record: LiveRecord): boolean {
     const wasLeaving = this.isLeaving(record)
     if (wasLeaving) {
@@ -131,13 +133,16 @@ export class Backlog {
     return this.#passedOver.size > 0
   }
 
-  /** True if records that left memory are worth reading again: there is room, and none of their handler wait here. */
+  /** Returns true if a handler with evicted records has capacity for `least` runs and no records waiting in memory. */
   wantsBack(room: RoomFor, least: number): boolean {
     for (const name of this.#passedOver) if (!this.#held.has(name) && room(name) >= least) return true
     return false
   }
 
-  /** All that left memory is about to be read again; the returned function is told whether it all was. */
+  /**
+   * Starts a reload of the evicted records. Call the returned function afterwards, with true if all of them were
+   * reloaded.
+   */
   readAgain(): (whole: boolean) => void {
     const anew = new Set<string>()
     this.#passedOverAnew = anew

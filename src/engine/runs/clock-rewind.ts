@@ -47,7 +47,10 @@ export class ClockRewind {
     if (past !== undefined) past.adopted = () => this.check()
   }
 
-  /** Searches soon for stalled tasks: the node has started, its clock has moved back, ranges have moved, or history has arrived. */
+  /**
+   * Schedules a search for stalled tasks. Called at startup, after the clock moves back, and when ranges or history
+   * arrive.
+   */
   check(): void {
     if (!this.#isStopped) this.#timer.by(Math.max(this.#parts.clock.monotonic(), this.#searchedAt + PAUSE_MS))
   }
@@ -57,7 +60,7 @@ export class ClockRewind {
     return this.#timer.at - this.#parts.clock.monotonic()
   }
 
-  /** Another node has changed the record. */
+  /** Called after another node's change to the record has been merged. */
   merged(record: LiveRecord | undefined): void {
     if (
       record?.definition.recurring === true &&
@@ -127,7 +130,7 @@ export class ClockRewind {
     }
     const next = lifecycle.occurrences.recurrence(record)?.next(now) ?? NEVER
     if (next < from || next >= until || record.lastAt < until) return
-    // The skip of an earlier rewind: some of these occurrences have run since.
+    // An earlier rewind added this skip, and some of the missed occurrences have run since then.
     if (schedule.skips?.some(skip => skip.from <= until && until <= skip.to) === true) return
     // The owner lacks the history entry if it was down or unreachable at the time.
     if (!ownership().owns(record.range)) {
@@ -143,7 +146,7 @@ export class ClockRewind {
     if (record.runs.some(run => run.n === 0 && record.isOpen(run))) store.updated(record, { times: true })
     const skips = withSkip(schedule, { from: until, to: record.lastAt }, now)
     const definition = withSchedule(record.definition, { ...schedule, skips })
-    // The old stamp lets a concurrent cancel or replacement win.
+    // Keeping the old timestamp lets a concurrent cancellation or replacement win.
     replaceDefinition(record, definition, next, record.fired, record.hlc, store.actorOf(record))
     record.lastAt = record.kept.findLast(instant => instant <= now) ?? NOT_YET
     lifecycle.exceptions.begin(record, now)
@@ -152,10 +155,10 @@ export class ClockRewind {
   }
 }
 
-/** Past skips that a rewind keeps, so that a definition does not grow without bound. */
+/** Maximum past skips that a rewind keeps, so that a definition does not grow without bound. */
 const PAST_SKIPS_MAX = 50
 
-/** The schedule's skips with one more, sorted and without overlaps. */
+/** Returns the schedule's skips plus `added`, sorted and with overlaps merged. */
 function withSkip({ skips = [] }: RecurringSchedule, added: Skip, now: number): Skip[] {
   const merged: Skip[] = []
   for (const skip of [...skips, added].sort((a, b) => a.from - b.from)) {

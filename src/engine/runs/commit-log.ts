@@ -1,7 +1,7 @@
 /**
- * The commit log, as the life of runs and the calls of users ask it: a change that was written has a position, and the log tells
- * when that is committed. At a node that is alone the sync of its disk commits; in a mesh enough stores must have the change
- * (`engine/mesh/ranges/commits.ts`).
+ * The commit log interface, used by the run lifecycle and by API calls. Each written change has a position, and the log
+ * reports when that position is committed. A standalone node commits by syncing its disk. A mesh commits when enough
+ * replicas have the change (`engine/mesh/ranges/commits.ts`).
  */
 
 import { CarillonError, isCarillonError, isPassing } from '../../errors.ts'
@@ -21,9 +21,9 @@ interface Tenures {
   in(range: number): Tenure | undefined
 }
 
-/** Changes that a call has written, or has found written: it is answered once all of them are committed. */
+/** The changes that a call wrote or depends on. The call's response waits until all of them are committed. */
 export class LogPosition {
-  /** By range: the latest change of each actor. */
+  /** The latest change of each writer (actor), by range. */
   readonly dots = new RecentMap<number, Dot[]>()
   /** The tenures whose proposals must be published before the position counts. */
   readonly strict = new Set<Tenure>()
@@ -47,7 +47,7 @@ export class LogPosition {
     if (dot !== undefined) this.addAll(record.range, [dot])
   }
 
-  /** What was written or found is of this task. */
+  /** If the task is strict, makes the position also wait for the pending proposals of its range. */
   addStrict({ range, definition }: OwnedTask): void {
     const tenure = isStrict(definition.policy) ? this.#tenures?.in(range) : undefined
     if (tenure !== undefined) this.strict.add(tenure)
@@ -68,26 +68,31 @@ export class LogPosition {
   }
 }
 
-/** Keeps the later dot of that actor. It is called for each task of a bulk, and makes no garbage. */
+/** Keeps the later dot for the actor. Avoids allocations, because a bulk call invokes this once per task. */
 function raise(known: Dot[], dot: Dot): void {
   let at = 0
   while (at < known.length && (known[at] as Dot).actor !== dot.actor) at++
   if (at === known.length || (known[at] as Dot).n < dot.n) known[at] = dot
 }
 
-/** `copies`: how many stores have the changes. */
+/** `replicas` is the number of replicas that have the changes. */
 export type Committed = (error: CarillonError | undefined, copies: number) => void
 
 export interface CommitLog {
-  /** The position of the latest change of the record; without one an empty position, to add to. */
+  /** Returns the position of the record's latest change, or an empty position if no record is given. */
   position(record?: LiveRecord): LogPosition
-  /** Calls back once the position is committed; with NOT_DURABLE if that takes too long. */
+  /** Calls back when the position is committed, or with NOT_DURABLE after a timeout. */
   committed(position: LogPosition, done: Committed): void
-  /** Calls back with true once every store that keeps or kept these ranges has the changes; with false after a while. */
+  /**
+   * Calls back with true when every current and former replica of the ranges has the changes, or with false after a
+   * timeout.
+   */
   confirmed(position: LogPosition, done: (firm: boolean, copies: number) => void): void
-  /** The changes that `write` makes in the task's range share one fate. If the task is strict, they are proposed. */
+  /**
+   * Commits the changes that `write` makes in the task's range atomically. For a strict task, they become one proposal.
+   */
   together(task: OwnedTask, write: () => void): void
-  /** Sends follow-ups that wait in the range of a run where they belong, once the latest change of its record is committed. */
+  /** Delivers follow-up tasks from the outbox to their own ranges, once the record's latest change is committed. */
   deliverFollowUps(record: LiveRecord, followUps: readonly LiveRecord[]): void
 }
 
@@ -103,7 +108,7 @@ export function oncePublished({ tenure }: LiveRecord, act: () => void): void {
 const UNDECIDED =
   'The task moved to another node while the change was being saved. Repeat the call to learn whether it took effect.'
 
-/** The error for a call that depends on a proposal with this fate. The node that received the call repeats it. */
+/** Returns the error for a call whose proposal was not committed. The node that received the call retries it. */
 export function notCommitted(fate: Fate): CarillonError {
   return new CarillonError(
     'NOT_OWNER',
@@ -113,12 +118,15 @@ export function notCommitted(fate: Fate): CarillonError {
   )
 }
 
-/** True if the call was rejected, but may still take effect. Only code and message of an error reach other nodes. */
+/**
+ * Returns true if a failed call may still take effect. Compares the message, because only an error's code and message
+ * cross the network.
+ */
 export function isUndecided({ message }: CarillonError): boolean {
   return message === UNDECIDED
 }
 
-/** The next sync covers everything before it. */
+/** A standalone node's position. It tracks nothing, because the next disk sync covers all earlier changes. */
 class Synced extends LogPosition {
   override add(): void {}
 
@@ -129,7 +137,7 @@ class Synced extends LogPosition {
 
 const SYNCED = new Synced()
 
-/** Of a node that is alone. */
+/** The commit log of a standalone node. */
 export class LocalLog implements CommitLog {
   readonly #afterSync: (callback: AfterSync) => void
 
@@ -156,10 +164,13 @@ export class LocalLog implements CommitLog {
   deliverFollowUps(): void {}
 }
 
-// --- A run that may kill its process begins once its start is committed: then the next owner knows of it. In a mesh that is waited for
-// a short time only.
+// --- Waiting for a start to commit. A run that may crash its process starts only after that commit, so that the next
+// owner knows about the attempt. In a mesh, the wait has a short timeout.
 
-/** Longest wait for other stores, ms. Longer: such runs are later while these are down. Shorter: under load they begin too soon. */
+/**
+ * How long to wait for other replicas. A higher value delays runs while replicas are down. A lower value starts runs
+ * too early under load.
+ */
 const PATIENCE_MS = 250
 
 interface CommitWaitParts {
@@ -178,7 +189,10 @@ export class CommitWait {
     this.#parts = parts
   }
 
-  /** Calls back once the latest change of the record is synced, here and at other stores; never if the disk has failed. */
+  /**
+   * Calls back when the record's latest change is synced locally and replication has finished or timed out. Never calls
+   * back after a disk failure.
+   */
   afterCommit(record: LiveRecord, done: () => void): void {
     const { clock, ownership, commitLog, store } = this.#parts
     let left = 2
@@ -187,7 +201,7 @@ export class CommitWait {
     }
     const synced = (error?: CarillonError): void => {
       if (error === undefined) one()
-      // The change is written once there is space.
+      // The error is transient, such as a full disk, so wait for the next sync.
       else if (isPassing(error)) store.afterSync(synced)
     }
     store.afterSync(synced)
@@ -213,13 +227,14 @@ export class CommitWait {
   }
 }
 
-// --- Late events: events of changes that were written, and not committed in time, as while a database is away or this node is cut off. Who
-// called has been told that it is not known; events wait, and are told once the change is committed after all. One that is given up counts
-// as dropped: who watches sees a gap. So does the event of a strict change whose tenure has ended, because the next holder may emit it.
+// --- Late events. A change may fail to commit in time, for example during a database outage or a network partition.
+// The caller gets an unknown outcome, but the change's event waits and is emitted if the change commits later. An
+// abandoned event counts as dropped, so watchers see a gap. A strict change's event is abandoned when its tenure ends,
+// because the next epoch holder may emit it.
 
-/** Each holds the view of a run. */
+/** Limits memory use, because each waiting event holds a run view. */
 const WAITING_MAX = 10_000
-/** So often the commit of one is waited for, some seconds each time. */
+/** How many times an event waits for its commit. Each wait lasts a few seconds. */
 const TRIES = 1000
 
 export interface LateEventsParts {
@@ -235,7 +250,10 @@ export class LateEvents {
     this.#parts = parts
   }
 
-  /** Calls `tell` once the position is committed; `why`: it was not until now. `handler`: of the run that the event is about. */
+  /**
+   * Calls `emit` once the position is committed. `why` is the previous wait's error, and `handler` is the handler of
+   * the event's run.
+   */
   wait(handler: string, position: LogPosition, why: CarillonError, tell: () => void, tries = 1): void {
     const { events, commitLog } = this.#parts
     const mayPass =

@@ -11,7 +11,7 @@ import type { Ownership } from './ownership.ts'
 
 /** The engine's current turn (engine/turn.ts). The clocks are read at most once per turn. */
 export interface Turn {
-  /** Epoch ms with a fraction. */
+  /** Returns the current time in fractional epoch ms. */
   readonly now: () => number
   readonly monotonic: () => number
   /** Returns a new timestamp of the hybrid logical clock. */

@@ -1,8 +1,10 @@
 /**
- * Crash marks: a run's latest error records that its process died. An at-least-once run also stores a `CRASH_MARK`.
+ * Detects poison runs, which crash the process that executes them. A run's latest error records that its process died,
+ * and an at-least-once run also stores a `CRASH_MARK`.
  *
- * Such a run begins alone (quarantine.ts), and is marked just before it goes to its worker. If it is lost again, two processes have died under it, the
- * second while no other suspect had begun there: it is set aside. A death after it has done a step does not count.
+ * Such a run is retried in quarantine (quarantine.ts), and is marked just before it goes to its worker. If the process
+ * dies again, the run was the only suspect and fails as poison. A crash does not count if the attempt completed a
+ * workflow step first.
  */
 
 import { bothEnds } from '../../lib/text.ts'
@@ -11,7 +13,7 @@ import type { WireError } from '../../model/wire/frame.ts'
 import { errorText } from '../../model/wire/worker-protocol.ts'
 import type { LiveRun } from './live-run.ts'
 
-/** Most attempts that may be lost with their processes, if the policy of the task allows fewer. */
+/** A run may lose this many attempts to crashes, even if its retry policy allows fewer attempts. */
 export const LOST_MAX = 5
 
 const CODE = 'ATTEMPT_LOST'
@@ -24,43 +26,49 @@ const ALONE_BODY = bodyOf({
   code: CODE,
 })
 
-/** Marks the run as begun alone, or as like any other. */
+/** Sets or clears the mark which records that the run started in quarantine. */
 export function mark(run: LiveRun, isAlone: boolean): void {
   if (run.isFenced) return
   run.fence = isAlone ? CRASH_MARK.isolated : CRASH_MARK.none
   if (isAlone) run.body = ALONE_BODY
 }
 
-/** The error of a run of which it is not known how its latest attempt ended. */
+/** Encodes the error for an attempt whose outcome is unknown. */
 export function lostError(why: string): Uint8Array {
   return bodyOf({ name: 'AttemptLost', message: bothEnds(why, WHY_BYTES_MAX), code: CODE })
 }
 
 export const DISCONNECTED = 'the worker disconnected while this attempt was running'
 
-/** The latest attempt was lost with a connection, so it is no evidence of a crash. */
+/** Returns true if the latest attempt was lost to a disconnect, which is no evidence of a crash. */
 export function wasDisconnected({ body }: LiveRun): boolean {
   return Buffer.compare(body, lostError(DISCONNECTED)) === 0
 }
 
-/** The next crash counts against the run. */
+/** Returns true if the next crash would be blamed on the run. */
 export function isMarked({ isFenced, fence }: LiveRun): boolean {
   return !isFenced && fence === CRASH_MARK.isolated
 }
 
-/** It is not known how its latest attempt ended. */
+/** Returns true if the outcome of the run's latest attempt is unknown. */
 export function wasLost({ body }: LiveRun): boolean {
   return body.length > 0 && nameOf(body) !== undefined
 }
 
-/** The same, and the attempt had begun alone. One that was given back has the error of its start still. */
+/**
+ * Returns true if the latest attempt was lost in quarantine. A requeued attempt does not count, and still has the error
+ * written at its start.
+ */
 export function wasLostAlone(run: LiveRun): boolean {
   if (!isMarked(run) || run.body.length === 0) return false
   const name = nameOf(run.body)
   return name !== undefined && name !== ALONE
 }
 
-/** Its latest attempt has done a step: so it is not what kills each process at the same point. */
+/**
+ * Returns true if the latest attempt completed a step, which shows that the run does not always crash at the same
+ * point.
+ */
 export function gotFurther({ steps, startedAt }: LiveRun): boolean {
   for (const { kind, state, at } of steps?.values() ?? [])
     if (state === 'done' && at >= startedAt && kind !== 'begin' && kind !== 'message' && kind !== 'child')
@@ -68,7 +76,7 @@ export function gotFurther({ steps, startedAt }: LiveRun): boolean {
   return false
 }
 
-/** Marks a run that is not begun again; returns its error. */
+/** Marks the run as poison, so that it is not retried, and returns its error. */
 export function setAside(run: LiveRun, id: string): Uint8Array {
   run.fence = CRASH_MARK.poison
   const { message: why } = JSON.parse(Buffer.from(run.body).toString()) as WireError
@@ -81,8 +89,8 @@ export function isSetAside({ isFenced, fence }: LiveRun): boolean {
 }
 
 /**
- * How long a run is kept apart from others, ms, if its process died when it had run for `ranMs`: a run that kills its process does so
- * after about as long each time. After a long one others would wait too long.
+ * Returns how long to isolate a run whose process crashed after `ranMs`. A poison run tends to crash after about the
+ * same time in each attempt. Long runs get a short fixed period, because other quarantined runs would wait too long.
  */
 export function quarantineMs(ranMs: number): number {
   return ranMs > LONG_MS ? LONG_TRIAL_MS : TRIAL_MS_MIN + Math.max(0, ranMs) * TRIAL_SHARE
@@ -97,10 +105,10 @@ function bodyOf(error: WireError): Uint8Array {
   return Buffer.from(errorText(error))
 }
 
-/** Undefined: another error, or a result. */
+/** Returns the name of an ATTEMPT_LOST error, or undefined if the body is a result or any other error. */
 function nameOf(body: Uint8Array): string | undefined {
   const text = Buffer.from(body.buffer, body.byteOffset, body.length)
-  // Results and errors of handlers may be large, and are not read.
+  // Avoid parsing the results and errors of handlers, which may be large.
   if (body.length > BYTES_MAX || !text.includes(`"${CODE}"`)) return undefined
   try {
     const { name, code } = JSON.parse(text.toString()) as Partial<WireError>
@@ -111,6 +119,6 @@ function nameOf(body: Uint8Array): string | undefined {
 }
 
 const BYTES_MAX = 1024
-/** How a worker died is text of users. */
+/** The cause of a crash is truncated, because it can contain arbitrary output from user code. */
 const WHY_BYTES_MAX = 800
 const ASIDE_WHY_BYTES_MAX = 300

@@ -1,16 +1,20 @@
 /**
- * The occurrences of tasks with an extended schedule: calendars, skips, an RRULE or Quartz day syntax (model/task/compatibility-codec.ts).
+ * Computes the occurrences of tasks with an extended schedule: calendars, skips, an RRULE or Quartz day syntax
+ * (model/task/compatibility-codec.ts).
  *
- * The stored `next` of a record only grows, and a calendar may change at any time. So here `next` is when to look at the task again, and
- * what is due then is computed from the latest instant that is dealt with. No record is written when a calendar changes.
+ * A record's stored `next` can only increase, but a calendar can change at any time. For these tasks, `next` is
+ * therefore the time of the next check, and due occurrences are computed from the last processed one. Changing a
+ * calendar writes no task records.
  *
- * What holds, what would break it, and what prevents that:
- * 1. No instant runs that the calendars of its node close. A node that has just started knows none: its tasks wait until it does. So do
- *    those whose calendar is missing.
- * 2. No instant is lost that a calendar opens later. Its `next` could lie behind it: so a task is looked at at each of its own instants,
- *    closed or not, and one that moves instants also in between.
- * 3. Nothing is caught up in closed time. The node was down until a holiday: the instant stays owed, and `misfire` decides once it is over.
- * 4. Data from versions before 0.3.0 can contain a run of the placeholder interval. That run executes only if its time is an occurrence.
+ * Invariants:
+ * 1. An occurrence that the node's calendars exclude never runs. A task waits while its calendar is missing or not yet
+ *    loaded.
+ * 2. An occurrence is not lost if a calendar later allows it. To keep `next` from passing it, a task is checked even at
+ *    excluded occurrences. A task that moves excluded occurrences is also checked in between.
+ * 3. Nothing is caught up during excluded time. If a node comes back on a holiday, the occurrence stays pending, and
+ *    `misfire` applies after the holiday.
+ * 4. Data from versions before 0.3.0 can contain a run of the placeholder interval. That run executes only if its time
+ *    is an occurrence.
  */
 
 import type { Definition } from '../../model/task/definition.ts'
@@ -26,15 +30,15 @@ import { maxOf, passOver } from '../../model/task/transitions.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import { isEarly, type LiveRecord, type LiveRun } from './live-run.ts'
 
-/** What this node knows of the mesh's calendars. */
+/** This node's cache of the mesh's calendars. */
 export interface NodeCalendars {
-  /** Undefined: it has not heard of them yet, and asks from now on. */
+  /** Returns the calendars. If they are not loaded yet, returns undefined and starts fetching them. */
   known(): CalendarsByName | undefined
-  /** Asks their owner now. Rejects if that does not answer, and none are known. */
+  /** Fetches the calendars from their owner. Rejects if the owner does not respond and nothing is cached. */
   refresh(): Promise<void>
-  /** Calls it once they are known. */
+  /** Calls `act` once the calendars are loaded. */
   whenKnown(act: () => void): void
-  /** A task is due whose calendar is not there. */
+  /** Reports that a due task refers to a calendar that does not exist. */
   missing(name: string, task: string): void
 }
 
@@ -42,34 +46,40 @@ interface ExceptionParts {
   readonly store: TaskStore<LiveRun>
   readonly calendars: NodeCalendars
   readonly zones: Zones | undefined
-  /** Epoch ms with a fraction. */
+  /** Returns the current time in fractional epoch ms. */
   readonly now: () => number
-  /** Without calendars and skips. */
+  /** Returns the task's recurrence before calendars and skips are applied. */
   readonly own: (definition: Definition) => Recurrence
   readonly settle: (record: LiveRecord) => void
-  /** The times of the record have changed, and no run has opened. `passed`: instants that are worth a line in its history. */
+  /**
+   * Called when the schedule advanced without opening a run. `passed` describes excluded occurrences to record in the
+   * history.
+   */
   readonly looked: (record: LiveRecord, passed: Missed | undefined) => void
-  /** The run never begins; `why`, for people. */
+  /** Ends a run as skipped before it starts. `why` is shown to users. */
   readonly leaveOut: (run: LiveRun, why: string, code?: 'calendar' | 'skip') => void
-  /** The run was made for a message, and the next instant is another one now. */
+  /** Moves a run that was created early to hold a message, because the task's next occurrence has changed. */
   readonly moveEarly: (run: LiveRun) => void
 }
 
-/** The part of a record that its instants follow from. */
+/** The fields of a record that determine its occurrences. */
 export type TaskTimes = Pick<LiveRecord, 'definition' | 'next' | 'lastAt' | 'closed'>
 
-/** Between two looks at a task whose instants are closed, at least, ms. Less: more writes in the night. */
+/** The minimum interval between checks of a task during excluded time. Each check costs a write. */
 const LOOK_MS = 10_000
-/** Between two looks at a task that moves instants: a quarter of the time to its next one, within these, ms. */
+/**
+ * Bounds the check interval of a task that moves excluded occurrences. The interval is a quarter of the time to the
+ * next occurrence.
+ */
 const MOVING_MS = { least: 300_000, most: 6 * 3_600_000 }
-/** Instants that are left out get a line in the history this often at most, ms. */
+/** Consecutive excluded occurrences get a history entry at most this often. */
 const NOTED_MS = 3_600_000
 const NO_CALENDARS: CalendarsByName = new Map()
 
 export class TaskExceptions {
   readonly #parts: ExceptionParts
   readonly calendars: NodeCalendars
-  /** Due, while no calendars are known. */
+  /** Due records that are waiting for the calendars to load. */
   readonly #waiting = new Set<LiveRecord>()
   readonly #made = new WeakMap<Definition, readonly [CalendarsByName, Exceptions]>()
 
@@ -78,7 +88,7 @@ export class TaskExceptions {
     this.calendars = parts.calendars
   }
 
-  /** Undefined: a calendar of the task is not known here, or not there. */
+  /** Returns the task's calendar and skip rules, or undefined if one of its calendars is missing or not loaded. */
   of(definition: Definition): Exceptions | undefined {
     const schedule = scheduleOf(definition)
     const calendars = this.#calendarsFor(definition)
@@ -94,12 +104,12 @@ export class TaskExceptions {
     return calendarsOf(schedule).length === 0 ? NO_CALENDARS : this.calendars.known()
   }
 
-  /** The instants that are run; without calendars the task's own. */
+  /** Returns the recurrence with calendars and skips applied, or the base recurrence if a calendar is unavailable. */
   recurrence(times: TaskTimes): Recurrence {
     return this.of(times.definition)?.recurrence(ranAt(times)) ?? this.#parts.own(times.definition)
   }
 
-  /** The next instant that is run, which may be past; NEVER: there is none, as far as is known. */
+  /** Returns the next occurrence to run, which may be in the past, or NEVER if none is known. */
   upcoming(times: TaskTimes): number {
     const { definition, next, lastAt } = times
     const exceptions = this.of(definition)
@@ -111,27 +121,30 @@ export class TaskExceptions {
     return exceptions.recurrence(ranAt(times)).next(doneUpTo(times)) ?? NEVER
   }
 
-  /** The same as it is told: not before the task is looked at. */
+  /** Returns the next run time to show to users, which is never earlier than the task's next check. */
   nextRunAt(times: TaskTimes): number {
     return Math.max(this.upcoming(times), times.next)
   }
 
-  /** Resolves once the calendars are known here, or can't be for now. */
+  /** Resolves when the calendars are loaded or the fetch has failed. */
   async learn(): Promise<void> {
     if (this.calendars.known() === undefined) await this.calendars.refresh().catch(() => undefined)
   }
 
-  /** The record has a new version, whose instants are those after `since`. */
+  /** Initializes a new version of the task, whose occurrences start after `since`. */
   begin(record: LiveRecord, since: number): void {
     const { definition, next } = record
     if (next === NEVER || isFromCompletion(scheduleOf(definition))) return
-    // It is true of the new version, and unlike `lastAt` no user sees it.
+    // `closed` holds the version's starting point because, unlike `lastAt`, it is not visible to users.
     record.closed = Math.min(since, next - 1)
     if (scheduleOf(definition).otherwise !== undefined)
       record.next = Math.min(next, this.lookAfter(record, doneUpTo(record)))
   }
 
-  /** When to look at the task again, once all up to `after` is dealt with; NEVER: it has no further instant. */
+  /**
+   * Returns when to check the task next, given that occurrences up to `after` are processed. Returns NEVER if none
+   * remain.
+   */
   lookAfter(times: TaskTimes, after: number): number {
     const { definition } = times
     const { otherwise } = scheduleOf(definition)
@@ -141,7 +154,7 @@ export class TaskExceptions {
     const own = this.#parts.own(definition)
     const ownNext = own.next(after) ?? NEVER
     const next = exceptions.recurrence(ranAt(times)).next(after) ?? NEVER
-    // Its last instants have been moved before this one.
+    // With `otherwise: 'previous'`, the final occurrences may have been moved to before `after`.
     const isOver =
       ownNext === NEVER || (otherwise === 'previous' && own.next(after + MOVE_MS_MAX) === undefined)
     if (next === NEVER && isOver) return NEVER
@@ -149,12 +162,15 @@ export class TaskExceptions {
     return otherwise === undefined ? at : Math.min(at, now + pauseBefore(at - now))
   }
 
-  /** A record has come into memory: should this node take it over, it has the calendars by then. */
+  /** Starts fetching a loaded record's calendars, so that they are ready if this node takes the task over. */
   prepare({ definition }: LiveRecord): void {
     this.#calendarsFor(definition)
   }
 
-  /** Brings the times of a record that this node owns up to date. True: nothing more is to be done with it for now. */
+  /**
+   * Updates the schedule position of a record that this node owns. Returns true if the lifecycle must not process the
+   * record now.
+   */
   holds(record: LiveRecord, now: number): boolean {
     this.#leaveOutSkipped(record)
     if (record.gone) return true
@@ -212,7 +228,10 @@ export class TaskExceptions {
       )
   }
 
-  /** Its `next` has come. True: that is an instant now, which is to be run. Else it is when to look again. */
+  /**
+   * Checks a task whose `next` time has arrived. If an occurrence is due, sets `next` to it and returns true.
+   * Otherwise, sets `next` to the next check.
+   */
   isDue(record: LiveRecord, exactly: number): boolean {
     const now = Math.floor(exactly)
     const { definition } = record
@@ -226,7 +245,8 @@ export class TaskExceptions {
     }
     const due = this.upcoming(record)
     if (due > now && isFromCompletion(schedule)) {
-      // Its instant is its `next`, which is put off little by little, and not past one that is skipped.
+      // For this schedule, `next` is the occurrence itself. Postpone it in small increments, and never past a skipped
+      // occurrence.
       const opensAt = exceptions.opensAt(record.next)
       const isSkipped = (exceptions.skipAt(opensAt)?.to ?? NEVER) <= now
       const at = isSkipped ? due : Math.min(due, now + LOOK_MS, opensAt > now ? opensAt : NEVER)
@@ -240,7 +260,7 @@ export class TaskExceptions {
     return true
   }
 
-  /** No instant up to now is run. */
+  /** Skips all occurrences up to `now`, because they are excluded. */
   #leaveOut(record: LiveRecord, exceptions: Exceptions, now: number): false {
     const { definition, lastAt } = record
     const isMoved = scheduleOf(definition).otherwise !== undefined
@@ -266,7 +286,7 @@ export class TaskExceptions {
     return false
   }
 
-  /** The instant of the run that a message is kept for. */
+  /** Returns the scheduled time for a run that is created early to hold a message. */
   earlyAt(record: LiveRecord): number {
     const at = this.nextRunAt(record)
     return at === NEVER ? record.nextAt : at
@@ -277,7 +297,7 @@ export class TaskExceptions {
     if (early !== undefined && early.instant !== this.earlyAt(record)) this.#parts.moveEarly(early)
   }
 
-  /** The instants that a pause has let pass, which are dealt with from now on. */
+  /** Skips the occurrences that passed while the task was paused, and returns their span. */
   passPause(record: LiveRecord, now: number): Omit<Missed, 'why'> | undefined {
     const recurrence = this.recurrence(record)
     const first = recurrence.next(doneUpTo(record)) ?? NEVER
@@ -292,7 +312,9 @@ function scheduleOf({ schedule }: Definition): RecurringSchedule {
   return schedule as RecurringSchedule
 }
 
-/** An owner that had not heard of a skip has opened its run, which is not to get a first attempt. */
+/**
+ * Returns true if the run must not start, because an owner opened it without knowing that its occurrence was skipped.
+ */
 export function wasSkipped({ record, instant, version, manual, retryRound, steps }: LiveRun): boolean {
   if (
     version === undefined ||
@@ -311,25 +333,28 @@ export function isFromCompletion(schedule: RecurringSchedule): boolean {
   return schedule.kind === 'every' && schedule.from === 'completion'
 }
 
-/** All instants up to this one are dealt with. Only of an extended schedule does `closed` say where its version begins. */
+/**
+ * Returns the time up to which all occurrences are processed. `closed` marks the start of the version only for extended
+ * schedules.
+ */
 export function doneUpTo({ definition, next, lastAt, closed }: TaskTimes): number {
   if (!definition.hasExtendedSchedule) return Math.max(lastAt, next - 1)
   return Math.max(lastAt, closed === NOT_YET ? Math.min(Math.floor(definition.madeAt), next - 1) : closed)
 }
 
-/** The schedule as lists show it. */
+/** Returns the schedule as shown in task lists, without the skips that have passed. */
 export function withoutPastSkips(times: TaskTimes): RecurringSchedule {
   const { skips: all, ...schedule } = scheduleOf(times.definition)
   const skips = all?.filter(({ to }) => to > doneUpTo(times)) ?? []
   return skips.length === 0 ? schedule : { ...schedule, skips }
 }
 
-/** The latest instant of this schedule that was reached. */
+/** Returns the latest occurrence reached under the current version of the schedule. */
 function ranAt({ lastAt, closed }: TaskTimes): number | undefined {
   return lastAt > NOT_YET && lastAt >= closed ? lastAt : undefined
 }
 
-/** The run that was opened last, if nobody has it yet. */
+/** Returns the most recently opened run, if it has not been offered to a worker yet. */
 function unstartedOf(record: LiveRecord): LiveRun | undefined {
   const run = record.runs.find(({ instant, manual }) => instant === record.lastAt && !manual)
   return run?.state === 'queued' && run.attempt === 0 && run.place === 'idle' && record.isOpen(run)
@@ -341,7 +366,10 @@ function pauseBefore(ms: number): number {
   return Math.floor(Math.min(MOVING_MS.most, Math.max(MOVING_MS.least, ms / 4)))
 }
 
-/** What counts from an end has no instants to choose from: it comes once it may, and a skip is as a run that took no time. */
+/**
+ * Returns the next run time of an interval that counts from completion. Such a task has no fixed occurrences, so it
+ * runs as soon as its calendars allow. A skip counts as a run that took no time.
+ */
 function afterCompletion(exceptions: Exceptions, schedule: RecurringSchedule, next: number): number {
   const everyMs = schedule.kind === 'every' ? schedule.everyMs : 0
   let at = exceptions.opensAt(next)

@@ -1,7 +1,7 @@
 /**
- * Held outcomes: attempts that end just after this node has slept. Others may have begun their runs again meanwhile, which is heard in a
- * moment; until then it is not known whether these ends count. The end of an older attempt would win over a newer one that runs, as a
- * completion does (model/task/merge.ts), so it must not be written at all.
+ * Delays the outcomes of attempts that end just after this node resumes from suspension. Another node may have
+ * restarted those runs in the meantime, so the outcomes wait until this node has contacted its peers. A stale outcome
+ * must not be written, because an ended run wins the merge against a newer running attempt (model/task/merge.ts).
  */
 
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
@@ -12,7 +12,7 @@ import type { LiveRun } from './live-run.ts'
 interface HeldOutcomesParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
   readonly isInDoubt: (range: number) => boolean
-  /** `attempt`: the one that ended so. */
+  /** Called with a held outcome once ownership is known. `attempt` is the number of the attempt that produced it. */
   readonly known: (run: LiveRun, attempt: number, outcome: OutcomeMessage) => void
 }
 
@@ -21,7 +21,7 @@ interface Held {
   readonly outcome: OutcomeMessage
 }
 
-/** Between two looks, ms: doubts that no event ends are over after a while. */
+/** Held outcomes are also polled, because uncertainty about ownership can expire without an event. */
 const LOOK_MS = 500
 
 export class HeldOutcomes {
@@ -38,16 +38,16 @@ export class HeldOutcomes {
     return this.#held.size > 0 && this.#held.has(run)
   }
 
-  /** Ends of runs of the range are held. */
+  /** Returns true if any run in the range has a held outcome. */
   hasSome(range: number): boolean {
     for (const { record } of this.#held.keys()) if (record.range === range) return true
     return false
   }
 
-  /** False: nothing is in doubt. */
+  /** Holds the outcome if ownership of the run's range is uncertain. Otherwise, returns false. */
   hold(run: LiveRun, outcome: OutcomeMessage): boolean {
     if (!this.#parts.isInDoubt(run.record.range)) return false
-    // Its bytes are of a message that is over with this turn.
+    // Copy the bytes, because the message buffer is valid only for this turn.
     const followUps = outcome.followUps.map(each => each.slice())
     const kept = { ...outcome, body: outcome.body.slice(), followUps }
     this.#held.set(run, { attempt: run.attempt, outcome: kept })
@@ -55,7 +55,7 @@ export class HeldOutcomes {
     return true
   }
 
-  /** This node may have heard from the others. */
+  /** Releases the outcomes of ranges whose ownership is now known. */
   settle(): void {
     if (this.#held.size === 0) return
     for (const [run, { attempt, outcome }] of [...this.#held]) {

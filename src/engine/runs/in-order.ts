@@ -1,16 +1,19 @@
 /**
- * Strict order: of the tasks of a handler and a tenant with `inOrder` one goes on at a time, the oldest first. It has its turn from its first
- * attempt until it has ended for good, also while it waits for its next attempt. All of them lie in one range (model/task/ids.ts).
+ * FIFO execution. The `inOrder` tasks of one handler and tenant form a sequence and run one at a time, oldest first. A
+ * task is active from its first attempt until it ends permanently, including while it waits for a retry. All tasks of a
+ * sequence are in the same range (model/task/ids.ts).
  *
- * Invariant: a task begins only after all that come before it have ended, as far as the owner of the range knows. So
- * - a turn is given at the end of the engine's turn: tasks that come together, as after a takeover, are compared first;
- * - none is given before the due index of the range has been read up to that instant;
- * - a task keeps its place in the index while it waits for a retry (TaskRecord.dueAt), and so after a restart;
- * - a task that was due stays due when the clock is set back (order-horizon.ts).
+ * Invariant: a task starts only after every predecessor known to the range's owner has ended. Four rules ensure this:
+ * - Tasks are activated at the end of the engine's turn, so tasks that arrive together, as after a takeover, are sorted
+ *   first.
+ * - A task is not activated until the range's due index has been read up to the task's due time.
+ * - A task keeps its index position while it waits for a retry (TaskRecord.dueAt), so the order survives a restart.
+ * - A due task stays due when the clock is set back (order-horizon.ts).
  *
- * The backfills of a task are a sequence, too: in the order of their instants, and several may have a turn at a time.
+ * The backfills of a task also form a sequence. They are ordered by occurrence, and several can be active concurrently.
  *
- * Of a task that waits, or sleeps for long in its turn, the id is in memory. The task itself may leave it, and is read again in time.
+ * For a task that is waiting or in a long sleep, only the ID must stay in memory. The record may be evicted and
+ * reloaded.
  */
 
 import { EarliestTimer } from '../../lib/earliest-timer.ts'
@@ -29,56 +32,58 @@ interface OrderedTasksParts {
   readonly horizon: OrderHorizon
   readonly store: Pick<TaskStore<LiveRun>, 'peek' | 'rangeOf' | 'loadForEngine' | 'release'>
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer'>
-  /** Epoch ms. */
+  /** Returns the current time in epoch ms. */
   readonly now: () => number
   readonly isRead: DueLoader<LiveRun>['isRead']
   readonly dispatcher: () => Pick<RunDispatcher<LiveRun>, 'hold' | 'release'>
-  /** Takes up a record whose turn has come. */
+  /** Passes a newly active record to the run lifecycle. */
   readonly adopt: (record: LiveRecord) => void
-  /** Something was read: the turn must be ended. */
+  /** Schedules a flush after records have been loaded. */
   readonly requestTurnEnd: () => void
   readonly failed: (error: unknown) => void
 }
 
-/** A task that waits. */
+/** A task's position in its sequence. */
 interface Place {
   readonly id: string
-  /** Epoch ms: when it was due, or accepted if that was later; 0: it has begun before. */
+  /**
+   * When the task became due or was accepted, whichever is later, in epoch ms. Zero if the task has already started.
+   */
   readonly at: number
-  /** The stamp of its definition: of tasks that are due at once the one that was accepted first is first. */
+  /** The definition's timestamp. Among tasks with the same due time, the one accepted first runs first. */
   readonly stamp: number
-  /** The name under which it waits for a worker. */
+  /** The name of the task's dispatcher queue. */
   readonly queue: string
-  /** It begins once fewer than so many have a turn. */
+  /** The task can start when fewer than this many tasks of its sequence are active. */
   readonly width: number
 }
 
 interface Sequence {
   readonly key: string
   readonly range: number
-  /** Whose turn it is. */
+  /** The IDs of the active tasks. */
   readonly current: string[]
   readonly waiting: Map<string, Place>
-  /** With places that are left since. */
+  /** The waiting tasks in execution order. May contain stale entries that are no longer in `waiting`. */
   readonly order: Heap<Place>
-  /** Delayed tasks in the sequence whose time has come. */
+  /** The IDs of delayed tasks that have become due. */
   readonly reached: Set<string>
 }
 
-/** It has the turn, and has left memory. */
+/** An active task that was evicted from memory while it sleeps. */
 interface Sleeper {
   readonly id: string
   readonly sequence: Sequence
-  /** When it goes on, epoch ms. */
+  /** When the task resumes, in epoch ms. */
   readonly at: number
 }
 
 export class OrderedTasks {
   readonly #parts: OrderedTasksParts
-  /** By handler and tenant. */
+  /** The sequences, keyed by handler and tenant. */
   readonly #all = new Map<string, Sequence>()
   readonly #ranges = new Map<number, Set<Sequence>>()
-  /** A turn may be given. */
+  /** The sequences that may be able to activate a task. */
   #free = new Set<Sequence>()
   readonly #sleepers = new Heap<Sleeper>([], (a, b) => a.at - b.at)
   readonly #earliestTimer: EarliestTimer
@@ -93,22 +98,28 @@ export class OrderedTasks {
     this.#earliestTimer.cancel()
   }
 
-  /** Tasks that wait for others. */
+  /** The number of tasks that are waiting for predecessors. */
   get waiting(): number {
     return this.#waiting
   }
 
-  /** Those of a handler and a tenant. */
+  /** Counts the waiting tasks of one handler and tenant. */
   waitingOf(name: string, tenant: string): number {
     return this.#all.get(keyOf({ name, tenant, policy: DEFAULT_POLICY }))?.waiting.size ?? 0
   }
 
-  /** A task of the sequence that is accepted now gets a greater stamp: the clock of an earlier owner may have been ahead. */
+  /**
+   * Returns the timestamp that a new task in the sequence must exceed. An earlier owner's clock may have been ahead of
+   * this one.
+   */
   stampOf(definition: Definition): number {
     return this.#parts.horizon.stampOf(this.#parts.store.rangeOf(definition.id))
   }
 
-  /** The time by which the task is judged due: `now`, or its due time if the clock was set back since then. */
+  /**
+   * Returns the time to use for the task's due check: `now`, or the task's due time if the clock was set back after it
+   * became due.
+   */
   timeFor({ id, definition, nextAt }: LiveRecord, now: number): number {
     if (nextAt <= now || nextAt === NEVER) return now
     return isImmediate(definition) || this.#all.get(keyOf(definition))?.reached.has(id) === true
@@ -116,7 +127,7 @@ export class OrderedTasks {
       : now
   }
 
-  /** False: others come first, and the record is adopted again when they have ended. */
+  /** Returns false if the task must wait for predecessors. The record is adopted again when they have ended. */
   admits(record: LiveRecord, now: number): boolean {
     this.#parts.horizon.observe(record)
     if (!isDue(record, this.timeFor(record, now))) {
@@ -135,7 +146,7 @@ export class OrderedTasks {
     return false
   }
 
-  /** The record waits for others: it may leave memory. */
+  /** Returns true if the task is waiting for predecessors, in which case its record may be evicted. */
   isWaiting(record: LiveRecord): boolean {
     return this.#all.get(keyOf(record.definition))?.waiting.has(record.id) === true
   }
@@ -144,18 +155,18 @@ export class OrderedTasks {
     return this.#all.get(keyOf(record.definition))?.current.includes(record.id) === true
   }
 
-  /** Whom the task waits for; undefined: for none. */
+  /** Returns the ID of the active task that blocks this task, if any. */
   before(record: LiveRecord): string | undefined {
     return this.isWaiting(record) ? this.#all.get(keyOf(record.definition))?.current[0] : undefined
   }
 
-  /** The record has ended, is not due any more, or is about to have another handler or tenant. */
+  /** Removes a task from its sequence, because it has ended, is no longer due, or is changing its handler or tenant. */
   left(record: LiveRecord): void {
     const sequence = this.#all.get(keyOf(record.definition))
     if (sequence !== undefined) this.#left(sequence, record.id)
   }
 
-  /** When the first sleeping task that has left memory continues, epoch ms. */
+  /** When the next evicted sleeping task resumes, in epoch ms. */
   get nextWakeAt(): number {
     return this.#sleepers.peek()?.at ?? Number.POSITIVE_INFINITY
   }
@@ -164,7 +175,7 @@ export class OrderedTasks {
     this.#setWake()
   }
 
-  /** A record that has the turn has left memory, and goes on at that instant. */
+  /** Schedules an evicted active task to be reloaded at time `at`. */
   sleeps(record: LiveRecord, at: number): void {
     const sequence = this.#all.get(keyOf(record.definition))
     if (sequence === undefined) return
@@ -172,7 +183,7 @@ export class OrderedTasks {
     this.#setWake()
   }
 
-  /** Another node owns the range now. */
+  /** Discards the sequences of a range that this node no longer owns. */
   released(range: number): void {
     for (const sequence of this.#ranges.get(range) ?? []) {
       for (const id of [...sequence.waiting.keys()]) this.#take(sequence, id)
@@ -182,19 +193,19 @@ export class OrderedTasks {
     this.#ranges.delete(range)
   }
 
-  /** The end of a turn: gives turns to those who come next. */
+  /** Activates the next task of each sequence that has capacity. Called at the end of each turn. */
   next(): void {
     if (this.#free.size === 0) return
     const { store, isRead, adopt, horizon } = this.#parts
     const toRead = new Map<string, Sequence>()
     const notRead = new Set<Sequence>()
-    // A task that is given the turn may end at once, which makes its sequence free again while this loop runs.
+    // An activated task may end immediately, which adds its sequence back to the set during this loop.
     for (const sequence of this.#free) {
       this.#free.delete(sequence)
       const first = firstOf(sequence)
       if (first === undefined && sequence.current.length === 0) this.#forget(sequence)
       if (first === undefined || sequence.current.length >= first.width) continue
-      // The clock may have been set back since.
+      // Cap the time at the loader's reach, because the clock may have been set back since the task became due.
       if (!isRead(sequence.range, Math.min(first.at, horizon.reach)) || !horizon.isScanned(sequence.range)) {
         notRead.add(sequence)
         continue
@@ -277,7 +288,8 @@ export class OrderedTasks {
     const place = { id, at: placeAt(record), stamp: hlc, queue: definition.queue, width }
     if (nextAt <= now && !isImmediate(definition)) {
       sequence.reached.add(id)
-      // Stamps run ahead of a clock that was set back. A delayed task with such a stamp joins the end of the sequence.
+      // After the clock is set back, timestamps lie in the future. A delayed task with such a timestamp goes to the end
+      // of the sequence.
       if (place.at > now + CLOCKS_APART_MS) {
         place.stamp = horizon.stampOf(range) + 1
         place.at = place.stamp / 1000
@@ -299,7 +311,7 @@ export class OrderedTasks {
       this.#free.add(sequence)
   }
 
-  /** It waits no longer. */
+  /** Removes the task from the sequence's waiting list. */
   #take(sequence: Sequence, id: string): void {
     const place = sequence.waiting.get(id)
     if (place === undefined) return
@@ -309,10 +321,10 @@ export class OrderedTasks {
   }
 }
 
-/** Timers are not longer than this, ms: clocks are set, and machines sleep. */
+/** Caps the wake-up timer, because the clock may be changed or the machine suspended. */
 const WAKE_MS_MAX = 60_000
 
-/** It waits for its turn, or has it. */
+/** Returns true if the task belongs in its sequence, as either a waiting or an active task. */
 export function isDue(record: LiveRecord, now: number): boolean {
   return !record.gone && (openRunOf(record) !== undefined || (!record.paused && record.nextAt <= now))
 }
@@ -323,10 +335,10 @@ function openRunOf(record: LiveRecord): LiveRun | undefined {
 
 function placeAt(record: LiveRecord): number {
   const run = openRunOf(record)
-  // It had its turn before this node knew of it: others may have come before it since, resumed or tried again by hand.
+  // A task that has already started stays first, even if an older task was resumed or retried manually since.
   if (run !== undefined && (run.roundAttempts > 0 || (run.steps?.enteredAt ?? 0) > 0)) return 0
   if (record.definition.policy.backfill !== undefined) return record.definition.at
-  // A run by hand has an instant of its own.
+  // A manually triggered run has its own scheduled time.
   return Math.max(run?.instant ?? record.nextAt, record.hlc / 1000)
 }
 

@@ -1,7 +1,8 @@
 /**
- * Attempts whose start is not journaled yet. A short one ends without that; one that takes longer than others do at the moment is
- * written, so that a handler that kills its process runs out of attempts, and the next owner knows of it. Under load all
- * attempts take longer, and to write each of them would add to it.
+ * Delays journaling the start of an attempt, so that short attempts never need that write. A longer attempt is
+ * journaled, which informs the next owner and makes a handler that crashes its process run out of attempts. The delay
+ * follows the typical attempt duration, because all attempts slow down under load and journaling them would add more
+ * load.
  */
 
 import { Deque } from '../../lib/deque.ts'
@@ -9,28 +10,34 @@ import type { Clock, Timer } from '../../ports/clock.ts'
 import type { LiveRun } from './live-run.ts'
 
 export interface LazyStartsOptions {
-  /** An attempt is journaled once it has run this long, ms; if others take long as well, after `lazyStartMsMax`. */
+  /**
+   * The minimum delay before an attempt's start is journaled. The delay grows up to `lazyStartMsMax` when attempts are
+   * generally slow.
+   */
   readonly lazyStartMs: number
   readonly lazyStartMsMax: number
 }
 
 type StartsClock = Pick<Clock, 'monotonic' | 'setTimer'>
 
-/** An attempt is long if it takes this many times as long as others. */
+/** An attempt is journaled once it has run this many times longer than average. */
 const TIMES = 4
-/** Weight of one attempt in how long they take. */
+/** The weight of one attempt in the moving average of durations. */
 const SHARE = 1 / 16
 
 export class LazyStarts {
   readonly #options: LazyStartsOptions
   readonly #clock: StartsClock
   readonly #write: (runs: readonly LiveRun[]) => void
-  /** In the order in which they were handed out. */
+  /** The tracked runs, in dispatch order. */
   readonly #runs = new Deque<LiveRun>()
-  /** When each was handed out: it may be given back, and handed out again. */
+  /**
+   * The dispatch time of each entry in `#runs`. It identifies the attempt, because a run can be requeued and dispatched
+   * again.
+   */
   readonly #times = new Deque<number>()
   #timer: Timer | undefined
-  /** How long attempts take, without the long ones, ms. */
+  /** The moving average of attempt durations, excluding long attempts. */
   #tookMs = 0
 
   constructor(options: LazyStartsOptions, clock: StartsClock, write: (runs: readonly LiveRun[]) => void) {
@@ -51,11 +58,11 @@ export class LazyStarts {
     this.#arm()
   }
 
-  /** An attempt has ended. */
+  /** Updates the average duration when an attempt ends. */
   ended(run: LiveRun): void {
     const tookMs = this.#clock.monotonic() - run.handedAt
     if (tookMs <= this.#options.lazyStartMsMax) this.#tookMs += (tookMs - this.#tookMs) * SHARE
-    // Most end in the order in which they began: what is let go now dies young.
+    // Most attempts end in start order. Releasing the run now lets V8 collect it in the young generation.
     if (this.#runs.peek() !== run) return
     this.#runs.shift()
     this.#times.shift()
@@ -79,7 +86,7 @@ export class LazyStarts {
     this.#arm()
   }
 
-  /** Takes all out up to the first that runs and was handed out later than that; returns those that run. */
+  /** Removes the entries dispatched up to the given time, and returns the runs that are still running. */
   #takeUntil(monotonic: number): LiveRun[] {
     const runs: LiveRun[] = []
     for (let run = this.#runs.peek(); run !== undefined; run = this.#runs.peek()) {

@@ -1,6 +1,4 @@
-/**
- * A run in memory: what is kept of it (task/record), and where it is on its way through the dispatcher.
- */
+/** A run in memory: the persisted `Run` fields plus the run's dispatch state. */
 
 import { NEVER, Run, type TaskRecord } from '../../model/task/record.ts'
 import type { DueRun } from '../dispatch/due-run.ts'
@@ -14,25 +12,25 @@ export class LiveRun extends Run implements DueRun {
   handle = 0
   queue: DueRun['queue'] = undefined
   queuedFor: string | undefined = undefined
-  /** Attempts that the journal knows of; behind `attempt` until the next lazy write. */
+  /** The number of attempts in the journal. It lags behind `attempt` until the delayed start is written. */
   journaledAttempts = 0
-  /** The fence of the attempt that was handed to a worker last. */
+  /** The fencing token of the most recently dispatched attempt. */
   handedFence: number
-  /** Attempts that had begun by then, with it. */
+  /** The value of `startCount` when the latest attempt was dispatched. */
   handedBegun = 0
-  /** `n` when the attempt was handed out. A different `n` means that the state was written or merged since. */
+  /** The change number `n` at dispatch. A different `n` means that the state has been written or merged since. */
   handedN = 0
-  /** When its attempt was handed to a worker, monotonic ms. */
+  /** When the latest attempt was dispatched, in monotonic ms. */
   handedAt = 0
   /**
-   * A process has died while this run was in it, or may have. `written`: its start is committed before it begins. `alone`: and no
-   * other such run begins meanwhile (quarantine.ts).
+   * How to start a run that may have crashed a process. With `written`, the start is committed before the handler runs.
+   * With `alone`, the run is also quarantined, so that no other suspect runs concurrently (quarantine.ts).
    */
   precaution: 'none' | 'written' | 'alone' = 'none'
   by: DueRun['by'] = undefined
-  /** Notes of it so far; undefined: there are none. */
+  /** The attempts and log lines collected so far, if any. */
   notes: OpenNotes | undefined = undefined
-  /** Latest progress, JSON. */
+  /** The latest reported progress, as JSON. */
   progress: string | undefined = undefined
 
   constructor(record: LiveRecord, instant: number, manual: boolean) {
@@ -41,12 +39,12 @@ export class LiveRun extends Run implements DueRun {
     this.handedFence = 0
   }
 
-  /** Under which workers get it. */
+  /** The queue name under which workers receive the run. */
   get name(): string {
     return this.record.definition.queue
   }
 
-  /** Attempts that have begun, also those that were given back. */
+  /** The number of attempts started, including those that were requeued without counting. */
   get begun(): number {
     return this.attempt + this.returned
   }
@@ -84,7 +82,7 @@ export class LiveRun extends Run implements DueRun {
     return this.isFenced || (this.precaution !== 'none' && this.place !== 'sent')
   }
 
-  /** Each attempt has a fence, which grows. */
+  /** True for at-most-once and exactly-once runs, whose attempts carry increasing fencing tokens. */
   get isFenced(): boolean {
     return this.record.definition.policy.guarantee !== 'at-least-once'
   }
@@ -94,7 +92,10 @@ export class LiveRun extends Run implements DueRun {
   }
 }
 
-/** Another attempt of the run has ended, or was lost; the one here goes on, and uses up none. */
+/**
+ * Restores the `running` state after another attempt of the run ended or was lost. The local attempt continues without
+ * using up a retry.
+ */
 export function goOnRunning(run: LiveRun): void {
   run.state = 'running'
   // The other node may have returned its attempt. A running run needs an attempt that this node can return too.
@@ -104,12 +105,12 @@ export function goOnRunning(run: LiveRun): void {
   run.handedN = run.n
 }
 
-/** Made for a message before its instant, and not begun. */
+/** Returns true if the run was created before its scheduled time to hold a message, and has not started. */
 export function isEarly({ state, startedAt, manual }: LiveRun): boolean {
   return state === 'waiting' && startedAt === 0 && !manual
 }
 
-/** By when a run that waits for its first attempt has to begin. */
+/** Returns the `startWithin` deadline of a run that awaits its first attempt, or NEVER if no deadline applies. */
 export function startsBy(run: LiveRun): number {
   const { startWithinMs } = run.record.definition.policy
   const isFresh = run.attempt === 0 && run.startedAt === 0 && run.steps === undefined

@@ -1,6 +1,6 @@
 /**
- * A scheduled instant is reached: its run opens, unless the overlap policy skips it. Of instants that passed without a node or
- * a worker the misfire policy says which are still carried out. All of it is decided from the record.
+ * Opens a run when an occurrence becomes due, unless the overlap policy skips it. The misfire policy decides which
+ * occurrences still run after a period without a node or worker. Both decisions depend only on the task's record.
  */
 
 import { type FreezeView, wasFrozenText, wasHeldBy } from '../../model/task/freeze.ts'
@@ -17,45 +17,45 @@ import type { TaskExceptions } from './exceptions.ts'
 import { isEarly, type LiveRecord, LiveRun } from './live-run.ts'
 
 interface OccurrenceParts {
-  /** Epoch ms with a fraction. */
+  /** Returns the current time in fractional epoch ms. */
   readonly now: () => number
-  /** Undefined: those of this Node. */
+  /** The time zone rules. Defaults to the rules built into Node.js. */
   readonly zones: Zones | undefined
-  /** The latest one. */
+  /** Returns the most recent freeze, even if it has ended. */
   readonly freeze: () => FreezeView | undefined
   readonly exceptions: TaskExceptions
-  /** A worker has this handler. */
+  /** Returns true if any worker has this handler. */
   readonly isServed: (name: string) => boolean
-  /** Instants of the record were passed over, as `why` says: no node, or no worker. */
+  /** Reports occurrences that were missed because no node or worker was available. */
   readonly missed: (record: LiveRecord, missed: Missed) => void
-  /** An instant was reached, and the record has its run already. */
+  /** Called when an occurrence becomes due but its run already exists. */
   readonly passed: (record: LiveRecord) => void
-  /** `why`, for people: it never began. */
+  /** Ends a run that never started. `why` is shown to users. */
   readonly end: (run: LiveRun, state: RunEnd, at: number, why: string) => void
   readonly cancelRun: (run: LiveRun, reason: 'overlap') => void
 }
 
 export type { Missed }
 
-/** A clock that was ahead by less than this only delays a schedule, ms. */
+/** Clock corrections smaller than this do not rewind a schedule. They only delay its next run. */
 export const REWIND_MS_MIN = 10_000
 
 export class Occurrences {
   readonly #openRunsMax: number
   readonly #parts: OccurrenceParts
   readonly #recurrences = new WeakMap<object, Recurrence>()
-  /** Records with an instant that is due, whose handler no worker has: since when this node has waited for one with it. */
+  /** For each due record whose handler has no worker, the time when this node started waiting for one. */
   readonly #held = new WeakMap<LiveRecord, number>()
   /** Runs of recurring tasks that opened while no worker had the handler. */
   readonly #unserved = new WeakSet<LiveRun>()
 
-  /** `openRunsMax`: most open runs of one task; further ones are skipped. */
+  /** `openRunsMax` is the maximum number of open runs per task. Further runs are skipped. */
   constructor(openRunsMax: number, parts: OccurrenceParts) {
     this.#openRunsMax = openRunsMax
     this.#parts = parts
   }
 
-  /** Without calendars and skips; undefined for a one-shot. */
+  /** Returns the task's recurrence without calendars and skips, or undefined for a one-off task. */
   recurrence({ definition }: Pick<LiveRecord, 'definition'>): Recurrence | undefined {
     if (!definition.recurring) return undefined
     let known = this.#recurrences.get(definition)
@@ -67,8 +67,8 @@ export class Occurrences {
   }
 
   /**
-   * The runs that are due may open. While no worker has the handler at most one of them waits, or none if the policy skips late
-   * ones: the misfire policy decides once a worker comes, as after a time in which the node was down.
+   * Returns true if the task's due runs may open. While no worker has the handler, at most one run opens, or none with
+   * `misfire: 'skip'`. When a worker appears, the misfire policy applies as if the node had been down.
    */
   mayOpen(record: LiveRecord, now: number): boolean {
     const { queue, recurring, policy } = record.definition
@@ -76,18 +76,18 @@ export class Occurrences {
     if (!recurring && !isSkipped) return true
     if (record.paused || record.nextAt > now || this.#parts.isServed(queue)) return true
     if (!isSkipped && this.#unseenOf(record).length === 0) return true
-    // Of an earlier instant, which another node has taken up meanwhile, it says nothing.
+    // Replace a wait that began for an earlier occurrence, which another node has handled since.
     if ((this.#held.get(record) ?? 0) < record.next) this.#held.set(record, now)
     return false
   }
 
-  /** The scheduled instant has come. */
+  /** Opens or skips the task's occurrences that are due by `now`. */
   reached(record: LiveRecord, now: number): void {
     const { policy, hasExtendedSchedule } = record.definition
     const { exceptions } = this.#parts
     if (hasExtendedSchedule && !exceptions.isDue(record, now)) return
     const recurrence = hasExtendedSchedule ? exceptions.recurrence(record) : this.recurrence(record)
-    // A run waited for its handler: it is one of those that were missed.
+    // A run that was waiting for a worker counts among the missed occurrences.
     const heldAt = this.#held.get(record)
     if (heldAt !== undefined) this.#held.delete(record)
     if (recurrence !== undefined && heldAt !== undefined && this.#unseenOf(record).length > 0)
@@ -109,12 +109,15 @@ export class Occurrences {
     }
   }
 
-  /** What a task with `when` waits for has come, at that instant. */
+  /** Opens the run of a `when` task whose dependencies completed at the given time. */
   open(record: LiveRecord, instant: number): void {
     this.#open(record, instant, this.#nextAfter(record, this.recurrence(record) as Recurrence, instant))
   }
 
-  /** What is stored as the record's `next`, where `following` comes after `instant`. */
+  /**
+   * Returns the value to store as the record's `next`: the following occurrence, or the next check for an extended
+   * schedule.
+   */
   #stored(record: LiveRecord, instant: number, following: number, opened = 0): number {
     const { definition, fired } = record
     const isLook =
@@ -122,7 +125,10 @@ export class Occurrences {
     return isLook ? this.#parts.exceptions.lookAfter(record, instant) : following
   }
 
-  /** The instant after `instant`; for a schedule from completion it is not known before the run has ended. */
+  /**
+   * Returns the occurrence after `instant`. An interval from completion returns `instant`, because its next time is
+   * unknown until the run ends.
+   */
   #nextAfter(record: LiveRecord, recurrence: Recurrence, instant: number): number {
     const { schedule } = record.definition
     if (schedule.kind === 'at') return NEVER
@@ -135,7 +141,7 @@ export class Occurrences {
     const { policy, schedule } = record.definition
     const why = this.#whyMissed(record, this.#nextAfter(record, recurrence, record.next), heldAt)
     if (schedule.kind === 'every' && schedule.from === 'completion') {
-      // At most one instant is missed: the next one depends on its end.
+      // At most one occurrence can be missed, because the next one depends on its completion.
       if (policy.misfire.kind !== 'skip')
         return this.#open(record, record.next, this.#nextAfter(record, recurrence, record.next))
       const first = record.next
@@ -177,7 +183,10 @@ export class Occurrences {
     this.#parts.end(run, 'missed', now, why)
   }
 
-  /** Where this node looked at the instant in time, only the handler was missing: before its own start, or a takeover, no node did. */
+  /**
+   * Explains a misfire. If this node saw the occurrence on time, the handler was missing. Otherwise, the mesh was
+   * frozen or no node was available.
+   */
   #whyMissed({ definition, next }: LiveRecord, following: number, heldAt: number | undefined): string {
     const { queue, policy } = definition
     const wasInTime = heldAt !== undefined && heldAt >= next && !isMissed(next, following, heldAt, policy)
@@ -189,7 +198,7 @@ export class Occurrences {
     return `${who}, and misfire is "${policy.misfire.kind}"`
   }
 
-  /** Opens a run for the instant, or skips it, as the task's overlap policy says. */
+  /** Opens a run for the occurrence, or skips it if the overlap policy requires. */
   #open(record: LiveRecord, instant: number, following: number): void {
     const { isServed, passed } = this.#parts
     const next = record.definition.hasExtendedSchedule
@@ -204,13 +213,13 @@ export class Occurrences {
     if (record.runs.length > 1) this.#overlap(record, run)
   }
 
-  /** The run was opened beside others. */
+  /** Applies the overlap policy to a run that opened while the task had other runs. */
   #overlap(record: LiveRecord, run: LiveRun): void {
     const { now, end, cancelRun } = this.#parts
     const { policy } = record.definition
     const open = record.runs.filter(each => each !== run && !isRunEnd(each.state))
     if (open.length === 0) return
-    // A run that was started before, and lost its worker or its process, is the one under way.
+    // A queued run with an earlier attempt counts as in flight, because it only lost its worker or process.
     const waiting = open.some(each => each.state === 'queued' && each.attempt === 0)
     const isSkipped =
       policy.overlap === 'skip' ||
@@ -220,7 +229,10 @@ export class Occurrences {
     else if (policy.overlap === 'cancel-old') for (const old of open) cancelRun(old, 'overlap')
   }
 
-  /** The next instant of the task, now that the run has ended: a schedule from completion is known only then. */
+  /**
+   * Returns the task's next occurrence after a run ends. An interval from completion can be computed only at this
+   * point.
+   */
   nextAfterEnd({ record, manual }: LiveRun, at: number): number {
     const { definition, next, lastAt, cancelled } = record
     if (!definition.recurring || manual || next > lastAt || cancelled) return next
@@ -236,28 +248,29 @@ export class Occurrences {
   }
 }
 
-/** One that was made for a message before its instant. */
+/** Finds the run that was created ahead of this occurrence to hold a message. */
 function earlyRun({ runs }: LiveRecord, instant: number): LiveRun | undefined {
   return runs.find(each => each.instant === instant && isEarly(each))
 }
 
-// --- The overlap policy of a run that could be queued.
+// --- Overlap policy for queued runs
 
-/** Another run of the task has to end first. */
+/** Returns true if another run of the task must end before this one starts. */
 export function mustWait(run: LiveRun): boolean {
   const { runs, definition } = run.record
   const { overlap } = definition.policy
   if (overlap === 'allow') return false
-  // A strict attempt that is running while its run is idle has outlived its epoch.
+  // A strict run that is `running` but not dispatched has an attempt left over from an earlier epoch.
   const isActive = ({ place, isFenced, state }: LiveRun): boolean =>
     place !== 'idle' || (isFenced && state === 'running')
   const others = runs.filter(other => other !== run && isActive(other))
   if (overlap === 'queue-one') return others.length > 0
-  // A definition with another policy may have left it. Runs that a user asked for neither wait nor are waited for.
+  // Overlapping runs can remain from a definition with another policy. Manual runs and retries neither wait nor block
+  // others.
   return !isAsked(run) && others.some(other => !isAsked(other))
 }
 
-/** Why a run was left out, for people: `open` are those of its task that have not ended, oldest first. */
+/** Explains to users why a run was skipped. `open` lists the task's unfinished runs, oldest first. */
 function whySkipped({ overlap }: Policy, open: readonly LiveRun[]): string {
   const [first] = open as readonly [LiveRun, ...LiveRun[]]
   const due = new Date(first.instant).toISOString()

@@ -18,7 +18,7 @@ import type { LiveRecord, LiveRun } from './live-run.ts'
 
 interface OrderHorizonParts {
   readonly store: Pick<TaskStore<LiveRun>, 'shared' | 'spillWritten' | 'dueCursor' | 'loadDue' | 'release'>
-  /** Epoch ms. */
+  /** Returns the current time in epoch ms. */
   readonly now: () => number
   readonly adopt: (record: LiveRecord) => void
   readonly requestTurnEnd: () => void
@@ -30,9 +30,9 @@ export class OrderHorizon {
   readonly #pageMax: number
   /** The due loader always reads at least this far ahead, ms. */
   readonly #reachMs: number
-  /** By range, in epoch microseconds. */
+  /** The greatest timestamp in each range, in epoch microseconds. */
   readonly #stamps = new Map<number, number>()
-  /** By range: the latest scan that has not finished. */
+  /** The latest unfinished index scan of each range. */
   readonly #scans = new Map<number, Promise<void>>()
   #lastScan: Promise<void> = Promise.resolve()
   /** The latest due time of an immediate task that this process has seen, and the stored upper bound of it. Epoch ms. */
@@ -53,7 +53,7 @@ export class OrderHorizon {
     const wasSetBack = this.#isOutOfReach(this.#storedAt)
     if (wasSetBack) for (let range = 0; range < ranges; range++) await this.#scan(range, this.#storedAt)
     this.#hasStarted = true
-    // Lowering the bound spares later starts the scan.
+    // Lowering the stored bound lets later restarts skip the scan.
     if (wasSetBack || this.#latestAt > this.#storedAt) this.#store()
   }
 
@@ -92,7 +92,7 @@ export class OrderHorizon {
     this.#lastScan = scan
   }
 
-  /** No task of the range that must run earlier is still being looked for. */
+  /** Returns true if no index scan is still searching the range for earlier tasks. */
   isScanned(range: number): boolean {
     return this.#hasStarted && !this.#scans.has(range)
   }
@@ -117,7 +117,7 @@ export class OrderHorizon {
     }
   }
 
-  /** The bound has slack, so a busy node writes it only twice a minute. */
+  /** Persists the upper bound. The bound has slack, so a busy node writes it only twice a minute. */
   #store(): void {
     if (this.#isStopped) return
     const { store, failed } = this.#parts
@@ -149,7 +149,10 @@ export class OrderHorizon {
   }
 }
 
-/** The ordered task was due when it was scheduled. It stays due whatever the clock shows later. */
+/**
+ * Returns true if an ordered task was already due when it was scheduled. Such a task stays due even if the clock is set
+ * back.
+ */
 export function isImmediate({ at, madeAt, policy }: Definition): boolean {
   return policy.inOrder === true && at <= madeAt
 }

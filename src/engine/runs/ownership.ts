@@ -1,43 +1,55 @@
-/** Which ranges this node owns, as the life of runs and the calls of users ask for it. In a mesh `engine/mesh/ranges/owners.ts` answers. */
+/**
+ * Tells the run lifecycle and API calls which ranges this node owns. In a mesh, `engine/mesh/ranges/owners.ts`
+ * implements the interface.
+ */
 
 import type { CarillonError } from '../../errors.ts'
 import type { Subject } from '../store/drafts.ts'
 
-/** A task, or a definition that is to become one. */
+/** An existing task, or the definition of a task that is about to be created. */
 export type OwnedTask = Subject
 
 export interface Ownership {
-  /** There are other nodes, or may be: a node that is alone owns everything. */
+  /** True in a mesh. A standalone node owns every range. */
   readonly isShared: boolean
-  /** Called before anything else that comes in: after a long sleep another node may own these ranges. */
+  /**
+   * Checks whether the process was suspended, in which case other nodes may have taken its ranges. Called before each
+   * event is handled.
+   */
   noticeSleep(): void
-  /** It has slept, and asks the others whether they own the range: they may have begun its runs again. */
+  /**
+   * Returns true while this node rechecks ownership of the range after a suspension. Another node may have restarted
+   * its runs.
+   */
   isInDoubt(range: number): boolean
-  /** Runs of the range may be started here, and its tasks changed. */
+  /** Returns true if this node may start runs and change tasks in the range. */
   owns(range: number): boolean
-  /** The same for one task: a strict one takes more than the range. */
+  /** Like `owns`, but for one task. A strict task also requires this node to hold the range's epoch. */
   ownsTask(task: OwnedTask): boolean
-  /** Why tasks of the range can't be changed here, if so. */
+  /** Returns the error that prevents this node from changing the range's tasks, if any. */
   refusal(range: number): CarillonError | undefined
   refusalOf(task: OwnedTask): CarillonError | undefined
 
-  /** Another node has claimed a run of the range under this fence. */
+  /** Records that another node has claimed a run in the range with this fencing token. */
   noticeFence(range: number, fence: number): void
-  /** This node stores the range, and may add records to it. */
+  /** Returns true if this node is a replica of the range, and so may add records to it. */
   keeps(range: number): boolean
-  /** This node has applied the changes of the named actor up to `n`. */
+  /** Returns true if this node has applied the named actor's changes up to number `n`. */
   hasApplied(range: number, actor: string, n: number): boolean
-  /** The range's owner runs a version that applies strict changes before their commit. */
+  /** Returns true if the range's owner runs an older version, which applies strict changes before they commit. */
   hasOlderOwner(range: number): boolean
-  /** Whether this node still acts for the task, as the others say. */
+  /** Asks the other nodes to confirm that this node still owns the task. */
   confirm(task: OwnedTask, done: (acts: boolean) => void): void
-  /** The error for a user's change while this node cannot reach a write quorum. */
+  /** Returns the error for a user's change while this node cannot reach a write quorum. */
   quorumRefusal(): CarillonError | undefined
-  /** Other nodes may hold acknowledged changes of the range that have not arrived here. A small `ageMs` of the change also allows for an undetected partition. */
+  /**
+   * Returns true if other nodes may have acknowledged changes to the range that have not arrived here. For a recent
+   * change (small `ageMs`), also allows for an undetected partition.
+   */
   mayLackChanges(range: number, ageMs?: number): boolean
-  /** The least life of an id of the range that is made now. */
+  /** Returns the minimum generation for a task that is created in the range now. */
   lifeMin(range: number): number
-  /** An attempt that this actor began may still run, at another node. */
+  /** Returns true if an attempt that this actor started may still be running on another node. */
   mayRunElsewhere(range: number, actor: number): boolean
 }
 

@@ -1,13 +1,14 @@
 /**
- * Quarantine: runs under which a process has died, or may have. One of them may have killed it, and would kill the next process, and
- * so on through a mesh. So they begin one at a time, and the start is written where the next owner finds it before the handler is
- * entered. The next run begins when this one has ended, or has run for a while. If the process dies meanwhile, the next owner knows
- * which run it was: that one is set aside, and the others complete (crash-marks.ts).
+ * Isolates runs that may have crashed their process, so that one poison run cannot take down every node of a mesh.
+ * Quarantined runs start one at a time, and each start is committed before the handler is invoked. The next run starts
+ * when the current one ends or has survived long enough. If the process crashes again, the next owner knows which run
+ * to fail as poison (crash-marks.ts).
  *
- * Runs that wait hold no place at a worker. At their turn the first of each handler is handed out anew, and the first that gets a
- * worker begins.
+ * Waiting runs use no worker capacity. When the quarantine is free, the first run of each handler is dispatched again,
+ * and whichever gets a worker first starts.
  *
- * Invariant: of the runs that are written as begun alone at most one at a time is in a process. Noticed by: test/engine/runs/quarantine.test.ts.
+ * Invariant: a process executes at most one run that is marked as quarantined. Tested by
+ * test/engine/runs/quarantine.test.ts.
  */
 
 import type { Clock, Timer } from '../../ports/clock.ts'
@@ -16,46 +17,51 @@ import type { LiveRecord, LiveRun } from './live-run.ts'
 
 interface QuarantineParts {
   readonly clock: Pick<Clock, 'monotonic' | 'setTimer' | 'defer'>
-  /** Writes the start of the run; calls back once that is committed, with false if the run can't begin. */
+  /** Journals the run's start and calls back once it is committed. Passes false if the run cannot start. */
   readonly claim: (run: LiveRun, done: (go: boolean) => void) => void
   /** Calls back once the latest change of the record is committed. */
   readonly committed: (record: LiveRecord, done: () => void) => void
-  /** Writes that the run is like any other from now on. */
+  /** Journals that the run is no longer a suspect. */
   readonly cleared: (run: LiveRun) => void
-  /** Runs that waited may be handed out. */
+  /** Schedules a dispatch of the runs that were released. */
   readonly requestTurnEnd: () => void
 }
 
 interface Waiting {
   readonly run: LiveRun
-  /** Of the offer that was claimed: the run may have been taken back since. */
+  /** The run's handle when it began to wait. A different handle means that the run has been withdrawn. */
   readonly handle: number
   readonly done: (go: ClaimAnswer) => void
 }
 
 interface Quarantined extends Pick<Waiting, 'run' | 'done'> {
   readonly ms: number
-  /** The attempt has ended, or has run for long enough. */
+  /** True once the attempt has ended or has survived its isolation period. */
   isOver: boolean
-  /** The end of its share of the time of all, monotonic ms. */
+  /** When the run's share of TOTAL_QUARANTINE_MS expires, in monotonic ms. */
   until: number
 }
 
-/** All that wait begin within about this time, ms. More: of more runs one that kills its process late is found. */
+/**
+ * All waiting runs start within about this time. A higher value catches slow crashes even when many runs are suspects.
+ */
 const ALL_MS = 60_000
 
-/** So long a worker may take to enter the handler, before the run's time begins all the same, ms. More: one that hangs holds up the others. */
+/**
+ * How long a worker has to invoke the handler before the isolation period starts anyway. This keeps a hung worker from
+ * blocking other runs.
+ */
 const ENTRY_MS_MAX = 3000
 
 export class Quarantine {
   readonly #parts: QuarantineParts
   #waiting: Waiting[] = []
-  /** The run that has begun, or is about to. */
+  /** The run that is currently isolated or about to start. */
   #one: Quarantined | undefined
   #isPaused = false
   #isStopped = false
   #timer: Timer | undefined
-  /** By when all have begun, monotonic ms. */
+  /** The deadline by which all waiting runs should have started, in monotonic ms. */
   #until = 0
 
   constructor(parts: QuarantineParts) {
@@ -66,7 +72,10 @@ export class Quarantine {
     return this.#waiting.length
   }
 
-  /** There is a worker for the run: `done` says whether it begins, or has to wait. `ms`: how long it is kept apart. */
+  /**
+   * Called when a worker is available for the run. `done` receives whether the run starts or waits. `ms` is the
+   * isolation period.
+   */
   enter(run: LiveRun, ms: number, done: (go: ClaimAnswer) => void): void {
     if (this.#isPaused) return done(false)
     if (this.#one === undefined) {
@@ -77,16 +86,16 @@ export class Quarantine {
     done('later')
   }
 
-  /** Its worker has entered the handler: from now on it has its time. */
+  /** Starts the isolation period, because the worker has invoked the handler. */
   entered(run: LiveRun): void {
     const one = this.#one
     if (one?.run === run) this.#clearAfter(one, one.ms)
   }
 
-  /** The attempt is over, and that is being written. */
+  /** Frees the quarantine for the next run once this run's latest change is committed. */
   over(run: LiveRun): void {
     const one = this.#one
-    // The run may have had its turn, and not have begun.
+    // The run may have been released from the waiting list without starting.
     if (one === undefined) return this.#next()
     if (one.run !== run || one.isOver) return
     one.isOver = true
@@ -94,7 +103,7 @@ export class Quarantine {
     this.#parts.clock.defer(() => this.#parts.committed(run.record, () => this.#free()))
   }
 
-  /** No run begins any more. */
+  /** Rejects the waiting runs and admits no more. */
   pause(): void {
     this.#isPaused = true
     for (const { done } of this.#waiting.splice(0)) done(false)
@@ -105,14 +114,16 @@ export class Quarantine {
     this.#timer?.cancel()
   }
 
-  /** Hands out the first run of each handler: which of them gets a worker is not known here. */
+  /**
+   * Releases the first waiting run of each handler, because the quarantine cannot know which handler has a free worker.
+   */
   #next(): void {
     if (this.#waiting.length === 0) return
     const first = new Map<string, Waiting>()
     const gone: Waiting[] = []
     this.#waiting = this.#waiting.filter(each => {
       const { run, handle } = each
-      // The run was taken back since.
+      // The run was withdrawn while it waited.
       if (run.handle !== handle) gone.push(each)
       else if (first.has(run.name)) return true
       else first.set(run.name, each)

@@ -38,19 +38,19 @@ interface Repair {
   readonly followUps: () => readonly Uint8Array[]
 }
 
-/** Recent runs that are searched for a completion. */
+/** How many recent runs are searched for a completion. */
 const RUNS_READ_MAX = 20
 
 export class Reconciliation {
   readonly #parts: ReconciliationParts
-  /** By the superseded generation, the record with a conflict, the completed run or the late mark. Repairs are written after the whole batch of remote changes is applied. */
+  /** The repairs to write after the current batch of remote changes, keyed by the record or run that caused each. */
   #pending = new Map<LiveRecord | LiveRun, Repair>()
 
   constructor(parts: ReconciliationParts) {
     this.#parts = parts
   }
 
-  /** A change or a copied record of another node has been merged. */
+  /** Called after a change or a copied record from another node has been merged. */
   applied({ record, before, ignored, ended, conflict, copy }: Applied<LiveRun>): void {
     if (ignored !== undefined) this.#superseded(ignored.loser, ignored.winner, copy?.receiver)
     if (record === undefined) return
@@ -65,13 +65,17 @@ export class Reconciliation {
     }
   }
 
-  /** `seen`: the version vector of the store that had the winner. If that store has seen the loser, the loser is only a stale copy. */
+  /**
+   * `seen` is the version vector of the replica that had the winner. If that replica has seen the loser, the loser is
+   * only a stale copy.
+   */
   #superseded(loser: LiveRecord, winner: LiveRecord, seen: VersionVector | undefined): void {
     const { now, requestWindowMs } = this.#parts
     const inherits = areConcurrent(loser, winner)
     const inquires = loser.definition.extras?.parent?.life !== winner.definition.extras?.parent?.life
     if (!(inherits || inquires)) return
-    // That store may have received the cancel without the creation, and could then not recognize the retry.
+    // That replica may have received the cancellation without the creation, in which case it could not recognize the
+    // retried request.
     if (seen?.coversAll(loser.dots) === true && !revivesCancelled(loser, winner, requestWindowMs)) return
     this.#add(loser, {
       record: winner,

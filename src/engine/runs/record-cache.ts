@@ -1,7 +1,6 @@
 /**
- * The record cache: which records are in memory, and when they are armed. A record is armed for its next due instant. If it is due, and the
- * queue has no room or no worker has its handler, it waits in the backlog, or leaves memory and is read again later. Records
- * that are due later than the due loader reads ahead lie on disk only.
+ * Decides which task records stay in memory, and sets their timers. A due record that cannot be queued waits in the
+ * backlog, or is evicted and reloaded later. Records that are due beyond the due loader's lookahead exist only on disk.
  */
 
 import { NEVER } from '../../model/task/record.ts'
@@ -20,26 +19,29 @@ import { isMark } from './when/marks.ts'
 
 interface RecordCacheOptions {
   readonly dueLoader: DueLoaderOptions
-  /** Most due records that wait in memory for room in the queue. */
+  /** Maximum due records that wait in memory for queue capacity. */
   readonly backlogMax: number
-  /** As the dispatcher's own. */
+  /** The dispatcher's queue capacity. */
   readonly queueMax: number
-  /** How late a task of another owner is before that is noticed, ms. */
+  /** How late another owner's task must be before this node treats it as overdue. */
   readonly overdueMs: number
 }
 
 interface RecordCacheParts extends EngineContext {
   readonly recordTimers: RecordTimers<LiveRun>
   readonly lifecycle: Lifecycle
-  /** A record of the strict commit protocol is in memory. No timer is armed for it. */
+  /** Called when a record of the strict commit protocol is in memory. Such records have no timer. */
   readonly staged: (record: LiveRecord) => void
 }
 
-/** Above this share of what the due loader may load replicas drop what is due: in a large backlog they would load nothing of their own. */
+/**
+ * Above this fraction of the record capacity, a node evicts due records that it does not own. Otherwise, another
+ * owner's backlog could crowd out its own tasks.
+ */
 const CROWDED_SHARE = 1 / 2
-/** A task in order that goes on later than that leaves memory, ms. */
+/** An active `inOrder` task may be evicted if it will not resume within this time. */
 const ASLEEP_MS = 60_000
-/** Due records that left memory are read again when this share of the queue is free. */
+/** Evicted due records are reloaded when this fraction of the queue is free. */
 const READ_AGAIN_SHARE = 1 / 8
 
 export class RecordCache {
@@ -48,14 +50,14 @@ export class RecordCache {
   readonly #backlog: Backlog
   readonly orderedTasks: OrderedTasks
   readonly #horizon: OrderHorizon
-  /** So many records in memory leave no room for those that others have to start. */
+  /** With more records than this in memory, due records that other nodes own are evicted. */
   readonly #crowdedAt: number
-  /** By range: when the first is due of the records that have left memory in spite of that. */
+  /** For each range, the earliest due time of a record that was evicted after the due loader had read past it. */
   readonly #away = new Map<number, number>()
   readonly #overdueMs: number
-  /** All that is due first has been read. */
+  /** True once the records that were due at startup are loaded. */
   hasStarted = false
-  /** Runs without a worker for their handler stay where they are. */
+  /** Reports no capacity for a handler without a worker, so that its records stay in the backlog. */
   readonly #roomFor = (name: string, tenant?: string): number => {
     const { dispatcher } = this.#parts.lifecycle
     return dispatcher.isServed(name) ? dispatcher.roomFor(name, tenant) : 0
@@ -97,19 +99,19 @@ export class RecordCache {
     })
   }
 
-  /** Due records that wait for room in the queue, for their handler, or for others that come before them. */
+  /** The number of due records that wait for queue capacity, a worker or their predecessors. */
   get waiting(): number {
     return this.#backlog.size + this.orderedTasks.waiting
   }
 
-  /** Before records are released: `holds` needs the ranges. */
+  /** Must be called before any record is released, because `mustStayInMemory` needs the due loader's ranges. */
   prepare(ranges: number): void {
     this.#dueLoader.start(ranges)
   }
 
-  /** Arms the records that the journal left in memory, and those of the index that are due soon. */
+  /** Sets the timers of the records replayed from the journal, and loads the indexed records that are due soon. */
   async start(): Promise<void> {
-    // This reads the clock: replaying may have taken long.
+    // Starting the timers rereads the clock, which matters after a long journal replay.
     this.#parts.recordTimers.start()
     for (const record of [...this.#parts.store.records()]) this.#parts.lifecycle.adopt(record)
     await this.#dueLoader.advance(this.#parts.clock.now())
@@ -124,8 +126,8 @@ export class RecordCache {
   }
 
   /**
-   * Arms the record for its next due instant, or disarms it. A record of another owner is armed for when it is overdue: then
-   * this node has to ask why.
+   * Sets the record's timer to its next due time, or clears the timer. If another node owns the record, the timer fires
+   * when the record becomes overdue, so that this node can query the owner.
    */
   rearm(given: LiveRecord): void {
     const { recordTimers, ownership, store } = this.#parts
@@ -134,7 +136,7 @@ export class RecordCache {
     if (record !== given) this.disarm(given)
     if (isStaged(record.definition) || isReceipt(record.definition)) return this.#parts.staged(record)
     if (this.#parts.lifecycle.when.sees(record)) return
-    // No timer would bring back a run that waits for room.
+    // A run that waits for queue capacity must stay in the backlog, because no timer would wake it.
     if (this.#backlog.size > 0 && !(hasUnofferedRun(record) && ownership().ownsTask(record)))
       this.#backlog.remove(record)
     if (record.definition.policy.inOrder === true) {
@@ -153,39 +155,41 @@ export class RecordCache {
     else recordTimers.arm(record, due)
   }
 
-  /** Another object stands for the task from now on. */
+  /** Clears the timer and backlog entry of a record that another object has replaced. */
   disarm(record: LiveRecord): void {
     this.#parts.recordTimers.disarm(record)
     this.#backlog.remove(record)
   }
 
-  /** The draft is no longer valid. The order of its range is rebuilt when the records are adopted again. */
+  /** Forgets a discarded draft. The FIFO order of its range is rebuilt when the records are adopted again. */
   discarded(draft: LiveRecord): void {
     this.disarm(draft)
     if (draft.definition.policy.inOrder === true) this.orderedTasks.released(draft.range)
   }
 
-  /** The record is overdue, and its owner is being asked why. */
+  /** Schedules another check of an overdue record while its owner is being queried. */
   lookAgain(record: LiveRecord): void {
     const { recordTimers, store } = this.#parts
     recordTimers.arm(record, recordTimers.wall.now() + this.#overdueMs)
     if (store.size > this.#crowdedAt) store.release(record)
   }
 
-  /** The record is due, and the queue has no room, or no worker has its handler. */
+  /** Moves a due record to the backlog, because its queue is full or no worker has its handler. */
   defer(record: LiveRecord): void {
     this.#wait(record)
     this.#backlog.add(record)
   }
 
-  /** False: tasks before it in order have not ended, and it is taken up when they have. */
+  /**
+   * Returns false if an `inOrder` task must wait for predecessors. The record is adopted again when they have ended.
+   */
   hasTurn(record: LiveRecord, now: number): boolean {
     if (this.orderedTasks.admits(record, now)) return true
     this.#wait(record)
     return false
   }
 
-  /** This node owns these ranges now: what has left its memory meanwhile is read again. */
+  /** Reloads the evicted due records of ranges that this node has just acquired. */
   acquired(ranges: readonly number[]): void {
     let isBehind = false
     for (const range of ranges) {
@@ -199,20 +203,20 @@ export class RecordCache {
     if (isBehind) this.advance(this.#parts.recordTimers.wall.now())
   }
 
-  /** Its time alone does not start it. */
+  /** Sets the timer of a blocked record to its `startWithin` deadline, or clears the timer if it has none. */
   #wait(record: LiveRecord): void {
     const by = lateFrom(record)
     if (by === NEVER) this.#parts.recordTimers.disarm(record)
     else this.#parts.recordTimers.arm(record, by)
   }
 
-  /** True if the record has to stay in memory although the index has it. */
+  /** Returns true if the record must stay in memory even though it is indexed. */
   holds(record: LiveRecord): boolean {
     if (isMark(record.definition)) return true
     let isOpen = false
     for (const run of record.runs) {
       if (run.place !== 'idle') return true
-      // What waits for days does so on the disk.
+      // A suspended run can wait for days, so it does not keep its record in memory.
       if (!isRunEnd(run.state) && run.state !== 'waiting') isOpen = true
     }
     if (this.#hasTurnOutOfReach(record)) return true
@@ -222,7 +226,10 @@ export class RecordCache {
     return this.#parts.store.size <= this.#crowdedAt || !this.#isOthers(record)
   }
 
-  /** The clock was set back, so the due loader would not bring this ordered task back in time. */
+  /**
+   * Returns true for an active `inOrder` task that the due loader would not reload in time, because the clock was set
+   * back.
+   */
   #hasTurnOutOfReach(record: LiveRecord): boolean {
     if (record.definition.policy.inOrder !== true || !this.orderedTasks.hasTurn(record)) return false
     return !this.#dueLoader.covers(record.range, record.dueAt, record.id)
@@ -232,19 +239,19 @@ export class RecordCache {
     return record.definition.policy.inOrder === true && this.orderedTasks.isWaiting(record)
   }
 
-  /** It holds its turn in order, and goes on much later. */
+  /** Returns true for an active `inOrder` task that will not resume for a long time. */
   #isAsleep(record: LiveRecord): boolean {
     if (record.definition.policy.inOrder !== true || !this.orderedTasks.hasTurn(record)) return false
     return startOf(record) > this.#parts.recordTimers.wall.now() + ASLEEP_MS
   }
 
-  /** It is due, and another node has to start it. */
+  /** Returns true if the record is due and another node owns it. */
   #isOthers(record: LiveRecord): boolean {
     const { ownership, recordTimers } = this.#parts
     return record.dueAt <= recordTimers.wall.now() && !ownership().ownsTask(record)
   }
 
-  /** The record has left memory. */
+  /** Called after the record has been evicted from memory. */
   evicted(record: LiveRecord): void {
     this.#parts.recordTimers.disarm(record)
     const { range, indexedDue } = record
@@ -254,7 +261,7 @@ export class RecordCache {
     if (this.#backlog.left(record)) this.#dueLoader.passedOver(record.range, record.indexedDue, record.id)
   }
 
-  /** Queues runs that wait for room, as far as there is some. */
+  /** Moves backlog records to the dispatcher's queues, as far as capacity allows. */
   takeBacklog(): void {
     this.orderedTasks.next()
     if (this.#backlog.size > 0)
@@ -268,7 +275,7 @@ export class RecordCache {
   }
 }
 
-/** When the first of its instants is missed that wait for their first attempt. */
+/** Returns the earliest `startWithin` deadline among the task's next occurrence and its unstarted runs. */
 function lateFrom(record: LiveRecord): number {
   const { startWithinMs } = record.definition.policy
   if (startWithinMs === undefined) return NEVER
@@ -283,7 +290,7 @@ function hasUnofferedRun(record: LiveRecord): boolean {
   )
 }
 
-/** When the next attempt of the record starts, apart from those that run or are queued. */
+/** Returns when the task's next attempt is due, ignoring runs that are already queued or running. */
 export function startOf(record: LiveRecord): number {
   let due = record.paused ? NEVER : record.nextAt
   for (const run of record.runs) {

@@ -1,12 +1,15 @@
 /**
- * Recovery: how runs begin under which a process has died, or may have. A handler that kills its process must not kill one after the
- * other, and the runs beside it have to complete. So the starts of such runs are committed before their handlers are entered, at no cost
- * to others, and they begin one at a time (quarantine.ts). A run under which a process dies then is set aside.
+ * Crash recovery for runs that may have been executing when a process died. A handler that crashes its process must not
+ * crash one node after another, and the innocent runs beside it must still complete. Suspect runs therefore commit
+ * their start before the handler is invoked, and start one at a time (quarantine.ts). A run whose process crashes again
+ * fails as poison.
  *
- * In a mesh, a quarantined attempt starts in two steps. Its start is committed first, which can take long, and a crash during that wait says nothing
- * about the handler. The mark that blames the run for the next crash is written afterwards, immediately before the run goes to its worker.
+ * In a mesh, a quarantined attempt starts in two steps. Its start is committed first, which can be slow, and a crash
+ * during that wait says nothing about the handler. The mark that blames the run for the next crash is written
+ * afterwards, immediately before the run goes to its worker.
  *
- * Each run is looked at before it is offered; one that needs care waits at this gate, with its claim if its task is strict.
+ * Every run is checked before it is offered, but only suspects wait at this gate. The gate also obtains the claim of a
+ * strict suspect.
  */
 
 import { NEVER, NO_BYTES, NOT_YET } from '../../model/task/record.ts'
@@ -27,16 +30,16 @@ import type { RecordCache } from './record-cache.ts'
 
 export interface RecoveryParts extends EngineContext {
   readonly lifecycle: Lifecycle
-  /** Another live node receives the changes of the range. */
+  /** Returns true if another live node receives the range's changes. */
   readonly hasLivePeer: (range: number) => boolean
-  /** The ranges that a store owns. During a `member` event the answer still reflects the previous view. */
+  /** Returns the ranges that a member owns. During a `member` event, the result still reflects the previous view. */
   readonly ownedBy: (store: string) => readonly number[]
   readonly recordCache: RecordCache
 }
 
 /**
- * Most runs that may have begun and wait for their turn; the others begin at once, with their starts written. More: after the end of a
- * busy process more tasks are late. Fewer: a handler that killed it at once may not be among them.
+ * Maximum runs that wait in quarantine only because they may have started. Further runs start as soon as their start is
+ * committed. A higher value delays more tasks after a busy process crashes. A lower value may miss the poison run.
  */
 const UNSURE_MAX = 100
 
@@ -54,9 +57,9 @@ export class Recovery implements RunGate<LiveRun> {
   readonly #parts: RecoveryParts
   readonly #quarantine: Quarantine
   readonly #commitWait: CommitWait
-  /** How long each may have run when its process died, ms. */
+  /** The longest that each run may have been running when its process died. */
   readonly #ranMs = new WeakMap<LiveRun, number>()
-  /** Runs that were lost with a connection: their processes may live. */
+  /** Runs whose lost attempt does not count against them, for example because only a connection failed. */
   readonly #cutOff = new WeakSet<LiveRun>()
   /** Runs for a worker on another machine. They may never arrive and cannot kill this process, so their mark waits for the worker's report. */
   readonly #blamedOnEntry = new WeakSet<LiveRun>()
@@ -78,13 +81,13 @@ export class Recovery implements RunGate<LiveRun> {
     })
   }
 
-  /** Decides how the run begins, before it is offered. False: it must not. */
+  /** Chooses the run's crash precaution before the run is offered. Returns false if the run must not start. */
   prepare(run: LiveRun): boolean {
-    // Nearly all are like this, and are looked at no further.
+    // Fast path: almost no run has been involved in a crash.
     if (run.body.length === 0 && run.fence === 0 && run.precaution === 'none' && this.possibleStarts.isCalm)
       return true
     if (wasLostAlone(run)) {
-      // Its record is being changed by the caller.
+      // Deferred, because the caller is still changing the record.
       this.#parts.clock.defer(() => this.#setAside(run))
       return false
     }
@@ -112,7 +115,10 @@ export class Recovery implements RunGate<LiveRun> {
     else this.#claim(run, done)
   }
 
-  /** The connection to who had it is lost, which is no death of a node: it begins alone all the same, and that counts for nothing. */
+  /**
+   * Records that a lost attempt is no evidence of a crash. The run is still quarantined, but its next attempt gets no
+   * crash mark.
+   */
   cutOff(run: LiveRun): void {
     mark(run, false)
     this.#cutOff.add(run)
@@ -125,24 +131,24 @@ export class Recovery implements RunGate<LiveRun> {
     this.#write(run)
   }
 
-  /** That it has ended is written by the end of the turn. */
+  /** Releases the run from quarantine. The end of its attempt is journaled by the end of the turn. */
   leave(run: LiveRun): void {
     if (this.#suspect === run) this.#suspect = undefined
     this.#quarantine.over(run)
   }
 
   /**
-   * A gate did not let the run in. Another node may have changed it while it waited there, so its task is taken up anew: else a retry that
-   * came from there would never be begun.
+   * Adopts a task again after a gate has rejected its run. Another node may have changed the run while it waited, and a
+   * retry scheduled by that node would otherwise never start.
    */
   refused({ record }: LiveRun): void {
-    // The gate may write something of the run first.
+    // Deferred, because the gate may still journal a change to the run.
     this.#parts.clock.defer(() => {
       if (!record.gone) this.#parts.lifecycle.adopt(record)
     })
   }
 
-  /** The node closes: no quarantined run starts any more, and no run is blamed for the exit. */
+  /** Called at shutdown. No further quarantined run starts, and no run is blamed for the exit. */
   pause(): void {
     this.#isClosing = true
     this.#quarantine.pause()
@@ -161,12 +167,12 @@ export class Recovery implements RunGate<LiveRun> {
     const { lifecycle } = this.#parts
     const { record, handle } = run
     const isWanted = (state: RunState): boolean => run.handle === handle && run.state === state
-    // Meanwhile another may have begun it, or own it.
+    // Another node may have started the run or taken ownership in the meantime.
     if (!isWanted('queued') || record.gone || !this.#owns(record)) return done(false)
     if (run.isFenced) return lifecycle.claimGate.enter(run, done)
     const answer = (): void => {
       done(isWanted('running'))
-      // It was taken back, and nobody has entered it.
+      // The run was withdrawn before its handler was invoked, so the journaled start must be reverted.
       const isUnused = run.state === 'running' && run.place === 'idle' && !record.gone
       if (isUnused) lifecycle.attempts.outcome(run, bareOutcome(0, 'unstarted'))
     }
@@ -211,12 +217,11 @@ export class Recovery implements RunGate<LiveRun> {
     else store.afterSync(done)
   }
 
-  /** Runs of it may be started here. */
   #owns(record: LiveRecord): boolean {
     return this.#parts.ownership().ownsTask(record)
   }
 
-  /** Its handler has not killed the process: the run is like any other from now on. The caller writes it. */
+  /** Clears the suspicion from a run whose handler did not crash the process. The caller journals the run. */
   spared(run: LiveRun): void {
     run.precaution = 'none'
     run.body = NO_BYTES
@@ -224,13 +229,13 @@ export class Recovery implements RunGate<LiveRun> {
   }
 
   #clear(run: LiveRun): void {
-    // The stored crash mark then belongs to the other attempt.
+    // If a concurrent attempt has won the merge, the stored crash mark belongs to that attempt.
     if (this.#parts.lifecycle.writer.isOutranked(run)) return
     this.spared(run)
     if (this.#mayWrite(run)) this.#write(run)
   }
 
-  /** A former owner still writes the state of an at-least-once attempt that it has handed out. */
+  /** A former owner still writes the state of an at-least-once attempt that it dispatched. */
   #mayWrite({ record, place, isFenced }: LiveRun): boolean {
     return !record.gone && (this.#owns(record) || (place === 'sent' && !isFenced))
   }
@@ -241,7 +246,10 @@ export class Recovery implements RunGate<LiveRun> {
     store.journal.syncNext()
   }
 
-  /** Two processes have died under the run. A recurring task is paused, or its next run would kill another. */
+  /**
+   * Fails a run that has crashed two processes. A recurring task is also paused, because its next run would crash
+   * another.
+   */
   #setAside(run: LiveRun): void {
     const { hlc, lifecycle, now, recordCache, store } = this.#parts
     const { record } = run
@@ -262,31 +270,34 @@ export class Recovery implements RunGate<LiveRun> {
   }
 }
 
-// --- Possible starts: runs that may have begun in a process that died, and of which no change says so. The start of an attempt is written
-// a few ms late, so a run that kills its process at once leaves none. The next owner begins all that were due then with precaution.
+// --- Possible starts. An attempt's start is journaled a few ms late, so a run that crashes its process immediately
+// leaves no trace. The next owner therefore treats every run that was due before the crash as a suspect.
 
-/** Ranges that this node acquires within this time after a member went away may have been that member's, ms. */
+/** A range acquired within this time after a member became unreachable may have belonged to that member. */
 const DEATH_MS = 60_000
 
 export class PossibleStarts implements EventReader {
   readonly #now: () => number
-  /** Up to when runs of any range may have begun: this store was not closed in order. */
+  /** After an unclean shutdown of this node, runs in any range that were due up to this time may have started. */
   #uncleanAt = NOT_YET
-  /** The same for single ranges, which other nodes owned. */
+  /** When each range was acquired, for ranges that may have come from a crashed node. */
   readonly #ranges = new Map<number, number>()
   readonly #live = new Set<string>()
   #diedAt = NOT_YET
   readonly #ownedBy: RecoveryParts['ownedBy']
-  /** By range: when its owner went away. A node that shuts down hands its ranges over first, so it leaves no entry. */
+  /**
+   * When each range's owner became unreachable. A node that shuts down hands its ranges over first, so it leaves no
+   * entry.
+   */
   readonly #ownerLostAt = new Map<number, number>()
 
-  /** `now`: epoch ms. */
+  /** `now` returns epoch ms. */
   constructor(now: () => number, ownedBy: RecoveryParts['ownedBy']) {
     this.#ownedBy = ownedBy
     this.#now = now
   }
 
-  /** The process before this one has not ended in order; `now`: this one begins. */
+  /** Records that the previous process did not shut down cleanly. `now` is the start time of this process. */
   unclean(now: number): void {
     this.#uncleanAt = now
   }
@@ -300,24 +311,30 @@ export class PossibleStarts implements EventReader {
     }
   }
 
-  /** This node acquires a range. */
+  /** Called when this node acquires a range. */
   acquired(range: number): void {
     const now = this.#now()
     if (now - this.#diedAt < DEATH_MS) this.#ranges.set(range, now)
   }
 
-  /** Nothing was taken over from a process that died. */
+  /** True if this node has taken nothing over from a crashed process. */
   get isCalm(): boolean {
     return this.#uncleanAt === NOT_YET && this.#ranges.size === 0
   }
 
-  /** The run was open when its range came from a process that died, so short a time ago that a client may have it still. */
+  /**
+   * Returns true if the run was due when its range was taken over after a crash, and a client may still retain the
+   * attempt.
+   */
   isRecent(run: LiveRun): boolean {
     const until = Math.max(this.#uncleanAt, this.#ranges.get(run.record.range) ?? NOT_YET)
     return run.instant <= until && this.#now() - until < KEPT_MS
   }
 
-  /** It was due before the death was known: what came due while the range changed hands has killed nobody. */
+  /**
+   * Returns true if the run was due before the crash was detected. A run that became due during the takeover cannot
+   * have caused the crash.
+   */
   mayHaveBegun(run: LiveRun): boolean {
     const acquiredAt = this.#ranges.get(run.record.range) ?? NOT_YET
     const lostAt = this.#ownerLostAt.get(run.record.range) ?? NOT_YET

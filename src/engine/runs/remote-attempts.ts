@@ -1,9 +1,9 @@
 /**
- * Remote attempts: what comes for a run from outside, a message or the end of a child task, while its handler is at this node and another one
- * owns its task. It is written there, so this node asks, and tells the handler.
+ * Delivers workflow messages and child results to a handler that is running here while another node owns its task.
+ * Those entries are written at the owner, so this node polls for them.
  *
- * A handler that only waits leaves its worker, and begins again where its task is; this is for one that may still be at work, and is not
- * left so soon (api/steps/waits.ts).
+ * A handler that only waits is suspended and later resumes at the owner. Polling is for handlers that may still be
+ * working, and so cannot be suspended yet (api/steps/waits.ts).
  */
 
 import type { Steps } from '../../model/task/steps.ts'
@@ -13,35 +13,38 @@ import type { LiveRun } from './live-run.ts'
 
 interface RemoteStepParts {
   readonly clock: Clock
-  /** Runs whose handlers were entered here. */
+  /** Returns the runs that this node has dispatched to workers. */
   readonly running: () => readonly LiveRun[]
   readonly owns: (range: number) => boolean
   readonly runId: (run: LiveRun) => string
-  /** Asks the owner for the news of a run, in base64, if it has more than so many; null: it has not. */
+  /**
+   * Fetches the run's incoming entries from its owner, in base64. Resolves to null unless the owner has more than
+   * `known`.
+   */
   readonly ask: (id: string, known: number) => Promise<string | null>
-  /** Tells the handler. */
+  /** Sends a step update to the run's handler. */
   readonly tell: (run: LiveRun, bytes: Uint8Array) => void
 }
 
-/** So often the owners are asked, ms. More: such handlers go on later. */
+/** The interval between polls of the owners. A higher value delays the waiting handlers. */
 const ASK_MS = 1000
-/** So many questions at a time. */
+/** Maximum concurrent polls. */
 const ASKS_MAX = 100
 
 export class RemoteStepUpdates {
   readonly #parts: RemoteStepParts
   readonly #asked = new Set<LiveRun>()
-  /** How many entries the handler was told of. */
+  /** The number of entries delivered to each run's handler. */
   readonly #told = new WeakMap<LiveRun, number>()
   #timer: Timer | undefined
-  /** Where the next look begins. */
+  /** The position in the list of runs at which the next round of polls starts. */
   #next = 0
 
   constructor(parts: RemoteStepParts) {
     this.#parts = parts
   }
 
-  /** Others own ranges that this node had. */
+  /** Starts polling. Called when this node has released ranges to other owners. */
   released(): void {
     this.#timer ??= this.#parts.clock.setTimer(ASK_MS, () => this.#look())
   }
@@ -53,21 +56,21 @@ export class RemoteStepUpdates {
   #look(): void {
     this.#timer = undefined
     const { running, owns } = this.#parts
-    // Strict attempts receive their news from strict/attempt-handover.ts.
+    // Strict attempts receive their updates from strict/attempt-handover.ts.
     const runs = running().filter(({ record, isFenced }) => !isFenced && !owns(record.range))
     if (runs.length > 0) this.released()
     const from = this.#next % Math.max(1, runs.length)
     for (const run of [...runs.slice(from), ...runs.slice(0, from)]) {
       if (this.#asked.size >= ASKS_MAX) return
       this.#next++
-      // One without steps may begin some yet.
+      // A run without steps needs no poll yet, but keeps the timer alive because it may start a step later.
       if (run.steps !== undefined && !this.#asked.has(run)) this.#ask(run, run.steps)
     }
   }
 
   #ask(run: LiveRun, steps: Steps): void {
     const { ask, runId } = this.#parts
-    // Where this node still keeps the task, changes of the owner bring them.
+    // If this node is still a replica of the task, replication may already have delivered new entries.
     this.#tell(run, steps)
     this.#asked.add(run)
     ask(runId(run), steps.cameCount)
@@ -77,7 +80,8 @@ export class RemoteStepUpdates {
           for (const entry of decodeNews(Buffer.from(news, 'base64')).entries) steps.take(entry)
           this.#tell(run, steps)
         },
-        // It is asked again, or the run is over. An owner of an earlier version does not know the question.
+        // Ignore errors: the next poll retries if the run is still open. An owner on an older version does not support
+        // this request.
         () => undefined,
       )
       .finally(() => this.#asked.delete(run))

@@ -1,13 +1,13 @@
 /**
- * Replaces a definition: a live task gets another definition, as from a new version of the program that schedules it at its start. The new
- * definition decides the instants to come. Those that the former one has reached stay: a run that waits, a retry, an instant that
- * was missed. They run by the new definition, since the handler of the former one may be gone.
+ * Replaces the definition of a live task, for example when a new release schedules the task at startup. The new
+ * definition determines future occurrences. Queued runs, retries and missed occurrences remain. They execute with the
+ * new definition, because the old handler may no longer exist.
  *
- * - If the instants are the same, the next one stays as it is.
- * - A one-shot is moved: it runs once, at its new time. Only a run that is in a handler already goes on beside that.
- * - What was skipped by hand stays skipped.
+ * - If the schedule is unchanged, so is the next occurrence.
+ * - A one-off task is moved and runs once at its new time. A run whose handler has already started also continues.
+ * - Manually skipped occurrences stay skipped.
  * - A change of the jitter neither repeats nor drops an occurrence.
- * - `max` counts on, from the first definition that had one.
+ * - `max` keeps counting from the first definition that had one.
  */
 
 import { type Definition, withSchedule } from '../../model/task/definition.ts'
@@ -33,7 +33,7 @@ interface ReplaceParts {
   readonly now: () => number
 }
 
-/** Replaces the definition. False: the task ended first, with an instant that was due. */
+/** Replaces the definition. Returns false if processing a due occurrence ended the task first. */
 export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Definition): boolean {
   const { store, lifecycle, hlc, now } = parts
   const before = record.definition
@@ -48,7 +48,8 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
     lifecycle.occurrences.reached(record, now())
     if (record.gone || (record.nextAt === NEVER && !record.hasOpenRun)) return false
   }
-  // The new times say that their instants were reached: after a crash these runs would be unknown.
+  // Journal unwritten runs first. The new version marks their occurrences as reached, so a crash would otherwise lose
+  // them.
   if (record.runs.some(run => run.n === 0 && record.isOpen(run) && !(isMoved && isDropped(run))))
     store.updated(record, { times: true })
   const fired = goesOn && !definition.recurring ? record.fired : firedUnder(record, definition)
@@ -84,12 +85,15 @@ export function replaceTask(parts: ReplaceParts, record: LiveRecord, given: Defi
 }
 
 /**
- * A past skip is kept for so long, ms: for a backfill after the deploy that mends a task, and against an owner that was cut off, and comes back with
- * a run of its instant. Not for ever, as nodes of earlier versions do not run a task that has one.
+ * How long a past skip is retained. A later backfill needs the skip, and a partitioned owner may return with a run for
+ * the skipped occurrence. Retention is limited because older versions do not run tasks that have skips.
  */
 const PAST_SKIPS_MS = 30 * 86_400_000
 
-/** The definition with the skips of the record. Past ones do not take the place of those that it brings, as from a backup. */
+/**
+ * Returns the definition with the record's skips. Past skips do not replace skips that the definition already has, such
+ * as those from a backup.
+ */
 export function withSkipsOf(record: LiveRecord, definition: Definition, exceptions?: Exceptions): Definition {
   if (!record.definition.hasExtendedSchedule || !definition.recurring) return definition
   const schedule = definition.schedule as RecurringSchedule
@@ -106,8 +110,9 @@ export function withSkipsOf(record: LiveRecord, definition: Definition, exceptio
 }
 
 /**
- * Converts the task's progress to the jitter of its new definition: the occurrences up to `since` are handled. Otherwise a longer delay
- * would repeat the occurrence that has just run, and a shorter delay would drop the pending occurrence. Undefined: nothing to convert.
+ * Converts the task's progress to the jitter of its new definition, so that occurrences up to `since` count as
+ * processed. Otherwise, a longer delay would repeat the occurrence that has just run, and a shorter delay would drop
+ * the pending one. Returns undefined if no conversion is needed.
  */
 function progressWithNewJitter(
   { exceptions, occurrences }: Lifecycle,
@@ -135,14 +140,14 @@ function progressWithNewJitter(
   return { since, lastAt: since }
 }
 
-/** The given definition, with the delay that `jitter: 'auto'` gave the task, if that stays. */
+/** Returns `given` with the task's existing `jitter: 'auto'` delay, if that delay still applies. */
 export function keepingDelay(known: Definition, given: Definition): Definition {
   const [before, schedule] = [known.schedule, given.schedule]
   if (before.kind === 'at' || schedule.kind === 'at' || !staysPut(before, schedule)) return given
   return withSchedule(given, { ...schedule, jitterMs: before.jitterMs, autoJitter: before.autoJitter })
 }
 
-/** The same but for skips, which are nobody's option. */
+/** Compares two schedules while ignoring skips, which are not a scheduling option. */
 export function isSameButSkips(before: Definition, given: Definition): boolean {
   if (before.scheduleText === given.scheduleText) return true
   return (
@@ -151,14 +156,17 @@ export function isSameButSkips(before: Definition, given: Definition): boolean {
   )
 }
 
-/** The new definition has no instants: the next one of the former is cancelled, so that its waiters are told. */
+/**
+ * Ends a task whose new definition has no occurrences. Cancelling the old next occurrence notifies the callers that
+ * await it.
+ */
 function endWith(lifecycle: Lifecycle, record: LiveRecord, instant: number): void {
   const run = new LiveRun(record, instant, false)
   record.addRun(run)
   lifecycle.cancellation.cancelRun(run, 'replaced')
 }
 
-/** The instants are the same, and the runs at hand are as good for the new definition. */
+/** Returns true if the new definition has the same occurrences, and the existing runs remain valid for it. */
 function isContinued(record: LiveRecord, definition: Definition): boolean {
   const before = record.definition
   if (before.recurring && definition.recurring) {
@@ -169,12 +177,12 @@ function isContinued(record: LiveRecord, definition: Definition): boolean {
   if (record.nextAt !== NEVER) return true
   const run = record.runs.findLast(each => !each.manual && record.isOpen(each))
   if (run === undefined) return false
-  // The run is in a handler already: other work needs a run of its own.
+  // If the handler has already started, a different handler or payload needs its own run.
   const isInHandler = run.state === 'running' || (run.state === 'waiting' && !isEarly(run))
   return !isInHandler || isSameWork(before, definition)
 }
 
-/** A schedule without its beginning at once, its skips and its end. */
+/** Returns a comparison key for a schedule, ignoring its immediate first run, its skips and its end. */
 function patternOf(schedule: Schedule): string {
   return JSON.stringify({ ...schedule, first: undefined, skips: undefined, max: undefined, end: undefined })
 }
@@ -183,23 +191,23 @@ function isSameWork(a: Definition, b: Definition): boolean {
   return a.name === b.name && Buffer.compare(a.payload, b.payload) === 0
 }
 
-/** The one-shot is moved, and this run was for its old time. */
+/** Returns true if moving a one-off task cancels this run, which belongs to the old time. */
 function isDropped(run: LiveRun): boolean {
-  // A strict attempt that has outlived its epoch is running while its run is idle.
+  // A strict run that is `running` but not dispatched has an attempt left over from an earlier epoch.
   const isWithWorker = run.place === 'sent' || (run.isFenced && run.place === 'idle')
   const isInHandler = (run.state === 'running' && isWithWorker) || (run.state === 'waiting' && !isEarly(run))
   return !run.manual && !isRunEnd(run.state) && !isInHandler
 }
 
-/** The run waits in the queue of the former handler, tenant or priority: it is taken out, and offered anew. */
+/** Withdraws a run that is queued under the old handler, tenant or priority, so that it can be offered again. */
 function takeOutOfLine(lifecycle: Lifecycle, run: LiveRun): void {
   if (run.place !== 'queued' && run.place !== 'claiming') return
   lifecycle.withdrawRun(run, 'replaced')
-  // It was claimed, and not started.
+  // The run was claimed but never started, so revert the claim.
   if (run.state === 'running') lifecycle.attempts.outcome(run, bareOutcome(0, 'unstarted'))
 }
 
-/** The next instant under the new definition, or NEVER. */
+/** Returns the next occurrence under the new definition, or NEVER. */
 function nextOf(
   { lifecycle, now }: ReplaceParts,
   record: LiveRecord,
@@ -212,7 +220,7 @@ function nextOf(
   if (recurrence === undefined) return goesOn ? record.next : freeInstant(record, definition.at)
   const schedule = definition.schedule as RecurringSchedule
   if (fired >= maxOf(schedule)) return NEVER
-  // Of a veiled task `next` may be no instant.
+  // With an extended schedule, `next` may be a check time instead of an occurrence.
   if (
     goesOn &&
     record.definition.hasExtendedSchedule &&
@@ -224,15 +232,17 @@ function nextOf(
     const { end = NEVER, jitterMs = 0 } = schedule
     return record.next - stableJitter(definition.id, jitterMs) > end ? NEVER : record.next
   }
-  // The next instant is known when the run under way has ended.
+  // The next occurrence is unknown until the open run ends.
   if (isFromCompletion(schedule) && record.runs.some(run => !run.manual && record.isOpen(run)))
     return record.lastAt
-  // The clock of the caller may be ahead: no instant is passed over for that.
+  // The caller's clock may be ahead, which must not skip any occurrence.
   const since = movedSince ?? Math.min(Math.floor(definition.madeAt), Math.floor(now()))
   return recurrence.next(Math.max(since, record.lastAt)) ?? NEVER
 }
 
-/** The first instant from there on of which the task has had no run: a run of it would have the same id. */
+/**
+ * Returns the first time at or after `from` that no run of the task has used. Reusing a time would duplicate a run ID.
+ */
 function freeInstant(record: LiveRecord, from: number): number {
   let at = from
   while (record.findRun(at) !== undefined || at === record.lastAt || record.kept.includes(at)) at++

@@ -1,6 +1,6 @@
 /**
- * What runs do, told to those who watch them, and counted for the status and the metrics. Ends are told by engine/requests/results.ts, once
- * they are committed; what is kept of steps is told then, too.
+ * Emits run events to watchers, and updates the counters for status and metrics. Step events wait for their commit. The
+ * event for the end of a run also waits for its commit, and comes from engine/requests/results.ts.
  */
 
 import { dueAfter, type FreezeView } from '../../model/task/freeze.ts'
@@ -14,22 +14,22 @@ import type { LiveRecord, LiveRun } from './live-run.ts'
 import type { Missed } from './occurrences.ts'
 import { runView } from './views.ts'
 
-/** Outcomes of handlers that have ended. */
+/** The outcomes in which the handler returned or threw. */
 const ENDS: readonly OutcomeMessage['kind'][] = ['completed', 'failed', 'fatal']
 
 export class RunEvents {
   readonly #events: Events
   readonly #freeze: () => FreezeView | undefined
-  /** Runs that a rate lets begin one after the other: how late they begin says nothing of the node. */
+  /** Rate-limited runs. They are excluded from the lateness statistics, because their delay is intentional. */
   readonly #paced = new WeakSet<LiveRun>()
 
-  /** `freeze`: the latest one, whose time counts as no lateness, and as no outage. */
+  /** `freeze` returns the most recent freeze. Frozen time counts as neither lateness nor an outage. */
   constructor(events: Events, freeze: () => FreezeView | undefined) {
     this.#events = events
     this.#freeze = freeze
   }
 
-  /** Instants of the task have passed without a run. */
+  /** Reports occurrences that passed without a run. */
   missed(record: LiveRecord, { count, from, to, why }: Missed, now: number): void {
     const { counters, totals } = this.#events
     const { name } = record.definition
@@ -43,16 +43,16 @@ export class RunEvents {
     this.#paced.add(run)
   }
 
-  /** An attempt begins, or goes on after a wait. */
+  /** Reports that an attempt has started or has resumed after a wait. */
   started(run: LiveRun): void {
     const { watcher } = this.#events
     if (watcher?.wants(run.record.definition.name) !== true) return
     if ((run.steps?.enteredAt ?? 0) === 0) watcher.started(run.record, run)
-    // A held run is only looked at.
+    // A run that is blocked by a replay mismatch is only being rechecked, so it emits no event.
     else if (noteOf(run.steps, NOTE.hold) === undefined) watcher.wentOn(run.record, run)
   }
 
-  /** A handler has worked on the run. `goesOn`: it had begun before, and waited. */
+  /** Records the handler's duration and the run's lateness. `wasResumed` is true if the run continued after a wait. */
   handled(run: LiveRun, { startedAt, endedAt }: OutcomeMessage, goesOn: boolean): void {
     const { lateness, totals } = this.#events
     const { name, policy, madeAt } = run.record.definition
@@ -61,12 +61,12 @@ export class RunEvents {
     if (run.attempt !== 1 || run.manual || goesOn || policy.backfill !== undefined) return
     const instant = dueAfter(this.#freeze(), run.instant, startedAt)
     handler.lag.record(Math.max(0, startedAt - instant))
-    // A task may be made for an instant that is past: nobody was late for that.
+    // A task can be scheduled for a time in the past, so lateness counts from its creation at the earliest.
     const dueAt = Math.max(instant, madeAt)
     if (!this.#paced.has(run)) lateness.record(Math.max(0, startedAt - dueAt))
   }
 
-  /** An attempt has failed, and another one follows. */
+  /** Reports a failed attempt that will be retried. */
   retried(run: LiveRun, runId: () => string, nextAt: number): void {
     const { record } = run
     const { name } = record.definition
@@ -77,7 +77,7 @@ export class RunEvents {
     if (wantsRuns) this.#events.record({ type: 'retry', run: runView(record, run, runId()), nextAt })
   }
 
-  /** A run ends so. */
+  /** Counts a run's final state. */
   count(state: RunEnd): void {
     const { counters } = this.#events
     if (state === 'completed') counters.completed++
@@ -85,7 +85,7 @@ export class RunEvents {
     else if (state === 'missed') counters.missed++
   }
 
-  /** The end of the run was journaled. */
+  /** Updates the handler's totals after the end of the run has been journaled. */
   ended(run: LiveRun): void {
     const { name, recurring } = run.record.definition
     const handler = this.#events.totals.of(name)
@@ -93,7 +93,7 @@ export class RunEvents {
     if (run.state === 'completed' && !recurring) handler.succeededAt = run.endedAt
   }
 
-  /** The handler of an attempt that no longer counts has ended. */
+  /** Reports that a handler finished after its attempt had already been abandoned. */
   endedLate({ record }: LiveRun, run: string, attempt: number, outcome: OutcomeMessage | undefined): void {
     if (outcome === undefined || !ENDS.includes(outcome.kind)) return
     const ended = outcome.kind === 'completed' ? 'completed' : 'failed'
@@ -102,7 +102,7 @@ export class RunEvents {
   }
 }
 
-/** What a run does in steps. */
+/** Emits the events of workflow steps. */
 export class StepEvents {
   readonly #parts: LateEventsParts
   readonly #late: LateEvents
@@ -112,13 +112,13 @@ export class StepEvents {
     this.#late = new LateEvents(parts)
   }
 
-  /** These steps of the run have ended, and were written. */
+  /** Reports finished steps once they are committed. */
   ended(run: LiveRun, entries: readonly StepEntry[]): void {
     if (this.#parts.events.watcher === undefined) return
     for (const entry of entries) if (isShown(entry) && entry.state !== 'open') this.#onceCommitted(run, entry)
   }
 
-  /** A step was tried in vain, and nothing was written of that. */
+  /** Reports failed tries of steps immediately, because they are not journaled. */
   tried(run: LiveRun, entries: readonly StepEntry[]): void {
     const { watcher } = this.#parts.events
     for (const entry of entries)
@@ -126,7 +126,7 @@ export class StepEvents {
         watcher.step(run.record, run, entry)()
   }
 
-  /** The run has begun to wait, and that was written. */
+  /** Reports that the run is suspended, once that is committed. */
   waits(run: LiveRun): void {
     this.#onceCommitted(run, undefined)
   }
@@ -140,7 +140,7 @@ export class StepEvents {
     const log = commitLog()
     const position = log.position(record)
     const told = (): void => {
-      // One that has gone on at once has not waited for anybody who looks on.
+      // Omit the wait event if the run has already resumed.
       if (step !== undefined || run.state === 'waiting') tell()
     }
     log.committed(position, error => {

@@ -13,10 +13,10 @@ interface SkipParts extends Pick<RunContext, 'store' | 'hlc'> {
   readonly lifecycle: Pick<FeatureLifecycle, 'exceptions' | 'occurrences'>
 }
 
-/** All skips of a task have to fit into its definition. */
+/** The number of skips is limited because they are stored in the task's definition. */
 export const SKIPS_MAX = 50
 
-/** All else stays as it is: who made the task and when, its runs, and how often it has fired. */
+/** Replaces the task's skips. Its origin, creation time, runs and occurrence count stay unchanged. */
 export function setSkips(
   { store, lifecycle, hlc }: SkipParts,
   record: LiveRecord,
@@ -33,7 +33,8 @@ export function setSkips(
   const next = isInstant
     ? (lifecycle.occurrences.recurrence({ definition })?.next(done) ?? NEVER)
     : record.next
-  // The new times say that their instants were reached: after a crash these runs would be unknown.
+  // Journal unwritten runs first. The new version marks their occurrences as reached, so a crash would otherwise lose
+  // them.
   if (record.runs.some(run => run.n === 0 && record.isOpen(run))) store.updated(record, { times: true })
   replaceDefinition(record, definition, next, record.fired, hlc(), store.actorOf(record))
   if (definition.hasExtendedSchedule) lifecycle.exceptions.begin(record, done)

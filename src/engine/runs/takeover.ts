@@ -1,15 +1,14 @@
 /**
- * Takeover: what changes for the records of a range when this node acquires or releases it, and when a change of another node
- * comes in. A node that is alone owns everything, and none of this happens.
+ * Updates runs when this node acquires or releases a range, and when changes arrive from other nodes.
  *
- * - Acquired: every record in memory is adopted as after a start. An attempt that another node began, and may still have, is
- *   watched until its end comes or its node has gone.
- * - Released: what waits to be handed out is taken back, and what is not in the journal yet is written, so that the next owner
- *   knows what was begun. What runs goes on, and this node writes its end (docs/internals/replication.md, rules 4 and 15).
- * - A change comes in: attempts of what has ended elsewhere are aborted; the rest is settled as always.
- * - The engine before this one has closed in order, in this place, and left attempts with the workers of other nodes (docs/internals/failover.md, K5 to K7): they go
- *   on here once these have said that they have them. So do attempts that clients have, however their engine has ended, and those of which it had
- *   not written the start (engine/dispatch/roll-call.ts).
+ * - When a range is acquired, its records in memory are adopted as at startup. An attempt that another node may still
+ *   be running is watched until it ends or that node is gone.
+ * - When a range is released, queued runs are withdrawn and unwritten starts are journaled for the next owner. Running
+ *   attempts continue, and this node writes their outcomes (docs/internals/replication.md, rules 4 and 15).
+ * - When a remote change arrives, local attempts of runs that ended elsewhere are aborted.
+ * - Attempts that the previous engine detached during a graceful shutdown resume here once their nodes report them
+ *   (docs/internals/failover.md, K5 to K7). Attempts on clients also resume after a crash, even if their start was
+ *   never journaled (engine/dispatch/roll-call.ts).
  */
 
 import { isStrict } from '../../model/task/policy.ts'
@@ -32,15 +31,15 @@ export interface TakeoverParts extends EngineContext {
   readonly lifecycle: Lifecycle
   readonly dispatcher: RunDispatcher<LiveRun> & Pick<Dispatcher<LiveRun>, 'resume'>
   readonly rollCall: Pick<RollCall<DueRun>, 'isEmpty' | 'take' | 'awaits' | 'doubt'>
-  /** Runs of this node's tasks that are with a worker. */
+  /** Returns the runs that this node has dispatched to workers. */
   readonly running: () => LiveRun[]
   readonly recordCache: RecordCache
   readonly possibleStarts: PossibleStarts
   /** Undefined on a standalone node. */
   readonly handover: () => Pick<AttemptHandover, 'changed' | 'isAlive'> | undefined
-  /** A run has ended at another node: who waits for it here is told. */
+  /** Notifies local callers that await a run which has ended on another node. */
   readonly endedElsewhere: (record: LiveRecord, run: LiveRun) => void
-  /** The same, and its end is no longer kept where this was heard from. */
+  /** Like `endedElsewhere`, but the other node no longer has the run's outcome. */
   readonly forgotten: (record: LiveRecord, run?: LiveRun) => void
 }
 
@@ -48,39 +47,45 @@ const NO_RANGES: readonly number[] = []
 
 export class Takeover {
   readonly #parts: TakeoverParts
-  /** Records that others have changed in this turn; true: the owner has to write the record's times. */
+  /**
+   * The records that other nodes changed in this turn. The value is true if the owner must journal the schedule
+   * position.
+   */
   #changed = new Map<LiveRecord, boolean>()
   /** Attempts that continue here although another node has recorded them as lost or failed. The replicas have to learn that they run. */
   readonly #continued: LiveRun[] = []
-  /** Attempts of others that may still run. */
+  /** Attempts that may still be running on other nodes. */
   readonly #elsewhere = new Set<LiveRun>()
-  /** Runs that may have begun at a client, though no change says so. */
+  /** Runs that may have started on a client, although no start was journaled. */
   readonly #unsure = new Set<LiveRun>()
   #leftUntil = Number.NEGATIVE_INFINITY
-  /** By range: a record that should have been started, by whom this node holds for the owner. */
+  /** For each range, a record that its presumed owner should already have started. */
   readonly #overdue = new Map<number, LiveRecord>()
 
   constructor(parts: TakeoverParts) {
     this.#parts = parts
   }
 
-  /** Attempts of others that are watched. */
+  /** The number of attempts that may be running elsewhere and are being watched. */
   get watched(): number {
     return this.#elsewhere.size + this.#unsure.size
   }
 
-  /** The engine before this one has ended in order: what runs by the journal was left with others. */
+  /**
+   * Called after the previous engine shut down gracefully. Gives other nodes time to report the attempts that it
+   * detached.
+   */
   awaitLeft(): void {
     this.#leftUntil = this.#parts.clock.monotonic() + LEFT_MS
   }
 
-  /** This engine is about to end: what it has under way is no longer looked after, and not begun again. */
+  /** Called at shutdown. Journals the running attempts, and stops resuming or restarting attempts. */
   leave(): void {
     this.#leftUntil = Number.POSITIVE_INFINITY
     this.#parts.lifecycle.writer.writeRunning(this.#parts.running())
   }
 
-  /** An engine may have gone, and clients have its attempts. */
+  /** Queries the clients again after a membership change, because they may hold a failed engine's attempts. */
   viewChanged(): void {
     this.#parts.rollCall.doubt()
   }
@@ -96,7 +101,9 @@ export class Takeover {
     )
   }
 
-  /** True if the attempt of that number goes on here now, or a client may still say that it has it. */
+  /**
+   * Resumes the attempt if a worker has reported it. Returns true if it was resumed or a client may still report it.
+   */
   #wasLeft(run: LiveRun, attempt: number): boolean {
     const { rollCall, dispatcher, lifecycle, ownership } = this.#parts
     if (rollCall.isEmpty) return false
@@ -109,17 +116,17 @@ export class Takeover {
     return dispatcher.resume(run, offer)
   }
 
-  /** True if the run, which is about to be offered, has begun at a client, or that is not known yet. */
+  /** Returns true if a run that is about to be offered has started on a client, or may have. */
   mayHaveBegun(run: LiveRun): boolean {
     const { rollCall, possibleStarts } = this.#parts
-    // A strict run is claimed before it begins.
+    // A strict run cannot start unnoticed, because its claim is committed first.
     if (rollCall.isEmpty || run.isFenced || !possibleStarts.isRecent(run)) return false
     const mayHave = this.#wasLeft(run, run.attempt + 1)
     if (mayHave && run.state === 'queued') this.#unsure.add(run)
     return mayHave
   }
 
-  /** This node is about to release the range: it still owns it, and writes what the next owner has to know. */
+  /** Journals the state that the next owner needs. Called just before this node releases the range. */
   release(range: number): void {
     const { store, lifecycle, dispatcher } = this.#parts
     for (const record of [...store.rangeRecords(range)]) {
@@ -131,32 +138,35 @@ export class Takeover {
         if (run.place === 'sent') running.push(run)
         else if (run.place !== 'idle') {
           dispatcher.withdraw(run)
-          // Else another node has claimed it meanwhile, and may be at it.
+          // If the actor differs, another node has claimed the run and may be executing it.
           if (run.state === 'running' && run.actor === store.actorOf(record)) unused.push(run)
         }
-        // Also one whose attempt was lost here: the journal says that it runs.
+        // A queued run with a lost attempt must also be written, because the journal still shows it as running.
         const isSaid = run.n > 0 && run.attempt === 0
         if (!isSaid && run.place === 'idle' && run.state === 'queued' && record.isOpen(run)) opened.push(run)
       }
       lifecycle.writer.writeRunning(running)
-      // Their starts are written, and no handler was entered: whoever owns the range next would hold them for lost.
+      // Revert starts whose handler was never invoked, or the next owner would count them as lost attempts.
       for (const run of unused) {
         returnUnstarted(run, true)
         lifecycle.writer.writeRun(run)
       }
-      // Its instant was reached here, and nobody else knows.
+      // Only this node knows that these runs were opened.
       if (opened.length > 0) store.updated(record, { times: true, runs: opened })
     }
   }
 
-  /** The range is released: its records are armed for when they are overdue at the next owner. */
+  /** Resets the timers of a released range, so that they fire if the next owner lets a record become overdue. */
   released(range: number): void {
     this.#parts.recordCache.orderedTasks.released(range)
     for (const record of [...this.#parts.store.rangeRecords(range)]) this.#parts.recordCache.rearm(record)
     this.#parts.requestTurnEnd()
   }
 
-  /** The end of a turn: takes up the records of ranges that this node has acquired in it, and those that others have changed. */
+  /**
+   * Adopts the records of newly acquired ranges and the records that other nodes changed. Called at the end of each
+   * turn.
+   */
   endTurn(acquired: readonly number[] = NO_RANGES): void {
     if (acquired.length === 0 && this.#changed.size === 0) return
     const { store, lifecycle, possibleStarts, recordCache } = this.#parts
@@ -177,13 +187,13 @@ export class Takeover {
   #settle(record: LiveRecord, writesTimes: boolean): void {
     const { store, lifecycle, recordCache, ownership } = this.#parts
     if (record.gone) return recordCache.rearm(record)
-    // The same instant may have been reached here, which no change has said yet.
+    // This node may have reached the same occurrence without journaling it yet.
     if (writesTimes && !isStrict(record.definition.policy) && ownership().owns(record.range))
       store.updated(record, { times: true })
     lifecycle.adopt(record)
   }
 
-  /** A change of another node, or a record that was copied, has been applied. */
+  /** Called after a change or a copied record from another node has been merged. */
   applied({ record, before, ended, forgotten, hasUnwrittenTimes }: Applied<LiveRun>): void {
     const { endedElsewhere, lifecycle } = this.#parts
     if (before !== undefined && before !== record) this.recordDropped(before)
@@ -197,32 +207,33 @@ export class Takeover {
         this.#withdrawRun(run, run.state === 'cancelled' ? 'cancelled' : 'elsewhere')
       else if (run.place === 'queued' && run.state !== 'queued') this.#withdrawRun(run, 'elsewhere')
       else if (run.place === 'sent' && run.state !== 'running') {
-        // Another node had an attempt of the run as well, and has said how that went. The one here goes on: what is written of it
-        // counts as the later change, and it uses up no attempt.
+        // Another node has reported the end of a concurrent attempt. The local attempt continues without using up a
+        // retry, and its next write counts as the later change.
         goOnRunning(run)
         this.#continued.push(run)
       } else if (run.place === 'sent' && lifecycle.attempts.isBegunElsewhere(run)) {
-        // The attempt here was held for lost: the newer one counts, and its start is not to be written by this node.
+        // Another node considered the local attempt lost and started a newer one. This node must not journal that start
+        // as its own.
         run.journaledAttempts = run.attempt
         this.#withdrawRun(run, 'elsewhere')
       }
     }
     for (const run of forgotten) this.#forget(record, run)
     for (const run of ended) endedElsewhere(record, run)
-    // Changes that follow from this one are written after it: at the end of the turn.
+    // Any resulting changes must follow this one in the journal, so they wait until the end of the turn.
     const writesTimes = ended.length > 0 || hasUnwrittenTimes === true
     this.#changed.set(record, writesTimes || this.#changed.get(record) === true)
     this.#parts.requestTurnEnd()
   }
 
-  /** The run is no longer in its record: nothing is to be written of it. */
+  /** Abandons a run that is no longer in its record, so that nothing more is journaled for it. */
   #forget(record: LiveRecord, run: LiveRun): void {
     this.#withdrawRun(run, 'elsewhere')
     run.state = 'unknown'
     this.#parts.forgotten(record, run)
   }
 
-  /** The record was dropped: others have seen its end. */
+  /** Abandons the runs of a record that was dropped because the task ended on other nodes. */
   recordDropped(record: LiveRecord): void {
     for (const run of record.runs) {
       if (isRunEnd(run.state)) this.#withdrawRun(run, 'elsewhere')
@@ -236,7 +247,10 @@ export class Takeover {
     this.#parts.lifecycle.withdrawRun(run, reason)
   }
 
-  /** A record is about to be copied: who gets it has to know whose the attempts are that run here (trace 73). */
+  /**
+   * Journals a record's running attempts before the record is copied, so that the receiving replica knows which node
+   * runs them.
+   */
   beforeCopy(range: number, id: string): void {
     const { store, lifecycle, ownership } = this.#parts
     const record = ownership().owns(range) ? store.recordIn(range, id) : undefined
@@ -244,7 +258,10 @@ export class Takeover {
       lifecycle.writer.writeRunning(record.runs.filter(({ place }) => place === 'sent'))
   }
 
-  /** True if somebody else began the attempt and may still be at it; it is watched from now on. */
+  /**
+   * Returns true if another engine started the attempt and it may still be running. Such an attempt is watched from
+   * then on.
+   */
   mayRunElsewhere(run: LiveRun): boolean {
     const mayRun = this.#isElsewhere(run)
     if (mayRun) this.#elsewhere.add(run)
@@ -259,7 +276,10 @@ export class Takeover {
     return this.#wasLeft(run, run.attempt) || mayLive || clock.monotonic() < this.#leftUntil
   }
 
-  /** An earlier start of this store began it. That is over, though no view may have shown it. */
+  /**
+   * Returns true if an earlier incarnation of this member started the run. That process is dead, even if no membership
+   * view showed it.
+   */
   #isOfThisStore({ actor }: LiveRun): boolean {
     const { actors, startIds, meta } = this.#parts.store.identity
     const start = actor < 0 ? undefined : `/${startIds.nameOf(actor).slice(0, 2 * START_PREFIX_BYTES)}`
@@ -269,12 +289,12 @@ export class Takeover {
     )
   }
 
-  /** Starts again what was begun by those who have gone. */
+  /** Restarts the watched attempts whose nodes or clients are gone. */
   restartLost(): void {
     const { store, lifecycle, ownership } = this.#parts
     for (const run of [...this.#elsewhere]) {
       const { record, place, state } = run
-      // One that left memory meanwhile is another object when it comes again.
+      // A record that was evicted and reloaded is a different object.
       const isHere = store.recordIn(record.range, record.id) === record && !record.gone
       const isOver = !isHere || place !== 'idle' || state !== 'running' || !record.isOpen(run)
       if (!isOver && this.#isElsewhere(run)) continue
@@ -291,7 +311,7 @@ export class Takeover {
         lifecycle.settle(record)
   }
 
-  /** Something of the record was to be started, and another owns it. */
+  /** Handles a record that another node owns, and tracks it as overdue if it should have started. */
   notOwned(record: LiveRecord): void {
     const { recordCache, now, events } = this.#parts
     if (startOf(record) > now()) return recordCache.rearm(record)
@@ -306,18 +326,18 @@ export class Takeover {
     recordCache.lookAgain(record)
   }
 
-  /** A task that should have been started so long ago, as far as is known here. */
+  /** Returns the ID of a task in the range that appears to be overdue by at least `beforeMs`. */
   overdue(range: number, beforeMs: number): string | undefined {
     const record = this.#overdue.get(range)
     if (record === undefined) return undefined
-    // One that has left memory may have been started since.
+    // An evicted record is stale, so its task may have started since.
     const isHere = !record.gone && this.#parts.store.recordIn(range, record.id) === record
     if (isHere && startOf(record) <= this.#parts.now() - beforeMs) return record.id
     this.#overdue.delete(range)
     return undefined
   }
 
-  /** Something of the range runs here, or has ended and is not written yet. */
+  /** Returns true if the range has attempts running here, or outcomes that are not written yet. */
   isBusy(range: number): boolean {
     const { running, lifecycle } = this.#parts
     if (this.#parts.store.mesh.drafts.hasFailures) return true

@@ -1,4 +1,7 @@
-/** Views of records and runs for callers (model/task/views.ts). Payloads and results are decoded here only. */
+/**
+ * Converts records and runs to the views that API callers receive (model/task/views.ts). The engine decodes payloads
+ * and results only here.
+ */
 
 import { backfilledOf, runIdOf } from '../../model/task/ids.ts'
 import { DEFAULT_POLICY } from '../../model/task/policy.ts'
@@ -33,14 +36,14 @@ export function stateOf(record: TaskRecord): TaskState {
   if (record.hasOpenRun) {
     const open = record.runs.filter(({ state }) => !isRunEnd(state))
     if (open.some(({ state }) => state === 'running')) return 'running'
-    // One that is due, or is to be tried again, has its start ahead.
+    // A task with a queued or retrying run counts as scheduled.
     return open.every(({ state }) => state === 'waiting') ? 'waiting' : 'scheduled'
   }
   const last = record.runs.at(-1)
   return last === undefined ? 'completed' : taskStateOf(last.state)
 }
 
-/** `self`: this node, as it is named to others. */
+/** `self` is the ID by which other nodes know this node. */
 export function taskView(record: LiveRecord, self: string | undefined): TaskView {
   const { definition } = record
   const schedule = definition.schedule
@@ -62,16 +65,16 @@ export function taskView(record: LiveRecord, self: string | undefined): TaskView
   }
 }
 
-/** That with which the run of a one-shot goes on, if it got another one. */
+/** Returns the task's payload, or the replacement payload if a one-off task's run was given one. */
 function payloadOf({ definition, runs }: LiveRecord): unknown {
   const last = runs.at(-1)
-  // The run of an earlier definition has the payload of that.
+  // A run from an earlier definition stores that definition's payload, which is not the task's current one.
   const later = definition.recurring || last?.version !== undefined ? undefined : last?.steps?.payload
   if (later !== undefined) return parsed(later)
   return definition.hasPayload ? parsed(definition.payload) : undefined
 }
 
-/** A run that has not ended, with who has it. */
+/** Returns the view of an unfinished run, including the node and worker that execute it. */
 export function openView(record: LiveRecord, run: LiveRun, self: string | undefined): RunView {
   const view = runView(record, run, runIdOf(record.id, record.life, record.firstLife, run.instant))
   if (run.state !== 'running' || run.by === undefined) return view
@@ -83,7 +86,7 @@ export function openView(record: LiveRecord, run: LiveRun, self: string | undefi
   }
 }
 
-/** A task whose record has gone, as it was at its end. */
+/** Reconstructs the final view of a task whose record has been deleted. */
 export function endedTaskView(ended: EndedRun): TaskView {
   const { task, run, name } = ended
   const definition = task?.definition
@@ -91,7 +94,7 @@ export function endedTaskView(ended: EndedRun): TaskView {
     id: ended.taskId,
     name,
     state: taskStateOf(run.state),
-    // An earlier version kept the run only.
+    // Earlier versions stored only the run, without the definition.
     schedule: definition?.schedule ?? { kind: 'at', at: run.instant },
     policy: definition?.policy ?? DEFAULT_POLICY,
     ...(definition?.tenant === undefined ? {} : { tenant: definition.tenant }),
@@ -115,7 +118,7 @@ export function endedView(ended: EndedRun): RunView {
   return viewOf(taskId, ended.name, runIdOf(taskId, life, firstLife, run.instant), run)
 }
 
-/** A past run with what its node noted of it, and the name of that node. */
+/** Returns the view of a run from the history, including its node, worker and lateness. */
 export function pastView(
   { ended }: PastRun,
   notes: RunNotes | undefined,
@@ -222,7 +225,7 @@ function finite(instant: number): number | null {
   return Number.isFinite(instant) ? instant : null
 }
 
-/** JSON that this library wrote; a broken one shows as such and breaks nothing. */
+/** Parses stored JSON. Corrupt JSON yields an `Unreadable` placeholder instead of an exception. */
 function parsed(bytes: Uint8Array): unknown {
   const text = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString()
   try {

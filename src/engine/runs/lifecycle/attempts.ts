@@ -54,7 +54,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     const { record } = run
     run.handedBegun = run.begun
     run.handedN = run.n
-    // A new definition or a message may be proposed behind the claim. The handler must not see them yet.
+    // A later proposal may contain a new definition or a message. The handler must see only committed state.
     const stored = this.#committedState(run)
     const { definition } = stored.record
     stored.by = run.by
@@ -130,7 +130,7 @@ export class Attempts implements OwnRunsHost<LiveRun> {
     if (!run.record.gone) this.#lifecycle.settle(run.record)
   }
 
-  /** Another node started the attempt, and that node is gone. */
+  /** Retries an attempt that was started by a node that is now gone. */
   lostWithNode(run: LiveRun): void {
     const why = 'the node that was running this attempt stopped or became unreachable'
     retryLostAttempt(this.#lifecycle, run, why)

@@ -44,7 +44,10 @@ export class Cancellation {
     if (!isOver(record)) this.cancelTask(record, this.#lifecycle.context.hlc())
   }
 
-  /** Also records where an attempt may still be running, because the run's clean-up must wait for that attempt. */
+  /**
+   * Dequeues or aborts the run. Also records where an attempt may still be running, because the run's cleanup must wait
+   * for that attempt.
+   */
   #withdraw(run: LiveRun, reason: AbortReason): void {
     const isElsewhere = run.state === 'running' && run.place === 'idle'
     const isHere = run.place === 'sent' && this.#abort(run, reason)
@@ -56,7 +59,10 @@ export class Cancellation {
     )
   }
 
-  /** Aborts the attempt, for a draft once the cancel is committed. False if the worker never received the run. */
+  /**
+   * Aborts the attempt. For a draft record, waits until the cancellation is committed. Returns false if the worker
+   * never received the run.
+   */
   #abort(run: LiveRun, reason: AbortReason): boolean {
     const { context, steps } = this.#lifecycle
     const { dispatcher } = context.host

@@ -21,7 +21,7 @@ export class ClaimGate implements RunGate<LiveRun> {
     this.#lifecycle = lifecycle
   }
 
-  /** For a run that needs a precaution, crash recovery calls `enter` itself. */
+  /** A run under crash suspicion bypasses this gate, because crash recovery calls `enter` itself. */
   wants(run: LiveRun): boolean {
     return run.isFenced && run.precaution === 'none'
   }

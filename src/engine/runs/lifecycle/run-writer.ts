@@ -39,7 +39,10 @@ export class RunWriter {
     }
   }
 
-  /** The attempt here has lost a merge to a concurrent attempt. Other replicas would ignore its `running` state, so only its steps are written. */
+  /**
+   * Returns true if the local attempt has lost a merge to a concurrent attempt. Other replicas would ignore its
+   * `running` state, so only its steps are written.
+   */
   isOutranked({ record, place, state, isFenced, actor, n, handedN }: LiveRun): boolean {
     if (n === handedN || actor < 0 || isFenced || place !== 'sent' || state !== 'running') return false
     const { store } = this.context
@@ -52,7 +55,10 @@ export class RunWriter {
     this.journal(run.record, this.updateOf(run))
   }
 
-  /** The update for `writeNews`. It omits the state of a stored run, because another node may be running the attempt. */
+  /**
+   * Builds the update for `writeIncoming`. It omits the state of a stored run, because another node may be running the
+   * attempt.
+   */
   updateOf(run: LiveRun): Update<LiveRun> {
     return run.n === 0 ? { times: true, runs: [run] } : { news: [run] }
   }
@@ -78,7 +84,10 @@ export class RunWriter {
     return drafts === undefined ? store.journal.nextN(range) : meshFence(drafts.epoch, drafts.nextN)
   }
 
-  /** An end carries the epoch that commits it. It then wins over uncommitted states that an older version has stored (model/task/merge.ts). */
+  /**
+   * Stamps an ending run with the current epoch, so that the end wins over uncommitted states stored by an older
+   * version (model/task/merge.ts).
+   */
   stampEpoch(run: LiveRun): void {
     if (run.record.tenure === undefined) return
     const fence = this.nextFence(run.record)

@@ -25,7 +25,7 @@ import { type AttemptEvent, encodeReport, retained } from './report.ts'
 
 interface Detached {
   readonly run: LiveRun
-  /** The owner must have applied this change before its answer counts: the latest report, or the claim. */
+  /** The latest report or the claim. The owner's response counts only if the owner has applied this change. */
   dot: Dot
   /** The number of the handler's latest step message that is not confirmed yet, or 0. */
   unconfirmed: number
@@ -40,13 +40,13 @@ interface Detached {
 /** The owner is polled this soon after a report, ms. The interval then doubles up to the maximum. */
 const POLL_MS_MIN = 10
 const POLL_MS_MAX = 1000
-/** Polls in flight at the same time. */
+/** Maximum concurrent polls. */
 const POLLS_MAX = 100
 
 export class AttemptHandover {
   readonly #parts: StrictParts
   readonly #inbox: StrictInbox
-  /** By task id, then by fence. */
+  /** The detached attempts by task ID and then by fencing token. */
   readonly #detached = new Map<string, Map<number, Detached>>()
   /** Ranges in which reports of this node may still wait. */
   readonly #reported = new Set<number>()
@@ -96,7 +96,7 @@ export class AttemptHandover {
       )
   }
 
-  /** Tenures have ended: finds the attempts that are detached now. */
+  /** Starts tracking the attempts that became detached when this node lost their epoch. */
   detach(): void {
     for (const run of this.#parts.running()) if (run.record.tenure?.isOpen === false) this.#entryOf(run)
   }
@@ -237,7 +237,7 @@ export class AttemptHandover {
       n: dot.n,
     } as const
     if (!ownership().hasOlderOwner(range)) return ask<'attempt'>(request)
-    // This node has written the steps itself (inbox.ts), and they count once they have their replicas.
+    // This node has written the steps itself (inbox.ts), so they count once they are replicated.
     const answer = await this.#inbox.stateOf(request)
     const position = commitLog().position()
     position.addAll(range, store.stored(range, id)?.dots ?? [])

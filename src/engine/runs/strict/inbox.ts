@@ -41,7 +41,10 @@ export class StrictInbox {
     return this.#active.size > 0
   }
 
-  /** The range may have new input. It is processed after this turn, because a change may be being applied right now. */
+  /**
+   * Schedules the range's staged records for processing. The work is deferred, because the caller may be in the middle
+   * of applying a change.
+   */
   notice(range: number): void {
     const isActive = this.#active.has(range)
     if (!isActive && (this.#parts.store.stagedIn(range).size === 0 || this.#roleIn(range) === undefined))
@@ -56,13 +59,13 @@ export class StrictInbox {
     return stagedItems(parts, 'report').some(({ isComplete }) => isComplete)
   }
 
-  /** The committed state of an attempt, for the node at which it is detached. */
+  /** Returns the committed state of a detached attempt to the node that is running it. */
   async stateOf({ id, fence, actor, n }: CallRequest<'attempt'>): Promise<CallAnswers['attempt']> {
     const { store, ownership } = this.#parts
     const { taskId = id, instant = 0 } = parseRunId(id) ?? {}
     const range = store.rangeOf(taskId)
     await store.loadStored([taskId])
-    // Before its tenure a node may not have loaded the reports from its index.
+    // Until a node holds the epoch, it may not have loaded the reports from its index.
     const isInformed = this.#roleIn(range) !== undefined && ownership().hasApplied(range, actor, n)
     if (!isInformed || this.hasReport(range, fence)) return { state: 'pending', news: null }
     const run = store.stored(range, taskId)?.findRun(instant)

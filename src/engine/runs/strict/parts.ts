@@ -1,4 +1,4 @@
-/** The parts of the engine that the handling of strict runs uses. */
+/** The engine components needed to execute strict (at-most-once and exactly-once) runs. */
 
 import type { CallAnswers, CallRequest, TaskRequest } from '../../../model/wire/calls.ts'
 import type { EngineContext } from '../context.ts'
@@ -7,11 +7,11 @@ import type { LiveRun } from '../live-run.ts'
 
 export interface StrictParts extends EngineContext {
   readonly lifecycle: Lifecycle
-  /** The runs of this node's tasks that are with a worker. */
+  /** Returns the runs that this node has dispatched to workers. */
   readonly running: () => readonly LiveRun[]
   /** Creates a follow-up task of a run in that range, unless it was created before. */
   readonly followUp: (definition: Uint8Array, range: number) => void
-  /** Asks the owner of the request's id. */
+  /** Sends the request to the node that owns its `id`. */
   readonly ask: <M extends 'attempt' | 'outbox'>(
     request: CallRequest<M> & TaskRequest,
   ) => Promise<CallAnswers[M]>

@@ -53,7 +53,9 @@ export class Receipts {
     this.#timer.stop()
   }
 
-  /** A receipt is in memory. One that leaves memory before the next check returns when it is due. */
+  /**
+   * Starts tracking a loaded receipt. If the receipt is evicted before the next check, it is reloaded when it is due.
+   */
   notice(receipt: LiveRecord): void {
     const { clock, ownership } = this.#parts
     if (receipt.gone || this.#due.has(receipt) || !ownership().owns(receipt.range)) return
@@ -78,7 +80,7 @@ export class Receipts {
     return ask<'outbox'>({ method: 'outbox', id: stagedPrefix(source, store.identity.meta.ranges), ids })
   }
 
-  /** At the source: the follow-ups among `ids` that it may still deliver. */
+  /** Called on the source range's owner. Returns the follow-ups among `ids` that it may still deliver. */
   async undelivered({ id, ids }: CallRequest<'outbox'>): Promise<CallAnswers['outbox']> {
     const { store, ownership } = this.#parts
     const range = store.rangeOf(id)

@@ -1,4 +1,4 @@
-/** A report: something that happened to a strict attempt, in the form in which it is handed to the holder of the epoch. */
+/** Encodes reports. A report describes an event of a strict attempt for the node that holds the range's epoch. */
 
 import {
   ascii,
@@ -55,7 +55,7 @@ export function encodeReport(report: Report): Uint8Array {
   return encode(REPORT, report)
 }
 
-/** Throws CorruptBytes. */
+/** Throws CorruptBytes if the report is malformed. */
 export function decodeReport(bytes: Uint8Array): Report {
   return decode(REPORT, bytes)
 }

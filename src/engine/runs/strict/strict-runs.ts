@@ -1,4 +1,7 @@
-/** Strict runs in a mesh: what the engine does when a tenure begins or ends, and when a committed change is published. */
+/**
+ * Coordinates strict (at-most-once and exactly-once) runs in a mesh. Reacts to published changes, and to the start and
+ * end of a tenure, the period in which this node holds a range's epoch.
+ */
 
 import { isStrict } from '../../../model/task/policy.ts'
 import { isReceipt } from '../../../model/task/staged.ts'
@@ -57,7 +60,7 @@ export class StrictRuns {
     recordCache.discarded(draft)
   }
 
-  /** A staged record or a receipt has come into memory. */
+  /** Called when a staged record or a receipt is loaded into memory. */
   staged(record: LiveRecord): void {
     if (isReceipt(record.definition)) this.receipts.notice(record)
     else if (!record.gone) this.inbox.notice(record.range)
@@ -70,13 +73,13 @@ export class StrictRuns {
     if (record.outbox) return
     lifecycle.reporter.published(published)
     this.handover.changed(record)
-    // A draft has been through all transitions already.
+    // A change made through a local draft has already passed through the lifecycle.
     if (draft === undefined || !isStrict(record.definition.policy))
       takeover.applied({ ...published, ended: [] })
     else if (before !== undefined) recordCache.disarm(before)
   }
 
-  /** The end of a turn: adopts the records of ranges whose drafts have come or gone. */
+  /** Adopts the records of ranges whose tenure began or ended. Called at the end of each turn. */
   endTurn(): void {
     if (this.#changed.size === 0) return
     const { store, lifecycle, recordCache, ownership } = this.#parts

@@ -1,9 +1,11 @@
 /**
- * Marks: what tasks with `when`, and those that they wait for, have to know of each other across ranges. A mark is a hidden task in the range of
- * the task that it is for. It is made and delivered like any follow-up: with the change that it tells of, or not at all. No worker gets it.
+ * Markers are the messages between a `when` task and the tasks that it depends on. A marker is a hidden task in the
+ * recipient's range, and never goes to a worker. Like any follow-up, it is written atomically with the change that it
+ * reports.
  *
- * Marks are due before everything else, so the due loader brings them into memory at a start, and there they stay, on each store of their range:
- * the end of a run has to know at once who waits for it. A node of an earlier version keeps them as runs for a handler that nobody has.
+ * Markers have the earliest possible due time, so every replica loads them at startup and keeps them in memory. An
+ * ending run can therefore find its subscribers synchronously. Older versions treat markers as runs whose handler has
+ * no worker.
  */
 
 import { ByteWriter, utf8Of } from '../../../lib/bytes.ts'
@@ -14,29 +16,33 @@ import { idAt, placeOfId } from '../../../model/task/ids.ts'
 import { FIRST_DUE } from '../../timers/due-loader.ts'
 import type { LiveRecord } from '../live-run.ts'
 
-/** No name of a handler has a slash. */
+/** This name cannot collide with a user's handler, because handler names contain no slash. */
 const NAME = `when${RESERVED_NAME_SUFFIX}`
 
-/** Of the definition of the task that waits, in the order in which definitions win. */
+/** The version of the dependent task's definition. A greater stamp wins. */
 export type Stamp = readonly [life: number, rev: number, hlc: number]
 
 export type CountedCompletion = readonly [markIdHash: number, at: number]
 
 export interface Mark {
   /**
-   * `waits`, `leaves`: the task `from` waits for this one, or does so no longer. `completed`, `failed`: a run of `from`, for which this one waits, has
-   * ended so. `counted`: the latest run of this one has opened.
+   * - `waits`, `leaves`: task `from` subscribes to task `to`, or unsubscribes.
+   * - `completed`, `failed`: a run of the awaited task `from` has ended in that state.
+   * - `counted`: task `to` has consumed completions and opened a run.
    */
   readonly kind: 'waits' | 'leaves' | 'completed' | 'failed' | 'counted'
   readonly to: string
   readonly from: string
   readonly stamp: Stamp
-  /** When that was, epoch ms. */
+  /** When the reported event happened, in epoch ms. */
   readonly at: number
-  /** Of `completed` and `failed`: the sender's hybrid logical clock. Earlier releases omit it. */
+  /** The sender's hybrid logical clock, in `completed` and `failed` markers. Earlier releases omit it. */
   readonly hlc?: number
   readonly error?: string | undefined
-  /** Of `counted`: the completions that it took, each with its instant and the task's recently counted completions, newest first. */
+  /**
+   * In a `counted` marker, the consumed completions. Each has its task, its time and that task's recently counted
+   * completions, newest first.
+   */
   readonly took?: ReadonlyArray<readonly [task: string, at: number, recent?: readonly CountedCompletion[]]>
 }
 
@@ -56,12 +62,14 @@ export function compareStamps(a: Stamp, b: Stamp): number {
   return a[0] - b[0] || a[1] - b[1] || a[2] - b[2]
 }
 
-/** The `about` of a mark for the end of a run. A run completes once, but can fail in every retry round. */
+/** Returns the `eventKey` for the end of a run. A run completes once, but can fail in every retry round. */
 export function nameOfEnd(runId: string, failedRound?: number): string {
   return `${runId} ${failedRound ?? ''}`
 }
 
-/** `about` names what it tells, since each is told once. */
+/**
+ * Encodes a marker as a task definition. `eventKey` goes into the marker's ID, so that each event is delivered once.
+ */
 export function writeMark(mark: Mark, about: string, now: number): Uint8Array {
   const name = hashText(`${mark.kind} ${mark.to} ${mark.from} ${about}`).slice(0, 24)
   const out = new ByteWriter(512)
@@ -79,13 +87,13 @@ export function markIn({ definition }: LiveRecord): Mark {
   return JSON.parse(utf8Of(definition.payload)) as Mark
 }
 
-/** The marks in memory, by the task that they are for. */
+/** The markers in memory, indexed by recipient task. */
 export class Marks {
   readonly #byTask = new Map<string, Map<string, KeptMark>>()
   readonly #isHere: (record: LiveRecord) => boolean
   #size = 0
 
-  /** `isHere`: the store still has the record. */
+  /** `isStored` returns true if the store still has the record. */
   constructor(isHere: (record: LiveRecord) => boolean) {
     this.#isHere = isHere
   }
@@ -98,7 +106,7 @@ export class Marks {
     return this.#size > 0 && this.#byTask.has(task)
   }
 
-  /** The mark has come, or gone. Returns the task that it is for. */
+  /** Adds a new marker or removes a deleted one. Returns the ID of its recipient task. */
   note(record: LiveRecord): string {
     const mark = { ...markIn(record), record }
     if (!record.gone) {

@@ -1,15 +1,18 @@
 /**
- * Tasks that run when others have completed (model/task/when.ts). Each of those has a mark (marks.ts) that the task waits for it, and answers each
- * completion with a mark for the task. These are the state: once there is one of each, a run opens, and they go.
+ * Runs a task when the tasks that it depends on have completed (model/task/when.ts). Each awaited task has a
+ * subscription marker (marks.ts), and sends a marker back for each completion. When the dependent task has one from
+ * every awaited task, it consumes them and opens a run.
  *
- * What holds, and how:
- * 1. No run opens before all have completed, and no completion counts twice: its mark goes in the commit that opens the run, which leaves one
- *    that says what it took.
- * 2. No completion is lost: its mark is written with it. That the task waits is written with the task's definition, and belongs to an id, not to a
- *    record: so the other task may be replaced, end, or be made later. The library answers `schedule` once these marks have arrived.
- * 3. Two owners in a cut that have the same marks open the same run: its instant is that of the last completion.
+ * Invariants:
+ * 1. No run opens before all awaited tasks have completed, and no completion counts twice. The commit that opens the
+ *    run deletes the completion markers and writes a `counted` marker that lists them.
+ * 2. No completion is lost, because its marker is written in the same commit. Subscriptions are written with the
+ *    dependent task's definition. They refer to a task ID, so the awaited task can be replaced, end or be created
+ *    later. `schedule` resolves once the subscriptions have arrived.
+ * 3. Two partitioned owners with the same markers open the same run, because its scheduled time is the time of the last
+ *    completion.
  *
- * Marks arrive in any order. Of those about one waiting task the one with the greatest stamp counts.
+ * Markers can arrive in any order. Among one dependent task's subscription markers, the greatest stamp wins.
  */
 
 import { ByteReader } from '../../../lib/bytes.ts'
@@ -39,9 +42,9 @@ import {
   writeMark,
 } from './marks.ts'
 
-/** A mark waits so long for the one that it takes the place of, or for its task, ms. */
+/** How long a marker waits for the marker that it supersedes, or for its task. */
 const UNMATCHED_MS = 86_400_000
-/** Until another look at a task that could not be read, or is strict and not this node's yet, ms. */
+/** The delay before rechecking a task that failed to load, or a strict task that this node does not own yet. */
 const AGAIN_MS = 1000
 const ERROR_LENGTH_MAX = 500
 const NONE: readonly Uint8Array[] = Object.freeze([])
@@ -54,9 +57,11 @@ export class When {
   readonly #lifecycle: FeatureLifecycle
   readonly #parts: RunContext
   readonly #marks: Marks
-  /** Tasks whose marks are looked at after this turn: they may have come with a change that is being written. */
+  /**
+   * Tasks whose markers are checked after this turn. The check is deferred, because a change may still be in progress.
+   */
   #toLook = new Set<string>()
-  /** Tasks that are looked at later, each with when, by the monotonic clock. */
+  /** The time of each task's delayed check, in monotonic ms. */
   readonly #later = new Map<string, number>()
   readonly #timer: EarliestTimer
 
@@ -71,17 +76,19 @@ export class When {
     this.#timer.stop()
   }
 
-  /** Hidden tasks in memory, which nobody is to count. */
+  /** The number of markers in memory. They are excluded from task counts. */
   get marks(): number {
     return this.#marks.size
   }
 
-  /** Some task may wait for this one. */
+  /** Returns true if another task may depend on this task. */
   isAwaited({ id }: LiveRecord): boolean {
     return this.#marks.has(id)
   }
 
-  /** The record has come, changed or gone. True: it is a mark, for which no timer is armed. */
+  /**
+   * Called when a record is loaded, changed or deleted. Returns true if the record is a marker, which needs no timer.
+   */
   sees(record: LiveRecord): boolean {
     const { id, definition, outbox } = record
     if (isMark(definition)) {
@@ -92,13 +99,13 @@ export class When {
     return false
   }
 
-  /** Those that have not completed since the last run of the task. */
+  /** Returns the awaited tasks that have not completed since this task's last run. */
   waitsFor(id: string, all: readonly string[]): string[] {
     const marks = this.#marks.of(id)
     return all.filter(each => !marks.some(({ kind, from }) => kind === 'completed' && from === each))
   }
 
-  /** Some task does not know yet that this one waits for it. */
+  /** Returns true if one of the task's subscriptions is still in the outbox. */
   isUntold(id: string): boolean {
     const { store } = this.#parts
     for (const record of store.outboxOf(store.rangeOf(id))) {
@@ -108,9 +115,12 @@ export class When {
     return false
   }
 
-  // --- marks that are written
+  // --- Outgoing markers
 
-  /** `define` may make the task, or replace `known`: those that it waits for, or did, are told in the same commit. */
+  /**
+   * Calls `define`, which may create the task or replace `known`, and updates the task's subscriptions in the same
+   * commit.
+   */
   defines<T>(given: Definition, known: LiveRecord | undefined, define: () => T): T {
     const before = known === undefined ? undefined : awaitedBy(known.definition)
     if (before === undefined && awaitedBy(given) === undefined) return define()
@@ -129,7 +139,7 @@ export class When {
     return result
   }
 
-  /** The task is about to have no further run. */
+  /** Returns the markers that unsubscribe a task which will have no further runs. */
   leaves(record: LiveRecord): readonly Uint8Array[] {
     const all = awaitedBy(record.definition)
     return all === undefined ? NONE : this.#tell('leaves', record, all)
@@ -140,7 +150,7 @@ export class When {
     return tasks.map(to => writeMark({ kind, to, from: record.id, stamp, at }, stamp.join(), at))
   }
 
-  /** What the end of a run of an awaited task has to tell. */
+  /** Returns the markers that notify subscribers of the end of this run. */
   marksOf(
     run: LiveRun,
     state: RunEnd,
@@ -163,7 +173,7 @@ export class When {
       )
   }
 
-  /** The marks that another node has not written with the completion of this run, because it did not know which tasks wait. */
+  /** Returns the markers that another node omitted when it completed this run, because it lacked the subscriptions. */
   missingMarksOf(run: LiveRun, copy: CopyVectors | undefined): readonly Uint8Array[] {
     const { record, state, endedAt, actor, n, body } = run
     if (state !== 'completed' || isStrict(record.definition.policy)) return NONE
@@ -180,7 +190,7 @@ export class When {
     })
   }
 
-  // --- marks that have arrived
+  // --- Incoming markers
 
   #look(id: string): void {
     const { store, ownership, clock } = this.#parts
@@ -219,7 +229,7 @@ export class When {
     const record = store.peek(id)
     if (record !== undefined) return this.#countIfOwned(id, record === 'absent' ? undefined : record)
     const read = ([loaded]: ReadonlyArray<LiveRecord | undefined>): void => {
-      // What is in memory counts: the one that was read may have left it again.
+      // Use the record that is in memory now, because the loaded one may already have been evicted.
       const current = store.peek(id) ?? (loaded === undefined ? 'absent' : undefined)
       if (current === undefined) this.#look(id)
       else if (ownership().owns(store.rangeOf(id)))
@@ -249,7 +259,7 @@ export class When {
     else this.#lifecycle.expiry.drop(record)
   }
 
-  /** The marks of a strict task are consumed by its proposals, so they stay if these are discarded. */
+  /** A strict task consumes its markers inside a proposal, so the markers survive if the proposal is discarded. */
   #countIfOwned(id: string, record: LiveRecord | undefined): void {
     const { store, ownership, commitLog } = this.#parts
     const subject = store.subjectOf(id)
@@ -258,7 +268,7 @@ export class When {
     else this.#lookLater(id, AGAIN_MS)
   }
 
-  /** Keeps the latest completion of each task that this one waits for, and opens a run if that is all of them. */
+  /** Keeps the latest completion of each awaited task, and opens a run if all of them have completed. */
   #count(id: string, record: LiveRecord | undefined): void {
     const { store } = this.#parts
     const all = record === undefined || record.nextAt === NEVER ? [] : (awaitedBy(record.definition) ?? [])
@@ -273,7 +283,7 @@ export class When {
     for (const mark of ends) {
       if (mark === counted) continue
       const isWanted = isOfLife(mark) && all.includes(mark.from)
-      // This store may not have heard of the task yet, or of its latest definition.
+      // This replica may not have received the task or its latest definition yet.
       if (!isWanted && compareStamps(mark.stamp, known) > 0) this.#dropInTime(mark)
       else if (
         isWanted &&
@@ -295,7 +305,7 @@ export class When {
   #open(record: LiveRecord, marks: readonly KeptMark[], previous: Mark | undefined): void {
     const { commitLog } = this.#parts
     const lifecycle = this.#lifecycle
-    // A run that has not begun yet is followed by one more at most, however many completions come meanwhile.
+    // While a run is waiting to start, further completions coalesce into at most one more run.
     const isDue = (run: LiveRun): boolean => run.state === 'queued' && run.attempt === 0 && record.isOpen(run)
     if (record.paused || record.runs.some(run => !run.manual && isDue(run))) return
 
@@ -322,8 +332,9 @@ export class When {
 }
 
 /**
- * What was collected under that stamp is the record's. An owner that lacks the record of a task begins a new life when it is scheduled again, which
- * to its user is the same task: that life knows of none before it. One that follows a cancel or an end does, and begins anew.
+ * Returns true if markers with this stamp apply to the record. An owner that lacks a task's record starts a new
+ * generation when the task is scheduled again. To the user this is the same task, so a generation without a known
+ * predecessor inherits earlier markers. A generation that follows a cancellation or an end does not.
  */
 function goesOnFrom({ life, firstLife, definition }: LiveRecord, [collectedIn]: Stamp): boolean {
   // A greater generation has lost against this strict task (model/task/strict-precedence.ts), but its `waits` marks have the greater stamp.
@@ -335,7 +346,10 @@ function isWish({ kind }: Mark): boolean {
   return kind === 'waits' || kind === 'leaves'
 }
 
-/** Of each task that waits, or did, what it has said last. A task leaves under the stamp with which it came. */
+/**
+ * Returns each dependent task's latest subscription marker. On equal stamps, unsubscribing wins, because it reuses the
+ * subscription's stamp.
+ */
 function latestWishes(marks: readonly KeptMark[]): KeptMark[] {
   const latest = new Map<string, KeptMark>()
   for (const mark of marks.filter(isWish)) {
