@@ -1,8 +1,10 @@
 /**
- * Durable steps, as the owner of a task keeps them: what a handler has done is written, and in a mesh has its copies, before the handler
- * gets it; a run that waits leaves its worker and, once the index has it, memory; what it waits for wakes it.
+ * Records durable workflow steps on the task's owner. A step's result is committed, and replicated in a mesh, before
+ * the handler continues. A waiting run releases its worker and can be evicted from memory until the awaited event wakes
+ * it.
  *
- * A message goes to the open run of a task, or, if none is open, to the next one: that run is made early, and waits for its instant.
+ * A message goes to the task's open run. If there is none, the next run is created early and holds the message until
+ * its scheduled time.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -35,9 +37,9 @@ import { Notices } from './steps/notices.ts'
 import { Pieces } from './steps/pieces.ts'
 import { RemoteSteps } from './steps/remote-steps.ts'
 
-/** A step that could not be committed yet is asked about again after so long, ms. */
+/** The delay before retrying a failed read or an unfinished commit wait. */
 const AGAIN_MS = 500
-/** The pieces of a run that has failed stay for so much longer than it can be retried, ms. */
+/** A failed run's result chunks are retained this long beyond the period in which the run can be retried. */
 const SWEEP_LATER_MS = 86_400_000
 
 export class StepRecorder {
@@ -52,10 +54,10 @@ export class StepRecorder {
   readonly remote: RemoteSteps
   readonly held: HeldRuns
   readonly #timers = new Set<Timer>()
-  /** By run: the pieces that its handler has asked for last are sent. It gets them in the order of its questions. */
+  /** The latest chunk fetch of each run. Fetches are chained, so that responses arrive in request order. */
   readonly #fetching = new WeakMap<LiveRun, Promise<void>>()
 
-  /** `deadMs`: how long a failed run can be retried. */
+  /** `deadMs` is how long a failed run can be retried. */
   constructor(lifecycle: FeatureLifecycle, parts: RunContext, deadMs: number) {
     this.#lifecycle = lifecycle
     this.#parts = parts
@@ -83,7 +85,10 @@ export class StepRecorder {
     this.held = new HeldRuns(parts, record => lifecycle.settle(record))
   }
 
-  /** True if the record is no task that a worker gets, or not yet: it is looked after here. */
+  /**
+   * Handles notices, child retry requests and new cleanup tasks. Returns true if the record must not go to a worker
+   * now.
+   */
   takesUp(record: LiveRecord): boolean {
     const { definition } = record
     if (isNotice(definition)) return this.#notices.take(record)
@@ -94,9 +99,9 @@ export class StepRecorder {
     return extras.cleansUp !== undefined
   }
 
-  // --- the handler's steps
+  // --- Steps reported by handlers
 
-  /** The handler of the run has done something, or is about to wait. `isLate`: the run has been cancelled since. */
+  /** Handles a step message from the run's handler. `isLate` means that the run has already been cancelled. */
   said(run: LiveRun, bytes: Uint8Array, isLate = false): void {
     const message = decodeSteps(bytes)
     const { now, number, generation, tried, wanted } = message
@@ -114,10 +119,11 @@ export class StepRecorder {
       return this.#events.tried(run, shifted)
     }
     if (run.record.tenure !== undefined && this.#parts.host.diverts(run, { kind: 'steps', bytes })) return
-    // Another attempt, at a node that was cut off, has restarted the run. What this one waits for is kept no more: it would never go on.
+    // An attempt on a partitioned node has restarted the run. Abort this attempt, because the steps that it waits for
+    // no longer exist.
     if (generation < (run.steps?.generation ?? 0)) {
       this.#lifecycle.withdrawRun(run, 'elsewhere')
-      // What was merged may have given the attempt back already.
+      // The merged state may already have requeued the attempt.
       const isCounted = run.state === 'running' && run.attempt > 0
       return isCounted ? this.#lifecycle.attempts.interrupted(run) : this.#lifecycle.settle(run.record)
     }
@@ -125,7 +131,7 @@ export class StepRecorder {
     if (number > 0) this.#answer(run, run.handle, number)
   }
 
-  /** Adds the steps that a handler has finished after the cancel of its run to the run's clean-up. */
+  /** Adds steps that finished after the run was cancelled to the run's cleanup task. */
   afterCancel(run: LiveRun, bytes: Uint8Array): void {
     const { now, generation, entries } = decodeSteps(bytes)
     this.cleanUps.saidLate(
@@ -135,14 +141,17 @@ export class StepRecorder {
     )
   }
 
-  /** Steps of a strict attempt that runs at another node. The run's state is not rewritten, because its writer identifies that node. */
+  /**
+   * Records the steps of a strict attempt that runs on another node. The run's state is not rewritten, because its
+   * writer identifies that node.
+   */
   reported(run: LiveRun, bytes: Uint8Array): void {
     const message = decodeSteps(bytes)
     if (message.generation >= (run.steps?.generation ?? 0))
       this.#record(run, message, () => this.#lifecycle.writer.writeNews(run))
   }
 
-  /** The same for a run that was cancelled: its clean-up must compensate these steps too. */
+  /** Adds steps that another node reported for a cancelled run to the cleanup task, which must compensate them too. */
   reportedLate(cleanUp: LiveRun, bytes: Uint8Array): void {
     const { now, generation, entries } = decodeSteps(bytes)
     this.cleanUps.addSteps(
@@ -182,7 +191,10 @@ export class StepRecorder {
     this.#events.ended(run, added)
   }
 
-  /** The run is about to begin a new generation: notices for the children and the pieces of this one. */
+  /**
+   * Returns the notices that cancel the run's children and delete its result chunks before a new generation of steps
+   * begins.
+   */
   leavesBehind(run: LiveRun): Uint8Array[] {
     return [...this.#children.cancelsOf(run), ...this.#pieces.sweepOf(run)]
   }
@@ -191,7 +203,7 @@ export class StepRecorder {
     const { handle } = run
     const sent = (this.#fetching.get(run) ?? Promise.resolve())
       .then(() => this.#pieces.read(run, wanted))
-      // The run is held, and asks again.
+      // If the read fails, respond without the bodies. The run is then blocked and fetches them again later.
       .catch(() => wanted)
       .then(fetched => {
         if (run.handle !== handle) return
@@ -209,12 +221,12 @@ export class StepRecorder {
     return refused
   }
 
-  /** The handler may go on from what it said with this number. */
+  /** Notifies the handler that its step messages up to `number` are committed. */
   committed(run: LiveRun, number: number): void {
     this.#lifecycle.dispatcher.news(run, encodeNews({ committed: number, entries: [] }))
   }
 
-  /** Tells the handler once all it has said is committed, however long that takes. */
+  /** Acknowledges the handler's step message once it is committed, however long that takes. */
   #answer(run: LiveRun, handle: number, number: number): void {
     if (run.record.tenure !== undefined)
       return oncePublished(run.record, () => {
@@ -246,9 +258,9 @@ export class StepRecorder {
     this.remote.stop()
   }
 
-  // --- waiting
+  // --- Suspending and resuming
 
-  /** The handler was left while it waits. */
+  /** Suspends a run whose handler has released its worker in order to wait. */
   left(run: LiveRun): void {
     run.steps ??= new Steps()
     const now = this.#parts.now()
@@ -260,11 +272,14 @@ export class StepRecorder {
       storeStart(run.steps, run.attempt, run.startedAt)
     const { runs = [] } = suspend(run, wakeAt)
     this.#lifecycle.writer.writeRun(runs[0] as LiveRun)
-    // Who looks on is not told of each look at a held run.
+    // A run blocked by a replay mismatch emits a wait event only the first time, not at every recheck.
     if (hold === undefined || now - hold.since < AGAIN_MS) this.#events.waits(run)
   }
 
-  /** The attempt is about to be requeued. It continues after its stored steps, so it keeps its start time and progress. */
+  /**
+   * Saves the start time and progress of an attempt that is about to be requeued, because it will continue after its
+   * stored steps.
+   */
   continues(run: LiveRun): void {
     const { steps, attempt, startedAt, progress } = run
     if (steps === undefined || steps.version === 0) return
@@ -275,11 +290,11 @@ export class StepRecorder {
     if (note !== undefined) steps.add(note)
   }
 
-  /** What the run waits for has come: it goes on, in the same attempt. False: its time is over. */
+  /** Resumes a suspended run within the same attempt. Returns false if the attempt has timed out. */
   wake(run: LiveRun, now: number): boolean {
     const { timeoutMs } = run.record.definition.policy
     const { steps } = run
-    // The time of a hold is not the run's.
+    // Time spent blocked by a replay mismatch does not count toward the timeout.
     const startedAt = timeoutMs > 0 && holdOf(run) !== undefined ? now : run.startedAt
     if (steps !== undefined) steps.timeoutLeftMs = undefined
     if (steps !== undefined && startedAt > 0) {
@@ -288,12 +303,15 @@ export class StepRecorder {
       if (timeoutMs > 0) steps.timeoutLeftMs = Math.max(1, Math.ceil(startedAt + timeoutMs - now))
     }
     wakeRun(run)
-    // That it begins again is to be written, though the attempt has the number that it had.
+    // The resumed start must be journaled, even though the attempt keeps its number.
     run.journaledAttempts = run.attempt
     return true
   }
 
-  /** Its attempt is lost. Returns how many of this round have been made since one that was lost had got further. */
+  /**
+   * Called when an attempt is lost. Counts the attempts in this retry round since the last lost attempt that completed
+   * a step.
+   */
   lostInVain(run: LiveRun): number {
     const { steps, attempt, roundAttempts } = run
     if (steps === undefined) return roundAttempts
@@ -302,13 +320,15 @@ export class StepRecorder {
   }
 
   /**
-   * The run has failed for good. True: it has steps to undo, and begins once more for that. A worker that knew it has undone them already.
+   * Requeues a permanently failed run so that it can compensate its steps. Returns false if no compensation is needed.
+   * A worker that knew the failure was final has already compensated.
    */
   undoes(run: LiveRun, error: Uint8Array): boolean {
     const { steps, record } = run
     if (steps === undefined || steps.isUndone || record.definition.policy.guarantee === 'at-most-once')
       return false
-    // The fault of a deploy, or of a process: what the run has done was right, and it goes on once that is mended.
+    // Do not compensate after a crash or an incompatible deploy. The completed steps are valid, and the run can resume
+    // after a fix.
     if (isSetAside(run) || Buffer.from(error).includes('"code":"STEPS_CHANGED"')) return false
     if (![...steps.values()].some(({ kind, state, undo }) => kind === 'step' && state === 'done' && undo))
       return false
@@ -325,9 +345,11 @@ export class StepRecorder {
     return true
   }
 
-  // --- messages
+  // --- Messages
 
-  /** Gives the task a message; returns the run that gets it. `number` tells it from others of that name. */
+  /**
+   * Delivers a message to the task and returns the receiving run. `number` distinguishes messages with the same name.
+   */
   message(record: LiveRecord, id: string, name: string, json: string, number: string): LiveRun {
     const { now } = this.#parts
     const run = this.#receiverOf(record, parseRunId(id)?.instant, name)
@@ -338,7 +360,7 @@ export class StepRecorder {
       )
     run.steps ??= new Steps()
     const body = Buffer.from(json)
-    // Before its instant a run may be moved to another, and pieces are found by that.
+    // An early run cannot use chunks, because chunk IDs depend on its scheduled time, which may still change.
     const isFull = isEarly(run) && run.steps.recordBytes + body.length > RECORD_BYTES_MAX
     const lack = isFull
       ? `${run.steps.recordBytes} bytes of messages (the limit is ${RECORD_BYTES_MAX} until the run starts)`
@@ -350,7 +372,7 @@ export class StepRecorder {
       )
     const isOther =
       run.steps.firstMessage(name) === undefined && run.steps.awaits() && !run.steps.awaits(name)
-    // A deploy may have renamed the message that the run waits for: only its handler knows.
+    // Wake the run, because a deploy may have renamed the awaited message and only the handler can tell.
     if (isOther && run.state === 'waiting') {
       run.retryAt = Math.min(run.retryAt, now())
       this.#lifecycle.writer.writeRun(run)
@@ -385,7 +407,10 @@ export class StepRecorder {
     return early
   }
 
-  /** An entry has come for the run from outside. It is written by the caller, or with the next change. */
+  /**
+   * Adds an incoming message or child result to the run, and forwards it to a running handler. The entry is journaled
+   * with the run's next write.
+   */
   #give(run: LiveRun, entry: StepEntry): void {
     const steps = run.steps as Steps
     if (isEarly(run)) steps.add(entry)
@@ -396,19 +421,19 @@ export class StepRecorder {
     })
   }
 
-  /** Messages of runs that were made early, for a task whose next instant is another now. */
+  /** Returns the messages held by early runs, so that they can be moved when the task's next occurrence changes. */
   earlyMessages(record: LiveRecord): readonly StepEntry[] {
     return record.runs
       .filter(isEarly)
       .flatMap(({ steps }) => [...(steps?.values() ?? [])].filter(({ kind }) => kind === 'message'))
   }
 
-  /** The task is about to get another payload: runs that have steps go on with theirs. */
+  /** Saves the current payload in each open run with steps, so that those runs keep it when the task is replaced. */
   keepPayloads(record: LiveRecord): void {
     for (const { steps, state } of record.runs) {
       const begin = steps?.get('begin', '')
       if (steps === undefined || isRunEnd(state) || begin === undefined || begin.body.length > 0) continue
-      // A body counts more than none.
+      // In a merge, the entry with a body wins over the entry without one.
       steps.add({ ...begin, body: record.definition.payload.slice() })
     }
   }
@@ -421,9 +446,12 @@ export class StepRecorder {
     this.#lifecycle.writer.writeRun(run)
   }
 
-  // --- ends
+  // --- Ending runs
 
-  /** What the end of the run has to tell: to the run that waits for its task, and to its own children; and what is left to do after it. */
+  /**
+   * Returns the follow-ups for the end of a run: child cancellations, the outcome for its parent, its cleanup task and
+   * the deletion of its chunks.
+   */
   noticesOf(run: LiveRun, state: RunEnd, body: Uint8Array): readonly Uint8Array[] {
     const { record, steps } = run
     if (record.definition.extras === undefined && steps === undefined) return NOTHING
@@ -439,7 +467,7 @@ export class StepRecorder {
     ]
   }
 
-  /** The record of a task that had failed is about to go. */
+  /** Returns the notices that delete a failed task's result chunks when its record is dropped. */
   sweepsOf({ runs }: LiveRecord): Uint8Array[] {
     return runs.flatMap(run => this.#pieces.sweepOf(run))
   }

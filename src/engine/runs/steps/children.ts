@@ -1,9 +1,10 @@
 /**
- * Child tasks, between the owners of parent and child. Each tells the other by a notice (model/task/notices.ts), which is written with what it
- * tells, so it can't be lost.
+ * Connects parent runs and their child tasks, which may have different owners. They communicate through notices
+ * (model/task/notices.ts). A notice is committed together with the event that it reports, so it cannot be lost.
  *
- * A child that has failed for good is one task, whoever starts it again: a person, or its parent's next attempt. That asks by a new child
- * in the same range, which starts the failed one again behind its steps, and runs by itself only where that can't be done.
+ * A permanently failed child remains the same task, whether a user or the parent's next attempt retries it. The parent
+ * sends a retry request, which is a new child task in the same range. The request resumes the failed child after its
+ * completed steps, and runs as a task itself only if that is impossible.
  */
 
 import { utf8Of } from '../../../lib/bytes.ts'
@@ -33,7 +34,7 @@ import type { FeatureLifecycle } from '../lifecycle/feature-lifecycle.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 
-/** A result that does not fit into a notice, bytes. */
+/** The maximum size of a child's result in bytes. The result must fit into a notice. */
 const CHILD_RESULT_MAX = 200 * 1024
 
 export class Children {
@@ -41,7 +42,7 @@ export class Children {
   readonly #parts: Pick<RunContext, 'store' | 'now'>
   readonly #give: (run: LiveRun, entry: StepEntry) => void
 
-  /** `give`: an entry has come for the run from outside. */
+  /** `deliver` adds an incoming entry to a run's steps. */
   constructor(
     lifecycle: FeatureLifecycle,
     parts: Pick<RunContext, 'store' | 'now'>,
@@ -52,7 +53,7 @@ export class Children {
     this.#give = give
   }
 
-  /** What the end of a run of the task has to tell the run that waits for it. */
+  /** Returns the notice that reports a child run's end to its parent, if the task has one. */
   endOf(record: LiveRecord, run: Run, state: RunEnd, body: Uint8Array): Uint8Array[] {
     const { id, life, firstLife, definition } = record
     const parent = definition.extras?.parent
@@ -72,7 +73,10 @@ export class Children {
     return [writeNotice('child', parent.task, from, this.#parts.now(), notice)]
   }
 
-  /** Repeats the end of a child for an inquiring parent. `dead`: the child's record, if it is retained. Without `run`, the end is lost. */
+  /**
+   * Returns a notice that repeats a child's outcome for an inquiring parent. `dead` is the child's record, if retained.
+   * Without `run`, the outcome is reported as lost.
+   */
   answer(parent: ParentRun, id: string, run: Run | undefined, dead: LiveRecord | undefined): Uint8Array {
     const isDead =
       run?.state === 'failed' && dead !== undefined && dead.definition.policy.guarantee !== 'at-most-once'
@@ -93,7 +97,7 @@ export class Children {
     )
   }
 
-  /** For each child of the run, or of one step, that has not ended. */
+  /** Returns a cancellation notice for each unfinished child of the run, or only of the step with the key `all`. */
   cancelsOf({ steps }: LiveRun, all?: string): Uint8Array[] {
     const notices: Uint8Array[] = []
     for (const entry of steps?.open() ?? []) {
@@ -125,7 +129,7 @@ export class Children {
     if (target.life !== parent.life && id === undefined) return target.life > parent.life
     const run = target.findRun(parent.instant)
     if (run === undefined) return false
-    // A run that has failed may be retried.
+    // A failed run still records the child's end, because the run may be retried.
     if (!target.isOpen(run) && run.state !== 'failed') return true
     const { steps } = run
     const key = noteOf<string>(steps, againNote(parent.child)) ?? parent.child
@@ -135,7 +139,7 @@ export class Children {
     if (id !== undefined && !isChildOf(run, steps, group, key, id)) return false
     if (isAnswer && (key !== parent.child || group.state !== 'open' || steps.get('child', key) !== undefined))
       return true
-    // One that has failed by its child needs no other one if that was tried again with success.
+    // If the child that failed the parent's step has since been retried successfully, the parent can use that result.
     const isMended = ok && isSetAside(group)
     if (!isMended && group.state !== 'open') return true
     if (
@@ -176,14 +180,15 @@ export class Children {
   }
 
   /**
-   * The task asks for the one that had failed. `last`: how that has ended, if its record has gone. False: it has to run by itself.
+   * Executes a retry request for a failed child. `last` is the child's final run if its record is gone. Returns false
+   * if the request must run as a task itself.
    */
   askAgain(record: LiveRecord, failed: LiveRecord | undefined, last: Run | undefined): boolean {
     const { definition } = record
     const lifecycle = this.#lifecycle
     const run = failed?.runs.at(-1) ?? last
     if (failed !== undefined && Buffer.compare(failed.definition.payload, definition.payload) !== 0) {
-      // Its key is the same, and its payload was corrected: nobody is to retry the former.
+      // The parent has corrected the child's payload, so drop the old child to prevent a retry of it.
       if (isOver(failed)) lifecycle.expiry.drop(failed)
       return false
     }
@@ -210,13 +215,16 @@ function numberIn(group: StepEntry, child: string): number {
   return Number(child.slice(group.key.length + 1))
 }
 
-/** The tasks that stand for a child: its own; or the one that asks for a failed one, and that. */
+/** Returns the task IDs of child `n`. A retried child has two: the retry request and the failed task. */
 function idsOf({ prefix, again }: ChildrenWanted, n: number): string[] {
   const [own, failed] = [`${prefix}${n}`, again?.[n]]
   return failed === undefined ? [own] : [retryIdOf(own, failed), failed]
 }
 
-/** Each generation has the same keys: the end of a child from before a restart is not that of the one in its place. */
+/**
+ * Returns true if the task is a child of the run's current generation. The key alone is not enough, because keys repeat
+ * after a restart.
+ */
 function isChildOf(
   { record, instant }: LiveRun,
   steps: Steps,
@@ -230,7 +238,10 @@ function isChildOf(
   )
 }
 
-/** The run has failed last by that group, all of whose failures are mended. */
+/**
+ * Returns true if the run last failed because of this group of children, and all of the failed children have since
+ * succeeded.
+ */
 function goesOnWithout({ state, record }: LiveRun, steps: Steps, group: StepEntry): boolean {
   if ((state !== 'failed' && state !== 'retrying') || steps.isUndone) return false
   if (record.definition.policy.guarantee === 'at-most-once' || steps.childrenOf(group.key).failed > 0)

@@ -1,10 +1,12 @@
 /**
- * Clean-ups: a cancel ends its run at once, and the id is free again. So the last entry of its handler (api/steps/clean-up.ts) is a task of its
- * own, with a copy of the steps, in the same range and the same commit as the cancel. Its steps have a `failure`, so also a worker of an
- * earlier version only undoes them.
+ * Cleanup tasks compensate the steps of cancelled runs. A cancellation ends the run immediately and frees its ID, so
+ * the handler's final invocation (api/steps/clean-up.ts) runs as a separate task. That task has a copy of the steps,
+ * and is created in the same range and commit as the cancellation. Its steps include a `failure` entry, so even a
+ * worker on an older version only compensates.
  *
- * Invariant: it does not begin while the cancelled attempt is in a step here, and it has that step: else a charge that ended a moment
- * after the cancel would stay. Noticed by: test/testing/steps-cancelled.test.ts.
+ * Invariant: a cleanup does not start while the cancelled attempt is still executing a step on this node, and it
+ * includes that step. Otherwise, a payment that completed just after the cancellation would not be refunded. Tested by
+ * test/testing/steps-cancelled.test.ts.
  */
 
 import { ByteReader, ByteWriter, utf8Of } from '../../../lib/bytes.ts'
@@ -25,15 +27,18 @@ import { type LiveRecord, LiveRun } from '../live-run.ts'
 import type { OwnedTask } from '../ownership.ts'
 import type { Pieces } from './pieces.ts'
 
-/** What is known of a run that is being cancelled, until its attempt has ended. */
+/** Tracks a cancelled run until its attempt has ended. */
 interface Cancelled {
   readonly reason: AbortReason
-  /** `here`: its attempt is with a worker of this node, which will say when it has ended. `elsewhere`: nobody will. */
+  /**
+   * Where the attempt is running. A worker `here` will report when the attempt ends, but no such report comes from
+   * `elsewhere`.
+   */
   attempt: 'here' | 'elsewhere' | undefined
   cleanUp: LiveRun | undefined
 }
 
-/** So long a clean-up waits for an attempt of which nobody tells it, ms. */
+/** How long a cleanup waits for a cancelled attempt whose end is not reported. */
 export const PATIENCE_MS = 60_000
 
 export class CleanUps {
@@ -41,11 +46,11 @@ export class CleanUps {
   readonly #parts: RunContext
   readonly #pieces: Pieces
   readonly #cancelled = new WeakMap<LiveRun, Cancelled>()
-  /** By the id of its clean-up: a run whose cancel is being written. */
+  /** The runs whose cancellation is being written, by cleanup task ID. */
   readonly #coming = new Map<string, { readonly cancelled: Cancelled; readonly steps: Steps }>()
   /** Steps that another node has reported for an open run (remote-steps.ts). */
   readonly #expected = new WeakMap<LiveRun, Steps>()
-  /** Clean-ups whose attempts are here still. */
+  /** The cleanups whose cancelled attempt is still running on this node. */
   readonly #early = new WeakSet<LiveRun>()
 
   constructor(lifecycle: FeatureLifecycle, parts: RunContext, pieces: Pieces) {
@@ -54,7 +59,7 @@ export class CleanUps {
     this.#pieces = pieces
   }
 
-  /** The run is about to be cancelled. */
+  /** Called just before the run is cancelled. */
   cancels(run: LiveRun, reason: AbortReason, attempt: Cancelled['attempt']): void {
     if (!mayNeedCleanUp(run)) return
     const expected = this.#expected.get(run)
@@ -66,7 +71,7 @@ export class CleanUps {
       this.#cancelled.set(run, { reason, attempt, cleanUp: undefined })
   }
 
-  /** The definition of the clean-up of a run that was cancelled; none if its handler has no steps. */
+  /** Returns the definition of a cancelled run's cleanup task, or an empty array if the handler used no steps. */
   definitionOf(run: LiveRun, steps = run.steps): Uint8Array[] {
     const cancelled = this.#cancelled.get(run)
     if (cancelled === undefined || steps === undefined || steps.version === 0) return []
@@ -102,7 +107,7 @@ export class CleanUps {
     return this.#cancelled.get(run)?.attempt === 'here' && this.#parts.ownership().ownsTask(run.record)
   }
 
-  /** The task of a clean-up has been made: it gets its run. */
+  /** Opens the run of a newly created cleanup task. */
   begin(record: LiveRecord): void {
     const { cancelled, steps: kept } = this.#coming.get(record.id) ?? {}
     this.#coming.delete(record.id)
@@ -129,7 +134,7 @@ export class CleanUps {
     this.#lifecycle.settle(record)
   }
 
-  /** True if the cancelled attempt is in its handler still: the clean-up is put off. */
+  /** Postpones the cleanup and returns true if the cancelled attempt's handler is still running. */
   putsOff(run: LiveRun): boolean {
     if (!this.#early.has(run)) return false
     run.retryAt = this.#parts.now() + PATIENCE_MS
@@ -137,13 +142,13 @@ export class CleanUps {
     return true
   }
 
-  /** The handler of a cancelled run has done these since. */
+  /** Records the steps that a handler finished after its run was cancelled. */
   saidLate(run: LiveRun, generation: number, entries: readonly StepEntry[]): void {
     const { ownership, commitLog, host } = this.#parts
     const cancelled = this.#cancelled.get(run)
     if (cancelled?.attempt !== 'here' || !ownership().ownsTask(run.record)) return
     if (cancelled.cleanUp === undefined) {
-      // It was in its first step.
+      // The run was cancelled during its first step, so it has no cleanup task yet.
       const steps = stepsOf(generation, entries.filter(isBeginning))
       const { range } = run.record
       for (const definition of this.definitionOf(run, steps))
@@ -167,7 +172,7 @@ export class CleanUps {
     }
   }
 
-  /** An attempt that no longer counts has left its worker. */
+  /** Starts the waiting cleanup, if any, once an abandoned attempt has left its worker. */
   attemptEnded(run: LiveRun): void {
     const { cleanUp } = this.#cancelled.get(run) ?? {}
     this.#cancelled.delete(run)
@@ -223,7 +228,7 @@ function stepsOf(generation: number, entries: readonly StepEntry[]): Steps {
   return steps
 }
 
-/** The run is a clean-up, and has undone all that it had to. */
+/** Returns true if the run is a cleanup and none of its compensations failed. */
 export function isCleanedUp({ record, steps }: LiveRun): boolean {
   if (record.definition.extras?.cleansUp === undefined) return false
   return ![...(steps?.values() ?? [])].some(({ kind, state }) => kind === 'undo' && state === 'failed')

@@ -1,6 +1,7 @@
 /**
- * The held runs of this node's tasks (api/steps/holds.ts): for the log, the status and alerts, and to wake them when a worker brings another
- * handler. Nothing of this is stored: each held run is looked at every two minutes at the latest, and is known here again then.
+ * Tracks held runs, which are blocked because their stored steps do not match the handler (api/steps/holds.ts). The
+ * list feeds the log, the status and alerts, and lets this node wake the runs when a handler changes. The list is not
+ * persisted, because every held run is rechecked and registered again within two minutes.
  */
 
 import { runIdOf } from '../../../model/task/ids.ts'
@@ -19,18 +20,18 @@ interface Known {
 }
 
 interface OfHandler {
-  /** By their ids. */
+  /** The handler's held runs, by run ID. */
   readonly runs: Map<string, Known>
   toldAt: number
 }
 
-/** Of one handler. Further ones are not counted, and go on by their own looks. */
+/** Maximum tracked runs per handler. Further runs are not counted, and resume only through their periodic recheck. */
 const RUNS_MAX = 100_000
-/** One that was not looked at for so long has gone on elsewhere, or is paused, ms. */
+/** A run that has not been rechecked for this long is assumed to be paused or to have resumed elsewhere. */
 const SEEN_MS = 600_000
-/** Runs of a handler that are held within this time are told of once, ms. */
+/** The minimum interval between `held` events for one handler. */
 const TOLD_MS = 60_000
-/** Workers that come together wake the runs once, ms. */
+/** Workers that register within this time cause only one wake-up. */
 const WAKE_MS = 200
 const WAKE_PAGE = 500
 
@@ -47,7 +48,7 @@ export class HeldRuns {
     this.#settle = settle
   }
 
-  /** The run is held so from now on; undefined: it is not. */
+  /** Records why the run is held, or stops tracking the run if `hold` is undefined. */
   set({ record, instant }: LiveRun, hold: Hold | undefined): void {
     if (hold === undefined && this.#byHandler.size === 0) return
     const { id: task, range, life, firstLife } = record
@@ -65,7 +66,7 @@ export class HeldRuns {
     this.#parts.events.record({ type: 'held', task, name, run, text: holdText(hold) })
   }
 
-  /** By handler: how many there are, and the one that has been held longest. */
+  /** Returns each handler's number of held runs, and the run that has been held longest. */
   views(): HeldView[] {
     const { now, ownership } = this.#parts
     return [...this.#byHandler].flatMap(([name, { runs }]) => {
@@ -81,7 +82,7 @@ export class HeldRuns {
     })
   }
 
-  /** A worker has the handler anew, or another one of that name. */
+  /** Wakes the handler's held runs when a worker registers or replaces that handler. */
   handlerChanged(queue: string): void {
     const name = handlerOf(queue)
     if (!this.#byHandler.has(name) || this.#isStopped) return
@@ -90,7 +91,7 @@ export class HeldRuns {
       this.#timer = undefined
       const runs = [...this.#changed].flatMap(each => [...(this.#byHandler.get(each)?.runs.values() ?? [])])
       this.#changed.clear()
-      // Those that can't be read now come at their own instants.
+      // A run that cannot be loaded now still wakes at its next periodic recheck.
       this.#wake(runs.map(({ task }) => task)).catch(() => undefined)
     })
   }

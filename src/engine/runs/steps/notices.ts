@@ -1,9 +1,9 @@
 /**
- * Carries out the notices (model/task/notices.ts) that have come to ranges of this node, and the child tasks that ask for a failed one. Each is
- * dropped in the same commit as what it does.
+ * Executes the notices (model/task/notices.ts) and child retry requests that arrive in this node's ranges. Each is
+ * deleted in the same commit as its effect.
  *
- * During a partition the owner of a range may lack the target of a notice, or the step that waits for it. Such a notice is postponed
- * until the target has arrived, or until no other node can have the target.
+ * During a partition, the owner of a range may lack the target of a notice, or the step that waits for it. Such a
+ * notice is postponed until the target has arrived, or until no other node can have the target.
  */
 
 import { utf8Of } from '../../../lib/bytes.ts'
@@ -33,7 +33,7 @@ import type { Pieces } from './pieces.ts'
 interface NoticesParts extends InheritanceParts, RunContext {
   readonly children: Children
   readonly pieces: Pieces
-  /** Calls it a little later: the store could not be read. */
+  /** Calls back after a short delay, for example to retry a failed read. */
   readonly askAgain: (ask: () => void) => void
 }
 
@@ -52,18 +52,18 @@ const END_LOST_MS = 60_000
 
 export class Notices {
   readonly #parts: NoticesParts
-  /** Those that are to be carried out after this turn: they may have come with a change that is being written. */
+  /** The notices to execute after this turn. Execution is deferred, because a change may still be in progress. */
   #waiting: LiveRecord[] = []
-  /** Those, and the ones whose tasks are being read. */
+  /** The notices that are waiting to execute or are loading their target. */
   readonly #taken = new Set<LiveRecord>()
-  /** Child tasks that asked in vain, and run by themselves. */
+  /** Retry requests that could not resume their failed child, and so run as ordinary tasks. */
   readonly #alone = new WeakSet<LiveRecord>()
 
   constructor(parts: NoticesParts) {
     this.#parts = parts
   }
 
-  /** False: it is a task like any other. */
+  /** Schedules a notice or retry request for execution. Returns false if the record must run as an ordinary task. */
   take(record: LiveRecord): boolean {
     if (this.#alone.has(record)) return false
     const { now, host, clock } = this.#parts
@@ -97,7 +97,7 @@ export class Notices {
     }
   }
 
-  /** `read` resolves with what is to be done in the turn in which its records are there. */
+  /** Pins the record while `read` loads data, and then calls the function that `read` resolves to. */
   #read(record: LiveRecord, read: () => Promise<() => void>): void {
     const { askAgain, lifecycle } = this.#parts
     record.pins++
@@ -110,12 +110,12 @@ export class Notices {
     read().then(then, () => askAgain(() => then(() => lifecycle.settle(record))))
   }
 
-  /** Meanwhile another may own it. */
+  /** Rechecks the notice after a read, during which it may have been dropped or moved to another owner. */
   #isOurs(record: LiveRecord): boolean {
     return !this.#parts.store.working(record).gone && this.#parts.ownership().ownsTask(record)
   }
 
-  /** The task that the notice changes. Undefined if this node cannot change it now. */
+  /** Returns the task that the notice changes, or undefined if this node cannot change it now. */
   #subjectFor(record: LiveRecord, id: string): OwnedTask | undefined {
     const { store, ownership, askAgain, lifecycle } = this.#parts
     if (!this.#isOurs(record)) return undefined
@@ -127,7 +127,7 @@ export class Notices {
     return undefined
   }
 
-  /** What is in memory counts: the one that was read may have left it again. */
+  /** Prefers the record that is in memory now, because the loaded one may already have been evicted. */
   #current(id: string, read: LiveRecord | undefined): LiveRecord | undefined {
     const record = this.#parts.store.peek(id) ?? read
     return record === 'absent' || record?.gone === true ? undefined : record
@@ -250,7 +250,7 @@ export class Notices {
       const subject = this.#subjectFor(record, id)
       if (subject === undefined) return
       const failed = this.#current(id, read)
-      // It has ended meanwhile: how is read anew.
+      // The child ended during the read, so start over to load its outcome.
       if (failed === undefined && read !== undefined) return lifecycle.settle(record)
       const ageMs = now() - record.hlc / 1000
       if (

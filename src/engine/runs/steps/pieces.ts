@@ -1,9 +1,10 @@
 /**
- * Pieces of results (model/task/steps/pieces.ts), as the owner of a task writes, reads and removes them.
+ * Writes, reads and deletes the chunks of large step results (model/task/steps/pieces.ts) on the task's owner.
  *
- * Invariant: a piece is written before the entry that names it, so each store that has the entry has the piece; and it goes only when a sweep
- * finds that neither the run, as it is then, nor its clean-up names it. A sweep is a notice, written with the end or the restart of the run: no crash leaves
- * pieces behind. Noticed by: test/testing/steps-room.long.test.ts.
+ * Invariant: a chunk is written before the entry that references it, so every replica with the entry has the chunk. A
+ * chunk is deleted only when a sweep finds that neither the run nor its cleanup references it. A sweep is a notice that
+ * is committed with the run's end or restart, so a crash cannot leak chunks. Tested by
+ * test/testing/steps-room.long.test.ts.
  */
 
 import { utf8Of } from '../../../lib/bytes.ts'
@@ -28,7 +29,7 @@ import type { Steps } from '../../../model/task/steps.ts'
 import type { RunContext } from '../lifecycle/host.ts'
 import type { LiveRecord, LiveRun } from '../live-run.ts'
 
-/** Records that a sweep reads at first, and at most, at a time: what lies behind the run's pieces is read in vain. */
+/** A sweep starts with small pages and doubles them, because any records read beyond the run's chunks are wasted. */
 const PAGE_MIN = 16
 const PAGE_MAX = 1024
 
@@ -41,7 +42,10 @@ export class Pieces {
     this.#drop = drop
   }
 
-  /** Adds the entry to the steps of the run, in pieces if its record has no room for it. False: it is nothing new. */
+  /**
+   * Adds the entry to the run's steps, in chunks if it does not fit in the record. Returns false if the entry changes
+   * nothing.
+   */
   add(run: LiveRun, steps: Steps, entry: StepEntry): boolean {
     const { record } = run
     let recordBytes = 0
@@ -68,7 +72,7 @@ export class Pieces {
     host.recordCache.rearm(piece)
   }
 
-  /** The entries with their bodies. */
+  /** Returns the entries with their bodies reassembled from chunks. */
   async read(run: LiveRun, entries: readonly StepEntry[]): Promise<StepEntry[]> {
     const { store } = this.#parts
     const owner = ownerOf(run)
@@ -81,7 +85,10 @@ export class Pieces {
     return entries.map(entry => fromPieces(owner, entry, id => texts.get(id)))
   }
 
-  /** The notice that removes what the run does not name any more at that instant; none if it has no pieces. */
+  /**
+   * Returns a notice that deletes the run's unreferenced chunks at time `at`, or an empty array if the run has no
+   * chunks.
+   */
   sweepOf(run: LiveRun, at = this.#parts.now()): Uint8Array[] {
     if (run.steps === undefined || run.steps.inPiecesCount === 0) return []
     const { task, life, firstLife, instant } = ownerOf(run)
@@ -90,7 +97,10 @@ export class Pieces {
     return [writeSweep({ task, instant, child }, from, this.#parts.now(), at)]
   }
 
-  /** Executes such a notice, and drops it together with the last pieces. Stops if this node loses the task. */
+  /**
+   * Executes a sweep notice, and drops it together with the last chunks. Stops if this node loses ownership of the
+   * task.
+   */
   async sweep(notice: LiveRecord, owner: ParentRun): Promise<void> {
     const { store, ownership } = this.#parts
     const { range } = notice
@@ -119,13 +129,13 @@ export class Pieces {
   }
 }
 
-/** Those of a clean-up lie with the run that was cancelled. */
+/** Returns the run under which the chunks are stored. A cleanup shares the chunks of the cancelled run. */
 function ownerOf({ record, instant }: LiveRun): PiecesOwner & Pick<LiveRecord, 'life' | 'firstLife'> {
   const { id: task, life, firstLife, definition } = record
   return definition.extras?.cleansUp ?? { task, life, firstLife, instant }
 }
 
-/** The ids of those that the run names. One that has failed needs its results for a retry. */
+/** Returns the IDs of the chunks that the run still needs. A failed run needs its results for a retry. */
 export function piecesOf(run: LiveRun): string[] {
   const { record, state, steps } = run
   const isKept = record.isOpen(run) || state === 'failed' || state === 'unknown'

@@ -35,7 +35,7 @@ interface RemoteStepsParts extends RunContext {
   readonly askAgain: (ask: () => void) => void
 }
 
-/** Recent runs that are searched for the cancelled run. */
+/** How many recent runs are searched for the cancelled run. */
 const RUNS_READ_MAX = 100
 
 export class RemoteSteps {
