@@ -136,7 +136,7 @@ export class Readiness {
     }
     const rejection = this.#parts.rejection()
     if (rejection !== undefined)
-      return `this node starts no runs because the other members reject it: ${rejection}`
+      return `this node starts no runs because it cannot join the other members: ${rejection}`
     const { stores } = view
     const away = stores.filter(({ state }) => state !== 'live')
     const live = stores.length - away.length

@@ -312,7 +312,7 @@ export class Queries {
   }
 }
 
-/** The stored `next` of a veiled task is when it is looked at (engine/runs/exceptions.ts): people are told when it runs. */
+/** The stored `next` of an extended schedule is only a time to check (engine/runs/exceptions.ts), so views compute the next run. */
 export async function withNextRuns<T extends Pick<ToldTask, 'view' | 'times'>>(
   exceptions: TaskExceptions,
   tasks: readonly T[],
