@@ -14,12 +14,12 @@ import type { ReplicaLocator } from './replica-locator.ts'
 
 export interface DepartureHost {
   readonly store: TaskStore<LiveRun>
-  /** Nothing is started from here on. */
+  /** Stops the engine from starting runs. */
   readonly pause: () => void
-  /** Attempts that run here. */
+  /** Returns the number of attempts running on this node. */
   readonly running: () => number
   readonly requestTurnEnd: () => void
-  /** The engine has to stop. */
+  /** Reports a fatal error, which stops the engine. */
   readonly failed: (error: unknown) => void
 }
 
@@ -45,12 +45,12 @@ export class Departure {
     this.#host = host
   }
 
-  /** Undefined: no drain has started. */
+  /** The current drain, or undefined if none has started. */
   get drain(): Drain | undefined {
     return this.#drain
   }
 
-  /** Gives all that is here to the others, and leaves the mesh for ever; waits for no step longer than this. */
+  /** Hands all data to other members and leaves the mesh permanently. Each step waits at most `limitMs`. */
   async leave(limitMs: number): Promise<void> {
     this.#drain ??= this.#makeDrain()
     await this.#drain.run(limitMs)
@@ -75,7 +75,7 @@ export class Departure {
           this.#parts.events.record({ type: 'drained' })
           this.#host.requestTurnEnd()
         }),
-      // A node that stops meanwhile is a member still.
+      // Stopping during a drain is not a failure. The node remains a member.
       error => this.#isStopping || this.#host.failed(error),
     )
     return this.#drain.view
@@ -111,7 +111,7 @@ export class Departure {
     return new Drain({
       ...{ clock, ranges, membership, running, renew, copies: store.copies },
       isKeptOnce: () => replicas.placement.places === 1,
-      // Where nothing ever happened nothing is copied, and no past run asked for.
+      // No member copies an unused range or fetches its history, so the drain must not wait for it.
       kept: () =>
         replicas.placement
           .rangesOf(store.identity.meta.store)

@@ -1,18 +1,18 @@
 /**
- * Drain: a node gives all that it has to the others, and leaves the mesh for good. Step by step, and no step begins before
- * the one before has ended:
+ * Drains a node, which hands all of its data to other members and leaves the mesh permanently. The steps run in
+ * sequence:
  *
- *   ranges    the next stores of the lists own its ranges
- *   runs      what runs here ends here
- *   copies    it is out of every list (others copy what it held), and keeps what it has until the others have it:
- *             until each store that keeps a range now has confirmed all of it
- *   leaving   its store is removed from the roster
+ * - `ranges`: The next replicas take ownership of the node's ranges.
+ * - `runs`: The node's running attempts finish.
+ * - `copies`: The node withdraws from all replica sets. It retains each range until all new replicas have confirmed the
+ *   data.
+ * - `leaving`: The member is removed from the roster.
  *
- * Where each range is kept once nobody has one to take over before the third step. So its tasks wait while they are copied, and its past runs
- * are fetched before it leaves.
+ * With one replica per range, no member can take over before the third step. Tasks then pause while they are copied,
+ * and the new owners fetch the run history before the node leaves.
  *
- * It waits for as long as that takes, and says what is left: a store that is away in a list holds it up until it is back, or
- * gone. A process that ends meanwhile is a member still, and its next start is as before; what was drained comes back to it.
+ * By default, the steps have no time limit. An `away` replica blocks the drain until it returns or becomes `gone`. If
+ * the process exits during a drain, it remains a member and gets its ranges back after a restart.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -25,26 +25,25 @@ import type { ViewStore } from '../../protocols/membership/view.ts'
 import type { PastCopies } from '../store/history/past-copies.ts'
 import type { Ranges } from './ranges/ranges.ts'
 
-/** Where nobody else keeps a range, its next owner fetches what ended there: so long may pass between two pages. */
+/** The longest wait between two pages while a new owner fetches the history of an unreplicated range. */
 const PAST_MS_MAX = 60_000
-/** How often it looks. */
 const LOOK_MS = 50
-/** How long ranges are handed over at a time: one that nobody takes is offered again. */
+/** The timeout of one handover round. Ranges that no member accepted are offered again in the next round. */
 const HAND_OVER_MS = 3000
 
 interface DrainParts {
   readonly clock: Clock
   readonly ranges: Pick<Ranges, 'handOver' | 'status' | 'holding'>
   readonly membership: Pick<Membership, 'withdraw' | 'leave' | 'isAdmitted'>
-  /** Nobody else has what is here. */
+  /** Whether each range has only one replica. */
   readonly isKeptOnce: () => boolean
-  /** Ranges of which anything is here. */
+  /** Returns the ranges for which this node stores data. */
   readonly kept: () => readonly number[]
-  /** Undefined: no past runs are kept. */
+  /** The progress of history transfers, or undefined if run history is disabled. */
   readonly copies: Pick<PastCopies, 'given' | 'pagesGiven'> | undefined
-  /** Attempts that run here. */
+  /** Returns the number of attempts running on this node. */
   readonly running: () => number
-  /** The next start of this data directory is another store. */
+  /** Gives the data directory a new member identity at its next start. */
   readonly renew: () => Promise<void>
 }
 
@@ -61,7 +60,7 @@ export class Drain {
     return { step: this.#step, acting: ranges.status().acting, running: running(), holding: ranges.holding }
   }
 
-  /** Resolves when the store has left; or after `limitMs` a step, when it leaves with what was not done. */
+  /** Resolves when the member has left. A step that exceeds `limitMs` is left unfinished. */
   async run(limitMs = Number.POSITIVE_INFINITY): Promise<void> {
     const { ranges, membership, running, renew, isKeptOnce, kept, copies } = this.#parts
     const leftAlone = isKeptOnce() ? kept() : []
@@ -74,7 +73,7 @@ export class Drain {
     await this.#until(() => running() === 0, limitMs)
     this.#step = 'copies'
     copies?.given.clear()
-    // Somebody may have forgotten this store meanwhile.
+    // An operator may have removed this member in the meantime.
     if (membership.isAdmitted) membership.withdraw()
     await this.#until(() => ranges.holding === 0, limitMs)
     if (copies !== undefined) await this.#givePast(copies, leftAlone, Math.min(limitMs, PAST_MS_MAX))
@@ -101,14 +100,14 @@ export class Drain {
   }
 }
 
-// --- Whom an operator means who wants stores forgotten.
+// --- Resolving the argument of `carillon forget`
 
-/** A shorter piece of an id is more likely a slip of the hand. */
+/** A shorter partial ID is probably a typo. */
 const PIECE_LENGTH_MIN = 6
 
 /**
- * The stores that are to go: one, by the beginning of its id, or all of a node that are not live, by the end of the node's id
- * (as `peers` prints it) or all of it.
+ * Returns the members that match `who` and are not live. `who` is a prefix of a store ID, a node name, a node ID, or
+ * the suffix of a node ID that `carillon peers` prints.
  */
 export function storesToForget(stores: ReadonlyArray<ViewStore & NamedNode>, who: string): ViewStore[] {
   const isPiece = who.length >= PIECE_LENGTH_MIN

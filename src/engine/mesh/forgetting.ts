@@ -1,12 +1,13 @@
 /**
- * `mesh.forgetAfter`: stores that are gone are forgotten without an operator, where disks die with their processes.
+ * Implements `mesh.forgetAfter`, which automatically removes `gone` members in deployments with ephemeral disks.
  *
- * Invariant: such a forget loses no acknowledged change that the live stores could have heard of, and W stays as it is. So it needs, from
- * every live store and under one view, that each range has a sure owner and R ready copies; and R live stores, which are most of the roster.
- * Of the two sides of a cut only the larger one forgets, as two that forgot each other would stay apart.
+ * Invariant: a removal loses no acknowledged change that the live members could have received, and it does not change
+ * the write quorum. All live members must report, under the same view, that each range has a confirmed owner and a full
+ * set of ready replicas. The live members must also be a majority of the roster. If both sides of a partition removed
+ * each other, they would never rejoin.
  *
- * Hazard: stores that were only cut off may have acknowledged changes among themselves. These come back with the next start of such a store,
- * and never if its disk goes before.
+ * Hazard: members that were only partitioned may have acknowledged changes among themselves. These changes return when
+ * such a member restarts, and are lost if its disk is deleted first.
  */
 
 import { sleep } from '../../lib/try-again.ts'
@@ -14,16 +15,16 @@ import type { MeshView } from '../../model/task/views.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { MemberView, StoreId } from '../../protocols/membership/view.ts'
 
-/** How often the others are asked while a store is overdue, ms. */
+/** How often the mesh's health is checked while a member is due for removal. */
 const LOOK_MS = 10_000
 
-/** What a live store says of its mesh. */
+/** A live member's report on the health of the mesh. */
 export type Witness = Pick<MeshView, 'view' | 'ranges' | 'strict' | 'draining'>
 
 interface ForgettingParts {
   readonly clock: Clock
   readonly view: () => MemberView
-  /** Of this store, and of the others that answer. */
+  /** Collects reports from this member and all members that respond. */
   readonly witnesses: () => Promise<readonly Witness[]>
   readonly forget: (store: StoreId) => Promise<void>
   readonly failed: (error: unknown) => void
@@ -33,7 +34,7 @@ export class Forgetting {
   readonly #parts: ForgettingParts
   readonly #afterMs: number
   readonly #stopped = new AbortController()
-  /** Since when this process has seen each store gone, without a break. */
+  /** Since when each member has been continuously `gone`, as observed by this process. */
   #goneSince = new Map<StoreId, number>()
   #isWatching = false
 
@@ -62,21 +63,21 @@ export class Forgetting {
       await sleep(clock, LOOK_MS, signal)
       if (signal.aborted || this.#overdue() === undefined) continue
       const said = await witnesses()
-      // One for each look: the others have to speak of the view without it.
+      // Remove one member per check. The next removal needs reports about the new view.
       const store = this.#overdue()
       if (store !== undefined && !signal.aborted && isWhole(view(), said)) await forget(store)
     }
     this.#isWatching = false
   }
 
-  /** The same store at each node that finds it overdue. */
+  /** Returns the first member due for removal. The order is the same on every node. */
   #overdue(): StoreId | undefined {
     const before = this.#parts.clock.monotonic() - this.#afterMs
     return [...this.#goneSince].find(([, since]) => since <= before)?.[0]
   }
 }
 
-/** True if the mesh needs none of its stores that are gone. */
+/** Whether the mesh is fully replicated and healthy without its `gone` members. */
 export function isWhole({ id, stores, replicas, ranges }: MemberView, said: readonly Witness[]): boolean {
   const live = stores.filter(({ state }) => state === 'live').length
   if (live < replicas || live * 2 <= stores.length || said.length !== live) return false

@@ -51,12 +51,18 @@ import { ReplicaLocator } from './replica-locator.ts'
 import { meshView, type RingParts, ringView } from './status.ts'
 
 export interface MeshOptions extends Omit<MembershipOptions, 'ranges'> {
-  /** `spread`: each range has an owner of its own. `single`: one owns all, the others stand by hot. Undefined: as the store has it. */
+  /**
+   * With `spread`, each range has its own owner. With `single`, one node owns all tasks and the others are hot
+   * standbys. Defaults to the stored mode.
+   */
   readonly ownership: 'spread' | 'single' | undefined
-  /** Stores that are gone for so long are forgotten, once the mesh is whole without them. Undefined: only by an operator. */
+  /**
+   * Members that are `gone` for this long are removed once the mesh is healthy without them. If undefined, only an
+   * operator removes members.
+   */
   readonly forgetAfterMs?: number | undefined
   readonly tasks: RangesOptions
-  /** `link`: limits of the calls that one other node has not answered. */
+  /** `link` limits the pending calls to each node. */
   readonly requests: ForwarderOptions & ClockSkewsOptions & { readonly link: LinkLimits }
 }
 
@@ -67,7 +73,7 @@ interface MeshPorts {
   readonly events: Events
 }
 
-/** The engine, as its mesh needs it. */
+/** The parts of the engine that the mesh depends on. */
 interface MeshHost extends DepartureHost {
   readonly takeover: Takeover
   readonly strictParts: StrictRunsParts
@@ -75,21 +81,21 @@ interface MeshHost extends DepartureHost {
   readonly requestRouter: RequestRouter
   readonly calls: Calls
   readonly forwardedRuns: ForwardedRuns
-  /** What people call this node. */
+  /** The node's display name. */
   readonly name: string | undefined
   readonly freeze: Pick<Freeze, 'joined' | 'heard' | 'isUnheard' | 'waitsForWord'>
-  /** The findings of the store at this start. */
+  /** The state in which the store was found at startup. */
   readonly started: OpenedStore
-  /** Its store keeps what is synced. */
+  /** Whether synced writes survive a restart. */
   readonly durable: boolean
-  /** A peer has opened a session with this engine. */
+  /** Called when a peer opens a session with this engine. */
   readonly attach: (node: string, kind: SessionKind, channel: WorkerChannel) => void
   readonly uncorrectedClock: Clock
   /** Sets the offset that the engine adds to a wrong system clock, ms. */
   readonly correctClock: (byMs: number) => void
 }
 
-/** A question whether the mesh takes work is answered after this time at the latest, and may be repeated, ms. */
+/** The longest time that a `ready` call waits. The caller may repeat the call. */
 const READY_MS_MAX = 10_000
 
 export class Mesh implements MeshCalls {
@@ -107,7 +113,7 @@ export class Mesh implements MeshCalls {
   readonly taskListing: Listing
   readonly historyListing: HistoryListing
   readonly #historySync: HistorySync | undefined
-  /** For the limits of handlers. */
+  /** The mesh interface that rate and concurrency limits use. */
   readonly forLimits: WatchedMesh
   readonly #readiness: Readiness
   readonly others: OtherNodes
@@ -118,11 +124,10 @@ export class Mesh implements MeshCalls {
   readonly #replicas: ReplicaLocator
   readonly departure: Departure
   readonly #meshRejection: MeshRejection
-  /** Why others own what this node would own. */
+  /** The warning to show while this node has given up its ranges because its clock is wrong. */
   #wrongClock: string | undefined
-  /** The view before. */
   #seen: MemberView | undefined
-  /** This store belonged to no mesh when it started, and still does not. */
+  /** Whether this node started outside any mesh and has not been admitted yet. */
   #isOutside = false
 
   constructor(ports: MeshPorts, options: MeshOptions, host: MeshHost) {
@@ -325,7 +330,8 @@ export class Mesh implements MeshCalls {
     if (this.#isOutside && this.membership.isAdmitted) {
       this.#isOutside = false
       if (!isFounder) freeze.joined()
-      // Clocks may have been compared before, or with nodes that had not heard yet themselves.
+      // Clock responses carry the freeze state. Earlier responses may predate admission or come from nodes that lacked
+      // the state.
       this.clockSkews.askWhileMissing()
     }
     const { placement } = this
@@ -338,7 +344,9 @@ export class Mesh implements MeshCalls {
     this.#forgetting?.viewChanged(view)
   }
 
-  /** The network tells who was not let in: this node by the `peer` (`byThem`), or that one here. */
+  /**
+   * Records a rejected handshake. If `byThem` is true, `peer` rejected this node. Otherwise, this node rejected `peer`.
+   */
   refused(code: string, line: string, byThem: boolean, peer: string): void {
     this.#meshRejection.refused(code, line, byThem, peer)
     this.#readiness.refused(code, line, byThem)
@@ -420,7 +428,10 @@ export class Mesh implements MeshCalls {
     )
   }
 
-  /** Nobody else has what is here, and another node opens this store as soon as it is free (docs/internals/failover.md, K5). */
+  /**
+   * Whether this store is unreplicated and another node will open it as soon as it is released
+   * (docs/internals/failover.md, K5).
+   */
   get isTakenUp(): boolean {
     const { stores, isKeptOnce } = this.membership.view
     const isOther = (node: string): boolean => node !== this.#ports.network.self
@@ -445,7 +456,7 @@ export class Mesh implements MeshCalls {
     await this.#ports.network.stop()
   }
 
-  /** As the view is now. */
+  /** The placement for the current view. */
   get placement(): Placement {
     return this.#replicas.placement
   }
@@ -460,7 +471,7 @@ export class Mesh implements MeshCalls {
     }
   }
 
-  /** Where live members can be dialled. */
+  /** Returns the addresses of all live members. */
   addresses(): string[] {
     return this.membership.view.stores.flatMap(({ state, addresses }) => (state === 'live' ? addresses : []))
   }
@@ -502,7 +513,7 @@ export class Mesh implements MeshCalls {
 
 type MemberEvent = Extract<RecordedEvent, { type: 'member' }>
 
-/** The differences of a view to the one before, as events. */
+/** Returns a `member` event for each difference between two views. */
 function changesOf(before: MemberView | undefined, view: MemberView): MemberEvent[] {
   const events: MemberEvent[] = []
   const known = new Map(before?.stores.map(each => [each.store, each]))

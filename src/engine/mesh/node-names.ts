@@ -6,7 +6,7 @@ import type { MemberView } from '../../protocols/membership/view.ts'
 export class NodeNames {
   readonly #self: string
   readonly #names = new Map<string, string>()
-  /** Computed on demand. Undefined: the names have changed. */
+  /** Computed on demand and cleared when the names change. */
   #distinctNames: ReadonlyMap<string, string> | undefined
 
   constructor(self: string, name: string | undefined) {

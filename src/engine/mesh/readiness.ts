@@ -1,12 +1,11 @@
 /**
- * Readiness: whether the mesh takes work through this node, and if not, what is missing for that.
+ * Decides whether this node is ready to accept calls, and explains to the operator why not.
  *
- * It does where this store belongs to the mesh, so many nodes are there that a change can be acknowledged, and somebody can be
- * asked about most ranges. Not about all: ranges change hands at any time, and a call about one of those is asked again by the forwarder.
- * Only at the start calls wait for a while until there is somebody for all: after all nodes were down each takes its ranges when it comes back, and
- * programs schedule first what has ids, in ranges of any of them.
+ * The node is ready when it has joined the mesh, a write quorum is live, and a majority of ranges have a reachable
+ * owner. Not all ranges are required, because ranges move at any time and the forwarder retries.
  *
- * The reason is for people who start a mesh: how many nodes are expected, and of each address why nobody was reached there.
+ * At startup, calls also wait a limited time for all ranges. After a full outage the nodes return one by one, and
+ * applications typically begin by scheduling tasks with fixed IDs, which can fall in any range.
  */
 
 import { shortNode } from '../../lib/text.ts'
@@ -15,7 +14,7 @@ import type { CallAnswers } from '../../model/wire/calls.ts'
 import type { Clock } from '../../ports/clock.ts'
 import type { DialFailure } from '../../ports/network.ts'
 
-/** Membership, as far as it says who is there. */
+/** The membership state that readiness depends on. */
 export interface Belonging {
   readonly isAdmitted: boolean
   readonly meshId: string | undefined
@@ -34,21 +33,21 @@ interface ReadinessParts {
   readonly clock: Clock
   readonly membership: Belonging
   readonly ranges: number
-  /** Somebody can be asked about the range now. */
+  /** Whether the range has a reachable owner. */
   readonly isServed: (range: number) => boolean
-  /** Default: by its id. */
+  /** Returns a node's display name. Defaults to the shortened node ID. */
   readonly nameOf?: (node: string) => string
-  /** Why other members do not take this store for one of theirs. */
+  /** Returns the reasons why other members do not recognize this member. */
   readonly disowned: () => Iterable<string>
-  /** Why living members do not let this one in. */
+  /** Returns why live members reject this node, if they do. */
   readonly rejection: () => string | undefined
 }
 
 interface ReadinessOptions {
   readonly join: readonly string[]
-  /** So long each address has to let nobody in before it counts that nobody will, ms. */
+  /** How long every join address must reject this node before the rejection counts as permanent. */
   readonly rejectionMs: number
-  /** Other nodes take the places of those that are away. */
+  /** Whether other nodes take over the stores of unreachable members. */
   readonly isAdoptable?: boolean | undefined
 }
 
@@ -62,32 +61,31 @@ interface Told extends NetworkRefusal {
   readonly at: number
 }
 
-/** How often it is looked while somebody waits, ms. */
 const LOOK_MS = 25
-/** How long calls wait at the start for an owner of each range, once most have one, ms: as long as each call does later. */
+/** How long startup waits for the remaining ranges once a majority have owners. This matches the call deadline. */
 const ALL_MS = 10_000
-/** Where another node goes on in the place of one that is away, which takes some seconds, and on a busy machine more. */
+/** The longer wait that applies if stores fail over. A failover takes several seconds, or more on a busy machine. */
 const ADOPTED_MS = 60_000
-/** Most addresses of which it is known why nobody was reached, and most that are named at once. */
+/** Limits on the dial failures that are tracked, and on the entries listed in one message. */
 const ADDRESSES_MAX = 256
 const NAMED_MAX = 10
-/** In a mesh of two stores one copy is enough, as one down must not stop the other. */
+/** A mesh of two members needs only one copy, so that a failed member cannot block the other. */
 const PAIR = 2
 
 export class Readiness {
   readonly #parts: ReadinessParts
   readonly #options: ReadinessOptions
-  /** By address: how the last dial failed. */
+  /** The last dial failure of each address. */
   readonly #failures = new Map<string, DialFailure>()
-  /** The latest of each kind. */
+  /** The latest rejection for each direction and code. */
   readonly #refusals = new Map<string, Told>()
-  /** Since when nobody lets this node in anywhere, monotonic ms. */
+  /** Since when this node has been rejected everywhere, in monotonic ms. */
   #rejectedSince: number | undefined
-  /** Since when most ranges have somebody who can be asked, monotonic ms. */
+  /** When a majority of ranges first had reachable owners, in monotonic ms. */
   #mostSince: number | undefined
-  /** All had, or that took too long. */
+  /** Whether the startup wait for all ranges has succeeded or timed out. */
   #hasBegun = false
-  /** One for each call that waits: Node warns of a signal with many listeners. */
+  /** One controller per waiting call, because Node.js warns about a signal with many listeners. */
   readonly #waits = new Set<AbortController>()
   #isStopped = false
 
@@ -96,7 +94,7 @@ export class Readiness {
     this.#options = options
   }
 
-  // --- what the network tells
+  // --- network events
 
   connected(address: string | undefined): void {
     if (address === undefined) return
@@ -110,12 +108,12 @@ export class Readiness {
     else this.#rejectedSince ??= this.#parts.clock.monotonic()
   }
 
-  /** This node was not let in there (`byThem`), or another one here. */
+  /** Records that a peer rejected this node (`byThem`), or that this node rejected a peer. */
   refused(code: string, line: string, byThem: boolean): void {
     this.#refusals.set(`${byThem} ${code}`, { code, line, byThem, at: this.#parts.clock.monotonic() })
   }
 
-  /** Why somebody was not let in, as long as that goes on. */
+  /** The handshake rejections that are still recurring. */
   get refusals(): readonly NetworkRefusal[] {
     const since = this.#parts.clock.monotonic() - TOLD_MS
     for (const [key, { at }] of this.#refusals) if (at < since) this.#refusals.delete(key)
@@ -125,9 +123,9 @@ export class Readiness {
       .map(({ code, line }) => ({ code, line }))
   }
 
-  // --- what it comes to
+  // --- readiness state
 
-  /** What is missing; undefined: the mesh takes work. */
+  /** Why the node is not ready, or undefined if it is ready. */
   get missing(): string | undefined {
     const { membership, ranges } = this.#parts
     const { isAdmitted, quorum, view, founding } = membership
@@ -157,7 +155,7 @@ export class Readiness {
     return unserved
   }
 
-  /** What calls wait for. */
+  /** Like `missing`, but includes the startup wait for all ranges. */
   get #missingToBegin(): string | undefined {
     const { missing } = this
     if (this.#hasBegun || missing !== undefined) return missing
@@ -169,7 +167,7 @@ export class Readiness {
     return this.#hasBegun ? undefined : unservedText(unserved, ranges)
   }
 
-  /** Answers as soon as the mesh takes work, or nobody lets this node in; at the latest after `waitMs`. */
+  /** Resolves when the node is ready, when it is permanently rejected, or after `waitMs`. */
   async when(waitMs: number): Promise<CallAnswers['ready']> {
     const isOver = (): boolean => this.#missingToBegin === undefined || this.#isRefusedForGood
     const wait = new AbortController()
@@ -181,13 +179,13 @@ export class Readiness {
     return { ready: missing === null, missing, isShutOut: this.#isRefusedForGood }
   }
 
-  /** Nobody waits any longer. */
+  /** Ends all waits. */
   stop(): void {
     this.#isStopped = true
     for (const wait of this.#waits) wait.abort()
   }
 
-  /** Everywhere somebody is who does not let this node in, and has said why: that does not pass by itself. */
+  /** Whether the live members or all join addresses reject this node. This does not resolve without an operator. */
   get #isShutOut(): boolean {
     const { join } = this.#options
     if (this.#parts.rejection() !== undefined) return true
@@ -201,7 +199,7 @@ export class Readiness {
     return this.#parts.clock.monotonic() - this.#rejectedSince >= this.#options.rejectionMs
   }
 
-  /** Of each address why nobody was reached there, and what those said who let nobody in. */
+  /** Formats the dial failures of the addresses and all known rejections. */
   #reasons(addresses: readonly string[]): string {
     const texts = [...new Set(addresses)].flatMap(address => {
       const why = this.#failures.get(address)
@@ -209,7 +207,7 @@ export class Readiness {
     })
     const named = texts.slice(0, NAMED_MAX)
     if (texts.length > named.length) named.push(`and ${texts.length - named.length} more`)
-    // Mostly both sides refuse each other, for one reason.
+    // List each code once, because both sides usually reject each other for the same reason.
     for (const { line } of new Map(this.refusals.map(each => [each.code, each])).values()) named.push(line)
     if (!this.#parts.membership.isAdmitted) named.push(...this.#parts.disowned())
     return named.length === 0 ? '' : `; ${named.join('; ')}`
@@ -239,11 +237,13 @@ function isOrAre(count: number): string {
   return count === 1 ? 'is' : 'are'
 }
 
-// --- Cut off, or rejected: a member that reaches no other goes on alone, as they may all be dead. One that living members do not
-// let in, for its secret or the mesh's name, knows that they own its tasks, and begins nothing.
+// --- Distinguishing a rejection from a partition
 //
-// Members refuse each other, so each has to see which of them is out: the one with fewer members on its side than refuse it. Of
-// as many, it is the one that has not been connected with the other since it started, as a secret changes with a start only.
+// An isolated member keeps running tasks, because the others may be dead. A member that is rejected for its secret or
+// mesh name knows that live members own its tasks, so it starts no runs.
+//
+// Rejection is mutual, so the smaller side stands down. In a tie, the member that has not been connected to the other
+// since its own startup stands down, because a secret changes only on a restart.
 
 interface MeshRejectionParts {
   readonly clock: Clock
@@ -262,17 +262,17 @@ interface Refusal {
 }
 
 const CODES: ReadonlySet<string> = new Set(['SECRET_DIFFERS', 'OTHER_MESH'])
-/** The network tells of a refusal again each minute, as long as it goes on. */
+/** How long a rejection stays current. The network reports an ongoing rejection again every minute. */
 export const TOLD_MS = 150_000
-/** Most nodes whose refusals are kept: they may be no members. */
+/** Limits the tracked rejections, because they may come from any number of non-members. */
 const KEPT_MAX = 256
 
 export class MeshRejection {
   readonly #parts: MeshRejectionParts
   readonly #connected = new Set<string>()
-  /** Members that were connected since this process started, and are not now. */
+  /** Members that have disconnected at least once since this process started. */
   readonly #met = new Set<string>()
-  /** By node: the latest, here or there. */
+  /** The latest rejection for each node, in either direction. */
   readonly #refusals = new Map<string, Refusal>()
   #last: string | undefined
 
@@ -290,12 +290,12 @@ export class MeshRejection {
     if (this.#parts.membership.view.stores.some(each => each.node === node)) this.#met.add(node)
   }
 
-  /** Somebody did not let this node in, whoever it is. */
+  /** Records the latest reason for which any peer rejected this node. */
   told(line: string): void {
     this.#last = line
   }
 
-  /** This node and that one are not connected, as one of them does not let the other in. */
+  /** Records a rejected handshake between this node and `node`. */
   refused(code: string, line: string, byThem: boolean, node: string): void {
     if (byThem) this.told(line)
     if (!CODES.has(code) || this.#connected.has(node)) return
@@ -303,12 +303,12 @@ export class MeshRejection {
       this.#refusals.set(node, { line, at: this.#parts.clock.monotonic() })
   }
 
-  /** Why this node is in no mesh now; undefined: it is in one, or nobody has said why not. */
+  /** Why this node is excluded from the mesh, or undefined if no rejection is known. */
   get why(): string | undefined {
     return this.#parts.membership.meshId === undefined ? this.#last : this.asMember
   }
 
-  /** Why living members of its mesh shut this one out; undefined: they do not. */
+  /** Why the live members of this node's own mesh exclude it, or undefined if they do not. */
   get asMember(): string | undefined {
     const { clock, self, membership, unsupported } = this.#parts
     const since = clock.monotonic() - TOLD_MS

@@ -50,7 +50,7 @@ export class ReplicaLocator {
     for (const { members } of this.#ranges.replica(range)?.lists.all ?? []) yield* members
   }
 
-  /** Describes the range's unreachable replicas for an error message. Undefined: all replicas are live. */
+  /** Describes the range's unreachable replicas for an error message. Returns undefined if all replicas are live. */
   unreachableText(range: number, names: NodeNames): string | undefined {
     const away = this.placement
       .list(range)

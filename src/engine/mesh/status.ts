@@ -1,7 +1,4 @@
-/**
- * What a node tells of its mesh: how it stands with it (`carillon status`), and the owners and the copies of the ranges
- * (`carillon ring`): the view's placement, with the readiness that is known here.
- */
+/** Builds the data for `carillon status` and `carillon ring` from the placement and the local replication state. */
 
 import type { DrainView, MeshView, RangeView, RingView } from '../../model/task/views.ts'
 import type { Membership } from '../../protocols/membership/membership.ts'
@@ -11,7 +8,7 @@ import type { Placement, RingStore } from './ranges/placement/placement.ts'
 import type { Ranges } from './ranges/ranges.ts'
 import type { Readiness } from './readiness.ts'
 
-/** The knowledge of this node of a range, beside the view. */
+/** The local replication state of a range. */
 export interface KnownRange {
   readonly list: readonly string[]
   owner(): string | undefined
@@ -21,9 +18,9 @@ export interface KnownRange {
 export interface RingParts {
   readonly view: MemberView
   readonly placement: Placement
-  /** Undefined: this node has nothing to do with the range. */
+  /** Returns undefined if this node has no replica of the range. */
   readonly known: (range: number) => KnownRange | undefined
-  /** By node. */
+  /** The display name of each node. */
   readonly names?: ReadonlyMap<string, string>
 }
 
@@ -31,9 +28,9 @@ interface MeshParts {
   readonly membership: Membership
   readonly ranges: Ranges
   readonly readiness: Readiness
-  /** The store of this node. */
+  /** This node's member ID. */
   readonly self: string
-  /** How far the clock of another node is from this one's, ms. */
+  /** Returns another node's clock skew, in ms. */
   readonly skewOf: (node: string) => number | undefined
   readonly draining: DrainView | null
   readonly refusals: MeshView['refusals']
@@ -108,7 +105,7 @@ export function ringView(
   }
 }
 
-/** How many ranges lack copies; see MeshView. */
+/** Counts the under-replicated ranges. MeshView describes the two counts. */
 export function shortages(parts: RingParts): {
   readonly belowReplicas: number
   readonly belowQuorum: number

@@ -27,7 +27,10 @@ export class AlertHistory {
     this.#queries = queries
   }
 
-  /** Tells alerts of runs of own tasks that failed since then, and whose task has not succeeded since: the newest, oldest first. */
+  /**
+   * Reports this node's most recent failed runs since `at` to the alerts, oldest first. Skips tasks that have succeeded
+   * since.
+   */
   async tellFailedSince(at: number): Promise<void> {
     const { store, ownership, events } = this.#parts
     const isOwn = (range: number): boolean => ownership().refusal(range) === undefined
@@ -52,7 +55,10 @@ export class AlertHistory {
     }
   }
 
-  /** When the task succeeded last, or a task of that handler that ran once; 0: as far as this node knows or owns them none has. */
+  /**
+   * Returns when `subject` last succeeded, or 0 if this node knows of no success. `subject` is a task ID, or a handler
+   * name for one-off tasks.
+   */
   async succeededAt(subject: string): Promise<number> {
     const { store, ownership, events } = this.#parts
     const handler = [...events.totals].find(({ name }) => name === subject)?.succeededAt ?? 0

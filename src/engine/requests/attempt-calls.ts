@@ -1,10 +1,11 @@
 /**
- * What the node that has the handler of a run asks the owner of its task: whether the attempt still counts, and what has come for it.
+ * Handles a worker's queries to a task's owner: whether an attempt is still current, and whether its workflow has new
+ * entries.
  *
- * Invariant: neither yes nor no is said from the own record alone. It may be that of a node which was cut off, or slept, while others took the
- * task over. Of a strict task the stores of the group confirm that this node still acts for it, so that its record has the last word. Of
- * others the stores that keep the task are asked: the attempt counts if none of them knows a newer one, or an end. Where too few answer, the
- * question is refused, and asked again.
+ * Invariant: the local record alone never decides whether an attempt is current, because another node may have taken
+ * over during a partition or suspension. For a strict task, Raft first confirms this node's ownership. For other tasks,
+ * the attempt is current if no replica knows a newer attempt or an outcome. If too few replicas respond, the query is
+ * rejected and retried.
  */
 
 import { parseRunId } from '../../model/task/ids.ts'
@@ -22,11 +23,11 @@ import { notReplicatedYet } from './merged-answers.ts'
 interface AttemptCallsParts {
   readonly store: Pick<TaskStore<never>, 'identity' | 'rangeOf'>
   readonly ownership: () => Ownership
-  /** Undefined: the node is alone. */
+  /** Returns undefined on a standalone node. */
   readonly mesh: () => Pick<MeshCalls, 'others'> | undefined
-  /** The task of a run id. */
+  /** Loads the task that a run ID belongs to. */
   readonly load: (id: string) => Promise<LiveRecord | undefined>
-  /** What this store has of a task. */
+  /** Returns the local replica's state of a task. */
   readonly known: (taskId: string) => Promise<KnownTask>
 }
 
@@ -41,7 +42,10 @@ export class AttemptCalls {
     return request.fence === undefined ? this.#isNewest(request) : this.#isHeld(request)
   }
 
-  /** Of a strict run. What has become of it before the others confirm this node is in its record then. */
+  /**
+   * Checks an attempt of a strict run. The record is read after Raft confirms ownership, so it includes all earlier
+   * changes.
+   */
   async #isHeld({ id, attempt, fence }: CallRequest<'owned'>): Promise<boolean> {
     const { store, ownership, load } = this.#parts
     const task: OwnedTask = { range: store.rangeOf(idOf(id)), definition: { policy: STRICT } }
@@ -63,12 +67,13 @@ export class AttemptCalls {
     const runs = all.flatMap(each => each.runs).filter(run => run.id === id)
     const isRunning = runs.some(run => run.state === 'running' && run.attempt <= attempt)
     if (!runs.some(run => isAfter(run, attempt))) return isRunning
-    // An attempt that gives up has an end, which would count at a store that has not heard yet of what came after it.
+    // Retry until the replicas agree. A lagging replica would otherwise accept the aborted attempt's outcome as the
+    // run's result.
     if (isRunning) throw notReplicatedYet(id)
     return false
   }
 
-  /** Null: no more than the asker knows. */
+  /** Returns the encoded entries that have arrived for a workflow, or null if the caller already has them all. */
   async news({ id, known }: CallRequest<'news'>): Promise<string | null> {
     const instant = parseRunId(id)?.instant
     const steps = (await this.#parts.load(id))?.runs.find(each => each.instant === instant)?.steps
@@ -79,7 +84,10 @@ export class AttemptCalls {
 
 const STRICT = { guarantee: 'exactly-once' } as const
 
-/** The run has gone on without this attempt. One that has failed for good may have been started again by hand since. */
+/**
+ * Whether the run has moved past this attempt. A failure of an earlier attempt does not count, because the run may have
+ * been retried manually.
+ */
 function isAfter(run: RunView, attempt: number): boolean {
   if (run.attempt > attempt) return true
   if (run.state === 'retrying' || run.state === 'failed') return run.attempt === attempt

@@ -1,10 +1,13 @@
 /**
- * Backfill: the instants of a past range run as they would have. Each becomes a one-shot of its own in the range of its task, with a copy of the
- * task's definition. So nothing is left to the caller once it is answered, and the task's own record, with its `closed`, stays as it is.
+ * Runs a recurring task's occurrences from a past period. Each occurrence becomes a one-off task in the same range,
+ * with a copy of the definition. The backfill therefore continues without the caller, and the original task's record
+ * does not change.
  *
- * Invariant: an instant runs once, however often and wherever it is asked for. Its id follows from the task and the instant without jitter, it has the same life
- * whoever makes it, and its record stays for a year after its end, as that of a task with a key does. Only a cancel lets it be made again.
- * The order, and how many go on at a time, are those of tasks in order (engine/runs/in-order.ts).
+ * Invariant: an occurrence is backfilled once, however often it is requested. Its ID derives from the task and the time
+ * without jitter, and its generation is the same on every node. Its record is retained for a year after it ends. Only a
+ * cancelled occurrence can be created again.
+ *
+ * FIFO queues control the order and concurrency (engine/runs/in-order.ts).
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -39,7 +42,7 @@ interface BackfillParts {
   readonly store: TaskStore<LiveRun>
   readonly lifecycle: Lifecycle
   readonly events: Events
-  /** Epoch ms with a fraction. */
+  /** Returns the time in fractional epoch ms. */
   readonly now: () => number
   readonly hlc: () => number
   readonly refusal: () => CarillonError | undefined
@@ -53,7 +56,7 @@ type Request = CallRequest<'backfill'>
 type Instant = BackfillView['instants'][number]
 type LeftOut = NonNullable<BackfillView['leftOut']>
 
-/** With both ends. */
+/** A period that includes both bounds. */
 interface Span {
   readonly since: number
   readonly last: number
@@ -61,11 +64,11 @@ interface Span {
 
 const INSTANTS_MAX = 10_000
 const LEFT_OUT_MAX = 100
-/** Of all copies of the payload together. */
+/** The maximum total size of the payload copies. */
 const BYTES_MAX = 64 * 1024 * 1024
-/** So many are made in one turn. More: others wait longer for the engine. */
+/** The number of tasks created per turn. A larger batch blocks the engine for longer. */
 const BATCH = 250
-/** How long it is known that an instant has run. */
+/** How long a backfilled occurrence is deduplicated. */
 const REMEMBERED_MS = 366 * DAY_MS
 const TAGS_MAX = 20
 
@@ -89,7 +92,7 @@ export async function backfill(parts: BackfillParts, request: Request, round: Ro
   return { task: id, concurrency, instants: all, ...(leftOut.length > 0 && { leftOut }) }
 }
 
-/** Throws NOT_FOUND, and INVALID for a task without instants of the past. */
+/** Throws NOT_FOUND, or INVALID if the task cannot be backfilled. */
 async function taskOf(parts: BackfillParts, { id }: Request, round: Round): Promise<Definition> {
   const { store, ownership, mesh } = parts
   const range = store.rangeOf(id)
@@ -116,7 +119,7 @@ function whyNot({ id, schedule }: Definition): string | undefined {
   return id.length > BACKFILLED_ID_MAX ? `its id is longer than ${BACKFILLED_ID_MAX} characters` : undefined
 }
 
-/** Undefined: nothing changes its own instants. Throws CONFLICT while a calendar is missing. */
+/** Returns undefined if the schedule has no exceptions. Throws CONFLICT if a calendar is missing. */
 function exceptionsOf({ lifecycle }: BackfillParts, task: Definition): Exceptions | undefined {
   if (!task.hasExtendedSchedule) return undefined
   const exceptions = lifecycle.exceptions.of(task)
@@ -154,7 +157,7 @@ function spanOf(
   return { since: listedAt(since) ?? jitter.boundaryOf(since, occurrences), last: Math.min(last, now()) }
 }
 
-/** Oldest first. Throws TOO_MANY. */
+/** Lists the occurrences in the period, oldest first. Throws TOO_MANY. */
 function instantsOf(recurrence: Recurrence, { since, last }: Span, { payload }: Definition): number[] {
   const most = Math.min(INSTANTS_MAX, Math.floor(BYTES_MAX / payload.length))
   const instants: number[] = []
@@ -169,7 +172,7 @@ function instantsOf(recurrence: Recurrence, { since, last }: Span, { payload }: 
   return instants
 }
 
-/** Of instants that follow each other with one reason the first. */
+/** Lists the excluded occurrences. Of consecutive occurrences with the same reason, only the first is listed. */
 function leftOutOf(exceptions: Exceptions, own: Recurrence, { since, last }: Span): LeftOut {
   const found: Array<LeftOut[number]> = []
   let before: string | undefined
@@ -182,7 +185,7 @@ function leftOutOf(exceptions: Exceptions, own: Recurrence, { since, last }: Spa
   return found
 }
 
-/** Resolves once all of them are committed, also those that were there. */
+/** Creates the missing tasks of a batch. Resolves when both the new and the existing tasks are committed. */
 async function makeAll(
   parts: BackfillParts,
   task: Definition,
@@ -255,7 +258,7 @@ function make(parts: BackfillParts, task: Definition, { id, at }: Instant, reque
   return record
 }
 
-/** Without what would leave out a run that is late. */
+/** Builds the policy of a backfill task, without the options that would skip a late run. */
 function policyOf({ id, policy, tenant }: Definition, { concurrency }: Request): string {
   const { misfire: _, startWithinMs: _within, overlap: _overlap, tags, ...same } = policy
   const text = policyText({

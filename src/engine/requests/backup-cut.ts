@@ -22,7 +22,7 @@ import type { CallAnswers, CallRequest } from '../../model/wire/calls.ts'
 import { snapshotLost } from '../store/snapshots.ts'
 import { BackupParticipant, type BackupParts, DRAIN_MS } from './backup-participant.ts'
 
-/** A void attempt is repeated for this long, ms. Together with DRAIN_MS it stays below a client's call deadline. */
+/** How long a failed snapshot is retried. Together with DRAIN_MS, this stays below a client's call deadline. */
 const RETRY_FOR_MS = 3000
 const RETRY_PAUSE_MS = 250
 const ANSWER_MS = DRAIN_MS + 2000

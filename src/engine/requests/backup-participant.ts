@@ -15,7 +15,7 @@ export interface BackupParts extends PageParts {
   readonly clock: Clock
   readonly events: Events
   readonly ownership: () => Ownership
-  /** Undefined: the node is standalone, and has no outboxes. */
+  /** Returns undefined on a standalone node, which has no outboxes. */
   readonly mesh: () => MeshCalls | undefined
   readonly requestTurnEnd: () => void
 }

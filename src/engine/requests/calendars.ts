@@ -1,6 +1,6 @@
 /**
- * Calendars, as the engine has them: a shared setting (settings.ts) that is watched from the moment at which a task that names one is made
- * or read here, or alerts look at them. Other nodes never ask for it.
+ * Caches the calendars, which are a shared setting (settings.ts). A node subscribes to the setting only once a task or
+ * an alert needs a calendar.
  */
 
 import { isCarillonError } from '../../errors.ts'
@@ -27,7 +27,7 @@ interface CalendarParts {
   readonly clock: Pick<Clock, 'now' | 'defer'>
 }
 
-/** A task whose calendar is missing is looked at more often than this, ms. */
+/** How long a calendar stays listed as missing. A task that waits for a calendar reports it again sooner than this. */
 const MISSING_MS = 60_000
 const MISSING_MAX = 100
 
@@ -69,14 +69,14 @@ export class KnownCalendars implements NodeCalendars {
       this.#missing.set(name, { task, at: this.#parts.clock.now() })
   }
 
-  /** As far as they are known; they are watched from now on. */
+  /** The calendars loaded so far. Reading this property starts the subscription. */
   get views(): readonly CalendarView[] {
     const known = this.known()
     this.#views ??= known && [...known].map(([name, calendar]) => calendarView(name, calendar))
     return this.#views ?? []
   }
 
-  /** Calendars that tasks of this node wait for, each with one of those. */
+  /** The missing calendars, each with one local task that waits for it. */
   get awaited(): ReadonlyArray<{ readonly name: string; readonly task: string }> {
     const since = this.#parts.clock.now() - MISSING_MS
     return [...this.#missing].flatMap(([name, { task, at }]) => (at > since ? [{ name, task }] : []))
@@ -90,7 +90,7 @@ export class KnownCalendars implements NodeCalendars {
   }
 }
 
-/** One that a later version wrote, or with a zone that this Node lacks, is as good as missing. */
+/** Omits calendars that cannot be used, because a later version wrote them or this Node.js lacks their time zone. */
 function readableOf(entries: ReadonlyMap<string, SettingEntry>): CalendarsByName {
   const calendars = new Map<string, Calendar>()
   for (const [name, { value }] of entries) {
@@ -107,8 +107,8 @@ export function hasCalendars(definition: Definition | undefined): boolean {
 }
 
 /**
- * Throws INVALID for a new schedule that names a calendar which is none, or that has no instant by its calendars. They have been refreshed
- * just before.
+ * Throws INVALID if a new schedule names an unknown calendar, or if its calendars exclude every occurrence. Refresh the
+ * calendars first.
  */
 export function checkNewSchedule(exceptions: TaskExceptions, definition: Definition): void {
   const known = hasCalendars(definition) ? exceptions.calendars.known() : undefined
@@ -116,7 +116,7 @@ export function checkNewSchedule(exceptions: TaskExceptions, definition: Definit
   const schedule = definition.schedule as RecurringSchedule
   checkCalendars(schedule, known)
   const since = Math.floor(definition.madeAt)
-  // That its own instants are over is told elsewhere.
+  // A schedule that has no future occurrences even without calendars is reported elsewhere.
   if (recurrenceOf(schedule, definition.id).next(since) === undefined) return
   const made = exceptions.of(definition)
   const isFromEnd = schedule.kind === 'every' && schedule.from === 'completion'

@@ -1,19 +1,17 @@
 /**
- * Task order: calls about one task are carried out in the order in which they came. One that has to read the disk first is
- * under way until it is carried out; what comes about its tasks meanwhile waits for it. There is an entry only for tasks of
- * which something is under way, so in the usual case this costs a look into an empty map.
+ * Executes calls about the same task in arrival order. While a change waits for a disk read, later calls about its
+ * tasks wait too. Only pending changes are tracked, so the usual cost is one check of an empty map.
  */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
 
-/** Something with the id of its task. */
 type OfTask = { readonly id: string }
 
 export class TaskOrder {
-  /** By task: the last of what is under way. */
+  /** The latest pending change, by task ID. */
   readonly #last = new Map<string, Promise<unknown>>()
 
-  /** Carries out what changes these tasks, at once if it can be. */
+  /** Executes a change after the pending changes to the same tasks, or synchronously if there are none. */
   change<T>(tasks: readonly OfTask[], carryOut: () => T | Promise<T>): T | Promise<T> {
     const result = this.after(tasks, carryOut)
     if (!(result instanceof Promise)) return result
@@ -25,12 +23,12 @@ export class TaskOrder {
     return result
   }
 
-  /** Something of one of these tasks is under way. */
+  /** Whether any of the tasks has a pending change. */
   holds(tasks: readonly OfTask[]): boolean {
     return this.#last.size > 0 && tasks.some(({ id }) => this.#last.has(id))
   }
 
-  /** Does what only looks at these tasks after the changes before it. */
+  /** Runs `action` after the pending changes to the tasks, without blocking later calls. */
   after<T>(tasks: readonly OfTask[], look: () => T | Promise<T>): T | Promise<T> {
     if (this.#last.size === 0) return look()
     const before = new Set<Promise<unknown>>()
@@ -38,31 +36,32 @@ export class TaskOrder {
       const last = this.#last.get(id)
       if (last !== undefined) before.add(last)
     }
-    // How those have ended is for who asked for them.
+    // Errors of earlier changes are reported to their own callers.
     return before.size === 0 ? look() : Promise.allSettled(before).then(look)
   }
 }
 
-// --- Rounds: how a node that refuses some of what others send it keeps the order of the rest. A client may have two changes of a task under
-// way to one node. If that refuses the first, which is then sent again (NOT_OWNER, CLOSED), it must not carry out the second before the
-// first comes again, though it may own the range by then, or take a cancel while it closes. So each call is sent in a round, a number:
+// --- Rounds: preserving order across rejections
 //
-// - The sender (engine/mesh/peers/forwarder.ts) begins another round when it hears a refusal. It sends a change of a task behind another one only in the
-// same round, else once that has its answer (engine/mesh/peers/forwarded-calls.ts).
-// - The receiver remembers of each range the latest round in which it refused a change, and refuses calls of that round and of earlier
-// ones. Of the changes of a task in one round it so carries out a first part, and refuses the rest.
+// A client may have two changes to a task in flight. If a node rejects the first with NOT_OWNER or CLOSED, the second
+// must not overtake the retry, even if the node could execute it by then. Each call therefore carries a round number.
 //
-// A refusal for the sake of order is not remembered, and so can't breed others. One number for each range and session is kept, for as
-// long as the session: it does not grow with tasks or callers, and costs others in the range a moment now and then.
+// - The sender (engine/mesh/peers/forwarder.ts) starts a new round after a rejection. It pipelines changes to a task
+//   only within one round (engine/mesh/peers/forwarded-calls.ts).
+// - For each range, the receiver remembers the latest round in which it rejected a change. It rejects all further calls
+//   from that round or earlier ones.
+//
+// A rejection that only preserves order is not recorded, so it cannot cause more rejections. The state is one number
+// per range and session. The cost is an occasional retry of an unrelated task in the same range.
 
-/** The node has done nothing, and the call is sent again: there, or to another one. */
+/** Whether the forwarder resends a call after this rejection, to the same node or another. */
 export function isSentAgain(refusal: unknown): boolean {
   return isCarillonError(refusal, 'NOT_OWNER') || isCarillonError(refusal, 'CLOSED')
 }
 
-/** Of one session. */
+/** Tracks the rejected rounds of one session. */
 export class RefusalEpochs {
-  /** By range: the latest round in which a change of it was refused. */
+  /** For each range, the latest round in which a change was rejected. */
   readonly #refused = new Map<number, number>()
 
   at(number: number): Round {
@@ -70,15 +69,18 @@ export class RefusalEpochs {
   }
 }
 
-/** The round in which a call came. */
+/** The retry round in which a call arrived. */
 export interface Round {
-  /** Why a change of the range can't be carried out, if so. `refusal`: what the node itself says. */
+  /**
+   * Returns the error for a change, or undefined if it may execute. `rejection` is the node's own reason to reject it,
+   * and ends the round if it is retryable.
+   */
   change(range: number, refusal: CarillonError | undefined): CarillonError | undefined
-  /** Why a question about the range can't be answered: a change before it may have been refused. */
+  /** Returns the error for a query, or undefined if it may execute. A query must not overtake a rejected change. */
   question(range: number, refusal: CarillonError | undefined): CarillonError | undefined
 }
 
-/** Of a session that sends in no rounds. */
+/** For sessions that do not use rounds. It passes rejections through unchanged. */
 export const NO_ROUND: Round = { change: (_, refusal) => refusal, question: (_, refusal) => refusal }
 
 class NumberedRound implements Round {
@@ -105,7 +107,7 @@ class NumberedRound implements Round {
   }
 }
 
-/** One for all: a bulk call may get thousands. */
+/** A shared instance, because a bulk call may need thousands of these errors. */
 const OUT_OF_ORDER = new CarillonError(
   'NOT_OWNER',
   'The task has just moved to this node, so the call was rejected to keep it from overtaking earlier calls. Retry the call.',

@@ -1,6 +1,6 @@
 /**
- * Routes each call to the component that handles it. Commands go to commands.ts, and calls that wait for a run go to results.ts. The
- * `#answers` table lists all other calls.
+ * Routes each call to the component that handles it. Commands go to commands.ts, and calls that wait for a run go to
+ * results.ts. The `#handlers` table lists all other calls.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -41,39 +41,42 @@ import type { Settings } from './settings.ts'
 import { TaskDetails } from './task-details.ts'
 
 export interface CallsOptions {
-  /** Tasks whose log lines are kept, and lines of each. In memory only. */
+  /** Limits on the in-memory logs: the number of tasks, and the lines per task. */
   readonly logTasksMax: number
   readonly logLinesMax: number
-  /** Most calls that wait for a result. */
+  /** The maximum number of calls that wait for a result. */
   readonly waitersMax: number
 }
 
 export interface CallsParts extends CommandsParts {
   readonly order: TaskOrder
-  /** As it is at this moment, not when the turn began. */
+  /** Reads the wall clock, instead of using the time cached for this turn. */
   readonly wallNow: () => number
   readonly status: () => StatusView
-  /** Attempts of own tasks that are with a worker. */
+  /** Returns the runs of this node's tasks that workers are executing. */
   readonly running: () => readonly LiveRun[]
-  /** Where live members of the mesh can be dialled. */
+  /** Returns the addresses of all live members. */
   readonly addresses: () => readonly string[]
-  /** Undefined: the node has no network. */
+  /** Creates a join token. Returns undefined on a standalone node. */
   readonly token: (ttlMs: number | undefined) => string | undefined
   readonly freeze: FreezeCalls
   readonly otherTasks: OtherTasks
   readonly settingChanged: (name: SettingName) => void
   readonly watchSetting: Settings['when']
   readonly watch: Watching['when']
-  /** Another node has said something about limits. */
+  /** Handles another node's message about rate and concurrency limits. */
   readonly permits: (request: PermitsRequest) => PermitsResponse
-  /** Why a limit holds runs of the handler and the tenant back, for people; undefined: none does. */
+  /** Describes the limit that blocks runs of this handler and tenant, if there is one. */
   readonly waitsFor: (handler: string, tenant: string | undefined) => string | undefined
-  /** The task that has to end first, of one with `inOrder`. */
+  /** Returns the ID of the task that is ahead of an `inOrder` task in its queue. */
   readonly before: (record: LiveRecord) => string | undefined
   readonly close: (graceMs: number) => Promise<void>
 }
 
-/** Commands (change-tasks.ts) and those who wait for an end (results.ts) are answered when the journal is so far. */
+/**
+ * The methods in the handler table. Commands (change-tasks.ts) and result calls (results.ts) send their own responses
+ * after a commit.
+ */
 type Answered = Exclude<Method, Command | 'result' | 'end'>
 type Answers = {
   readonly [M in Answered]: (
@@ -86,7 +89,7 @@ type Answers = {
 export class Calls {
   readonly #parts: CallsParts
   readonly #queries: Queries
-  /** Those who wait for the end of a run. */
+  /** Handles the calls that wait for a run to finish. */
   readonly results: ResultCalls
   readonly #commands: Commands
   readonly #details: TaskDetails
@@ -156,7 +159,7 @@ export class Calls {
     this.settings = new SettingRecords(parts)
   }
 
-  /** Answers the call, now or later; what it throws is the caller's error. */
+  /** Handles a call. The response may be sent after the promise resolves. A thrown error becomes the error response. */
   async answer(asker: Responder, call: number, request: CallRequest, round: Round): Promise<void> {
     const { method } = request
     const kind = callOf(method)?.kind
@@ -250,7 +253,7 @@ export class Calls {
     permits: request => this.#parts.permits(request),
   }
 
-  /** Of this node alone. */
+  /** Returns this node's status without querying other nodes. */
   async ownStatus(): Promise<StatusView> {
     const hanging = await this.#hanging.find()
     return { ...this.#parts.status(), hanging, held: this.#parts.lifecycle.steps.held.views() }
@@ -269,14 +272,16 @@ export class Calls {
     return answerExchange(copies, history.past, request) as Promise<CallAnswers[R['method']]>
   }
 
-  /** A page of the tasks that are here. */
+  /** Returns a page of the tasks stored on this node. */
   tasks({ filter, after, limit, ranges }: TasksRequest): Promise<CallAnswers['tasks']> {
     if (ranges === undefined) return this.#queries.tasks(filter, after, limit)
     const owns = (range: number): boolean => this.#parts.ownership().refusal(range) === undefined
     return this.#queries.tasksOf(rangesFrom(ranges), owns, filter, after, limit)
   }
 
-  /** Only the owner of a task knows its state. */
+  /**
+   * Runs a query about a task. Only the owner has the current state, so ownership is checked before and after the read.
+   */
   async #ask(
     asker: Responder,
     call: number,
@@ -311,7 +316,7 @@ export class Calls {
     )
   }
 
-  /** A call that only asks is told of a full disk as well; one that waits for the mesh does not wait for the disk. */
+  /** A readiness check reports local problems such as a full disk. A call that waits for the mesh ignores them. */
   #notTaken({ waitMs }: { readonly waitMs: number }): CallAnswers['ready'] | undefined {
     const refusal = waitMs === 0 ? this.#parts.refusal() : undefined
     return refusal && { ready: false, missing: refusal.message, isShutOut: false }
@@ -332,5 +337,5 @@ function rangesOf(text: string | undefined): Set<number> | undefined {
   return text === undefined ? undefined : rangesFrom(text)
 }
 
-/** A node without a mesh takes work at once, unless its store has no room. */
+/** A standalone node has no mesh to wait for. */
 const ALONE: CallAnswers['ready'] = { ready: true, missing: null, isShutOut: false }

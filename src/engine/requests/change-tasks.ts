@@ -1,6 +1,7 @@
 /**
- * The calls that change a task that exists: cancel, pause, resume, skip, trigger, and retry of what failed. Each changes the record at
- * once, and is answered when that is committed, with the number of copies. A repeated request gets the first one's answer.
+ * Implements the commands that change an existing task, such as cancel, pause, resume, skip, trigger and retry. Each
+ * command updates the record synchronously. Its response is journaled with the change, so a repeated request gets the
+ * same response.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -31,15 +32,15 @@ export interface CommandParts {
   readonly lifecycle: Lifecycle
   readonly ownership: Ownership
   readonly now: () => number
-  /** A fresh version stamp. */
+  /** Returns a new hybrid logical clock timestamp. */
   readonly hlc: () => number
   readonly store: TaskStore<LiveRun>
-  /** The requestId of the call: it is journaled with what the call changes. */
+  /** The call's request ID, which is journaled with the change. */
   readonly request: { readonly caller: string; readonly n: number }
   readonly rearm: (record: LiveRecord) => void
 }
 
-/** Carries the command out, and returns its answer. `record` is undefined if there is no such task now. */
+/** Applies a command and returns its response. `record` is undefined if the task does not exist. */
 export function carryOut(
   parts: CommandParts,
   request: CallRequest<Exclude<Command, 'restore'>>,
@@ -76,7 +77,7 @@ export function carryOut(
   }
 }
 
-/** Gives a run of the task a message. */
+/** Delivers a message to a workflow run. */
 function send(
   parts: CommandParts,
   { id, name, value, caller, n }: CallRequest<'send'>,
@@ -90,7 +91,7 @@ function send(
   return answer
 }
 
-/** The task of a task id or run id. */
+/** Returns the task ID, given a task ID or a run ID. */
 export function idOf(id: string): string {
   return parseRunId(id)?.taskId ?? id
 }
@@ -121,7 +122,7 @@ function cancel(parts: CommandParts, id: string, record: LiveRecord | undefined)
   return cancelled
 }
 
-/** Runs that are queued or under way go on; nothing scheduled starts until resume. */
+/** Stops new occurrences until the task is resumed. Queued and running runs continue. */
 function pause(parts: CommandParts, record: LiveRecord): object {
   const answer = { id: record.id, paused: true }
   // A new version of the pause overrides an earlier resume that has not arrived here yet.
@@ -138,7 +139,7 @@ function pause(parts: CommandParts, record: LiveRecord): object {
   return answer
 }
 
-/** Instants that were due meanwhile are passed over; a one-shot whose instant has passed fires now. */
+/** Resumes a task. A recurring task skips the occurrences of the pause, but an overdue one-off task runs now. */
 function resume(parts: CommandParts, record: LiveRecord): object {
   const answer = { id: record.id, resumed: record.paused }
   if (!record.paused) return answer
@@ -149,7 +150,7 @@ function resume(parts: CommandParts, record: LiveRecord): object {
   return answer
 }
 
-/** Gives a recurring task its first instant after now; returns those before, if any. */
+/** Advances a recurring task to its first occurrence after `now`, and returns any skipped occurrences. */
 export function passPause(
   lifecycle: Lifecycle,
   record: LiveRecord,
@@ -172,7 +173,7 @@ function trigger(parts: CommandParts, record: LiveRecord): object {
   if (isOnlyRemembered(record))
     throw new CarillonError('NOT_FOUND', `Cannot trigger task "${record.id}": the task has already finished.`)
   let instant = Math.floor(parts.now())
-  // It names the run.
+  // The timestamp is part of the run ID, so it must be unique.
   while (record.findRun(instant) !== undefined || instant === record.lastAt || instant === record.next)
     instant++
   const run = new LiveRun(record, instant, true)
@@ -206,7 +207,7 @@ function retry(parts: CommandParts, id: string, record: LiveRecord, how: RetryHo
       `Cannot retry run ${runId}, because it is at-most-once. Schedule a new task instead.`,
     )
   }
-  // An attempt that is lost goes back to the queue as well, but nobody may ask for that while it runs.
+  // The state machine allows requeuing a running run after a lost attempt, but a caller must not request that.
   if (!isRunEnd(run.state) && !isHeld)
     throw new CarillonError(
       'CONFLICT',
@@ -214,13 +215,13 @@ function retry(parts: CommandParts, id: string, record: LiveRecord, how: RetryHo
     )
   checkRequestedMove(runId, run.state, 'queued')
   const change = changeOfSteps(run, runId, how)
-  // Child tasks and pieces of the steps that are done again.
+  // Clean up the child tasks and result chunks of the steps that will run again.
   const notices =
     how.from !== undefined || (run.steps?.isUndone === true && !isCleanUp(run.steps))
       ? parts.lifecycle.steps.leavesBehind(run)
       : []
   change()
-  // With such a run its task was paused.
+  // A run that failed as poison also paused its task.
   const wasPaused = record.paused && isSetAside(run)
   const update = isHeld ? lookAgain(run, parts.now()) : retryByHand(record, run)
   parts.store.forgetEnd(record)
@@ -231,7 +232,7 @@ function retry(parts: CommandParts, id: string, record: LiveRecord, how: RetryHo
   return answer
 }
 
-/** Journals what the command changed, with its request. */
+/** Journals the update together with the request ID and the response. */
 function journal(parts: CommandParts, record: LiveRecord, update: Update<LiveRun>, answer: object): void {
   parts.store.updated(record, { ...update, request: { ...parts.request, answer: JSON.stringify(answer) } })
 }

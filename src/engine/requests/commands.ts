@@ -32,20 +32,23 @@ export interface CommandsParts {
   readonly lifecycle: Lifecycle
   readonly events: Events
   readonly clock: Clock
-  /** Epoch ms with a fraction. */
+  /** Returns the time in fractional epoch ms. */
   readonly now: () => number
   readonly hlc: () => number
-  /** Why no new work is taken now, if so. */
+  /** Returns an error if the node currently accepts no new work. */
   readonly refusal: () => CarillonError | undefined
   readonly rearm: (record: LiveRecord) => void
-  /** Undefined: the node is alone. */
+  /** Returns undefined on a standalone node. */
   readonly mesh: () => MeshCalls | undefined
   readonly ownership: () => Ownership
   readonly commitLog: () => CommitLog
   readonly requestTurnEnd: () => void
 }
 
-/** A retry of a held run waits for the end of a look at it. Longer: a cancel behind it waits too, where no worker has room. */
+/**
+ * How long the retry of a blocked workflow waits for a replay in progress. Later commands for the task wait too,
+ * so the limit is short.
+ */
 const HELD_LOOK = { pauseMs: 10, forMs: 3000 }
 
 export class Commands {
@@ -61,7 +64,7 @@ export class Commands {
   execute(asker: Responder, call: number, request: CallRequest<Command>, round: Round): void | Promise<void> {
     const peeked = request.method === 'retry' ? undefined : this.#parts.store.peek(idOf(request.id))
     const record = peeked === 'absent' ? undefined : peeked
-    // What is restored is there from now on, whatever others know of it.
+    // A restore creates the task regardless of what other replicas know.
     const isNew = request.method === 'restore'
     if (
       peeked !== undefined &&
@@ -76,7 +79,7 @@ export class Commands {
     )
   }
 
-  /** This node owns the task, and knows of none. */
+  /** Whether this node owns the task's range but has no trace of the task. */
   #isUnheardOf(id: string, record: LiveRecord | undefined): boolean {
     const { store, ownership, mesh } = this.#parts
     if (record !== undefined || mesh() === undefined) return false
@@ -84,7 +87,7 @@ export class Commands {
     return store.lastLifeOf(taskId) === undefined && ownership().refusal(store.rangeOf(taskId)) === undefined
   }
 
-  /** Meanwhile nothing else is done about the task. */
+  /** Checks with the other replicas before treating a task as missing. Other calls about the task wait meanwhile. */
   async #askOthers(
     asker: Responder,
     call: number,
@@ -102,7 +105,7 @@ export class Commands {
     this.#carryOut(asker, call, request, round, record, hasEnded)
   }
 
-  /** Loads the record of the command. */
+  /** Loads the record, and any calendars or failed run that the command needs. */
   async #loaded(request: CallRequest<Command>): Promise<LiveRecord | undefined> {
     const { method, id } = request
     let record = await this.#load(idOf(id))
@@ -182,7 +185,7 @@ export class Commands {
     answer: object,
     position: LogPosition,
   ): void {
-    // The answer about a task whose end is only proposed must not enter the request log.
+    // The response about a task whose end is only proposed must not enter the request log.
     if (position.strict.size === 0 || record?.gone === false)
       this.#remember(record, { caller, n, answer: JSON.stringify(answer) }, madeAt)
     if (record !== undefined) position.addAll(record.range, record.dots)
@@ -190,8 +193,8 @@ export class Commands {
   }
 
   /**
-   * What changed something has its request in the journal. In a mesh the rest has to be there as well: a resume of what was
-   * not paused, repeated at another node after a pause, would undo it.
+   * Records the request for deduplication. A mesh must also journal commands that changed nothing. Otherwise, a no-op
+   * resume that is repeated on another node could undo a later pause.
    */
   #remember(record: LiveRecord | undefined, request: RequestMark, madeAt: number): void {
     const { store, ownership, now } = this.#parts
@@ -201,7 +204,9 @@ export class Commands {
     if (store.requests.find(caller, n, madeAt, now()) === undefined) store.updated(record, { request })
   }
 
-  /** Answers once the position is committed; what stops a task also tells whether no store can start it any more. */
+  /**
+   * Responds after the commit. For a cancel, pause or skip, `firm` also reports whether all replicas have the change.
+   */
   #answerCommitted(
     asker: Responder,
     call: number,
@@ -228,7 +233,7 @@ export class Commands {
     return (await this.#parts.store.load([taskId]))[0]
   }
 
-  /** The record, with the run that is to be retried; it stays in memory while that is read. */
+  /** Restores the run to retry from the history. The record is pinned in memory during the read. */
   async #revived(record: LiveRecord, id: string): Promise<LiveRecord | undefined> {
     record.pins++
     try {
@@ -245,15 +250,12 @@ export function isCommand(request: CallRequest): request is CallRequest<Command>
   return callOf(method)?.kind === 'change' && method !== 'change-setting' && method !== 'backfill'
 }
 
-/** It keeps runs from starting. */
 function isStop(method: Command): boolean {
   return method === 'cancel' || method === 'pause' || method === 'skip'
 }
 
-/** It depends on the next instant of a task that has calendars. */
+/** Whether the command needs the next occurrence of a task that uses calendars. */
 function needsCalendars(request: CallRequest<Command>, record: LiveRecord | undefined): boolean {
   if (request.method === 'restore') return hasCalendars(definitionOf(request))
   return hasCalendars(record?.definition) && ['skip', 'resume', 'send'].includes(request.method)
 }
-
-/** Its run may have left the record. */

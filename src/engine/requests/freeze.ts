@@ -1,14 +1,16 @@
 /**
- * The freeze of a mesh, as one node has it (model/task/freeze.ts). It is no shared setting, as a node that starts behind a cut could not ask for that:
- * each node keeps it on its own disk. Whoever freezes or thaws tells all nodes at once, and they tell each other with their clocks, which are
- * compared whenever two meet, and before anything begins (engine/mesh/peers/clock-skew.ts). So a mesh that never freezes says nothing more for it.
+ * One node's state of a mesh-wide freeze (model/task/freeze.ts). Each node stores the state on its own disk, because a
+ * node that starts during a partition could not read a shared setting. A freeze or thaw is broadcast. The state also
+ * travels in clock responses (engine/mesh/peers/clock-skew.ts), so it needs no messages of its own otherwise.
  *
- * Invariant: once `progress` has said that the mesh is still, no run is handed out before the freeze ends. So
- * - a node confirms a freeze only after it has synced it, and reads it before it starts;
- * - a store that joins starts nothing until a member has told it how things are, or, where none of those lives, an operator has thawed;
- * - all nodes are asked twice: a store that the second round does not name was admitted when each member knew of the freeze.
+ * Invariant: once `progress` reports `isStill`, no run is dispatched until the freeze ends.
  *
- * Noticed by: test/testing/freeze.test.ts, test/engine/mesh/freeze.test.ts, and the judge `freeze` of the simulator.
+ * - A node syncs a freeze before confirming it, and reads the stored state at startup.
+ * - A new member starts no runs until an existing member sends it the state or an operator thaws the mesh.
+ * - All nodes are queried twice. A member that the second round misses was admitted after all members knew of the
+ *   freeze.
+ *
+ * Tested by test/testing/freeze.test.ts, test/engine/mesh/freeze.test.ts and the simulator's `freeze` checker.
  */
 
 import { CarillonError, isPassing } from '../../errors.ts'
@@ -34,35 +36,35 @@ type Told = CallAnswers['freeze-state']
 interface FreezeParts {
   readonly clock: Pick<Clock, 'now' | 'monotonic' | 'setTimer'>
   readonly store: () => SharedStore
-  /** Undefined: the node is alone. */
+  /** Returns undefined on a standalone node. */
   readonly mesh: () => Pick<MeshCalls, 'nodes' | 'others'> | undefined
-  /** Nothing is to be handed out from now on, or again. */
+  /** Called when dispatching must stop or may resume. */
   readonly changed: (isFrozen: boolean) => void
   readonly work: () => Pick<Told, 'atWorkers' | 'handedOut' | 'runs'>
   readonly failed: (error: unknown) => void
 }
 
-/** What all nodes said to one state. */
+/** The result of one exchange with all nodes. */
 interface Round {
-  /** Of those that have it, this node first. */
+  /** The responses of the nodes that confirmed the current state, starting with this node. */
   readonly told: readonly Told[]
   readonly silent: readonly string[]
 }
 
 export const RUNS_NAMED_MAX = 10
-/** Less than other nodes wait for the answer (engine/mesh/peers/fan-out.ts), ms. */
+/** The wait for a disk sync. It must be shorter than the querying node's timeout (engine/mesh/peers/fan-out.ts). */
 const SYNC_MS = 1500
-/** Each store that joins is unheard for a moment: only a longer wait is told of, ms. */
+/** Every new member briefly lacks the freeze state, so only a wait longer than this is reported. */
 const UNHEARD_MS = 5000
 
 export class Freeze implements FreezeCalls {
   readonly #parts: FreezeParts
   #state: FreezeState | undefined
-  /** The state is synced, once this has resolved with true. */
+  /** Resolves with true once the state is synced, or false if the write failed. */
   #written = Promise.resolve(true)
-  /** This store has joined a mesh, and no member has told it yet. */
+  /** Whether this node has joined a mesh and has not received its freeze state yet. */
   #isUnheard = false
-  /** Monotonic ms. */
+  /** When this node was admitted, in monotonic ms. */
   #joinedAt = 0
   #isOn = false
   #isShut = false
@@ -71,7 +73,7 @@ export class Freeze implements FreezeCalls {
     this.#parts = parts
   }
 
-  /** One that can't be read counts as none: the other nodes have it. */
+  /** Loads the stored state. A corrupt state is ignored, because the other nodes will send theirs. */
   async start(): Promise<void> {
     const [bytes] = await this.#parts.store().getMany([FREEZE_KEY])
     const state: unknown = bytes && readable(() => JSON.parse(utf8Of(openBytes(bytes))))
@@ -79,19 +81,19 @@ export class Freeze implements FreezeCalls {
     this.look()
   }
 
-  /** Undefined: the mesh is not frozen now. */
+  /** The active freeze, or undefined if the mesh is not frozen. */
   get view(): FreezeView | undefined {
     return this.#isOn ? this.latest : undefined
   }
 
-  /** Also one that is over: nothing is late for the time that it took. */
+  /** The latest freeze, even if it has ended. Time spent frozen does not count as lateness. */
   get latest(): FreezeView | undefined {
     if (this.#state === undefined) return undefined
     const { since, until, why } = this.#state
     return why === undefined ? { since, until } : { since, until, why }
   }
 
-  /** To be called whenever the clock was read anew. */
+  /** Re-evaluates whether runs are blocked. Call this after each clock reading, because a freeze expires. */
   look(): void {
     const state = this.#state
     this.#isOn = state !== undefined && state.isThawed !== true && this.#parts.clock.now() < state.until
@@ -103,7 +105,7 @@ export class Freeze implements FreezeCalls {
 
   // --- other nodes
 
-  /** This store was admitted to a mesh that others have founded. */
+  /** Blocks runs after this node has joined an existing mesh, until the freeze state arrives. */
   joined(): void {
     this.#isUnheard = true
     this.#joinedAt = this.#parts.clock.monotonic()
@@ -118,18 +120,18 @@ export class Freeze implements FreezeCalls {
     return this.#isUnheard && this.#parts.clock.monotonic() - this.#joinedAt >= UNHEARD_MS
   }
 
-  /** What it has may be of another mesh, or of its time alone: nobody is to take that. */
+  /** Whether the local state may come from another mesh or from standalone use. Such a state must not spread. */
   get #isStranger(): boolean {
     return this.#isUnheard || this.#parts.mesh()?.nodes.length === 0
   }
 
-  /** What this node says with its clock. */
+  /** The freeze field of this node's clock responses. */
   get word(): Pick<CallAnswers['clock'], 'freeze'> {
     if (this.#isStranger) return { freeze: 'unheard' }
     return this.#state === undefined ? {} : { freeze: this.#state }
   }
 
-  /** What a member has said. Its first word takes the place of what a store knew before it joined. */
+  /** Adopts a member's state if it is newer. The first state received after joining always replaces the local state. */
   heard(word: unknown): void {
     if (word === 'unheard') return
     const state = isFreezeState(word) ? word : undefined
@@ -139,7 +141,7 @@ export class Freeze implements FreezeCalls {
     this.look()
   }
 
-  /** Takes the state of the node that asks, and answers when what it has then is on the disk. */
+  /** Merges the caller's state, and responds after the resulting state is synced. */
   async exchange(theirs: FreezeState | undefined): Promise<Told> {
     if (theirs !== undefined) this.heard(theirs)
     const state = this.#isStranger ? undefined : this.#state
@@ -149,16 +151,16 @@ export class Freeze implements FreezeCalls {
     return { state, isKept, isFrozen: this.#isOn, nodes, ...this.#parts.work() }
   }
 
-  /** A database that is away must not keep a thaw from being answered. */
+  /** Waits for the sync with a timeout, so that an unreachable database cannot block the response to a thaw. */
   async #keptSoon(): Promise<boolean> {
     const { promise: late, resolve } = Promise.withResolvers<false>()
     const timer = this.#parts.clock.setTimer(SYNC_MS, () => resolve(false))
     return Promise.race([this.#written, late]).finally(() => timer.cancel())
   }
 
-  // --- users
+  // --- API calls
 
-  /** A freeze that lasts longer stays as it is: whoever asked for it relies on it. */
+  /** Freezes the mesh. An active freeze is never shortened, because its caller relies on the duration. */
   async freeze(forMs: number, why: string | undefined): Promise<FreezeView> {
     if (!(forMs >= 1 && forMs <= FREEZE_MS_MAX) || (why?.length ?? 0) > WHY_LENGTH_MAX)
       throw new CarillonError(
@@ -177,7 +179,7 @@ export class Freeze implements FreezeCalls {
     return view
   }
 
-  /** It is written also where nothing is frozen: a node that is silent may be. */
+  /** Ends the freeze. The thaw is stored even if no freeze is known, because an unreachable node may be frozen. */
   async thaw(): Promise<Thawed> {
     await this.#round()
     const thawed = this.#isOn || this.#isUnheard
@@ -210,7 +212,7 @@ export class Freeze implements FreezeCalls {
     this.look()
   }
 
-  /** It counts at once: a store that waits for its database must not start runs meanwhile. */
+  /** The state takes effect before it is synced, so that no run starts while the write is pending. */
   #keep(state: FreezeState | undefined): void {
     const { store, failed } = this.#parts
     this.#state = state
@@ -225,7 +227,7 @@ export class Freeze implements FreezeCalls {
     )
   }
 
-  /** Tells all nodes the state, and takes what they have. */
+  /** Sends the local state to all nodes and merges their states. */
   async #round(): Promise<Round> {
     const mesh = this.#parts.mesh()
     if (mesh?.nodes.length === 0)
@@ -250,7 +252,10 @@ export class Freeze implements FreezeCalls {
   }
 }
 
-/** A run of another node counts at its owner from when it is sent, and at its worker until the handler has ended, also after an abort. */
+/**
+ * Counts running attempts from both sides. The owner counts a run from dispatch, and the worker counts it until the
+ * handler returns, even after an abort.
+ */
 function runningIn({ told }: Round): number {
   const sum = (of: (each: Told) => number): number => told.reduce((total, each) => total + of(each), 0)
   return Math.max(

@@ -1,6 +1,6 @@
 /**
- * Finds the runs that hang (model/task/hanging.ts) among those that this node owns. It looks when somebody asks how the node is, so a node that
- * nobody asks has no work with it.
+ * Finds hanging runs (model/task/hanging.ts) among this node's tasks. The search runs only on demand, so it has no
+ * background cost.
  */
 
 import {
@@ -22,24 +22,24 @@ import type { TaskStore } from '../store/task-store.ts'
 interface HangingParts {
   readonly store: TaskStore<LiveRun>
   readonly totals: RunTotals
-  /** Epoch ms. */
+  /** Returns the time in epoch ms. */
   readonly now: () => number
-  /** Attempts of own tasks that are with a worker. */
+  /** Returns the runs of this node's tasks that workers are executing. */
   readonly running: () => readonly LiveRun[]
-  /** Undefined for a one-shot. */
+  /** Returns undefined for a one-off task. */
   readonly recurrence: (record: LiveRecord) => Recurrence | undefined
   readonly runId: (run: LiveRun) => string
 }
 
-/** The oldest runs are looked at. */
+/** The maximum number of runs to check, starting with the oldest. */
 const LOOKED_MAX = 1000
 const TOLD_MAX = 50
-/** Fewer runs of a handler say nothing of the next one. */
+/** The minimum number of finished attempts for a meaningful average duration. */
 const ENDED_MIN = 3
 
 export class Hanging {
   readonly #parts: HangingParts
-  /** By task, of those that were looked at last. */
+  /** The last success of each task in the previous check. */
   #known: ReadonlyMap<string, Success | undefined> = new Map()
 
   constructor(parts: HangingParts) {
@@ -71,7 +71,7 @@ export class Hanging {
     return joinedHanging(found).slice(0, TOLD_MAX)
   }
 
-  /** As before while the store does not answer: that must not hold up a status. */
+  /** Falls back to the cached values while the store is unavailable, so that a status call never blocks. */
   async #successesOf(runs: readonly LiveRun[]): Promise<ReadonlyArray<Success | undefined>> {
     const { store } = this.#parts
     const { past } = store.history
@@ -85,13 +85,13 @@ export class Hanging {
     return ids.map(id => this.#known.get(id))
   }
 
-  /** Instants of its task since then, which it holds up. */
+  /** Counts the later occurrences that this run has blocked. */
   #behind({ record, instant, startedAt }: LiveRun, now: number): number {
     const recurrence = this.#parts.recurrence(record)
     const { policy, schedule } = record.definition
     const isHeldUp = policy.overlap === 'skip' || policy.overlap === 'queue-one'
     if (recurrence === undefined || record.paused) return 0
-    // The next instant is known when it ends.
+    // The next occurrence depends on when this run ends, so estimate the count from the interval.
     if (schedule.kind === 'every' && schedule.from === 'completion')
       return Math.min(BEHIND_MAX, Math.floor((now - startedAt) / schedule.everyMs))
     if (!isHeldUp) return 0
@@ -122,7 +122,7 @@ export class Hanging {
   }
 }
 
-/** How long runs of the handler took on the average, since this node was started. */
+/** Returns the handler's average duration since startup, or an empty list if there are too few samples. */
 function tookBy({ ends, retried, busyMs }: HandlerTotals): number[] {
   const count = ends.completed + ends.failed + retried
   return count < ENDED_MIN ? [] : [busyMs / count]

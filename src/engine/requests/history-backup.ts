@@ -1,6 +1,7 @@
 /**
- * Past runs for a backup, and from one: the pages that stores give each other (engine/store/history/past-copies.ts). A backup may be of a mesh with
- * another number of ranges, so each run is given the range that its task has here.
+ * Exports and restores the run history, in the page format that replicas exchange
+ * (engine/store/history/past-copies.ts). A backup may come from a mesh with a different number of ranges, so a restore
+ * recomputes each run's range.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -15,7 +16,7 @@ import { cursorPlace, cursorText } from './history.ts'
 
 interface HistoryBackupParts {
   readonly store: TaskStore<LiveRun>
-  /** Why no new work is taken now, if so. */
+  /** Returns an error if the node currently accepts no new work. */
   readonly refusal: () => CarillonError | undefined
 }
 
@@ -26,13 +27,16 @@ export class HistoryBackup {
     this.#parts = parts
   }
 
-  /** `ranges` undefined: all. */
+  /** Exports one page of the history of `ranges`. */
   async page(after: string | undefined, ranges = this.#all()): Promise<CopiedRuns> {
     const page = await this.#copies().page(ranges, 0, after === undefined ? undefined : cursorPlace(after))
     return { ...page, after: page.after === undefined ? null : cursorText(page.after) }
   }
 
-  /** Takes in what belongs to these ranges; twice does no more than once. Rejects with INVALID, and has done nothing then. */
+  /**
+   * Restores the entries that belong to `ranges`. It is idempotent. Rejects with INVALID before writing if the page is
+   * malformed.
+   */
   async restore(copy: CopiedRuns, ranges = this.#all()): Promise<Record<string, never>> {
     const refusal = this.#parts.refusal()
     if (refusal !== undefined) throw refusal
@@ -48,7 +52,7 @@ export class HistoryBackup {
     return {}
   }
 
-  /** Throws CorruptBytes. */
+  /** Maps the entries to this mesh's ranges, and keeps those in `ranges`. Throws CorruptBytes. */
   #placed(copy: CopiedRuns, ranges: ReadonlySet<number>): CopiedRuns {
     const { store } = this.#parts
     const { counts, successes } = copiedFrom(copy)
@@ -57,7 +61,7 @@ export class HistoryBackup {
       const range = store.rangeOf(place.id)
       return ranges.has(range) ? [[kind, toBase64(placeKey({ ...place, range })), value, notes]] : []
     })
-    // Counts name no tasks, and are only ever told as the sum of all ranges.
+    // Counts have no task IDs and are only reported as totals, so any range can hold them.
     const sums = new Map<string, readonly [hour: number, range: number, counts: Map<string, number[]>]>()
     for (const [hour, former, all] of counts) {
       const range = former % store.identity.meta.ranges

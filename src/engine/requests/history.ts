@@ -1,4 +1,4 @@
-/** Questions about past runs, as this store has them: a page of all that fit, counts by the hour, and those of one task. */
+/** Queries the local run history: filtered pages, hourly counts and the runs of one task. */
 
 import { CarillonError } from '../../errors.ts'
 import { CorruptBytes, fromBase64, readable } from '../../lib/bytes.ts'
@@ -36,7 +36,7 @@ import type { TaskStore } from '../store/task-store.ts'
 
 const PAGE_MAX = 1000
 const HOUR_MS = 3_600_000
-/** The last instant of a Date, epoch ms. */
+/** The largest timestamp that a Date supports, in epoch ms. */
 const INSTANT_MAX = 8.64e15
 
 export class HistoryQueries {
@@ -46,7 +46,7 @@ export class HistoryQueries {
     this.#store = store
   }
 
-  /** A page ends at `limit`, or where much was looked at: only `after` says whether it is the last. */
+  /** A page may end before `limit` after a long scan. Only a null `after` marks the last page. */
   page(
     filter: RunFilter,
     after: string | undefined,
@@ -80,7 +80,7 @@ export class HistoryQueries {
     return runs.map((run, i) => pastView(run, notes[i], startNodes?.nodeOf(run.start)))
   }
 
-  /** Of whole hours: the first and the last one may begin earlier, and end later, than asked for. */
+  /** Counts runs by whole hours, so the first and last hour may extend beyond the requested period. */
   async counts(
     { since = 0, until = INSTANT_MAX, name }: RunFilter,
     ranges: ReadonlySet<number> | undefined,
@@ -103,7 +103,7 @@ export class HistoryQueries {
       .sort(newestFirst)
   }
 
-  /** Past runs of a task, newest first: those of its latest life only. */
+  /** Returns the runs of one generation of a task, newest first. Defaults to the latest generation. */
   ofTask(id: string, life: number | undefined, limit: number): Promise<readonly RunView[]> {
     const range = this.#store.rangeOf(id)
     const read = async (past: PastReader): Promise<readonly RunView[]> => {
@@ -117,7 +117,9 @@ export class HistoryQueries {
     return this.#store.readPast(read, [])
   }
 
-  /** Past runs of a task as they are kept, newest first: of all its lives; or the ends of one run. */
+  /**
+   * Returns a task's raw history entries from all generations, newest first. `instant` selects the entries of one run.
+   */
   pastOf(id: string, limit: number, instant?: number): Promise<readonly PastRun[]> {
     return this.#store.readPast<readonly PastRun[]>(
       past => past.ofTask(this.#store.rangeOf(id), id, limit, instant),
@@ -129,12 +131,12 @@ export class HistoryQueries {
     return this.#store.readPast(past => this.#views(past, runs), [])
   }
 
-  /** What all nodes noted of a run. */
+  /** Returns the attempts and log lines that any node recorded for a run. */
   notesOf(place: Parameters<PastReader['allNotesOf']>[0]): Promise<RunNotes | undefined> {
     return this.#store.readPast<RunNotes | undefined>(past => past.allNotesOf(place), undefined)
   }
 
-  /** The lines that past runs of a task wrote, or one run of it: oldest first. */
+  /** Returns the log lines of a task's finished runs, or of one run, oldest first. */
   linesOf(
     id: string,
     instant: number | undefined,
@@ -158,11 +160,11 @@ export class HistoryQueries {
   }
 }
 
-/** A function that tells whether a run fits, but for its time, state and node. */
+/** Builds a predicate for the filter. The time, state and node are checked elsewhere. */
 function fitting({ name, tag, task, key }: RunFilter): (run: PastRun) => boolean {
   if ([name, tag, task, key].every(wanted => wanted === undefined)) return () => true
   const part = task?.toLowerCase()
-  // People know a task by the key that they gave it.
+  // Users often know a task by its key, so the `task` filter also matches keys.
   const isNamed = task === undefined ? undefined : ofKey(task)
   const isKeyed = key === undefined ? undefined : ofKey(key)
   return ({ ended }) =>
@@ -182,7 +184,7 @@ interface KeyedTask {
   readonly tenant?: string | undefined
 }
 
-/** Whether a task has the key: its id is made of that, and of its handler. */
+/** Builds a predicate that tests whether a task's ID was derived from this key. */
 export function ofKey(key: string): (task: KeyedTask) => boolean {
   const ids = new Map<string, readonly string[]>()
   return ({ name, id, tenant }) => {
@@ -197,10 +199,10 @@ export function ofKey(key: string): (task: KeyedTask) => boolean {
   }
 }
 
-/** Of so many handlers and tenants the ids are kept while tasks are looked through. */
+/** The maximum number of handler and tenant pairs whose derived IDs are cached during a scan. */
 const IDS_MAX = 10_000
 
-/** Ids may be cut: nodes are told apart by their ends, stores by their beginnings. The name of a node is the beginning of its worker's. */
+/** Matches a suffix of a node ID, a prefix of a store ID, or a node name. Worker names start with the node name. */
 function isNode({ node, worker }: RunView, wanted: string): boolean {
   if (worker?.startsWith(`${wanted}/`) === true) return true
   return node !== undefined && (node.endsWith(wanted) || node.startsWith(wanted))
@@ -215,7 +217,7 @@ export function newestFirst(a: RunCount, b: RunCount): number {
   return b.hour - a.hour || (a.name < b.name ? -1 : a.name > b.name ? 1 : 0)
 }
 
-/** The place of a run in the order of pages, which is the same at every node. */
+/** Returns a run's sort key for pagination, which is the same on every node. */
 export function placeOfView(run: RunView, rangeOf: (id: string) => number): Uint8Array {
   const { endedAt, scheduledAt, task } = run
   return placeKey({ endedAt: endedAt ?? 0, range: rangeOf(task), instant: scheduledAt, id: task })
@@ -225,7 +227,7 @@ export function cursorText(place: Uint8Array): string {
   return Buffer.from(place).toString('base64url')
 }
 
-/** Throws INVALID. */
+/** Parses a history cursor. Throws INVALID. */
 export function cursorPlace(after: string): Uint8Array {
   const place = /^[\w-]{24,400}$/.test(after) ? Uint8Array.from(Buffer.from(after, 'base64url')) : NO_PLACE
   try {
@@ -243,7 +245,7 @@ export function cursorPlace(after: string): Uint8Array {
 
 const NO_PLACE = new Uint8Array(0)
 
-/** The answers to what other nodes send. Rejects with INVALID for what can't be read. */
+/** Handles another node's history sync request. Rejects with INVALID if the request is malformed. */
 export async function answerExchange(
   copies: PastCopies,
   past: PastRuns,
@@ -274,13 +276,15 @@ function notesFrom(notes: NotesText): WrittenNotes {
   return read
 }
 
-// --- Whether a past run that failed was retried by hand since. The history has each end of a run by itself, the failed one as well as what came
-// of it later, so that is asked of the task: of its record, or else of its latest past runs.
+// --- Detecting manual retries
+//
+// A retry does not change the history entry of the failure. It shows only in the task's record or in newer history
+// entries.
 
-/** Past runs of a task that are looked at: the end of a run that was retried by hand is among the newest. */
+/** The number of a task's most recent history entries that are searched for a retry. */
 const LATEST = 1000
 
-/** For each of the runs: true if it is running again, has ended again, or its task's id has a new life. */
+/** Returns for each run whether it is running again, has finished again, or belongs to a task that was recreated. */
 async function wereRetried(
   store: TaskStore<LiveRun>,
   past: PastReader,
@@ -312,18 +316,20 @@ function isLater({ ended }: PastRun, { life, run }: PastRun['ended']): boolean {
   return ended.run.instant === run.instant && ended.run.endedAt > run.endedAt
 }
 
-// --- Notes of one run: its attempts, and the node that owned its task at its instant. A store that was away has seen neither. The notes come to
-// it some time after it is back (engine/mesh/peers/history-sync.ts), the owners never do: so the other nodes are asked for what is missing here.
+// --- The attempts of a run, and its owner at the scheduled time
+//
+// A member that was unreachable recorded neither. Attempts are synced later (engine/mesh/peers/history-sync.ts), but
+// past owners never are. Missing data is therefore requested from the other replicas.
 
 interface NotedRunsParts {
   readonly store: TaskStore<LiveRun>
   readonly history: HistoryQueries
   readonly now: () => number
-  /** Undefined: the node is alone. */
+  /** Returns undefined on a standalone node. */
   readonly mesh: () => Pick<MeshCalls, 'others'> | undefined
 }
 
-/** `isWhole`: no node that may know more is silent. */
+/** `isWhole` is true if every node that may know more has responded. */
 type Noted = NotedRun & Pick<NotedElsewhere, 'isWhole'>
 
 export class NotedRuns {
@@ -333,7 +339,7 @@ export class NotedRuns {
     this.#parts = parts
   }
 
-  /** As far as this node knows. */
+  /** Returns the locally recorded attempts and owner. */
   async here(id: string, at: number): Promise<NotedRun> {
     const { store, history } = this.#parts
     const notes = await history.notesOf({ range: store.rangeOf(id), instant: at, id })
@@ -341,7 +347,7 @@ export class NotedRuns {
     return { attempts, ownerThen: (await this.#ownerThen(id, at)) ?? null }
   }
 
-  /** As far as any node knows. `count`: attempts that must have been noted. */
+  /** Also queries the other replicas if the owner is unknown or fewer than `count` attempts are recorded locally. */
   async anywhere(id: string, at: number, count: number): Promise<Noted> {
     const here = await this.here(id, at)
     const mesh = this.#parts.mesh()
@@ -364,12 +370,12 @@ export class NotedRuns {
   }
 }
 
-/** A close that cuts an attempt short uses up none: the next one has the same number. */
+/** Whether an attempt counts towards the retry limit. An attempt that a shutdown interrupted does not. */
 export function isCounted({ end }: AttemptView): boolean {
   return end !== 'returned'
 }
 
-/** Answers of other nodes, as far as they are any. */
+/** Validates another node's response. */
 export function isNotedRun(value: unknown): value is NotedRun {
   const { attempts, ownerThen } = (value ?? {}) as Partial<NotedRun>
   const isOwner = ownerThen === null || typeof ownerThen === 'string'

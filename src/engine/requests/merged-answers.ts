@@ -1,7 +1,7 @@
 /**
- * Answers that are merged from those of several nodes. Of a task others may know what its owner does not: that may own it
- * since a moment ago, and have what the others have not sent yet; and ends are kept by whoever was there when they came. So nobody is
- * told that there is no such task before the others were asked.
+ * Merges the responses of several nodes. A new owner may not have received a task yet, and a result is stored only by
+ * the replicas that were present when the run ended. The owner therefore queries the other replicas before it reports
+ * NOT_FOUND.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -12,10 +12,10 @@ import { isRunEnd } from '../../model/task/states.ts'
 import type { LimitView, MeshView, RunView, StatusView, StoreTold, TaskView } from '../../model/task/views.ts'
 import type { KnownElsewhere, KnownTask } from '../../model/wire/calls.ts'
 
-/** `open`: it is still to come, or nobody can say. */
+/** `open` means that the run has not finished, or that too few replicas responded to tell. */
 type End = RunView | 'open' | undefined
 
-/** The end of a task or run; undefined: nobody has heard of it. */
+/** Returns the result of a task or run according to the other replicas, or undefined if no replica knows it. */
 export function remoteEnd(id: string, { answers, isWhole }: KnownElsewhere): End {
   const runs = answers.flatMap(known => known.runs)
   const tasks = answers.flatMap(({ task }) => task ?? [])
@@ -23,14 +23,14 @@ export function remoteEnd(id: string, { answers, isWhole }: KnownElsewhere): End
   return found ?? (isWhole ? undefined : 'open')
 }
 
-/** There is such a task, and it has not ended; or nobody can say. */
+/** Whether another replica has the task unfinished, or too few replicas responded to rule that out. */
 export function isOpenRemotely({ answers, isWhole }: KnownElsewhere): boolean {
   const runs = answers.flatMap(known => known.runs)
   const tasks = answers.flatMap(({ task }) => task ?? [])
   return (endOfTask(tasks, runs) ?? (isWhole ? undefined : 'open')) === 'open'
 }
 
-/** Newest first; undefined: nobody has heard of the task. */
+/** Merges the replicas' runs, newest first. Returns undefined if no replica knows the task. */
 export function runsElsewhere({ answers }: KnownElsewhere): readonly RunView[] | undefined {
   const byId = new Map<string, RunView>()
   for (const run of answers.flatMap(known => known.runs))
@@ -52,12 +52,12 @@ function endOfTask(tasks: readonly TaskView[], runs: readonly RunView[]): End {
   const [last] = ended
   const hasEnded = ({ schedule, state, nextAt, lastAt }: TaskView): boolean =>
     state === 'dead' ||
-    // One store may not have heard of the end that another one keeps.
+    // A lagging replica may still list a one-off task that another replica has seen finish.
     (schedule.kind === 'at' && ended.some(({ scheduledAt }) => scheduledAt === (nextAt ?? lastAt)))
   return tasks.some(task => !hasEnded(task)) ? 'open' : last
 }
 
-/** To be asked again: others have it, and this node gets it soon. */
+/** Builds the retryable error for a task that has not reached its new owner yet. */
 export function notReplicatedYet(id: string): CarillonError {
   return new CarillonError(
     'NOT_OWNER',
@@ -65,14 +65,16 @@ export function notReplicatedYet(id: string): CarillonError {
   )
 }
 
-/** Answers of other nodes, as far as they are any. */
+/** Validates another node's response. */
 export function isKnownTask(value: unknown): value is KnownTask {
   const { task, runs } = (value ?? {}) as Partial<KnownTask>
   return typeof task === 'object' && Array.isArray(runs)
 }
 
-// --- The status of a node, with what is true of its whole mesh: each node knows only of the ranges that it owns, or keeps, and
-// people should hear the same wherever they ask. What is of the node alone (its store, its runs, its counters) stays its own.
+// --- Merging status
+//
+// Each node knows only its own ranges, but every node should report the same mesh-wide figures. Node-specific fields,
+// such as the store and the counters, stay local.
 
 export function mergedStatus(own: StatusView, others: readonly StatusView[]): StatusView {
   const { mesh, hanging = [] } = own
@@ -118,7 +120,7 @@ function toldBy({ version, startedAt, runs, mesh, isStandIn }: StatusView): Stor
   }
 }
 
-/** Runs that wait for a handler that nobody has, wherever they do. */
+/** Sums the runs that have no worker across all nodes, by handler. */
 function waitingOf(all: readonly StatusView[]): StatusView['withoutWorker'] {
   const waiting = new Map<string, number>()
   for (const { withoutWorker } of all)
@@ -126,7 +128,7 @@ function waitingOf(all: readonly StatusView[]): StatusView['withoutWorker'] {
   return [...waiting].sort(([a], [b]) => (a < b ? -1 : 1)).map(([name, count]) => ({ name, waiting: count }))
 }
 
-/** All nodes know the same limits; each counts the runs of its own tasks. */
+/** Sums the usage of each limit, because each node counts only the runs of its own tasks. */
 function limitsOf(all: readonly StatusView[]): LimitView[] {
   const limits = new Map<string, LimitView>()
   for (const each of all.flatMap(status => status.limits ?? [])) {
@@ -137,7 +139,7 @@ function limitsOf(all: readonly StatusView[]): LimitView[] {
   return [...limits.values()]
 }
 
-/** True if the answer of another node is a status. */
+/** Validates another node's status response. */
 export function isStatus(value: unknown): value is { readonly status: StatusView } {
   const { withoutWorker, mesh } = (value as { status?: Partial<StatusView> } | null)?.status ?? {}
   return Array.isArray(withoutWorker) && Array.isArray(mesh?.refusals) && typeof mesh?.ranges === 'object'

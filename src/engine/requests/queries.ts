@@ -1,4 +1,4 @@
-/** The calls that only look: tasks, runs, results, logs. What is not in memory is read from the index, and not kept. */
+/** Read-only calls for tasks, runs, results and logs. Records that are read from the index are not cached. */
 
 import { CarillonError } from '../../errors.ts'
 import { rangePartOf } from '../../lib/id-generator.ts'
@@ -23,11 +23,16 @@ import { bytesOf, EndedTasks, listedView, type ToldTask, withLastRuns } from './
 
 const PAGE_MAX = 1000
 export const RUNS_MAX = 1000
-/** Tasks that are read for one answer to another node: more takes longer than such a call is waited for. */
+/**
+ * The maximum number of tasks scanned for one response to another node. A longer scan would exceed the call's timeout.
+ */
 const LOOKED_MAX = 50_000
-/** Of payloads and errors in one answer; with one task more, it is far below what a message may hold. */
+/**
+ * A soft limit on the payloads and errors in one response. Even with one more task, the response stays far below the
+ * message limit.
+ */
 const ANSWER_BYTES_MAX = 4 * 1024 * 1024
-/** Tasks of a list that are read at once. */
+/** The number of tasks loaded at a time from a list of IDs. */
 const LISTED_CHUNK = 100
 
 export class Queries {
@@ -58,7 +63,7 @@ export class Queries {
     return { task }
   }
 
-  /** A page ends at `limit`, or where its answer has grown large: only `after` says whether it is the last. */
+  /** A page may end before `limit` if it grows large. Only a null `after` marks the last page. */
   async tasks(filter: TaskFilter, after: string | undefined, limit: number): Promise<CallAnswers['tasks']> {
     const max = Math.min(Math.max(1, limit), PAGE_MAX)
     const tasks: ToldTask[] = []
@@ -85,8 +90,8 @@ export class Queries {
   }
 
   /**
-   * A page of the tasks of these ranges, as far as this node owns them; it says for which of them that is. A range that is
-   * lost while it is read is not told of. Where nothing fits a page ends early, so that who asks does not wait for ever.
+   * Returns a page of tasks from the requested ranges that this node owns, and lists those ranges. A range that moves
+   * during the read is omitted. A long scan ends the page early, so that the caller does not time out.
    */
   async tasksOf(
     asked: ReadonlySet<number>,
@@ -139,7 +144,7 @@ export class Queries {
       if (owns(range)) tasks.push(...here)
       else told.delete(range)
     }
-    // One that was lost and got again meanwhile may have missed what came between.
+    // A range that was lost during the read stays omitted even if it came back, because tasks may have been missed.
     const ranges = rangesText(told)
     return { tasks: await this.#withLastRuns(tasks), after: null, ranges }
   }
@@ -152,12 +157,12 @@ export class Queries {
       : told(tasks)
   }
 
-  /** Of states that few tasks have: nobody should read ten million records to find three. Undefined: all have to be read. */
+  /** Returns the IDs of the tasks in a rare state, which avoids a full scan. Returns undefined for other states. */
   #idsIn(state: TaskFilter['state']): ReadonlySet<string> | undefined {
     if (state === 'dead') return new Set(this.#store.history.dead())
     if (state !== 'running') return undefined
     const ids = new Set<string>()
-    // What runs is in memory.
+    // Running tasks are always in memory.
     for (const { id, runs } of this.#store.records()) if (runs.some(isRunning)) ids.add(id)
     return ids
   }
@@ -189,7 +194,10 @@ export class Queries {
     return { records, end }
   }
 
-  /** Released programs take each for a run: instants that were passed over are in the history alone. */
+  /**
+   * Lists a task's runs. Skipped periods appear only in the history, because existing callers treat every entry here as
+   * a run.
+   */
   async runs(id: string, limit: number): Promise<CallAnswers['runs']> {
     const record = await this.#load(id)
     const max = Math.min(Math.max(1, limit), RUNS_MAX)
@@ -204,7 +212,8 @@ export class Queries {
     const seen = new Set(runs.map(run => run.id))
     const kept = (await this.#store.endedRuns(id, record, max)).map(endedView)
     const life = record?.life ?? this.#store.lastLifeOf(id)
-    // Past runs say more, and are there for longer; those that are only counted are among the others for a while.
+    // Prefer history entries, which have more detail. Runs that the history only counts appear briefly in the recent
+    // results.
     const past = (await this.#history.ofTask(id, life, max)).filter(isRun)
     const ended = [...past, ...kept]
     for (const view of ended) {
@@ -225,7 +234,7 @@ export class Queries {
     return { runs: runs.slice(0, max) }
   }
 
-  /** A run that failed for good keeps its steps with its task: who retries it wants to know which it has done. */
+  /** Adds the steps that the record retains for a failed run, so that users can see what a retry would skip. */
   #withSteps(view: RunView, record: LiveRecord | undefined): RunView {
     const run = record?.runs.find(each => each.steps !== undefined && each.instant === view.scheduledAt)
     if (record === undefined || run === undefined) return view
@@ -233,7 +242,7 @@ export class Queries {
     return id === view.id && steps !== undefined ? { ...view, steps } : view
   }
 
-  /** The end of a task or run, if it has ended; undefined if it is still to come. Throws NOT_FOUND, NO_RESULT. */
+  /** Returns the result of a task or run, or undefined if it has not finished. Throws NOT_FOUND or NO_RESULT. */
   async result(id: string, position: LogPosition): Promise<RunView | undefined> {
     const named = parseRunId(id)
     const taskId = named?.taskId ?? id
@@ -252,7 +261,7 @@ export class Queries {
       if (record.nextAt <= named.instant) return undefined
     }
     const strict = record === undefined ? this.#strictEnd(taskId, named?.instant) : undefined
-    // A run's id names the life, too.
+    // Compare the whole run ID, because it also identifies the generation.
     if (strict !== undefined && (named === undefined || strict.id === id)) return strict
     const ended = await this.#store.endedRuns(taskId, record, RUNS_MAX)
     const found = named === undefined ? ended[0] : ended.find(each => each.run.instant === named.instant)
@@ -261,12 +270,15 @@ export class Queries {
     const past = all.filter(isRun)
     const last = named === undefined ? past[0] : past.find(run => run.id === id)
     if (last !== undefined) return last
-    // An id that the library made was that of a task.
+    // A generated ID implies that the task once existed, so it gets NO_RESULT instead.
     if (record === undefined && rangePartOf(taskId) === 0) throw notFound(id)
     throw new CarillonError('NO_RESULT', `"${id}" has finished, and its result is no longer retained.`)
   }
 
-  /** From the ended record of a strict task. The caller needs that too, and it may leave memory while the history is read. */
+  /**
+   * Reads the result from a finished strict record. This precedes the history lookup, during which the record could
+   * leave memory.
+   */
   #strictEnd(taskId: string, instant: number | undefined): RunView | undefined {
     const record = this.#store.stored(this.#store.rangeOf(taskId), taskId)
     if (record === undefined || !isStrict(record.definition.policy)) return undefined
@@ -312,7 +324,10 @@ export class Queries {
   }
 }
 
-/** The stored `next` of an extended schedule is only a time to check (engine/runs/exceptions.ts), so views compute the next run. */
+/**
+ * Computes the real next run time of tasks with calendars or skips. Their stored `next` is only the time of the next
+ * check (engine/runs/exceptions.ts).
+ */
 export async function withNextRuns<T extends Pick<ToldTask, 'view' | 'times'>>(
   exceptions: TaskExceptions,
   tasks: readonly T[],
@@ -329,12 +344,12 @@ export async function withNextRuns<T extends Pick<ToldTask, 'view' | 'times'>>(
   })
 }
 
-/** The cursor behind a task. */
+/** Returns the cursor that continues after a task. */
 export function cursorOf({ range, id }: RecordKey): string {
   return `${range}/${id}`
 }
 
-/** Throws INVALID. */
+/** Parses a task cursor. Throws INVALID. */
 export function placeOf(after: string): RecordKey {
   const [, range, id] = /^(\d{1,5})\/(.{1,255})$/.exec(after) ?? []
   if (range === undefined || id === undefined) {
@@ -347,7 +362,7 @@ export function placeOf(after: string): RecordKey {
   return { range: Number(range), id }
 }
 
-/** Behind every id of a range: none has such a letter. */
+/** A sentinel that sorts after every task ID. */
 export const LAST_ID = '~~'
 
 export function notFound(id: string): CarillonError {
@@ -358,7 +373,7 @@ export function notFound(id: string): CarillonError {
   )
 }
 
-/** Instants that were passed over are among the past runs, and no run was made of them. */
+/** Returns false for history entries that record skipped occurrences, for which no run existed. */
 function isRun({ error }: RunView): boolean {
   return error === undefined || !('from' in error)
 }
@@ -367,7 +382,10 @@ function isRunning({ state }: Pick<RunView, 'state'>): boolean {
   return state === 'running'
 }
 
-/** A task that is paused, or has further instants, may have a run that waits in a step, or runs. */
+/**
+ * Whether a workflow run is waiting or blocked. The task's own state does not show this if the task is paused or
+ * recurring.
+ */
 function waits({ open }: TaskView): boolean {
   return open.some(
     ({ state, startedAt, held }) => (state === 'waiting' && startedAt !== null) || held !== undefined,
@@ -392,7 +410,7 @@ function fitting({ state, name, tag, tenant, key, whole }: TaskFilter): (task: T
     isKeyed?.(task) !== false
 }
 
-// --- Log lines of handlers (run.log): the latest of the latest tasks, in memory only.
+// --- An in-memory LRU buffer of recent `run.log()` lines
 
 interface LogLine {
   readonly run: string
@@ -403,7 +421,7 @@ interface LogLine {
 export class LogBook implements EventReader {
   readonly #tasksMax: number
   readonly #linesMax: number
-  /** Oldest use first: a Map keeps the order in which keys were set. */
+  /** Ordered from least to most recently written. */
   readonly #byTask = new Map<string, LogLine[]>()
 
   constructor(tasksMax: number, linesMax: number) {
@@ -424,7 +442,7 @@ export class LogBook implements EventReader {
     if (oldest !== undefined) this.#byTask.delete(oldest)
   }
 
-  /** Of a task, or of one of its runs; oldest first. */
+  /** Returns the lines of a task or of one run, oldest first. */
   of(taskId: string, runId: string | undefined): LogLine[] {
     const lines = this.#byTask.get(taskId) ?? []
     return runId === undefined ? [...lines] : lines.filter(each => each.run === runId)

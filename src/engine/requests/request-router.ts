@@ -1,6 +1,6 @@
 /**
- * The request router takes what the clients of this engine ask, and sees that each is told. In a mesh it is sent on to whoever
- * owns the task; what comes from another node was, and is answered here or refused.
+ * Routes the requests of this engine's sessions. In a mesh, a request about a task is forwarded to the task's owner. A
+ * request from another node was already forwarded, so it is executed or rejected locally.
  */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
@@ -27,14 +27,14 @@ import type { Responder } from './results.ts'
 import { type Results, type ScheduleCalls, type Scheduled, unsynced } from './schedule.ts'
 import type { Session, SessionHost } from './session.ts'
 
-/** A session, which is told what became of its calls. */
+/** Receives the responses to its calls. Usually a session. */
 export interface Client {
   scheduled(call: number, results: Results, count: number, copies: number): void
   answerText(call: number, json: string): void
   refuse(call: number, error: unknown): void
 }
 
-/** The parts of a mesh that take calls to other nodes (src/engine/mesh/peers). */
+/** The mesh components that send calls to other nodes (src/engine/mesh/peers). */
 interface Peers {
   readonly forwarder: {
     schedule(client: Client, call: number, definitions: readonly Definition[], mark: number): void
@@ -53,7 +53,7 @@ interface Peers {
   }
 }
 
-/** The receiver of the answer to a batch. */
+/** Receives the results of a `schedule` batch. */
 export interface BatchResponder {
   scheduled(results: Results, copies: number): void
 }
@@ -65,7 +65,7 @@ interface RequestRouterParts {
   readonly subscribers: Subscribers
   readonly ownership: () => Ownership
   readonly commitLog: () => CommitLog
-  /** Undefined: what is asked here is answered here. */
+  /** Returns undefined on a standalone node. */
   readonly peers: () => Peers | undefined
   readonly requestTurnEnd: () => void
   readonly failed: (error: unknown) => void
@@ -73,7 +73,7 @@ interface RequestRouterParts {
 
 export class RequestRouter implements SessionHost {
   readonly #parts: RequestRouterParts
-  /** Answers that wait until the index has caught up with the journal. */
+  /** Responses that are delayed until the index has caught up with the journal. */
   readonly #heldBack: Array<() => void> = []
   readonly requestTurnEnd: () => void
   readonly failed: (error: unknown) => void
@@ -115,7 +115,7 @@ export class RequestRouter implements SessionHost {
     )
   }
 
-  /** A call of this engine itself. */
+  /** Routes a call that the engine makes itself. */
   ownCall(client: Client & Responder, call: number, request: TaskRequest): void {
     const peers = this.#parts.peers()
     if (peers === undefined) this.callHere(client, call, request, NO_ROUND)
@@ -135,7 +135,7 @@ export class RequestRouter implements SessionHost {
     this.#parts.ownership().noticeSleep()
   }
 
-  // --- what is carried out at this node
+  // --- local execution
 
   scheduleHere(definitions: readonly Definition[], mark: number, asker: BatchResponder, round: Round): void {
     const { scheduleCalls, requestTurnEnd, failed } = this.#parts
@@ -157,13 +157,13 @@ export class RequestRouter implements SessionHost {
     this.#parts.calls.answer(asker, call, request, round).catch(refused)
   }
 
-  /** An error that is no refusal, or a failed disk, ends the engine. */
+  /** Rejects the call. An unexpected error or a storage failure also stops the engine. */
   #refuse(asker: Responder, call: number, error: unknown): void {
     if (!isCarillonError(error) || error.code === 'STORE_FAILED') this.#parts.failed(error)
     asker.refuse(call, error)
   }
 
-  /** The end of a turn's writing. */
+  /** Sends the delayed responses at the end of a turn, if the index has caught up. */
   tellHeldBack(): void {
     if (this.#heldBack.length > 0 && !this.#parts.store.isBehind)
       for (const tell of this.#heldBack.splice(0)) tell()
@@ -176,14 +176,14 @@ export class RequestRouter implements SessionHost {
   #acknowledge(asker: BatchResponder, { results, position }: Scheduled, count: number): void {
     const { store, commitLog, requestTurnEnd } = this.#parts
     const refused = results.filter(result => result instanceof CarillonError).length
-    // Nothing of it was kept, so there is nothing to wait for: a full disk may keep others waiting.
+    // Nothing was written, so respond without waiting for a commit that a full disk could block.
     if (refused === count && position.strict.size === 0) asker.scheduled(results, 0)
     else {
       commitLog().committed(position, (error, copies) => {
         const told = error === undefined ? results : unsynced(results, count, error)
-        // A request that is only remembered has no change with copies: it is here.
+        // A deduplicated request may have no change to count, but this node has a copy.
         const tell = (): void => asker.scheduled(told, Math.max(1, copies))
-        // Callers have a bounded number of calls under way: a late answer slows them down.
+        // Delaying the response applies backpressure, because callers limit their calls in flight.
         if (error === undefined && store.isBehind) this.#heldBack.push(tell)
         else tell()
       })
@@ -192,7 +192,7 @@ export class RequestRouter implements SessionHost {
   }
 }
 
-/** The page that a call about the whole mesh asks for; undefined for other calls, and for those that name ranges of this node. */
+/** Starts a mesh-wide listing. Returns undefined for other calls, and for listings of specific local ranges. */
 function listing({ taskListing, historyListing }: Peers, request: CallRequest): Promise<object> | undefined {
   if ('ranges' in request && request.ranges !== undefined) return undefined
   if (request.method === 'tasks') return taskListing.page(request.filter, request.after, request.limit)
@@ -211,15 +211,15 @@ function notYours(): CarillonError {
   )
 }
 
-// --- The clients of an engine, as a reader of its events. Other nodes are told nothing but the end: each has its own events.
+// --- Sending engine events to sessions. Remote sessions receive only the `stopped` event.
 
-/** Most events that wait for the first client; a start after a long time away can miss instants of many tasks. */
+/** Limits the events buffered for the first client. After long downtime, many tasks can report missed occurrences. */
 const UNTOLD_MAX = 1000
 
 export class Subscribers implements EventReader {
   readonly #sessions = new Set<Session>()
   #near: OwnedRanges | undefined
-  /** Events before the first client came. */
+  /** Events recorded before the first local client attached. */
   #untold: EngineEvent[] | undefined = []
 
   add(session: Session): void {
@@ -230,7 +230,7 @@ export class Subscribers implements EventReader {
     this.#untold = undefined
   }
 
-  /** The ranges that this engine owns now: callers here may choose ids that belong to them. */
+  /** Announces the owned ranges, so that clients can generate IDs that need no forwarding. */
   owned(ranges: OwnedRanges): void {
     this.#near = ranges
     for (const session of this.#sessions) session.owned(ranges)
@@ -240,7 +240,7 @@ export class Subscribers implements EventReader {
     this.#sessions.delete(session)
   }
 
-  /** Events of runs go to the clients that asked for them. */
+  /** Broadcasts an event. Run events go only to the clients that subscribed to them. */
   read(event: RecordedEvent): void {
     if (isInternal(event)) return
     if (event.type === 'stopped') return this.#close(event)
@@ -258,7 +258,7 @@ export class Subscribers implements EventReader {
     return false
   }
 
-  /** The end of a turn. */
+  /** Flushes all sessions at the end of a turn. */
   flush(): void {
     for (const session of this.#sessions) session.flush()
   }

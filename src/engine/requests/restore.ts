@@ -1,10 +1,10 @@
 /**
- * Restore: a task comes from the export of another store, or of an earlier time of this one, with all that its record had: its runs, what they
- * have done, and what they wait for. It counts as after a restart, so an attempt that ran there is lost.
+ * Restores an exported task with its runs, completed steps and waits. As after a restart, an attempt that was running
+ * counts as lost.
  *
- * The definition is the one that the caller's library has made of the exported options, and checked. If these are as they were, the record's own
- * takes its place, which says more: when the task was made, and by whom. Else somebody has edited them, and what they say counts; a task
- * that had failed for good is retried then, behind the steps that are done.
+ * The caller builds a definition from the exported options. If the options are unchanged, the original definition is
+ * used, which preserves the creation time and origin. If they were edited, the new definition applies, and a
+ * permanently failed task is retried from its last completed step.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -34,7 +34,7 @@ interface RestoreParts extends CommandParts {
 
 interface Restored {
   readonly answer: Omit<CallAnswers['restore'], 'copies'>
-  /** What was changed. */
+  /** The record that was changed, if any. */
   readonly record: LiveRecord | undefined
 }
 
@@ -54,7 +54,7 @@ export function restore(
       revive(parts, known, failed, given)
       return { answer: { id, status: 'replaced' }, record: known }
     }
-    // One that is to be paused must not fire before that.
+    // Recreate a finished task here if it must be paused, so that it cannot run before the pause.
     const isAnew = isOver(known) && request.paused === true && !given.ifAbsent
     if (!isAnew) return { answer: { id, status: 'known' }, record: undefined }
   }
@@ -62,7 +62,7 @@ export function restore(
   return { answer: { id, status: 'created' }, record }
 }
 
-/** Throws INVALID. */
+/** Decodes the request's definition. Throws INVALID. */
 export function definitionOf({ id, definition }: RestoreRequest): Definition {
   const bytes = Buffer.from(definition, 'base64')
   const read = readable(() => new Definition(new ByteReader(bytes), bytes.length))
@@ -106,7 +106,7 @@ function create(
       : new TaskRecord<LiveRun>(id, range, life, isFirst, definition)
   const pausedAt = before?.pausedVersion?.hlc
   Object.assign(record, { life, firstLife: isFirst, definition, ...OWN })
-  // In order it keeps its place among those that came with it.
+  // An exported record keeps its timestamp, which preserves the order of FIFO tasks.
   if (record !== before) record.hlc = hlc()
   record.actor = store.actorOf(record)
   if (
@@ -115,7 +115,7 @@ function create(
     original.hasExtendedSchedule !== definition.hasExtendedSchedule
   )
     reschedule(parts, record)
-  // Somebody has let it go on, by hand: as with a resume, what was due meanwhile is passed over.
+  // The pause was removed from the export. As on a resume, skip the occurrences of the pause.
   else if (pausedAt !== undefined && paused !== true) passPause(lifecycle, record, Math.floor(now()))
   const isCounted = maxOf(definition.schedule) < NEVER
   if (!isSame && definition.recurring && isCounted) record.fired = fired ?? 0
@@ -152,7 +152,7 @@ function create(
   return record
 }
 
-/** What a record has of its own store, and its state there. */
+/** Resets the fields that were specific to the exporting store. */
 const OWN = {
   dots: [],
   definedN: 0,
@@ -167,7 +167,7 @@ const OWN = {
   ended: false,
 } satisfies Partial<LiveRecord>
 
-/** The schedule is new, or another one: what has begun goes on, and the rest goes by the new one. */
+/** Applies a new or edited schedule. Only the runs that have started and not finished are kept. */
 function reschedule({ lifecycle, now }: RestoreParts, record: LiveRecord): void {
   const { definition } = record
   record.runs = record.runs.filter(run => run.attempt > 0 && !isRunEnd(run.state))
@@ -187,7 +187,7 @@ function reschedule({ lifecycle, now }: RestoreParts, record: LiveRecord): void 
   if (definition.hasExtendedSchedule) lifecycle.exceptions.begin(record, Math.floor(now()))
 }
 
-/** A dead task of this store was exported, edited, and comes back: as with a retry, its steps stay done. */
+/** Retries a dead local task with its edited definition. Completed steps are not repeated. */
 function revive(
   { store, hlc, now, lifecycle }: RestoreParts,
   record: LiveRecord,
@@ -207,7 +207,7 @@ function revive(
   lifecycle.settle(record)
 }
 
-/** At once, or when its definition says. */
+/** Retries the run immediately, or at the definition's time if that is in the future. */
 function driveAgain(record: LiveRecord, run: LiveRun, now: number): void {
   retryByHand(record, run)
   const { at } = record.definition
@@ -220,13 +220,16 @@ function failedRun({ runs }: LiveRecord): LiveRun | undefined {
   return runs.findLast(({ state }) => state === 'failed' || state === 'unknown')
 }
 
-/** A run may have a payload of its own, which the exported one was made of. */
+/** Applies an edited payload to a workflow run that has its own copy of the payload. */
 function keepPayload(run: LiveRun | undefined, { payload }: Definition): void {
   const own = run?.steps?.payload
   if (own !== undefined && Buffer.compare(own, payload) !== 0) run?.steps?.changePayload(payload.slice())
 }
 
-/** How calls are joined is not exported, nor what makes a backfill, and neither is what an earlier version understood by a pattern. */
+/**
+ * Whether the exported options are unedited. Ignores what exports omit: debounce, throttle, backfill and the DST
+ * defaults of earlier versions.
+ */
 function isSameTask(before: Definition, given: Definition): boolean {
   const { debounce: _, throttleMs, backfill, ...policy } = before.policy
   if (backfill !== undefined) policy.inOrder = undefined
@@ -241,7 +244,7 @@ function isSameTask(before: Definition, given: Definition): boolean {
 }
 
 function isSameSchedule(before: Definition, given: Definition): boolean {
-  // Skips are no option.
+  // Skips are not among the exported options.
   const [a, b] = [
     { ...before.schedule, skips: undefined },
     { ...given.schedule, skips: undefined },
@@ -250,7 +253,7 @@ function isSameSchedule(before: Definition, given: Definition): boolean {
   return isOfBefore ? isAlike({ ...a, dst: null }, { ...b, dst: null }) : isAlike(a, b)
 }
 
-/** Whatever the order of the fields is. */
+/** Compares two objects, ignoring the order of their fields. */
 function isAlike(a: object, b: object): boolean {
   const [one, other] = [a, b].map(
     each => new Map(Object.entries(each).filter(([, value]) => value !== undefined)),
@@ -261,7 +264,7 @@ function isAlike(a: object, b: object): boolean {
   return true
 }
 
-/** Throws INVALID for bytes that no export has. */
+/** Converts a decoding failure into an INVALID error. */
 function readable<T>(read: () => T): T {
   try {
     return read()

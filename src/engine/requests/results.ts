@@ -1,8 +1,8 @@
 /**
- * The results of runs: `task.result()`. A caller waits for the end of a task or a run, by its id, and is answered once, after the
- * commit that covers the end. The same end goes to those who watch runs, and to alerts.
+ * Implements `task.result()`. A caller waits for a task or run by ID, and gets one response after the outcome is
+ * committed. Outcomes also go to event subscribers and alerts.
  *
- * The end of a strict run reaches this module only after its commit, so it is final.
+ * The outcome of a strict run reaches this module only after its commit, so it is final.
  */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
@@ -23,7 +23,7 @@ import { idOf } from './change-tasks.ts'
 import { notReplicatedYet, remoteEnd } from './merged-answers.ts'
 import type { Queries } from './queries.ts'
 
-/** The receiver of an answer: a session, or the forwarder of its calls. */
+/** Receives the response to a call. It is a session or the forwarder. */
 export interface Responder {
   answer(call: number, answer: object): void
   refuse(call: number, error: unknown): void
@@ -38,7 +38,7 @@ interface ResultCallsParts extends LateEventsParts {
   readonly now: () => number
   readonly requestTurnEnd: () => void
   readonly queries: Queries
-  /** Throws if this node can't say how the task is. */
+  /** Throws if this node cannot respond for the task, for example because it is not the owner. */
   readonly check: (id: string, round: Round) => void
 }
 
@@ -55,18 +55,21 @@ export class ResultCalls {
     this.#lateEvents = new LateEvents(parts)
   }
 
-  /** A run has ended at this node. `isInherited`: an earlier tenure proposed the end, so its process emits the event. */
+  /**
+   * Handles a run that ended on this node. If `isInherited`, an earlier tenure proposed the outcome, and that tenure's
+   * process emits the event.
+   */
   ended(record: LiveRecord, run: LiveRun, isInherited: boolean): void {
     const { events, store } = this.#parts
     if (events.troubles !== undefined) tellTrouble(events.troubles, record, run)
     if (!isInherited || store.mesh.drafts.undecided.takeEnd(record.range, run))
       return this.#announce(record, run)
-    // That process may have crashed.
+    // The proposing process may have crashed, so report a possible gap in the events.
     events.watcher?.lost(record.definition.name)
     this.#answerWaiters(record, run)
   }
 
-  /** Emits the events of an end and answers its waiters, once the end is committed. */
+  /** Emits a finished run's events and responds to its waiters, once the outcome is committed. */
   #announce(record: LiveRecord, run: LiveRun): void {
     const { events } = this.#parts
     const { wantsRuns, watcher } = events
@@ -88,7 +91,8 @@ export class ResultCalls {
       if (failures > 0) events.record({ type: 'failing', run: view, count: failures })
     }
     commitLog.committed(position, error => {
-      // A disk that failed ends the engine, which tells everybody. Else who asks again learns what became of it.
+      // A storage failure stops the engine, which notifies all callers. After other errors, a retry returns the
+      // outcome.
       if (error?.code === 'STORE_FAILED') return
       if (error !== undefined) {
         for (const { owner, call } of waiters) owner.refuse(call, error)
@@ -100,7 +104,7 @@ export class ResultCalls {
     })
   }
 
-  /** A run has ended at another node, and its end has come here. */
+  /** Handles an outcome that was replicated from another node. */
   endedElsewhere(record: LiveRecord, run: LiveRun): void {
     if (this.#parts.store.mesh.drafts.undecided.takeEnd(record.range, run)) this.#announce(record, run)
     else this.#answerWaiters(record, run)
@@ -123,7 +127,7 @@ export class ResultCalls {
     })
   }
 
-  /** A run, or the task, has ended at another node, and nobody says how: who waits for it is told what is known, or waits on. */
+  /** Handles a run or task that ended on another node with an unknown outcome. Its waiters look up the result again. */
   forgotten(record: LiveRecord, run?: LiveRun): void {
     if (this.#waiters.size === 0) return
     const runs = run === undefined ? [] : [this.#parts.lifecycle.runId(run)]
@@ -133,7 +137,7 @@ export class ResultCalls {
     }
   }
 
-  /** This node no longer owns these ranges: callers that wait for an end there have to ask elsewhere. */
+  /** Rejects the waiters in ranges that this node has released, so that they retry on the new owner. */
   released(ranges: ReadonlySet<number>): void {
     if (this.#waiters.size === 0) return
     const { store, ownership } = this.#parts
@@ -144,19 +148,19 @@ export class ResultCalls {
     }
   }
 
-  /** The client waits for this call no longer; undefined: it is gone. */
+  /** Cancels one wait, or all of the client's waits if `call` is omitted. */
   forget(asker: Responder, call?: number): void {
     this.#waiters.remove(asker, call)
   }
 
-  /** Answers with the end of the task or the run. `wait`: once there is one; else `run` is null until then. */
+  /** Responds with the result of a task or run. Without `wait`, an unfinished run gets `run: null`. */
   async answer(asker: Responder, call: number, id: string, wait: boolean, round: Round): Promise<void> {
     this.#parts.check(id, round)
     // The caller may have proposed a new generation of the task. The end of the previous one is not what it waits for.
     const decided = (): Promise<unknown> | undefined => this.#parts.store.decided(idOf(id))
     const proposed = decided()
     if (proposed !== undefined) await proposed
-    // Before it is looked for: it may end while it is, and whoever asked may give up.
+    // Register before the lookup, because the run may finish or the caller may cancel during the read.
     if (wait) this.#waiters.add(id, { owner: asker, call })
     const position = this.#parts.commitLog().position()
     const findEnd = (): Promise<RunView | undefined> => this.#endOf(id, wait, position)
@@ -174,7 +178,7 @@ export class ResultCalls {
     }
   }
 
-  /** Undefined: it is still to come. What is not known here may be with others. */
+  /** Looks up the result locally, and then on the other replicas. Returns undefined if the run has not finished. */
   async #endOf(id: string, wait: boolean, position: LogPosition): Promise<RunView | undefined> {
     try {
       return await this.#parts.queries.result(id, position)
@@ -202,10 +206,10 @@ function gone(key: string): CarillonError {
   return new CarillonError('NOT_OWNER', `"${key}" has just moved to another node. Retry the call.`)
 }
 
-// --- Who waits, by id and by call: to give one up costs the same however many wait, as clients go away by the thousand.
+// --- Waiters, indexed by ID and by call. Removal takes constant time, because thousands may be cancelled together.
 
 interface Waiter<Owner> {
-  /** The client, and the number of its call. */
+  /** The client that made the call. */
   readonly owner: Owner
   readonly call: number
 }
@@ -243,7 +247,7 @@ export class ResultWaiters<Owner extends object = object> {
     else calls.set(call, { key, waiter })
   }
 
-  /** Those who wait for this; they wait no longer. */
+  /** Removes and returns the waiters for a key. */
   take(key: string): readonly Waiter<Owner>[] {
     const waiters = this.#byKey.get(key)
     if (waiters === undefined) return NOBODY
@@ -253,14 +257,14 @@ export class ResultWaiters<Owner extends object = object> {
     return [...waiters]
   }
 
-  /** Those who wait for what fits; they wait no longer. */
+  /** Removes and returns the waiters for all matching keys. */
   takeAll(
     fits: (key: string) => boolean,
   ): ReadonlyArray<{ readonly key: string; readonly waiters: readonly Waiter<Owner>[] }> {
     return [...this.#byKey.keys()].filter(fits).map(key => ({ key, waiters: this.take(key) }))
   }
 
-  /** The owner gave one call up, or all of them. False: none waited. */
+  /** Removes one or all of a client's waits. Returns false if there were none. */
   remove(owner: Owner, call?: number): boolean {
     const calls = this.#byOwner.get(owner)
     const before = this.#count
@@ -285,16 +289,18 @@ export class ResultWaiters<Owner extends object = object> {
 
 const NOBODY: readonly never[] = Object.freeze([])
 
-// --- Runs that failed for good, by the name of their handler: the first is told of at once, those within a minute after that with the next
-// one that fails. So who has a million of them is told a few times, and pays nothing for the rest.
+// --- Throttling of failure reports
+//
+// A handler's first permanent failure is reported immediately. Further failures within a minute are only counted, and
+// are included in the next report.
 
 export const PAUSE_MS = 60_000
-/** Beyond, the name that was told of longest ago is forgotten. */
+/** Beyond this many handlers, the least recently reported handler is evicted. */
 const NAMES_MAX = 1000
 
 interface Told {
   at: number
-  /** Since then. */
+  /** The number of failures since the last report. */
   more: number
 }
 
@@ -306,7 +312,7 @@ export class Failures {
     this.#now = now
   }
 
-  /** One more has failed: how many are to be told of now, with this one; 0: none. */
+  /** Records a failure. Returns the number of failures to report now, or 0 if the report is suppressed. */
   add(name: string): number {
     const now = this.#now()
     const told = this.#names.get(name)
@@ -321,7 +327,7 @@ export class Failures {
   }
 }
 
-/** For alerts, which tell tasks apart. */
+/** Reports a failed run to the alerts, which track each task separately. */
 function tellTrouble(troubles: FailureReader, { id, definition }: LiveRecord, run: LiveRun): void {
   if (run.state !== 'failed' && run.state !== 'unknown') return
   troubles.failed(troubledTask(id, definition), run.attempt, messageOf(run.body) ?? '')

@@ -7,7 +7,7 @@ import type { EndedRun } from '../store/history/ended-run.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { HistoryQueries } from './history.ts'
 
-/** Ends of one run that are read: it has one for each retry round. */
+/** The maximum number of history entries to read. A run gains an entry with each manual retry. */
 const ENDS_MAX = 100
 
 /** `id` is a run id, or the task's id for its latest failed run. */
@@ -32,7 +32,7 @@ export async function reviveFailedRun(
   revived.earlierAttempts = run.earlierAttempts
   revived.returned = run.returned
   revived.fence = run.fence
-  // What it has done stays done. Other stores may have forgotten it.
+  // Keep the completed steps, and write them again because other replicas may have pruned them.
   if (run.state === 'failed' && run.steps !== undefined && run.steps.version > 0) {
     revived.steps = new Steps()
     revived.steps.merge(run.steps)
@@ -41,7 +41,7 @@ export async function reviveFailedRun(
   record.addRun(revived)
 }
 
-/** The latest end of a run that its task no longer keeps: the history does, for weeks. */
+/** Finds a run's latest outcome in the history, which outlasts the task's recent results. */
 async function pastRun(
   history: HistoryQueries,
   { id, life }: LiveRecord,

@@ -1,6 +1,6 @@
 /**
- * Schedule: a definition becomes a record, replaces one, or finds that it is there already. Ids that the library
- * generates can't exist, so they cost no look-up; users' ids are asked of the index, a whole batch at a time.
+ * Executes `schedule()`. Each definition creates a task, replaces one, or matches an existing one. Generated IDs are
+ * unique and need no lookup. User-supplied IDs are looked up in the index, one batch at a time.
  */
 
 import { CarillonError, isCarillonError } from '../../errors.ts'
@@ -34,11 +34,11 @@ import type { Round, TaskOrder } from './call-order.ts'
 interface ScheduleCallsParts extends EngineContext {
   readonly lifecycle: Lifecycle
   readonly order: TaskOrder
-  /** Why no new work is taken now, if so. */
+  /** Returns an error if the node currently accepts no new work. */
   readonly refusal: () => CarillonError | undefined
-  /** Why a limit of its handler takes no further task that is due at once, if so. */
+  /** Returns an error if the handler's queue limit rejects another task that is due now. */
   readonly queueRefusal: (definition: Definition) => CarillonError | undefined
-  /** The greatest stamp of the tasks before it, of one with `inOrder`. */
+  /** Returns the highest timestamp in an `inOrder` task's queue. */
   readonly stampOf: (definition: Definition) => number
 }
 
@@ -51,7 +51,7 @@ export class ScheduleCalls {
     this.#parts = parts
   }
 
-  /** Carries out a batch of one caller, in order of the items; a promise if the index had to be asked. */
+  /** Schedules one caller's batch in order. Returns a promise only if the batch must wait for a read. */
   schedule(definitions: readonly Definition[], mark: number, round: Round): Scheduled | Promise<Scheduled> {
     return this.#parts.order.change(definitions, () =>
       definitions.some(hasCalendars)
@@ -60,7 +60,7 @@ export class ScheduleCalls {
     )
   }
 
-  /** A calendar may have been set just now, at another node. */
+  /** Refreshes the calendars first, because one may have just been set on another node. */
   async #withCalendars(definitions: readonly Definition[], mark: number, round: Round): Promise<Scheduled> {
     try {
       await this.#parts.lifecycle.exceptions.calendars.refresh()
@@ -83,7 +83,7 @@ export class ScheduleCalls {
     const isUnknown = ({ isGenerated, id }: Definition): boolean =>
       !isGenerated && store.peek(id) === undefined
     if (!definitions.some(isUnknown)) return this.#all(definitions, caller, at, round)
-    // Also those that are in memory: while the others are read they could leave it, and would count as new.
+    // Include the records that are in memory. They could be evicted during the read and would then look new.
     const ids = definitions.filter(({ isGenerated }) => !isGenerated).map(({ id }) => id)
     return store.load(ids).then(
       () => this.#all(definitions, caller, at, round),
@@ -95,7 +95,7 @@ export class ScheduleCalls {
     )
   }
 
-  /** A request that came before is not refused: its task is there, or will be, and who asks again has not heard of it. */
+  /** Rejects a batch, except for repeated requests. Those were already accepted and get their original result. */
   #refuse(
     definitions: readonly Definition[],
     caller: string,
@@ -120,7 +120,7 @@ export class ScheduleCalls {
     const { requests } = this.#parts.store
     let results: Array<ScheduleResult | undefined> | undefined
     let from = -1
-    let to = -2 // request 0 follows nothing
+    let to = -2 // Not -1, or request 0 would extend the empty interval.
     let answer: string | undefined
     for (let i = 0; i < definitions.length; i++) {
       const definition = definitions[i] as Definition
@@ -130,7 +130,8 @@ export class ScheduleCalls {
         results ??= new Array<ScheduleResult | undefined>(definitions.length).fill(undefined)
         results[i] = result
       }
-      // A mesh remembers each request with its change. Else those that follow each other with one answer are remembered as one.
+      // A mesh records each request with its change. A standalone node records consecutive requests with equal results
+      // as one interval.
       if (isShared || result instanceof CarillonError) continue
       if (n === to + 1 && result === answer) to = n
       else {
@@ -144,7 +145,10 @@ export class ScheduleCalls {
     return { results: results ?? NOTHING_SPECIAL, position }
   }
 
-  /** Undefined: created. What was written or found goes to `position`. */
+  /**
+   * Schedules one task, and returns undefined if it was created. Adds the changes that the response depends on to
+   * `position`.
+   */
   #one(
     definition: Definition,
     caller: string,
@@ -170,7 +174,7 @@ export class ScheduleCalls {
       if (known === undefined && task !== undefined && task.definition !== definition)
         return store.mesh.drafts.together(task, () => this.#define(definition, position))
       if (known === undefined) return this.#define(definition, position)
-      // The request came before: its change may not be committed yet.
+      // This is a repeated request, and the original change may not be committed yet.
       if (known.dot !== undefined) position.addAll(known.dot.range, [known.dot])
       return known.answer === EXISTS || known.answer === REPLACED ? known.answer : undefined
     } catch (error) {
@@ -194,7 +198,7 @@ export class ScheduleCalls {
     return isStrict(known.definition.policy) ? known : task
   }
 
-  /** Why one of these can't be made, if so. Asked before anything of their run is written. */
+  /** Returns an error if a run's follow-ups are too large. Called before the run's outcome is written. */
   followUpRefusal(list: readonly Uint8Array[]): CarillonError | undefined {
     const length = list.reduce((sum, bytes) => sum + bytes.length, 0)
     if (length > FOLLOW_UPS_BYTES_MAX)
@@ -206,8 +210,9 @@ export class ScheduleCalls {
   }
 
   /**
-   * A follow-up task of a run of the range `source`, in the same commit as the completion that it follows. One that
-   * belongs to another range waits in that of its run, until it is acknowledged where it belongs (docs/internals/replication.md, rule 11): it is returned.
+   * Creates a follow-up in the same commit as the completion of its run, which is in range `source`. A follow-up for
+   * another range goes to the outbox of `source` (docs/internals/replication.md, rule 11). Returns the outbox record in
+   * that case.
    */
   followUp(bytes: Uint8Array, source: number): LiveRecord | undefined {
     const { store, ownership } = this.#parts
@@ -216,7 +221,7 @@ export class ScheduleCalls {
       if (store.inMemory(definition.id) === undefined) this.#create(definition)
       return undefined
     }
-    // Its requestId is that of its run: an attempt that comes twice asks for the same.
+    // The request ID derives from the run ID, so the follow-ups of a repeated attempt are deduplicated.
     const waits = store.rangeOf(definition.id) !== source
     if (this.#known(definition, waits) !== undefined) return this.#inquire(definition, source)
     if (waits) {
@@ -245,15 +250,18 @@ export class ScheduleCalls {
   }
 
   /**
-   * Asked where the request is forgotten. The id of a follow-up lives once: one that has ended is not made again, which in a
-   * long cut would go on for ever.
+   * Detects a duplicate after its request ID has expired. A finished follow-up is never recreated, because that could
+   * repeat endlessly during a long partition.
    */
   #isMade(id: string): boolean {
     const { store } = this.#parts
     return store.inMemory(id) !== undefined || (isFollowUpId(id) && store.lastLifeOf(id) !== undefined)
   }
 
-  /** A follow-up is made again rather than lost, where it is no longer known whether it was made. */
+  /**
+   * Looks up an earlier request. A request that is too old to check counts as new, because a duplicate follow-up is
+   * better than a lost one.
+   */
   #known(definition: Definition, waits: boolean): KnownRequest | undefined {
     const { store, now } = this.#parts
     const { caller, madeAt } = definition
@@ -266,8 +274,8 @@ export class ScheduleCalls {
   }
 
   /**
-   * A follow-up has come to the range where it belongs: creates it, if it is not there and has not been. Undefined: it
-   * can't be taken now.
+   * Creates a follow-up delivered from another range, unless it is a duplicate. Returns undefined if this node cannot
+   * accept it now.
    */
   async acceptFollowUp(bytes: Uint8Array, source: number): Promise<LogPosition | undefined> {
     const { store } = this.#parts
@@ -298,7 +306,7 @@ export class ScheduleCalls {
     return position
   }
 
-  /** A follow-up that can't be made now never can: it counts as delivered. */
+  /** An invalid follow-up would fail on every retry, so it counts as delivered. */
   #createAtLast(definition: Definition, position: LogPosition): void {
     try {
       this.#create(definition, position)
@@ -307,7 +315,7 @@ export class ScheduleCalls {
     }
   }
 
-  /** A follow-up that waited in the range of its run is acknowledged where it belongs: nobody has to deliver it any more. */
+  /** Removes a follow-up from the outbox after its target range has acknowledged it. */
   handedOn(source: number, id: string): void {
     const { store, ownership } = this.#parts
     if (ownership().refusal(source) !== undefined) return
@@ -326,7 +334,7 @@ export class ScheduleCalls {
     if (!given.recurring && record?.definition.recurring !== true)
       return this.#carryOut(given, record, position)
     const definition = record === undefined ? given : keepingDelay(record.definition, given)
-    // A program that schedules what it has always scheduled is not stopped by a calendar that has ended.
+    // Validate only new or changed schedules, so that an expired calendar cannot break an application's startup.
     if (
       definition.hasExtendedSchedule &&
       !(record !== undefined && isSameButSkips(record.definition, definition))
@@ -348,7 +356,7 @@ export class ScheduleCalls {
       if (refusal !== undefined) throw refusal
       return this.#create(definition, position)
     }
-    // Nobody else has such an id: the request came before, and was forgotten.
+    // Generated IDs are unique, so this is a repeated request whose log entry has expired.
     if (definition.isGenerated) {
       position.addAll(known.range, known.dots)
       return undefined
@@ -369,13 +377,16 @@ export class ScheduleCalls {
     return EXISTS
   }
 
-  /** The same request, repeated at another node, gets it too, and does not put back what was replaced since. */
+  /**
+   * Replicates the response, so that a retry on another node gets the same response and cannot undo a later
+   * replacement.
+   */
   #writeAnswer(record: LiveRecord, { caller, requestNumber: n }: Definition, answer: string): void {
     const { ownership, store } = this.#parts
     if (ownership().isShared && !record.gone) store.updated(record, { request: { caller, n, answer } })
   }
 
-  /** The task has ended, and its program schedules it again: `max` counts on. */
+  /** Recreates a finished task. Its earlier runs still count towards `max`. */
   #createAnew(before: LiveRecord, definition: Definition, position: LogPosition): typeof EXISTS | undefined {
     const fired = firedUnder(before, definition)
     if (fired === 0 || fired < maxOf(definition.schedule)) return this.#create(definition, position, fired)
@@ -383,7 +394,7 @@ export class ScheduleCalls {
     return this.#stays(before, definition, position)
   }
 
-  /** `fired`: occurrences of earlier lives that its `max` counts. */
+  /** `fired` is the number of occurrences from earlier generations that count towards `max`. */
   #create(given: Definition, position?: LogPosition, fired = 0): typeof EXISTS | undefined {
     const { store, lifecycle, now } = this.#parts
     const definition = given.policy.inOrder === true ? accepted(given, now()) : given
@@ -397,7 +408,8 @@ export class ScheduleCalls {
       lifeBefore === undefined,
       fired,
     )
-    // Not before: one that is refused takes no result away, nor the life that the next one has to come after.
+    // Do this only after the creation has succeeded. A rejected request must not erase the previous result or
+    // generation.
     if (lifeBefore !== undefined) store.forgetEnd(record)
     if (before !== undefined) lifecycle.disarm(before)
     lifecycle.reporter.taskCreated(record)
@@ -408,7 +420,7 @@ export class ScheduleCalls {
 
   #make(definition: Definition, range: number, lifeMin: number, isFirstLife: boolean, fired = 0): LiveRecord {
     const { store, hlc, now, ownership, stampOf } = this.#parts
-    // Ids that were made once for ever have one life, whoever makes the task: two who do so at once make the same.
+    // A single-use ID gets the same generation on every node, so concurrent creations produce the same task.
     const isOnce = definition.isGenerated || isFollowUpId(definition.id)
     const floor = isOnce ? Number.NEGATIVE_INFINITY : ownership().lifeMin(range)
     const mayCollide = !isOnce && ownership().mayLackChanges(range, 0)
@@ -447,8 +459,8 @@ export class ScheduleCalls {
   }
 
   /**
-   * It had instants, and all lie before its `end`: a program that goes on scheduling it asks for nothing new. The id is its own,
-   * or nobody could have asked before.
+   * Whether the schedule has passed its `end`, in which case scheduling it again is a no-op. This applies only to
+   * user-supplied IDs, which may have been scheduled before.
    */
   #isPast(definition: Definition): boolean {
     const { isGenerated, schedule, madeAt } = definition
@@ -457,7 +469,7 @@ export class ScheduleCalls {
     return recurrence !== undefined && isPast(recurrence, schedule, Math.floor(madeAt))
   }
 
-  /** `fired`: in earlier lives. */
+  /** `fired` is the number of occurrences in earlier generations. */
   #firstInstant(definition: Definition, fired: number): number {
     if (!definition.recurring) return definition.at
     const recurrence = this.#parts.lifecycle.occurrences.recurrence({ definition })
@@ -480,11 +492,11 @@ export type Results = ReadonlyArray<ScheduleResult | undefined>
 
 export interface Scheduled {
   readonly results: Results
-  /** Committed before the batch is answered. */
+  /** The position that must be committed before the response is sent. */
   readonly position: LogPosition
 }
 
-/** Refused tasks stay refused; the fate of the others is not known. */
+/** Replaces all successful results with the commit error. Rejected tasks keep their own errors. */
 export function unsynced(results: Results, count: number, error: CarillonError): Results {
   return Array.from({ length: count }, (_, i) => (results[i] instanceof CarillonError ? results[i] : error))
 }
@@ -492,18 +504,18 @@ export function unsynced(results: Results, count: number, error: CarillonError):
 const EXISTS = 'exists'
 const REPLACED = 'replaced'
 
-/** All were created. */
+/** An empty result list means that all tasks were created. */
 const NOTHING_SPECIAL: Results = Object.freeze([])
 
-/** Of tasks in order that are due at once it counts when they were accepted: the clocks of their callers may differ. */
+/** Makes an immediate FIFO task due by the owner's clock, because the caller's clock may be ahead. */
 function accepted(definition: Definition, now: number): Definition {
   const { at, madeAt } = definition
   return at <= madeAt && at > now ? withTimes(definition, Math.floor(now), madeAt) : definition
 }
 
 /**
- * A one-shot without a time of its own is asked for once more, as at each start of a program, while its run is in the midst of its steps:
- * another run would do them all again.
+ * Whether the definition repeats an immediate one-off task whose workflow is still in progress. This happens when an
+ * application restarts, and a second run would repeat all steps.
  */
 function isAtWork(record: LiveRecord, definition: Definition): boolean {
   const before = record.definition
@@ -517,31 +529,36 @@ function isAtWork(record: LiveRecord, definition: Definition): boolean {
   )
 }
 
-/** Somebody made it by hand, and a program schedules the same now: from here on it is the program's. */
+/** Whether an application is scheduling a task that was created manually. The application then takes the task over. */
 function isTakenUp(before: Definition, definition: Definition): boolean {
   return before.origin !== undefined && definition.origin === undefined
 }
 
-/** Equal but for when and by whom it was asked: to schedule the same again, at every start of a program, changes nothing. */
+/**
+ * Compares definitions without their caller and creation time, so that scheduling the same task at every startup is a
+ * no-op.
+ */
 function sameDefinition(a: Definition, b: Definition): boolean {
   if (a.name !== b.name || !isSameButSkips(a, b) || !samePolicy(a.policy, b.policy)) return false
   if (!Object.is(a.at, b.at) || a.keyTtlMs !== b.keyTtlMs || a.tenant !== b.tenant) return false
   return Buffer.compare(a.payload, b.payload) === 0
 }
 
-/** Policies of the same text are mostly the same object. */
+/** Equal policies are usually the same object, so compare by identity first. */
 function samePolicy(a: Policy, b: Policy): boolean {
   return a === b || JSON.stringify(a) === JSON.stringify(b)
 }
 
-// --- Debounce and throttle: calls that schedule the same task (by its key or id) are joined into one run, which has what the latest call said.
-// The owner of the task decides when it runs, as only it knows the calls before.
+// --- Debounce and throttle
 //
-// - A run that is due, and waits for a worker, takes the new payload, and is not put off: else a steady stream of calls would put it off for
-// ever where workers are busy.
-// - A run in its handler goes on; the next one comes after it.
+// Calls with the same key or ID are coalesced into one run with the latest payload. The owner picks the run time,
+// because only it sees all calls.
+//
+// - A queued run takes the new payload but is not postponed. Otherwise, a steady stream of calls could starve it while
+//   workers are busy.
+// - A running run continues, and the next run follows it.
 
-/** The definition with the instant that follows from what is known of the task; undefined: nothing is. */
+/** Adjusts the definition's run time for debounce or throttle, based on the existing record. */
 function withDebounce(record: LiveRecord | undefined, definition: Definition): Definition {
   const { debounce, throttleMs } = definition.policy
   if (record === undefined || (debounce === undefined && throttleMs === undefined)) return definition
@@ -554,7 +571,7 @@ function withDebounce(record: LiveRecord | undefined, definition: Definition): D
     const at = isAhead ? before.at : Math.max(definition.at, record.lastAt + throttleMs)
     return withTimes(definition, at, definition.madeAt)
   }
-  // The first of the calls that are joined is when the one that waits was made.
+  // The pending definition's `madeAt` is the time of the first coalesced call, from which `maxMs` is measured.
   if (!isAhead || debounce?.maxMs === undefined) return definition
   const at = Math.max(definition.madeAt, Math.min(definition.at, before.madeAt + debounce.maxMs))
   return withTimes(definition, at, before.madeAt)

@@ -1,7 +1,6 @@
 /**
- * One client of the engine at the other end of a channel: decodes its frames into calls and worker messages, and
- * gathers what goes back, one frame a turn. It decides nothing; a frame that can't be decoded ends the session, since
- * what follows it can't be trusted.
+ * The engine's side of a channel to one client. It decodes frames into calls and worker messages, and sends one frame
+ * per turn. A malformed frame ends the session, because the rest of the stream cannot be trusted.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -29,26 +28,26 @@ import type { Results } from './schedule.ts'
 export interface SessionHost {
   schedule(session: Session, call: number, definitions: readonly Definition[], mark: number): void
   call(session: Session, call: number, request: CallRequest): void
-  /** `death`: how the other end died, if that is known. */
+  /** `death` describes how the client's process died, if that is known. */
   closed(session: Session, death?: string): void
-  /** A frame is about to be read. */
+  /** Called before each frame is decoded. */
   received(): void
-  /** Something came in, or has to go out: the turn must be ended. */
+  /** Schedules the end-of-turn flush after a message was received or buffered. */
   requestTurnEnd(): void
-  /** Anything else than a bad frame: the engine's own fault. */
+  /** Reports an internal engine error, as opposed to a malformed frame. */
   failed(error: unknown): void
 }
 
 export interface SessionOptions {
-  /** Its calls are answered by this node itself, or refused: those of another node, which found nobody nearer. */
+  /** The client is another node, so its calls are never forwarded. */
   readonly direct?: boolean | undefined
-  /** It comes over the network: this node is not its own, to be told how it started, or to be closed. */
+  /** The client connects over the network. It receives no startup events and cannot close this node. */
   readonly remote?: boolean | undefined
-  /** It carries out runs, and asks for nothing: no event and no answer goes there. */
+  /** The client only executes runs. It makes no calls and receives no events. */
   readonly onlyWorks?: boolean | undefined
 }
 
-/** The worker of a session, for runs of any kind. */
+/** The worker protocol side of a session. */
 type SessionWorker = Pick<
   WorkerConnection<DueRun>,
   'isRemote' | 'wantsEvents' | 'handleMessage' | 'takeOutgoing' | 'closed' | 'onStuck'
@@ -61,7 +60,7 @@ export class Session {
   readonly connection: SessionWorker
   readonly #out = new ByteWriter(16 * 1024)
   readonly #refusalEpochs = new RefusalEpochs()
-  /** Of what is read just now. */
+  /** The retry round of the messages being decoded (call-order.ts). */
   round: Round = NO_ROUND
   #open = true
 
@@ -86,7 +85,7 @@ export class Session {
     return this.#open
   }
 
-  /** Sends what this turn gathered. */
+  /** Sends the messages buffered during this turn. */
   flush(): void {
     if (!this.#open) return
     this.connection.takeOutgoing(this.#out)
@@ -119,7 +118,7 @@ export class Session {
     this.answerText(call, JSON.stringify(answer))
   }
 
-  /** An answer as JSON. */
+  /** Sends a response that is already encoded as JSON. */
   answerText(call: number, json: string): void {
     this.#out.u8(MESSAGE.answer)
     this.#out.varuint(call)
@@ -161,7 +160,7 @@ export class Session {
     this.#host.closed(this, death)
   }
 
-  /** Closes the channel from here: nothing comes of it any more. */
+  /** Closes the channel from the engine's side and notifies the host. */
   #end(): void {
     if (!this.#open) return
     this.close()

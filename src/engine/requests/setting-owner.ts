@@ -1,7 +1,7 @@
 /**
- * The records of shared settings (model/wire/settings.ts), at the owner of their range: each is the payload of a hidden task that is paused for
- * ever. A change is written only where at least half of the mesh's stores are live, so that the smaller part of a cut adds nothing that
- * the other would have to be joined with.
+ * Reads and changes shared settings (model/wire/settings.ts) on their owner. Each setting is the payload of a hidden,
+ * permanently paused task. A change requires at least half of the members to be live, so the minority side of a
+ * partition creates no conflicts.
  */
 
 import { CarillonError, type ErrorCode } from '../../errors.ts'
@@ -38,19 +38,19 @@ type ChangeRequest = CallRequest<'change-setting'>
 
 interface SettingRecordsParts {
   readonly store: TaskStore<LiveRun>
-  /** Epoch ms with a fraction. */
+  /** Returns the time in fractional epoch ms. */
   readonly now: () => number
   readonly hlc: () => number
   readonly refusal: () => CarillonError | undefined
   readonly mesh: () => MeshCalls | undefined
   readonly ownership: () => Ownership
   readonly commitLog: () => CommitLog
-  /** The setting was changed here, or may have been, and that is committed. */
+  /** Called after a local change to the setting is committed, even if the value stayed the same. */
   readonly settingChanged: (name: SettingName) => void
   readonly requestTurnEnd: () => void
 }
 
-/** The life of each such task: it never ends, and two that are made at once are one. */
+/** All setting tasks use a fixed generation, so concurrent creations produce the same task. */
 const LIFE = 1
 
 export class SettingRecords {
@@ -60,7 +60,7 @@ export class SettingRecords {
     this.#parts = parts
   }
 
-  /** How many hidden tasks are in memory, which nobody is to count. */
+  /** The number of setting records in memory, which task counts must exclude. */
   get inMemory(): number {
     const { store } = this.#parts
     return SETTING_NAMES.filter(name => store.inMemory(settingId(name)) !== undefined).length
@@ -69,7 +69,7 @@ export class SettingRecords {
   async read({ id, known }: ReadRequest): Promise<CallAnswers['setting']> {
     checkedName(id)
     const record = await this.#load(id)
-    // A caller that knows the setting brings back what is missing here.
+    // A caller that has a cached copy will send any missing entries to this owner.
     if (record === undefined && known === undefined && (await this.#isElsewhere(id)))
       throw notReplicatedYet(id)
     const text = settingText(settingOf(record))
@@ -140,7 +140,7 @@ export class SettingRecords {
     if (!ownership().isShared) store.requests.add(caller, n, n, now())
   }
 
-  /** Other nodes have the setting, and this one does not yet. */
+  /** Whether another replica has the setting. */
   async #isElsewhere(id: string): Promise<boolean> {
     const known = await this.#parts.mesh()?.others.known(id)
     return known?.answers.some(({ task }) => task !== null) === true

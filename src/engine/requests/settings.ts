@@ -1,10 +1,12 @@
 /**
- * Settings: what this node knows of the mesh's shared settings (model/wire/settings.ts), for all who watch one here: parts of the engine, and
- * clients, whose question is answered once the setting is another than the one they know.
+ * Caches the mesh's shared settings (model/wire/settings.ts) for local watchers, which are engine components and
+ * long-polling clients.
  *
- * A node that watches settings is told of each change (ports/network.ts), and asks the owner for the new setting. As such word may be lost,
- * it also asks every few seconds. A setting that nobody watches costs nothing. A node that is alone makes all changes itself. What is heard is joined with what was known. If the owner lacks something of that,
- * as after a cut, this node brings it back.
+ * A node fetches a watched setting from its owner after each change notification (ports/network.ts). Notifications can
+ * be lost, so a node in a mesh also polls. Unwatched settings are not polled.
+ *
+ * Fetched entries are merged with the cache. If the owner lacks entries, for example after a partition, this node sends
+ * them back (read repair).
  */
 
 import { LongPolls } from '../../lib/long-poll.ts'
@@ -25,33 +27,33 @@ import type { Clock, Timer } from '../../ports/clock.ts'
 
 interface SettingsParts {
   readonly clock: Clock
-  /** Asks the owner of the setting. */
+  /** Fetches the setting from its owner. */
   readonly ask: (request: CallRequest<'setting'>) => Promise<CallAnswers['setting']>
   readonly bringBack: (id: string, joins: string) => Promise<unknown>
-  /** Others change settings, too. */
+  /** Whether other nodes can change settings too. */
   readonly isShared: () => boolean
-  /** The first setting is watched: this node is to hear at once of changes elsewhere. False: it can't. */
+  /** Subscribes to change notifications. Returns false if they are unavailable. */
   readonly listen: () => boolean
-  /** A setting was changed here. */
+  /** Notifies other nodes of a local change. */
   readonly tell: (name: SettingName) => void
 }
 
 type SettingListener = (entries: ReadonlyMap<string, SettingEntry>) => void
 
-/** Between two questions to the owner, ms. Longer: a change is heard of later where the word of it was lost. */
+/** The polling interval, which bounds the delay after a lost notification. */
 const ASK_MS = 5000
-/** The same for a node that is not told of changes. */
+/** The polling interval if notifications are unavailable. */
 const ASK_UNTOLD_MS = 700
 
 interface Known {
   readonly name: SettingName
   setting: Setting
-  /** Undefined: the owner has not answered yet. */
+  /** Undefined until the owner's first response. */
   hash: string | undefined
   readonly listeners: Set<SettingListener>
   readonly polls: LongPolls
   isAsking: boolean
-  /** The setting may have changed since the question was sent. */
+  /** Whether the setting may have changed since the current fetch began. */
   isStale: boolean
   timer: Timer | undefined
 }
@@ -67,7 +69,7 @@ export class Settings {
     this.#parts = parts
   }
 
-  /** Calls the listener with the entries, once they are known, and at each change. Returns what ends that. */
+  /** Calls the listener when the entries are loaded and after each change. Returns a function that unsubscribes. */
   watch(name: SettingName, listener: SettingListener): () => void {
     const known = this.#get(name)
     known.listeners.add(listener)
@@ -76,27 +78,30 @@ export class Settings {
     return () => known.listeners.delete(listener)
   }
 
-  /** Asks the owner now: once this resolves, who watches has heard of every change that was answered before. */
+  /** Fetches the setting now. When this resolves, watchers have seen every change acknowledged before the call. */
   async refresh(name: SettingName): Promise<void> {
     const known = this.#get(name)
     const { setting } = await this.#parts.ask({ method: 'setting', id: settingId(name), known: known.hash })
     this.#heard(known, setting)
   }
 
-  /** Calls it when a node says that it has changed the setting; it is not asked for. Such word may be lost. */
+  /** Registers a callback for change notifications, without fetching the setting. Notifications can be lost. */
   nudge(name: SettingName, act: () => void): void {
     this.#parts.listen()
     this.#nudges.push({ name, act })
   }
 
-  /** Answers a client that watches: with the setting's text once it is not the one with that hash. */
+  /**
+   * Handles a long poll. Resolves with the setting once its hash differs from `hash`, or with a null setting after
+   * `waitMs`.
+   */
   when(name: SettingName, hash: string | undefined, waitMs: number): Promise<CallAnswers['watch-setting']> {
     const known = this.#get(name)
     const isNews = (): boolean => known.hash !== undefined && known.hash !== hash
     const answer = (): CallAnswers['watch-setting'] => ({
       setting: isNews() ? settingText(known.setting) : null,
     })
-    // One that nobody has watched for a while is not told from memory.
+    // The cache may be stale if the setting has not been watched recently.
     const isFresh = known.timer !== undefined || known.isAsking || !this.#parts.isShared()
     if (isFresh && isNews()) return Promise.resolve(answer())
     const answered = known.polls.wait(waitMs, isNews, answer)
@@ -104,13 +109,13 @@ export class Settings {
     return answered
   }
 
-  /** The setting was changed at this node, which owns it. */
+  /** Announces a change that this node made as the owner. */
   changed(name: SettingName): void {
     this.#parts.tell(name)
     this.heard(name)
   }
 
-  /** The setting was changed, as a node says. */
+  /** Handles a change notification. */
   heard(name: string): void {
     for (const nudge of this.#nudges) if (nudge.name === name) nudge.act()
     const known = this.#known.get(name as SettingName)
@@ -153,7 +158,7 @@ export class Settings {
     this.#parts
       .ask({ method: 'setting', id: settingId(known.name), known: known.hash })
       .then(({ setting }) => this.#heard(known, setting))
-      // Nobody answers for now: it is asked again.
+      // The next poll retries a failed fetch.
       .catch(() => undefined)
       .finally(() => this.#asked(known))
   }

@@ -1,9 +1,9 @@
 /**
- * Skip: instants of a recurring task that are not run, by hand. They are a part of its schedule, in a new version of its definition: so they
- * are kept, copied and taken over with it, and no other task asks for them. A program that schedules the task again leaves them
+ * Skips occurrences of a recurring task manually. Skips are stored in a new version of the task's definition, so they
+ * are persisted and replicated with it. They survive when an application schedules the task again
  * (engine/runs/replace-definition.ts).
  *
- * A day is kept as a day, not as its instants: it stays skipped if a deploy or a calendar changes the time.
+ * A skipped day is stored as a period, so it stays skipped if a deployment or a calendar changes the time of day.
  */
 
 import { CarillonError } from '../../errors.ts'
@@ -30,7 +30,7 @@ interface SkipParts {
   readonly hlc: () => number
 }
 
-/** Instants that an answer names. */
+/** The maximum number of occurrences listed in a response. */
 const TOLD_MAX = 100
 
 export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, record: LiveRecord): Skipped {
@@ -67,7 +67,8 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
       throw new CarillonError('CONFLICT', `Task "${id}" has no upcoming occurrence to skip.`)
     span ??= { from: next, to: next }
     if (within(instants, span, done).length === 0) throw noInstant(at, span, instants, done)
-    // A run that is open stays, also if the rest of its day is skipped: one within a skip is taken for that of an owner who had not heard of it.
+    // Start the skip after any open run. A run inside a skip would be mistaken for one started by an owner that had not
+    // received the skip.
     const { from, to } = span
     if (
       record.runs.some(run => !run.manual && run.instant >= from && run.instant <= done && record.isOpen(run))
@@ -76,7 +77,7 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
     changed = [span]
     skips = withSpan(before, span)
   }
-  // Past ones are for backfills, and make room.
+  // Past skips matter only for backfills, so drop them to make room.
   while (skips.length > SKIPS_MAX && (skips[0] as Skip).to <= done) skips = skips.slice(1)
   if (skips.length > SKIPS_MAX)
     throw new CarillonError(
@@ -85,7 +86,7 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
     )
   if (JSON.stringify(skips) !== JSON.stringify(schedule.skips ?? [])) setSkips(parts, record, skips, done)
   const nextAt = record.definition.hasExtendedSchedule ? exceptions.upcoming(record) : record.nextAt
-  // A past day that is named is taken back for a backfill.
+  // Undoing an explicit period also lists past occurrences, which a backfill can now run.
   const toldAfter = undo === true && span !== undefined ? 0 : done
   return {
     id,
@@ -94,7 +95,7 @@ export function skip(parts: SkipParts, { at, tz, undo }: CallRequest<'skip'>, re
   }
 }
 
-/** The instants that the task would have without skips. */
+/** Returns the task's recurrence without its skips. */
 function unskippedOf({ lifecycle }: SkipParts, record: LiveRecord): Recurrence {
   const { definition, nextAt } = record
   const exceptions = lifecycle.exceptions.of(definition)
@@ -106,7 +107,7 @@ function unskippedOf({ lifecycle }: SkipParts, record: LiveRecord): Recurrence {
   if (nextAt === NEVER && !isFromCompletion(definition.schedule as RecurringSchedule))
     return { next: () => undefined }
   if (!isFromCompletion(definition.schedule as RecurringSchedule)) return exceptions.unskipped()
-  // Only its next instants are known.
+  // For an interval measured from completion, only the next occurrences are known.
   const known = [
     exceptions.opensAt(nextAt === NEVER ? INSTANT_MAX : nextAt),
     lifecycle.exceptions.upcoming(record),
@@ -114,7 +115,7 @@ function unskippedOf({ lifecycle }: SkipParts, record: LiveRecord): Recurrence {
   return { next: after => known.find(each => each > after && each < INSTANT_MAX) }
 }
 
-/** Throws INVALID. */
+/** Parses a time, a date or a date range. Throws INVALID. */
 function spanOf(at: number | string, tz: string, now: number): Skip {
   checkZone(tz)
   const [, first, last = first] = /^\s*(\d{4}-\d\d-\d\d)(?:\.\.(\d{4}-\d\d-\d\d))?\s*$/.exec(String(at)) ?? []
@@ -142,7 +143,7 @@ function within(instants: Recurrence, { from, to }: Skip, done: number): number[
 
 function noInstant(at: unknown, { from, to }: Skip, instants: Recurrence, done: number): CarillonError {
   const next = instants.next(Math.max(to, done))
-  // A time that is a little late means the instant before it.
+  // The user may have meant a slightly earlier occurrence, so mention it.
   const earlier = from === to ? within(instants, { from: from - DAY_MS / 2, to }, done) : []
   const before = earlier.length < TOLD_MAX ? earlier.at(-1) : undefined
   const none =

@@ -15,13 +15,13 @@ interface TaskDetailsParts {
   readonly history: HistoryQueries
   readonly logs: LogBook
   readonly lifecycle: Lifecycle
-  /** Undefined: the node is alone. */
+  /** Returns undefined on a standalone node. */
   readonly mesh: () => MeshCalls | undefined
 }
 
-/** Past runs of a task whose lines are told. */
+/** The number of finished runs whose log lines are returned. */
 const LOGGED_RUNS = 10
-/** Runs of one task that a node tells another of. */
+/** The maximum number of a task's runs reported to another node. */
 const KNOWN_RUNS = 100
 
 export class TaskDetails {
@@ -40,7 +40,7 @@ export class TaskDetails {
     return { task: { ...task, waitsFor, ...(when.isUntold(id) && { isUntold: true }) } }
   }
 
-  /** The knowledge of this store of a task, for the task's owner. */
+  /** Returns the local replica's state of a task, for a query from the task's owner. */
   async known(id: string): Promise<KnownTask> {
     const { task } = await this.#parts.queries.task(id)
     const runs = this.#parts.queries.runs(id, KNOWN_RUNS).catch((error: unknown) => {
@@ -50,7 +50,7 @@ export class TaskDetails {
     return { task, ...(await runs) }
   }
 
-  /** Of ended runs their notes have all lines; those of others are in memory. */
+  /** Merges the logs of finished runs from the history with the in-memory logs of other runs. */
   async logs(id: string): Promise<CallAnswers['logs']['logs']> {
     const named = parseRunId(id)
     const past = await this.#parts.history.linesOf(idOf(id), named?.instant, LOGGED_RUNS)
@@ -59,7 +59,7 @@ export class TaskDetails {
     return [...past, ...open].sort((a, b) => a.at - b.at)
   }
 
-  /** Of a task; or the one that the id names. */
+  /** Returns a task's runs, or a single run if `id` is a run ID. */
   async runs(id: string, limit: number): Promise<CallAnswers['runs']> {
     const taskId = idOf(id)
     if (taskId === id) return this.#runsOf(id, limit)

@@ -1,6 +1,6 @@
 /**
- * Tasks that have ended, for who lists those of one state: some have a record still (a key that is remembered), most have gone,
- * and only their last run is kept (store/history). Both stand in one order, so that a page can end anywhere.
+ * Adds finished tasks to task listings. Most finished tasks have no record, and only their last run is retained
+ * (store/history). They are merged with the records in one order, so a cursor works for both.
  */
 
 import { isNotice } from '../../model/task/notices.ts'
@@ -19,33 +19,33 @@ import { encodeExport } from '../store/record-codec.ts'
 import type { TaskStore } from '../store/task-store.ts'
 import type { HistoryQueries } from './history.ts'
 
-/** A task that may be listed. */
+/** A task that is listed if it matches the filter. */
 interface Found extends RecordKey {
   readonly view: () => TaskView
-  /** Instants of its ended runs, if it goes on. */
+  /** The scheduled times of the recent results that the task's record lists. */
   readonly kept: readonly number[]
   readonly life: number
   readonly times?: LiveRecord
-  /** Its size in an answer, roughly. */
+  /** Estimates the task's size in a response. */
   readonly bytes: () => number
 }
 
 interface FoundPage {
   readonly found: readonly Found[]
-  /** Where the next page begins; undefined: this was the last. */
+  /** Where the next page begins, or undefined on the last page. */
   readonly end: RecordKey | undefined
 }
 
-/** Tasks without a record that are read for one page. */
+/** The maximum number of tasks without a record to read per page. */
 const READ_MAX = 1000
 
 export class EndedTasks {
   readonly #store: TaskStore<LiveRun>
-  /** In the order of lists. */
+  /** The keys of the finished tasks, in listing order. */
   readonly #places: readonly RecordKey[]
 
   readonly #isWhole: boolean
-  /** A backup needs the records that only keep a task from beginning again, too. */
+  /** Whether to include records that only prevent a finished task from being recreated. Backups need them. */
   readonly #isAll: boolean
 
   constructor(store: TaskStore<LiveRun>, { state, whole }: Pick<TaskFilter, 'state' | 'whole'>) {
@@ -56,7 +56,7 @@ export class EndedTasks {
     this.#places = isEnd ? [...store.history.endedAs(state)].sort(comparePlaces) : []
   }
 
-  /** With what lies behind `after` and up to the end of this page of records, of one range or of all. */
+  /** Merges a page of records with the finished tasks between `after` and `end`, optionally within one range. */
   async join(
     all: readonly LiveRecord[],
     {
@@ -76,7 +76,7 @@ export class EndedTasks {
       bytes: () => bytesOf(record, this.#isWhole),
     }))
     if (this.#places.length === 0) return { found, end }
-    // One that has a record lives again, or is shown as that says.
+    // A record takes precedence over a retained result, because the task may have been recreated.
     const known = new Set(records.map(({ id }) => id))
     const isHere = (place: RecordKey): boolean =>
       (range === undefined || place.range === range) &&
@@ -112,11 +112,11 @@ export function bytesOf(record: LiveRecord, isWhole: boolean): number {
   let bytes = record.definition.payload.length
   for (const run of record.runs)
     bytes += run.body.length + (run.progress?.length ?? 0) + (run.steps?.recordBytes ?? 0)
-  // Once more, in base64.
+  // An export contains the data a second time, in base64.
   return isWhole ? bytes * 2.4 : bytes
 }
 
-/** `isWhole`: with its record, as an export takes it. */
+/** With `isWhole`, the view includes the encoded record for an export. */
 export function listedView(store: TaskStore<LiveRun>, record: LiveRecord, isWhole: boolean): TaskView {
   const view = taskView(isWhole ? record : store.visible(record), store.node)
   if (!isWhole) return view
@@ -128,19 +128,22 @@ export function listedView(store: TaskStore<LiveRun>, record: LiveRecord, isWhol
   }
 }
 
-// --- The latest ended runs of recurring tasks, for lists: how the last one ended, how many have failed in a row, and when one succeeded. Mostly
-// one run is read of each task; of those that fail, all that the task keeps.
+// --- The last run, consecutive failures and last success of recurring tasks
+//
+// Usually, one run is read per task. More runs are read only for tasks that keep failing.
 
-/** A task that is to be told of, and the instants of its ended runs that its record lists, the one that ended last behind. */
+/**
+ * A task in a listing. `kept` holds the scheduled times of its recent results, with the most recently finished last.
+ */
 export interface ToldTask {
   readonly view: TaskView
   readonly kept: readonly number[]
   readonly life: number
-  /** Undefined: it has ended. */
+  /** The task's record, or undefined if the task has finished. */
   readonly times?: LiveRecord | undefined
 }
 
-/** Runs that are read at once of each task, newest first: FAILURES_MAX in all. */
+/** The number of runs to read per task in each pass, newest first. The sizes add up to FAILURES_MAX. */
 const STEPS = [1, 4, 15]
 /** Concurrent reads of the run history. */
 const HISTORY_READS = 32
@@ -211,7 +214,7 @@ function hasCompleted(runs: readonly Run[] = []): boolean {
   return runs.some(({ state }) => state === 'completed')
 }
 
-/** `runs`: newest first. Those that were cancelled or left out say nothing about the handler. */
+/** Summarizes `runs`, which are ordered newest first. Cancelled and skipped runs do not affect the failure count. */
 function lastRunOf(runs: readonly Run[]): LastRun {
   const [last] = runs as readonly [Run, ...Run[]]
   const completed = runs.findIndex(({ state }) => state === 'completed')

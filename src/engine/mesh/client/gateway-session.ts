@@ -1,6 +1,6 @@
 /**
- * One session of a client with its gateway: reads what comes, asks questions of the client's own (is it there, which nodes
- * are), and gathers what goes out. Numbers of its own calls are far from those of the user's thread.
+ * A client's session with its gateway node. It parses incoming frames, buffers outgoing messages and sends the proxy's
+ * internal calls, such as liveness probes and peer discovery.
  */
 
 import { CarillonError } from '../../../errors.ts'
@@ -10,13 +10,13 @@ import type { CallRequest } from '../../../model/wire/calls.ts'
 import { JSON_BYTES_MAX, MESSAGE, readScheduled } from '../../../model/wire/frame.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
 
-/** An answer to a call of the user's thread. */
+/** A response to a call from the application thread. */
 export interface GatewayAnswer {
   readonly call: number
   readonly kind: 'schedule' | 'call'
-  /** Answers in it. */
+  /** The number of results in the response. */
   readonly count: number
-  /** Codes of the refusals in it. */
+  /** The error codes in the response. */
   readonly codes: readonly string[]
   /** The whole message. */
   readonly bytes: Uint8Array
@@ -24,31 +24,31 @@ export interface GatewayAnswer {
 
 interface GatewaySessionHost {
   answered(answer: GatewayAnswer): void
-  /** The first answer of any kind: there is a gateway behind this session. */
+  /** Called on the first response, which confirms that the gateway works. */
   proven(session: GatewaySession): void
-  /** A message of the worker protocol, or an event. */
+  /** Called for worker protocol messages and events. */
   work(session: GatewaySession, type: number, reader: ByteReader): void
-  /** A frame has been read. */
+  /** Called after each frame has been processed. */
   heard(session: GatewaySession): void
-  /** It is over: the gateway ended it, or said what can't be read (`isBroken`). */
+  /** Called when the gateway ends the session or sends a malformed message (`isBroken`). */
   ended(session: GatewaySession, isBroken: boolean): void
 }
 
-/** The client's own calls. The user's thread counts from 1. */
+/** Internal calls are numbered from here, so they cannot collide with application calls, which start at 1. */
 const OWN_CALLS = 2 ** 52
 
 export class GatewaySession {
   readonly node: string
   readonly out = new ByteWriter(16 * 1024)
-  /** An answer has come: the gateway is there. */
+  /** Whether the gateway has responded at least once. */
   isProven = false
-  /** Monotonic ms: when something of the gateway came last. */
+  /** When data last arrived from the gateway, in monotonic ms. */
   heardAt: number
-  /** Monotonic ms. */
+  /** When the session was opened, in monotonic ms. */
   readonly openedAt: number
   readonly #channel: WorkerChannel
   readonly #host: GatewaySessionHost
-  /** Own calls without an answer. */
+  /** Internal calls that await a response, by call number. */
   readonly #asked = new Map<
     number,
     { readonly at: number | undefined; readonly then: (answer: unknown) => void }
@@ -64,7 +64,10 @@ export class GatewaySession {
     channel.start({ frame: bytes => this.#frame(bytes), closed: () => host.ended(this, false) })
   }
 
-  /** A call of the client's own. `then` gets the answer; undefined: it was refused. Without `now` it may take long, and says nothing of the gateway. */
+  /**
+   * Sends an internal call. `then` receives the response, or undefined if the call was rejected. Omit `now` for a call
+   * that may be slow, so that it does not count towards the gateway's timeout.
+   */
   ask(
     request: CallRequest,
     now: number | undefined,
@@ -81,7 +84,7 @@ export class GatewaySession {
     this.out.utf8(encodeCall(request))
   }
 
-  /** Since when an own call waits while nothing at all has come; undefined: none waits. */
+  /** When the gateway went silent while an internal call was pending, or undefined if no timed call is pending. */
   get silentSince(): number | undefined {
     for (const { at } of this.#asked.values()) if (at !== undefined) return Math.max(at, this.heardAt)
     return undefined

@@ -1,6 +1,6 @@
 /**
- * The nodes that a client is connected to: one is its gateway, a few more are spares, so that a change of the gateway costs no dial.
- * Holds as many connections as wanted, and no more, but for nodes of one name; says which node may be the next gateway.
+ * Manages a client's connections and chooses its gateway, the node that serves its calls. A few spare connections stay
+ * open so that failover needs no dialing. Surplus connections are closed unless they share a host name.
  */
 
 import type { Clock } from '../../../ports/clock.ts'
@@ -8,17 +8,26 @@ import type { DialFailure, DisconnectReason, Network } from '../../../ports/netw
 import type { Random } from '../../../ports/random.ts'
 
 export interface GatewaysOptions {
-  /** Connections beside the gateway's. More: a new gateway needs no dial while several nodes fail at once. Less: nodes hold fewer. Default: 3. */
+  /**
+   * The number of spare connections. More spares cover more simultaneous failures but add load to the nodes. Default:
+   * 3.
+   */
   readonly spares: number
-  /** Addresses dialled at a time while connections are missing. More: a node is found sooner where many addresses are dead. Default: 16. */
+  /**
+   * The maximum number of addresses dialed concurrently. A higher value finds a node sooner if many addresses are dead.
+   * Default: 16.
+   */
   readonly dialsMax: number
-  /** A node that failed as a gateway is not tried again for so long, ms. Less: a client that knows one node only is back sooner, and asks one that is ill more often. Default: 2,000. */
+  /**
+   * The delay before a failed gateway is tried again, in ms. A lower value reconnects sooner to a single node, but
+   * retries an unhealthy node more often. Default: 2,000.
+   */
   readonly returnMs: number
 }
 
 interface Connected {
   readonly address: string | undefined
-  /** Monotonic ms: not before then. */
+  /** The earliest time at which the node may become the gateway, in monotonic ms. */
   notBefore: number
 }
 
@@ -29,7 +38,7 @@ export class Gateways {
   readonly #options: GatewaysOptions
   readonly #book: AddressBook
   readonly #nodes = new Map<string, Connected>()
-  /** Addresses that the network was asked to hold. */
+  /** The addresses that the network has been asked to stay connected to. */
   readonly #held = new Set<string>()
   #isFirst = true
 
@@ -45,10 +54,11 @@ export class Gateways {
     this.#book = new AddressBook(join)
   }
 
-  /** False: enough are connected, and this one is closed. */
+  /** Registers a new connection. Closes it and returns false if there are already enough connections. */
   connected(node: string, address: string | undefined): boolean {
     if (address !== undefined) this.#book.reached(address)
-    // A name may stand for many nodes: it is dialled as a whole, so one that is closed would be dialled again and again.
+    // A host name can resolve to many nodes. The network dials all of them, so it would keep reopening a closed
+    // connection.
     const isShared = [...this.#nodes.values()].some(each => address !== undefined && each.address === address)
     if (this.#nodes.size > this.#options.spares && !isShared) {
       if (address !== undefined) this.#forget(address)
@@ -75,7 +85,7 @@ export class Gateways {
     this.dial()
   }
 
-  /** The node gave no session, or did not keep it: it is not chosen again for a while. */
+  /** Excludes a node from gateway selection for `returnMs` after its session failed. */
   failed(node: string, why: string): void {
     const known = this.#nodes.get(node)
     if (known === undefined) return
@@ -83,7 +93,7 @@ export class Gateways {
     if (known.address !== undefined) this.#book.failed(known.address, why)
   }
 
-  /** The connection is of no use: it is ended, and dialled anew. */
+  /** Closes an unusable connection and dials again. */
   drop(node: string, why: string): void {
     this.failed(node, why)
     if (!this.#nodes.delete(node)) return
@@ -91,7 +101,10 @@ export class Gateways {
     this.dial()
   }
 
-  /** The first one that is there; later any, so that those who lose one node don't all go to the same next. */
+  /**
+   * Picks the next gateway. The first pick is the first connected node. Later picks are random, to spread out the
+   * clients of a failed node.
+   */
   choose(): string | undefined {
     const now = this.#clock.monotonic()
     const ready = [...this.#nodes].filter(([, { notBefore }]) => notBefore <= now).map(([node]) => node)
@@ -100,13 +113,13 @@ export class Gateways {
     return node
   }
 
-  /** Another node could be chosen now. */
+  /** Whether a different node is available as a gateway. */
   hasOther(than: string): boolean {
     const now = this.#clock.monotonic()
     return [...this.#nodes].some(([node, { notBefore }]) => node !== than && notBefore <= now)
   }
 
-  /** Dials while connections are missing, each time what failed longest ago. */
+  /** Dials more addresses if there are too few connections. Addresses that failed recently come last. */
   dial(): void {
     const standing = new Set<string>()
     for (const { address } of this.#nodes.values()) if (address !== undefined) standing.add(address)
@@ -121,7 +134,7 @@ export class Gateways {
     }
   }
 
-  /** No node is connected, and at each address one has refused this client. */
+  /** Whether no node is connected and every address has rejected the handshake. */
   get areClosed(): boolean {
     return this.#nodes.size === 0 && this.#book.haveAllFailed(DIAL_FAILED.rejected)
   }
@@ -149,15 +162,15 @@ const DISCONNECTED: Readonly<Record<DisconnectReason, string>> = {
   timeout: 'the node stopped responding',
 }
 
-// --- Where nodes may be dialled: the addresses that a client was given, those that its gateway told it, and how each failed.
+// --- Address book: configured and discovered addresses, each with its last failure
 
-/** Told addresses beyond these are not kept. */
+/** The maximum number of addresses accepted from a gateway. */
 const TOLD_MAX = 1000
 const ADDRESS_LENGTH_MAX = 300
 
 interface Entry {
   readonly isGiven: boolean
-  /** Grows with every failure of any address; 0: it has not failed. */
+  /** The sequence number of the address's last failure, or 0 if it has not failed. */
   failedAt: number
   why: string | undefined
 }
@@ -174,7 +187,7 @@ class AddressBook {
     return this.#entries.has(address)
   }
 
-  /** All that a gateway knows: what it told before and no longer does is forgotten. */
+  /** Replaces the discovered addresses with the gateway's current list. Configured addresses stay. */
   told(addresses: readonly string[]): void {
     const told = new Set(addresses.slice(0, TOLD_MAX).filter(each => each.length <= ADDRESS_LENGTH_MAX))
     for (const [address, { isGiven }] of this.#entries)
@@ -196,7 +209,7 @@ class AddressBook {
     if (entry !== undefined) Object.assign(entry, { failedAt: 0, why: undefined })
   }
 
-  /** Up to `count` others to dial: first what has not failed, then what failed longest ago. */
+  /** Returns up to `count` addresses to dial, with the most recently failed addresses last. */
   next(count: number, except: ReadonlySet<string>): string[] {
     return [...this.#entries]
       .filter(([address]) => !except.has(address))
@@ -205,12 +218,12 @@ class AddressBook {
       .map(([address]) => address)
   }
 
-  /** Each of them, and at last for this reason. */
+  /** Whether the last failure of every address had this reason. */
   haveAllFailed(why: string): boolean {
     return [...this.#entries.values()].every(entry => entry.why === why)
   }
 
-  /** Each address and how it failed last; of many, the first ones. */
+  /** Lists up to `max` addresses with their last failures, for error messages. */
   text(max = 10): string {
     const lines = [...this.#entries].map(([address, { why }]) => `${address} (${why ?? 'no answer yet'})`)
     const more = lines.length - max

@@ -1,10 +1,10 @@
 /**
- * The attempts of a client, and the messages of the worker protocol on their way through it. An engine numbers its attempts by itself, so two
- * gateways may use the same number for different ones; here each gets a number that never comes again.
+ * Tracks the attempts that run on a client and relays their worker protocol messages. Two gateways may use the same
+ * handle for different attempts, so the proxy gives each attempt a unique local number.
  *
- * An attempt belongs to the client. When its gateway or its owner is lost it is left: it
- * goes on, what it says is kept, and the engine that asks for it gets all of that. Outcomes are kept for a while after they were sent, as nothing
- * confirms them.
+ * An attempt becomes detached (`left` on the wire) when its gateway or its task's owner is lost. It keeps running, and
+ * its reports are buffered for the engine that resumes it. Outcomes are not acknowledged, so they are retained for a
+ * while after they are sent.
  */
 
 import { type ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
@@ -35,10 +35,13 @@ import type { Clock } from '../../../ports/clock.ts'
 import { AttemptReports, keptOutcome } from '../../dispatch/attempt-reports.ts'
 import { KEPT_MS } from '../../dispatch/left-runs.ts'
 
-/** Outcomes that are kept after they were sent, and their bytes. More: of a busier client fewer runs begin twice when a node dies, for more memory. */
+/**
+ * Limits on the retained outcomes. Higher limits use more memory, but fewer runs of a busy client repeat when a node
+ * dies.
+ */
 const ENDS_MAX = 10_000
 const ENDS_BYTES_MAX = 32 * 1024 * 1024
-/** The gateway's number of an attempt that it does not have. */
+/** The value of `remoteHandle` while no gateway tracks the attempt. */
 const LEFT = 0
 
 export class ClientAttempt implements AttemptFields {
@@ -52,15 +55,14 @@ export class ClientAttempt implements AttemptFields {
   readonly fence: string | undefined
   readonly isCleanUp: boolean
   remote: number
-  /** When it was left, or its outcome was sent, monotonic ms. */
+  /** When the attempt was detached or its outcome was sent, in monotonic ms. */
   since = 0
-  /** No engine wants it any more. */
   isAborted = false
-  /** Its owner has said once, since it was left, that it does not count. */
+  /** Whether the owner has denied knowing the attempt once since it was detached. */
   wasDenied = false
   reports: AttemptReports | undefined = undefined
   outcome: OutcomeMessage | undefined = undefined
-  /** That are kept of it once it has ended. */
+  /** The size of the retained outcome and reports. */
   bytes = 0
 
   constructor(number: number, message: RunMessage) {
@@ -85,24 +87,29 @@ export class ClientAttempt implements AttemptFields {
 
 export class ProxiedRuns {
   readonly #clock: Pick<Clock, 'monotonic'>
-  /** To the worker. */
   readonly #down: ByteWriter
   #next = 1
-  /** By their numbers here: attempts whose outcome no engine was sent. */
+  /** Attempts whose outcome has not been sent to an engine, by local number. */
   readonly #open = new Map<number, ClientAttempt>()
   readonly #byRemote = new Map<number, ClientAttempt>()
   readonly #left = new Set<ClientAttempt>()
   readonly #ends = new Deque<ClientAttempt>()
   #endsBytes = 0
-  /** By their numbers here: ends that were named. They stay, however many follow, until the engine has had time to ask for them. */
+  /**
+   * Attempts listed in a reconciliation response, by local number. They are exempt from eviction until the engine has
+   * had time to resume them.
+   */
   readonly #named = new Map<number, ClientAttempt>()
   #namedAt = 0
-  /** By the gateway's numbers, of the runs that come next. */
+  /** Trace contexts for the next `runs` message, by gateway handle. */
   readonly #traces = new Map<number, string>()
   readonly #resumes = new Map<number, Resume>()
-  /** The gateway holds roll calls. One of an earlier version does not, and has its attempts begun again at once when it is lost. */
+  /**
+   * Whether the gateway reconciles attempts. Older versions do not, and their attempts are retried as soon as the
+   * gateway is lost.
+   */
   #isAsked = false
-  /** Attempts were left or have gone on since the last hello. */
+  /** Whether the detached attempts have changed since the last `hello` message. */
   isHelloDue = false
 
   constructor(clock: Pick<Clock, 'monotonic'>, down: ByteWriter) {
@@ -110,24 +117,24 @@ export class ProxiedRuns {
     this.#down = down
   }
 
-  /** Attempts under way, or with an outcome that waits for an engine. */
+  /** The number of attempts that are running or have an unsent outcome. */
   get size(): number {
     return this.#open.size
   }
 
-  /** Those that no engine has, the earliest first. */
+  /** The attempts that no engine tracks, oldest first. */
   get left(): ReadonlySet<ClientAttempt> {
     return this.#left
   }
 
-  /** The gateway's numbers of these attempts, as far as it has them. */
+  /** Maps local attempt numbers to gateway handles, omitting detached attempts. */
   remotesOf(numbers: readonly number[]): number[] {
     return numbers.map(number => this.#open.get(number)?.remote ?? LEFT).filter(remote => remote !== LEFT)
   }
 
   // --- from the gateway
 
-  /** A message for the worker, or about its attempts; false if it is none. `up`: to the gateway. */
+  /** Handles a worker protocol message from the gateway. Returns false for any other message type. */
   fromGateway(type: number, reader: ByteReader, up: ByteWriter): boolean {
     if (type === MESSAGE.runs) this.#runs(reader, up)
     else if (type === MESSAGE.trace) this.#traces.set(reader.varuint(), reader.ascii())
@@ -145,7 +152,7 @@ export class ProxiedRuns {
     return true
   }
 
-  /** Attempts that have ended here meanwhile are passed over. */
+  /** Aborts an attempt at the gateway's request, unless it has already ended. */
   aborted(remote: number, reason: AbortReason): void {
     const attempt = this.#byRemote.get(remote)
     if (attempt !== undefined) this.#abort(attempt, reason)
@@ -155,7 +162,7 @@ export class ProxiedRuns {
     const count = reader.varuint()
     if (count > ITEMS_MAX) throw new CorruptBytes(`${count} runs in a message`)
     const down = this.#down
-    // Runs are written twice only if other messages have to come before them.
+    // Use a temporary buffer only if other messages must precede the runs.
     const runs = this.#traces.size + this.#resumes.size === 0 ? down : new ByteWriter(4096)
     if (runs === down) writeHead(down, MESSAGE.runs, count)
     let begun = 0
@@ -193,11 +200,11 @@ export class ProxiedRuns {
     return attempt
   }
 
-  /** An engine goes on with an attempt. One that was given up is lost: it must not begin a second time. */
+  /** Reattaches an attempt to an engine. An abandoned attempt is reported as lost, because it must not start twice. */
   #resume({ number, lines }: Resume, { handle, steps }: RunMessage, up: ByteWriter): void {
     const attempt = this.#open.get(number) ?? this.#named.get(number)
     if (attempt === undefined || attempt.isAborted) return writeEnd(up, handle, bareOutcome(0, 'lost'))
-    // The gateway keeps room for it under its number of before.
+    // Free the slot that the gateway still reserves under the old handle.
     if (this.#byRemote.delete(attempt.remote)) writeEnd(up, attempt.remote, bareOutcome(0, 'lost'))
     if (this.#left.delete(attempt)) this.isHelloDue = true
     attempt.reports?.replay(up, handle, this.#clock.monotonic(), lines)
@@ -208,7 +215,7 @@ export class ProxiedRuns {
     }
     attempt.remote = handle
     this.#byRemote.set(handle, attempt)
-    // Messages may have come for it meanwhile.
+    // Workflow messages may have arrived while the attempt was detached.
     const news = steps === undefined ? undefined : newsIn(steps)
     if (news !== undefined) this.#tellNews(attempt, news)
   }
@@ -219,7 +226,7 @@ export class ProxiedRuns {
     if (this.#named.size > 4 * ENDS_MAX) this.#named.clear()
     const attempts = [...this.#ends, ...this.#open.values()].filter(({ isAborted }) => !isAborted)
     for (const attempt of attempts) this.#named.set(attempt.number, attempt)
-    // Of two with one name the later counts.
+    // If two attempts have the same name, the later attempt wins.
     const byName = new Map<string, KeptAttempt>()
     for (const attempt of attempts.sort((a, b) => a.number - b.number)) {
       const name = attemptName(attempt, attempt.isCleanUp)
@@ -234,7 +241,7 @@ export class ProxiedRuns {
 
   // --- from the worker
 
-  /** What the worker says of its attempts; false if the message is not of this kind. `up`: to the gateway, if there is one. */
+  /** Records a worker's report or outcomes and relays them to the gateway. Returns false for any other message type. */
   fromWorker(type: number, reader: ByteReader, up: ByteWriter): boolean {
     if (type === MESSAGE.outcomes) {
       this.#outcomes(reader, up)
@@ -243,7 +250,7 @@ export class ProxiedRuns {
     if (!REPORTS.includes(type)) return false
     const attempt = this.#open.get(reader.varuint())
     const from = reader.position
-    // What is said of one that was given up is read all the same.
+    // The report of an abandoned attempt must still be read, to advance the reader.
     const reports = attempt?.reports ?? new AttemptReports()
     if (type === MESSAGE.started) reports.startedAt = reader.f64()
     else if (type === MESSAGE.progress) reports.progress = reader.utf8(JSON_BYTES_MAX)
@@ -294,9 +301,9 @@ export class ProxiedRuns {
     this.#endsBytes -= this.#ends.shift()?.bytes ?? 0
   }
 
-  // --- without an engine
+  // --- detached attempts
 
-  /** The session is over. */
+  /** Detaches all attempts when the gateway session ends. */
   lost(): void {
     for (const attempt of [...this.#byRemote.values()]) {
       this.#leave(attempt)
@@ -317,7 +324,7 @@ export class ProxiedRuns {
     this.isHelloDue = true
   }
 
-  /** No engine goes on with an attempt that was left: its handler is told, and what that says is dropped. */
+  /** Aborts a detached attempt that no engine will resume. Its later reports are dropped. */
   giveUp(attempt: ClientAttempt, reason: AbortReason): void {
     if (!this.#left.delete(attempt)) return
     this.#open.delete(attempt.number)
@@ -326,8 +333,8 @@ export class ProxiedRuns {
   }
 
   /**
-   * Gives up what nobody has asked for in time: its owner has begun it again. Outcomes do no harm, and wait for as long as no gateway is there:
-   * a node that is alone may be down for long.
+   * Abandons attempts that no engine resumed in time, because their owners will have retried them. Outcomes are
+   * harmless, so they do not expire while there is no gateway. A standalone node may be down for a long time.
    */
   expire(hasGatewaySince: number): void {
     const before = this.#clock.monotonic() - KEPT_MS
@@ -339,7 +346,10 @@ export class ProxiedRuns {
     if (this.#namedAt <= before) this.#named.clear()
   }
 
-  /** The client closes: aborts what is under way, and gives back what may begin again as if it never had, so that no attempt is counted. */
+  /**
+   * Aborts all attempts when the client closes. Attempts without a fencing token are reported as unstarted, so they do
+   * not use up a retry.
+   */
   close(up: ByteWriter): void {
     for (const attempt of this.#open.values()) {
       if (attempt.remote !== LEFT && attempt.fence === undefined)

@@ -1,11 +1,10 @@
 /**
- * A client of a mesh: it owns nothing, and stands between the user's thread and one node at a time, its gateway. Messages
- * go through unchanged, and those that ask for something are kept until they have their answer. When the gateway is lost
- * the next one gets the same bytes again, in their order: requests carry their numbers, so what was carried out already
- * is recognised, and a question is simply asked again. Every call gets exactly one answer.
+ * The proxy that connects a client's application thread to one node at a time, called the gateway. It relays messages
+ * unchanged and retains each request until the response arrives. After a failover, it resends the pending requests in
+ * order. This is safe because nodes deduplicate changes by request ID. Every call gets exactly one response.
  *
- * Attempts that run here go on when their gateway is lost, or the owner of their task (proxied-runs.ts). While no engine has one, its owner is
- * asked now and then whether it still counts: it may have been cancelled, or begun again.
+ * Running attempts survive the loss of their gateway or owner (proxied-runs.ts). While an attempt is detached, the
+ * proxy polls the task's owner to learn whether the run was cancelled or retried elsewhere.
  */
 
 import { CarillonError, type ErrorCode } from '../../../errors.ts'
@@ -33,18 +32,23 @@ import { Unanswered } from './unanswered.ts'
 import { readUserMessage, type UserMessage, UserOutbox } from './user-channel.ts'
 
 export interface ClientOptions extends GatewaysOptions {
-  /** How long a call waits while no gateway is there, ms. More: a longer cut is not seen. Less: callers learn sooner that nobody is there. */
+  /** How long a call waits without a gateway, in ms. A higher value hides longer outages but delays errors. */
   readonly callDeadlineMs: number
-  /** How often the gateway is asked for a sign of life, ms. Less: a link that is half open is found sooner, for more traffic at rest. */
+  /**
+   * The interval between liveness probes, in ms. A lower value detects half-open connections sooner but adds idle
+   * traffic.
+   */
   readonly probeMs: number
-  /** A gateway of which nothing has come for so long after it was asked is given up, ms. Less: a slow one is taken for a lost one. */
+  /**
+   * How long a gateway may stay silent after a probe, in ms. Too low a value mistakes a slow gateway for a dead one.
+   */
   readonly silenceMs: number
-  /** How often the gateway is asked where other nodes are, ms. */
+  /** The interval between refreshes of the node addresses, in ms. */
   readonly peersMs: number
-  /** Messages, and bytes of them, that are kept for their answers; what comes beyond is refused with TOO_MANY. More: more memory. */
+  /** Limits on the number and size of pending requests. Further requests are rejected with TOO_MANY. */
   readonly unansweredMax: number
   readonly unansweredBytesMax: number
-  /** At the end: how long the gateway may take to say that it has heard everything, ms. */
+  /** How long a closing client waits for the gateway to acknowledge its last messages, in ms. */
   readonly farewellMs: number
 }
 
@@ -54,11 +58,11 @@ export interface ClientPorts {
   readonly network: Network
 }
 
-/** Messages that are sent again go in frames of about this many bytes. */
+/** The approximate frame size for resent requests. */
 const FRAME_BYTES = 1024 * 1024
-/** The owner of an attempt is asked about it once it is left for so long, ms: most go on before. */
+/** How long an attempt is detached before its owner is polled. Most attempts are resumed sooner. */
 const UNCLAIMED_MS = 1000
-/** So many such questions at a time. */
+/** The maximum number of concurrent queries about detached attempts. */
 const QUESTIONS_MAX = 1000
 
 export class ClientProxy {
@@ -69,17 +73,17 @@ export class ClientProxy {
   readonly #gateways: Gateways
   readonly #unanswered: Unanswered
   readonly #runs: ProxiedRuns
-  /** Attempts whose owners are being asked. */
+  /** Detached attempts with an owner query in flight. */
   readonly #questioned = new Set<ClientAttempt>()
   #sessions = 0
   #state: 'new' | 'open' | 'closing' | 'farewell' | 'ended' | 'over' = 'new'
   #user: WorkerChannel | undefined
   readonly #outbox = new UserOutbox()
   #session: GatewaySession | undefined
-  /** The gateway is about to end, as its messages show. */
+  /** Whether the gateway has signaled that it is shutting down. */
   #isLeaving = false
   #hello: Hello | undefined
-  /** Monotonic ms. */
+  /** When a working gateway was last lost unexpectedly, in monotonic ms. */
   #lostAt = Number.NEGATIVE_INFINITY
   #peersAt = Number.NEGATIVE_INFINITY
   #lookedAt = 0
@@ -88,9 +92,9 @@ export class ClientProxy {
   #deadline: Timer | undefined
   #end: Timer | undefined
   #first: { readonly resolve: () => void; readonly reject: (error: CarillonError) => void } | undefined
-  /** Why a node did not let it in last. */
+  /** The most recent handshake rejection. */
   #refusal: CarillonError | undefined
-  /** Resolves when it has closed, for whatever reason. */
+  /** Resolves when the proxy has stopped for any reason. */
   readonly stopped: Promise<void>
   #resolveStopped!: () => void
 
@@ -104,7 +108,7 @@ export class ClientProxy {
       bytesMax: options.unansweredBytesMax,
     })
     this.#runs = new ProxiedRuns(ports.clock, this.#outbox.out)
-    // A client serves nobody.
+    // A client does not accept incoming sessions.
     this.#channels = new PeerChannels(ports.network, { opened: (_node, _kind, channel) => channel.close() })
     this.stopped = new Promise(resolve => {
       this.#resolveStopped = resolve
@@ -112,8 +116,8 @@ export class ClientProxy {
   }
 
   /**
-   * Resolves once a gateway has answered; rejects, and is over, if none has in `waitMs`: with the reason if one did not let it in,
-   * which comes as soon as none does, else with NOT_CONNECTED.
+   * Resolves when a gateway responds. After `waitMs`, stops the proxy and rejects with the last handshake rejection or
+   * NOT_CONNECTED. Rejects early if every address rejects the handshake.
    */
   async start(waitMs: number): Promise<void> {
     await this.#network.start(this.#events)
@@ -138,26 +142,26 @@ export class ClientProxy {
     }
   }
 
-  /** The user's thread. */
+  /** Connects the application thread. */
   attach(channel: WorkerChannel): void {
     this.#user = channel
     channel.start({ frame: bytes => this.#userFrame(bytes), closed: () => void this.stop() })
     this.#flush()
   }
 
-  /** The network was told why a node does not let it in. */
+  /** Records and reports why a node rejected the handshake. */
   refused(code: string, line: string): void {
     this.#refusal = new CarillonError(code as ErrorCode, line)
     this.#outbox.event({ type: 'refused', code, line })
     this.#flush()
   }
 
-  /** The node that takes the calls now. */
+  /** The current gateway, once it has responded. */
   get gateway(): string | undefined {
     return this.#session?.isProven === true ? this.#session.node : undefined
   }
 
-  /** Ends at once: what waits has no answer. Safe to call twice. */
+  /** Stops immediately, without responding to pending calls. Safe to call twice. */
   stop(): Promise<void> {
     if (this.#state === 'over') return this.stopped
     this.#state = 'over'
@@ -181,7 +185,7 @@ export class ClientProxy {
       this.#flush()
     },
     disconnected: (node, why) => {
-      // First: its session must not be opened again with whom it has just lost.
+      // Remove the node before its session closes, so that failover cannot choose it again.
       this.#gateways.disconnected(node, why)
       this.#channels.disconnected(node)
     },
@@ -191,7 +195,7 @@ export class ClientProxy {
     },
     frame: (node, plane, frame) => {
       if (plane !== 'calls') return
-      // Parts of a long frame are a sign of life, too.
+      // A fragment of a long frame also proves that the gateway is alive.
       if (this.#session?.node === node) this.#session.heardAt = this.#clock.monotonic()
       this.#channels.frame(node, frame)
     },
@@ -228,7 +232,7 @@ export class ClientProxy {
     for (const { bytes } of this.#unanswered) {
       session.out.bytes(bytes)
       if (session.out.position >= FRAME_BYTES) session.flush()
-      // A message that it could not take has ended it.
+      // The session closes if the resent messages overflow its buffer.
       if (this.#session !== session) return
     }
   }
@@ -244,7 +248,7 @@ export class ClientProxy {
       try {
         this.#work(session, type, reader)
       } catch (error) {
-        // Half a message must not reach the user's thread.
+        // A partly written message must not reach the application thread.
         this.#outbox.out.truncate(at)
         throw error
       }
@@ -264,10 +268,10 @@ export class ClientProxy {
     },
   }
 
-  /** Fails over. With `drop` the connection is of no use either. */
+  /** Switches to another gateway. With `drop`, also closes the connection. */
   #lost(session: GatewaySession, why: string, drop = false): void {
     this.#session = undefined
-    // From one that leaves in order the next takes over at once; its calls have waited all the time.
+    // A graceful gateway shutdown does not restart the call deadlines, because the next gateway takes over immediately.
     if (session.isProven && !this.#isLeaving) this.#lostAt = this.#clock.monotonic()
     this.#runs.lost()
     this.#questioned.clear()
@@ -288,11 +292,11 @@ export class ClientProxy {
     })
   }
 
-  /** Every probeMs: is the gateway there, is one to be found. */
+  /** Runs every `probeMs` to probe the gateway or find a new one. */
   #look(): void {
     const now = this.#clock.monotonic()
     const { probeMs, silenceMs, peersMs } = this.#options
-    // This thread itself stood still: what came meanwhile is about to be heard.
+    // If this thread was suspended, the gateway's responses may be waiting unread.
     const wasAsleep = now - this.#lookedAt > 2 * probeMs
     this.#lookedAt = now
     this.#gateways.dial()
@@ -301,7 +305,7 @@ export class ClientProxy {
     else if (wasAsleep) session.heardAt = now
     else if (session.silentSince === undefined) {
       if (now - this.#peersAt >= peersMs) this.#askPeers(session)
-      // Of all calls the one that costs least: there is no call 0.
+      // This is the cheapest probe, because call 0 does not exist.
       else session.ask({ method: 'forget', call: 0 }, now)
     } else if (now - session.silentSince >= silenceMs)
       this.#lost(session, 'the node stopped responding', true)
@@ -316,7 +320,7 @@ export class ClientProxy {
     if (session === undefined) return
     for (const attempt of this.#runs.left) {
       if (this.#questioned.size >= QUESTIONS_MAX || now - attempt.since < UNCLAIMED_MS) return
-      // A clean-up does not know its own task.
+      // A cleanup attempt does not know the ID of its own task.
       if (!attempt.isCleanUp && !this.#questioned.has(attempt)) this.#askOwner(session, attempt)
     }
   }
@@ -330,7 +334,8 @@ export class ClientProxy {
       if ((answer as CallAnswers['owned'] | undefined)?.owned !== false) return
       session.ask({ method: 'end', id }, undefined, end => {
         const { state } = (end as CallAnswers['end'] | undefined)?.run ?? {}
-        // A new owner says no as well while it has yet to take up a run whose start was not written.
+        // Require a second denial. A new owner also denies an attempt whose start was not journaled, until it takes
+        // over the run.
         if (state === undefined && !left.wasDenied) left.wasDenied = true
         else this.#runs.giveUp(left, state === 'cancelled' ? 'cancelled' : 'elsewhere')
       })
@@ -342,15 +347,15 @@ export class ClientProxy {
     this.#tick = this.#clock.setTimer(this.#options.probeMs, () => this.#look())
   }
 
-  // --- from the gateway to the user's thread
+  // --- from the gateway to the application thread
 
   #answered({ call, kind, count, codes, bytes }: GatewayAnswer): void {
     const message = this.#unanswered.get(call)
-    // Answered, refused or given up before.
+    // The call has already been settled.
     if (message === undefined) return
     if (message.kind !== kind || message.count !== count)
       throw new CorruptBytes(`the response to call ${call} does not match the request`)
-    // Nothing was done there: the next gateway is asked.
+    // The gateway did not execute the call, so keep it for the next gateway.
     if (codes.includes('CLOSED') || codes.includes('ENGINE_STOPPED')) {
       this.#isLeaving = true
       return
@@ -372,19 +377,19 @@ export class ClientProxy {
     const reason = ABORT_REASONS[reader.u8()]
     if (reason === undefined) throw new CorruptBytes('unknown abort reason')
     if (handle !== LEAVES) this.#runs.aborted(handle, reason)
-    // The only gateway is kept to its end: it takes outcomes.
+    // If there is no other gateway, stay with the closing one, which still accepts outcomes.
     else if (this.#gateways.hasOther(session.node)) this.#isLeaving = true
   }
 
   #event(text: string): void {
     const { type } = JSON.parse(text) as EngineEvent
-    // The start and the end of a gateway are not those of the client.
+    // Hide the gateway's lifecycle events, which the application would mistake for the client's own.
     if (type === 'stopped') this.#isLeaving = true
     if (type === 'stopped' || type === 'started') return
     this.#outbox.event(text)
   }
 
-  // --- from the user's thread to the gateway
+  // --- from the application thread to the gateway
 
   #userFrame(bytes: Uint8Array): void {
     if (this.#state === 'over') return
@@ -393,7 +398,7 @@ export class ClientProxy {
       while (reader.remaining > 0) this.#userMessage(reader)
     } catch (error) {
       if (!(error instanceof CorruptBytes) && !(error instanceof SyntaxError)) throw error
-      // It is of our own library: nothing behind it can be trusted.
+      // This library wrote the frame, so corruption is a bug and later frames cannot be trusted.
       this.#outbox.event({ type: 'stopped', error: wireError(error) })
       this.#flush()
       void this.stop()
@@ -428,7 +433,7 @@ export class ClientProxy {
     this.#outbox.refuse(asked, new CarillonError('TOO_MANY', why))
   }
 
-  /** A waiting call is given up. */
+  /** Cancels a pending call. */
   #forget({ call, of }: UserMessage & { readonly type: 'forget' }): void {
     this.#unanswered.settle(of)
     this.#session?.ask({ method: 'forget', call: of }, this.#clock.monotonic())
@@ -442,7 +447,7 @@ export class ClientProxy {
     this.#runs.isHelloDue = false
     const { worker, handlers } = hello
     const names = handlers.map(({ name }) => name)
-    // The gateway does not count the attempts that are left, and these take room all the same.
+    // Detached attempts use worker capacity that the gateway does not know about, so advertise less.
     const left = new Map<string, number>()
     let leftCount = 0
     for (const { handler, outcome } of this.#runs.left) {
@@ -474,7 +479,7 @@ export class ClientProxy {
     session.out.utf8(JSON.stringify(known))
   }
 
-  /** Ends the turn: both sides get what there is for them. */
+  /** Sends the buffered messages to the gateway and the application thread. */
   #flush(): void {
     this.#closeIfDone()
     if (this.#runs.isHelloDue) this.#sendHello()
@@ -485,14 +490,14 @@ export class ClientProxy {
 
   // --- no gateway
 
-  /** Calls that wait while nobody is there are refused in time. */
+  /** Sets the timer that rejects pending calls while there is no gateway. */
   #armDeadline(): void {
     this.#deadline?.cancel()
     this.#deadline = undefined
     const oldest = this.#unanswered.oldestSince
     if (oldest === undefined || this.gateway !== undefined || this.#isDone) return
     const at = Math.max(oldest, this.#lostAt) + this.#options.callDeadlineMs
-    // By rounding it may be due and not expired: time has to pass.
+    // Wait at least 1 ms, because rounding can make the timer due before the call has expired.
     this.#deadline = this.#clock.setTimer(Math.max(1, at - this.#clock.monotonic()), () => this.#expire())
   }
 
@@ -517,9 +522,9 @@ export class ClientProxy {
     )
   }
 
-  // --- the end
+  // --- shutdown
 
-  /** Takes no more runs, lets those under way end for `graceMs`, and sees that the gateway has heard all. */
+  /** Stops accepting runs, waits up to `graceMs` for running attempts, and then performs the closing handshake. */
   #close({ call, graceMs }: UserMessage & { readonly type: 'close' }): void {
     if (this.#state !== 'open') return this.#outbox.answer(call, {})
     this.#state = 'closing'
@@ -541,9 +546,9 @@ export class ClientProxy {
     this.#state = 'farewell'
     this.#end?.cancel()
     const session = this.#session
-    // Still under way: the gateway gives them to others.
+    // Return unfinished attempts, so that the gateway can dispatch them to other workers.
     this.#runs.close(session?.out ?? new ByteWriter())
-    // Without its seat: nobody waits for this client.
+    // This `hello` omits the client registration, so that no owner waits for this client.
     this.#sendHello()
     if (session === undefined || !session.isProven) return this.#ended()
     const { farewellMs } = this.#options
@@ -557,7 +562,7 @@ export class ClientProxy {
     this.#end?.cancel()
     this.#outbox.answer(this.#closeCall, {})
     this.#flush()
-    // The answer goes first.
+    // Let the response reach the application thread before its channel closes.
     this.#clock.defer(() => void this.stop())
   }
 }

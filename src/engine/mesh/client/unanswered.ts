@@ -1,17 +1,17 @@
 /**
- * Messages of a client that have no answer yet, in their order. A repeat is the same bytes,
- * so that whoever gets it a second time recognises it.
+ * A client's pending requests, in the order sent. The original bytes are retained so that a node can deduplicate a
+ * resent request.
  */
 
 export interface UnansweredMessage {
   readonly call: number
   readonly kind: 'schedule' | 'call'
-  /** Tasks of a `schedule`: each has its answer. */
+  /** The number of expected results, which is one per task for `schedule`. */
   readonly count: number
-  /** It waits for an end, however far: no deadline. */
+  /** True for calls that may wait indefinitely, such as a wait for a run's result. */
   readonly hasNoDeadline: boolean
   readonly bytes: Uint8Array
-  /** Monotonic ms. */
+  /** When the request was made, in monotonic ms. */
   readonly since: number
 }
 
@@ -23,7 +23,7 @@ interface UnansweredOptions {
 export class Unanswered implements Iterable<UnansweredMessage> {
   readonly #options: UnansweredOptions
   readonly #messages = new Map<number, UnansweredMessage>()
-  /** Those with a deadline, oldest first. */
+  /** The requests that have a deadline, oldest first. */
   readonly #withDeadline = new Map<number, UnansweredMessage>()
   #bytes = 0
 
@@ -39,15 +39,14 @@ export class Unanswered implements Iterable<UnansweredMessage> {
     return this.#bytes
   }
 
-  /** Those that have a deadline. */
   get countWithDeadline(): number {
     return this.#withDeadline.size
   }
 
-  /** False, and it is not kept, if there is no room. */
+  /** Returns false without adding the request if a limit is reached or the call number is in use. */
   add(message: UnansweredMessage): boolean {
     const { countMax, bytesMax } = this.#options
-    // One message alone is always let through: its sender has bounds of its own.
+    // A single request may exceed the byte limit, because the sender already limits its size.
     const isFull = this.size >= countMax || (this.size > 0 && this.#bytes + message.bytes.length > bytesMax)
     if (isFull || this.#messages.has(message.call)) return false
     this.#messages.set(message.call, message)
@@ -60,7 +59,7 @@ export class Unanswered implements Iterable<UnansweredMessage> {
     return this.#messages.get(call)
   }
 
-  /** It has its answer, or nobody wants one any more. */
+  /** Removes a request that received a response or was cancelled. */
   settle(call: number): void {
     const message = this.#messages.get(call)
     if (message === undefined) return
@@ -69,13 +68,13 @@ export class Unanswered implements Iterable<UnansweredMessage> {
     this.#bytes -= message.bytes.length
   }
 
-  /** Since when the oldest message with a deadline waits. */
+  /** When the oldest request with a deadline was made. */
   get oldestSince(): number | undefined {
     for (const { since } of this.#withDeadline.values()) return since
     return undefined
   }
 
-  /** Settles those with a deadline that wait since `until` or longer. */
+  /** Removes and returns the requests with a deadline that were made at or before `until`. */
   expire(until: number): UnansweredMessage[] {
     const expired: UnansweredMessage[] = []
     for (const message of this.#withDeadline.values()) {
@@ -86,7 +85,7 @@ export class Unanswered implements Iterable<UnansweredMessage> {
     return expired
   }
 
-  /** In the order in which they came. */
+  /** Iterates from oldest to newest. */
   [Symbol.iterator](): IterableIterator<UnansweredMessage> {
     return this.#messages.values()
   }

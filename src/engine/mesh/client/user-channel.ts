@@ -1,4 +1,4 @@
-/** Both ways between a client's proxy and the user's thread: what the proxy says, and what it has to read of what the thread says. */
+/** Encodes and decodes the messages between a client's proxy and the application thread. */
 
 import type { CarillonError } from '../../../errors.ts'
 import { type ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
@@ -16,7 +16,7 @@ import type { Hello } from '../../../model/wire/worker-protocol.ts'
 import type { WorkerChannel } from '../../../ports/worker-channel.ts'
 import type { UnansweredMessage } from './unanswered.ts'
 
-/** Messages to the user's thread: gathered in a turn, and sent as one frame. */
+/** Buffers messages for the application thread and sends them as one frame per turn. */
 export class UserOutbox {
   readonly out = new ByteWriter(16 * 1024)
 
@@ -27,7 +27,7 @@ export class UserOutbox {
     this.out.utf8(JSON.stringify(answer))
   }
 
-  /** The error, in the form in which the call expects its answer. */
+  /** Writes an error response in the format that this kind of call expects. */
   refuse(
     { call, kind, count }: Pick<UnansweredMessage, 'call' | 'kind' | 'count'>,
     error: CarillonError,
@@ -63,7 +63,7 @@ export class UserOutbox {
 }
 
 export type UserMessage =
-  /** To be answered: its bytes, a copy. */
+  /** A request that needs a response. `bytes` is a copy of the whole message. */
   | {
       readonly type: 'ask'
       readonly kind: 'schedule' | 'call'
@@ -75,7 +75,7 @@ export type UserMessage =
   | { readonly type: 'forget'; readonly call: number; readonly of: number }
   | { readonly type: 'close'; readonly call: number; readonly graceMs: number }
   | { readonly type: 'hello'; readonly hello: Hello }
-  /** The worker's: the reader stands behind the type byte. */
+  /** A worker protocol message. Only its type byte has been read. */
   | { readonly type: 'report'; readonly report: number }
 
 const HELLO_BYTES_MAX = 4 * 1024 * 1024
@@ -86,7 +86,7 @@ export function readUserMessage(reader: ByteReader): UserMessage {
   const type = reader.u8()
   if (type === MESSAGE.schedule) {
     const call = reader.varuint()
-    reader.varuint() // the mark: it stays as it is
+    reader.varuint() // Skip the deduplication mark, which is relayed unchanged.
     const count = reader.varuint()
     if (count === 0 || count > ITEMS_MAX) throw new CorruptBytes(`${count} items in a batch`)
     for (let i = 0; i < count; i++) reader.skip(reader.u32le())

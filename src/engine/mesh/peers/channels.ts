@@ -1,9 +1,10 @@
 /**
- * Sessions between peers: WorkerChannels over the plane `calls`, so that what a user's thread says to its engine a node or a
- * client says to an engine far away, byte for byte. Either side may open sessions; each ends with its connection, or by
- * close(). A channel's frame may be longer than the plane's: it goes in parts.
+ * Multiplexes sessions over a connection's `calls` channel. Each session is a WorkerChannel, so remote nodes and
+ * clients use the same protocol as an engine's own application thread. Either side may open sessions. Long frames are
+ * fragmented.
  *
- * Bytes that wait for credit are bounded: beyond that the session ends, and the side that opened it begins anew.
+ * A session ends when it is closed, when the connection ends, or when the send buffer overflows. The side that opened
+ * the session then opens a new one.
  */
 
 import { ByteReader, ByteWriter, CorruptBytes } from '../../../lib/bytes.ts'
@@ -11,20 +12,20 @@ import { JSON_BYTES_MAX } from '../../../model/wire/frame.ts'
 import type { Network } from '../../../ports/network.ts'
 import type { WorkerChannel, WorkerChannelEvents } from '../../../ports/worker-channel.ts'
 
-/** The side that opened a session: a `node`, whose calls were sent on once and are not again, or a `client`. */
+/** The kind of peer that opened a session. Calls from a `node` were already forwarded and are never forwarded again. */
 export type SessionKind = (typeof SESSION_KINDS)[number]
 const SESSION_KINDS = ['node', 'client'] as const
 
 interface PeerChannelsHost {
-  /** A peer has opened a session with this engine; the channel is to be started at once. */
+  /** Called when a peer opens a session. The host must start the channel immediately. */
   opened(node: string, kind: SessionKind, channel: WorkerChannel): void
 }
 
-/** Sessions that one peer may have open here. */
+/** The maximum number of incoming sessions per peer. */
 const SESSIONS_MAX = 16
-/** Bytes that wait for a peer's credit. More: longer bursts, more memory when a peer is slow. */
+/** The send buffer limit per peer. A higher value absorbs longer bursts but uses more memory when a peer is slow. */
 const WAITING_BYTES_MAX = 256 * 1024 * 1024
-/** The longest frame of a channel: an answer of the greatest length, and what else a turn has. */
+/** Fits the largest response plus the other messages of the same turn. */
 const CHANNEL_FRAME_BYTES_MAX = JSON_BYTES_MAX + 16 * 1024 * 1024
 
 const KIND = { open: 1, part: 2, last: 3, close: 4 } as const
@@ -42,7 +43,7 @@ export class PeerChannels {
   readonly #network: Pick<Network, 'send' | 'disconnect' | 'frameBytesMax'>
   readonly #host: PeerChannelsHost
   readonly #waitingBytesMax: number
-  /** By node: those that are connected. */
+  /** The connected peers, by node ID. */
   readonly #peers = new Map<string, Peer>()
 
   constructor(
@@ -68,7 +69,7 @@ export class PeerChannels {
     peer.channels.clear()
   }
 
-  /** Opens a session with the engine of a peer; undefined: there is no connection. */
+  /** Opens a session with a peer's engine. Returns undefined if the peer is not connected. */
   open(node: string, kind: SessionKind): WorkerChannel | undefined {
     const peer = this.#peers.get(node)
     if (peer === undefined) return undefined
@@ -97,12 +98,12 @@ export class PeerChannels {
   #read(peer: Peer, frame: Uint8Array): void {
     const reader = new ByteReader(frame)
     const kind = reader.u8()
-    // Each side numbers the sessions that it opens; the flag tells whose this is.
+    // Each side numbers its own sessions, so a flag identifies the side that opened this session.
     const isTheirs = reader.u8() === 0
     const number = reader.u32le()
     if (kind === KIND.open) return this.#opened(peer, number, isTheirs, SESSION_KINDS[reader.u8()])
     const channel = peer.channels.get(keyOf(number, isTheirs))
-    // It may have ended here, and the other side not know it yet.
+    // The peer may not know yet that this side closed the session.
     if (channel === undefined) return
     if (kind === KIND.close) channel.lost()
     else if (kind === KIND.part || kind === KIND.last)
@@ -169,14 +170,13 @@ export class PeerChannels {
 const NOTHING = new Uint8Array(0)
 const out = new ByteWriter(4096)
 
-/** Those that the peer opened have keys from 0 on, our own from -1 down. */
+/** Incoming sessions have keys from 0 up. Outgoing sessions have keys from -1 down. */
 function keyOf(number: number, isTheirs: boolean): number {
   return isTheirs ? number : -1 - number
 }
 
 interface PeerChannelHost {
   send(bytes: Uint8Array): void
-  /** `tell`: the other side does not know yet. */
   ended(tell: boolean): void
 }
 
@@ -203,7 +203,7 @@ class PeerChannel implements WorkerChannel {
     this.#end(true)
   }
 
-  /** The other side, or the connection, has ended it. */
+  /** Ends the session after the peer closed it or the connection broke. */
   lost(): void {
     this.#end(false)
   }

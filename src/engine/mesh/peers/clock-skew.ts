@@ -1,10 +1,10 @@
 /**
- * Clock skews: how far the wall clocks of other nodes are from this one's, and whether this one's is wrong. Each linked
- * node is asked for its time now and then, which is held against the middle of the question; so a skew is wrong by half the round
- * trip at most. A skew is remembered while its node is away.
+ * Measures the clock skew to other nodes and decides whether the local clock is wrong. Each peer's time is compared
+ * with the midpoint of the request, so the error is at most half the round trip. The last measurement of an unreachable
+ * node is retained.
  *
- * Invariant: nothing begins by a clock that was not held against the others' since this process started, or since somebody set it:
- * a wrong one would begin what is due in an hour. That holds a start up for `PATIENCE_MS` at most.
+ * Invariant: after startup or a clock change, no run starts until the clock has been compared with the peers' clocks.
+ * Otherwise, a fast clock would start runs early. The wait lasts at most `COMPARISON_TIMEOUT_MS`.
  */
 
 import type { CallAnswers } from '../../../model/wire/calls.ts'
@@ -15,21 +15,21 @@ import type { PeerLink } from './links.ts'
 export interface ClockSkewsParts {
   readonly clock: Clock
   readonly links: () => Iterable<PeerLink>
-  /** This node's clock was set: until `isCompared` nothing is to be begun by it. */
+  /** Called when the local clock jumps. No run may start until `isCompared()` returns true. */
   readonly wasSet: () => void
-  /** This node's clock is wrong by so much (ahead: more than 0), or right again. */
+  /** Called with the local clock's error (positive if ahead), or with undefined once the clock is correct again. */
   readonly judged: (wrongByMs: number | undefined) => void
   /** The offset that turns this node's clock into that of the majority, ms. It is 0 unless the clock is wrong. */
   readonly corrected?: (byMs: number) => void
   /** The response also carries the node's capabilities, name, voters and freeze state. */
   readonly answered: (node: string, answer: Partial<CallAnswers['clock']>) => void
-  /** Something that only an answer tells is waited for. */
+  /** Whether the node still needs information that only a clock response carries. */
   readonly isMissing: () => boolean
 }
 
 interface Skew {
   readonly ms: number
-  /** By how much it may be wrong. */
+  /** The maximum measurement error. */
   readonly doubtMs: number
   /** The node has not answered since this node's clock was set. */
   readonly isAssumed?: boolean
@@ -38,16 +38,15 @@ interface Skew {
 }
 
 export interface ClockSkewsOptions {
-  /** Between two questions to each node, ms. */
+  /** The interval between clock comparisons, in ms. */
   readonly skewMs: number
-  /** A smaller step of this node's clock is seen when the others are asked again, ms; default 1000. */
+  /** The smallest clock jump that triggers an immediate comparison, in ms. Default: 1000. */
   readonly clockStepMsMin?: number
 }
 
 const STEP_MS_MIN = 1000
-/** The longest wait for the answers. */
 const PATIENCE_MS = 2000
-/** The timers read the clock each second: what begins sooner after a step may go by the time before it. */
+/** Timers read the wall clock once a second, so they may use the old time for this long after a jump. */
 const READ_MS = 1100
 const AGAIN_MS = 50
 const AGAIN_MS_MAX = 2000
@@ -56,18 +55,17 @@ export class ClockSkews {
   readonly #parts: ClockSkewsParts
   readonly #options: ClockSkewsOptions
   readonly #byNode = new Map<string, Skew>()
-  /** They are asked, and have not answered yet, since it has to be compared. */
+  /** The nodes that have yet to respond in the current comparison. */
   readonly #asked = new Set<string>()
-  /** Since when the clock has to be compared, monotonic ms; undefined: there was nobody to compare it with. */
+  /** When the current comparison began, in monotonic ms. Undefined until the first peer connects. */
   #since: number | undefined
   #isCompared = false
-  /** It was compared before. */
   #hasBegun = false
-  /** A node has answered since. */
+  /** Whether any node has responded in the current comparison. */
   #hasAnswer = false
   #isWrong = false
   #isStopped = false
-  /** The wall clock less the monotonic one. */
+  /** Wall time minus monotonic time. A change in this value reveals a clock jump. */
   #offset: number
   #timer: Timer | undefined
   #again: Timer | undefined
@@ -79,7 +77,10 @@ export class ClockSkews {
     this.#arm()
   }
 
-  /** Their clock less this one's, as far as that is certain, ms; undefined: not measured. */
+  /**
+   * Returns the minimum by which the node's clock is ahead (negative if behind) in ms, or undefined if it was never
+   * measured.
+   */
   of(node: string): number | undefined {
     const skew = this.#byNode.get(node)
     return skew === undefined ? undefined : Math.round(certainMs(skew))
@@ -92,7 +93,7 @@ export class ClockSkews {
     return others.length >= 2 && agreeing.length * 2 >= others.length
   }
 
-  /** Whether this node's clock was held against those of the others; there may be none, or none that answers. */
+  /** Whether the comparison has finished or timed out. Also true if there are no peers. */
   isCompared(): boolean {
     if (this.#isCompared || this.#since === undefined) return true
     const waitedMs = this.#parts.clock.monotonic() - this.#since
@@ -104,7 +105,10 @@ export class ClockSkews {
     return true
   }
 
-  /** More than half of all that are known agree with this clock; or all have answered, and they are three at least. */
+  /**
+   * Whether a majority agrees with the local clock, or all peers have responded. At startup, the second case requires
+   * at least three nodes.
+   */
   get #isClear(): boolean {
     const nodes = new Set([...this.#byNode.keys(), ...this.#asked])
     let near = 1
@@ -117,7 +121,7 @@ export class ClockSkews {
     this.#ask(link)
   }
 
-  /** To be called before anything is done that goes by the clock: somebody may have set it. */
+  /** Detects a jump of the wall clock. Call this before any action that depends on the time. */
   look(): void {
     const { clock } = this.#parts
     const offset = clock.now() - clock.monotonic()
@@ -126,15 +130,15 @@ export class ClockSkews {
     if (Math.abs(stepMs) >= (this.#options.clockStepMsMin ?? STEP_MS_MIN)) this.wasSet(stepMs)
   }
 
-  /** This node's clock shows so much more than before. */
+  /** Starts a new comparison after the local clock has jumped by `stepMs`. */
   wasSet(stepMs: number): void {
     const { clock, links, wasSet } = this.#parts
     if (this.#byNode.size === 0) return
-    // A node that answers no more is thought to have kept its time.
+    // Until a node responds, assume that its clock did not jump.
     for (const [node, skew] of this.#byNode)
       this.#byNode.set(node, { ...skew, ms: skew.ms - stepMs, isAssumed: true })
     this.#correct()
-    // Often set, it is compared all the same.
+    // Repeated jumps must not extend a comparison forever.
     if (this.#isCompared) this.#since = clock.monotonic()
     this.#isCompared = false
     this.#hasAnswer = false
@@ -142,7 +146,7 @@ export class ClockSkews {
     wasSet()
   }
 
-  /** Asks soon, and then less and less often, for as long as something is missing. */
+  /** Polls the peers with exponential backoff while `isMissing()` returns true. */
   askWhileMissing(afterMs = AGAIN_MS): void {
     const { clock, isMissing, links } = this.#parts
     if (this.#isStopped || this.#again !== undefined || !isMissing()) return
@@ -221,24 +225,31 @@ export class ClockSkews {
   }
 }
 
-/** The part of a difference that is no matter of how long the question took. */
+/** Returns the part of a skew that network latency cannot explain. */
 function certainMs({ ms, doubtMs }: Skew): number {
   const certain = Math.max(0, Math.abs(ms) - doubtMs)
   return ms < 0 && certain > 0 ? -certain : certain
 }
 
-// --- Which clock is wrong. No node knows the right time, so each holds its own against those of all others that it has met: it is
-// wrong if more than half of all, its own included, are off from it to the same side, beyond a bound. Of two that differ, or of two
-// halves, nobody can tell which is right, and none is held for wrong.
+// --- Deciding which clock is wrong
 //
-// Two nodes never both trust themselves while they are further apart than twice the bound and others agree with one of them.
+// No node knows the true time. A clock is wrong if a majority of all known clocks differ from it in the same direction
+// by at least a threshold. With two nodes or two equal halves, no clock counts as wrong.
+//
+// If two clocks differ by more than twice the threshold and the other nodes agree with one of them, at most one is
+// trusted.
 
-/** So far off a clock is wrong, ms. Less: nodes whose clocks are set anew now and then hand their ranges over for nothing. */
+/**
+ * The skew at which a clock counts as wrong. A lower value would cause needless handovers on routine clock adjustments.
+ */
 export const WRONG_MS = 5000
-/** It is right again when it is as near as that, so that one at the bound does not go to and fro. */
+/** The skew below which a wrong clock counts as correct again. The lower threshold prevents flapping. */
 export const RIGHT_MS = 2500
 
-/** How far the clocks of most are ahead of this one, ms: 0 where there is no majority. `skews`: each of the others less this one. */
+/**
+ * Returns how far the majority is ahead of the local clock in ms, or 0 without a majority. Each skew is a peer's time
+ * minus the local time.
+ */
 export function majoritySkew(skews: Iterable<number>): number {
   const all = [0, ...skews].sort((a, b) => a - b)
   const low = all[Math.floor((all.length - 1) / 2)] as number
@@ -247,12 +258,12 @@ export function majoritySkew(skews: Iterable<number>): number {
   return high < 0 ? high : 0
 }
 
-/** Whether this node's clock is wrong, as it `was` or was not before. */
+/** Whether the local clock is wrong. The previous result selects the threshold. */
 export function isWrong(skews: Iterable<number>, was: boolean): boolean {
   return Math.abs(majoritySkew(skews)) >= (was ? RIGHT_MS : WRONG_MS)
 }
 
-/** The code under which it is told. */
+/** The warning code for a wrong clock. */
 export const WRONG_CLOCK = 'CLOCK_WRONG'
 
 export function wrongClockLine(name: string, byMs: number): string {

@@ -1,7 +1,6 @@
 /**
- * A question about all ranges of the mesh: each range is answered by one node that keeps it. That is its owner, or, where it has none or
- * that does not answer, another store of its list: what ended is on all of them. So a question is answered as long as every range has
- * a live store.
+ * Sends a query to one replica of every range. The owner is preferred, but every replica stores the run history. A
+ * query therefore succeeds as long as each range has a live replica.
  */
 
 import { CarillonError, isCarillonError } from '../../../errors.ts'
@@ -29,7 +28,7 @@ interface AllRangesParts {
   readonly clock: Clock
   readonly self: string
   readonly ranges: number
-  /** Nodes that keep the range, the owner first. */
+  /** Returns the range's replica nodes, owner first. */
   readonly replicas: (range: number) => readonly string[]
   readonly link: (node: string) => PeerLink | undefined
 }
@@ -38,7 +37,7 @@ interface AllRangesOptions extends AgainOptions {
   readonly callDeadlineMs: number
 }
 
-/** One question in its three forms. */
+/** Describes how to build a query's remote request, run it locally and parse a remote response. */
 export interface RangesQuestion<A> {
   readonly request: (ranges: string) => CallRequest
   readonly here: (ranges: ReadonlySet<number>) => Promise<A>
@@ -46,7 +45,7 @@ export interface RangesQuestion<A> {
   readonly read: (answer: unknown) => A
 }
 
-/** A node that has not answered by then is passed over, ms. */
+/** After this timeout, the query moves on to another replica. */
 const ANSWER_MS = 3000
 
 export class AllRanges {
@@ -58,7 +57,7 @@ export class AllRanges {
     this.#options = options
   }
 
-  /** Rejects with NOT_OWNER if nobody answers for some range. */
+  /** Rejects with NOT_OWNER if no replica of some range responds. */
   async ask<A>(question: RangesQuestion<A>): Promise<A[]> {
     const { clock, ranges } = this.#parts
     const until = clock.monotonic() + this.#options.callDeadlineMs
@@ -76,14 +75,14 @@ export class AllRanges {
       await Promise.all(asked)
       if (left.size === 0 || byNode.size > 0) continue
       if (clock.monotonic() >= until) throw unanswered(left, ranges, [...silent.values()].at(-1))
-      // All that may have them were asked in vain: they are asked anew.
+      // Every replica of the remaining ranges has failed, so back off and try them all again.
       silent.clear()
       await sleep(clock, backoffMs(this.#options.again, tries))
     }
     return answers
   }
 
-  /** Tells each live store of each range, once. Rejects if one does not confirm it. */
+  /** Sends the request once to every live replica of every range. Rejects unless all replicas confirm it. */
   async tell({ request, here }: Omit<RangesQuestion<unknown>, 'read'>): Promise<void> {
     const { clock, self, ranges, replicas, link } = this.#parts
     const byNode = new Map<string, Set<number>>()
@@ -117,7 +116,7 @@ export class AllRanges {
     return byNode
   }
 
-  /** Returns an error that passes, or that another node may not have, and throws any other. */
+  /** Returns errors that are transient or specific to this node, and throws all other errors. */
   async #askNode<A>(
     node: string,
     ranges: ReadonlySet<number>,
@@ -152,26 +151,28 @@ function unanswered(
   )
 }
 
-// --- Questions to the other nodes, all at once, before this one answers a call: what they have of a task, and how they are.
+// --- Parallel queries to other nodes for their status or their copy of a task
 
 interface OtherNodesParts {
   readonly clock: Clock
   readonly self: string
   readonly view: () => MemberView
   readonly link: (node: string) => PeerLink | undefined
-  /** Stores that keep the task, or kept it. */
+  /** Returns the current and former replicas of the task. */
   readonly replicas: (id: string) => Iterable<string>
-  /** Those that are there may lack what others know of the task. */
+  /** Whether the live replicas may lack data about the task that unreachable members have. */
   readonly mayLack: (id: string) => boolean
 }
 
-/** So long they have to say what they have, ms: one that hangs is asked again. */
+/** The timeout for a replica's response about a task. The caller can retry after a timeout. */
 const KNOWN_MS = 1000
-/** The same, to say how they are. */
 const STATUS_MS = 500
-/** The same, to sync a freeze. */
+/** Includes the time to sync the freeze state to disk. */
 const FREEZE_MS = 2000
-/** In a larger mesh these are asked, the same by all. */
+/**
+ * The maximum number of nodes queried for their status. Nodes are picked in ID order, so all callers pick the same
+ * ones.
+ */
 const STATUSES_MAX = 32
 
 export class OtherNodes {
@@ -217,7 +218,10 @@ export class OtherNodes {
     return answers.filter(isStatus).map(({ status }) => status)
   }
 
-  /** Also nodes that leave the mesh: runs may go on there. */
+  /**
+   * Exchanges the freeze state with all nodes. Departing nodes are included, because they may still have running
+   * attempts.
+   */
   async freezes(state: FreezeState | undefined): Promise<FreezesElsewhere> {
     const { clock, link, view, self } = this.#parts
     const nodes = new Set(view().stores.map(({ node }) => node))
@@ -234,17 +238,14 @@ export class OtherNodes {
     return { self, answers }
   }
 
-  /** In the order of their names. */
+  /** Returns the other live nodes that pass the filter, sorted by ID. */
   #live(isAsked: (store: string) => boolean): string[] {
     const { view, self } = this.#parts
     const stores = view().stores.filter(each => each.state === 'live' && isAsked(each.store))
     return [...new Set(stores.map(({ node }) => node))].filter(node => node !== self).sort()
   }
 
-  /**
-   * The answers in the order of the nodes. `isSilent`: some
-   * could not be asked, or have not answered in time.
-   */
+  /** Returns the responses in node order. `isSilent` is true if any node was unreachable, overloaded or too slow. */
   async #askAll(
     nodes: readonly string[],
     request: CallRequest,

@@ -1,6 +1,6 @@
 /**
- * A call on its way: what a client of this node asked, and how far it has come. A call has a part for each range that it is
- * about; parts for one node go there together. The client is answered once, when all parts are.
+ * Tracks the state of forwarded calls. A call has one part for each range that it affects, and parts for the same node
+ * are sent together. The client gets one response after all parts have settled.
  */
 
 import { CarillonError } from '../../../errors.ts'
@@ -13,27 +13,31 @@ import { idOf } from '../../requests/change-tasks.ts'
 import type { Client } from '../../requests/request-router.ts'
 import type { Results, ScheduleResult } from '../../requests/schedule.ts'
 
-/** Tasks to be scheduled, of one caller. */
+/** A batch of tasks that one caller schedules. */
 export interface TaskBatch {
   readonly method: 'schedule'
   readonly definitions: readonly Definition[]
   readonly mark: number
 }
 
-/** The part of a call about one range. It waits, or is at a node, until it is settled: answered, or given up. */
+/**
+ * The part of a call that affects one range. A part is queued or in flight until it gets a response or is abandoned.
+ */
 export interface CallPart {
   readonly call: ForwardedCall
   readonly range: number
-  /** Its items in a batch. */
+  /** The positions of this part's tasks in the batch. */
   readonly indexes: readonly number[]
-  /** The node that has it now, and the round in which it went there (engine/requests/call-order.ts). */
+  /** The destination and the retry round (engine/requests/call-order.ts) while the part is in flight. */
   at: { readonly node: string; readonly round: number; readonly forget: () => void } | undefined
-  /** How often it was sent in vain. */
+  /** The number of failed sends. */
   tries: number
-  /** The last node that had it and did not answer: it may have been carried out. */
+  /** The last node that received the part but did not respond. That node may have executed it. */
   unanswered: string | undefined
   isSettled: boolean
-  /** Changes of its tasks that came before it and were not settled then; later calls that wait for it. */
+  /**
+   * `before` lists earlier pending changes to the same tasks. `followers` lists later parts that wait for this part.
+   */
   before: readonly CallPart[]
   readonly followers: CallPart[]
 }
@@ -43,14 +47,14 @@ export class ForwardedCall {
   readonly number: number
   request: TaskBatch | TaskRequest
   readonly parts: readonly CallPart[]
-  /** Its weight among the calls that wait for other nodes; 0: nothing yet. */
+  /** The number of items charged against CallLimits, or 0 if the call is not counted yet. */
   items = 0
   bytes = 0
-  /** Given up then, monotonic ms. */
+  /** When the call times out, in monotonic ms. */
   until = Number.POSITIVE_INFINITY
   #results: Array<ScheduleResult | undefined> | undefined
   #copies = Number.POSITIVE_INFINITY
-  /** Parts that are not settled. */
+  /** The number of unsettled parts. */
   left: number
 
   constructor(
@@ -85,13 +89,13 @@ export class ForwardedCall {
     this.left = this.parts.length
   }
 
-  /** Questions only wait for changes before them. */
+  /** Whether the call modifies a task. Queries wait for earlier changes but never block later calls. */
   get isChange(): boolean {
     const { method } = this.request
     return method === 'schedule' || callOf(method)?.kind === 'change'
   }
 
-  /** It waits for an end, which may take for ever. */
+  /** Whether the call may wait indefinitely, for example for a run's result. */
   get hasNoDeadline(): boolean {
     return callOf(this.request.method)?.waits === 'without limit'
   }
@@ -101,12 +105,14 @@ export class ForwardedCall {
     return request.method === 'schedule' ? (request.definitions[index] as Definition).id : idOf(request.id)
   }
 
-  /** No other call can name the task before it is answered: the library has made the id. */
+  /**
+   * Whether the library generated the task's ID. If so, no other call can refer to the task before this call returns.
+   */
   isMinted(index: number): boolean {
     return this.request.method === 'schedule' && this.request.definitions[index]?.isGenerated === true
   }
 
-  /** `results`: of the part, item by item; empty: all were created. */
+  /** Settles a part of a batch. `results` has one entry per task, or is empty if all tasks were created. */
   scheduled(part: CallPart, results: Results, copies: number): void {
     if (!this.#settle(part)) return
     const count = this.request.method === 'schedule' ? this.request.definitions.length : 1
@@ -130,7 +136,10 @@ export class ForwardedCall {
     else if (this.#settle(part)) this.client.refuse(this.number, error)
   }
 
-  /** All parts are settled. Tables that Maps have given up still hold the call, which would keep its tasks from dying young. */
+  /**
+   * Drops the definitions after all parts have settled. Discarded Map tables still reference the call, so V8 would
+   * otherwise promote the definitions to the old generation.
+   */
   release(): void {
     if (this.request.method === 'schedule') this.request = { ...this.request, definitions: NONE }
   }
@@ -139,7 +148,7 @@ export class ForwardedCall {
     return this.request.method === 'schedule' && this.request.definitions === NONE
   }
 
-  /** Nobody waits for the answer any more. */
+  /** Settles all parts without responding to the client. */
   drop(): void {
     for (const part of this.parts) this.#settle(part)
   }
@@ -154,7 +163,7 @@ export class ForwardedCall {
 
 const NONE: readonly never[] = Object.freeze([])
 
-/** Why a part is given up: what the caller has to know, and can do. `why`: what kept nodes from taking it, as far as that is known. */
+/** Builds the error for a part that timed out. `why` explains why no node accepted the part, if that is known. */
 export function givenUp(
   { call, unanswered }: CallPart,
   why: string | undefined,
@@ -185,21 +194,26 @@ export function givenUp(
   )
 }
 
-// --- The calls that wait for other nodes: bounded in items and bytes, and each with a deadline, unless it waits for an end.
+// --- Size limits and deadlines for calls that wait for other nodes
 
 export interface CallLimitsOptions {
-  /** How long a call is asked again that nobody takes or answers, ms. Longer: fewer errors in a takeover, later ones in a cut. */
+  /**
+   * How long a rejected or unanswered call is retried, in ms. A higher value causes fewer errors during a takeover but
+   * delays errors during a partition.
+   */
   readonly callDeadlineMs: number
-  /** Most tasks and other calls that are under way to other nodes. More: longer bursts; each costs memory. */
+  /**
+   * The maximum number of tasks and other calls in flight. A higher value absorbs longer bursts but uses more memory.
+   */
   readonly callsMax: number
-  /** Of definitions under way, bytes. */
+  /** The maximum total size of the task definitions in flight. */
   readonly bytesMax: number
 }
 
 export class CallLimits {
   readonly #clock: Clock
   readonly #options: CallLimitsOptions
-  /** Those with a deadline, in its order. */
+  /** The calls that have a deadline, earliest first. */
   readonly #calls = new Set<ForwardedCall>()
   readonly #earliestTimer: EarliestTimer
   #items = 0
@@ -215,7 +229,7 @@ export class CallLimits {
     })
   }
 
-  /** From now on the call counts, and its time runs. Returns why there is no room for it, if so. */
+  /** Counts the call against the limits and starts its deadline. Returns an error if a limit is reached. */
   add(call: ForwardedCall): CarillonError | undefined {
     const { callDeadlineMs, callsMax, bytesMax } = this.#options
     if (call.items > 0) return undefined
@@ -266,16 +280,16 @@ export class CallLimits {
   }
 }
 
-// --- The calls of one client that have no answer yet, and their order.
+// --- Ordering of one client's pending calls
 //
-// Invariant: changes of a task are carried out in the order in which the client asked for them, whichever nodes own it
-// meanwhile, and a question sees the changes before it. So a call goes to a node only once each earlier change of its tasks is
-// settled, or at the same node in the same round: of a round that node carries out a first part, and refuses the rest
-// (engine/requests/call-order.ts). There is no order of different tasks.
+// Invariant: changes to a task execute in the client's order, even across ownership changes, and a query sees all
+// earlier changes. A call is therefore sent only when each earlier change to its tasks has settled, or is in flight to
+// the same node in the same round. After a node rejects a call, it rejects the rest of that round
+// (engine/requests/call-order.ts). Calls about different tasks are not ordered.
 
 export class ClientCalls {
   readonly byNumber = new Map<number, ForwardedCall>()
-  /** By task: the last change that is not settled. */
+  /** The latest unsettled change, by task ID. */
   readonly #last = new Map<string, CallPart>()
 
   add(call: ForwardedCall): void {
@@ -293,13 +307,13 @@ export class ClientCalls {
     }
   }
 
-  /** A part is settled. */
+  /** Stops tracking a settled part. */
   settled(part: CallPart): void {
     const { call } = part
     if (call.left === 0 && this.byNumber.get(call.number) === call) this.byNumber.delete(call.number)
-    // Else the calls about a task would keep each other in memory.
+    // Break the chain, which would otherwise keep all earlier calls about the task in memory.
     part.before = []
-    // A node may answer a part that was given up, after another one's late answer has released the call.
+    // A response to an abandoned part can arrive after another late response has released the call.
     if (this.#last.size === 0 || call.isReleased) return
     for (const index of part.indexes) {
       const id = call.taskId(index)
@@ -308,7 +322,7 @@ export class ClientCalls {
   }
 }
 
-/** The first earlier change that keeps the part from going to the node in this round. */
+/** Returns the first earlier change that prevents sending the part to this node in this round. */
 export function changeBefore({ before }: CallPart, node: string, round: number): CallPart | undefined {
   return before.find(({ isSettled, at }) => !isSettled && (at?.node !== node || at.round !== round))
 }

@@ -1,17 +1,16 @@
 /**
- * Forwarder: any node takes any call. A client's call about a task goes to the node that owns its range: this one, or another one over
- * its link. A batch is cut by ranges, in the bytes in which it came, and answered when all its parts are.
+ * Routes each call about a task to the owner of the task's range, so that any node can accept any call. A batch is
+ * split by range without re-encoding, and gets its response when all parts have settled.
  *
- * Rules
- * - A call that was refused (NOT_OWNER), or may have been carried out (its link was lost), is sent again in the same bytes: a
- *   request that comes twice is carried out once. That ends at a deadline, which a call that waits for a result does not have.
- * - Who may have been heard is not told that nothing was done: a store without room, or a database that is away, refuses the second
- *   try of what the first may have brought about.
- * - Calls of other nodes are not sent on (engine/requests/request-router.ts): nothing goes in circles.
- * - One client's calls about one task keep their order (forwarded-calls.ts).
- * - The calls of a client that is gone are not sent again, and its waits end everywhere.
+ * - A call is resent unchanged after NOT_OWNER or a lost link. The receiver deduplicates it. Retries end at a deadline,
+ *   except for calls that wait for a result.
+ * - If an earlier try may have succeeded, the caller never gets an error that implies that nothing changed. For
+ *   example, a full store could reject the retry of a change that has already taken effect.
+ * - Calls from other nodes are never forwarded again (engine/requests/request-router.ts), which prevents loops.
+ * - One client's calls about the same task stay in order (forwarded-calls.ts).
+ * - When a client disconnects, its retries stop and its waits are cancelled on all nodes.
  *
- * Bounded: calls that wait for other nodes (forwarded-calls.ts), and those of one link; beyond it a call is refused with TOO_MANY.
+ * Pending calls are limited in total and per link. Further calls are rejected with TOO_MANY.
  */
 
 import { CarillonError, isCarillonError, isPassing } from '../../../errors.ts'
@@ -42,11 +41,11 @@ interface ForwarderParts extends AskingParts {
   readonly clock: Clock
   readonly rangeOf: (id: string) => number
   readonly router: Pick<RequestRouter, 'scheduleHere' | 'callHere'>
-  /** Why no mesh lets this node in; undefined: it is in one, or has not heard why. */
+  /** Returns why the mesh rejects this node, or undefined if no rejection is known. */
   readonly rejection: () => string | undefined
-  /** Which nodes have the tasks of the range, and are away; undefined: none. */
+  /** Describes the range's unreachable replicas for an error message, if there are any. */
   readonly away?: ((range: number) => string | undefined) | undefined
-  /** The call of this asker is given up. */
+  /** Cancels a call that is waiting on this node. */
   readonly forgetHere: (asker: Responder) => void
 }
 
@@ -57,13 +56,13 @@ export class Forwarder {
   readonly #owners: NamedOwners
   readonly #limits: CallLimits
   readonly #waiting: WaitingCalls
-  /** Of calls that are carried out here. */
+  /** Keeps locally executed calls in order after a rejection. */
   readonly #refusalEpochs = new RefusalEpochs()
-  /** In which calls are sent now; each refusal that is heard begins another one. */
+  /** The current retry round. A retryable rejection starts the next round. */
   #round = 0
-  /** Parts that no longer wait for an earlier change, while the first of them is routed. */
+  /** The queue of parts that no longer wait for an earlier change and need routing. */
   readonly #next: CallPart[] = []
-  /** Calls that were asked again. */
+  /** The number of retries so far. */
   repeated = 0
 
   constructor(parts: ForwarderParts, options: ForwarderOptions) {
@@ -77,14 +76,14 @@ export class Forwarder {
     })
   }
 
-  /** Calls that have no answer yet. */
+  /** The number of calls that await a response. */
   get pending(): number {
     let pending = 0
     for (const { byNumber } of this.#clients.values()) pending += byNumber.size
     return pending
   }
 
-  /** Those of them that do not wait for an end, and are to be answered soon. */
+  /** The pending calls, except those that may wait indefinitely. */
   get asked(): readonly ForwardedCall[] {
     return [...this.#clients.values()].flatMap(({ byNumber }) =>
       [...byNumber.values()].filter(({ hasNoDeadline }) => !hasNoDeadline),
@@ -99,7 +98,7 @@ export class Forwarder {
     this.#take(client, number, request)
   }
 
-  /** The client no longer waits for this result. */
+  /** Cancels a client's wait for a result. */
   forget(client: Client, number: number): void {
     const call = this.#clients.get(client)?.byNumber.get(number)
     if (call?.hasNoDeadline === true) this.#end([call])
@@ -111,13 +110,13 @@ export class Forwarder {
     if (calls !== undefined) this.#end([...calls.byNumber.values()])
   }
 
-  /** Ranges may have other owners. */
+  /** Clears the cached owners and retries the queued calls, because ownership may have changed. */
   viewChanged(): void {
     this.#owners.clear()
     this.retryNow()
   }
 
-  /** There may be a node to ask about ranges that had none: this one owns more, or a link was opened. */
+  /** Retries the queued calls. Called when this node gains ranges or a link opens. */
   retryNow(): void {
     this.#waiting.retryNow()
   }
@@ -128,7 +127,7 @@ export class Forwarder {
     this.#waiting.stop()
   }
 
-  // --- on the way
+  // --- routing
 
   #take(client: Client, number: number, request: TaskBatch | TaskRequest): void {
     const calls = this.#clients.get(client) ?? new ClientCalls()
@@ -142,7 +141,7 @@ export class Forwarder {
     this.#route(call.parts)
   }
 
-  /** Sends these parts of one call to the owners of their ranges, or has them wait. */
+  /** Sends parts of one call to their owners, and queues the parts that cannot be sent yet. */
   #route(parts: readonly CallPart[]): void {
     const byNode = new Map<string, CallPart[]>()
     for (const part of parts) {
@@ -159,7 +158,7 @@ export class Forwarder {
     for (const [node, together] of byNode) this.#send(node, together)
   }
 
-  /** Until the change `before` it lets it pass, or until a node takes calls about its range. */
+  /** Queues a part behind the change `before`, or else until a node accepts calls for its range. */
   #wait(part: CallPart, before?: CallPart, why?: string): void {
     const full = this.#limits.add(part.call)
     if (full !== undefined) this.#refuse(part, full)
@@ -174,7 +173,7 @@ export class Forwarder {
     const peer = node === self ? undefined : (link(node) as PeerLink)
     if (peer !== undefined) {
       const error = peer.isFull ? fullLink(node) : this.#limits.add(call)
-      // A call that was taken on may be carried out already: TOO_MANY would say that it is not.
+      // An accepted call may already have executed, and TOO_MANY would imply that it has not.
       if (error !== undefined && call.items > 0)
         for (const part of parts) this.#wait(part, undefined, `: ${error.message}`)
       else if (error !== undefined) for (const part of parts) this.#refuse(part, error)
@@ -201,18 +200,21 @@ export class Forwarder {
     for (const part of parts) this.#proceed(part)
   }
 
-  /** The part is at a node, or settled: later calls about its tasks may go on. */
+  /** Routes the parts that waited for this part, which is now in flight or settled. */
   #proceed({ followers }: CallPart): void {
     if (followers.length === 0) return
     const isOutermost = this.#next.length === 0
     for (const part of followers.splice(0)) this.#next.push(part)
-    // Followers may have followers, very many in a row: all are routed here, none further down the stack.
+    // Only the outermost call drains the queue, because a long chain of followers would overflow the stack.
     if (!isOutermost) return
     for (const part of this.#next) this.#route([part])
     this.#next.length = 0
   }
 
-  /** Asks the owner of the part's range about one of its tasks: any answer but a refusal means that it takes calls. */
+  /**
+   * Probes the range's owner by reading a task. Any response other than a retryable rejection means that the owner
+   * accepts calls.
+   */
   #ask({ call, range, indexes }: CallPart, told: (why: string | undefined) => void): void {
     const node = this.#owners.nodeToAsk(range)
     if (node === this.#parts.self) return told(undefined)
@@ -227,7 +229,7 @@ export class Forwarder {
     link.call({ method: 'task', id: call.taskId(indexes[0] as number) }, asker, this.#round)
   }
 
-  // --- answers
+  // --- responses
 
   #responder(
     parts: readonly CallPart[],
@@ -243,7 +245,7 @@ export class Forwarder {
     }
     const refused = (error: CarillonError): void => {
       heard(error)
-      // An end that too few have confirmed: what became of it is learned by asking again.
+      // The run's result has not reached a write quorum. Retry to learn the final result.
       const isOpen = first.call.hasNoDeadline && error.code === 'NOT_DURABLE'
       if (isOpen || isSentAgain(error) || isUnsure(first, error)) this.#again(new Map([[first, error]]), node)
       else this.#refuse(first, error)
@@ -283,7 +285,10 @@ export class Forwarder {
     if (call.left === 0) call.release()
   }
 
-  /** Sends parts again that the node refused, or did not answer (undefined): at once where it named another owner. */
+  /**
+   * Retries parts that were rejected, or lost if the error is undefined. A redirect to another owner is followed
+   * immediately.
+   */
   #again(parts: ReadonlyMap<CallPart, CarillonError | undefined>, node: string): void {
     const named: CallPart[] = []
     for (const [part, error] of parts) {
@@ -292,7 +297,7 @@ export class Forwarder {
       part.at = undefined
       if (error === undefined || isUndecided(error)) part.unanswered = node
       const isNamed = this.#owners.refused(part.range, node, error?.owner)
-      // Only once: two nodes may name each other.
+      // Follow only the first redirect immediately, because two nodes may redirect to each other.
       if (isNamed && part.tries === 0) named.push(part)
       else this.#wait(part, undefined, error && saidBy(node, error))
       part.tries++
@@ -300,7 +305,7 @@ export class Forwarder {
     this.#route(named)
   }
 
-  // --- ends
+  // --- completion
 
   #refuse(part: CallPart, error: CarillonError): void {
     part.call.refused(part, error)
@@ -310,7 +315,7 @@ export class Forwarder {
   #giveUp(calls: readonly ForwardedCall[]): void {
     const { callDeadlineMs } = this.#options
     for (const call of calls) {
-      // One error for all parts with the same reason: a batch may have thousands.
+      // Share one error among parts with the same reason, because a batch can have thousands of parts.
       const errors = new Map<string | undefined, CarillonError>()
       for (const part of call.parts) {
         if (part.isSettled) continue
@@ -336,7 +341,10 @@ export class Forwarder {
     return `. Node ${node} is responsible for the task, but is not connected to this node.`
   }
 
-  /** Their clients have their answers, or want none. All are dropped first: none must go on because another one ends. */
+  /**
+   * Cleans up finished or cancelled calls. All calls are dropped first, so that settling one cannot cause another to be
+   * sent.
+   */
   #end(calls: readonly ForwardedCall[]): void {
     for (const call of calls) call.drop()
     for (const { parts, hasNoDeadline } of calls) {
@@ -357,7 +365,7 @@ export class Forwarder {
   }
 }
 
-/** An earlier try has no answer, and the node that was asked now can do nothing, so it may not know of that one. */
+/** Whether a transient rejection leaves the outcome unknown, because an earlier unanswered try may have succeeded. */
 function isUnsure({ unanswered, call }: CallPart, refusal: unknown): boolean {
   return unanswered !== undefined && call.isChange && isPassing(refusal)
 }

@@ -1,6 +1,6 @@
 /**
- * The past runs of the whole mesh, a page at a time, newest first. Each node gives a page of its ranges; what is older than the last run
- * of a page that goes on is left for the next one, so nothing is missed between them. A backup takes them the same way.
+ * Lists the run history of the whole mesh, newest first, by merging one page from each node. The merged page stops
+ * where the first node's page runs out, so no run is skipped. Backups read the history in the same way.
  */
 
 import { CarillonError } from '../../../errors.ts'
@@ -83,7 +83,10 @@ export class HistoryListing {
     }
   }
 
-  /** A store that comes back fetches only what ended while it was away, so it would never get these. */
+  /**
+   * Restores history on all replicas. Fails if a member is unreachable, because a returning member fetches only the
+   * runs that ended during its absence.
+   */
   async restore(copy: CopiedRuns): Promise<object> {
     const { all, backup, view } = this.#parts
     const away = view().stores.find(({ state }) => state === 'away')
@@ -100,13 +103,13 @@ export class HistoryListing {
   }
 }
 
-/** So far all of the pages have told everything; undefined: to the end. */
+/** Returns the position up to which all pages are complete, or undefined if no page has a continuation. */
 function boundOf(pages: ReadonlyArray<Pick<Page, 'after'>>): Uint8Array | undefined {
   const ends = pages.flatMap(({ after }) => (after === null ? [] : [cursorPlace(after)]))
   return ends.sort(Buffer.compare)[0]
 }
 
-/** Joins pages of distinct ranges. */
+/** Merges pages from disjoint sets of ranges. */
 function joinedPage(pages: readonly Page[], limit: number, rangeOf: (id: string) => number): Page {
   const bound = boundOf(pages)
   const found = pages

@@ -1,8 +1,9 @@
 /**
- * What the stores of a range give each other of its past runs. They make these from the tasks' changes, each for itself; the notes of the
- * node that owned a run are sent to the others, and a store that has copied the tasks of a range fetches what ended before.
+ * Synchronizes run history between replicas. Each replica derives most of its history from task changes. The owner
+ * sends the details that only it knows, called notes. A member that has copied a range also fetches the range's earlier
+ * history.
  *
- * Notes that a node does not take are sent again for a while; it may fetch them later, or go without.
+ * Delivery of notes is best effort. Failed sends are retried from a bounded queue.
  */
 
 import { isCarillonError } from '../../../errors.ts'
@@ -21,7 +22,7 @@ interface HistoryExchangeParts {
   readonly self: string
   readonly past: PastRuns
   readonly copies: PastCopies
-  /** Nodes that keep the range, the owner first. */
+  /** Returns the range's replica nodes, owner first. */
   readonly replicas: (range: number) => readonly string[]
   readonly link: (node: string) => PeerLink | undefined
   readonly links: () => Iterable<PeerLink>
@@ -30,16 +31,16 @@ interface HistoryExchangeParts {
   readonly failed: (error: unknown) => void
 }
 
-/** Of notes in one message, characters. */
+/** The maximum size of the notes in one message. */
 const MESSAGE_CHARS = 1024 * 1024
-/** Of notes that wait for one node. */
+/** The maximum size of the notes queued for one node. */
 const WAITING_CHARS = 8 * 1024 * 1024
 const ANSWER_MS = 5000
 const AGAIN_MS = 5000
-/** Copies come range by range: those of this time are fetched together. */
+/** Ranges that are copied within this window have their history fetched together. */
 const GATHER_MS = 1000
 
-/** Notes of a run, or a run, that a node has yet to get. */
+/** A run or its notes, queued for delivery to a node. */
 interface Waiting {
   readonly range: number
   readonly chars: number
@@ -49,15 +50,17 @@ interface Waiting {
 
 export class HistorySync {
   readonly #parts: HistoryExchangeParts
-  /** By node. */
+  /** The send queue of each node. */
   readonly #waiting = new Map<string, Waiting[]>()
   readonly #sending = new Set<string>()
   #sendTimer: Timer | undefined
   #copyTimer: Timer | undefined
   #isCopying = false
-  /** By range that was copied here: the nodes that have given its past runs. */
+  /** For each copied range, the nodes whose history has been fetched. */
   readonly #givers = new Map<number, Set<string>>()
-  /** By store that was gone during a fetch: the ranges that it was not asked for, each with the start of the missing period. */
+  /**
+   * For each member that was `gone` during a fetch, the skipped ranges and the start of each range's missing period.
+   */
   readonly #skipped = new Map<string, Map<number, number>>()
   #isStopped = false
 
@@ -139,7 +142,7 @@ export class HistorySync {
     })
   }
 
-  /** A node that no longer keeps any of these ranges needs none of the notes. */
+  /** Retries a node's queue, without the entries of ranges that the node no longer replicates. */
   #retry(node: string): void {
     const { replicas } = this.#parts
     const left = (this.#waiting.get(node) ?? []).filter(({ range }) => replicas(range).includes(node))
@@ -151,9 +154,9 @@ export class HistorySync {
     this.#send(node)
   }
 
-  // --- ranges that were copied
+  // --- fetching the history of copied ranges
 
-  /** A store that returns after it was gone may hold the only copy of some runs. */
+  /** Repeats skipped fetches when a `gone` member returns, because it may hold the only copy of some runs. */
   viewChanged({ stores }: MemberView): void {
     for (const [store, ranges] of this.#skipped) {
       const state = stores.find(each => each.store === store)?.state
@@ -187,8 +190,9 @@ export class HistorySync {
   }
 
   /**
-   * Every node is asked, once: those that keep the range now may have got it a moment ago themselves, and who has released it still has its
-   * past runs. So one that is away is waited for: it may be the only one. What comes twice is there once.
+   * Fetches the missing history from every node, and deduplicates it. Current replicas may be new themselves, while
+   * former replicas still have the history. A range stays incomplete while a member is `away`, because that member may
+   * hold the only copy.
    */
   async #copyAll(): Promise<void> {
     const { self, links, view, copies } = this.#parts
@@ -218,7 +222,7 @@ export class HistorySync {
     return known
   }
 
-  /** False: some could not be fetched now, and are asked for again. */
+  /** Returns false if the fetch failed and must be retried. */
   async #copyFrom(node: string, ranges: ReadonlyMap<number, number>): Promise<boolean> {
     const { clock, link, copies, requestTurnEnd } = this.#parts
     const text = rangesText(ranges.keys())

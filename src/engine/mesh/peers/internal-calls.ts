@@ -1,4 +1,4 @@
-/** Calls that the engine makes itself: they go where those of its clients go, to the owner of what they are about. */
+/** Lets the engine make API calls itself. They are routed to the task's owner like a client's calls. */
 
 import { CarillonError, isCarillonError } from '../../../errors.ts'
 import { hexOf } from '../../../lib/bytes.ts'
@@ -17,7 +17,7 @@ import type { Responder } from '../../requests/results.ts'
 
 interface InternalCallsPorts {
   readonly random: Random
-  /** Epoch ms. */
+  /** Returns the time in epoch ms. */
   readonly now: () => number
 }
 
@@ -30,7 +30,7 @@ export class InternalCalls implements Client, Responder {
   readonly #ports: InternalCallsPorts
   readonly #router: RequestRouter
   readonly #asked = new Map<number, Asked>()
-  /** Made at the first change: a node that makes none draws no random bytes. */
+  /** The caller ID. It is generated lazily, so a node that makes no changes consumes no random bytes. */
   #caller: string | undefined
   #call = 0
 
@@ -47,7 +47,7 @@ export class InternalCalls implements Client, Responder {
     })
   }
 
-  /** A call that changes something: it gets a requestId. */
+  /** Sends a change with a request ID, so that retries are deduplicated. */
   change<M extends MethodOf<'change'>>(
     request: CallFields<M> & { readonly method: M },
   ): Promise<CallAnswers[M]> {

@@ -1,4 +1,7 @@
-/** The mesh as limits see it (engine/limits/limits.ts): who keeps a limit follows from who owns the range of its key. */
+/**
+ * Adapts the mesh for rate and concurrency limits (engine/limits/limits.ts). A limit's coordinator is the owner of its
+ * key's range.
+ */
 
 import type { PermitsResponse } from '../../../model/wire/limits.ts'
 import type { Clock } from '../../../ports/clock.ts'
@@ -15,14 +18,14 @@ interface LimitsMeshParts {
   readonly link: (node: string) => PeerLink | undefined
 }
 
-/** To be told of each view. */
+/** A LimitsMesh that must be notified of every view change. */
 export interface WatchedMesh extends LimitsMesh {
   viewChanged(view: MemberView): void
 }
 
 export function limitsMesh({ clock, self, view, rangeOf, nodeFor, link }: LimitsMeshParts): WatchedMesh {
   let reunitedAt = Number.NEGATIVE_INFINITY
-  /** By store, of those that are away: the start that they had. */
+  /** The start ID of each unreachable member. A member that returns with the same ID was partitioned, not restarted. */
   const away = new Map<string, string>()
   let seen: { readonly view: string; readonly nodes: ReturnType<LimitsMesh['nodes']> } | undefined
   return {
@@ -38,7 +41,7 @@ export function limitsMesh({ clock, self, view, rangeOf, nodeFor, link }: Limits
         if (state === 'live') away.delete(store)
       }
     },
-    // No task has such an id.
+    // The prefix cannot occur in a task ID.
     rangeOf: text => rangeOf(`~limit/${text}`),
     nodes: () => {
       const { id, stores } = view()

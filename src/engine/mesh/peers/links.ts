@@ -1,9 +1,9 @@
 /**
- * PeerLink: the client's half of a session with the engine of another node. It numbers what is asked there, and brings
- * each its answer once; when the session ends, all that has none is told that it is lost: nobody knows then whether it was
- * carried out, and to ask again in the same bytes is safe. The messages of a turn go out as one frame.
+ * A PeerLink is the calling side of a session with another node's engine. It numbers requests, matches responses to
+ * them and sends one frame per turn. When the session ends, pending calls are reported as lost. A lost call may have
+ * executed, but resending it unchanged is safe.
  *
- * Calls without an answer are bounded: beyond that the link is full, and takes nothing.
+ * The number of pending calls is limited. Callers must check `isFull` before sending.
  */
 
 import { CarillonError } from '../../../errors.ts'
@@ -18,26 +18,29 @@ import type { MemberView } from '../../../protocols/membership/view.ts'
 import type { LinkWorker } from '../../dispatch/forwarding-link.ts'
 import type { Results } from '../../requests/schedule.ts'
 
-/** Is told once what became of a call, and never inside the call that asked. */
+/** Receives the outcome of a call exactly once, and never synchronously. */
 export interface LinkResponder {
-  /** Of `schedule`: item by item; empty if all were created. */
+  /** Receives one result per scheduled task, or an empty list if all tasks were created. */
   scheduled?(results: Results, copies: number): void
-  /** Of `call`: the answer, as JSON. */
+  /** Receives the JSON response to `call`. */
   answered(json: string): void
   refused(error: CarillonError): void
-  /** The session has ended without an answer. */
+  /** Called if the session ends before the response arrives. */
   lost(): void
 }
 
 export interface LinkLimits {
-  /** Calls without an answer, batches counted once. More: longer bursts; each costs memory until it is answered. */
+  /**
+   * The maximum number of pending calls, where a batch counts as one. A higher value absorbs longer bursts but uses
+   * more memory.
+   */
   readonly callsMax: number
-  /** Of definitions without an answer, bytes. */
+  /** The maximum total size of pending task definitions. */
   readonly bytesMax: number
 }
 
 interface LinkHost {
-  /** Something came in, or has to go out: the turn must be ended. */
+  /** Schedules the end-of-turn flush after a message was received or buffered. */
   requestTurnEnd(): void
   closed(link: PeerLink): void
   failed(error: unknown): void
@@ -45,12 +48,12 @@ interface LinkHost {
 
 interface Pending {
   readonly asker: LinkResponder
-  /** Items of a batch; 0: a call. */
+  /** The number of tasks in a batch, or 0 for any other call. */
   readonly count: number
   readonly bytes: number
 }
 
-/** A frame of a turn that has grown to this is sent at once. */
+/** A frame of this size is sent without waiting for the end of the turn. */
 const FRAME_BYTES = 8 * 1024 * 1024
 
 export class PeerLink {
@@ -90,7 +93,7 @@ export class PeerLink {
     return this.#isOpen
   }
 
-  /** Asks without an answer are as many as may be. */
+  /** Whether the pending calls have reached a limit. */
   get isFull(): boolean {
     return this.#pending.size >= this.#limits.callsMax || this.#pendingBytes >= this.#limits.bytesMax
   }
@@ -99,7 +102,9 @@ export class PeerLink {
     return this.#pending.size
   }
 
-  /** These definitions of one caller, in the bytes in which they came; `mark` is the caller's, `round` as engine/requests/call-order.ts has it. */
+  /**
+   * Forwards one caller's definitions and deduplication mark unchanged. See engine/requests/call-order.ts for `round`.
+   */
   schedule(definitions: readonly Definition[], mark: number, asker: LinkResponder, round = 0): void {
     const out = this.#out
     this.#inRound(round)
@@ -119,7 +124,7 @@ export class PeerLink {
     this.#gathered()
   }
 
-  /** Returns the number of the call. `round`: of one about a task. */
+  /** Sends a call and returns its number. `round` matters only for calls about a task. */
   call(request: CallRequest, asker: LinkResponder, round = this.#round): number {
     this.#inRound(round)
     const call = this.#nextCall++
@@ -128,13 +133,13 @@ export class PeerLink {
     return call
   }
 
-  /** Nobody waits for its answer any more. */
+  /** Cancels a pending call on both nodes. */
   forget(call: number): void {
     if (!this.#isOpen || !this.#take(call)) return
     this.#write(this.#nextCall++, { method: 'forget', call })
   }
 
-  /** Sends what this turn gathered. */
+  /** Sends the messages buffered during this turn. */
   flush(): void {
     if (!this.#isOpen) return
     this.#worker?.takeOutgoing(this.#out)
@@ -187,7 +192,7 @@ export class PeerLink {
       while (reader.remaining > 0 && this.#isOpen) this.#message(reader.u8(), reader)
     } catch (error) {
       if (!(error instanceof CorruptBytes)) return this.#host.failed(error)
-      // Nothing behind it can be trusted.
+      // The rest of the stream cannot be trusted after a malformed message.
       this.close()
     }
     this.#host.requestTurnEnd()
@@ -196,7 +201,7 @@ export class PeerLink {
   #message(type: number, reader: ByteReader): void {
     if (type === MESSAGE.scheduled) this.#scheduled(reader)
     else if (type === MESSAGE.answer) this.#answer(reader)
-    // Events of the other node are for its own clients.
+    // Skip the peer's events, which are meant for its own clients.
     else if (type === MESSAGE.event) reader.utf8(JSON_BYTES_MAX)
     else if (this.#worker?.handleMessage(type, reader) !== true)
       throw new CorruptBytes(`unknown message ${type}`)
@@ -207,7 +212,7 @@ export class PeerLink {
     const { count, copies, results } = readScheduled(reader)
     const pending = this.#pending.get(call)
     if (pending === undefined) return
-    // A call has no items: this is not its answer, however many it tells of.
+    // A count of 0 denotes a plain call, which must never get a batch response.
     if (pending.count !== count || count === 0)
       throw new CorruptBytes(`${count} answers to ${pending.count} tasks`)
     this.#take(call)
@@ -220,7 +225,7 @@ export class PeerLink {
     const text = reader.utf8(JSON_BYTES_MAX)
     const pending = this.#pending.get(call)
     if (pending === undefined) return
-    // All is read before it counts as answered: else nobody would tell who asked that the link is lost.
+    // Validate before removing the pending call, so that a malformed response still reports the call as lost.
     if (pending.count > 0) throw new CorruptBytes('the answer to a batch is none')
     const error = isOk ? undefined : readError(text)
     if (isOk) checkAnswer(text)
@@ -244,17 +249,17 @@ export class PeerLink {
 
 const NOTHING_SPECIAL: Results = Object.freeze([])
 
-/** It goes on as it is to whoever asked, and must not break what reads it there. */
+/** Validates a response, because it is relayed unchanged and must not break the client's parser. */
 function checkAnswer(text: string): void {
   const answer = parseJson(text)
   if (typeof answer !== 'object' || answer === null) throw new CorruptBytes('an answer that is no object')
 }
 
-// --- One question to another node, with a time limit.
+// --- A single request with a timeout
 
 /**
- * The answer, as JSON. Rejects with UNREACHABLE if there is no link, or it does not come in time; with TOO_MANY if the node has too many
- * calls to answer already; or with the node's refusal.
+ * Resolves with the JSON response. Rejects with UNREACHABLE if the link is missing or times out, with TOO_MANY if the
+ * link is full, or with the node's own error.
  */
 export function askLink(
   clock: Clock,
@@ -290,24 +295,26 @@ function silentNode(node: string): CarillonError {
   return new CarillonError('UNREACHABLE', `Node ${node} is not responding.`)
 }
 
-// --- PeerLinks: a link to each member that is connected. One that ends while its node is still there is opened again after a moment; one to
-// a node that is away in the view ends at once, as that node may never answer. A node that is gone and connected leaves the mesh: it still has
-// the past runs of its ranges, which others fetch.
+// --- PeerLinks maintains a link to each connected member
+//
+// A closed link is reopened after a short delay. A link to an `away` member is closed immediately, because that member
+// may never respond. A connected `gone` member is draining, and keeps its link so that other nodes can fetch its run
+// history.
 
 interface PeerLinksParts {
   readonly clock: Clock
   readonly self: string
-  /** A session with that node; undefined: it is not connected. */
+  /** Opens a session, or returns undefined if the node is not connected. */
   readonly open: (node: string) => WorkerChannel | undefined
-  /** Runs handlers for that node. */
+  /** Creates the worker that executes the runs forwarded by a node. */
   readonly workerFor?: ((node: string) => LinkWorker) | undefined
-  /** A link stands, where there was none. */
+  /** Called when a new link opens. */
   readonly opened: (link: PeerLink) => void
   readonly requestTurnEnd: () => void
   readonly failed: (error: unknown) => void
 }
 
-/** How soon a link that ended is opened again, ms. */
+/** The delay before a closed link is reopened. */
 const REOPEN_MS = 200
 
 export class PeerLinks {
@@ -349,7 +356,7 @@ export class PeerLinks {
     for (const node of this.#connected) this.#look(node)
   }
 
-  /** The end of a turn. */
+  /** Flushes all links at the end of a turn. */
   flush(): void {
     for (const link of this.#links.values()) link.flush()
   }

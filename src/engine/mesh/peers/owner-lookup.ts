@@ -1,4 +1,4 @@
-/** The node that is asked about a range, and when it is asked again: the same for calls (forwarder.ts) and for lists (task-listing.ts). */
+/** Decides which node receives a request for a range, and when to retry. Shared by forwarder.ts and task-listing.ts. */
 
 import { EarliestTimer } from '../../../lib/earliest-timer.ts'
 import { type Backoff, backoffMs } from '../../../lib/try-again.ts'
@@ -7,30 +7,30 @@ import type { CallPart } from './forwarded-calls.ts'
 import type { PeerLink } from './links.ts'
 
 export interface AgainOptions {
-  /** Between two tries. Shorter: sooner at the new owner, more questions in vain. */
+  /** The backoff between retries. A shorter backoff finds a new owner sooner but wastes more requests. */
   readonly again: Backoff
 }
 
 export interface AskingParts {
   readonly self: string
-  /** This node may change tasks of the range now. */
+  /** Whether this node currently owns the range. */
   readonly isOpen: (range: number) => boolean
-  /** The node that owns it, as far as is known here; this one, if it is about to. */
+  /** Returns the presumed owner of the range. This may be the local node if it is about to take over. */
   readonly nodeFor: (range: number) => string | undefined
   readonly link: (node: string) => PeerLink | undefined
 }
 
-/** This node, or one that is linked; undefined: nobody can be asked now. */
+/** Returns the range's owner if that is this node or a connected node, and undefined otherwise. */
 export function nodeToAsk({ self, isOpen, nodeFor, link }: AskingParts, range: number): string | undefined {
   if (isOpen(range)) return self
   const node = nodeFor(range)
   return node === undefined || node === self || link(node) === undefined ? undefined : node
 }
 
-/** The same, where a node that refused a call has named another owner: it may know of a newer view. */
+/** Caches the owners named in rejections and prefers them, because the rejecting node may have a newer view. */
 export class NamedOwners {
   readonly #parts: AskingParts
-  /** By range. */
+  /** The redirect target of each range. */
   readonly #named = new Map<number, string>()
 
   constructor(parts: AskingParts) {
@@ -43,40 +43,45 @@ export class NamedOwners {
     return named !== undefined && link(named) !== undefined ? named : nodeToAsk(this.#parts, range)
   }
 
-  /** The node did not take a call, and named this owner. True: another node is to be asked. */
+  /** Records that `node` rejected a call and named `owner` instead. Returns true if there is a redirect to follow. */
   refused(range: number, node: string, owner: string | undefined): boolean {
     if (owner !== undefined && owner !== node) this.#named.set(range, owner)
     else if (this.#named.get(range) === node) this.#named.delete(range)
     return this.#named.has(range)
   }
 
-  /** There is a new view. */
+  /** Drops all redirects after a view change. */
   clear(): void {
     this.#named.clear()
   }
 }
 
-// --- Parts of calls that no node takes now, by range: nobody owns it, its owner is not linked, or a call about it was refused or lost.
-// However many wait, one question tells when they can go on: the owner is asked it now and then, at longer and longer intervals.
+// --- Calls queued for unavailable ranges
+//
+// A range is unavailable if it has no connected owner, or if a call to it was rejected or lost. One probe per range,
+// repeated with backoff, detects when all of its calls can continue.
 
 interface WaitingCallsHost {
-  /** Asks whether a node takes calls about the range now. `told`, if it is called: it does, or why not. */
+  /**
+   * Probes the range's owner. `onResult` receives undefined if the owner accepts calls, or else the reason. It may
+   * never be called.
+   */
   ask(part: CallPart, told: (why: string | undefined) => void): void
   route(part: CallPart): void
 }
 
 interface WaitingRange {
   readonly parts: Set<CallPart>
-  /** The next question, monotonic ms. */
+  /** When the next probe is due, in monotonic ms. */
   at: number
   tries: number
-  /** The last reason. */
+  /** The reason for the last rejection. */
   why: string | undefined
-  /** Its parts go on just now. */
+  /** True while the queued parts are being released. */
   isOpen: boolean
 }
 
-/** Ranges are asked about at multiples of this, ms: so many are together. */
+/** Probe times are rounded up to a multiple of this value, so that probes are batched. */
 const GRID_MS = 10
 
 export class WaitingCalls {
@@ -93,7 +98,7 @@ export class WaitingCalls {
     this.#earliestTimer = new EarliestTimer(clock, () => this.#ask())
   }
 
-  /** New calls about the range have to wait as well. */
+  /** Whether the range is unavailable, so that new calls must be queued too. */
   has(range: number): boolean {
     return this.#ranges.get(range)?.isOpen === false
   }
@@ -122,7 +127,7 @@ export class WaitingCalls {
     if (range?.parts.delete(part) === true && range.parts.size === 0) this.#ranges.delete(part.range)
   }
 
-  /** There may be other owners, or other links. */
+  /** Probes all ranges immediately, after owners or links have changed. */
   retryNow(): void {
     const now = this.#clock.monotonic()
     for (const range of this.#ranges.values()) range.at = now
@@ -159,7 +164,7 @@ export class WaitingCalls {
     for (const part of range.parts) {
       this.remove(part)
       this.#host.route(part)
-      // It has to wait again, and so has the rest.
+      // The part was queued again, so the remaining parts must keep waiting.
       if (!range.isOpen) return
     }
   }

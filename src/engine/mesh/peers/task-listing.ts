@@ -1,11 +1,9 @@
 /**
- * Listing: the tasks of the whole mesh, a page at a time, in the order of (range, id). Each range is told by a node that owns
- * it while it reads; the cursor is a place in that order, and means the same at every node. So a range that moves
- * between two pages, or within one, is gone on with at its next owner behind the last id: nothing that stays as it is can be
- * missed or come twice.
+ * Lists the tasks of the whole mesh in pages, ordered by range and ID. Each range is read from its current owner. The
+ * cursor is valid on every node, so an unchanged task is listed exactly once even if its range moves.
  *
- * A node that is asked for one range tells of all its ranges from there on, as much as still fits: so a page of a mesh with few tasks
- * costs a question to each node, and one of a mesh with many a question to one.
+ * A node fills its response from all of its ranges after the cursor. A page therefore costs one request per node in a
+ * sparse mesh, and a single request in a dense one.
  */
 
 import { CarillonError, isCarillonError, mayPass, PASSING_THERE } from '../../../errors.ts'
@@ -35,24 +33,24 @@ interface ListingParts extends AskingParts {
   readonly ranges: number
   readonly rangeOf: (id: string) => number
   readonly here: (request: TasksRequest) => Promise<CallAnswers['tasks']>
-  /** Which nodes have the tasks of the range, and are away; undefined: none. */
+  /** Describes the range's unreachable replicas for an error message, if there are any. */
   readonly away?: ((range: number) => string | undefined) | undefined
 }
 
-/** The answer of a node. */
+/** A page of tasks from one node. */
 interface Told {
   readonly from: RecordKey
   readonly tasks: readonly TaskView[]
   readonly ranges: ReadonlySet<number>
-  /** So far; undefined: to the end. */
+  /** Where the page ends, or undefined if the node has no more tasks. */
   readonly to: RecordKey | undefined
   readonly bytes: number
 }
 
 const LIMIT_MAX = 1000
-/** A page that has grown to this is short. */
+/** A page is returned early when it reaches this size. */
 const PAGE_BYTES = 8 * 1024 * 1024
-/** A page that has something is not held up longer by a range that nobody owns, ms. */
+/** A page that has made progress waits at most this long for an unavailable range. */
 const SHORT_AFTER_MS = 1000
 
 export class Listing {
@@ -83,7 +81,7 @@ export class Listing {
         failures = 0
         continue
       }
-      // Answers at hand are taken first: else a page that is large at once would be asked for for ever.
+      // Check the size only after using the fetched pages. Otherwise, one large response would be requested forever.
       if (bytes >= PAGE_BYTES && place !== from) return { tasks, after: cursor(place) }
       const node = nodeToAsk(this.#parts, place.range)
       const left = beganAt + callDeadlineMs - clock.monotonic()
@@ -104,7 +102,7 @@ export class Listing {
     return { tasks, after: null }
   }
 
-  /** Takes what was told of the range at hand; returns where it goes on. */
+  /** Appends the page's tasks from the current range, and returns the next position. */
   #take(told: Told, place: RecordKey, max: number, tasks: TaskView[]): RecordKey {
     const { range } = place
     for (const task of told.tasks) {
@@ -115,7 +113,7 @@ export class Listing {
     return told.to?.range === range ? given(told.to) : startOf(range + 1)
   }
 
-  /** Returns an error that passes, and throws any other. */
+  /** Fetches a page from a node. Returns transient errors and throws all others. */
   async #ask(
     node: string,
     filter: TaskFilter,
@@ -135,7 +133,7 @@ export class Listing {
       if (mayPass(error)) return error
       if (node !== self && isCarillonError(error) && PASSING_THERE.has(error.code)) return error
       if (node === self) throw error
-      // Its disk is its own trouble, and so is what it says that can't be read: another node may own the range soon.
+      // A peer's storage failure or malformed response is retryable, because another node may take over the range.
       if (error instanceof CorruptBytes || isCarillonError(error, 'STORE_FAILED'))
         return new CarillonError('UNREACHABLE', `Node ${node} cannot list tasks: ${error.message}`, {
           cause: error,
@@ -145,7 +143,7 @@ export class Listing {
   }
 }
 
-/** The answer of another node may be of any shape. Throws CorruptBytes. */
+/** Validates a node's response. Throws CorruptBytes if it is malformed. */
 function toldOf(answer: CallAnswers['tasks'] | null, from: RecordKey, bytes: number): Told {
   const { tasks, after, ranges } = answer ?? NO_ANSWER
   const isPlain = Array.isArray(tasks) && tasks.every(task => typeof task?.id === 'string')
@@ -173,7 +171,7 @@ function isBefore(a: RecordKey, b: RecordKey): boolean {
   return a.range !== b.range ? a.range < b.range : a.id < b.id
 }
 
-/** Before all of a range. */
+/** Returns the position before the first task of a range. */
 function startOf(range: number): RecordKey {
   return { range, id: '' }
 }

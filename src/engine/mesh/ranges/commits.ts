@@ -1,8 +1,9 @@
 /**
- * Commits: the commit log of a mesh. A position is committed once each of its changes has its copies; `protocols/replication/acknowledgements.ts`
- * counts these, range by range. A caller waits for a bounded time: then its call is answered as written and not confirmed, and to
- * repeat it is safe. Where the mesh has two stores, one that has not confirmed by then counts as down, and the answer says that there
- * is one copy: else it would stop the other.
+ * The commit log of a mesh. A position is committed when enough replicas have confirmed each of its changes
+ * (`protocols/replication/acknowledgements.ts`). After a timeout, the caller gets NOT_DURABLE and can safely retry.
+ *
+ * A mesh of two members instead commits with one copy after the timeout, so that a failed member cannot block the
+ * other.
  */
 
 import { CarillonError } from '../../../errors.ts'
@@ -18,9 +19,15 @@ import type { TaskStore } from '../../store/task-store.ts'
 import { followUpsOf } from './follow-ups.ts'
 
 export interface CommitOptions {
-  /** How long a caller waits for copies, ms. Longer: fewer calls whose fate is unknown, later answers in a cut. */
+  /**
+   * How long a caller waits for replicas, in ms. A higher value leaves fewer outcomes unknown but delays errors during
+   * a partition.
+   */
   readonly patienceMs: number
-  /** How long a cancel or pause waits beyond that for all stores, to be firm, ms. */
+  /**
+   * How much longer a cancel or pause waits for all replicas, in ms. A change that all replicas have confirmed is
+   * called firm.
+   */
   readonly firmMs: number
 }
 
@@ -29,28 +36,28 @@ export interface CommitParts {
   readonly store: TaskStore<LiveRun>
   readonly replication: Pick<Replication, 'acknowledge' | 'together' | 'deliverFollowUps'>
   readonly ownsTask: (task: OwnedTask) => boolean
-  /** How many stores commit a change now: the default of the mesh's size. */
+  /** Returns the default acknowledgement level for the current mesh size. */
   readonly copies: () => RequiredCopies
-  /** `nextAt` may be sooner than it was. */
+  /** Called when `nextAt` may have moved earlier. */
   readonly waits: () => void
   readonly requestTurnEnd: () => void
 }
 
 interface PendingCommit {
   readonly until: number
-  /** Changes that are not confirmed yet. */
+  /** The number of unconfirmed changes. */
   left: number
-  /** Of the change that has least. */
+  /** The lowest replica count among the confirmed changes. */
   copies: number
   readonly ends: Array<() => void>
-  /** `fate`: given if a proposal was discarded. */
+  /** `fate` is set if a proposal was discarded. */
   readonly done: (inTime: boolean, copies: number, fate?: Fate) => void
 }
 
 export class Commits implements CommitLog {
   readonly #options: CommitOptions
   readonly #parts: CommitParts
-  /** In the order in which their time ends; those that wait for all stores apart. */
+  /** Waits for a write quorum, in deadline order. Waits for all replicas have a different timeout and their own set. */
   readonly #calls = new Set<PendingCommit>()
   readonly #firm = new Set<PendingCommit>()
 
@@ -63,7 +70,7 @@ export class Commits implements CommitLog {
     return this.#calls.size + this.#firm.size
   }
 
-  /** When the first has waited long enough; Infinity: none waits. */
+  /** The earliest deadline, or Infinity if nothing is pending. */
   get nextAt(): number {
     let next = Number.POSITIVE_INFINITY
     for (const among of [this.#calls, this.#firm])
@@ -115,7 +122,7 @@ export class Commits implements CommitLog {
   deliverFollowUps(record: LiveRecord, followUps: readonly LiveRecord[]): void {
     const { store, replication, requestTurnEnd } = this.#parts
     this.committed(this.position(record), error => {
-      // Without a commit the owner delivers them later.
+      // If the commit failed, the owner delivers the follow-ups later from its outbox.
       if (error !== undefined) return
       const waiting = followUps
         .flatMap(({ range, id }) => store.stored(range, id) ?? [])
@@ -163,7 +170,7 @@ export class Commits implements CommitLog {
       })
   }
 
-  /** Answers those that have waited long enough. */
+  /** Times out the waits whose deadline has passed. */
   tick(): void {
     const now = this.#parts.clock.monotonic()
     for (const among of [this.#calls, this.#firm]) {

@@ -1,4 +1,7 @@
-/** The follow-ups of this node, as the replication delivers them (protocols/replication/follow-up-delivery.ts): those that wait here, and those that arrive. */
+/**
+ * Connects follow-up delivery (protocols/replication/follow-up-delivery.ts) to this node's outboxes and to task
+ * creation.
+ */
 
 import { isNotice, targetOf } from '../../../model/task/notices.ts'
 import type { FollowUp, FollowUpHost } from '../../../protocols/replication/replica-host.ts'
@@ -16,7 +19,7 @@ export function followUpHost(
   committed: CommitLog['committed'],
   ownsTask: (task: OwnedTask) => boolean,
 ): FollowUpHost {
-  /** Follow-ups that are on their way into a range of this node. */
+  /** The IDs of incoming follow-ups that are not committed yet. */
   const delivering = new Set<string>()
   return {
     outbox: range => followUpsOf([...store.outboxOf(range)], store, ownsTask),
@@ -29,7 +32,7 @@ export function followUpHost(
       store.mesh.afterRead(accepting, position => {
         if (position === undefined) return void delivering.delete(id)
         committed(position, error => {
-          // Without a commit the next delivery asks for it again.
+          // If the commit failed, the sender gets no acknowledgement and retries.
           delivering.delete(id)
           if (error === undefined) done()
         })
@@ -40,8 +43,8 @@ export function followUpHost(
 }
 
 /**
- * Follow-ups that wait in one range, that of their runs, as they are sent to their own. A notice waits for its task, if that is made in the
- * same way: one that came before it would find nothing to cancel.
+ * Converts one range's outbox records into follow-ups for delivery. A notice is held back while its target task is in
+ * the same outbox, because an early cancellation would find nothing to cancel.
  */
 export function followUpsOf(
   all: readonly LiveRecord[],

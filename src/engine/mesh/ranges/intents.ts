@@ -1,8 +1,10 @@
 /**
- * Intents: proposals as staged records, so that a later owner can publish what Raft has committed.
+ * Stores proposals as staged records, called intents, so that a later owner can publish the changes that Raft has
+ * committed.
  *
  * Invariants:
- * - A proposal is published under its original dots, whichever node publishes it. The version vector then rejects a second copy.
+ * - A proposal is published under its original dots, whichever node publishes it. The version vector then rejects a
+ *   second copy.
  * - An intent is dropped only after it was published, or when it can no longer be committed.
  */
 
@@ -45,7 +47,7 @@ export class Intents {
     this.#store = store
   }
 
-  /** Stores a proposal, and returns the records that hold it. `now`: epoch ms. */
+  /** Stores a proposal and returns the records that hold it. `now` is in epoch ms. */
   write(range: number, epoch: number, { actor, n, count, bytes }: Changes, now: number): LiveRecord[] {
     const key = `${epoch}-${this.#store.actors.nameOf(actor)}-${keyPart(n)}-${count}`
     const item =
@@ -56,8 +58,8 @@ export class Intents {
   }
 
   /**
-   * Applies committed changes as if another replica had sent them. Their records must be in memory. `named`: the causes that earlier
-   * changes of the actor have named already.
+   * Applies committed changes as if another replica had sent them. Their records must be in memory. `declaredCauses`
+   * covers the causal dependencies that the actor's earlier changes already listed.
    */
   publish(replica: RangeReplica, { actor, n, bytes }: Changes, named = VersionVector.EMPTY): void {
     const reader = new ByteReader(bytes)
@@ -77,7 +79,10 @@ export class Intents {
     }
   }
 
-  /** True if everything up to the marks is applied. Otherwise publishes the committed intents, as far as they have arrived. */
+  /**
+   * Publishes the committed intents that have arrived. Returns true once the replica has applied everything up to the
+   * commit marks.
+   */
   catchUp(replica: RangeReplica, marks: Marks): boolean {
     const { range } = replica
     if (this.#reading.has(range)) return false

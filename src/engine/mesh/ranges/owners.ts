@@ -1,6 +1,6 @@
 /**
- * Owners: which ranges this node owns. Only the replication writes it, as a range is activated, sealed, or given up
- * (ranges.ts); everything else of the engine asks here, or gets the changes of a turn at its end.
+ * Tracks which ranges this node owns. Only replication changes the ownership (ranges.ts). The rest of the engine
+ * queries it, or collects the changes at the end of each turn.
  */
 
 import { CarillonError } from '../../../errors.ts'
@@ -22,26 +22,26 @@ export interface OwnersParts {
   readonly actors: Pick<Actors, 'nameOf'>
   readonly contact: Pick<QuorumContact, 'hasWriteQuorum' | 'mayBePartitioned' | 'canDiverge'>
   readonly endedStarts: Pick<EndedStarts, 'isLive'>
-  /** Undefined: this store belongs to no mesh yet, and owns nothing. */
+  /** Returns undefined until this node has joined a mesh. */
   readonly replication: () => Replication | undefined
-  /** Undefined as long as there is no mesh. */
+  /** Returns undefined until this node has joined a mesh. */
   readonly strict: () => StrictRanges | undefined
   readonly nodeOf: (store: string) => string | undefined
   readonly lookAtClock: () => void
-  /** The node runs a version that applies strict changes before their commit. */
+  /** Whether the node runs a version that applies strict changes before their commit. */
   readonly isOlder: (node: string) => boolean
   readonly changed: (range: number, owns: boolean) => void
 }
 
-/** The changes of one turn. */
+/** The ownership changes of one turn. */
 export interface OwnershipChanges {
   readonly acquired: readonly number[]
   readonly released: ReadonlySet<number>
-  /** All that this node owns now: the first of them, if they are very many. */
+  /** The ranges that this node now owns, truncated to OWNED_RANGES_MAX. */
   readonly owned: OwnedRanges
 }
 
-/** Longer than it takes to hear who owned the ranges meanwhile. */
+/** Enough time to learn who owned a range while this process was suspended. */
 const DOUBT_MS = 5000
 
 /** Time for this node to detect a partition that has just begun, ms. */
@@ -50,15 +50,15 @@ const DETECTION_MS = 30_000
 export class Owners implements Ownership {
   readonly isShared = true
   readonly #parts: OwnersParts
-  /** An attempt of an unknown node is waited for so long from when its range was acquired, ms. */
+  /** How long after acquiring a range this node waits for an attempt that an unknown process started. */
   readonly #orphanMs: number
-  /** By range: since when this node owns it, monotonic ms; NaN: it does not. */
+  /** When each range was acquired, in monotonic ms, or NaN if this node does not own it. */
   readonly #since: Float64Array
   /** Ranges that were acquired or released in this turn. */
   readonly #changed = new Set<number>()
   readonly #refusals = new Map<string | undefined, CarillonError>()
   #isWaking = false
-  /** By range that was released after a sleep: when it is no longer waited for what the others say, monotonic ms. */
+  /** For each range released after a suspension, the deadline for learning its owner, in monotonic ms. */
   readonly #doubtUntil = new Map<number, number>()
 
   constructor(parts: OwnersParts, orphanMs: number) {
@@ -110,7 +110,7 @@ export class Owners implements Ownership {
     this.#parts.changed(range, this.owns(range))
   }
 
-  /** The changes since the last call; undefined: there are none. */
+  /** Returns the changes since the last call, or undefined if there are none. */
   takeChanges(): OwnershipChanges | undefined {
     if (this.#changed.size === 0) return undefined
     const changed = [...this.#changed]
@@ -130,9 +130,9 @@ export class Owners implements Ownership {
     return { of, ranges }
   }
 
-  // --- where another node owns
+  // --- ranges of other nodes
 
-  /** The node that owns the range, as far as this one knows; this one, if it is about to. */
+  /** Returns the presumed owner of the range. This may be the local node if it is about to take over. */
   nodeFor(range: number): string | undefined {
     const owner = this.#parts.replication()?.owner(range)
     return owner === undefined ? undefined : this.#parts.nodeOf(owner)
@@ -188,7 +188,7 @@ export class Owners implements Ownership {
     else strict.look(task.range, done)
   }
 
-  /** One for each owner: a bulk call may get thousands, and most of what an error costs is its stack. */
+  /** Caches one error per owner, because a bulk call may need thousands and stack traces are expensive. */
   #notOwner(owner: string | undefined): CarillonError {
     let error = this.#refusals.get(owner)
     if (error === undefined) {
@@ -205,7 +205,7 @@ export class Owners implements Ownership {
     return error
   }
 
-  /** Stores may have other nodes from here on. */
+  /** Clears the cached errors, because members may have moved to other nodes. */
   viewChanged(): void {
     this.#refusals.clear()
   }
@@ -232,7 +232,7 @@ export class Owners implements Ownership {
 
   mayRunElsewhere(range: number, actor: number): boolean {
     const { clock, actors, endedStarts } = this.#parts
-    // A copy may tell of an attempt whose start was not written yet: then no actor is named.
+    // A copied record has no actor for an attempt whose start was not journaled yet.
     const known = actor < 0 ? undefined : endedStarts.isLive(actors.nameOf(actor))
     return known ?? clock.monotonic() - (this.#since[range] as number) < this.#orphanMs
   }
@@ -245,25 +245,34 @@ export class Owners implements Ownership {
   }
 }
 
-/** A strict record that was looked up before the present tenure began. It is not the task's draft, so it must not be changed. */
+/**
+ * Whether a strict record was read before the current tenure began. Such a record is not the task's draft and must not
+ * be changed.
+ */
 function isOutdated(task: OwnedTask): boolean {
   return task instanceof TaskRecord && task.tenure?.isOpen !== true
 }
 
-// --- Ended starts: which starts of stores are over. A change names the start that wrote it, and so tells whether an attempt that it began may
-// still run. A start is over when a later one has replaced it, or its store is away.
+// --- Liveness of incarnations
 //
-// Invariant: each start of a member of the view is known, and so are the latest of those that no member has any more. A forgotten
-// start is like one that was never heard of.
+// An incarnation is one process lifetime of a member, identified by a start ID. Each change names the incarnation that
+// wrote it, which shows whether an attempt may still be running. An incarnation has ended if a later one replaced it or
+// its member is not live.
+//
+// Invariant: all current incarnations and the most recent former ones are known. An evicted incarnation counts as
+// unknown.
 
-/** Most starts of the past that are known. More: memory, some 100 bytes each; fewer: attempts of long ago wait for `orphanMs`. */
+/**
+ * The number of former incarnations to remember, at about 100 bytes each. Attempts of older incarnations are retried
+ * only after `orphanMs`.
+ */
 export const PAST_STARTS_MAX = 1000
 
 export class EndedStarts {
   readonly #self: string
-  /** Starts of the members, by the prefix that the actors of a start share; true: its store is live. */
+  /** Whether each current incarnation is live, by the ID prefix that its actors share. */
   #present: ReadonlyMap<string, boolean> = new Map()
-  /** Latest last. */
+  /** Former incarnations, oldest first. */
   readonly #past = new Set<string>()
 
   constructor(self: string) {
@@ -281,7 +290,10 @@ export class EndedStarts {
     }
   }
 
-  /** Undefined: this start was never heard of. An attempt of this process that it does not know of is over. */
+  /**
+   * Returns undefined for an unknown incarnation. Returns false for this process, because a local attempt that the
+   * engine does not track has ended.
+   */
   isLive(startId: string): boolean | undefined {
     const prefix = prefixOf(startId)
     if (prefix === this.#self) return false

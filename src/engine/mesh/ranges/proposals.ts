@@ -22,11 +22,11 @@ import { unstage } from '../../store/staged-records.ts'
 import type { TaskStore } from '../../store/task-store.ts'
 import { type Changes, Intents } from './intents.ts'
 
-/** The engine, as the commit protocol needs it. */
+/** The engine callbacks for a tenure, which is the period in which this node holds a range's epoch. */
 export interface TenureHost {
-  /** The engine has loaded the records that every end of a run needs. */
+  /** Whether the engine has loaded the records that it needs to finish runs. */
   readonly hasStarted: boolean
-  /** Strict work may start in the range. */
+  /** Called when strict runs may start in the range. */
   served(range: number): void
   tenureEnded(range: number): void
 }
@@ -38,7 +38,7 @@ interface ProposalsParts {
   readonly commits: CommitLog
   readonly strict: () => StrictRanges
   readonly host: TenureHost
-  /** A member of the mesh runs a version that cannot publish intents. */
+  /** Whether any member runs a version that cannot publish intents. */
   readonly hasOlderMember: () => boolean
 }
 
@@ -48,7 +48,7 @@ interface OpenTenure {
   readonly intents: Map<Proposal, readonly LiveRecord[]>
   /** Raft has committed the changes below this number. */
   committedBelow: number
-  /** The causes that the published changes have named. */
+  /** The causal dependencies that the published changes have already listed. */
   named: VersionVector
   /** When the range counts as stalled unless a proposal is published, monotonic ms. */
   stallsAt: number
@@ -62,16 +62,19 @@ export class Proposals implements Tenures {
   readonly #tenures = new Map<number, OpenTenure>()
   /** The actors of this process for strict changes. All ranges use them in the same order, which keeps the actor table small. */
   readonly #actors: number[] = []
-  /** By range: the index of its latest actor, and the number of that actor's next change. */
+  /** For each range, the index of its latest actor and the number of that actor's next change. */
   readonly #used = new Map<number, { readonly index: number; nextN: number }>()
   readonly #committed = new Set<OpenTenure>()
   /** Ranges that may have intents of other epochs. */
   readonly #toSweep = new Set<number>()
-  /** By range: marks that were committed as the tenure ended. If the next owner may be an older node, this node publishes them. */
+  /**
+   * For each range, the marks that were committed as its tenure ended. This node publishes them if the next owner may
+   * run an older version.
+   */
   readonly #forOlderOwner = new Map<number, Marks>()
   readonly #timer: EarliestTimer
 
-  /** `patienceMs`: how long a proposal may wait before its range counts as stalled. */
+  /** `stallTimeoutMs` is how long a proposal may wait before its range counts as stalled. */
   constructor(parts: ProposalsParts, patienceMs: number) {
     this.#parts = parts
     this.#patienceMs = patienceMs
@@ -79,7 +82,7 @@ export class Proposals implements Tenures {
     this.#timer = new EarliestTimer(parts.clock, () => this.#findStalled())
   }
 
-  /** A proposal of this node is neither published nor discarded. */
+  /** Whether any proposal is still waiting to be published or discarded. */
   get isBusy(): boolean {
     if (this.#forOlderOwner.size > 0 || this.#parts.store.mesh.drafts.hasFailures) return true
     return [...this.#tenures.values()].some(({ drafts }) => drafts.hasPending)
@@ -133,12 +136,12 @@ export class Proposals implements Tenures {
     if (replication.replica(range)?.takesEnds === true) unstage(store, parts)
   }
 
-  /** A staged record has arrived in the range. */
+  /** Schedules a check for outdated intents after a staged record has arrived. */
   noticeStaged(range: number): void {
     if (this.#tenures.has(range)) this.#toSweep.add(range)
   }
 
-  /** The first part of a turn's end: publishes what is committed. The rest of the turn acts on the result. */
+  /** Publishes committed proposals. Runs first at the end of a turn, so that the later steps see the result. */
   settle(): void {
     const { store, replication, hasOlderMember } = this.#parts
     for (const tenure of this.#committed) {
@@ -153,7 +156,7 @@ export class Proposals implements Tenures {
     store.mesh.drafts.reportFailures()
   }
 
-  /** The last part of a turn's end: proposes the changes of the turn. */
+  /** Proposes the changes of this turn. Runs last at the end of a turn. */
   flush(): void {
     for (const range of this.#toSweep) this.#sweep(range)
     const { touched } = this.#parts.store.mesh.drafts

@@ -30,7 +30,7 @@ export class QuorumContact {
   #replicas = 0
   #needsPeers = false
   #hasLiveQuorum = false
-  /** Monotonic ms. */
+  /** When the last frame from any member arrived, in monotonic ms. */
   #receivedAt: number
   #viewChangedAt = 0
   #rejoinsUntil = 0
@@ -52,7 +52,7 @@ export class QuorumContact {
     this.#hasLiveQuorum = [...view.live()].length >= view.quorum
   }
 
-  /** A frame has arrived from the node, which may be a member or a client. */
+  /** Renews the lease if the frame came from a member and not from a client. */
   received(node: string): void {
     if (this.#memberNodes.has(node)) this.#receivedAt = this.#clock.monotonic()
   }
@@ -63,14 +63,14 @@ export class QuorumContact {
     return this.#hasLiveQuorum && silenceMs < LEASE_PROBES * this.#options.probeMs
   }
 
-  /** A member is unreachable or may have just returned. The member may hold tasks of any range. */
+  /** Whether a member is unreachable or may have just returned. Such a member may hold tasks of any range. */
   get mayBePartitioned(): boolean {
     const view = this.#view
     if (view === undefined || this.#clock.monotonic() - this.#viewChangedAt < REJOIN_MS) return true
     return this.#unreachableCount(view) > 0
   }
 
-  /** Members that are unreachable, or have just returned, may belong to replica sets that are unknown here. */
+  /** Whether unreachable or recently returned members may have formed replica sets that this node does not know. */
   get mayHaveSecondQuorum(): boolean {
     return this.#missesOtherSide() || this.#clock.monotonic() < this.#rejoinsUntil
   }

@@ -1,7 +1,6 @@
 /**
- * Ranges: what this node keeps of the mesh's tasks. It puts the replication over the store and the network once this store belongs
- * to a mesh, gives it its views and its time, and hands ranges over before the node goes. `owners.ts` says which ranges this node owns,
- * `commits.ts` when a change is committed.
+ * Connects replication to this node's store, network, membership views and timers once the node has joined a mesh. It
+ * also hands ranges over at shutdown. `owners.ts` tracks ownership, and `commits.ts` tracks commits.
  */
 
 import { CarillonError } from '../../../errors.ts'
@@ -41,7 +40,7 @@ import { Transport } from './transport.ts'
 
 export interface RangesOptions extends CommitOptions {
   readonly replication: ReplicationOptions
-  /** An attempt of an unknown node is waited for so long from when its range was acquired, ms. */
+  /** How long after acquiring a range this node waits for an attempt that an unknown process started. */
   readonly orphanMs: number
   readonly epochs: EpochServiceOptions
 }
@@ -55,22 +54,22 @@ interface RangesParts {
   readonly strictRuns: StrictRuns
   readonly scheduleCalls: ScheduleCalls
   readonly events: Events
-  /** Synced changes of this store survive the loss of its process. */
+  /** Whether synced changes survive a process crash. */
   readonly durable: boolean
   /** The probe interval of the failure detector. */
   readonly probeMs: number
   readonly meshId: () => string | undefined
-  /** The stores by which the mesh was founded. */
+  /** Returns the members that bootstrapped the mesh. */
   readonly founders: () => readonly string[]
-  /** A node has given a sign of life; returns the store that speaks from there. */
+  /** Records that a node is alive, and returns its member ID. */
   readonly heard: (node: string) => string | undefined
   readonly exchangeViews: (store: string) => void
   readonly lacks: (node: string, capability: Capability) => boolean
   readonly lookAtClock: () => void
   readonly askForVoters: () => void
-  /** This node's clock can be relied on, and living members do not shut it out. */
+  /** Whether runs may start. The clock must have been compared, and the live members must not reject this node. */
   readonly mayBegin: () => boolean
-  /** The store has left the mesh, or was forgotten. */
+  /** Whether the member has left the mesh or was removed. */
   readonly isRemoved: (store: string) => boolean
   readonly requestTurnEnd: () => void
   readonly failed: (error: unknown) => void
@@ -96,7 +95,7 @@ export class Ranges {
   #strict: StrictRanges | undefined
   #proposals: Proposals | undefined
   #view: MemberView | undefined
-  /** By store of the view: each message asks. */
+  /** The node of each member, cached because every message needs this lookup. */
   #nodes: ReadonlyMap<string, string> = new Map()
   /** Nodes known to run Raft. Version 0.1.0 closes the connection on a Raft message, before it can receive its rejection. */
   readonly #inGroup = new Set<string>()
@@ -151,7 +150,7 @@ export class Ranges {
     this.#earliestTimer = new EarliestTimer(clock, () => this.#tick())
   }
 
-  /** Undefined: this store belongs to no mesh yet, so that nothing is written. */
+  /** Undefined until this node has joined a mesh. No tasks are written before then. */
   get replication(): Replication | undefined {
     return this.#replication
   }
@@ -162,7 +161,7 @@ export class Ranges {
 
   // --- the mesh
 
-  /** `quorum` is Infinity for a store that belongs to no mesh. */
+  /** `quorum` is Infinity until this node has joined a mesh. */
   viewChanged(view: MemberView, placement: Placement, quorum: number, isFounder: boolean): void {
     const { clock, requestTurnEnd } = this.#parts
     this.#view = view
@@ -200,7 +199,7 @@ export class Ranges {
       ),
       acquire: range => owners.acquire(range),
       release: range => {
-        // While this node still owns the range: it writes the last that it knows of its runs.
+        // Journal the in-memory state of the runs while this node still owns the range.
         takeover.release(range)
         owners.release(range)
         strict.released(range)
@@ -215,7 +214,7 @@ export class Ranges {
       firstNumber: Math.floor(random.float() * 0x7fff_ffff),
       states,
       withRecords,
-      // A founder that has anything since is like any other store.
+      // A bootstrap member that already has data is treated like any other member.
       durable: this.#parts.durable,
       isFounder: isFounder && states.size === 0 && withRecords.size === 0,
     })
@@ -295,7 +294,7 @@ export class Ranges {
     return this.#strict?.waitsForVoters === true
   }
 
-  /** What the node has said of the group; undefined: its version knows none. */
+  /** Records the Raft voters that a node reported. `known` is undefined if the node's version has no Raft. */
   toldVoters(node: string, known: KnownVoters | null | undefined): void {
     if (known) this.#epochs?.group.learn(known)
     this.#setInGroup(node, known !== undefined)
@@ -314,7 +313,7 @@ export class Ranges {
     this.#epochs?.receive(from, bytes)
   }
 
-  /** A store that is gone has no part in the group any more, though it may come back. */
+  /** Returns the candidates for the Raft group. Members are excluded while they are `gone`. */
   #groupStores(): readonly GroupStore[] {
     const self = this.#parts.network.self
     const there = this.#view?.stores.filter(({ state }) => state !== 'gone') ?? []
@@ -324,7 +323,7 @@ export class Ranges {
     }))
   }
 
-  /** Nodes of voters that are away, if the others are too few. */
+  /** Returns the unreachable voters if the Raft group has lost its quorum. */
   #missed(): readonly string[] {
     return this.#epochs?.group.missed?.away.map(id => this.#nodeOf(id)) ?? []
   }
@@ -333,7 +332,7 @@ export class Ranges {
     return this.#nodes.get(id) ?? id
   }
 
-  /** Null: nobody in the mesh has had strict tasks, as far as is known here. */
+  /** Returns the Raft status, or null if the mesh is not known to have used strict tasks. */
   strictView(): StrictView | null {
     const group = this.#epochs?.group
     if (group === undefined || (!group.isUsed && this.#strict?.isInUse !== true)) return null
@@ -345,7 +344,7 @@ export class Ranges {
     }
   }
 
-  /** This store decides about strict tasks from now on; returns the nodes that did. */
+  /** Recreates the Raft group on this member after a loss of quorum. Returns the unreachable former voters. */
   async recover(): Promise<readonly string[]> {
     const group = this.#epochs?.group
     const { away = [], left = [] } = group?.missed ?? {}
@@ -372,7 +371,7 @@ export class Ranges {
     this.#parts.requestTurnEnd()
   }
 
-  /** The end of a turn: what is new goes out while it is synced. */
+  /** Sends the turn's changes to the replicas, in parallel with the local sync. */
   flush(): void {
     this.#proposals?.flush()
     this.#replication?.flush()
@@ -380,7 +379,7 @@ export class Ranges {
     this.transport.flush()
   }
 
-  /** The next look is when something is due, and each second. */
+  /** Schedules the next tick for the earliest deadline, and at most a second ahead. */
   #arm(): void {
     if (this.#isStopped) return
     const { clock, takeover } = this.#parts
@@ -410,14 +409,16 @@ export class Ranges {
     this.#arm()
   }
 
-  /** Hands over what this node owns, so that the next owners go on at once; gives up after a while. */
+  /**
+   * Hands over all owned ranges, so that the next owners need not wait for failure detection. Gives up after `limitMs`.
+   */
   handOver(limitMs: number): Promise<void> {
     return this.#until(limitMs, () => this.#replication?.handOver() !== true)
   }
 
   /**
-   * Waits until what was written here is on as many disks as it takes; gives up after a while. Nothing is started here: what
-   * could not be handed over is offered again.
+   * Waits at shutdown until local writes have reached a write quorum, with a timeout. Ranges that were not handed over
+   * are offered again, because this node starts no more runs.
    */
   async keep(limitMs: number): Promise<void> {
     const isDecided = (): boolean => this.#proposals?.isBusy !== true && !this.#parts.strictRuns.inbox.isBusy
@@ -445,31 +446,31 @@ export class Ranges {
     this.#earliestTimer.cancel()
   }
 
-  /** The clock is wrong, or right again: while it is wrong other nodes own these ranges. */
+  /** Gives up ownership while the local clock is wrong, or becomes eligible again. */
   stepDown(isAside: boolean): void {
     this.#isAside = isAside
     this.#replication?.stepDown(isAside)
     this.#parts.requestTurnEnd()
   }
 
-  // --- to look at
+  // --- status
 
-  /** Undefined: this store has nothing of the range, and is not in its list. */
+  /** Returns undefined if this member is not a replica of the range and has none of its data. */
   replica(range: number): RangeReplica | undefined {
     return this.#replication?.replica(range)
   }
 
-  /** Ranges of which this store has anything. */
+  /** The number of ranges for which this member stores data. */
   get holding(): number {
     return this.#sum(({ holds }) => (holds ? 1 : 0))
   }
 
-  /** Copies of ranges that come here, or go out from here. */
+  /** The number of incoming and outgoing range copies in progress. */
   get copying(): number {
     return this.#sum(({ activeCopies }) => activeCopies.underWay)
   }
 
-  /** Ranges that still lack changes from before this node started. */
+  /** The number of ranges that still lack changes from before this node started. */
   get behind(): number {
     return this.#replication === undefined ? 0 : this.#catchUp.rangesBehind(this.#replication.replicas())
   }
@@ -480,13 +481,13 @@ export class Ranges {
     return sum
   }
 
-  /** `unsure`: ranges that this node acquired without having heard enough others. */
+  /** `acting` counts the owned ranges. `unsure` counts those acquired without responses from enough replicas. */
   status(): { readonly acting: number; readonly unsure: number; readonly waiting: number } {
     const unsure = this.#sum(replica => (replica.unsure && this.owners.owns(replica.range) ? 1 : 0))
     return { acting: this.owners.count, unsure, waiting: this.#commits?.waiting ?? 0 }
   }
 
-  /** Attempts of other nodes that may turn out to be lost. */
+  /** The number of attempts on other nodes that this node monitors for loss. */
   get watched(): number {
     return this.#parts.takeover.watched
   }
@@ -497,23 +498,23 @@ export class Ranges {
   }
 }
 
-// --- The view of the mesh as the replication asks for it: the list of each range, the live stores, and since when others are gone.
+// --- Adapting the membership view for replication
 
 /**
- * Since when stores are gone, as far as this process has seen it. Removed stores are gone for ever, and so are stores whose node lives
- * with another store: they have no process that could tell what they had. Membership has the same rule for stores that are away and
- * not gone yet (protocols/membership/members.ts).
+ * Tracks when this process first saw each member as `gone`. A member that cannot return gets time 0. This applies if it
+ * was removed or if its node now runs a different member. Membership has the same rule for `away` members
+ * (protocols/membership/members.ts).
  */
 export class GoneSince {
   readonly #since = new Map<string, number>()
   readonly #isRemoved: (store: string) => boolean
 
-  /** `isRemoved`: a store may also be missing in the roster because this node has not heard of it yet. */
+  /** `isRemoved` is needed because a member that is missing from the roster may simply be unknown so far. */
   constructor(isRemoved: (store: string) => boolean) {
     this.#isRemoved = isRemoved
   }
 
-  /** `now`: epoch ms. */
+  /** `now` is in epoch ms. */
   update({ stores }: MemberView, now: number): void {
     const live = new Set(stores.filter(({ state }) => state === 'live').map(({ node }) => node))
     for (const { store, node, state } of stores) {
@@ -523,7 +524,7 @@ export class GoneSince {
     }
   }
 
-  /** Epoch ms; undefined: the store is not gone. */
+  /** Returns the time in epoch ms, or undefined if the member is not `gone`. */
   of(store: string): number | undefined {
     return this.#isRemoved(store) ? 0 : this.#since.get(store)
   }
@@ -555,27 +556,31 @@ function replicationView(
     },
     roster: () => roster,
     isLive: store => live.has(store),
-    // Asked of this store alone: it refutes whatever others say of it, so that this is its own word.
+    // Only called for the local member. It refutes all suspicions, so any state other than `live` is its own
+    // withdrawal.
     hasWithdrawn: store => view.stores.some(each => each.store === store && each.state !== 'live'),
     live: () => live,
     goneSince: store => gone.of(store),
   }
 }
 
-// --- One range as one store has it, for the judges of the simulator.
+// --- Inspecting a replica, for the simulator's checkers
 
 export interface RangeInspection {
   readonly owns: boolean
   readonly isListed: boolean
-  /** Live records by id; the texts are equal on all stores that have the same. */
+  /** The active records by ID, in a canonical form that can be compared between replicas. */
   readonly records: ReadonlyMap<string, string>
-  /** Tasks with a run that waits for its turn after a lost attempt, or in quarantine: the owner writes nothing of that until it begins. */
+  /**
+   * Tasks with a run that is queued after a lost attempt or in quarantine. The owner does not journal this state until
+   * the run starts.
+   */
   readonly waiting: ReadonlySet<string>
 }
 
 const PAGE = 500
 
-/** `list`: the stores that keep the range. */
+/** `list` is the range's replica set. */
 async function inspected(
   store: TaskStore<LiveRun>,
   range: number,
@@ -589,7 +594,7 @@ async function inspected(
     for (const { id, ended } of heads) {
       after = id
       const record = ended ? undefined : store.stored(range, id)
-      // Without ended runs: each store forgets them at its own time, once it knows that all have them.
+      // Finished runs are left out, because each replica prunes them at a different time.
       if (record === undefined) continue
       records.set(id, store.mesh.canonical(record, true))
       if (owns && record.runs.some(waitsForTurn)) waiting.add(id)
@@ -599,7 +604,7 @@ async function inspected(
   return { owns, isListed: list.includes(store.identity.meta.store), records, waiting }
 }
 
-/** A run in quarantine may count no attempt: it was only due at a node that died. */
+/** A quarantined run may have no attempts, if it was merely due on a node that died. */
 function waitsForTurn({ state, attempt, precaution }: LiveRun): boolean {
   return state === 'queued' && (attempt > 0 || precaution === 'alone')
 }

@@ -1,7 +1,7 @@
 /**
- * Transport: messages of the replication between stores, over the planes `replication` and `bulk` of the network. The messages of a
- * turn for one peer share frames. Without credit the frames of a plane wait until it drains, up to a bound; beyond that, and without
- * a connection, messages are dropped, since the replication sends again.
+ * Sends replication messages over the network's `replication` and `bulk` channels. One turn's messages for a peer share
+ * frames. Frames are buffered under backpressure. Messages are dropped if the buffer is full or the peer is
+ * disconnected, because replication retransmits them.
  */
 
 import { CorruptBytes } from '../../../lib/bytes.ts'
@@ -10,20 +10,22 @@ import { FrameReader, FrameWriter, isBulk } from '../../../protocols/replication
 import type { ReplicationMessage } from '../../../protocols/replication/messages.ts'
 import type { ActorNames } from '../../../protocols/replication/state-codec.ts'
 
-/** The planes of the replication. */
 type Ordered = 'replication' | 'bulk'
 
 export interface TransportHost {
-  /** 32 hex digits; undefined before the mesh. */
+  /** Returns the mesh ID as 32 hex digits, or undefined before this node has joined. */
   meshId(): string | undefined
-  /** The node of a store that belongs to the mesh. */
+  /** Returns the node that runs a member. */
   nodeOf(store: string): string | undefined
-  /** The node has given a sign of life. Returns the store of the mesh that speaks from there; undefined: none is known. */
+  /** Records that a node is alive, and returns its member ID if known. */
   heard(node: string): string | undefined
   received(store: string, message: ReplicationMessage): void
 }
 
-/** Bytes that wait on one plane to one peer. More: longer bursts, more memory when a peer is slow. */
+/**
+ * The send buffer limit per peer and channel. A higher value absorbs longer bursts but uses more memory when a peer is
+ * slow.
+ */
 const WAITING_BYTES_MAX = 16 * 1024 * 1024
 
 class PlaneQueue {
@@ -49,11 +51,11 @@ export class Transport {
   readonly #network: Network
   readonly #names: ActorNames
   readonly #host: TransportHost
-  /** By node, from the first message of a connection to its end. */
+  /** The queues of each node. They are created on first use and dropped with the connection. */
   readonly #peers = new Map<string, PeerQueues>()
   readonly #connected = new Set<string>()
   readonly #touched = new Map<PlaneQueue, string>()
-  /** Messages that were not sent, as too many bytes waited. */
+  /** The number of messages dropped because a send buffer was full. */
   dropped = 0
 
   constructor(network: Network, names: ActorNames, host: TransportHost) {
@@ -90,7 +92,7 @@ export class Transport {
     this.#touched.set(queue, node)
   }
 
-  /** Sends what was gathered. */
+  /** Sends the buffered messages. */
   flush(): void {
     for (const [queue, node] of this.#touched) {
       for (const frame of queue.writer.take()) {
@@ -116,7 +118,7 @@ export class Transport {
       messages = peer[plane].reader.read(frame)
     } catch (error) {
       if (!(error instanceof CorruptBytes)) throw error
-      // The frames after it can't be read either: a new connection begins anew.
+      // Later frames depend on this frame, so reconnect to reset the decoder.
       this.#network.disconnect(node)
       return
     }

@@ -88,7 +88,9 @@ function dstReason(schedule: Schedule, at: number): Reason | undefined {
       }
 }
 
-/** Of a held run its hold says that. */
+/**
+ * Lists completed steps that the handler no longer calls. A blocked run already reports these steps in its own reason.
+ */
 export function unaskedReason(view: RunView | null): Reason[] {
   const names = (view?.held === undefined ? (view?.steps ?? []) : []).flatMap(step =>
     step.unasked === true ? step.name : [],

@@ -8,7 +8,7 @@ import type { AttemptView, Reason } from '../../../model/task/views.ts'
 import type { PastRun } from '../../store/history/past-run.ts'
 import { type Facts, type Finding, found, whereText } from './finding.ts'
 
-/** `returned`: the first attempt that was cut short by a close. */
+/** `returned` is the first attempt that a shutdown interrupted, if any. */
 export function explainEndedRun(
   { ended }: PastRun,
   attempts: readonly AttemptView[],
@@ -67,7 +67,7 @@ export function explainEndedRun(
   }
 }
 
-/** Its node closed under it: it uses up none of the attempts, and the next one has its number. */
+/** Explains an attempt that a shutdown interrupted. It does not count, so the next attempt reuses its number. */
 export function returnedReason({ startedAt, endedAt, ...where }: AttemptView, nameOf: NodeNamer): Reason {
   return {
     code: 'attempt-returned',
@@ -81,7 +81,7 @@ function lateReason(
   { policy, madeAt }: Definition,
 ): Reason | undefined {
   const [first] = entered
-  // Nobody knows when its first attempt began, if that is not noted.
+  // Lateness is unknown if the first attempt was not recorded.
   if (run.attempt > 1 && first?.attempt !== 1) return undefined
   const startedAt = first?.startedAt ?? run.startedAt
   const lateMs = startedAt - Math.max(run.instant, madeAt)
@@ -93,7 +93,7 @@ function lateReason(
   }
 }
 
-/** Instants that were passed over: in a pause, by the misfire policy, by a calendar or by hand. */
+/** Explains occurrences that were skipped by a pause, the misfire policy, a calendar or an operator. */
 export function explainSkipped({ run }: PastRun['ended']): Finding {
   const { code = run.state === 'skipped' ? 'paused' : 'misfire' } = jsonOf(run.body)
   return found('did-not-run', String(code), messageOf(run.body) ?? '')
@@ -103,7 +103,7 @@ function missedText({ policy }: Definition): string {
   return `No node could start the run within ${exactLength(policy.misfire.afterMs)} of its scheduled time, or before the next occurrence. The misfire policy is "${policy.misfire.kind}".`
 }
 
-/** The error of the last attempt is that of the run. */
+/** Adds the run's error to its last attempt, if the attempt has no error of its own. */
 export function withError(attempt: AttemptView, ended: PastRun | undefined): AttemptView {
   const { run } = ended?.ended ?? {}
   const isLast = run !== undefined && run.state !== 'completed' && run.attempt === attempt.attempt

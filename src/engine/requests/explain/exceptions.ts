@@ -1,4 +1,4 @@
-/** What calendars and skips have to do with an instant: by the calendars as they are now. */
+/** Explains how calendars and skips affect an occurrence. It uses the current calendars, even for past times. */
 
 import { iso } from '../../../lib/text.ts'
 import { missingCalendar } from '../../../model/task/schedule/calendars/names.ts'
@@ -8,10 +8,10 @@ import type { Reason, Verdict } from '../../../model/task/views.ts'
 import { doneUpTo } from '../../runs/exceptions.ts'
 import type { Facts } from './finding.ts'
 
-/** Own instants that are tried as the one that was moved. */
+/** The maximum number of occurrences searched for the original time of a moved occurrence. */
 const TRIED_MAX = 500
 
-/** The task waits for a calendar. */
+/** Returns a reason if the task is waiting for a calendar. */
 export function missingReason({ definition, exceptions }: Facts): Reason | undefined {
   if (!definition.hasExtendedSchedule || exceptions.of(definition) !== undefined) return undefined
   const known = exceptions.calendars.known()
@@ -23,7 +23,7 @@ export function missingReason({ definition, exceptions }: Facts): Reason | undef
   return { code: 'no-calendar', text }
 }
 
-/** The time is closed, or skipped. */
+/** Returns a reason if a calendar or a skip excludes the time. */
 export function leftOutReason({ at, definition, exceptions }: Facts): Reason | undefined {
   const made = definition.hasExtendedSchedule ? exceptions.of(definition) : undefined
   const against = made?.against(at)
@@ -46,7 +46,7 @@ export function leftOutReason({ at, definition, exceptions }: Facts): Reason | u
   }
 }
 
-/** What goes with a finding: where an instant comes from, and what one waits for. */
+/** Returns additional reasons if a calendar moved the occurrence or is delaying its catch-up run. */
 export function exceptionReasons(
   asked: Facts,
   finding: { readonly verdict: Verdict; readonly reasons: readonly Reason[] },

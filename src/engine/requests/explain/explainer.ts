@@ -42,17 +42,17 @@ interface ExplainerParts {
   readonly status: () => StatusView
   readonly exceptions: TaskExceptions
   readonly isServed: (name: string) => boolean
-  /** What a limit holds such runs back for. */
+  /** Describes the limit that blocks runs of this handler and tenant, if there is one. */
   readonly waitsFor: (name: string, tenant: string | undefined) => string | undefined
   readonly before: (record: LiveRecord) => string | undefined
   readonly freeze: Pick<FreezeCalls, 'view' | 'latest' | 'waitsForWord'>
   readonly hanging: () => Promise<readonly HangingRun[]>
-  /** Of a task with `when`. */
+  /** Explains which dependencies a `when` task is waiting for. */
   readonly waitReasons: (id: string, all: readonly string[]) => Promise<readonly Reason[]>
 }
 
 const PAST_MAX = 1000
-/** A node that takes a task over begins its run later than this. */
+/** A run that started within this delay cannot have involved a takeover. */
 const TAKEOVER_MS = 1000
 const NOT_ALL_YET: Reason = {
   code: 'not-all-yet',
@@ -61,7 +61,7 @@ const NOT_ALL_YET: Reason = {
 
 export class Explainer {
   readonly #parts: ExplainerParts
-  /** By handler: since when runs wait, and no worker has it. */
+  /** For each handler without a worker, the time since which its runs have been waiting. */
   readonly #missing = new Map<string, number>()
 
   constructor(parts: ExplainerParts) {
@@ -75,7 +75,7 @@ export class Explainer {
     else if (!this.#missing.has(event.name)) this.#missing.set(event.name, this.#parts.now())
   }
 
-  /** Rejects with NOT_FOUND if nothing is known of the task. */
+  /** Rejects with NOT_FOUND if the task has neither a record nor any history. */
   async explain(id: string, given: number | undefined): Promise<Explanation> {
     const { store, history, now } = this.#parts
     const named = parseRunId(id)
@@ -83,7 +83,7 @@ export class Explainer {
     const [stored] = await store.loadStored([taskId])
     const record = stored && store.visible(stored)
     const all = await history.pastOf(taskId, PAST_MAX)
-    // The id may have been made again since: a run id names a run of one life, and its task as it was then.
+    // The task may have been recreated. A run ID selects the generation and definition that the run belonged to.
     const meant =
       named === undefined || given !== undefined
         ? undefined
@@ -105,7 +105,7 @@ export class Explainer {
       record?.definition.hasExtendedSchedule === true
         ? exceptions.nextRunAt(record)
         : (record?.nextAt ?? NEVER)
-    // In a freeze the question is about what waits.
+    // During a freeze, explain the blocked occurrence by default.
     const { freeze } = this.#parts
     const isHeld = (freeze.view !== undefined || freeze.waitsForWord) && record?.hasOpenRun === false
     const heldAt = !isHeld
@@ -133,7 +133,7 @@ export class Explainer {
       noWorkerReason: name => this.#noWorkerReason(name),
     }
     const open = record?.runs.find(run => run.instant === at && !isRunEnd(run.state))
-    // In a cut one half may have missed what the other has run.
+    // During a partition, one side may have missed an occurrence that the other side ran.
     const ends = past.filter(({ ended: { run } }) => run.instant === at && run.attempt + run.endedAt > 0)
     const ended =
       ends.find(({ ended }) => ended.run.state === 'completed') ?? unlessCompleted(meant ?? ends[0], all)
@@ -188,7 +188,7 @@ export class Explainer {
     }
   }
 
-  /** A task with `when` between its runs. */
+  /** Explains a `when` task that has no open run. */
   async #ofWait(record: LiveRecord, awaited: readonly string[]): Promise<Explanation> {
     const { store, now, waitReasons } = this.#parts
     const { id, definition, paused } = record
@@ -244,7 +244,7 @@ export class Explainer {
     ]
   }
 
-  /** A run of the task hangs: what it is about waits for that, or was left out. */
+  /** Returns a reason if the occurrence's run is hanging, or if an earlier hanging run blocks it. */
   async #hangs(id: string, at: number): Promise<Reason[]> {
     const found = (await this.#parts.hanging()).find(({ task }) => task === id)
     const isOfIt = found !== undefined && (at >= found.startedAt || found.run.endsWith(`@${at}`))
@@ -254,7 +254,10 @@ export class Explainer {
     return [{ code: 'hanging', text }]
   }
 
-  /** Nobody has seen it: the node that wrote the end of a run had it from its instant on, if nothing went wrong. */
+  /**
+   * Infers the owner when none was recorded. If the first attempt started on time, the node that finished the run was
+   * the owner.
+   */
   #likelyOwner(ended: PastRun | undefined): string | undefined {
     if (ended === undefined) return undefined
     const { attempt, startedAt, instant } = ended.ended.run
@@ -292,7 +295,7 @@ function runIdOfPast({ taskId, life, firstLife, run }: PastRun['ended']): string
   return runIdOf(taskId, life, firstLife, run.instant)
 }
 
-/** The instant that a question without one means: what is under way, else the latest, else the next. */
+/** Picks the occurrence to explain by default: the open run, or else the latest run, or else the next occurrence. */
 function defaultInstant(
   record: LiveRecord | undefined,
   { schedule }: Definition,

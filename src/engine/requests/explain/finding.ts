@@ -7,7 +7,7 @@ import type { TaskExceptions } from '../../runs/exceptions.ts'
 import type { LiveRecord } from '../../runs/live-run.ts'
 import type { PastRun } from '../../store/history/past-run.ts'
 
-/** What is known of a task, and of the run of the instant in question. */
+/** The data about a task that is needed to explain its occurrence at time `at`. */
 export interface Facts {
   readonly id: string
   readonly at: number
@@ -17,7 +17,7 @@ export interface Facts {
   readonly past: readonly PastRun[]
   readonly nameOf: NodeNamer
   readonly exceptions: TaskExceptions
-  /** Undefined: a worker has the handler. */
+  /** Returns undefined if a worker has the handler. */
   readonly noWorkerReason: (handler: string) => Reason | undefined
 }
 
@@ -30,7 +30,7 @@ export function found(verdict: Verdict, code: string, text: string): Finding {
   return { verdict, reasons: [{ code, text }] }
 }
 
-/** A node that is alone has no name by which anybody calls it. */
+/** Describes where an attempt ran. A standalone node has no meaningful name, so only its worker is named. */
 export function whereText(
   { node, worker }: { readonly node: string; readonly worker: string },
   nameOf: NodeNamer,
@@ -39,7 +39,7 @@ export function whereText(
   return `node ${nameOf(node, worker)}${worker === '' ? '' : ` (${worker})`}`
 }
 
-/** The clock of versions counts microseconds. */
+/** Returns when the task was last paused or resumed, in epoch ms. Version timestamps are in microseconds. */
 export function pauseChangedAt(record: LiveRecord | undefined): number | undefined {
   const hlc = record?.pausedVersion?.hlc
   return hlc === undefined ? undefined : hlc / 1000

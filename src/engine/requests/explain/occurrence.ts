@@ -73,7 +73,7 @@ export function explainPastOccurrence(facts: Facts): Finding {
   )
 }
 
-/** Undefined: the schedule has that instant. */
+/** Explains why the schedule has no occurrence at the time. Returns undefined if it has one. */
 function notAnInstant(facts: Facts): Reason | undefined {
   const { at, definition, past, record } = facts
   const { schedule } = definition
@@ -103,7 +103,7 @@ function notAnInstant(facts: Facts): Reason | undefined {
   }
 }
 
-/** How many runs are left when the instant comes. */
+/** Returns how many runs `max` will still allow at the requested time. */
 function runsLeft(facts: Facts): number {
   const { at, definition, record, exceptions } = facts
   const { schedule } = definition
@@ -121,7 +121,7 @@ function runsLeft(facts: Facts): number {
   return count
 }
 
-/** With its calendars and skips. */
+/** Returns the task's recurrence with its calendars and skips applied. */
 function instantsOf({ id, definition, record, exceptions }: Facts, schedule: RecurringSchedule): Recurrence {
   if (!definition.hasExtendedSchedule) return recurrenceOf(schedule, id)
   if (record?.definition === definition) return exceptions.recurrence(record)

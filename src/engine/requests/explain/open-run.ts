@@ -11,7 +11,7 @@ import { type Facts, type Finding, found, pausedText, whereText } from './findin
 
 interface OpenRunParts {
   readonly store: Pick<TaskStore<LiveRun>, 'node'>
-  /** What a limit holds such runs back for. */
+  /** Describes the limit that blocks runs of this handler and tenant, if there is one. */
   readonly waitsFor: (name: string, tenant: string | undefined) => string | undefined
 }
 

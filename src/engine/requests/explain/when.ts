@@ -1,4 +1,7 @@
-/** Explains what a task with `when` waits for. Its owner knows which completions it has; how the other tasks stand it asks their owners. */
+/**
+ * Explains what a `when` task is waiting for. Its owner knows which dependencies have completed, and queries the owners
+ * of the rest.
+ */
 
 import { isCarillonError } from '../../../errors.ts'
 import { iso } from '../../../lib/text.ts'
@@ -9,14 +12,14 @@ import type { Clock } from '../../../ports/clock.ts'
 export interface OtherTasks {
   readonly clock: Pick<Clock, 'setTimer'>
   task(id: string): Promise<TaskView | null>
-  /** Rejects with NOT_FOUND if nothing is known of the task. */
+  /** Rejects with NOT_FOUND for an unknown task. */
   runs(id: string): Promise<readonly RunView[]>
 }
 
-/** An owner that is away does not hold up the answer for longer, ms. */
+/** Limits how long an unreachable owner can delay the explanation. */
 const PATIENCE_MS = 2000
 
-/** `missing`: those of `all` that have not completed. */
+/** `all` lists the dependencies, and `missing` lists those that have not completed. */
 export async function waitReasons(
   id: string,
   all: readonly string[],
@@ -37,7 +40,7 @@ export async function waitReasons(
   ])
   return [
     { code: 'when', text },
-    // Two calls at the same moment may have made it.
+    // Concurrent `schedule()` calls can create a cycle that neither call detects.
     ...(circle === undefined
       ? []
       : [
@@ -84,14 +87,14 @@ async function reasonOf(id: string, others: OtherTasks): Promise<Reason> {
   )
 }
 
-/** '': nothing comes. */
+/** Describes a task's next run, or returns an empty string if there is none. */
 function nextText({ id, state, nextAt, waitsFor = [] }: TaskView): string {
   if (state === 'paused') return 'is paused'
   if (waitsFor.length > 0) return `waits for ${idsText(waitsFor)}. See \`carillon explain ${id}\``
   return nextAt === null ? '' : `is due at ${iso(nextAt)}`
 }
 
-/** Undefined: no answer came. */
+/** Resolves with undefined if the query fails or times out. */
 function inTime<T>({ clock }: OtherTasks, answer: Promise<T>): Promise<T | undefined> {
   return new Promise(resolve => {
     const timer = clock.setTimer(PATIENCE_MS, () => resolve(undefined))

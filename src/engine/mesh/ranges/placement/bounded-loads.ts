@@ -1,39 +1,42 @@
 /**
- * Each store's share of the places in the lists, and its bound above that: consistent hashing with bounded loads (Mirrokni,
- * Thorup, Zadimoghaddam, 2016), for weights and zones. A share is proportional to the weight, but no store is twice in one
- * list, and zones take turns; the others share what a store can't use.
+ * Computes each member's fair share of replicas and its load bound. This extends consistent hashing with bounded loads
+ * (Mirrokni, Thorup, Zadimoghaddam, 2016) to weights and zones. Shares are proportional to weight, except that a member
+ * appears once per replica set and zones alternate. Any share that a member cannot use goes to the others.
  *
- * Shares are whole numbers of UNITs, never fractions: every node must get the same numbers.
+ * Shares are fixed-point integers, so that every node computes identical values.
  */
 
 /**
- * The bound is (1 + EPSILON) of the share, rounded up. Lower: more even, but more moves, as stores at their bound pass on
- * what others lose. Relative to the minimum of moves, with 100 stores and 256 ranges (4,096): 1/10 moves 1.5 (1.1) times the
- * copies and 2.7 (1.5) times the ownership, 1/4 moves 1.25 (1.0) and 1.4 (1.1), 1/2 moves 1.05 (1.0) and 1.25 (1.0).
+ * A member's bound is (1 + EPSILON) times its share, rounded up. A lower value balances better but moves more ranges.
+ * These are the moves relative to the minimum, with 100 members and 256 ranges (4,096 in parentheses):
+ *
+ * - 1/10: 1.5 (1.1) for replicas and 2.7 (1.5) for owners.
+ * - 1/4: 1.25 (1.0) for replicas and 1.4 (1.1) for owners.
+ * - 1/2: 1.05 (1.0) for replicas and 1.25 (1.0) for owners.
  */
 export const EPSILON = 1 / 4
 
-/** The bound relative to the share, as whole numbers. */
+/** 1 + EPSILON as a fraction of integers. */
 const BOUND_OVER = 5
 const BOUND_UNDER = 4
 
-/** One place in a list. */
+/** The fixed-point value of one replica. */
 const UNIT = 65_536
 
 export interface ZonePlaces {
   /** The zone of each member. */
   readonly zoneOf: Int32Array
-  /** The places of each list that a zone certainly has: as many as all zones have in turn, or all its members. */
+  /** The number of replicas that each zone is guaranteed in every replica set. */
   readonly base: Int32Array
-  /** Whether the zone has a further member for one more place. */
+  /** Whether each zone has enough members for one replica beyond its base. */
   readonly mayHaveMore: readonly boolean[]
-  /** The places of a list that remain when each zone has its base: a zone with a further member gets one of them or none. */
+  /** The replicas left after every zone has its base. Each zone can get at most one of them. */
   readonly extra: number
 }
 
 /**
- * Zones get their places in turns: none has two more than another that still has members left. A member without a zone is a
- * zone of its own.
+ * Divides a replica set among zones round-robin. Two zones differ by at most one replica, unless the smaller zone has
+ * run out of members. A node without a zone counts as its own zone.
  */
 export function zonesOf(zoneNames: readonly string[], places: number): ZonePlaces {
   const numbers = new Map<string, number>()
@@ -55,7 +58,7 @@ export function zonesOf(zoneNames: readonly string[], places: number): ZonePlace
   }
 }
 
-/** The most places that each member may have in all lists together. */
+/** Returns the maximum number of replicas for each member. */
 export function placeBounds(
   weights: readonly number[],
   zones: ZonePlaces,
@@ -88,7 +91,7 @@ export function placeBounds(
   return bounds
 }
 
-/** The most lists that each member may be the first of. */
+/** Returns the maximum number of ranges that each member may own. */
 export function ownerBounds(weights: readonly number[], ranges: number): Int32Array {
   const lists = ranges * UNIT
   const shares = sharesOf(
@@ -105,8 +108,8 @@ function boundOf(share: number, ranges: number): number {
 }
 
 /**
- * Divides `total` by weight, each share within its floor and its ceiling: finds the greatest `level` for each unit of weight
- * at which the shares do not exceed the total.
+ * Divides `total` by weight, with each share clamped to its floor and ceiling. A binary search finds the highest share
+ * per unit of weight that fits the total.
  */
 function sharesOf(
   weights: readonly number[],
@@ -117,7 +120,7 @@ function sharesOf(
   const held = (level: number, i: number): number => {
     const weight = weights[i] as number
     const ceiling = ceilings[i] as number
-    // Not the product first, as it may exceed the safe integers.
+    // Compare by division, because the product could exceed the safe integer range.
     return level >= ceiling / weight ? ceiling : Math.max(floors[i] as number, level * weight)
   }
   const heldByAll = (level: number) => weights.reduce((sum, _, i) => sum + held(level, i), 0)

@@ -1,40 +1,38 @@
 /**
- * Ring: the hash ring of virtual nodes (Karger et al., 1997). A store has VIRTUAL_NODES places on it for each unit of
- * weight, which depend on its id alone: a store that joins takes places without moving any other. A range starts at the
- * place given by its number, and meets the stores in the order in which they follow, around the end and on from 0.
+ * A consistent hash ring with virtual nodes (Karger et al., 1997). A member's positions depend only on its ID, so a
+ * joining member moves no other. Each range has a fixed position, and walks clockwise from there to find its replicas.
  *
- * Members are numbers here: the index in the list of stores, which is sorted by id. Two virtual nodes at one place are in
- * that order.
+ * A member is represented by its index in the member list, which is sorted by ID. The index also breaks ties between
+ * equal positions.
  *
- * The trade: a ring of more than TOTAL_MAX virtual nodes would take too long to make, so beyond a sum of weights of 4,096
- * each store has proportionally fewer places. Each join then takes some places from the others, and moves about twice the
- * minimum. Only the ratio of weights counts, so small ones are better.
+ * To limit the build time, the ring is capped at TOTAL_MAX virtual nodes. Above a total weight of 4,096, every member
+ * gets proportionally fewer, and a join moves about twice the minimum number of ranges. Only the ratio of weights
+ * matters, so small weights are better.
  */
 
 import { invariant } from '../../../../errors.ts'
 import { type Hash64, hash64, mixed32 } from '../../../../lib/hash.ts'
 
 /**
- * Virtual nodes for each unit of weight. Higher: more even arcs, so fewer stores at their bound, but a ring that takes
- * longer to make (1,000 stores: some 10 ms, four times that at 256). All nodes of a mesh must have the same number, as it
- * changes placements.
+ * Virtual nodes per unit of weight. A higher value balances better but takes longer to build: 1,000 members take about
+ * 10 ms, and four times that at 256. The value affects placement, so all nodes must agree on it.
  */
 export const VIRTUAL_NODES = 64
 
-/** At most this many in all, but at least one for each store. */
+/** The cap on all virtual nodes. Every member still gets at least one. */
 export const TOTAL_MAX = 1 << 18
 
-/** The step from one virtual node of a store to its next: 2^32 over the golden ratio. */
+/** The hash increment between a member's virtual nodes: 2^32 divided by the golden ratio. */
 const STEP = 0x9e3779b9
 
 export class Ring {
   /** The number of members. */
   readonly size: number
-  /** The members, one for each virtual node, in the order of the ring. */
+  /** The member of each virtual node, in ring order. */
   readonly #members: Int32Array
-  /** For each range: the first virtual node at or after its place. */
+  /** For each range, the first virtual node at or after its position. */
   readonly #starts: Int32Array
-  /** The last walk that saw each member: a member counts once in a walk. */
+  /** The last walk that visited each member, so that a walk visits a member only once. */
   readonly #seenIn: Int32Array
   #walk = 0
 
@@ -59,10 +57,7 @@ export class Ring {
     this.#starts = startsOf(sorted.places, ranges)
   }
 
-  /**
-   * The distinct members in the order in which they follow the place of `range`, until `take` returns true. Walks must not
-   * overlap.
-   */
+  /** Visits each member once, clockwise from the range's position, until `visit` returns true. Not reentrant. */
   walk(range: number, take: (member: number) => boolean): void {
     const members = this.#members
     const total = members.length
@@ -82,8 +77,8 @@ export class Ring {
 }
 
 /**
- * The number of virtual nodes of a store. Beyond the total, each join takes some from each store, and the `hash` spreads
- * these losses: otherwise all stores of one weight would lose one at once.
+ * Returns a member's number of virtual nodes. Above the cap, `hash` staggers the rounding, so that members of equal
+ * weight do not all lose a virtual node on the same join.
  */
 export function virtualNodes(weight: number, weightOfAll: number, hash: number): number {
   const wanted = weight * VIRTUAL_NODES
@@ -93,16 +88,13 @@ export function virtualNodes(weight: number, weightOfAll: number, hash: number):
   return Math.max(1, (scaled - (scaled % weightOfAll)) / weightOfAll)
 }
 
-/**
- * Sorted by place, and by member at equal places, as they are given in that order. About one virtual node falls into each
- * bucket.
- */
+/** A stable bucket sort by ring position, with about one virtual node per bucket. */
 function sortedByPlace(
   places: Uint32Array,
   members: Int32Array,
 ): { places: Uint32Array; members: Int32Array } {
   const total = places.length
-  const shift = Math.clz32(Math.max(1, total - 1)) // as many buckets as there are bits in the total, at least two
+  const shift = Math.clz32(Math.max(1, total - 1)) // The bucket count is `total` rounded up to a power of two.
   const ends = new Int32Array(2 ** (32 - shift) + 1)
   for (const place of places) ends[(place >>> shift) + 1]!++
   for (let bucket = 1; bucket < ends.length; bucket++) ends[bucket]! += ends[bucket - 1]!

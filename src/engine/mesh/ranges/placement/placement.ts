@@ -1,17 +1,15 @@
 /**
- * Placement: the stores that keep each range, and the one that owns it. A pure function of the view's content: the same
- * stores in any order, on any node, at any time give the same result, independent of the placement before. It is made anew
- * at each change of the view.
+ * Computes the replica set and owner of each range. Placement is a pure function of the view. It does not depend on the
+ * node, the order of the members or any earlier placement.
  *
- * A store that is away moves no data: the lists consist of all stores that are not gone, live or away, and only the owner,
- * the first live one, changes. A list with fewer than W live stores gets stand-ins at its end, the next live stores of its
- * walk; they come and go with the stores that are away, and never change the list before them.
+ * An `away` member stays in its replica sets, so no data moves. The first live replica becomes the owner. If fewer than
+ * W replicas are live, the next live members on the ring are appended as temporary replicas.
  *
- * Where each range is kept once there are no stand-ins: another node takes the place of a store that is away, and goes on as
- * that one (adapters/failover/failover.ts).
+ * Unreplicated ranges get no temporary replicas. Instead, another node opens the failed member's store
+ * (adapters/failover/failover.ts).
  *
- * With ownership 'single' one list serves all ranges: that of range 0 without bounds. One node owns everything, and the
- * others of the list are ready to take over; there are as many copies, but the work is not spread.
+ * With ownership 'single', all ranges use the replica set of range 0, without load bounds. One node owns everything,
+ * and the other replicas are standbys.
  */
 
 import { invariant } from '../../../../errors.ts'
@@ -23,44 +21,44 @@ import { listsOf, ownersOf } from './replica-lists.ts'
 const WEIGHT_MAX = 100
 
 export interface RingStore {
-  /** 32 hex digits, unique. */
+  /** The member's unique ID, as 32 hex digits. */
   readonly store: string
   readonly node: string
-  /** Stores in one zone may fail together; '': the node is a zone of its own. */
+  /** The member's failure domain. An empty string puts the node in its own zone. */
   readonly zone: string
-  /** 1 to 100, whole. */
+  /** An integer from 1 to 100. */
   readonly weight: number
   readonly state: 'live' | 'away' | 'gone'
 }
 
 export interface PlacementOptions {
-  /** Q: a power of two, at most 65,536. */
+  /** The number of ranges (Q). It must be a power of two, up to 65,536. */
   readonly ranges: number
-  /** R: the number of stores that keep a range, if there are as many. */
+  /** The replicas per range (R), if the mesh has that many members. */
   readonly replicas: number
   readonly ownership: 'spread' | 'single'
-  /** A range waits for its store while that is away: nobody else has it. */
+  /** Set if ranges are not replicated. A range is then unavailable while its member is unreachable. */
   readonly isKeptOnce?: true | undefined
 }
 
 /** The difference for one range between two placements. */
 interface Move {
   readonly range: number
-  /** Only in the new list. */
+  /** The members added to the replica set. */
   readonly joined: readonly RingStore[]
-  /** Only in the old list. */
+  /** The members removed from the replica set. */
   readonly left: readonly RingStore[]
   readonly ownerBefore: RingStore | undefined
   readonly owner: RingStore | undefined
 }
 
 export class Placement {
-  /** All stores of the roster, sorted by id. */
+  /** All members of the roster, sorted by ID. */
   readonly stores: readonly RingStore[]
   readonly options: PlacementOptions
-  /** W: a majority of min(R, stores in the roster, away and gone ones too). */
+  /** The write quorum (W): a majority of min(R, roster size). The roster includes `away` and `gone` members. */
   readonly quorum: number
-  /** The length of a list without its stand-ins: min(R, stores that are not gone). */
+  /** The size of a replica set without temporary replicas: min(R, members that are not `gone`). */
   readonly places: number
   readonly #lists: readonly (readonly RingStore[])[]
   #rangesByStore: ReadonlyMap<string, readonly number[]> | undefined
@@ -88,14 +86,14 @@ export class Placement {
     this.#lists = listsFor(members, options, this.places, this.quorum)
   }
 
-  /** The preference list: distinct stores, the owner first while all are live, stand-ins last. */
+  /** Returns the range's replica set, with the preferred owner first and temporary replicas last. */
   list(range: number): readonly RingStore[] {
     const list = this.#lists[range]
     if (list === undefined) invariant(false, `range ${range} is one of ${this.options.ranges}`)
     return list
   }
 
-  /** The first live store of the list that is ready. Undefined: the range has no owner. */
+  /** Returns the first replica that is live and ready, or undefined if there is none. */
   owner(
     range: number,
     isReady: (store: RingStore, range: number) => boolean = () => true,
@@ -103,13 +101,13 @@ export class Placement {
     return this.list(range).find(store => store.state === 'live' && isReady(store, range))
   }
 
-  /** The ranges with the store in their lists, also as a stand-in; ascending. */
+  /** Returns the ranges that a member replicates, even temporarily, in ascending order. */
   rangesOf(store: string): readonly number[] {
     this.#rangesByStore ??= this.#index()
     return this.#rangesByStore.get(store) ?? []
   }
 
-  /** The ranges whose list, or whose first live store, differs from that of `before`. */
+  /** Returns the ranges whose replica set or owner has changed since `before`. */
   moved(before: Placement): Move[] {
     const { ranges } = this.options
     invariant(ranges === before.options.ranges, 'a mesh has the same ranges for ever')
@@ -138,7 +136,7 @@ export class Placement {
   }
 }
 
-/** By code units, which are the same everywhere; a locale is not. */
+/** Compares by code unit, because locale order can differ between nodes. */
 function byId(a: RingStore, b: RingStore): number {
   if (a.store === b.store) return 0
   return a.store < b.store ? -1 : 1
@@ -170,12 +168,15 @@ function listsFor(
   return single ? new Array(ranges).fill(lists[0]) : lists
 }
 
-/** Names of zones and of nodes can't collide. */
+/** The prefixes keep zone names and node IDs from colliding. */
 function zoneName({ zone, node }: RingStore): string {
   return zone === '' ? `node ${node}` : `zone ${zone}`
 }
 
-/** The owner first, then in the order of the walk, with the first store of each zone before any second one. */
+/**
+ * Puts the owner first and the other replicas in ring order, with one replica of every zone before the second of any
+ * zone.
+ */
 function inOrder(members: Int32Array, owner: number, { zoneOf }: ZonePlaces): number[] {
   const list = [owner]
   for (const member of members) if (member !== owner) list.push(member)

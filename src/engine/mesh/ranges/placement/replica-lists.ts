@@ -1,19 +1,19 @@
 /**
- * The members that keep each range: consistent hashing with bounded loads. A range walks the ring and takes each member it
- * meets, except those at their bound of places, and those of a zone that already has its turn.
+ * Chooses each range's replicas by consistent hashing with bounded loads. A range walks the ring, and skips members
+ * that have reached their load bound or whose zone has filled its quota.
  *
- * If not all rules can hold: the members of a list are always distinct; zones come before the bound, since a failed zone is
- * worse than a store with more to do.
+ * Replicas are always distinct. If the other rules conflict, zones take priority over the bound, because losing a zone
+ * is worse than overloading a member.
  */
 
 import { invariant } from '../../../../errors.ts'
 import type { ZonePlaces } from './bounded-loads.ts'
 import type { Ring } from './hash-ring.ts'
 
-/** After this many chains of swaps without room for a place, it may exceed the bound. */
+/** The number of swap chains to try before a member may exceed its bound. */
 const WAYS_MAX = 16
 
-/** The `places` members of each range, in the order of its walk. Without `bounds` it takes every member it meets. */
+/** Returns `replicaCount` members per range, in ring order. Without `bounds`, member load is not limited. */
 export function listsOf(
   ring: Ring,
   zones: ZonePlaces,
@@ -31,14 +31,14 @@ class Lists {
   readonly #places: number
   readonly #bounds: Int32Array
   readonly #loads: Int32Array
-  /** Range by range, `#places` for each. */
+  /** All replica sets in one flat array, with `#replicaCount` entries per range. */
   readonly #members: Int32Array
   /** The number of members of each list. Only the current list is incomplete. */
   readonly #lengths: Int32Array
-  /** Of the current list: members of each zone, and the places left beyond the bases. */
+  /** The number of members from each zone in the current list. */
   readonly #inZone: Int32Array
   #extraLeft = 0
-  /** Lists that are no longer in the order of their walk. */
+  /** Ranges whose lists are no longer in ring order. */
   readonly #unsorted = new Set<number>()
 
   constructor(ring: Ring, zones: ZonePlaces, ranges: number, places: number, bounds: Int32Array) {
@@ -70,7 +70,7 @@ class Lists {
     })
   }
 
-  /** Fills one more place by swaps in earlier lists; if that fails, with the member that is least above its bound. */
+  /** Adds one replica, making room by swaps in earlier lists. Falls back to the least overloaded member. */
   #fillByForce(range: number): void {
     this.#unsorted.add(range)
     for (let ways = 0; ways < WAYS_MAX; ways++) {
@@ -101,7 +101,7 @@ class Lists {
     )
   }
 
-  /** Members that the list could still take, in the order of the walk. */
+  /** Returns the members that the list could still take, in ring order. */
   #wanted(range: number): number[] {
     const wanted: number[] = []
     this.#ring.walk(range, member => {
@@ -139,7 +139,7 @@ class Lists {
     return true
   }
 
-  /** Restores the order of the walk after members came by swaps or beyond their bound. */
+  /** Restores ring order in the lists that were filled by force or changed by swaps. */
   #sort(): void {
     for (const range of this.#unsorted) {
       const list = this.#list(range)
@@ -152,7 +152,7 @@ class Lists {
     }
   }
 
-  /** Counts the zones of a list. */
+  /** Recomputes the zone counts for a range's list. */
   #lookAt(range: number): void {
     this.#inZone.fill(0)
     this.#extraLeft = this.#zones.extra
@@ -210,13 +210,14 @@ class Lists {
   }
 }
 
-// --- The first member of each list, which owns the range while all are live. Ownership has a bound of its own, as it means work
-// (timers, claims, dispatch), while a place in a list means copies. It is the first member of the walk that is below its
-// bound of ranges.
+// --- Choosing owners
+//
+// The preferred owner is the first replica that is below its ownership bound. Ownership has a separate bound because it
+// costs CPU time for timers and dispatch, whereas a replica costs storage.
 
 /**
- * The owner of each range, one of its list. It exceeds its bound, by one, only if no swap can prevent that, which weights
- * and zones can cause.
+ * Picks each range's owner from its replicas. An owner exceeds its bound only if weights and zones leave no swap that
+ * avoids it.
  */
 export function ownersOf(lists: Int32Array, ranges: number, bounds: Int32Array): Int32Array {
   const places = lists.length / ranges
@@ -248,15 +249,17 @@ export function ownersOf(lists: Int32Array, ranges: number, bounds: Int32Array):
   return owners
 }
 
-// --- Makes room for a range whose walk found none: the shortest chain of swaps from members at their bound to one below it (an
-// augmenting path, found breadth first). Such a range is rare, but without this the bound could not be kept.
+// --- Making room by swaps
+//
+// Rarely, all candidates for a range have reached their bounds. A breadth-first search then finds the shortest chain of
+// swaps that moves load to a member below its bound (an augmenting path).
 
 interface Swaps {
   /** The number of members. */
   readonly size: number
-  /** Members that may give up one of their places for the place to be filled. */
+  /** The candidates for the open position. One of them must give up another range. */
   readonly wanted: Iterable<number>
-  /** The member is below its bound. */
+  /** Whether the member is below its bound. */
   hasRoom(member: number): boolean
   /** The ranges in which `member` could be replaced, each with the replacement. */
   replacements(member: number): Iterable<{ readonly range: number; readonly by: number }>
@@ -268,7 +271,7 @@ export interface Swap {
   readonly by: number
 }
 
-/** The swaps, last one first: each makes room for the member of the next; the last one frees a wanted member. */
+/** Returns the swaps in execution order. Each swap makes room for the next, and the last frees a wanted member. */
 export function swapsFor(swaps: Swaps): Swap[] | undefined {
   const reachedBy: (Swap | undefined)[] = new Array(swaps.size)
   const reached = new Uint8Array(swaps.size)
